@@ -6,6 +6,7 @@ pub mod keys;
 pub mod load;
 mod secret;
 pub mod settings;
+pub mod text;
 pub mod units;
 pub mod users;
 
