@@ -8,6 +8,7 @@ pub mod features;
 mod growth;
 pub mod image;
 pub mod internal;
+pub mod level3;
 pub mod nodes;
 pub mod operations;
 pub mod partitions;

@@ -8,6 +8,7 @@ mod checkpoint;
 mod error;
 mod group;
 mod groups;
+mod image_codec;
 mod log_store;
 mod machine;
 mod network;

@@ -21,6 +21,7 @@ use storage::{Reader, Row, RowKind, Writer, codec};
 use tokio::sync::watch;
 
 use crate::checkpoint::{self, Checkpoints};
+use crate::image_codec;
 use crate::log_store::{awaited, failed, purge_mark, settled};
 use crate::machine::Machine;
 use crate::published::{Published, State};
@@ -222,7 +223,7 @@ impl StateMachine {
     fn now(&self) -> Source {
         let state = self.published.read();
         let data = match &state.machine {
-            Machine::Controller(machine) => codec::encode(&machine.snapshot()),
+            Machine::Controller(machine) => image_codec::encode(&machine.snapshot()),
             Machine::Coordinator(machine) => codec::encode(machine),
             Machine::Partition(machine) => {
                 let checkpoint = codec::encode(&machine.clone().checkpoint(0, &mut Out::default()));
@@ -354,7 +355,7 @@ impl StateMachine {
         let machine = match kind {
             Kind::Coordinator => Machine::Coordinator(codec::decode(&snapshot, WHOLE_BYTES_MAX).map_err(read)?),
             _ => {
-                let image = codec::decode(&snapshot, WHOLE_BYTES_MAX).map_err(read)?;
+                let image = image_codec::decode(&snapshot, WHOLE_BYTES_MAX).map_err(read)?;
                 Machine::Controller(Box::new(ControllerMachine::restore(image)))
             }
         };

@@ -49,7 +49,7 @@ fn nodes_of_two_releases_serve_together_until_the_upgrade_is_final() {
         servers.node(2).ended().ok_or_else(|| "the old binary runs on a folder of the new format".to_owned())
     });
     let said = servers.node(2).said(log);
-    assert!(said.contains("the data folder has format 2"), "{said}");
+    assert!(said.contains("the data folder has format 3"), "{said}");
     servers.node(2).kill();
     exchange(&mut servers, 2, &new);
 }
@@ -91,5 +91,5 @@ fn finalize(servers: &Servers, program: &Path) -> (bool, String) {
     let words = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     let level = words.lines().find(|line| line.starts_with("storage.version "));
     let level = level.and_then(|line| line.split_whitespace().nth(1));
-    (output.status.success() && level == Some("2"), words)
+    (output.status.success() && level == Some("3"), words)
 }

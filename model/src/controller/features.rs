@@ -27,7 +27,7 @@ pub const GROUP_VERSION: Feature = Feature { name: "group.version", min: 0, max:
 pub const METADATA_VERSION: Feature = Feature { name: "metadata.version", min: 25, max: 25, founded: 25 };
 /// What the cluster stores. A level is the number of the data folders' format, and of all that is written first at that level: commands,
 /// rows, snapshots. Raised when all nodes know the new level; never lowered, since an older build cannot read what was written since.
-pub const STORAGE_VERSION: Feature = Feature { name: "storage.version", min: 1, max: 2, founded: 1 };
+pub const STORAGE_VERSION: Feature = Feature { name: "storage.version", min: 1, max: 3, founded: 1 };
 /// All, by name.
 pub const FEATURES: [Feature; 3] = [GROUP_VERSION, METADATA_VERSION, STORAGE_VERSION];
 

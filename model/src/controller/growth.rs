@@ -44,7 +44,7 @@ impl Image {
         let topics: usize = self.topics.values().map(|topic| stored(&**topic)).sum();
         let operations: usize = self.operations.values().map(|operation| stored(&**operation)).sum();
         let vhosts = self.topology.vhosts.iter().map(|(name, vhost)| stored(&**name) + vhost.stored_bytes());
-        let others = stored(&*self.settings) + stored(&self.duties) + stored(&*self.retired);
+        let others = stored(&*self.settings) + stored(&self.duties) + stored(&*self.retired) + stored(&self.level3());
         FRAME_BYTES
             + self.cluster_id.len()
             + nodes

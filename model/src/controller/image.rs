@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::check;
 use crate::controller::features::Levels;
+use crate::controller::level3::Level3;
 use crate::controller::topology::{Topology, VhostSnapshot};
 use crate::controller::{ConfigChange, CreatedTopic, Duty, Endpoint, Operation, Partition, Retirements};
 use crate::ids::{GroupId, NodeId, PartitionIndex, ReplicaId, StoreId, TopicId};
@@ -138,6 +139,9 @@ pub struct Snapshot {
     pub retired: Retirements,
     /// See [`Image`].
     pub topology: Vec<VhostSnapshot>,
+    /// Present from storage level 3 on. Version 2 of the snapshot stores it behind the other fields.
+    #[serde(skip)]
+    pub level3: Option<Level3>,
 }
 
 impl Default for Image {
@@ -325,6 +329,7 @@ impl Image {
             operations: self.operations.values().map(|operation| (**operation).clone()).collect(),
             retired: (*self.retired).clone(),
             topology: self.topology.snapshot(),
+            level3: self.has_level3().then(|| self.level3()),
         }
     }
 
@@ -347,6 +352,7 @@ impl Image {
         for topic in snapshot.topics {
             image.put_topic(topic);
         }
+        image.restore_level3(snapshot.level3.unwrap_or_default());
         image
     }
 }

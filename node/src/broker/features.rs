@@ -17,6 +17,8 @@ use super::{Broker, Error, NotSet};
 const UPGRADE: i16 = 2;
 /// Between two attempts to begin a new cluster at its founders' level.
 const RETRY: Duration = Duration::from_millis(200);
+/// How long a request waits for the image to reach the level of the data folder.
+const LEVEL_WAIT: Duration = Duration::from_secs(5);
 
 /// Something that is switched for the whole cluster.
 #[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
@@ -81,6 +83,16 @@ impl Broker {
                 tokio::time::sleep(RETRY).await;
             }
         }
+    }
+
+    /// Whether the cluster stores at level 3. The image of a new cluster, or of a node that starts, reaches the level of the data folder
+    /// a moment late: the answer waits for that.
+    pub async fn has_level3(&self) -> bool {
+        let folder = self.0.peers.directory().storage();
+        let mut images = self.image_watch();
+        let reached = images.wait_for(|image| image.feature(STORAGE_VERSION) >= folder);
+        drop(tokio::time::timeout(LEVEL_WAIT, reached).await);
+        self.image().has_level3()
     }
 
     /// The refusal of a command that raises `storage.version` to a level that one of `nodes` may not know.

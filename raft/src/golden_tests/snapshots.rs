@@ -110,6 +110,7 @@ fn controller() {
         operations: vec![operation()],
         retired,
         topology: vec![vhost()],
+        level3: None,
     };
     let machine = ControllerMachine::restore(image.clone());
     assert_eq!(machine.snapshot(), image, "the machine begins where it was");

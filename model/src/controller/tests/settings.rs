@@ -37,9 +37,11 @@ fn what_is_stored_rises_by_a_command_of_its_own_and_never_falls() {
     };
     let refused = Some(Code::InvalidUpdateVersion);
     assert_eq!(set(Command::UpdateFeatures, 2), (vec![refused], 1), "as builds of level 1 have it");
-    assert_eq!(set(Command::Upgrade, 3), (vec![refused], 1), "nobody reads that yet");
+    assert_eq!(set(Command::Upgrade, STORAGE_VERSION.max + 1), (vec![refused], 1), "nobody reads that yet");
     assert_eq!(set(Command::Upgrade, 2), (vec![None], 2));
     assert_eq!(set(Command::Upgrade, 1), (vec![refused], 2));
+    assert_eq!(set(Command::Upgrade, 3), (vec![None], 3));
+    assert!(machine.snapshot().level3.is_some() && cluster(1).snapshot().level3.is_none());
 }
 
 #[test]

@@ -1,0 +1,46 @@
+//! What the controller stores from level 3 of `storage.version` on (ADR 016), and the commands that wait for that level.
+//! The types of level 1 keep their bytes: a field that they gain is `#[serde(skip)]` there, and is stored in [`Level3`].
+//! Invariant: below level 3 the image holds none of this state, so version 1 of the snapshot loses nothing.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Command, Image, Outcome, STORAGE_VERSION};
+
+/// The level of [`STORAGE_VERSION`] that this module describes.
+pub const LEVEL: i16 = 3;
+
+/// The state that version 2 of the snapshot has behind the fields of version 1.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Level3 {}
+
+impl Command {
+    /// Whether builds below level 3 cannot decode the command, or would apply it with another result.
+    pub fn needs_level3(&self) -> bool {
+        false
+    }
+
+    /// What the proposer is told of such a command while the cluster stores at a lower level.
+    pub fn refused_below_level3(&self) -> Outcome {
+        self.refused(&format!(
+            "this change needs level {LEVEL} of {}: upgrade every node, then run `flotilla cluster features finalize`",
+            STORAGE_VERSION.name
+        ))
+    }
+}
+
+impl Image {
+    /// Whether the cluster stores at level 3 or above.
+    pub fn has_level3(&self) -> bool {
+        self.feature(STORAGE_VERSION) >= LEVEL
+    }
+
+    /// The state of level 3, for a snapshot and for counting its bytes.
+    pub(super) fn level3(&self) -> Level3 {
+        Level3 {}
+    }
+
+    /// Adds the state of level 3 to an image that was restored from the rest of its snapshot.
+    pub(super) fn restore_level3(&mut self, state: Level3) {
+        let Level3 {} = state;
+    }
+}
