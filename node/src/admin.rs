@@ -43,7 +43,7 @@ use problem::Problem;
 pub async fn serve(broker: Broker, listener: Box<dyn Listener>, stop: Stop) -> io::Result<()> {
     let connections = listener::Connections::new(listener, broker.metrics().clone());
     let signal = stop.clone();
-    let pages = routes(broker).into_make_service_with_connect_info::<Peer>();
+    let pages = management::ignoring_last_slash(routes(broker)).into_make_service_with_connect_info::<Peer>();
     let server = axum::serve(connections, pages).with_graceful_shutdown(async move { signal.stopped().await });
     let grace = async {
         stop.stopped().await;

@@ -13,9 +13,9 @@ mod policies;
 mod queues;
 mod topology;
 
-use axum::extract::DefaultBodyLimit;
+use axum::extract::{DefaultBodyLimit, Request};
 use axum::http::StatusCode;
-use axum::middleware::from_fn_with_state;
+use axum::middleware::{from_fn_with_state, map_request};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, post};
 use axum::{Json, Router};
@@ -121,6 +121,21 @@ pub fn routes(broker: Broker) -> Router<Broker> {
         .route("/api/health/checks/port-listener/{port}", get(health::port))
         .route("/api/health/checks/protocol-listener/{protocol}", get(health::protocol))
         .route_layer(from_fn_with_state(broker, auth::check))
+}
+
+/// Serves `/api/queues/` as `/api/queues`, as RabbitMQ does. A layer of `pages` itself would run after the route is chosen.
+pub fn ignoring_last_slash(pages: Router) -> Router {
+    Router::new().fallback_service(pages).layer(map_request(drop_last_slash))
+}
+
+async fn drop_last_slash(mut request: Request) -> Request {
+    let path = request.uri().path();
+    if let Some(shorter) = path.strip_suffix('/').filter(|shorter| shorter.starts_with("/api/"))
+        && let Ok(uri) = request.uri().to_string().replacen(path, shorter, 1).parse()
+    {
+        *request.uri_mut() = uri;
+    }
+    request
 }
 
 /// A node's name.

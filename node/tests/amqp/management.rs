@@ -320,3 +320,11 @@ async fn monitors_find_versions_and_listeners() {
     assert_eq!(raw(&node, "GET /api/aliveness-test/none", GUEST, "").await.0, 404);
     assert!(names(&get(&node, "/api/feature-flags").await).contains(&"quorum_queue"));
 }
+
+#[tokio::test]
+async fn a_slash_at_the_end_changes_nothing() {
+    let node = start().await;
+    assert_eq!(asked(&node, "PUT /api/queues/%2F/jobs/", &json!({})).await.0, 201);
+    assert_eq!(names(&get(&node, "/api/queues/%2F/?page=1").await["items"]), ["jobs"]);
+    assert_eq!(get(&node, "/api/connections/").await, json!([]));
+}
