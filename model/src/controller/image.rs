@@ -10,7 +10,9 @@ use crate::check;
 use crate::controller::features::Levels;
 use crate::controller::level3::Level3;
 use crate::controller::topology::{Topology, VhostSnapshot};
-use crate::controller::{ConfigChange, CreatedTopic, Duty, Endpoint, Operation, Partition, Retirements};
+use crate::controller::{
+    ConfigChange, ConfigResource, CreatedTopic, Duty, Endpoint, Operation, Partition, Retirements,
+};
 use crate::ids::{GroupId, NodeId, PartitionIndex, ReplicaId, StoreId, TopicId};
 use crate::limits;
 use crate::planted::{self, Bug};
@@ -30,6 +32,9 @@ pub struct Settings {
     pub changes: VecDeque<ConfigChange>,
     /// Levels of features, where somebody set one.
     pub features: Levels,
+    /// Configs of groups and of subscriptions to client metrics; no entry is empty. Stored in [`Level3`].
+    #[serde(skip)]
+    pub named: Arc<BTreeMap<ConfigResource, Configs>>,
 }
 
 /// One registered node.
@@ -321,7 +326,7 @@ impl Image {
             version: self.version,
             nodes: self.nodes.values().map(|node| (**node).clone()).collect(),
             topics: self.by_id.values().map(|topic| (**topic).clone()).collect(),
-            settings: (*self.settings).clone(),
+            settings: Settings { named: Arc::default(), ..(*self.settings).clone() },
             next_group: self.next_group,
             next_producer_id: self.next_producer_id,
             deleted: self.deleted.iter().map(|topic| (**topic).clone()).collect(),

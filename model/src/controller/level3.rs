@@ -2,16 +2,23 @@
 //! The types of level 1 keep their bytes: a field that they gain is `#[serde(skip)]` there, and is stored in [`Level3`].
 //! Invariant: below level 3 the image holds none of this state, so version 1 of the snapshot loses nothing.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
-use super::{Command, Image, Outcome, STORAGE_VERSION};
+use super::image::Configs;
+use super::{Command, ConfigResource, Image, Outcome, STORAGE_VERSION};
 
 /// The level of [`STORAGE_VERSION`] that this module describes.
 pub const LEVEL: i16 = 3;
 
 /// The state that version 2 of the snapshot has behind the fields of version 1.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Level3 {}
+pub struct Level3 {
+    /// Configs of groups and of subscriptions to client metrics.
+    pub configs: BTreeMap<ConfigResource, Configs>,
+}
 
 impl Command {
     /// Whether builds below level 3 cannot decode the command, or would apply it with another result.
@@ -36,11 +43,12 @@ impl Image {
 
     /// The state of level 3, for a snapshot and for counting its bytes.
     pub(super) fn level3(&self) -> Level3 {
-        Level3 {}
+        Level3 { configs: (*self.settings.named).clone() }
     }
 
     /// Adds the state of level 3 to an image that was restored from the rest of its snapshot.
     pub(super) fn restore_level3(&mut self, state: Level3) {
-        let Level3 {} = state;
+        let Level3 { configs } = state;
+        Arc::make_mut(&mut self.settings).named = Arc::new(configs);
     }
 }

@@ -75,6 +75,7 @@ fn settings() -> Settings {
         nodes: BTreeMap::from([(NodeId(2), texts(&[("another.key", "2")]))]),
         changes: [change].into(),
         features: BTreeMap::from([("share.version".to_owned(), 1)]),
+        ..Settings::default()
     }
 }
 
