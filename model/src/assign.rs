@@ -72,17 +72,9 @@ impl Case<'_> {
         self.members.iter().filter(move |(_, topics)| topics.contains(&topic)).map(|(member, _)| *member)
     }
 
-    fn subscribes(&self, member: &str, topic: TopicId) -> bool {
-        self.members.get(member).is_some_and(|topics| topics.contains(&topic))
-    }
-
     fn spots(&self) -> impl Iterator<Item = Spot> {
         let spot = |topic: TopicId, partition| Spot { topic, partition: PartitionIndex(partition) };
         self.topics.iter().flat_map(move |(topic, count)| (0..*count).map(move |partition| spot(*topic, partition)))
-    }
-
-    fn exists(&self, spot: &Spot) -> bool {
-        self.topics.get(&spot.topic).is_some_and(|count| (0..*count).contains(&spot.partition.0))
     }
 }
 
@@ -103,91 +95,106 @@ fn range(case: &Case<'_>) -> Assignment {
     assignment
 }
 
+/// A member while `uniform` plans.
+struct Member<'a> {
+    id: &'a str,
+    topics: &'a BTreeSet<TopicId>,
+    has: BTreeSet<Spot>,
+    /// What the member has and does not read yet.
+    new: BTreeSet<Spot>,
+}
+
+impl Member<'_> {
+    fn give(&mut self, spot: Spot, case: &Case<'_>) {
+        self.has.insert(spot);
+        if case.owners.get(&spot).is_none_or(|owner| owner != self.id) {
+            self.new.insert(spot);
+        }
+    }
+}
+
 /// The members by how much they have, so that the least loaded is found first.
 struct Loads<'a> {
     case: &'a Case<'a>,
-    has: Assignment,
-    /// What a member has and does not read yet.
-    new: Assignment,
-    order: BTreeSet<(usize, String)>,
+    /// In order of id. A member is named by its place here, since comparing and copying ids would be most of the work.
+    members: Vec<Member<'a>>,
+    /// The load and the place of each member.
+    order: BTreeSet<(usize, usize)>,
 }
 
 impl Loads<'_> {
-    fn load(&self, member: &str) -> usize {
-        self.has.get(member).map_or(0, BTreeSet::len)
+    fn give(&mut self, place: usize, spot: Spot) {
+        let member = &mut self.members[place];
+        self.order.remove(&(member.has.len(), place));
+        member.give(spot, self.case);
+        self.order.insert((member.has.len(), place));
     }
 
-    fn reads(&self, member: &str, spot: &Spot) -> bool {
-        self.case.owners.get(spot).is_some_and(|owner| owner == member)
+    fn take(&mut self, place: usize, spot: Spot) {
+        let member = &mut self.members[place];
+        self.order.remove(&(member.has.len(), place));
+        member.has.remove(&spot);
+        member.new.remove(&spot);
+        self.order.insert((member.has.len(), place));
     }
 
-    fn give(&mut self, member: &str, spot: Spot) {
-        self.order.remove(&(self.load(member), member.to_owned()));
-        self.has.entry(member.to_owned()).or_default().insert(spot);
-        if !self.reads(member, &spot) {
-            self.new.entry(member.to_owned()).or_default().insert(spot);
-        }
-        self.order.insert((self.load(member), member.to_owned()));
+    fn least_loaded(&self, topic: TopicId) -> Option<usize> {
+        self.order.iter().map(|(_, place)| *place).find(|place| self.members[*place].topics.contains(&topic))
     }
 
-    fn take(&mut self, member: &str, spot: Spot) {
-        self.order.remove(&(self.load(member), member.to_owned()));
-        self.has.entry(member.to_owned()).or_default().remove(&spot);
-        self.new.entry(member.to_owned()).or_default().remove(&spot);
-        self.order.insert((self.load(member), member.to_owned()));
-    }
-
-    fn least_loaded(&self, topic: TopicId) -> Option<(usize, String)> {
-        self.order.iter().find(|(_, member)| self.case.subscribes(member, topic)).cloned()
-    }
-
-    /// A partition of `member`, and who has at least two fewer and may have it.
-    fn relief(&self, member: &str) -> Option<(Spot, String)> {
-        let (load, spots) = (self.load(member), self.has.get(member)?);
-        let new = self.new.get(member).into_iter().flat_map(|new| new.iter().rev());
+    /// A partition of `member`, and the place of a member that has at least two fewer and may have it.
+    fn relief(&self, member: &Member<'_>) -> Option<(Spot, usize)> {
+        let read = member.has.iter().rev().filter(|spot| !member.new.contains(spot));
         let mut asked = None;
-        let one_a_topic = new
-            .chain(spots.iter().rev().filter(|spot| self.reads(member, spot)))
-            .filter(|spot| asked.replace(spot.topic) != Some(spot.topic));
+        let one_a_topic =
+            member.new.iter().rev().chain(read).filter(|spot| asked.replace(spot.topic) != Some(spot.topic));
         let mut others = one_a_topic.filter_map(|spot| Some((*spot, self.least_loaded(spot.topic)?)));
-        others.find(|(_, (least, _))| least + 2 <= load).map(|(spot, (_, other))| (spot, other))
+        others.find(|(_, other)| self.members[*other].has.len() + 2 <= member.has.len())
     }
 
-    fn next_move(&self) -> Option<(String, Spot, String)> {
-        self.order.iter().rev().find_map(|(_, member)| {
-            let (spot, other) = self.relief(member)?;
-            Some((member.clone(), spot, other))
+    fn next_move(&self) -> Option<(usize, Spot, usize)> {
+        let (least, _) = self.order.first()?;
+        self.order.iter().rev().take_while(|(load, _)| least + 2 <= *load).find_map(|(_, from)| {
+            let (spot, to) = self.relief(&self.members[*from])?;
+            Some((*from, spot, to))
         })
     }
 
     /// Always from who has most, so that nothing moves twice. Each move makes the sum of squared loads smaller, so this ends.
     fn balance(&mut self) {
-        while let Some((member, spot, other)) = self.next_move() {
-            self.take(&member, spot);
-            self.give(&other, spot);
+        while let Some((from, spot, to)) = self.next_move() {
+            self.take(from, spot);
+            self.give(to, spot);
         }
     }
 }
 
 fn uniform(case: &Case<'_>, before: &Assignment) -> Assignment {
-    let has = case.members.keys().map(|member| ((*member).to_owned(), BTreeSet::new())).collect();
-    let order = case.members.keys().map(|member| (0, (*member).to_owned())).collect();
-    let mut loads = Loads { case, has, new: Assignment::new(), order };
-    let mut kept = BTreeSet::new();
-    for (member, spots) in before.iter().filter(|(member, _)| case.members.contains_key(member.as_str())) {
-        for spot in spots.iter().filter(|spot| case.exists(spot) && case.subscribes(member, spot.topic)) {
-            if kept.insert(*spot) {
-                loads.give(member, *spot);
+    let mut members = Vec::with_capacity(case.members.len());
+    let mut free: BTreeSet<Spot> = case.spots().collect();
+    // Both maps are in order of id, so one walk pairs them.
+    let mut before = before.iter().peekable();
+    for (id, topics) in &case.members {
+        let mut member = Member { id, topics, has: BTreeSet::new(), new: BTreeSet::new() };
+        while before.next_if(|(gone, _)| gone.as_str() < *id).is_some() {}
+        if let Some((_, spots)) = before.next_if(|(known, _)| known == id) {
+            for spot in spots {
+                if topics.contains(&spot.topic) && free.remove(spot) {
+                    member.give(*spot, case);
+                }
             }
         }
+        members.push(member);
     }
-    for spot in case.spots().filter(|spot| !kept.contains(spot)) {
-        if let Some((_, member)) = loads.least_loaded(spot.topic) {
-            loads.give(&member, spot);
+    let order = members.iter().enumerate().map(|(place, member)| (member.has.len(), place)).collect();
+    let mut loads = Loads { case, members, order };
+    for spot in free {
+        if let Some(place) = loads.least_loaded(spot.topic) {
+            loads.give(place, spot);
         }
     }
     loads.balance();
-    loads.has
+    loads.members.into_iter().map(|member| (member.id.to_owned(), member.has)).collect()
 }
 
 #[cfg(test)]
@@ -235,7 +242,10 @@ mod tests {
             case.spots().filter(|spot| case.subscribers(spot.topic).next().is_some()).collect();
         prop_assert_eq!(distinct, wanted);
         for (member, spots) in assignment {
-            prop_assert!(spots.iter().all(|spot| case.subscribes(member, spot.topic)), "not subscribed");
+            prop_assert!(
+                spots.iter().all(|spot| case.members[member.as_str()].contains(&spot.topic)),
+                "not subscribed"
+            );
         }
         Ok(())
     }
@@ -274,6 +284,36 @@ mod tests {
         let after = Assignor::Uniform.assign(&case(&left, &topics), &before);
         let stayed = before.iter().filter(|(member, _)| *member != "m5");
         assert!(stayed.clone().count() == 11 && stayed.clone().all(|(member, spots)| spots.is_subset(&after[member])));
+    }
+
+    /// Replicas of different builds apply the same joins, so the plans may change only with a storage level.
+    #[test]
+    fn uniform_makes_the_plans_of_the_first_release() {
+        let mut seed = 1_u64;
+        let mut draw = |below: u8| {
+            seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            (seed >> 56) as u8 % below
+        };
+        let mut subscribed = BTreeMap::new();
+        let mut owners = BTreeMap::new();
+        let mut plan = Assignment::new();
+        let mut digest = 0_u64;
+        for _ in 0..500 {
+            subscribed.remove(&draw(12).to_string());
+            subscribed.insert(draw(12).to_string(), BTreeSet::from([topic(draw(4)), topic(draw(4))]));
+            let topics = counts(&[20, 7, draw(30).into()]);
+            plan = Assignor::Uniform.assign(&Case { owners: &owners, ..case(&subscribed, &topics) }, &plan);
+            for (member, spots) in &plan {
+                for spot in spots {
+                    let text = format!("{member} {} {}", spot.topic.0[0], spot.partition.0);
+                    digest = text.bytes().fold(digest, |digest, byte| digest.wrapping_mul(31) ^ u64::from(byte));
+                    if draw(2) == 0 {
+                        owners.insert(*spot, member.clone());
+                    }
+                }
+            }
+        }
+        assert_eq!(digest, 9_751_989_082_777_427_189);
     }
 
     proptest! {
