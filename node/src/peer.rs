@@ -80,6 +80,12 @@ impl Peers {
         links.entry(to).or_insert_with(make).clone()
     }
 
+    /// Whether the control connection to `node` stands.
+    pub fn is_connected(&self, node: NodeId) -> bool {
+        let links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        links.get(&node).is_some_and(|pair| pair.control.is_up())
+    }
+
     /// The nodes at whose address nobody listened, and when that was.
     pub fn refusals(&self) -> Vec<(NodeId, Instant)> {
         let links = self.links.lock().unwrap_or_else(PoisonError::into_inner);

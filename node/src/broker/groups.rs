@@ -45,14 +45,27 @@ impl Broker {
         if self.shard(group).is_none() {
             let _late = timeout(MAKING, self.make_shards()).await;
         }
+        // A broken connection is the first sign of a killed node, and franz-go gives its partitions up if it is sent to one.
+        // A leader that still beats after this time lives: only the way from here to it is closed.
+        let doubt_until = deadline.min(Instant::now() + self.0.config.raft.node_dead_after);
         loop {
+            let doubts = Instant::now() < doubt_until;
+            let serves = |leader: &NodeId| match *leader == self.node_id() {
+                true => self.coordinated(group).is_ok(),
+                false => !doubts || self.is_connected(*leader),
+            };
             let leader = self.shard(group).and_then(|shard| self.leader(shard).node);
-            match leader.filter(|leader| *leader != self.node_id() || self.coordinated(group).is_ok()) {
+            match leader.filter(serves) {
                 Some(leader) => return Ok(leader),
                 None if Instant::now() >= deadline || self.shard(group).is_none() => return Err(Denied::Unavailable),
                 None => sleep(LOOK).await,
             }
         }
+    }
+
+    /// Whether this node has a connection to another one.
+    pub fn is_connected(&self, node: NodeId) -> bool {
+        self.0.peers.is_connected(node)
     }
 
     /// Several may ask at once: one topic is made, and the others find it.

@@ -71,6 +71,8 @@ impl Verb {
             Error::Busy if self == Verb::Append => ErrorCode::NotEnoughReplicas,
             Error::Busy => ErrorCode::ThrottlingQuotaExceeded,
             Error::Rejected(rejected) => append_code(*rejected),
+            // A node that stops does not learn the outcome of its command.
+            Error::Unavailable(_) if self == Verb::Control => ErrorCode::RequestTimedOut,
             Error::Unavailable(_) => ErrorCode::KafkaStorageError,
         }
     }
@@ -97,6 +99,7 @@ mod tests {
         assert_eq!(Verb::Append.code(&Error::Busy), ErrorCode::NotEnoughReplicas);
         assert_eq!(Verb::Read.code(&Error::Busy), ErrorCode::OffsetNotAvailable);
         assert_eq!(Verb::Control.code(&Error::Busy), ErrorCode::ThrottlingQuotaExceeded);
+        assert_eq!(Verb::Control.code(&Error::Unavailable(String::new())), ErrorCode::RequestTimedOut);
         assert_eq!(Verb::Append.code(&Error::Timeout), ErrorCode::RequestTimedOut);
     }
 

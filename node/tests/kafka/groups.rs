@@ -516,11 +516,10 @@ async fn a_group_outlives_its_coordinator() {
     assert_eq!(wrong.call(4, &heartbeat(&member)).await.error_code, ErrorCode::NotCoordinator.code());
     drop(client);
     drop(nodes.remove(place));
-    let after = until("another coordinator", || async {
-        let found = coordinator(&nodes[0], 4).await;
-        (found != before).then_some(found)
-    })
-    .await;
+    let dead = model::NodeId(before.unsigned_abs());
+    until("a broken connection", || async { (!nodes[0].broker().is_connected(dead)).then_some(()) }).await;
+    let after = coordinator(&nodes[0], 4).await;
+    assert_ne!(after, before, "clients are not sent to the dead node");
     let node = &nodes[nodes.iter().position(|node| node.id == after).unwrap()];
     until("its members", || async {
         let code = node.client().await.call(4, &heartbeat(&member)).await.error_code;

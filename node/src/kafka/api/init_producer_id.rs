@@ -5,7 +5,6 @@ use wire::kafka::ErrorCode;
 use wire::kafka::messages::{InitProducerIdRequest, InitProducerIdResponse};
 
 use crate::kafka::Call;
-use crate::kafka::errors::Verb;
 
 /// Answers every version.
 pub(in crate::kafka) async fn answer(call: Call, request: InitProducerIdRequest) -> InitProducerIdResponse {
@@ -25,9 +24,6 @@ pub(in crate::kafka) async fn answer(call: Call, request: InitProducerIdRequest)
             InitProducerIdResponse { producer_id, producer_epoch, ..Default::default() }
         }
         // Clients retry this code here; REQUEST_TIMED_OUT is final for librdkafka.
-        Err(crate::broker::Error::Busy | crate::broker::Error::Timeout) => {
-            refused(ErrorCode::CoordinatorLoadInProgress)
-        }
-        Err(error) => refused(Verb::Control.code(&error)),
+        Err(_) => refused(ErrorCode::CoordinatorLoadInProgress),
     }
 }

@@ -26,6 +26,8 @@ async fn answer_partition(call: &Call, topic: &Str, asked: &OffsetForLeaderParti
         EpochEndOffset { partition: asked.partition, leader_epoch: NONE, end_offset: -1, ..Default::default() };
     match end(call, topic, asked).await {
         Ok((leader_epoch, end_offset)) => (answer.leader_epoch, answer.end_offset) = (leader_epoch, end_offset),
+        // Kafka has this code in ListOffsets only, so clients need not expect it here.
+        Err(ErrorCode::OffsetNotAvailable) => answer.error_code = ErrorCode::NotLeaderOrFollower.code(),
         Err(code) => answer.error_code = code.code(),
     }
     answer
