@@ -3,14 +3,23 @@
 //! Must never accept a value silently that changes meaning and is not implemented.
 
 mod broker;
+mod group;
+mod hints;
 mod topic;
 
 pub use broker::BROKER_KEYS;
+pub use group::{CLIENT_METRICS_KEYS, GROUP_KEYS};
+pub use hints::{BROKER_HINTS, UNKNOWN_BROKER_KEY};
 pub use topic::TOPIC_KEYS;
 
 use crate::limits;
 
 const MAX_I32: i64 = i32::MAX as i64;
+/// Stands in the place of a secret value.
+pub const HIDDEN: &str = "[hidden]";
+/// Keys that take only their default below storage level 3, as in the builds of those levels.
+pub const FIXED_BELOW_LEVEL3: [&str; 3] =
+    ["compression.type", "producer.id.expiration.ms", "unclean.leader.election.enable"];
 
 /// Kafka's ConfigDef.Type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +65,8 @@ pub enum Rule {
     Any,
     /// From .. to, both included.
     Range(i64, i64),
+    /// From 1 to a limit that Kafka does not have; the text gives the reason.
+    UpTo(i64, &'static str),
     /// A number from .. to, both included.
     Fraction(f64, f64),
     /// One of these words; for a list, any number of them.
@@ -88,20 +99,40 @@ pub struct Key {
     pub rule: Rule,
     /// What we do with it.
     pub support: Support,
-    /// Of a topic key: the broker key that gives its default. Of a broker key: empty.
+    /// Of a topic or group key: the broker key that gives its default. Of a broker key: empty.
     pub broker_name: &'static str,
     /// One sentence for DescribeConfigs.
     pub doc: &'static str,
 }
 
-/// The topic key of this name.
-pub fn topic_key(name: &str) -> Option<&'static Key> {
-    TOPIC_KEYS.iter().find(|key| key.name == name)
+/// A row of a table.
+const fn key(
+    name: &'static str,
+    kind: Kind,
+    default: &'static str,
+    rule: Rule,
+    support: Support,
+    doc: &'static str,
+) -> Key {
+    Key { name, kind, default: Some(default), rule, support, broker_name: "", doc }
 }
 
-/// The broker key of this name.
+/// The key of this name in a table.
+pub fn find(table: &'static [Key], name: &str) -> Option<&'static Key> {
+    table.iter().find(|key| key.name == name)
+}
+
+/// The topic key of this name.
+pub fn topic_key(name: &str) -> Option<&'static Key> {
+    find(TOPIC_KEYS, name)
+}
+
+/// The broker key of this name. A hint may be set for one listener, as `listener.name.<listener>.<key>` (KIP-103).
 pub fn broker_key(name: &str) -> Option<&'static Key> {
-    BROKER_KEYS.iter().find(|key| key.name == name)
+    find(BROKER_KEYS, name).or_else(|| {
+        let of_listener = name.strip_prefix("listener.name.").and_then(|rest| rest.split_once('.'));
+        find(BROKER_HINTS, of_listener.map_or(name, |(_listener, key)| key))
+    })
 }
 
 /// Broker keys that the image keeps by another name than Kafka's, which nodes of every build can read.
@@ -113,17 +144,8 @@ pub fn kept_name(name: &str) -> &str {
 }
 
 /// Kafka's name of the broker key that the image keeps as `name`.
-pub fn kafka_name(name: &'static str) -> &'static str {
+pub fn kafka_name(name: &str) -> &str {
     KEPT_AS.into_iter().find(|(_, kept)| *kept == name).map_or(name, |(kafka, _)| kafka)
-}
-
-/// The value that the image keeps where a client sets a key to `value`. Every codec of `compression.type` is taken for the producer's own:
-/// readers decompress whatever comes.
-pub fn kept_value<'a>(name: &str, value: &'a str) -> &'a str {
-    match topic_key(name) {
-        Some(Key { name: "compression.type", rule: Rule::OneOf(codecs), .. }) if codecs.contains(&value) => "producer",
-        _ => value,
-    }
 }
 
 impl Key {
@@ -135,6 +157,11 @@ impl Key {
     /// Whether commands cannot change it.
     pub fn is_read_only(&self) -> bool {
         self.support == Support::ReadOnly
+    }
+
+    /// Whether a value is kept and shown without having an effect.
+    pub fn is_hint(&self) -> bool {
+        matches!(self.support, Support::Kept(_))
     }
 
     /// The sentence for DescribeConfigs, with what is special about Flotilla.
@@ -175,6 +202,7 @@ impl Key {
     fn allows_number(&self, number: i64) -> bool {
         match self.rule {
             Rule::Range(from, to) => (from..=to).contains(&number),
+            Rule::UpTo(to, _) => (1..=to).contains(&number),
             _ => true,
         }
     }
@@ -197,6 +225,7 @@ impl Key {
         match (self.rule, self.kind) {
             (Rule::Range(from, i64::MAX | MAX_I32), _) => format!("must be a number of at least {from}"),
             (Rule::Range(from, to), _) => format!("must be a number from {from} to {to}"),
+            (Rule::UpTo(to, why), _) => format!("must be a number from 1 to {to}: {why}"),
             (Rule::Fraction(from, to), _) => format!("must be a number from {from} to {to}"),
             (Rule::OneOf(words), _) => format!("must be one of {}", words.join(", ")),
             (Rule::Any, Kind::Boolean) => "must be true or false".to_owned(),
@@ -216,7 +245,7 @@ mod tests {
 
     #[test]
     fn every_default_is_legal_and_every_name_is_there_once() {
-        for table in [TOPIC_KEYS, BROKER_KEYS] {
+        for table in [TOPIC_KEYS, BROKER_KEYS, BROKER_HINTS, GROUP_KEYS, CLIENT_METRICS_KEYS] {
             assert!(table.is_sorted_by(|a, b| a.name < b.name), "sorted, no name twice");
             for key in table {
                 let changeable = Key { support: Support::Honoured, ..*key };
@@ -233,7 +262,7 @@ mod tests {
 
     #[test]
     fn every_topic_key_names_a_broker_key_of_the_same_kind() {
-        for key in TOPIC_KEYS.iter().filter(|key| !key.broker_name.is_empty()) {
+        for key in TOPIC_KEYS.iter().chain(GROUP_KEYS).filter(|key| !key.broker_name.is_empty()) {
             let broker = broker_key(key.broker_name).unwrap_or_else(|| panic!("{} is missing", key.broker_name));
             assert_eq!(broker.kind, key.kind, "{}", key.name);
             assert_eq!(broker.default, key.default, "{}", key.name);
@@ -253,16 +282,11 @@ mod tests {
         assert!(check("min.cleanable.dirty.ratio", "NaN").is_err());
         assert!(check("cleanup.policy", "compact").is_ok() && check("cleanup.policy", "compact,delete").is_ok());
         assert!(check("cleanup.policy", "shred").unwrap_err().contains("one of"));
-        assert!(check("compression.type", "zstd").unwrap_err().contains("stay as their producer"));
+        assert!(check("remote.storage.enable", "true").unwrap_err().contains("tiered storage"));
         assert_eq!(check("message.timestamp.type", "LogAppendTime"), Ok(()));
     }
     #[test]
     fn what_clients_say_is_kept_in_words_that_every_build_reads() {
-        assert_eq!(
-            ["zstd", "uncompressed", "producer", "zip"].map(|codec| kept_value("compression.type", codec)),
-            ["producer", "producer", "producer", "zip"]
-        );
-        assert_eq!(kept_value("cleanup.policy", "compact"), "compact");
         for (kafka, kept) in KEPT_AS {
             assert!(broker_key(kept).is_some() && broker_key(kafka).is_none());
             assert_eq!((kept_name(kafka), kept_name(kept), kafka_name(kept)), (kept, kept, kafka));

@@ -64,6 +64,10 @@ pub const LISTENERS_PER_NODE_MAX: usize = 16;
 pub const NAME_BYTES_MAX: usize = 255;
 /// Bytes of one config value: the image is held in memory on every node.
 pub const CONFIG_VALUE_BYTES_MAX: usize = 16 * 1024;
+/// Keys that the cluster, or one node, may set: clients choose the names of broker keys. Well above what the tables have.
+pub const CONFIG_KEYS_MAX: usize = 256;
+/// Groups and subscriptions to client metrics that have configs: their configs stay until a client deletes them.
+pub const CONFIGURED_NAMES_MAX: usize = 10_000;
 /// Changed config keys that are remembered, for operators who ask what happened.
 pub const CONFIG_CHANGES_KEPT: usize = 256;
 /// Characters that are remembered of the values of such a key.
@@ -169,7 +173,7 @@ const _: () = assert!(
         + NODES_MAX * (LISTENERS_PER_NODE_MAX + 1) * 2 * (NAME_BYTES_MAX + 8)
         + RETIRED_NODES_KEPT * 32
         + DELETED_TOPICS_KEPT * (TOPIC_NAME_BYTES_MAX + 32)
-        + CONFIG_CHANGES_KEPT * (TOPIC_NAME_BYTES_MAX + 2 * 4 * CONFIG_CHANGE_CHARS + 128)
+        + CONFIG_CHANGES_KEPT * (GROUP_ID_BYTES_MAX + 2 * 4 * CONFIG_CHANGE_CHARS + 128)
         < SNAPSHOT_BYTES_MAX
 );
 const _: () = assert!(CURSOR_FACTS_MAX <= CURSOR_SETTLE_MAX);

@@ -44,7 +44,7 @@ pub use crate::peer::questions::{
     ConnectionReport, ConsumerGroup, GroupMember, GroupStanding, Member, PartitionLag, Quorum, Rebalanced,
 };
 pub use auto_create::{TokenBucket, random_topic_id};
-pub use configs::{NotSet, Setting, SettingChanged, SettingsChange, kept};
+pub use configs::{ConfigIntake, NotSet, Setting, SettingChanged, SettingsChange, unknown_setting};
 pub use connections::{Connected, Registered};
 pub use error::{Error, Leader};
 pub use features::{FeatureChange, FeatureReport};

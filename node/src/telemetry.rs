@@ -1,7 +1,10 @@
 //! Log lines of the process: for people or one JSON object a line, on standard error.
 //! Invariant: set up once, by a command, never by `run`: the simulation has its own subscriber.
 
+pub mod levels;
+
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::prelude::*;
 
 use crate::config::units::LogFormat;
 
@@ -10,11 +13,12 @@ pub fn start(format: LogFormat, level: &str) {
     let filter = EnvFilter::try_from_default_env()
         .or_else(|_| EnvFilter::try_new(level))
         .unwrap_or_else(|_| EnvFilter::new("info"));
-    let lines = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_target(true);
-    let started = match format {
-        LogFormat::Human => lines.with_ansi(std::io::IsTerminal::is_terminal(&std::io::stderr())).try_init(),
-        LogFormat::Json => lines.json().flatten_event(true).with_current_span(true).with_span_list(false).try_init(),
+    let lines = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_target(true);
+    let lines = match format {
+        LogFormat::Human => lines.with_ansi(std::io::IsTerminal::is_terminal(&std::io::stderr())).boxed(),
+        LogFormat::Json => lines.json().flatten_event(true).with_current_span(true).with_span_list(false).boxed(),
     };
+    let started = tracing_subscriber::registry().with(levels::adjustable(filter)).with(lines).try_init();
     if let Err(error) = started {
         tracing::debug!(%error, "logging was already set up");
     }

@@ -67,6 +67,10 @@ check_configs() {
   ! grep -q 'cleanup.policy\|retention.ms' "$work/out" || echo "a deleted config is there: $(cat "$work/out")"
   configs --describe --entity-type brokers --entity-name 1 --all && says 'node.id=1 ' 'message.max.bytes='
   refused 'Unknown topic config name: nonsense' configs --alter --entity-type topics --entity-name "$name" --add-config nonsense=1
+  configs --alter --entity-type groups --entity-name "$name-configs" --add-config consumer.session.timeout.ms=50000
+  configs --describe --entity-type groups --entity-name "$name-configs" && says 'consumer.session.timeout.ms=50000 '
+  configs --alter --entity-type broker-loggers --entity-name 1 --add-config node.admin=DEBUG
+  configs --describe --entity-type broker-loggers --entity-name 1 && says 'node.admin=DEBUG '
 }
 
 check_groups() {

@@ -26,7 +26,7 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("actors", &["seams", "config", "metrics", "router", "peer"]),
     ("broker", &["seams", "config", "metrics", "router", "peer", "actors"]),
     ("listening", &["seams", "metrics", "broker"]),
-    ("kafka", &["seams", "config", "metrics", "broker", "listening"]),
+    ("kafka", &["seams", "config", "metrics", "telemetry", "broker", "listening"]),
     ("amqp", &["seams", "config", "metrics", "broker", "listening"]),
     ("admin", &["seams", "config", "metrics", "broker"]),
     ("bench", &["seams", "config", "cli"]),

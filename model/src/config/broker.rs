@@ -1,28 +1,16 @@
 //! The table of broker config keys: the defaults of the topic keys, and what Kafka's tools look for.
 //! In order of name. Keys of a node's own config file are read-only here; the node supplies their values.
 
-use super::Key;
 use super::Kind::{Boolean, Double, Int, List, Long, String};
-use super::Rule::{Any, Fraction, OneOf, Range};
+use super::Rule::{Any, Fraction, OneOf, Range, UpTo};
 use super::Support::{Honoured, Kept, Only, ReadOnly};
-use super::{Kind, Rule, Support};
+use super::{Key, Kind, Rule, key};
 
 const MAX32: i64 = i32::MAX as i64;
 const LATER_TIERED: &str = "tiered storage is not implemented yet.";
 const NO_SEGMENTS: &str = "the log is not kept in segment files.";
 const ALWAYS_SYNCED: &str = "every record is synced on a majority before it is acknowledged.";
 const LEVEL: &str = "the producer's compression is kept as it is.";
-
-const fn key(
-    name: &'static str,
-    kind: Kind,
-    default: &'static str,
-    rule: Rule,
-    support: Support,
-    doc: &'static str,
-) -> Key {
-    Key { name, kind, default: Some(default), rule, support, broker_name: "", doc }
-}
 
 const fn unset(name: &'static str, kind: Kind, doc: &'static str) -> Key {
     Key { name, kind, default: None, rule: Any, support: ReadOnly, broker_name: "", doc }
@@ -34,7 +22,7 @@ const MIGRATIONS: &[&str] = &["bidirectional", "upgrade", "downgrade", "disabled
 const POSITIVE: Rule = Range(1, MAX32);
 const POSITIVE_LONG: Rule = Range(1, i64::MAX);
 
-/// Every broker config key.
+/// The broker keys of every storage level. A key that is added here changes what older entries of the controller do.
 #[rustfmt::skip]
 pub const BROKER_KEYS: &[Key] = &[
     unset("advertised.listeners", String, "Addresses that clients are told."),
@@ -42,7 +30,7 @@ pub const BROKER_KEYS: &[Key] = &[
     unset("broker.rack", String, "Rack of the node; replicas of a partition are spread over racks."),
     key("compression.gzip.level", Int, "-1", Range(-1, 9), Kept(LEVEL), "Level used when the broker compresses with gzip."),
     key("compression.lz4.level", Int, "9", Range(1, 17), Kept(LEVEL), "Level used when the broker compresses with lz4."),
-    key("compression.type", String, "producer", OneOf(CODECS), Only("producer", "batches stay as their producer compressed them, whatever codec is asked for."), "How batches are compressed in the log."),
+    key("compression.type", String, "producer", OneOf(CODECS), Kept("batches stay as their producer compressed them, and consumers read every codec."), "How batches are compressed in the log."),
     key("compression.zstd.level", Int, "3", Range(-131072, 22), Kept(LEVEL), "Level used when the broker compresses with zstd."),
     key("default.replication.factor", Int, "3", Range(1, 32767), Honoured, "Replicas of a topic made without a number, if there are so many nodes."),
     key("delete.topic.enable", Boolean, "true", Any, Honoured, "Whether topics may be deleted."),
@@ -92,9 +80,9 @@ pub const BROKER_KEYS: &[Key] = &[
     key("offsets.topic.num.partitions", Int, "8", POSITIVE, Honoured, "Coordinator shards; the first consumer group makes them, once and for all."),
     key("offsets.topic.replication.factor", Int, "3", Range(1, 32767), Honoured, "Replicas of the topic of committed offsets."),
     unset("process.roles", List, "Roles of the node: broker and controller."),
-    key("producer.id.expiration.ms", Int, "86400000", POSITIVE, Only("86400000", "the time is the same for all partitions."), "How long a silent producer's sequences are kept, ms."),
+    key("producer.id.expiration.ms", Int, "86400000", UpTo(86_400_000, "sequences are kept for a day, so a later retry could be written twice."), Kept("sequences are kept for a day."), "How long a silent producer's sequences are kept, ms."),
     key("replica.alter.log.dirs.io.max.bytes.per.second", Long, FOREVER, POSITIVE_LONG, Kept("a node has one log folder."), "Bytes a second moved between log folders."),
     unset("replica.lag.time.max.ms", Long, "A replica that was not at the end of its leader's log for so long is not in sync, ms."),
     key("transaction.max.timeout.ms", Int, "900000", POSITIVE, Kept("transactions are not implemented yet."), "Longest transaction a producer may ask for, ms."),
-    key("unclean.leader.election.enable", Boolean, "false", Any, Only("false", "a replica that lacks acknowledged records never becomes leader."), "Whether a replica that lacks records may become leader."),
+    key("unclean.leader.election.enable", Boolean, "false", Any, Kept("a replica that lacks acknowledged records never becomes leader."), "Whether a replica that lacks records may become leader."),
 ];

@@ -1,7 +1,10 @@
-//! AlterConfigs and IncrementalAlterConfigs (KIP-339) of topics, nodes and the cluster's defaults.
-//! Invariant: only values that `config` accepts enter the image; a resource changes wholly or not at all.
+//! AlterConfigs and IncrementalAlterConfigs (KIP-339) of topics, nodes, the cluster's defaults, groups and client metrics.
+//! Invariant: only values that `rules` accepts enter the image; a resource changes wholly or not at all.
+
+mod rules;
 
 use std::collections::BTreeSet;
+use std::fmt;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -23,6 +26,10 @@ pub enum ConfigResource {
     Cluster,
     /// One node.
     Node(NodeId),
+    /// A consumer group, which need not exist.
+    Group(String),
+    /// A subscription to client metrics (KIP-714), which exists while it has configs.
+    ClientMetrics(String),
 }
 
 /// The command: each resource has these values and no others afterwards.
@@ -121,12 +128,44 @@ fn invalid(message: impl Into<String>) -> Error {
 }
 
 impl ConfigResource {
-    pub(super) fn key(&self, name: &str) -> Result<&'static Key, Error> {
+    /// The key of this name in the tables for this kind of resource.
+    pub fn key(&self, name: &str) -> Option<&'static Key> {
         match self {
-            ConfigResource::Topic(_) => {
-                config::topic_key(name).ok_or_else(|| invalid(format!("Unknown topic config name: {name}")))
+            ConfigResource::Topic(_) => config::topic_key(name),
+            ConfigResource::Cluster | ConfigResource::Node(_) => config::broker_key(name),
+            ConfigResource::Group(_) => config::find(config::GROUP_KEYS, name),
+            ConfigResource::ClientMetrics(_) => config::find(config::CLIENT_METRICS_KEYS, name),
+        }
+    }
+
+    /// Whether the resource takes broker keys.
+    pub fn is_broker(&self) -> bool {
+        matches!(self, ConfigResource::Cluster | ConfigResource::Node(_))
+    }
+
+    /// Kafka's word for this kind of resource.
+    pub fn kind(&self) -> &'static str {
+        match self {
+            ConfigResource::Topic(_) => "topic",
+            ConfigResource::Cluster | ConfigResource::Node(_) => "broker",
+            ConfigResource::Group(_) => "group",
+            ConfigResource::ClientMetrics(_) => "client-metrics",
+        }
+    }
+
+    pub(super) fn needs_level3(&self) -> bool {
+        matches!(self, ConfigResource::Group(_) | ConfigResource::ClientMetrics(_))
+    }
+}
+
+impl fmt::Display for ConfigResource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            ConfigResource::Cluster => f.write_str("cluster"),
+            ConfigResource::Node(node) => write!(f, "node {node}"),
+            ConfigResource::Topic(name) | ConfigResource::Group(name) | ConfigResource::ClientMetrics(name) => {
+                write!(f, "{} {name}", self.kind())
             }
-            _ => config::broker_key(name).ok_or_else(|| invalid(format!("Unknown broker config name: {name}"))),
         }
     }
 }
@@ -154,7 +193,7 @@ impl Image {
     }
 
     fn step(&self, resource: &ConfigResource, op: &ConfigOp, configs: &mut Configs) -> Result<(), Error> {
-        let key = resource.key(&op.key)?;
+        let key = self.config_key(resource, &op.key)?;
         if op.kind == OpKind::Delete {
             configs.remove(&op.key);
             return Ok(());
@@ -182,7 +221,7 @@ impl Image {
 
     /// The value that a list has before it is appended to, when the resource itself sets none.
     pub(super) fn inherited(&self, resource: &ConfigResource, key: &Key) -> String {
-        let broker_name = if matches!(resource, ConfigResource::Topic(_)) { key.broker_name } else { key.name };
+        let broker_name = if resource.is_broker() { key.name } else { key.broker_name };
         match broker_name {
             "" => key.default.unwrap_or_default().to_owned(),
             name => self.broker_value(name, None).to_owned(),
@@ -202,18 +241,15 @@ impl Image {
             ConfigResource::Node(id) => {
                 Err(Error::new(Code::NodeNotRegistered, format!("No broker with id {id} found.")))
             }
+            ConfigResource::Group(_) | ConfigResource::ClientMetrics(_) => {
+                Ok(self.settings.named.get(resource).unwrap_or(&NONE))
+            }
         }
     }
 
     fn replace_configs(&mut self, resource: &ConfigResource, configs: Configs, now_ms: i64) -> Result<(), Error> {
-        let current = self.configs_of(resource)?;
-        for (name, value) in &configs {
-            let key = resource.key(name)?;
-            if current.get(name) != Some(value) {
-                key.check(value).map_err(invalid)?;
-            }
-        }
-        let current = current.clone();
+        let current = self.configs_of(resource)?.clone();
+        self.check_configs(resource, &current, &configs)?;
         self.remember_changes(resource, &current, &configs, now_ms);
         match resource {
             ConfigResource::Topic(name) => {
@@ -223,6 +259,14 @@ impl Image {
             }
             ConfigResource::Cluster => Arc::make_mut(&mut self.settings).cluster = configs,
             ConfigResource::Node(id) => drop(Arc::make_mut(&mut self.settings).nodes.insert(*id, configs)),
+            ConfigResource::Group(_) | ConfigResource::ClientMetrics(_) => {
+                let named = Arc::make_mut(&mut Arc::make_mut(&mut self.settings).named);
+                if configs.is_empty() {
+                    named.remove(resource);
+                } else {
+                    named.insert(resource.clone(), configs);
+                }
+            }
         }
         check!(self.configs_of(resource).is_ok(), TopicIndexesAgree, "{resource:?} vanished");
         Ok(())
@@ -234,9 +278,9 @@ impl Image {
         let changes = &mut Arc::make_mut(&mut self.settings).changes;
         let keys: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
         for name in keys.into_iter().filter(|name| before.get(*name) != after.get(*name)) {
-            let shown = |configs: &Configs| match resource.key(name) {
-                Ok(key) if key.is_sensitive() => configs.get(name).map(|_| "[hidden]".to_owned()),
-                _ => configs.get(name).map(|value| value.chars().take(limits::CONFIG_CHANGE_CHARS).collect()),
+            let shown = |configs: &Configs| match resource.key(name).is_none_or(Key::is_sensitive) {
+                true => configs.get(name).map(|_| config::HIDDEN.to_owned()),
+                false => configs.get(name).map(|value| value.chars().take(limits::CONFIG_CHANGE_CHARS).collect()),
             };
             let (before, after) = (shown(before), shown(after));
             let (resource, key) = (resource.clone(), name.clone());

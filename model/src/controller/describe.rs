@@ -1,11 +1,15 @@
 //! What a config value is, and where it comes from: Kafka's DescribeConfigs and every reader of a setting.
-//! Order of sources: topic, node, cluster default, the table's default; of a read-only key the node's config file.
+//! Order of sources: topic or group, node, cluster default, the table's default; of a read-only key the node's config file.
 //! Invariant: what is described is what is in force.
 
+use std::collections::BTreeSet;
+
 use crate::compaction;
-use crate::config::{self, BROKER_KEYS, Key, TOPIC_KEYS};
+use crate::config::{
+    self, BROKER_HINTS, BROKER_KEYS, CLIENT_METRICS_KEYS, GROUP_KEYS, Key, TOPIC_KEYS, UNKNOWN_BROKER_KEY,
+};
 use crate::controller::image::Configs;
-use crate::controller::{Image, Topic};
+use crate::controller::{ConfigResource, Image, Topic};
 use crate::ids::NodeId;
 use crate::retention::Rules;
 
@@ -23,13 +27,17 @@ pub enum Source {
     Static = 4,
     /// Nobody set it.
     Default = 5,
+    /// Set on the subscription to client metrics.
+    ClientMetrics = 7,
+    /// Set on the group.
+    Group = 8,
 }
 
 /// One value that stands behind another.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Synonym {
+pub struct Synonym<'a> {
     /// The key it is set by.
-    pub name: &'static str,
+    pub name: &'a str,
     /// The value; none if it must not be shown.
     pub value: Option<String>,
     /// Where it is set.
@@ -38,51 +46,78 @@ pub struct Synonym {
 
 /// One key of a resource.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Described {
-    /// Name, type, documentation.
+pub struct Described<'a> {
+    /// The name that the value is set by.
+    pub name: &'a str,
+    /// Type and documentation.
     pub key: &'static Key,
     /// The value in force; none if null or not to be shown.
     pub value: Option<String>,
     /// Where the value in force is set.
     pub source: Source,
     /// All values, the one in force first.
-    pub synonyms: Vec<Synonym>,
+    pub synonyms: Vec<Synonym<'a>>,
 }
 
 impl Image {
     /// Every key of a topic. `node` and `statics` are the answering node and its config file's values.
-    pub fn describe_topic(&self, topic: &Topic, node: Option<NodeId>, statics: &Configs) -> Vec<Described> {
-        let describe = |key: &'static Key| {
-            let mut synonyms = Vec::new();
-            push(&mut synonyms, key.name, topic.configs.get(key.name), Source::Topic, false);
-            let broker = config::broker_key(key.broker_name);
-            match broker {
-                Some(broker) => self.push_broker(&mut synonyms, broker, node, statics),
-                None => push(&mut synonyms, key.name, key.default, Source::Default, false),
-            }
-            described(key, synonyms)
-        };
+    pub fn describe_topic(&self, topic: &Topic, node: Option<NodeId>, statics: &Configs) -> Vec<Described<'static>> {
+        let describe =
+            |key: &'static Key| self.describe_own(key, topic.configs.get(key.name), Source::Topic, node, statics);
         TOPIC_KEYS.iter().map(describe).collect()
     }
 
-    /// Every broker key; of the cluster's defaults without a `node`.
-    pub fn describe_broker(&self, node: Option<NodeId>, statics: &Configs) -> Vec<Described> {
-        let describe = |key: &'static Key| {
-            let mut synonyms = Vec::new();
-            self.push_broker(&mut synonyms, key, node, statics);
-            described(key, synonyms)
+    /// Every key of a group, or of a subscription to client metrics.
+    pub fn describe_named(&self, resource: &ConfigResource, node: Option<NodeId>) -> Vec<Described<'static>> {
+        let (keys, source) = match resource {
+            ConfigResource::Group(_) => (GROUP_KEYS, Source::Group),
+            _ => (CLIENT_METRICS_KEYS, Source::ClientMetrics),
         };
-        BROKER_KEYS.iter().map(describe).collect()
+        let own = |key: &Key| self.settings.named.get(resource)?.get(key.name);
+        keys.iter().map(|key| self.describe_own(key, own(key), source, node, &Configs::new())).collect()
     }
 
-    fn push_broker(&self, to: &mut Vec<Synonym>, key: &'static Key, node: Option<NodeId>, statics: &Configs) {
+    /// A key that the resource may set to its `own` value, and else inherits.
+    fn describe_own(
+        &self,
+        key: &'static Key,
+        own: Option<&String>,
+        source: Source,
+        node: Option<NodeId>,
+        statics: &Configs,
+    ) -> Described<'static> {
+        let mut synonyms = Vec::new();
+        push(&mut synonyms, key.name, own, source, false);
+        match key.broker_name {
+            "" => push(&mut synonyms, key.name, key.default, Source::Default, false),
+            name => synonyms.extend(self.describe_broker_key(name, node, statics).synonyms),
+        }
+        described(key.name, key, synonyms)
+    }
+
+    /// Every broker key that a table has or that is set, by name; of the cluster's defaults without a `node`.
+    pub fn describe_broker(&self, node: Option<NodeId>, statics: &Configs) -> Vec<Described<'_>> {
+        let mut names: BTreeSet<&str> = BROKER_KEYS.iter().chain(BROKER_HINTS).map(|key| key.name).collect();
+        names.extend(self.settings.cluster.keys().map(String::as_str));
+        for (id, configs) in &self.settings.nodes {
+            if node.is_none_or(|node| node == *id) {
+                names.extend(configs.keys().map(String::as_str));
+            }
+        }
+        names.into_iter().map(|name| self.describe_broker_key(name, node, statics)).collect()
+    }
+
+    fn describe_broker_key<'a>(&self, name: &'a str, node: Option<NodeId>, statics: &Configs) -> Described<'a> {
+        let key = config::broker_key(name).unwrap_or(&UNKNOWN_BROKER_KEY);
         let hidden = key.is_sensitive();
-        let of_node = node.and_then(|node| self.settings.nodes.get(&node)).and_then(|configs| configs.get(key.name));
-        push(to, key.name, of_node, Source::Node, hidden);
-        push(to, key.name, self.settings.cluster.get(key.name), Source::Cluster, hidden);
-        let from_file = statics.get(key.name).filter(|_| key.is_read_only());
-        push(to, key.name, from_file, Source::Static, hidden);
-        push(to, key.name, key.default, Source::Default, hidden);
+        let mut synonyms = Vec::new();
+        let of_node = node.and_then(|node| self.settings.nodes.get(&node)).and_then(|configs| configs.get(name));
+        push(&mut synonyms, name, of_node, Source::Node, hidden);
+        push(&mut synonyms, name, self.settings.cluster.get(name), Source::Cluster, hidden);
+        let from_file = statics.get(name).filter(|_| key.is_read_only());
+        push(&mut synonyms, name, from_file, Source::Static, hidden);
+        push(&mut synonyms, name, key.default, Source::Default, hidden);
+        described(name, key, synonyms)
     }
 
     /// The value of a broker key on `node`, or for the whole cluster; empty where Kafka has null.
@@ -97,7 +132,19 @@ impl Image {
         if let Some(value) = topic.configs.get(name) {
             return value;
         }
-        match config::topic_key(name) {
+        self.default_value(config::topic_key(name), node)
+    }
+
+    /// The value of a group key on `node`; empty for a key that does not exist.
+    pub fn group_value(&self, group: &str, name: &str, node: Option<NodeId>) -> &str {
+        let group = ConfigResource::Group(group.to_owned());
+        let own = self.settings.named.get(&group).and_then(|configs| configs.get(name));
+        own.map_or_else(|| self.default_value(group.key(name), node), String::as_str)
+    }
+
+    /// The value of a key for a topic or group that does not set it.
+    pub(super) fn default_value(&self, key: Option<&Key>, node: Option<NodeId>) -> &str {
+        match key {
             Some(key) if !key.broker_name.is_empty() => self.broker_value(key.broker_name, node),
             Some(key) => key.default.unwrap_or_default(),
             None => "",
@@ -145,14 +192,14 @@ impl Image {
     }
 }
 
-fn push(to: &mut Vec<Synonym>, name: &'static str, value: Option<impl Into<String>>, source: Source, hidden: bool) {
+fn push<'a>(to: &mut Vec<Synonym<'a>>, name: &'a str, value: Option<impl Into<String>>, source: Source, hidden: bool) {
     if let Some(value) = value {
         to.push(Synonym { name, value: (!hidden).then(|| value.into()), source });
     }
 }
 
-fn described(key: &'static Key, synonyms: Vec<Synonym>) -> Described {
+fn described<'a>(name: &'a str, key: &'static Key, synonyms: Vec<Synonym<'a>>) -> Described<'a> {
     let value = synonyms.first().and_then(|first| first.value.clone());
     let source = synonyms.first().map_or(Source::Default, |first| first.source);
-    Described { key, value, source, synonyms }
+    Described { name, key, value, source, synonyms }
 }

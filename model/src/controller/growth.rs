@@ -156,10 +156,13 @@ impl Image {
         self.entry_growth(&change.resource) + change.ops.iter().map(grows).sum::<usize>()
     }
 
-    /// A node that sets anything itself has an entry.
+    /// A node, a group or a subscription that sets anything has an entry.
     fn entry_growth(&self, resource: &ConfigResource) -> usize {
         match resource {
             ConfigResource::Node(node) if !self.settings.nodes.contains_key(node) => 2 * stored(node),
+            _ if resource.needs_level3() && !self.settings.named.contains_key(resource) => {
+                FRAME_BYTES + stored(resource)
+            }
             _ => 0,
         }
     }

@@ -23,7 +23,13 @@ pub struct Level3 {
 impl Command {
     /// Whether builds below level 3 cannot decode the command, or would apply it with another result.
     pub fn needs_level3(&self) -> bool {
-        false
+        match self {
+            Command::AlterConfigs(alter) => alter.changes.iter().any(|(resource, _)| resource.needs_level3()),
+            Command::IncrementalAlterConfigs(alter) => {
+                alter.changes.iter().any(|change| change.resource.needs_level3())
+            }
+            _ => false,
+        }
     }
 
     /// What the proposer is told of such a command while the cluster stores at a lower level.

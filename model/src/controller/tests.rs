@@ -1,5 +1,6 @@
 //! The controller machine under random commands, and its rules one by one.
 
+mod configs;
 mod settings;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -6,11 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::check;
-use crate::config;
 use crate::controller::image::Configs;
 use crate::controller::internal::refuse_change;
 use crate::controller::placement::{Loads, Terms};
-use crate::controller::{Code, Error, Image, Partition, Topic};
+use crate::controller::{Code, ConfigResource, Error, Image, Partition, Topic};
 use crate::ids::{GroupId, NodeId, TopicId};
 use crate::limits;
 use crate::planted::{self, Bug};
@@ -180,7 +179,7 @@ impl Image {
         if self.topics.len() >= limits::TOPICS_MAX {
             return Err(Error::new(Code::PolicyViolation, format!("the cluster has {} topics", limits::TOPICS_MAX)));
         }
-        check_topic_configs(&new.configs)
+        self.check_configs(&ConfigResource::Topic(new.name.clone()), &Configs::new(), &new.configs)
     }
 
     fn place_topic(&self, new: &NewTopic, creation: &mut Creation) -> Result<Vec<Vec<NodeId>>, Error> {
@@ -273,16 +272,6 @@ pub(super) fn check_partition_count(count: i32) -> Result<(), Error> {
     if count > limits::PARTITIONS_PER_TOPIC_MAX {
         let message = format!("{count} partitions are more than {}", limits::PARTITIONS_PER_TOPIC_MAX);
         return Err(Error::new(Code::InvalidPartitions, message));
-    }
-    Ok(())
-}
-
-pub(super) fn check_topic_configs(configs: &Configs) -> Result<(), Error> {
-    for (name, value) in configs {
-        let Some(key) = config::topic_key(name) else {
-            return Err(Error::new(Code::InvalidConfig, format!("Unknown topic config name: {name}")));
-        };
-        key.check(value).map_err(|why| Error::new(Code::InvalidConfig, why))?;
     }
     Ok(())
 }

@@ -1,5 +1,7 @@
 //! The cluster's own settings: what each broker key is, who set it, and the changes that were made, for operators.
 //! Kafka's config APIs describe and change the same.
+mod intake;
+
 use std::collections::BTreeMap;
 
 use model::controller::image::Configs;
@@ -12,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{Broker, Error};
+pub use intake::{ConfigIntake, unknown_setting};
 
 /// One setting of the cluster.
 #[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
@@ -28,6 +31,9 @@ pub struct Setting {
     pub nodes: BTreeMap<u32, String>,
     /// It stands in the config file of each node and cannot be changed here.
     pub read_only: bool,
+    /// The value is kept and shown, and has no effect; the documentation says why.
+    #[serde(default)]
+    pub hint: bool,
     /// What it does.
     pub documentation: String,
 }
@@ -51,7 +57,7 @@ pub struct SettingsChange {
 pub struct SettingChanged {
     /// When, milliseconds since 1970.
     pub at_ms: i64,
-    /// `cluster`, `node N` or `topic NAME`.
+    /// `cluster`, `node N`, `topic NAME`, `group NAME` or `client-metrics NAME`.
     pub of: String,
     /// The key.
     pub key: String,
@@ -70,22 +76,6 @@ pub enum NotSet {
     Broker(Error),
 }
 
-/// A config as a client sets it, in the words that the image keeps.
-///
-/// # Errors
-/// The value cannot work on a node that takes requests of `request_bytes_max`.
-pub fn kept(key: &str, value: &str, request_bytes_max: usize) -> Result<(String, String), controller::Error> {
-    let limits_batches = matches!(key, "max.message.bytes" | "message.max.bytes");
-    if limits_batches && value.parse::<usize>().is_ok_and(|bytes| bytes > request_bytes_max) {
-        let message = format!(
-            "Invalid value {value} for configuration {key}: no larger batch can come than a request, which has {request_bytes_max} bytes at \
-             most (limits.request_bytes_max in the node's config file)"
-        );
-        return Err(controller::Error { code: Code::InvalidConfig, message });
-    }
-    Ok((config::kept_name(key).to_owned(), config::kept_value(key, value).to_owned()))
-}
-
 impl Broker {
     /// Every broker key, by name.
     pub fn settings(&self) -> Vec<Setting> {
@@ -97,13 +87,14 @@ impl Broker {
         };
         described
             .into_iter()
-            .map(|Described { key, value, source, .. }| Setting {
-                key: config::kafka_name(key.name).to_owned(),
+            .map(|Described { name, key, value, source, .. }| Setting {
+                key: config::kafka_name(name).to_owned(),
                 value,
                 default: key.default.map(str::to_owned),
                 set: source == Source::Cluster,
-                nodes: of_nodes(key.name),
+                nodes: of_nodes(name),
                 read_only: key.is_read_only(),
+                hint: key.is_hint(),
                 documentation: key.documentation(),
             })
             .collect()
@@ -113,11 +104,7 @@ impl Broker {
     pub fn settings_changes(&self) -> Vec<SettingChanged> {
         let told = |change: &controller::ConfigChange| SettingChanged {
             at_ms: change.at_ms,
-            of: match &change.resource {
-                ConfigResource::Cluster => "cluster".to_owned(),
-                ConfigResource::Node(node) => format!("node {node}"),
-                ConfigResource::Topic(name) => format!("topic {name}"),
-            },
+            of: change.resource.to_string(),
             key: change.key.clone(),
             before: change.before.clone(),
             after: change.after.clone(),
@@ -135,16 +122,20 @@ impl Broker {
             return Err(NotSet::Refused(controller::Error { code: Code::InvalidRequest, message }));
         }
         let resource = change.node.map_or(ConfigResource::Cluster, |node| ConfigResource::Node(NodeId(node)));
-        let request_bytes_max = self.0.config.limits.request_bytes_max;
-        let set = |(key, value): (&String, &String)| {
-            let (key, value) = kept(key, value, request_bytes_max)?;
-            Ok(ConfigOp { key, kind: OpKind::Set, value: Some(value) })
-        };
-        let unset =
-            |key: &String| Ok(ConfigOp { key: config::kept_name(key).to_owned(), kind: OpKind::Delete, value: None });
-        let ops = change.set.iter().map(set).chain(change.unset.iter().map(unset));
-        let ops: Vec<_> = ops.collect::<Result<_, _>>().map_err(NotSet::Refused)?;
+        let intake = self.config_intake().await;
         let before = self.image().configs_of(&resource).map_err(NotSet::Refused)?.clone();
+        let set = change.set.into_iter().map(|(key, value)| ConfigOp { key, kind: OpKind::Set, value: Some(value) });
+        let unset = change.unset.into_iter().map(|key| ConfigOp { key, kind: OpKind::Delete, value: None });
+        let mut ops = Vec::new();
+        for op in set.chain(unset) {
+            let op = intake.op(&resource, op).map_err(NotSet::Refused)?;
+            // Kafka's protocol takes any name. A name that a person types and no table has is a typo.
+            if resource.key(&op.key).is_none() && !before.contains_key(&op.key) {
+                let message = unknown_setting(&op.key);
+                return Err(NotSet::Refused(controller::Error { code: Code::InvalidConfig, message }));
+            }
+            ops.push(op);
+        }
         let changed: Vec<_> = ops.iter().filter(|op| before.get(&op.key) != op.value.as_ref()).cloned().collect();
         let changes = vec![IncrementalChange { resource: resource.clone(), ops }];
         let command = IncrementalAlterConfigs { changes, validate_only: change.dry_run };
@@ -153,37 +144,14 @@ impl Broker {
             Outcome::Each(mut each) if each.len() == 1 => each.remove(0).map_err(NotSet::Refused)?,
             other => return Err(NotSet::Broker(Error::Unavailable(format!("unexpected outcome {other:?}")))),
         }
-        let of = change.node.map_or_else(|| "cluster".to_owned(), |node| format!("node {node}"));
         let at_ms = self.0.clock.wall_ms();
         let told = |op: ConfigOp| SettingChanged {
             at_ms,
-            of: of.clone(),
+            of: resource.to_string(),
             before: before.get(&op.key).cloned(),
             key: op.key,
             after: op.value,
         };
         Ok(changed.into_iter().map(told).collect())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn what_cannot_work_is_refused_in_words() {
-        let words = kept("max.message.bytes", "1001", 1_000).unwrap_err().to_string();
-        assert!(words.contains("1001") && words.contains("limits.request_bytes_max"), "{words}");
-        assert!(kept("message.max.bytes", "2147483647", 1_000).is_err());
-        let same = |key: &str, value: &str| (key.to_owned(), value.to_owned());
-        assert_eq!(kept("max.message.bytes", "1000", 1_000), Ok(same("max.message.bytes", "1000")));
-        assert_eq!(
-            kept("max.message.bytes", "many", 1_000),
-            Ok(same("max.message.bytes", "many")),
-            "the controller says why not"
-        );
-        assert_eq!(kept("retention.ms", "1001", 1_000), Ok(same("retention.ms", "1001")));
-        assert_eq!(kept("compression.type", "lz4", 1_000), Ok(same("compression.type", "producer")));
-        assert_eq!(kept("offset.metadata.max.bytes", "8", 1_000), Ok(same("offsets.metadata.max.bytes", "8")));
     }
 }

@@ -174,14 +174,14 @@ async fn topics_grow_and_never_shrink() {
     assert_eq!(produced(&client.call(9, &produce("t", 2, batch(&["a"]))).await).error_code, 0);
 }
 
-async fn describe(client: &mut Client, resource_type: i8, name: &str) -> DescribeConfigsResult {
+pub async fn describe(client: &mut Client, resource_type: i8, name: &str) -> DescribeConfigsResult {
     let resource =
         DescribeConfigsResource { resource_type, resource_name: name.to_owned().into(), ..Default::default() };
     let request = DescribeConfigsRequest { resources: vec![resource], include_synonyms: true, ..Default::default() };
     client.call(4, &request).await.results.remove(0)
 }
 
-fn value(result: &DescribeConfigsResult, key: &str) -> (Option<String>, i8) {
+pub fn value(result: &DescribeConfigsResult, key: &str) -> (Option<String>, i8) {
     let config = result.configs.iter().find(|config| config.name.as_str() == key).expect("every key is told");
     (config.value.as_ref().map(ToString::to_string), config.config_source)
 }

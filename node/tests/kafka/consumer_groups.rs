@@ -16,7 +16,7 @@ use wire::kafka::messages::{
 use wire::kafka::{ErrorCode, Str, Uuid};
 
 use crate::client::Client;
-use crate::node::{Node, coordinated, set_cluster_config, start, until};
+use crate::node::{Node, coordinated, set_cluster_config, set_config, start, until};
 
 const GROUP: Str = Str::from_static("g");
 
@@ -226,6 +226,29 @@ async fn old_epochs_are_fenced_and_commit_nothing() {
         (described.groups[0].members.len() == 1).then_some(())
     })
     .await;
+}
+
+#[tokio::test]
+async fn the_configs_of_a_group_hold_from_the_next_heartbeat_and_after_a_restart() {
+    let (mut node, _, mut client) = ready().await;
+    set_cluster_config(&mut client, &[("group.consumer.session.timeout.ms", "3600000")]).await;
+    for restarts in [false, true] {
+        set_config(&mut client, (32, "g"), &[("consumer.session.timeout.ms", "3600000")]).await;
+        let mut member = Member::named("a");
+        member.hears(&client.call(1, &member.joins(&["t"])).await);
+        let short = [("consumer.session.timeout.ms", "300"), ("consumer.heartbeat.interval.ms", "100")];
+        set_config(&mut client, (32, "g"), &short).await;
+        if restarts {
+            node = node.restart(|_| {}).await;
+        } else {
+            assert_eq!(client.call(1, &member.beats(false)).await.heartbeat_interval_ms, 100);
+        }
+        until("the end of the session", || async {
+            let request = ConsumerGroupDescribeRequest { group_ids: vec![GROUP], ..Default::default() };
+            (node.client().await.call(1, &request).await.groups[0].group_state.as_str() == "Empty").then_some(())
+        })
+        .await;
+    }
 }
 
 #[tokio::test]

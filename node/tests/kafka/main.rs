@@ -2,6 +2,7 @@
 mod admin;
 mod client;
 mod compact;
+mod configs;
 mod consumer_groups;
 mod elect;
 mod every_version;

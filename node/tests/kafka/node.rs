@@ -168,8 +168,18 @@ pub async fn set_cluster_config(client: &mut Client, values: &[(&str, &str)]) {
     set_config(client, (4, ""), values).await;
 }
 
-/// The same of a resource of this type and name: 2 is a topic, 4 the cluster.
+/// The same of a resource of this type and name: 2 is a topic, 4 the cluster, 32 a group.
 pub async fn set_config(client: &mut Client, (resource_type, name): (i8, &str), values: &[(&str, &str)]) {
+    assert_eq!(try_config(client, resource_type, name, values).await, Ok(()));
+}
+
+/// The same, where the node may refuse: gives the code and the words.
+pub async fn try_config(
+    client: &mut Client,
+    resource_type: i8,
+    name: &str,
+    values: &[(&str, &str)],
+) -> Result<(), String> {
     use wire::kafka::messages::incremental_alter_configs::{AlterConfigsResource, AlterableConfig};
     let config = |(name, value): &(&str, &str)| AlterableConfig {
         name: (*name).to_owned().into(),
@@ -181,7 +191,11 @@ pub async fn set_config(client: &mut Client, (resource_type, name): (i8, &str), 
     let resource = AlterConfigsResource { resource_type, resource_name, configs, ..Default::default() };
     let request =
         wire::kafka::messages::IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
-    assert_eq!(client.call(1, &request).await.responses[0].error_code, 0);
+    let answer = client.call(1, &request).await.responses.remove(0);
+    match answer.error_code {
+        0 => Ok(()),
+        code => Err(format!("{code}: {}", answer.error_message.unwrap_or_default())),
+    }
 }
 
 /// A client of a node that has found this group's coordinator; a group does not wait there for its first members.

@@ -175,6 +175,8 @@ fn parts_of_configs() {
             Topic: ConfigResource::Topic("orders".to_owned());
             Cluster: ConfigResource::Cluster;
             Node: ConfigResource::Node(NodeId(300));
+            Group: ConfigResource::Group("billing".to_owned());
+            ClientMetrics: ConfigResource::ClientMetrics("all".to_owned());
         });
         variants!(golden, OpKind {
             Set: OpKind::Set;

@@ -27,7 +27,7 @@ impl Coordinator {
         match unchanged {
             Some(answer) => {
                 if answer.is_ok() {
-                    self.touch(&who);
+                    self.renew_session(&who);
                 }
                 let _gone = told.send(answer.map(|beaten| (who.member, beaten)).map_err(Denied::from));
             }
@@ -37,6 +37,16 @@ impl Coordinator {
                 self.session(&who).into_iter().for_each(|session| session.beats = true);
                 self.queue.push_back((Command::Beat(beat), After::Beat(who, told, looked_up_in)));
             }
+        }
+    }
+
+    /// A changed session timeout holds from a member's next heartbeat, whose answer tells the member the matching interval.
+    fn renew_session(&mut self, who: &Who) {
+        let timeout = self.session_timeout(&who.group);
+        if self.session(who).is_some_and(|session| session.timeout != timeout && !session.beats) {
+            self.set_session(&who.group, &who.member, timeout, Instant::now());
+        } else {
+            self.touch(who);
         }
     }
 
@@ -101,7 +111,7 @@ impl Coordinator {
                 .flatten()
                 .is_some();
         if is_member {
-            let timeout = milliseconds(self.number("group.consumer.session.timeout.ms"));
+            let timeout = self.session_timeout(&who.group);
             self.set_session(&who.group, &who.member, timeout, now);
         }
         let _gone = told.send(beaten.map(|beaten| (who.member, beaten)).map_err(Denied::from));

@@ -1,7 +1,7 @@
 //! Time in a coordinator: sessions, phases of a rebalance, the retention of offsets. What is over is proposed, never done here.
 use std::time::Duration;
 
-use model::coordinator::{Classic, Command, ConsumerMember, Group, Kind, Phase, Retention, Turn as Ends, Who};
+use model::coordinator::{Classic, Command, Group, Kind, Phase, Retention, Turn as Ends, Who};
 use model::tally::Tally;
 use tokio::time::Instant;
 
@@ -48,24 +48,31 @@ impl Coordinator {
         image.broker_value(key, Some(self.context.node)).parse().unwrap_or(0)
     }
 
+    /// The session of a group's members that speak the consumer protocol.
+    pub(super) fn session_timeout(&self, group: &str) -> Duration {
+        let image = self.context.image.borrow();
+        milliseconds(
+            image.group_value(group, "consumer.session.timeout.ms", Some(self.context.node)).parse().unwrap_or(0),
+        )
+    }
+
     /// Begins with full sessions and phases, and holds the shard to this node's settings.
     pub(super) fn take_over(&mut self, now: Instant) {
-        let consumer_ms = i32::try_from(self.number("group.consumer.session.timeout.ms")).unwrap_or(i32::MAX);
-        let of = |group: &Group| -> Vec<(String, i32)> {
+        let of = |group: &Group| -> Vec<(String, Option<i32>)> {
             match &group.kind {
                 Kind::Classic(classic) => {
-                    classic.members.iter().map(|(id, member)| (id.clone(), member.session_timeout_ms)).collect()
+                    classic.members.iter().map(|(id, member)| (id.clone(), Some(member.session_timeout_ms))).collect()
                 }
                 Kind::Consumer(consumer) => {
-                    let timeout = |member: &ConsumerMember| member.session_timeout_ms().unwrap_or(consumer_ms);
-                    consumer.members.iter().map(|(id, member)| (id.clone(), timeout(member))).collect()
+                    consumer.members.iter().map(|(id, member)| (id.clone(), member.session_timeout_ms())).collect()
                 }
             }
         };
         let all = self.read(|machine| machine.groups().map(|(id, group)| (id.clone(), of(group))).collect::<Vec<_>>());
         for (group, members) in all.unwrap_or_default() {
             for (member, timeout_ms) in members {
-                self.set_session(&group, &member, milliseconds(timeout_ms.into()), now);
+                let timeout = timeout_ms.map_or_else(|| self.session_timeout(&group), |ms| milliseconds(ms.into()));
+                self.set_session(&group, &member, timeout, now);
             }
             self.look(&group, false, now);
         }

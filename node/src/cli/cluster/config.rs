@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use anyhow::bail;
 use clap::{Args, Subcommand};
 
-use crate::broker::{Setting, SettingChanged, SettingsChange};
+use crate::broker::{Setting, SettingChanged, SettingsChange, unknown_setting};
 use crate::cli::output::{Format, print, table, time};
 use crate::cli::{get, post};
 
@@ -59,12 +59,18 @@ fn assignment(text: &str) -> Result<(String, String), String> {
 /// Runs it.
 pub async fn run(address: &str, verb: Verb, format: Format) -> anyhow::Result<ExitCode> {
     match verb {
-        Verb::Get { key: None } => print(format, &settings(address).await?, |all| show(all))?,
+        Verb::Get { key: None } => {
+            let mut all = settings(address).await?;
+            all.retain(|setting| {
+                !setting.hint || setting.default.is_some() || setting.set || !setting.nodes.is_empty()
+            });
+            print(format, &all, |all| show(all))?;
+        }
         Verb::Get { key: Some(key) } => match settings(address).await?.into_iter().find(|setting| setting.key == key) {
             Some(found) => print(format, &found, |found| {
                 show(std::slice::from_ref(found)) + &format!("{}\n", found.documentation)
             })?,
-            None => bail!("there is no setting \"{key}\""),
+            None => bail!(unknown_setting(&key)),
         },
         Verb::Set { settings, how } => {
             let set = settings.into_iter().collect();
@@ -94,6 +100,11 @@ async fn settings(address: &str) -> anyhow::Result<Vec<Setting>> {
 
 async fn change(address: &str, change: SettingsChange, format: Format) -> anyhow::Result<()> {
     let changed: Vec<SettingChanged> = post(address, "/v1/configs", &serde_json::to_value(&change)?).await?.json()?;
+    for setting in settings(address).await.unwrap_or_default() {
+        if setting.hint && change.set.contains_key(&setting.key) {
+            eprintln!("note: {}: {}", setting.key, setting.documentation);
+        }
+    }
     print(format, &changed, |changed| {
         let verdict = if change.dry_run { "nothing was changed; this would be:\n" } else { "" };
         if changed.is_empty() { "nothing to change\n".to_owned() } else { verdict.to_owned() + &history(changed) }

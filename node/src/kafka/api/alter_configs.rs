@@ -5,7 +5,9 @@ use wire::kafka::ErrorCode;
 use wire::kafka::messages::alter_configs::{AlterConfigsResource, AlterConfigsResourceResponse, AlterableConfig};
 use wire::kafka::messages::{AlterConfigsRequest, AlterConfigsResponse};
 
-use super::configs::{Asked, alter, kept};
+use super::configs::{Asked, alter};
+use super::control;
+use crate::broker::ConfigIntake;
 use crate::kafka::Call;
 use crate::kafka::errors::Refusal;
 
@@ -14,7 +16,8 @@ pub(in crate::kafka) async fn answer(call: Call, request: AlterConfigsRequest) -
     let validate_only = request.validate_only;
     let command = |changes| Command::AlterConfigs(AlterConfigs { changes, validate_only });
     let asked = request.resources.into_iter().map(asked).collect();
-    let change = |resource, configs| change(&call, resource, configs);
+    let intake = call.broker().config_intake().await;
+    let change = |resource, configs| change(intake, resource, configs);
     let responses =
         alter(&call, asked, change, command).await.into_iter().map(|(resource_type, resource_name, refusal)| {
             AlterConfigsResourceResponse {
@@ -33,17 +36,22 @@ fn asked(resource: AlterConfigsResource) -> Asked<Vec<AlterableConfig>> {
 }
 
 fn change(
-    call: &Call,
+    intake: ConfigIntake,
     resource: ConfigResource,
     asked: Vec<AlterableConfig>,
 ) -> Result<(ConfigResource, Configs), Refusal> {
-    Ok((resource, asked.into_iter().map(|config| value(call, config)).collect::<Result<_, _>>()?))
+    let configs = asked.into_iter().map(|config| entry(intake, &resource, config)).collect::<Result<_, _>>()?;
+    Ok((resource, configs))
 }
 
-fn value(call: &Call, config: AlterableConfig) -> Result<(String, String), Refusal> {
+fn entry(
+    intake: ConfigIntake,
+    resource: &ConfigResource,
+    config: AlterableConfig,
+) -> Result<(String, String), Refusal> {
     let key = config.name.as_str();
     match config.value {
-        Some(value) => kept(call, key, value.as_str()),
+        Some(value) => intake.entry(resource, key, value.as_str()).map_err(control::refusal),
         None => Err(Refusal::new(ErrorCode::InvalidRequest, format!("Null value not supported for : {key}"))),
     }
 }

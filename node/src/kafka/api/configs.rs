@@ -5,7 +5,6 @@ use model::controller::{Command, ConfigResource, Outcome};
 use wire::kafka::{ErrorCode, Str};
 
 use super::control::{self, PATIENCE, refuse_twice};
-use crate::broker;
 use crate::config::Config;
 use crate::kafka::Call;
 use crate::kafka::errors::Refusal;
@@ -34,18 +33,12 @@ pub(super) fn resource(kind: i8, name: &str) -> Result<ConfigResource, Refusal> 
                 Err(Refusal::new(ErrorCode::InvalidRequest, words))
             }
         },
-        BROKER_LOGGER => refuse("Log levels are set by log.level in the node's config file."),
-        CLIENT_METRICS => refuse("Client metrics are not collected."),
-        GROUP => refuse(
-            "A group has no configs of its own: those of the brokers that begin with group.consumer. hold for all groups.",
-        ),
+        BROKER_LOGGER => refuse("Log levels are changed by IncrementalAlterConfigs."),
+        GROUP | CLIENT_METRICS if name.is_empty() => refuse("The name of a group or a subscription must not be empty."),
+        GROUP => Ok(ConfigResource::Group(name.to_owned())),
+        CLIENT_METRICS => Ok(ConfigResource::ClientMetrics(name.to_owned())),
         _ => Err(Refusal::new(ErrorCode::InvalidRequest, format!("Unsupported resource type: {kind}"))),
     }
-}
-
-/// A config as the client sets it, in the words that the cluster keeps.
-pub(super) fn kept(call: &Call, key: &str, value: &str) -> Result<(String, String), Refusal> {
-    broker::kept(key, value, call.broker().config().limits.request_bytes_max).map_err(control::refusal)
 }
 
 /// What to change, by resource type and name as sent.
@@ -105,7 +98,7 @@ mod tests {
         assert_eq!(resource(TOPIC, "t"), Ok(ConfigResource::Topic("t".into())));
         assert_eq!(resource(BROKER, ""), Ok(ConfigResource::Cluster));
         assert_eq!(resource(BROKER, "2"), Ok(ConfigResource::Node(NodeId(2))));
-        for (kind, name) in [(BROKER, "two"), (BROKER, "-1"), (GROUP, "g"), (BROKER_LOGGER, "1"), (0, ""), (-7, "x")] {
+        for (kind, name) in [(BROKER, "two"), (BROKER, "-1"), (GROUP, ""), (BROKER_LOGGER, "1"), (0, ""), (-7, "x")] {
             assert_eq!(resource(kind, name).unwrap_err().code, ErrorCode::InvalidRequest, "{kind} {name}");
         }
     }

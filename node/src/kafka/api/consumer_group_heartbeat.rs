@@ -30,7 +30,7 @@ pub(in crate::kafka) async fn answer(
         Err(refusal) => Err(refusal),
     };
     match beaten {
-        Ok((member, beaten)) => respond(&call, member, beaten),
+        Ok((member, beaten)) => respond(&call, group.as_str(), member, beaten),
         Err(refusal) => ConsumerGroupHeartbeatResponse {
             error_code: refusal.code.code(),
             error_message: refusal.text(),
@@ -127,9 +127,9 @@ fn spots(owned: request::TopicPartitions) -> impl Iterator<Item = Spot> {
     owned.partitions.into_iter().map(move |index| Spot { topic, partition: PartitionIndex(index) })
 }
 
-fn respond(call: &Call, member: String, beaten: Beaten) -> ConsumerGroupHeartbeatResponse {
+fn respond(call: &Call, group: &str, member: String, beaten: Beaten) -> ConsumerGroupHeartbeatResponse {
     let image = call.broker().image();
-    let every = image.broker_value("group.consumer.heartbeat.interval.ms", Some(call.broker().node_id())).parse();
+    let every = image.group_value(group, "consumer.heartbeat.interval.ms", Some(call.broker().node_id())).parse();
     let leaves = beaten.epoch == LEAVES || beaten.epoch == LEAVES_FOR_NOW;
     ConsumerGroupHeartbeatResponse {
         member_id: Some(member.into()),

@@ -2,16 +2,17 @@
 use std::collections::BTreeMap;
 
 use model::controller::image::Configs;
-use model::controller::{Command, CreateTopics, CreatedTopic, Image, NewTopic, Outcome, Topic};
+use model::controller::{Command, ConfigResource, CreateTopics, CreatedTopic, Image, NewTopic, Outcome, Topic};
 use model::{NodeId, TopicId};
 use tokio::time::Instant;
 use wire::kafka::messages::create_topics::{CreatableTopic, CreatableTopicConfigs, CreatableTopicResult};
 use wire::kafka::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use wire::kafka::{ErrorCode, Str};
 
-use super::configs::{kept, statics};
+use super::configs::statics;
 use super::control::{self, await_leaders, patience};
 use super::uuid;
+use crate::broker::ConfigIntake;
 use crate::kafka::Call;
 use crate::kafka::errors::Refusal;
 
@@ -25,14 +26,15 @@ pub(in crate::kafka) async fn answer(call: Call, request: CreateTopicsRequest) -
     let validate_only = request.validate_only;
     let patience = patience(request.timeout_ms);
     let deadline = Instant::now() + patience;
-    let names: Vec<(Str, Configs)> = request.topics.iter().map(|asked| (asked.name.clone(), configs(asked))).collect();
+    let intake = call.broker().config_intake().await;
     let count =
         |asked: &CreatableTopic| usize::try_from(asked.num_partitions).unwrap_or(1).max(asked.assignments.len());
     let too_many = request.topics.iter().map(count).sum::<usize>() > PARTITIONS_MAX;
     let refusal = || Refusal::new(ErrorCode::PolicyViolation, "Excessively large number of partitions per request.");
-    let new =
-        |asked| if too_many { Err(refusal()) } else { new_topic(asked).and_then(|new| in_kept_words(&call, new)) };
-    let items = request.topics.iter().map(new).collect();
+    let new = |asked| if too_many { Err(refusal()) } else { new_topic(asked).and_then(|new| as_stored(intake, new)) };
+    let items: Vec<_> = request.topics.iter().map(new).collect();
+    let stored = items.iter().map(|item| item.as_ref().map(|new| new.configs.clone()).unwrap_or_default());
+    let names: Vec<(Str, Configs)> = request.topics.iter().map(|asked| asked.name.clone()).zip(stored).collect();
     let command = |topics| Command::CreateTopics(CreateTopics { topics, validate_only, auto: false });
     let results = control::each(&call, patience, items, command, |outcome| match outcome {
         Outcome::Created(results) => Some(results),
@@ -76,8 +78,10 @@ fn new_topic(asked: &CreatableTopic) -> Result<NewTopic, Refusal> {
     })
 }
 
-fn in_kept_words(call: &Call, new: NewTopic) -> Result<NewTopic, Refusal> {
-    let configs = new.configs.iter().map(|(key, value)| kept(call, key, value)).collect::<Result<_, _>>()?;
+fn as_stored(intake: ConfigIntake, new: NewTopic) -> Result<NewTopic, Refusal> {
+    let topic = ConfigResource::Topic(new.name.clone());
+    let entries = new.configs.iter().map(|(key, value)| intake.entry(&topic, key, value).map_err(control::refusal));
+    let configs = entries.collect::<Result<_, _>>()?;
     Ok(NewTopic { configs, ..new })
 }
 
@@ -115,7 +119,7 @@ fn success(
 ) -> CreatableTopicResult {
     let topic = Topic { id: created.id, name: created.name, configs, partitions: Vec::new() };
     let statics = statics(call.broker().config());
-    let entry = |described: model::controller::Described| CreatableTopicConfigs {
+    let entry = |described: model::controller::Described<'_>| CreatableTopicConfigs {
         name: Str::from_static(described.key.name),
         value: described.value.map(Str::from),
         read_only: described.key.is_read_only(),

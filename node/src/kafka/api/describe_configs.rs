@@ -1,5 +1,5 @@
 //! DescribeConfigs (32): every key with its value, source and type, so that read-modify-write of configs loses nothing.
-use model::config::{self, Kind};
+use model::config;
 use model::controller::image::Configs;
 use model::controller::{ConfigResource, Described, Image};
 use wire::kafka::messages::describe_configs::{
@@ -8,7 +8,8 @@ use wire::kafka::messages::describe_configs::{
 use wire::kafka::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 use wire::kafka::{ErrorCode, Str};
 
-use super::configs::{resource, statics};
+use super::configs::{BROKER_LOGGER, resource, statics};
+use super::loggers;
 use crate::broker::Broker;
 use crate::kafka::Call;
 use crate::kafka::errors::Refusal;
@@ -25,24 +26,30 @@ pub(in crate::kafka) async fn answer(call: Call, request: DescribeConfigsRequest
     let (image, statics) = (call.broker().image(), statics(call.broker().config()));
     let detail = Detail { synonyms: request.include_synonyms, documentation: request.include_documentation };
     let describe = |asked: DescribeConfigsResource| {
-        let found = find(call.broker(), &image, &statics, &asked);
-        result(asked, found, detail)
+        let found = match asked.resource_type {
+            BROKER_LOGGER => loggers::describe(&call, asked.resource_name.as_str()),
+            _ => find(call.broker(), &image, &statics, &asked).map(|described| entries(described, detail)),
+        };
+        result(asked, found)
     };
     DescribeConfigsResponse { results: request.resources.into_iter().map(describe).collect(), ..Default::default() }
 }
 
-fn find(
+fn find<'a>(
     broker: &Broker,
-    image: &Image,
+    image: &'a Image,
     statics: &Configs,
     asked: &DescribeConfigsResource,
-) -> Result<Vec<Described>, Refusal> {
+) -> Result<Vec<Described<'a>>, Refusal> {
     let this = broker.node_id();
     match resource(asked.resource_type, asked.resource_name.as_str())? {
         ConfigResource::Topic(name) => match image.topic(&name) {
             Some(topic) => Ok(image.describe_topic(topic, Some(this), statics)),
             None => Err(unknown_topic(&name)),
         },
+        named @ (ConfigResource::Group(_) | ConfigResource::ClientMetrics(_)) => {
+            Ok(image.describe_named(&named, Some(this)))
+        }
         ConfigResource::Cluster => Ok(image.describe_broker(None, &Configs::new())),
         ConfigResource::Node(id) if id == this => Ok(image.describe_broker(Some(id), statics)),
         ConfigResource::Node(id) => {
@@ -61,8 +68,7 @@ fn unknown_topic(name: &str) -> Refusal {
 
 fn result(
     asked: DescribeConfigsResource,
-    found: Result<Vec<Described>, Refusal>,
-    detail: Detail,
+    found: Result<Vec<DescribeConfigsResourceResult>, Refusal>,
 ) -> DescribeConfigsResult {
     let mut result = DescribeConfigsResult {
         resource_type: asked.resource_type,
@@ -70,15 +76,14 @@ fn result(
         ..Default::default()
     };
     match found {
-        Ok(described) => {
-            let keys = asked.configuration_keys.filter(|keys| !keys.is_empty());
-            // A key is called as the client calls it.
-            let called = |name: &'static str| match &keys {
-                None => Some(Str::from_static(config::kafka_name(name))),
-                Some(keys) => keys.iter().find(|key| config::kept_name(key.as_str()) == name).cloned(),
+        Ok(entries) => {
+            let keys = asked.configuration_keys.unwrap_or_default();
+            // A key with two names is called as the client calls it.
+            let wanted = |entry: DescribeConfigsResourceResult| {
+                let name = keys.iter().find(|key| config::kafka_name(key.as_str()) == entry.name.as_str())?.clone();
+                Some(DescribeConfigsResourceResult { name, ..entry })
             };
-            let entry = |described: Described| Some(entry(called(described.key.name)?, described, detail));
-            result.configs = described.into_iter().filter_map(entry).collect();
+            result.configs = if keys.is_empty() { entries } else { entries.into_iter().filter_map(wanted).collect() };
         }
         Err(refusal) => {
             result.error_code = refusal.code.code();
@@ -88,38 +93,28 @@ fn result(
     result
 }
 
-fn entry(name: Str, described: Described, detail: Detail) -> DescribeConfigsResourceResult {
+fn entries(described: Vec<Described<'_>>, detail: Detail) -> Vec<DescribeConfigsResourceResult> {
+    described.into_iter().map(|described| entry(described, detail)).collect()
+}
+
+fn entry(described: Described<'_>, detail: Detail) -> DescribeConfigsResourceResult {
     let key = described.key;
-    let synonym = |synonym: model::controller::Synonym| DescribeConfigsSynonym {
-        name: Str::from_static(config::kafka_name(synonym.name)),
+    let synonym = |synonym: model::controller::Synonym<'_>| DescribeConfigsSynonym {
+        name: config::kafka_name(synonym.name).to_owned().into(),
         value: synonym.value.map(Str::from),
         source: synonym.source as i8,
         ..Default::default()
     };
     DescribeConfigsResourceResult {
-        name,
+        name: config::kafka_name(described.name).to_owned().into(),
         value: described.value.map(Str::from),
         read_only: key.is_read_only(),
         config_source: described.source as i8,
         is_sensitive: key.is_sensitive(),
         synonyms: if detail.synonyms { described.synonyms.into_iter().map(synonym).collect() } else { Vec::new() },
-        config_type: kind(key.kind),
+        config_type: key.kind.kafka(),
         documentation: detail.documentation.then(|| key.documentation().into()),
         ..Default::default()
-    }
-}
-
-/// Kafka's ConfigEntry.ConfigType on the wire.
-fn kind(kind: Kind) -> i8 {
-    match kind {
-        Kind::Boolean => 1,
-        Kind::String => 2,
-        Kind::Int => 3,
-        Kind::Long => 5,
-        Kind::Double => 6,
-        Kind::List => 7,
-        Kind::Class => 8,
-        Kind::Password => 9,
     }
 }
 
@@ -135,7 +130,7 @@ mod tests {
         DescribeConfigsResource { resource_type: 2, configuration_keys, ..Default::default() }
     }
 
-    fn described() -> Vec<Described> {
+    fn described() -> Vec<Described<'static>> {
         let configs = Configs::from([("max.message.bytes".to_owned(), "77".to_owned())]);
         let topic = Topic { id: model::TopicId([1; 16]), name: "t".into(), configs, partitions: Vec::new() };
         Image::default().describe_topic(&topic, None, &Configs::new())
@@ -143,18 +138,19 @@ mod tests {
 
     #[test]
     fn all_keys_come_unless_some_are_named() {
-        let all = result(asked(None), Ok(described()), PLAIN).configs.len();
+        let all = result(asked(None), Ok(entries(described(), PLAIN))).configs.len();
         assert_eq!(all, model::config::TOPIC_KEYS.len());
-        assert_eq!(result(asked(Some(&[])), Ok(described()), PLAIN).configs.len(), all);
-        let one = result(asked(Some(&["retention.ms", "no.such.key"])), Ok(described()), PLAIN).configs;
+        assert_eq!(result(asked(Some(&[])), Ok(entries(described(), PLAIN))).configs.len(), all);
+        let one = result(asked(Some(&["retention.ms", "no.such.key"])), Ok(entries(described(), PLAIN))).configs;
         assert_eq!(one.iter().map(|entry| entry.name.as_str()).collect::<Vec<_>>(), ["retention.ms"]);
     }
 
     #[test]
     fn a_key_is_called_by_kafkas_name_or_as_the_client_does() {
         let names = |keys: Option<&[&'static str]>| {
-            let described = Image::default().describe_broker(None, &Configs::new());
-            let configs = result(asked(keys), Ok(described), PLAIN).configs.into_iter();
+            let image = Image::default();
+            let described = image.describe_broker(None, &Configs::new());
+            let configs = result(asked(keys), Ok(entries(described, PLAIN))).configs.into_iter();
             configs.map(|entry| entry.name.to_string()).filter(|name| name.contains("metadata.max")).collect::<Vec<_>>()
         };
         assert_eq!(names(None), ["offset.metadata.max.bytes"]);
@@ -166,7 +162,7 @@ mod tests {
     #[test]
     fn a_value_says_where_it_comes_from() {
         let detail = Detail { synonyms: true, documentation: true };
-        let configs = result(asked(Some(&["max.message.bytes"])), Ok(described()), detail).configs;
+        let configs = result(asked(Some(&["max.message.bytes"])), Ok(entries(described(), detail))).configs;
         let [entry] = configs.as_slice() else { panic!("one key") };
         assert_eq!(entry.value.as_ref().map(Str::as_str), Some("77"));
         assert_eq!((entry.config_source, entry.config_type), (1, 3));

@@ -8,7 +8,9 @@ use wire::kafka::messages::incremental_alter_configs::{
 };
 use wire::kafka::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 
-use super::configs::{Asked, alter, kept};
+use super::configs::{Asked, BROKER_LOGGER, alter};
+use super::{control, loggers};
+use crate::broker::ConfigIntake;
 use crate::kafka::Call;
 use crate::kafka::errors::Refusal;
 
@@ -19,18 +21,22 @@ pub(in crate::kafka) async fn answer(
 ) -> IncrementalAlterConfigsResponse {
     let validate_only = request.validate_only;
     let command = |changes| Command::IncrementalAlterConfigs(IncrementalAlterConfigs { changes, validate_only });
-    let asked = request.resources.into_iter().map(asked).collect();
-    let change = |resource, configs| in_kept_words(&call, change(resource, configs)?);
-    let responses =
-        alter(&call, asked, change, command).await.into_iter().map(|(resource_type, resource_name, refusal)| {
-            AlterConfigsResourceResponse {
-                error_code: Refusal::code_of(refusal.as_ref()),
-                error_message: refusal.as_ref().and_then(Refusal::text),
-                resource_type,
-                resource_name,
-                ..Default::default()
-            }
-        });
+    let is_logger = |resource: &AlterConfigsResource| resource.resource_type == BROKER_LOGGER;
+    let stored = request.resources.iter().filter(|resource| !is_logger(resource)).cloned().map(asked).collect();
+    let intake = call.broker().config_intake().await;
+    let mut results = alter(&call, stored, |resource, configs| change(intake, resource, &configs), command).await;
+    for (place, logger) in request.resources.into_iter().enumerate().filter(|(_, resource)| is_logger(resource)) {
+        let node = logger.resource_name;
+        let altered = ops(&logger.configs).and_then(|ops| loggers::alter(&call, node.as_str(), &ops, validate_only));
+        results.insert(place, (BROKER_LOGGER, node, altered.err()));
+    }
+    let responses = results.into_iter().map(|(resource_type, resource_name, refusal)| AlterConfigsResourceResponse {
+        error_code: Refusal::code_of(refusal.as_ref()),
+        error_message: refusal.as_ref().and_then(Refusal::text),
+        resource_type,
+        resource_name,
+        ..Default::default()
+    });
     IncrementalAlterConfigsResponse { responses: responses.collect(), ..Default::default() }
 }
 
@@ -38,22 +44,22 @@ fn asked(resource: AlterConfigsResource) -> Asked<Vec<AlterableConfig>> {
     ((resource.resource_type, resource.resource_name.as_str().to_owned()), resource.configs)
 }
 
-fn change(resource: ConfigResource, asked: Vec<AlterableConfig>) -> Result<IncrementalChange, Refusal> {
+fn change(
+    intake: ConfigIntake,
+    resource: ConfigResource,
+    asked: &[AlterableConfig],
+) -> Result<IncrementalChange, Refusal> {
+    let stored = ops(asked)?.into_iter().map(|op| intake.op(&resource, op).map_err(control::refusal));
+    Ok(IncrementalChange { ops: stored.collect::<Result<_, _>>()?, resource })
+}
+
+fn ops(asked: &[AlterableConfig]) -> Result<Vec<ConfigOp>, Refusal> {
     let mut seen = BTreeSet::new();
     if let Some(twice) = asked.iter().find(|config| !seen.insert(config.name.as_str())) {
         let words = format!("Error due to duplicate config keys: {}", twice.name);
         return Err(Refusal::new(ErrorCode::InvalidRequest, words));
     }
-    let ops = asked.iter().map(op).collect::<Result<_, _>>()?;
-    Ok(IncrementalChange { resource, ops })
-}
-
-fn in_kept_words(call: &Call, change: IncrementalChange) -> Result<IncrementalChange, Refusal> {
-    let op = |op: ConfigOp| -> Result<ConfigOp, Refusal> {
-        let (key, value) = kept(call, &op.key, op.value.as_deref().unwrap_or_default())?;
-        Ok(ConfigOp { key, value: op.value.map(|_| value), ..op })
-    };
-    Ok(IncrementalChange { ops: change.ops.into_iter().map(op).collect::<Result<_, _>>()?, ..change })
+    asked.iter().map(op).collect()
 }
 
 fn op(config: &AlterableConfig) -> Result<ConfigOp, Refusal> {
@@ -86,14 +92,10 @@ mod tests {
         AlterableConfig { name: Str::from_static(name), config_operation, value, ..Default::default() }
     }
 
-    fn topic() -> ConfigResource {
-        ConfigResource::Topic("t".into())
-    }
-
     #[test]
     fn steps_keep_their_order() {
-        let change = change(topic(), vec![config("a", 0, Some("1")), config("b", 1, None)]).unwrap();
-        let kinds: Vec<_> = change.ops.iter().map(|op| (op.key.as_str(), op.kind)).collect();
+        let ops = ops(&[config("a", 0, Some("1")), config("b", 1, None)]).unwrap();
+        let kinds: Vec<_> = ops.iter().map(|op| (op.key.as_str(), op.kind)).collect();
         assert_eq!(kinds, [("a", OpKind::Set), ("b", OpKind::Delete)]);
     }
 
@@ -104,7 +106,7 @@ mod tests {
             vec![config("a", 4, Some("1"))],
             vec![config("a", 0, Some("1")), config("a", 1, None)],
         ] {
-            assert_eq!(change(topic(), configs).unwrap_err().code, ErrorCode::InvalidRequest);
+            assert_eq!(ops(&configs).unwrap_err().code, ErrorCode::InvalidRequest);
         }
     }
 }

@@ -1,4 +1,5 @@
 //! ListConfigResources (74): names of what has configs (KIP-1142; version 0 was ListClientMetricsResources).
+use model::controller::ConfigResource::{ClientMetrics, Group};
 use wire::kafka::messages::list_config_resources::ConfigResource;
 use wire::kafka::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
 use wire::kafka::{ErrorCode, Str};
@@ -25,13 +26,19 @@ pub(in crate::kafka) async fn answer(call: Call, request: ListConfigResourcesReq
     ListConfigResourcesResponse { config_resources: config_resources.collect(), ..Default::default() }
 }
 
-/// Client metrics, log levels and groups have no configs here yet.
+/// Groups and subscriptions are listed while they have configs.
 fn resources(call: &Call, kind: i8) -> Vec<ConfigResource> {
     let image = call.broker().image();
     let names: Vec<Str> = match kind {
         TOPIC => image.topics.keys().map(|name| name.to_string().into()).collect(),
-        BROKER => image.nodes.keys().map(|id| id.to_string().into()).collect(),
-        _ => Vec::new(),
+        BROKER | BROKER_LOGGER => image.nodes.keys().map(|id| id.to_string().into()).collect(),
+        _ => {
+            let names = image.settings.named.keys().filter_map(|resource| match (resource, kind) {
+                (Group(name), GROUP) | (ClientMetrics(name), CLIENT_METRICS) => Some(name.clone().into()),
+                _ => None,
+            });
+            names.collect()
+        }
     };
     names
         .into_iter()

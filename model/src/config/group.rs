@@ -1,0 +1,47 @@
+//! The tables of Kafka 4.3's keys for groups (KIP-848) and for subscriptions to client metrics (KIP-714), in order of name.
+
+use super::Kind::{Boolean, Int, List, String};
+use super::Rule::{Any, OneOf, Range};
+use super::Support::{Honoured, Kept};
+use super::hints::{ASSIGNS_AT_ONCE, NO_SUCH_GROUPS};
+use super::{Key, MAX_I32, key};
+
+const SHARE: &str = "A setting of Kafka's share groups.";
+const STREAMS: &str = "A setting of Kafka's Streams groups.";
+const NOT_COLLECTED: &str = "clients are not asked for their metrics.";
+
+/// Every config key of a group.
+#[rustfmt::skip]
+pub const GROUP_KEYS: &[Key] = &[
+    key("consumer.assignment.interval.ms", Int, "1000", Range(0, MAX_I32), Kept(ASSIGNS_AT_ONCE), "Least time between two assignments, ms."),
+    Key {
+        broker_name: "group.consumer.heartbeat.interval.ms",
+        ..key("consumer.heartbeat.interval.ms", Int, "5000", Range(1, MAX_I32), Honoured, "Time between two heartbeats of a member of the consumer protocol, ms.")
+    },
+    Key {
+        broker_name: "group.consumer.session.timeout.ms",
+        ..key("consumer.session.timeout.ms", Int, "45000", Range(1, MAX_I32), Honoured, "How long a silent member of the consumer protocol stays in the group, ms.")
+    },
+    key("share.assignment.interval.ms", Int, "1000", Range(0, MAX_I32), Kept(NO_SUCH_GROUPS), SHARE),
+    key("share.auto.offset.reset", String, "latest", Any, Kept(NO_SUCH_GROUPS), SHARE),
+    key("share.delivery.count.limit", Int, "5", Range(2, MAX_I32), Kept(NO_SUCH_GROUPS), SHARE),
+    key("share.heartbeat.interval.ms", Int, "5000", Range(1, MAX_I32), Kept(NO_SUCH_GROUPS), SHARE),
+    key("share.isolation.level", String, "read_uncommitted", OneOf(&["read_committed", "read_uncommitted"]), Kept(NO_SUCH_GROUPS), SHARE),
+    key("share.partition.max.record.locks", Int, "2000", Range(100, MAX_I32), Kept(NO_SUCH_GROUPS), SHARE),
+    key("share.record.lock.duration.ms", Int, "30000", Range(1_000, MAX_I32), Kept(NO_SUCH_GROUPS), SHARE),
+    key("share.renew.acknowledge.enable", Boolean, "true", Any, Kept(NO_SUCH_GROUPS), SHARE),
+    key("share.session.timeout.ms", Int, "45000", Range(1, MAX_I32), Kept(NO_SUCH_GROUPS), SHARE),
+    key("streams.assignment.interval.ms", Int, "1000", Range(0, MAX_I32), Kept(NO_SUCH_GROUPS), STREAMS),
+    key("streams.heartbeat.interval.ms", Int, "5000", Range(1, MAX_I32), Kept(NO_SUCH_GROUPS), STREAMS),
+    key("streams.initial.rebalance.delay.ms", Int, "3000", Range(0, MAX_I32), Kept(NO_SUCH_GROUPS), STREAMS),
+    key("streams.num.standby.replicas", Int, "0", Range(0, MAX_I32), Kept(NO_SUCH_GROUPS), STREAMS),
+    key("streams.session.timeout.ms", Int, "45000", Range(1, MAX_I32), Kept(NO_SUCH_GROUPS), STREAMS),
+];
+
+/// Every config key of a subscription to client metrics.
+#[rustfmt::skip]
+pub const CLIENT_METRICS_KEYS: &[Key] = &[
+    key("interval.ms", Int, "300000", Range(100, 3_600_000), Kept(NOT_COLLECTED), "Time between two reports of a client, ms."),
+    key("match", List, "", Any, Kept(NOT_COLLECTED), "Patterns that select the clients."),
+    key("metrics", List, "", Any, Kept(NOT_COLLECTED), "Prefixes that select the metrics."),
+];

@@ -1,0 +1,100 @@
+//! Which configs a resource may have: names, values, how many, and how the values of a group fit together.
+//! Invariant: below storage level 3 exactly those configs are accepted that the builds of levels 1 and 2 accept.
+
+use super::{ConfigResource, invalid};
+use crate::config::{self, BROKER_KEYS, FIXED_BELOW_LEVEL3, Key, UNKNOWN_BROKER_KEY};
+use crate::controller::image::Configs;
+use crate::controller::{Code, Error, Image};
+use crate::limits::{CONFIG_KEYS_MAX, CONFIGURED_NAMES_MAX, GROUP_ID_BYTES_MAX, NAME_BYTES_MAX};
+
+const SESSION: &str = "consumer.session.timeout.ms";
+const HEARTBEAT: &str = "consumer.heartbeat.interval.ms";
+
+impl Image {
+    /// The key that `name` stands for at the cluster's storage level.
+    pub(super) fn config_key(&self, resource: &ConfigResource, name: &str) -> Result<&'static Key, Error> {
+        if !(1..=NAME_BYTES_MAX).contains(&name.len()) {
+            return Err(invalid(format!("The name of a config has 1 to {NAME_BYTES_MAX} bytes, not {}.", name.len())));
+        }
+        if !resource.is_broker() {
+            return resource
+                .key(name)
+                .ok_or_else(|| invalid(format!("Unknown {} config name: {name}", resource.kind())));
+        }
+        if config::find(BROKER_KEYS, name).is_none() {
+            self.require_level3(&format!("The broker config {name}"))?;
+        }
+        Ok(resource.key(name).unwrap_or(&UNKNOWN_BROKER_KEY))
+    }
+
+    /// Whether a resource may have the configs `wanted` in place of `current`.
+    pub(in crate::controller) fn check_configs(
+        &self,
+        resource: &ConfigResource,
+        current: &Configs,
+        wanted: &Configs,
+    ) -> Result<(), Error> {
+        for (name, value) in wanted {
+            let key = self.config_key(resource, name)?;
+            if current.get(name) == Some(value) {
+                continue;
+            }
+            key.check(value).map_err(invalid)?;
+            if FIXED_BELOW_LEVEL3.contains(&key.name) && key.default != Some(value.as_str()) {
+                self.require_level3(&format!("{name}={value}"))?;
+            }
+        }
+        if wanted.len() > CONFIG_KEYS_MAX {
+            let message = format!("At most {CONFIG_KEYS_MAX} configs can be set for the {resource}: delete some.");
+            return Err(Error::new(Code::PolicyViolation, message));
+        }
+        if let ConfigResource::Group(name) | ConfigResource::ClientMetrics(name) = resource {
+            self.require_level3(&format!("A {} config", resource.kind()))?;
+            if current.is_empty() && !wanted.is_empty() {
+                self.check_new_name(name)?;
+            }
+            self.check_session(resource, wanted)?;
+        }
+        Ok(())
+    }
+
+    fn require_level3(&self, what: &str) -> Result<(), Error> {
+        if self.has_level3() {
+            return Ok(());
+        }
+        Err(invalid(format!(
+            "{what} needs level 3 of storage.version: upgrade every node, then run `flotilla cluster features finalize`."
+        )))
+    }
+
+    fn check_new_name(&self, name: &str) -> Result<(), Error> {
+        if name.len() > GROUP_ID_BYTES_MAX {
+            let message = format!("The name of the resource has more than {GROUP_ID_BYTES_MAX} bytes.");
+            return Err(Error::new(Code::InvalidRequest, message));
+        }
+        if self.settings.named.len() >= CONFIGURED_NAMES_MAX {
+            let message = format!(
+                "At most {CONFIGURED_NAMES_MAX} groups and subscriptions can have configs: delete the configs of unused ones."
+            );
+            return Err(Error::new(Code::PolicyViolation, message));
+        }
+        Ok(())
+    }
+
+    /// A session that ends before the next heartbeat is due would expel every member of the group.
+    fn check_session(&self, group: &ConfigResource, wanted: &Configs) -> Result<(), Error> {
+        if !wanted.contains_key(SESSION) && !wanted.contains_key(HEARTBEAT) {
+            return Ok(());
+        }
+        let number = |name: &str| -> i32 {
+            let value = wanted.get(name).map_or_else(|| self.default_value(group.key(name), None), String::as_str);
+            value.parse().unwrap_or(0)
+        };
+        let session = number(SESSION);
+        let heartbeat = number(HEARTBEAT);
+        if session <= heartbeat {
+            return Err(invalid(format!("{SESSION} ({session}) must be greater than {HEARTBEAT} ({heartbeat}).")));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,84 @@
+//! The configs that storage level 3 adds: hints, unknown broker names, groups and client metrics.
+
+use super::*;
+
+fn upgraded() -> ControllerMachine {
+    let mut machine = cluster(1);
+    let update = FeatureUpdate { name: STORAGE_VERSION.name.into(), level: 3, may_lower: false };
+    apply(&mut machine, Command::Upgrade(UpdateFeatures { updates: vec![update], validate_only: false }));
+    machine
+}
+
+fn group(name: &str) -> ConfigResource {
+    ConfigResource::Group(name.to_owned())
+}
+
+/// Sets a key, or deletes it without a value; gives the code of the refusal.
+fn change(machine: &mut ControllerMachine, resource: &ConfigResource, key: &str, value: Option<&str>) -> Option<Code> {
+    let kind = if value.is_some() { OpKind::Set } else { OpKind::Delete };
+    let ops = vec![ConfigOp { key: key.to_owned(), kind, value: value.map(str::to_owned) }];
+    let changes = vec![IncrementalChange { resource: resource.clone(), ops }];
+    let command = Command::IncrementalAlterConfigs(IncrementalAlterConfigs { changes, validate_only: false });
+    match counted(machine, At { index: 1, term: 1, leader_ts: 0 }, command, &mut Out::default()).outcome {
+        Outcome::Each(results) => codes(&results)[0],
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn what_older_builds_refuse_waits_for_level_3() {
+    let cases = [
+        (ConfigResource::Topic("t".into()), "compression.type", Some("lz4")),
+        (ConfigResource::Topic("t".into()), "unclean.leader.election.enable", Some("true")),
+        (ConfigResource::Cluster, "producer.id.expiration.ms", Some("1000")),
+        (ConfigResource::Cluster, "num.io.threads", Some("8")),
+        (ConfigResource::Cluster, "plugin.never.set", None),
+        (ConfigResource::Node(NodeId(1)), "plugin.token", Some("secret")),
+        (group("g"), "consumer.session.timeout.ms", Some("50000")),
+        (ConfigResource::ClientMetrics("all".into()), "interval.ms", Some("1000")),
+    ];
+    for (mut machine, expected) in [(cluster(1), Some(Code::InvalidConfig)), (upgraded(), None)] {
+        let configs = Configs::from([("compression.type".to_owned(), "zstd".to_owned())]);
+        let reply = apply(&mut machine, create(vec![topic("t", 1), NewTopic { configs, ..topic("u", 2) }]));
+        assert_eq!(created(&reply), [None, expected]);
+        for (resource, key, value) in &cases {
+            assert_eq!(change(&mut machine, resource, key, *value), expected, "{key}");
+        }
+        assert_eq!(ControllerMachine::restore(machine.snapshot()), machine);
+    }
+}
+
+#[test]
+fn a_group_inherits_what_it_does_not_set_and_its_session_outlasts_a_heartbeat() {
+    let mut machine = upgraded();
+    let session = "consumer.session.timeout.ms";
+    assert_eq!(change(&mut machine, &ConfigResource::Cluster, "group.consumer.session.timeout.ms", Some("9000")), None);
+    for (key, value) in [(session, "5000"), ("consumer.heartbeat.interval.ms", "9000"), ("session", "1")] {
+        assert_eq!(change(&mut machine, &group("g"), key, Some(value)), Some(Code::InvalidConfig), "{key}");
+    }
+    assert_eq!(change(&mut machine, &group("g"), session, Some("5001")), None);
+    let image = machine.image();
+    assert_eq!(["g", "h"].map(|name| image.group_value(name, session, None)), ["5001", "9000"]);
+    assert_eq!(change(&mut machine, &group("g"), session, None), None);
+    assert!(machine.image().settings.named.is_empty());
+}
+
+#[test]
+fn names_that_clients_choose_are_bounded() {
+    let mut machine = upgraded();
+    let long = "x".repeat(limits::GROUP_ID_BYTES_MAX + 1);
+    let key = "streams.num.standby.replicas";
+    assert_eq!(change(&mut machine, &ConfigResource::Cluster, &long, Some("1")), Some(Code::InvalidConfig));
+    assert_eq!(change(&mut machine, &group(&long), key, Some("1")), Some(Code::InvalidRequest));
+    let keys = (0..limits::CONFIG_KEYS_MAX).map(|number| (format!("plugin.{number}"), String::new()));
+    let mut changes = vec![(ConfigResource::Cluster, keys.collect())];
+    for number in 0..limits::CONFIGURED_NAMES_MAX {
+        changes.push((group(&number.to_string()), Configs::from([(key.to_owned(), "1".to_owned())])));
+    }
+    let fill = Command::AlterConfigs(AlterConfigs { changes, validate_only: false });
+    assert!(fill.needs_level3());
+    apply(&mut machine, fill);
+    assert_eq!(change(&mut machine, &ConfigResource::Cluster, "one.more", Some("1")), Some(Code::PolicyViolation));
+    assert_eq!(change(&mut machine, &group("one more"), key, Some("1")), Some(Code::PolicyViolation));
+    assert_eq!(change(&mut machine, &group("7"), key, Some("2")), None);
+}
