@@ -55,53 +55,6 @@ pub async fn serve(broker: Broker, listener: Box<dyn Listener>, stop: Stop) -> i
     }
 }
 
-/// All there is in the document; also values of the metrics' label, beside those of `/api` and `other`.
-const PAGES: [&str; 43] = [
-    "/metrics",
-    "/livez",
-    "/readyz",
-    "/v1/openapi.json",
-    "/v1/cluster",
-    "/v1/configs",
-    "/v1/configs/changes",
-    "/v1/features",
-    "/v1/groups",
-    "/v1/groups/{group}/rebalance",
-    "/v1/nodes",
-    "/v1/partitions",
-    "/v1/rafts",
-    "/v1/queues",
-    "/v1/queues/{queue}",
-    "/v1/queues/{queue}/messages",
-    "/v1/queues/{queue}/purge",
-    "/v1/queues/{queue}/redrive",
-    "/v1/queues/{queue}/seek",
-    "/v1/exchanges",
-    "/v1/exchanges/{exchange}",
-    "/v1/bindings",
-    "/v1/topics",
-    "/v1/quorum",
-    "/v1/controller/leader",
-    "/v1/topics/{topic}/partitions/{partition}/leader",
-    "/v1/topics/{topic}/partitions/{partition}/replicas",
-    "/v1/vhosts",
-    "/v1/vhosts/{vhost}",
-    "/v1/policies",
-    "/v1/policies/{policy}",
-    "/v1/nodes/{node}",
-    "/v1/nodes/{node}/can-stop",
-    "/v1/nodes/{node}/drain",
-    "/v1/nodes/{node}/undrain",
-    "/v1/nodes/{node}/decommission",
-    "/v1/nodes/{node}/recommission",
-    "/v1/rebalance",
-    "/v1/rebalance/plan",
-    "/v1/operations",
-    "/v1/operations/{id}",
-    "/v1/operations/{id}/events",
-    "/v1/operations/{id}/{verb}",
-];
-
 /// What is the same of the whole document.
 #[derive(OpenApi)]
 #[openapi(
@@ -160,10 +113,12 @@ fn documented() -> OpenApiRouter<Broker> {
 
 fn routes(broker: Broker) -> Router {
     let (pages, document) = documented().split_for_parts();
+    let paths: Vec<&str> = document.paths.paths.keys().map(String::as_str).collect();
+    let unknown = format!("no such page; there are {} /v1/openapi.json", paths.join(" "));
     pages
         .route("/v1/openapi.json", get(async move || Json(document)))
         .merge(management::routes(broker.clone()))
-        .fallback(async || Problem::not_found(format!("no such page; there are {}", PAGES.join(" "))))
+        .fallback(async move || Problem::not_found(unknown))
         .method_not_allowed_fallback(async || {
             Problem::new(StatusCode::METHOD_NOT_ALLOWED, "the page answers to another method")
         })
@@ -172,10 +127,9 @@ fn routes(broker: Broker) -> Router {
         .with_state(broker)
 }
 
-/// Counts a request and its seconds, by page.
+/// Counts a request and its seconds by route, so that clients cannot make up labels.
 async fn timed(State(broker): State<Broker>, request: Request, next: Next) -> Response {
-    let matched = request.extensions().get::<MatchedPath>().map(MatchedPath::as_str);
-    let api = PAGES.into_iter().chain(management::PAGES).find(|page| Some(*page) == matched).unwrap_or("other");
+    let api = request.extensions().get::<MatchedPath>().map_or("other", MatchedPath::as_str).to_owned().into();
     let started = Instant::now();
     let response = next.run(request).await;
     let label = ApiLabel { protocol: "admin", api };
@@ -275,14 +229,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_page_is_in_the_document_and_has_a_label() {
+    fn the_document_has_every_schema_that_it_names() {
         let document = documented().split_for_parts().1;
-        let mut described: Vec<&str> = document.paths.paths.keys().map(String::as_str).collect();
-        described.push("/v1/openapi.json");
-        described.sort_unstable();
-        let mut labelled = PAGES;
-        labelled.sort_unstable();
-        assert_eq!(described, labelled);
         let json = serde_json::to_value(&document).unwrap();
         assert_eq!(json["info"]["title"], "Flotilla");
         let text = json.to_string();

@@ -4,6 +4,7 @@
 mod compaction;
 mod queues;
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -30,7 +31,7 @@ pub struct ApiLabel {
     /// `kafka`, `admin` or `peer`.
     pub protocol: &'static str,
     /// The API's name, from the dispatch table, never from a client.
-    pub api: &'static str,
+    pub api: Cow<'static, str>,
 }
 
 /// Label: one topic, or `other`.

@@ -30,48 +30,6 @@ pub use auth::Peer;
 /// Bytes of definitions that are imported.
 const DEFINITIONS_BYTES_MAX: usize = 16 << 20;
 
-/// Every page: also the values of the metrics' label.
-pub const PAGES: [&str; 38] = [
-    "/api/overview",
-    "/api/whoami",
-    "/api/vhosts",
-    "/api/vhosts/{name}",
-    "/api/nodes",
-    "/api/nodes/{name}",
-    "/api/queues",
-    "/api/queues/{vhost}",
-    "/api/queues/{vhost}/{name}",
-    "/api/queues/{vhost}/{name}/contents",
-    "/api/queues/{vhost}/{name}/get",
-    "/api/exchanges",
-    "/api/exchanges/{vhost}",
-    "/api/exchanges/{vhost}/{name}",
-    "/api/exchanges/{vhost}/{name}/publish",
-    "/api/exchanges/{vhost}/{name}/bindings/source",
-    "/api/exchanges/{vhost}/{name}/bindings/destination",
-    "/api/bindings",
-    "/api/bindings/{vhost}",
-    "/api/bindings/{vhost}/e/{source}/{kind}/{destination}",
-    "/api/bindings/{vhost}/e/{source}/{kind}/{destination}/{key}",
-    "/api/queues/{vhost}/{name}/bindings",
-    "/api/policies",
-    "/api/policies/{vhost}",
-    "/api/policies/{vhost}/{name}",
-    "/api/connections",
-    "/api/connections/{name}",
-    "/api/definitions",
-    "/api/definitions/{vhost}",
-    "/api/feature-flags",
-    "/api/aliveness-test/{vhost}",
-    "/api/health/checks/alarms",
-    "/api/health/checks/local-alarms",
-    "/api/health/checks/virtual-hosts",
-    "/api/health/checks/node-is-quorum-critical",
-    "/api/health/checks/ready-to-serve-clients",
-    "/api/health/checks/port-listener/{port}",
-    "/api/health/checks/protocol-listener/{protocol}",
-];
-
 /// All of them.
 pub fn routes(broker: Broker) -> Router<Broker> {
     let (large, of_vhost) = (DefaultBodyLimit::max(DEFINITIONS_BYTES_MAX), get(definitions::export_vhost));

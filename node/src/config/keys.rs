@@ -97,24 +97,9 @@ pub fn find(name: &str) -> Option<&'static Key> {
 pub fn nearest(name: &str) -> Option<&'static str> {
     let last = |text: &str| text.rsplit('.').next().unwrap_or_default().to_owned();
     let best = KEYS.iter().map(|key| {
-        let whole = distance(name, key.name);
+        let whole = strsim::levenshtein(name, key.name);
         let moved = if last(name) == last(key.name) { 1 } else { usize::MAX };
         (whole.min(moved), key.name)
     });
     best.min().filter(|(steps, _)| *steps <= 1 + name.len() / 4).map(|(_, name)| name)
-}
-
-/// Levenshtein distance, in bytes (keys are ASCII).
-fn distance(a: &str, b: &str) -> usize {
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, left) in a.bytes().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, right) in b.bytes().enumerate() {
-            let replaced = diagonal + usize::from(left != right);
-            diagonal = row[j + 1];
-            row[j + 1] = replaced.min(row[j] + 1).min(diagonal + 1);
-        }
-    }
-    row[b.len()]
 }

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
+use subtle::ConstantTimeEq;
+
 use super::Secret;
 use super::units::{Raw, Setting};
 
@@ -35,7 +37,7 @@ impl Users {
 }
 
 fn is_equal(left: &[u8], right: &[u8]) -> bool {
-    left.len() == right.len() && left.iter().zip(right).fold(0, |differing, (a, b)| differing | (a ^ b)) == 0
+    left.ct_eq(right).into()
 }
 
 impl fmt::Debug for User {

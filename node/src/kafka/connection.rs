@@ -261,7 +261,7 @@ async fn write(writer: &mut WriteHalf<Stream>, first: Answered, line: &mut Line,
     let mut next = Some(first);
     let mut outcome = Ok(());
     while let Some((job, answered)) = next.take() {
-        let label = ApiLabel { protocol: LISTENER.listener, api: job.api.name() };
+        let label = ApiLabel { protocol: LISTENER.listener, api: job.api.name().into() };
         shared.metrics.requests.get_or_create(&label).observe(job.read_at.elapsed().as_secs_f64());
         drop(job);
         match answered {

@@ -15,7 +15,7 @@ fn topic_labels_are_bounded() {
 #[test]
 fn encodes_what_was_observed() {
     let metrics = Metrics::new();
-    metrics.requests.get_or_create(&ApiLabel { protocol: "kafka", api: "Produce" }).observe(0.002);
+    metrics.requests.get_or_create(&ApiLabel { protocol: "kafka", api: "Produce".into() }).observe(0.002);
     metrics.traffic.produced_bytes.get_or_create(&metrics.topic("orders")).inc_by(42);
     let text = metrics.encode();
     assert!(text.contains("flotilla_request_seconds_count{protocol=\"kafka\",api=\"Produce\"} 1"), "{text}");
@@ -51,7 +51,7 @@ fn alerts_and_dashboards_name_metrics_that_exist() {
     // A family without a label is not written.
     let metrics = Metrics::with_store(Arc::default());
     let (group, topic) = ("g".to_owned(), "t".to_owned());
-    let api = ApiLabel { protocol: "kafka", api: "Produce" };
+    let api = ApiLabel { protocol: "kafka", api: "Produce".into() };
     drop((metrics.requests.get_or_create(&api), metrics.request_errors.get_or_create(&api), metrics.traffic_of("t")));
     let label = LagLabel { group: group.clone(), topic, partition: 0 };
     drop((metrics.lags.records.get_or_create(&label), metrics.lags.seconds.get_or_create(&label)));

@@ -31,7 +31,7 @@ async fn requests_are_measured_by_page_and_strange_ones_together() {
     }
     for page in ["/nowhere", "/metrics/../secret"] {
         let answer = get(admin, page).await;
-        assert!(answer.starts_with("HTTP/1.1 404") && answer.contains("there are /metrics /livez"), "{answer}");
+        assert!(answer.starts_with("HTTP/1.1 404") && answer.contains("there are /livez /metrics"), "{answer}");
     }
     let metrics = get(admin, "/metrics").await;
     for (page, count) in [("/readyz", 2), ("other", 2)] {

@@ -1,6 +1,7 @@
 //! Messages on their way to queues, and what the publisher hears of them. Bound: `ON_THEIR_WAY_MAX` messages and `BYTES_MAX` bytes a
 //! channel; at that, its commands wait. Invariant: a number is confirmed once, and not before all queues have the message.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use futures::future::{BoxFuture, FutureExt};
@@ -18,7 +19,7 @@ const ON_THEIR_WAY_MAX: usize = 8192;
 /// Their bytes.
 const BYTES_MAX: usize = 16 << 20;
 /// The label of publishing, for the metrics.
-const PUBLISH: ApiLabel = ApiLabel { protocol: LISTENER.listener, api: "basic.publish" };
+const PUBLISH: ApiLabel = ApiLabel { protocol: LISTENER.listener, api: Cow::Borrowed("basic.publish") };
 
 /// What became of a message.
 pub struct Sent {
