@@ -6,6 +6,7 @@ mod configs;
 mod describe;
 mod foreign;
 mod groups;
+mod home;
 mod leaders;
 mod listener;
 mod management;
@@ -77,6 +78,7 @@ fn documented() -> OpenApiRouter<Broker> {
         .routes(routes!(groups::list))
         .routes(routes!(groups::rebalance))
         .routes(routes!(describe::nodes))
+        .routes(routes!(describe::connections))
         .routes(routes!(describe::partitions))
         .routes(routes!(describe::rafts))
         .routes(routes!(describe::topics))
@@ -116,6 +118,7 @@ fn routes(broker: Broker) -> Router {
     let paths: Vec<&str> = document.paths.paths.keys().map(String::as_str).collect();
     let unknown = format!("no such page; there are {} /v1/openapi.json", paths.join(" "));
     pages
+        .route("/", get(home::page))
         .route("/v1/openapi.json", get(async move || Json(document)))
         .merge(management::routes(broker.clone()))
         .fallback(async move || Problem::not_found(unknown))

@@ -15,6 +15,7 @@ mod keep;
 mod lag;
 mod leadership;
 mod locate;
+mod node_state;
 mod offsets;
 mod operations;
 pub mod queues;
@@ -41,7 +42,7 @@ use crate::router::{AppendBudget, LocalPartition, Router};
 use crate::seams::Clock;
 
 pub use crate::peer::questions::{
-    ConnectionReport, ConsumerGroup, GroupMember, GroupStanding, Member, PartitionLag, Quorum, Rebalanced,
+    ConnectionReport, ConsumerGroup, GroupMember, GroupStanding, Member, NodeState, PartitionLag, Quorum, Rebalanced,
 };
 pub use auto_create::{TokenBucket, random_topic_id};
 pub use configs::{ConfigIntake, NotSet, Setting, SettingChanged, SettingsChange, unknown_setting};

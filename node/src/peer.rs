@@ -36,6 +36,7 @@ use frame::{Frame, Kind, Service, Slices, VISITOR_FRAME_BYTES_MAX};
 use hello::Hello;
 use link::{Failure, Link};
 use messages::{Visit, Visited};
+use questions::Question;
 
 /// How long a visit waits for its answer: a join includes a controller commit.
 const VISIT_DEADLINE: Duration = Duration::from_secs(5);
@@ -106,11 +107,17 @@ impl Peers {
         Box::pin(async move { answer.await.map(|frame| frame.head) })
     }
 
-    /// Sends an encoded [`questions::Question`] to `to`.
-    pub fn ask(&self, to: NodeId, question: Bytes) -> BoxFuture<'static, Result<Bytes, Failure>> {
-        let (service, body) = (Service::Ask, Vec::new());
-        let request = Frame { kind: Kind::Request, service, id: 0, group: 0, head: question, body };
-        let answer = self.pair(to).control.request(request);
+    /// Sends a question to `to`, unless the build of that node does not know the question.
+    pub fn ask(&self, to: NodeId, question: &Question) -> BoxFuture<'static, Result<Bytes, Failure>> {
+        let link = &self.pair(to).control;
+        // A link that is down has the format of its last connection; the next one may lead to an older build.
+        let format = if link.is_up() { link.format() } else { BASELINE };
+        if format < question.since() {
+            let why = format!("there is no connection of peer format {} to node {to}", question.since());
+            return Box::pin(std::future::ready(Err(Failure::Unreachable(why))));
+        }
+        let (head, body) = (question.encode(), Vec::new());
+        let answer = link.request(Frame { kind: Kind::Request, service: Service::Ask, id: 0, group: 0, head, body });
         Box::pin(async move { answer.await.map(|frame| frame.head) })
     }
 

@@ -130,6 +130,11 @@ impl Router {
         self.node
     }
 
+    /// Time since this node started.
+    pub fn uptime(&self) -> Duration {
+        self.started.elapsed()
+    }
+
     /// The running replica of `group`.
     pub fn local(&self, group: GroupId) -> Option<Arc<LocalPartition>> {
         lock(&self.local).get(&group).cloned()

@@ -4,7 +4,7 @@ use axum::Json;
 use axum::extract::State;
 
 use super::views;
-use crate::broker::{Broker, GroupReport, NodeReport, PartitionReport};
+use crate::broker::{Broker, ConnectionReport, GroupReport, NodeReport, PartitionReport};
 
 /// The cluster in one object
 #[utoipa::path(get, path = "/v1/cluster", tag = "cluster", responses((status = 200, description = "As this node sees it", body = views::Cluster)))]
@@ -12,10 +12,10 @@ pub async fn cluster(State(broker): State<Broker>) -> Json<views::Cluster> {
     Json(views::cluster(&broker))
 }
 
-/// The nodes
+/// The nodes, with version, uptime, disk and memory
 #[utoipa::path(get, path = "/v1/nodes", tag = "nodes", responses((status = 200, description = "By id", body = Vec<NodeReport>)))]
 pub async fn nodes(State(broker): State<Broker>) -> Json<Vec<NodeReport>> {
-    Json(broker.nodes())
+    Json(broker.nodes_with_state().await)
 }
 
 /// The replicas of partitions on this node
@@ -34,4 +34,10 @@ pub async fn rafts(State(broker): State<Broker>) -> Json<Vec<GroupReport>> {
 #[utoipa::path(get, path = "/v1/topics", tag = "topics", responses((status = 200, description = "By name", body = Vec<views::TopicView>)))]
 pub async fn topics(State(broker): State<Broker>) -> Json<Vec<views::TopicView>> {
     Json(views::topics(&broker))
+}
+
+/// The AMQP connections of all nodes
+#[utoipa::path(get, path = "/v1/connections", tag = "nodes", responses((status = 200, description = "By name", body = Vec<ConnectionReport>)))]
+pub async fn connections(State(broker): State<Broker>) -> Json<Vec<ConnectionReport>> {
+    Json(broker.connections().await)
 }

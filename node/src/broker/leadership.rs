@@ -114,7 +114,7 @@ impl Broker {
         if node == self.node_id() {
             return Box::pin(self.serve_question(question)).await;
         }
-        match self.0.peers.ask(node, question.encode()).await {
+        match self.0.peers.ask(node, &question).await {
             Ok(answer) => Answered::decode(&answer).map_err(|error| error.to_string()),
             Err(Failure::Unreachable(why) | Failure::Broken(why) | Failure::Refused(why)) => Err(why),
         }
@@ -153,6 +153,7 @@ impl Broker {
             }
             Question::Places(asked) => Ok(Answered::Places(self.places(&asked).await)),
             Question::ConsumerGroups => Ok(Answered::ConsumerGroups(self.groups_coordinated_here().await)),
+            Question::State => Ok(Answered::State(self.state_here())),
             Question::Connections => Ok(Answered::Connections(self.connections_here())),
             Question::Image(version) => {
                 self.catch_up(version, Instant::now() + SPREAD).await.map_err(|error| error.to_string())?;

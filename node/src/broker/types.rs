@@ -164,6 +164,11 @@ pub struct NodeReport {
     pub controller: bool,
     /// `serving`, `drained` (it leads nothing) or `leaving` (it holds nothing).
     pub duty: &'static str,
+    /// What the node's build speaks and reads; null if the answering node has not heard from it yet.
+    pub formats: Option<crate::seams::formats::Formats>,
+    /// Only in `/v1/nodes`. Absent if the node does not answer, or its newest peer format is below 16.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub state: Option<super::NodeState>,
 }
 
 /// Bytes on disk of one local replica.

@@ -73,6 +73,8 @@ impl Broker {
                 Some(Duty::Drained) => "drained",
                 Some(Duty::Leaving) => "leaving",
             },
+            formats: self.0.peers.directory().formats_of(node.id, node.store),
+            state: None,
         };
         image.nodes.values().map(|node| report(node)).collect()
     }

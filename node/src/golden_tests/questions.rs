@@ -7,8 +7,8 @@ use model::{GroupId, NodeId};
 use super::queues::standing;
 use super::{check, pin, variants};
 use crate::peer::questions::{
-    Answered, ConnectionReport, ConsumerGroup, GroupMember, GroupStanding, Member, PartitionLag, Place, Question,
-    Quorum, Rebalanced,
+    Answered, ConnectionReport, ConsumerGroup, GroupMember, GroupStanding, Member, NodeState, PartitionLag, Place,
+    Question, Quorum, Rebalanced,
 };
 
 const GROUP: GroupId = GroupId(1024);
@@ -27,6 +27,7 @@ fn questions() {
             Connections: Question::Connections;
             CloseConnection: Question::CloseConnection { name: "a:1 -> b:2".to_owned(), why: "bye".to_owned() };
             Image: Question::Image(300);
+            State: Question::State;
         });
     });
 }
@@ -48,6 +49,7 @@ fn answers() {
             Connections: Answered::Connections(vec![connection()]);
             Closed: Answered::Closed(true);
             Image: Answered::Image;
+            State: Answered::State(node_state());
         });
     });
 }
@@ -71,6 +73,21 @@ fn refusals_of_groups() {
             StaleMemberEpoch: Code::StaleMemberEpoch;
         });
     });
+}
+
+fn node_state() -> NodeState {
+    NodeState {
+        version: "0.1.0".to_owned(),
+        uptime_ms: 1,
+        disk_used_bytes: Some(2),
+        disk_free_bytes: Some(3),
+        disk_free_bytes_min: 4,
+        memory_bytes: Some(5),
+        memory_total_bytes: Some(6),
+        files_open: None,
+        files_max: 7,
+        not_ready: Some("no".to_owned()),
+    }
 }
 
 fn quorum() -> Quorum {

@@ -136,12 +136,17 @@ impl Directory {
 
     /// The highest level of `storage.version` that a member knows; `None` while it has not said hello since this node started.
     pub fn storage_known_by(&self, node: NodeId, store: StoreId) -> Option<i16> {
+        self.formats_of(node, store).map(|formats| formats.storage)
+    }
+
+    /// What the build of a member speaks and reads, by its last hello.
+    pub fn formats_of(&self, node: NodeId, store: StoreId) -> Option<Formats> {
         if (node, store) == (self.me.0, self.me.1) {
-            return Some(self.formats.storage);
+            return Some(self.formats);
         }
         let known = self.read();
         let entry = known.members.get(&node).filter(|entry| entry.member.store == store)?;
-        entry.formats.map(|formats| formats.storage)
+        entry.formats
     }
 
     /// The level of `storage.version` that is in force.

@@ -9,6 +9,7 @@ use model::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::queues::QueueStanding;
+use crate::seams::formats::{BASELINE, NODE_STATE};
 
 const QUESTION_BYTES_MAX: usize = 64 << 10;
 const ANSWER_BYTES_MAX: usize = 16 << 20;
@@ -51,6 +52,8 @@ pub enum Question {
     },
     /// Answer when the controller's image here has this version.
     Image(u64),
+    /// The version of the node and what it uses of its machine.
+    State,
 }
 
 /// The answer to the [`Question`] of the same name.
@@ -76,14 +79,42 @@ pub enum Answered {
     Closed(bool),
     /// It has.
     Image,
+    /// Of the node that answers.
+    State(NodeState),
+}
+
+/// The version of a node and what it uses of its machine. A figure that the system does not give is null.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+pub struct NodeState {
+    /// The version of Flotilla.
+    pub version: String,
+    /// Time since the node started.
+    pub uptime_ms: u64,
+    /// Size of the store in the data folder.
+    pub disk_used_bytes: Option<u64>,
+    /// Free space on the disk of the data folder.
+    pub disk_free_bytes: Option<u64>,
+    /// With less free space the node refuses writes.
+    pub disk_free_bytes_min: u64,
+    /// Resident memory of the process.
+    pub memory_bytes: Option<u64>,
+    /// Memory of the machine or container.
+    pub memory_total_bytes: Option<u64>,
+    /// Open files, sockets included.
+    pub files_open: Option<u64>,
+    /// The limit of open files.
+    pub files_max: u64,
+    /// Why the node does not serve, as `/readyz` says; null while it serves.
+    pub not_ready: Option<String>,
 }
 
 /// A client's AMQP connection.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct ConnectionReport {
     /// Where from and where to.
     pub name: String,
     /// The node that it is to.
+    #[schema(value_type = u32)]
     pub node: NodeId,
     /// Whose login it was.
     pub user: String,
@@ -225,6 +256,14 @@ pub struct Member {
 }
 
 impl Question {
+    /// The first peer format that has this question. An older node would end the connection on it.
+    pub fn since(&self) -> u16 {
+        match self {
+            Self::State => NODE_STATE,
+            _ => BASELINE,
+        }
+    }
+
     /// For the wire.
     pub fn encode(&self) -> Bytes {
         storage::codec::encode(self)

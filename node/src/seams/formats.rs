@@ -7,11 +7,13 @@ use serde::{Deserialize, Serialize};
 pub const BASELINE: u16 = 14;
 /// The format of the hello by which builds tell each other what they speak. Later builds say hello in it, too.
 pub const HELLO: u16 = 15;
+/// The first peer format in which a node can be asked for its state.
+pub const NODE_STATE: u16 = 16;
 /// The newest peer format.
-const NEWEST: u16 = 15;
+const NEWEST: u16 = 16;
 
 /// What one build speaks with other nodes, and reads on disk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct Formats {
     /// The oldest peer format.
     pub oldest: u16,
@@ -42,7 +44,7 @@ mod tests {
     fn two_builds_speak_the_newest_format_that_both_know() {
         let build = |oldest, newest| Formats { oldest, newest, storage: 2 };
         assert_eq!(Formats::OURS.common(Formats::BASELINE), Some(14));
-        assert_eq!(Formats::OURS.common(build(14, 17)), Some(15));
+        assert_eq!(Formats::OURS.common(build(14, 17)), Some(NEWEST));
         assert_eq!(build(16, 18).common(build(14, 17)), Some(17));
         assert_eq!(build(16, 18).common(build(14, 15)), None);
     }

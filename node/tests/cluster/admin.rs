@@ -6,6 +6,7 @@ use model::PartitionIndex;
 use model::assign::Spot;
 use model::coordinator::{Command, Commit, Offset, Reply, Who};
 use node::broker::{Broker, Denied};
+use node::seams::formats::Formats;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -39,6 +40,37 @@ async fn requests_are_measured_by_page_and_strange_ones_together() {
         assert!(metrics.contains(&line), "{line} is not in {metrics}");
     }
     node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_link_of_the_start_page_leads_to_a_page() {
+    let node = World::new(1, 1).start(1).await;
+    ready(node.broker()).await;
+    let admin = node.addresses().admin;
+    let (_, media, page) = fetch(admin, "/").await;
+    assert!(media.starts_with("text/html") && page.contains("href=\"v1/queues\""), "{page}");
+    for link in page.split("href=\"").skip(1).filter_map(|rest| rest.split('"').next()) {
+        assert_eq!(fetch(admin, &format!("/{link}")).await.0, 200, "{link}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nodes_tell_their_state_and_older_builds_are_not_asked() {
+    let mut world = World::new(3, 3);
+    world.formats.insert(3, Formats { newest: 15, ..Formats::OURS });
+    let nodes = world.found().await;
+    let until = tokio::time::Instant::now() + crate::world::PATIENCE;
+    let all = loop {
+        let all: Value = serde_json::from_str(&fetch(nodes[0].addresses().admin, "/v1/nodes").await.2).unwrap();
+        if all[1]["state"].is_object() && all[2]["alive"] == true {
+            break all;
+        }
+        assert!(tokio::time::Instant::now() < until, "{all}");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    };
+    assert_eq!(all[1]["state"]["version"], env!("CARGO_PKG_VERSION"));
+    assert!(all[1]["state"]["memory_bytes"].as_u64() > Some(1 << 20), "{all}");
+    assert!(all[2]["state"].is_null() && all[2]["formats"]["newest"] == 15, "{all}");
 }
 
 /// Sends a request and gives status, media type and body.
@@ -197,7 +229,7 @@ async fn every_answer_is_what_the_document_says() {
             seen += 1;
         }
     }
-    assert_eq!(seen, 50, "a page more or less: say so here");
+    assert_eq!(seen, 51, "a page more or less: say so here");
     node.stop().await;
 }
 

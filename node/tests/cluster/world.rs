@@ -36,6 +36,8 @@ impl EngineFactory for Disk {
 pub struct World {
     peers: BTreeMap<u32, SocketAddr>,
     pub disks: BTreeMap<u32, SimDisk>,
+    /// Of the nodes that run an older build.
+    pub formats: BTreeMap<u32, Formats>,
     pub expect: u32,
     pub seeds: Vec<u32>,
 }
@@ -47,7 +49,7 @@ impl World {
         let _only_once = tracing_subscriber::fmt().with_env_filter(filter).with_test_writer().try_init();
         let peers = (1..=nodes).map(|node| (node, free_address())).collect();
         let disks = (1..=nodes).map(|node| (node, SimDisk::new(u64::from(node)))).collect();
-        Self { peers, disks, expect, seeds: (1..=expect).collect() }
+        Self { peers, disks, formats: BTreeMap::new(), expect, seeds: (1..=expect).collect() }
     }
 
     /// Gives every node a new address.
@@ -84,7 +86,8 @@ impl World {
     pub async fn start_with(&self, config: Config) -> Result<Node, NodeError> {
         let engine = Arc::new(Disk(self.disks[&config.node_id].clone()));
         let (net, clock) = (Arc::new(TcpNet), Arc::new(SystemClock::new()));
-        let seams = Seams { net, clock, engine, formats: Formats::OURS };
+        let formats = self.formats.get(&config.node_id).copied().unwrap_or(Formats::OURS);
+        let seams = Seams { net, clock, engine, formats };
         Node::start(config, seams).await
     }
 
