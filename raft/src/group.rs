@@ -22,6 +22,7 @@ use tokio::sync::watch;
 use tokio::task::{AbortHandle, unconstrained};
 
 use crate::change::CAUGHT_UP_BYTES;
+use crate::install::Installer;
 use crate::published::Published;
 use crate::quiesce::{Member, Standing};
 use crate::rest::Rest;
@@ -63,6 +64,7 @@ struct Inner {
     rest: Arc<Rest>,
     status: watch::Receiver<Status>,
     watcher: AbortHandle,
+    installer: Installer,
     /// The last look of a leader that changes members: its term, and what was committed then.
     looked: Mutex<Option<(u64, u64)>>,
 }
@@ -110,12 +112,29 @@ impl Group {
         let watched = (published.clone(), rest.clone());
         let watcher = tokio::spawn(status::watch(group, raft.clone(), watched, sender)).abort_handle();
         let looked = Mutex::default();
-        let inner = Inner { group, kind, replica, raft, writer, reader, published, rest, status, watcher, looked };
+        let inner = Inner {
+            group,
+            kind,
+            replica,
+            raft,
+            writer,
+            reader,
+            published,
+            rest,
+            status,
+            watcher,
+            installer: Installer::default(),
+            looked,
+        };
         Group { inner: Arc::new(inner) }
     }
 
     pub(crate) fn raft(&self) -> &Raft {
         &self.inner.raft
+    }
+
+    pub(crate) fn installer(&self) -> &Installer {
+        &self.inner.installer
     }
 
     pub(crate) fn looked(&self) -> MutexGuard<'_, Option<(u64, u64)>> {

@@ -391,8 +391,8 @@ impl Groups {
             Call::Snapshot { leader, last, members } => match snapshot::meta(last, &members) {
                 Ok(meta) => started(async move {
                     let snapshot = Snapshot { meta, snapshot: frame.joined() };
-                    let installed = raft.install_full_snapshot(leader.into(), snapshot).await;
-                    answer(installed.map(|response| Answer::Snapshot(Ballot::from(&response.vote))))
+                    let installed = open.installer().install(raft, leader.into(), snapshot).await;
+                    answer(installed.map(|vote| Answer::Snapshot(Ballot::from(&vote))))
                 }),
                 Err(error) => bad(error.to_string()),
             },

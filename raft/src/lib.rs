@@ -9,6 +9,7 @@ mod error;
 mod group;
 mod groups;
 mod image_codec;
+mod install;
 mod log_store;
 mod machine;
 mod network;
