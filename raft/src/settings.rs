@@ -1,4 +1,4 @@
-//! The settings of a Raft group (DESIGN.md section 5, docs/adr/003). Every default of openraft that loses data or leaders is
+//! The settings of a Raft group (docs/adr/003). Every default of openraft that loses data or leaders is
 //! overruled here and nowhere else, and `tests` below names each of them.
 
 use std::sync::Arc;
@@ -60,7 +60,8 @@ pub(crate) fn config(kind: Kind, resumes: bool) -> Result<Arc<Config>, openraft:
         snapshot_policy,
         max_in_snapshot_log_to_keep,
         enable_pre_vote: Some(true),
-        allow_log_reversion: Some(false),
+        // A follower that lost entries votes all the same, so the leader sends them again, with a warning (ADR 005).
+        allow_log_reversion: Some(true),
         enable_leader_restore: Some(resumes || planted::is(Bug::LeaderRestore) || planted::is(Bug::DigestIgnored)),
         // For statistics that are not compiled in, and 148 KB of each replica by default.
         log_stage_capacity: Some(1),
@@ -81,7 +82,7 @@ mod tests {
         for kind in [Kind::Partition, Kind::Controller, Kind::Coordinator] {
             let config = config(kind, false).unwrap();
             assert_eq!(config.enable_leader_restore, Some(false), "loses data after a lost unsynced tail");
-            assert_eq!(config.allow_log_reversion, Some(false), "accepts a follower that lost its log");
+            assert_eq!(config.allow_log_reversion, Some(true), "else a follower that lost entries stays behind");
             assert_eq!(config.enable_pre_vote, Some(true), "else a flapping node deposes leaders");
             assert_ne!(defaults.enable_leader_restore, Some(false), "the reason for this test is gone");
             assert!(config.replication_lag_threshold <= 10, "add_learner would return with an empty learner");

@@ -168,6 +168,27 @@ async fn a_replica_with_other_bytes_stops_for_good_instead_of_serving_them() {
     cluster.nodes[&3].open(GROUP, Kind::Partition, replica(3), None).await.expect("nothing is left of it");
 }
 
+/// A disk that lies about its syncs, or a copy too young to be told from a restart (ADR 005).
+#[tokio::test(start_paused = true)]
+async fn a_follower_that_lost_acknowledged_entries_gets_them_again() {
+    let mut cluster = Cluster::new(3, 3, Kind::Partition).await;
+    assert_eq!(cluster.leader().await, 1);
+    let leader = cluster.group(1);
+    write(&leader, "kept").await.unwrap();
+    cluster.converge().await;
+    cluster.disks[&3].backup();
+    write(&leader, "lost").await.unwrap();
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    cluster.crash(3, 0).await;
+    assert!(cluster.disks[&3].roll_back());
+
+    let follower = cluster.restart(3).await;
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    write(&leader, "later").await.unwrap();
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(texts(&cluster.disks[&3], &follower).await, ["kept", "lost", "later"]);
+}
+
 /// Whatever it was at: openraft ends before its state machine does.
 #[tokio::test(start_paused = true)]
 async fn who_is_destroyed_writes_nothing_more() {
