@@ -12,7 +12,8 @@ use super::queues::QueueStanding;
 use crate::seams::formats::{BASELINE, NODE_STATE};
 
 const QUESTION_BYTES_MAX: usize = 64 << 10;
-const ANSWER_BYTES_MAX: usize = 16 << 20;
+/// As much as a frame carries: the consumer groups of one node may have a million offsets.
+const ANSWER_BYTES_MAX: usize = storage::codec::LIMIT_MAX;
 
 /// Asked of a node that leads a group, or holds one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
