@@ -66,8 +66,6 @@ def subscribe(node):
     for number in range(SUBSCRIBERS):
         channel.queue_declare(f"subscriber-{node}-{number}", auto_delete=True)
         channel.basic_consume(f"subscriber-{node}-{number}", lambda *_: None)
-    # A leader writes down that its queue has consumers right after the first one has begun.
-    time.sleep(1)
     return connection
 
 

@@ -16,6 +16,7 @@ mod soft;
 mod strays;
 #[cfg(test)]
 mod tests;
+mod unused;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -41,7 +42,6 @@ use self::recent::Recent;
 use self::roll::Roll;
 pub(super) use self::soft::Now;
 use self::soft::Soft;
-use super::keeper::STRAY;
 use crate::broker::Broker;
 use crate::peer::queues::{Heard, Settled};
 
@@ -283,7 +283,7 @@ impl Leader {
                     self.roll.attended(from);
                 }
                 soft.is_of(from, self.broker.0.router.hears(from));
-                let _gone = told.send(attended.flatten().map_or(Heard::NotHere, Heard::Attended));
+                self.answer_consumers(told, attended.flatten().map_or(Heard::NotHere, Heard::Attended));
             }
             Visit::Settle { from, settled, told } => self.settle(from, &settled, now, told),
             Visit::Get { told, .. } | Visit::Purge(told) if self.holds_back() => drop(told.send(Heard::NotHere)),
@@ -432,7 +432,6 @@ impl Leader {
 
     /// Looks who lives, and whether anybody uses the queue.
     fn look(&mut self) {
-        self.had_consumers |= self.soft.has_consumers();
         if self.soft.has_remote(self.broker.node_id()) && self.moments.looked.elapsed() >= LOOK {
             self.moments.looked = Instant::now();
             let (me, router) = (self.broker.node_id(), &self.broker.0.router);
@@ -442,27 +441,7 @@ impl Leader {
                 tracing::warn!(queue, node = node.0, "a node does not answer: others get what its consumers hold");
             }
         }
-        if self.soft.has_consumers() {
-            self.moments.used = Instant::now();
-        }
-        let unused = self.is_unused_since().is_some_and(|time| time <= Instant::now());
-        let expired = self.expires_at().is_some_and(|time| time <= Instant::now());
-        if (unused || expired) && !std::mem::replace(&mut self.ending, true) {
-            self.broker.end_queue(self.handle.queue.clone());
-        }
-    }
-
-    /// From when on it counts that the last consumer of an auto-delete queue is gone. After a change of leader a consumer may live whose node
-    /// did not say so yet.
-    fn is_unused_since(&self) -> Option<Instant> {
-        let is_over = self.handle.queue.spec.auto_delete && self.had_consumers && !self.soft.has_consumers();
-        let all_known = self.roll.is_over() && !self.soft.has_strays();
-        is_over.then(|| if all_known { self.moments.led } else { self.moments.led + STRAY })
-    }
-
-    fn expires_at(&self) -> Option<Instant> {
-        let expires = u64::try_from(self.handle.rules().expires_ms?).ok()?;
-        Some(self.moments.used + Duration::from_millis(expires))
+        self.end_if_unused();
     }
 
     fn propose(&mut self) {

@@ -10,8 +10,9 @@ use model::exchange::Routed;
 use model::planted::{self, Bug};
 use wire::amqp::ShortStr;
 
-use super::{CURSOR, Handle, STRAY};
+use super::{CURSOR, Handle};
 use crate::broker::Broker;
+use crate::broker::queues::keeper::STRAY;
 use crate::broker::queues::message::{Content, Death};
 use crate::broker::queues::said::Said;
 use crate::peer::queues::{DeadLetter, Heard, Saying, Told};

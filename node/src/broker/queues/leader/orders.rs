@@ -31,7 +31,8 @@ pub(super) enum Change {
 pub(super) struct Orders {
     settlements: Vec<(Verdict, BTreeSet<i64>)>,
     count: usize,
-    tellers: Vec<Teller>,
+    /// Answers that are sent after the commit.
+    tellers: Vec<(Teller, Heard)>,
     commands: Vec<CursorCommand>,
     changes: Vec<(Change, Teller)>,
 }
@@ -98,8 +99,13 @@ impl Orders {
         if self.count == 0 && self.tellers.is_empty() || planted::is(Bug::SettledBeforeCommit) {
             let _gone = told.send(Heard::Done);
         } else {
-            self.tellers.push(told);
+            self.answer_after_commit(told, Heard::Done);
         }
+    }
+
+    /// Sends `answer` when the next entry is committed.
+    pub(super) fn answer_after_commit(&mut self, told: Teller, answer: Heard) {
+        self.tellers.push((told, answer));
     }
 
     /// Orders anything.
@@ -126,7 +132,7 @@ impl Orders {
     /// Sends away all who wait. What is settled stays wanted.
     pub(super) fn dismiss(&mut self) {
         let changes = self.changes.drain(..).map(|(_, told)| told);
-        self.tellers.drain(..).chain(changes).for_each(|told| drop(told.send(Heard::NotHere)));
+        self.tellers.drain(..).map(|(told, _)| told).chain(changes).for_each(|told| drop(told.send(Heard::NotHere)));
     }
 
     /// Proposes it as one entry; what is too much for one stays. A purge goes to `end` and keeps some.
@@ -168,7 +174,7 @@ impl Orders {
                 offsets.into_iter().for_each(|offset| refused.settle(offset, verdict));
             }
         }
-        self.tellers.into_iter().for_each(|told| drop(told.send(Heard::Done)));
+        self.tellers.into_iter().for_each(|(told, answer)| drop(told.send(answer)));
         let mut rewind = None;
         for ((change, told), reply) in self.changes.into_iter().zip(changed) {
             let heard = match (change, reply) {
@@ -241,7 +247,7 @@ impl Flight {
 
     /// Tells when it is committed.
     pub(super) fn tell(&mut self, told: Teller) {
-        self.orders.tellers.push(told);
+        self.orders.answer_after_commit(told, Heard::Done);
     }
 
     /// Sends away all who wait.
