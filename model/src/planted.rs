@@ -84,6 +84,8 @@ bugs! {
     ExpiryEarly = "messages expire after half of their time",
     WallClockFollowed = "what waits in a queue is judged by the wall clock of its leader, right or wrong (a message waits for an hour, or dies young)",
     CopiesForgotten = "the header CC counts at the first exchange only (confirmed messages are in no queue)",
+    LimitUnasked = "a message ends after 20 redeliveries though nobody named a limit (a requeue storm empties the queue)",
+    LossUncounted = "a consumer that dies with a message does not count towards the delivery limit (the message kills workers for ever)",
     FinalizedUnasked = "the cluster stores at a new level before every node can read it (an upgrade that cannot be taken back)",
     LostWakeUp = "readers that wait are not told of new records (liveness)",
 }

@@ -49,6 +49,7 @@ pub const SOMETIMES: &[&str] = &[
     "leader went on after a stop in order",
     "learner installed a snapshot",
     "log cut back to a leader's",
+    "message outlived a requeue storm",
     "move cancelled or replaced",
     "move finished",
     "move went on after its leader was gone",

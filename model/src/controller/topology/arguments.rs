@@ -9,6 +9,7 @@ use super::TopologyError;
 use crate::cursor::ackset::{Backoff, Config};
 use crate::exchange::{ArgValue, Args};
 use crate::limits::QUEUE_MS_MAX;
+use crate::planted::{self, Bug};
 
 /// Of a backoff that names no longest wait, ms.
 const RETRY_MS_MAX: i64 = 60 * 60 * 1_000;
@@ -158,7 +159,7 @@ impl Arguments {
     /// 0 if no limit is named: then it never does.
     pub fn failures_max(&self) -> u32 {
         let limit = self.delivery_limit.and_then(|limit| u32::try_from(limit).ok());
-        limit.map_or(0, |limit| limit + 1)
+        limit.or(planted::is(Bug::LimitUnasked).then_some(20)).map_or(0, |limit| limit + 1)
     }
 
     /// The rules of the cursor of a queue with these arguments.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use model::cursor::ackset::{Reason, Verdict};
+use model::planted::{self, Bug};
 use wire::amqp::method::basic;
 
 use super::{Channel, Mode};
@@ -107,7 +108,9 @@ pub(super) fn lose(broker: &Broker, held: &[Held]) {
     let mut limited = BTreeMap::new();
     for one in held {
         let queue = one.subscription.queue();
-        if *limited.entry(queue.topic).or_insert_with(|| broker.has_delivery_limit(queue)) {
+        if *limited.entry(queue.topic).or_insert_with(|| broker.has_delivery_limit(queue))
+            && !planted::is(Bug::LossUncounted)
+        {
             one.settle(LOST);
         }
     }

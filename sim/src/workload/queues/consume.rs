@@ -22,6 +22,9 @@ const ABSENCE_MS: std::ops::Range<u64> = 20..1_500;
 const WORK_MS: std::ops::Range<u64> = 1..60;
 /// How long one stands still: its node takes it for dead after two seconds.
 const STILL_MS: std::ops::Range<u64> = 500..3_500;
+/// A requeue storm: one message in so many is given back at once by every consumer, until it has failed so often.
+const STORM_EVERY: usize = 50;
+const STORM_FAILURES: u32 = 24;
 
 /// How a consumer ends.
 #[derive(Clone, Copy)]
@@ -98,6 +101,9 @@ impl<'a> Life<'a> {
             None => self.connection.beat().await?,
         }
         self.ledger.borrow_mut().queues.consumers[self.consumer].heard = self.connection.heard;
+        if self.held.iter().any(|(_, place)| self.is_in_storm(*place)) {
+            return self.settle().await;
+        }
         if now() < CALM && self.rng.random_bool(0.3) {
             tokio::time::sleep(Duration::from_millis(self.rng.random_range(WORK_MS))).await;
         }
@@ -120,6 +126,9 @@ impl<'a> Life<'a> {
             failures: failures.and_then(|count| u32::try_from(count).ok()).unwrap_or(0),
             settled: None,
         };
+        if delivery.failures == STORM_FAILURES {
+            self.ledger.borrow_mut().count("message outlived a requeue storm");
+        }
         let place = self.ledger.borrow_mut().deliver(delivery);
         self.held.push((message.deliver.delivery_tag, place));
     }
@@ -130,7 +139,7 @@ impl<'a> Life<'a> {
         held.shuffle(self.rng);
         let places: Vec<usize> = held.iter().map(|(_, place)| *place).collect();
         for (delivery_tag, place) in held {
-            let verdict = self.verdict();
+            let verdict = if self.is_in_storm(place) { Verdict::Failed } else { self.verdict() };
             self.ledger.borrow_mut().settle(now(), place, verdict);
             match verdict {
                 Verdict::Done => self.connection.tell(basic::Ack { delivery_tag, multiple: false }).await?,
@@ -148,6 +157,12 @@ impl<'a> Life<'a> {
             ledger.queues.consumers[self.consumer].heard = now();
         }
         Ok(())
+    }
+
+    /// Whether the delivery at this place of the history has to fail.
+    fn is_in_storm(&self, place: usize) -> bool {
+        let delivery = &self.ledger.borrow().queues.deliveries[place];
+        now() < CALM && delivery.number.is_multiple_of(STORM_EVERY) && delivery.failures < STORM_FAILURES
     }
 
     fn verdict(&mut self) -> Verdict {
