@@ -2,6 +2,8 @@
 //! Invariant: a message is dropped for going in a circle by the deaths only that the cluster noted since it was published, never by what
 //! its publisher says.
 
+use std::collections::BTreeSet;
+
 use model::cursor::ackset::Reason;
 use wire::amqp::{Array, ShortStr, Table, TableBuilder, Value};
 
@@ -72,6 +74,12 @@ impl Content {
         expiration: Option<&ShortStr>,
     ) -> (Option<Array>, Option<usize>) {
         let mut deaths = entries(headers);
+        // A broker writes one entry for a queue and a reason, with a count. Any other entry was made up by the publisher.
+        let mut seen = BTreeSet::new();
+        deaths.retain(|entry| {
+            let key = ["queue", "reason"].map(|name| entry.get(name).and_then(as_key));
+            entry.get("count").is_some() && seen.insert(key)
+        });
         let known = deaths.iter().position(|entry| death.is_counted_by(entry));
         let entry = match known.map(|at| deaths.remove(at)) {
             Some(entry) => {
@@ -281,6 +289,19 @@ mod tests {
         let lap = after(&back, &[("work", Reason::Failed)]);
         assert_eq!(lap.new_deaths, Some(2), "one of them is counted by an old entry");
         assert!(is_circle(&lap, "dlq", Reason::Expired, "work"));
+    }
+
+    #[test]
+    fn entries_that_no_broker_wrote_are_dropped_at_the_next_death() {
+        let entry =
+            |queue| TableBuilder::default().put("queue", &Value::text(queue)).put("reason", &Value::text("expired"));
+        let counted = || entry("real").put("count", &Value::I64(3));
+        let sent = [entry("made up"), counted(), counted()].map(|entry| Value::Table(entry.build().expect("flat")));
+        let message =
+            with_headers(TableBuilder::default().put(DEATHS, &Value::Array(Array::new(&sent).expect("flat"))));
+        let headers = after(&message, &[("work", Reason::Rejected)]).properties.read().headers.expect("headers");
+        let queues: Vec<_> = entries(&headers).iter().filter_map(|entry| entry.get("queue")).collect();
+        assert_eq!(queues, ["work", "real"].map(Value::text));
     }
 
     #[test]
