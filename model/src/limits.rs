@@ -131,6 +131,13 @@ pub const CURSORS_PER_LOG_MAX: usize = 1;
 pub const CURSOR_FACTS_MAX: usize = 64 * 1024;
 /// Messages that one settlement releases or sends to dead letters, so that no apply stalls. Accepting has no bound: it is cheap.
 pub const CURSOR_SETTLE_MAX: usize = 64 * 1024;
+
+/// Unacknowledged messages that a consumer may always hold. A leader of a build below storage level 3 takes over no more of one consumer.
+pub const CONSUMER_HELD_SHARE: usize = 20_000;
+
+/// Unacknowledged messages of a queue from which no consumer gets more than its share. A gateway names all that it holds to a new
+/// leader in one request of 16 MiB, with up to 23 bytes for a message.
+pub const QUEUE_HELD_MAX: usize = 500_000;
 /// Times that have come and are forgotten by one apply, for the same reason.
 pub const CURSOR_WAKE_PER_APPLY_MAX: usize = 1_024;
 /// Virtual hosts of a cluster.

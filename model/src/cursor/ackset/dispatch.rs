@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{AckSet, OffsetSet, Ranges};
 use crate::check;
+use crate::limits::{CONSUMER_HELD_SHARE, QUEUE_HELD_MAX};
 
 /// A consumer of the cursor, numbered by the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,10 +31,10 @@ struct Flight {
     deadline: i64,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Consumer {
     credit: usize,
-    held: usize,
+    held: BTreeSet<i64>,
 }
 
 /// The deliveries of one cursor.
@@ -51,9 +52,29 @@ pub struct Dispatch {
     positions: BTreeMap<u8, i64>,
     /// When the first message that was passed over is due.
     due_at: Option<i64>,
+    /// Messages from this offset on have not been offered to consumers yet, and do not expire before they were. A time to live of 0
+    /// thus reaches a consumer that waits, however long the commit took.
+    unoffered: Option<i64>,
+    /// Whether a consumer may hold more than [`CONSUMER_HELD_SHARE`].
+    beyond_share: bool,
 }
 
 impl Dispatch {
+    /// Consumers have had their chance of every message below `offset`.
+    pub fn offered_below(&mut self, offset: i64) {
+        self.unoffered = self.unoffered.max(Some(offset));
+    }
+
+    /// Lets consumers hold more than [`CONSUMER_HELD_SHARE`] each, up to [`QUEUE_HELD_MAX`] together.
+    pub fn allow_beyond_share(&mut self) {
+        self.beyond_share = true;
+    }
+
+    /// The number of messages from which a consumer gets no more, whatever its credit.
+    fn held_max(&self) -> usize {
+        if self.beyond_share && self.flights.len() < QUEUE_HELD_MAX { usize::MAX } else { CONSUMER_HELD_SHARE }
+    }
+
     /// Lets a consumer hold up to `credit` messages; one that holds more gets none until it holds less.
     pub fn set_credit(&mut self, consumer: ConsumerId, credit: usize) {
         self.consumers.entry(consumer).or_default().credit = credit;
@@ -61,8 +82,7 @@ impl Dispatch {
 
     /// A consumer is gone: what it held, to be released by a command. None of it is delivered before that is applied.
     pub fn remove(&mut self, consumer: ConsumerId) -> Ranges {
-        let held = self.flights.iter().filter(|(_, flight)| flight.consumer == consumer).map(|(offset, _)| *offset);
-        let held: Vec<i64> = held.collect();
+        let held = self.held(consumer);
         self.land_all(&held);
         self.consumers.remove(&consumer);
         Ranges::of(held.into_iter().map(|offset| (offset, offset + 1)))
@@ -73,7 +93,7 @@ impl Dispatch {
         let mut deliveries = Vec::new();
         while deliveries.len() < count_max {
             let Some(consumer) = self.next_consumer() else { break };
-            let Some(delivery) = self.deliver_to(consumer, cursor, now, deadline) else { break };
+            let Some(delivery) = self.deliver_next(consumer, cursor, now, deadline) else { break };
             self.last = Some(consumer);
             deliveries.push(delivery);
         }
@@ -82,6 +102,17 @@ impl Dispatch {
 
     /// The next message for this consumer, whatever its credit and its turn, until `deadline`.
     pub fn deliver_to(&mut self, consumer: ConsumerId, cursor: &AckSet, now: i64, deadline: i64) -> Option<Delivery> {
+        // This consumer was not waiting when the unoffered messages came: it gets none of them that has expired.
+        let unoffered = self.unoffered.take();
+        let delivery = self.deliver_next(consumer, cursor, now, deadline);
+        if let Some(offset) = unoffered {
+            self.offered_below(offset);
+            self.rewind(offset);
+        }
+        delivery
+    }
+
+    fn deliver_next(&mut self, consumer: ConsumerId, cursor: &AckSet, now: i64, deadline: i64) -> Option<Delivery> {
         if self.due_at.is_some_and(|due| due <= now) {
             self.positions.clear();
         }
@@ -97,7 +128,8 @@ impl Dispatch {
         use std::ops::Bound::{Excluded, Unbounded};
         let after = self.last.map_or(Unbounded, Excluded);
         let mut in_turn = self.consumers.range((after, Unbounded)).chain(&self.consumers);
-        in_turn.find(|(_, consumer)| consumer.held < consumer.credit).map(|(id, _)| *id)
+        let held_max = self.held_max();
+        in_turn.find(|(_, consumer)| consumer.held.len() < consumer.credit.min(held_max)).map(|(id, _)| *id)
     }
 
     /// The first message of this priority that is ready, not taken and not over; its place is remembered.
@@ -107,7 +139,7 @@ impl Dispatch {
             let Some((first, _)) = cursor.next_ready(priority, from, now) else { break None };
             from = match self.taken.next_run(first) {
                 Some((taken, end)) if taken == first => end,
-                _ if cursor.expires_at(first).is_some_and(|time| time <= now) => first + 1,
+                _ if self.was_offered(first) && cursor.expires_at(first).is_some_and(|time| time <= now) => first + 1,
                 _ => break Some(first),
             };
         };
@@ -115,12 +147,16 @@ impl Dispatch {
         found
     }
 
+    fn was_offered(&self, offset: i64) -> bool {
+        self.unoffered.is_none_or(|unoffered| offset < unoffered)
+    }
+
     /// A consumer has this message: by a delivery, or because its gateway says so to a new leader. False if another one has it.
     pub fn claim(&mut self, consumer: ConsumerId, offset: i64, deadline: i64) -> bool {
         if self.taken.insert(offset, offset + 1) == 0 {
             return self.flights.get(&offset).is_some_and(|flight| flight.consumer == consumer);
         }
-        self.consumers.entry(consumer).or_default().held += 1;
+        self.consumers.entry(consumer).or_default().held.insert(offset);
         let before = self.flights.insert(offset, Flight { consumer, deadline });
         check!(before.is_none(), CursorIndexes, "{offset} was in flight to {before:?}");
         self.deadlines.insert((deadline, offset));
@@ -145,8 +181,8 @@ impl Dispatch {
         let Some(flight) = self.flights.remove(&offset) else { return false };
         self.deadlines.remove(&(flight.deadline, offset));
         if let Some(consumer) = self.consumers.get_mut(&flight.consumer) {
-            check!(consumer.held > 0, CursorIndexes, "{flight:?} of one that holds nothing");
-            consumer.held -= 1;
+            let was_held = consumer.held.remove(&offset);
+            check!(was_held, CursorIndexes, "{flight:?} of a consumer that does not hold {offset}");
         }
         true
     }
@@ -154,11 +190,17 @@ impl Dispatch {
     /// The command that settles these messages is applied, or refused: what of them is still live is to be delivered again.
     pub fn applied(&mut self, ranges: impl IntoIterator<Item = (i64, i64)>) {
         for (from, to) in ranges {
-            let held: Vec<i64> = self.flights.range(from..to).map(|(offset, _)| *offset).collect();
-            self.land_all(&held);
-            self.taken.remove(from, to);
+            self.finished(from, to);
             self.rewind(from);
+            self.unoffered = self.unoffered.map(|unoffered| unoffered.max(to));
         }
+    }
+
+    /// As [`Dispatch::applied`] for messages that are not live any more: the search for the next one need not go back for them.
+    pub fn finished(&mut self, from: i64, to: i64) {
+        let held: Vec<i64> = self.flights.range(from..to).map(|(offset, _)| *offset).collect();
+        self.land_all(&held);
+        self.taken.remove(from, to);
         self.taken.take_dirty();
     }
 
@@ -179,8 +221,15 @@ impl Dispatch {
     /// Up to `count_max` messages whose own time is over and that nobody has: for `Verdict::Expire`.
     pub fn expired(&self, cursor: &AckSet, now: i64, count_max: usize) -> Ranges {
         let over = cursor.expired(now, count_max.saturating_add(self.flights.len()));
-        let free: BTreeSet<i64> =
-            over.into_iter().filter(|offset| !self.taken.contains(*offset)).take(count_max).collect();
+        // Consumers may hold long runs of expired messages: one look-up serves a run.
+        let mut taken = 0..0;
+        let is_free = |offset: &i64| {
+            if !taken.contains(offset) {
+                taken = self.taken.next_run(*offset).map_or(0..0, |(from, to)| from..to);
+            }
+            !taken.contains(offset) && self.was_offered(*offset)
+        };
+        let free: BTreeSet<i64> = over.into_iter().filter(is_free).take(count_max).collect();
         Ranges::of(free.into_iter().map(|offset| (offset, offset + 1)))
     }
 
@@ -191,12 +240,12 @@ impl Dispatch {
 
     /// What a consumer has.
     pub fn held(&self, consumer: ConsumerId) -> Vec<i64> {
-        self.flights.iter().filter(|(_, flight)| flight.consumer == consumer).map(|(offset, _)| *offset).collect()
+        self.consumers.get(&consumer).into_iter().flat_map(|consumer| &consumer.held).copied().collect()
     }
 
     /// How many that are.
     pub fn count_of(&self, consumer: ConsumerId) -> usize {
-        self.consumers.get(&consumer).map_or(0, |consumer| consumer.held)
+        self.consumers.get(&consumer).map_or(0, |consumer| consumer.held.len())
     }
 
     /// Whether the message is in flight, or settled by a command that is not applied.

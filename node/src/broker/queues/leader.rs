@@ -3,6 +3,7 @@
 //! Bounded: visits by `VISITS_MAX`, deliveries by credit. Never decides what a message is: that is the replicated cursor's to say.
 pub(super) mod append;
 mod consumed;
+mod deliver;
 mod handle;
 mod letters;
 mod orders;
@@ -26,9 +27,9 @@ use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use model::NodeId;
-use model::controller::topology::{Arguments, Overflow};
+use model::controller::topology::Arguments;
 use model::cursor::CursorCommand;
-use model::cursor::ackset::{AckSet, Command, Config, Place, Reason, Verdict};
+use model::cursor::ackset::{Command, Config, Place, Ranges, Verdict};
 use model::limits::QUEUE_MS_MAX;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
@@ -100,6 +101,8 @@ struct Moments {
     led: Instant,
     /// When somebody used the queue.
     used: Instant,
+    /// When the log said that consumers hold as much as a queue hands out.
+    warned: Option<Instant>,
 }
 
 /// What woke the loop.
@@ -120,6 +123,7 @@ impl Leader {
             sources: now,
             led: now,
             used: now,
+            warned: None,
         };
         Self {
             broker,
@@ -349,57 +353,6 @@ impl Leader {
         self.propose();
     }
 
-    /// What follows from the rules of the queue, once it is known who holds what: that neither expires nor is one too many.
-    fn keep_rules(&mut self, now: Now) {
-        let handle = self.handle.clone();
-        handle.cursor(|cursor| self.keep_time(cursor, now));
-        if !self.gives_back() {
-            let deadline = self.deadline(now);
-            handle.cursor(|cursor| self.soft.deliver(cursor, now, deadline));
-        }
-        // Only what nobody takes may be one too many.
-        if let Some(max) = handle.length_max()
-            && handle.rules().overflow == Overflow::DropHead
-        {
-            handle.cursor(|cursor| self.keep_length(cursor, now, max));
-        }
-    }
-
-    fn keep_time(&mut self, cursor: &AckSet, now: Now) {
-        let late: Vec<i64> = orders::offsets(&self.soft.overdue(now, TURN_MAX));
-        let again = Verdict::Release { counted: true, delay_ms: None };
-        late.into_iter().for_each(|offset| self.orders.settle(offset, again));
-        if cursor.next_expiry().is_some_and(|time| time <= now.wall)
-            && !self.is_settling(|verdict| verdict == Verdict::Expire)
-        {
-            let over = self.soft.dispatch().expired(cursor, now.wall, TURN_MAX);
-            orders::offsets(&over).into_iter().for_each(|offset| self.orders.settle(offset, Verdict::Expire));
-        }
-    }
-
-    fn is_settling(&self, verdict: impl Fn(Verdict) -> bool + Copy) -> bool {
-        self.orders.settles(verdict) || self.flight.as_ref().is_some_and(|flight| flight.settles(verdict))
-    }
-
-    /// Messages are on their way back to their places: nothing behind them may overtake them. Where they wait after a failure, it may.
-    fn gives_back(&self) -> bool {
-        let waits = self.handle.rules().retry.is_some();
-        self.is_settling(|verdict| match verdict {
-            Verdict::Release { delay_ms, .. } => delay_ms.map_or(!waits, |delay| delay <= 0),
-            _ => false,
-        })
-    }
-
-    /// Rejects what is more than `max`.
-    fn keep_length(&mut self, cursor: &AckSet, now: Now, max: u64) {
-        let over = self.soft.ready(cursor, now.wall).saturating_sub(max);
-        let count = usize::try_from(over).unwrap_or(usize::MAX).min(TURN_MAX);
-        if count > 0 {
-            let surplus = orders::offsets(&self.soft.dispatch().surplus(cursor, now.wall, count));
-            surplus.into_iter().for_each(|offset| self.orders.settle(offset, Verdict::Reject(Reason::Overflow)));
-        }
-    }
-
     fn push(&mut self) {
         for push in self.soft.pushes() {
             self.pushes.push(Box::pin(push::run(self.broker.clone(), self.handle.clone(), push)));
@@ -456,7 +409,7 @@ impl Leader {
             return;
         }
         let end = self.handle.local.raft().partition(|machine| machine.high_watermark()).unwrap_or(0);
-        let keep = self.soft.dispatch().taken();
+        let keep = if self.orders.purges() { self.soft.dispatch().taken() } else { Ranges::default() };
         let orders = std::mem::take(&mut self.orders);
         let (flight, rest) = orders.propose(self.handle.local.raft(), self.broker.clock().wall_ms(), (end, keep));
         (self.flight, self.orders) = (Some(flight), rest);
@@ -473,7 +426,7 @@ impl Leader {
                     self.orders.put_back(refused);
                     self.moments.propose_at = Instant::now() + FULL_PAUSE;
                 }
-                self.soft.dispatch().applied(ranges);
+                self.applied(ranges);
                 rewind.into_iter().for_each(|to| self.soft.dispatch().rewind(to));
             }
             Decided::Failed(orders, why) => {

@@ -77,7 +77,7 @@ pub struct ConsumerSpec {
 }
 
 /// Messages that one consumer holds, at most, whatever credit it has: each costs its leader about 150 bytes.
-pub const CREDIT_MAX: u32 = 20_000;
+pub const CREDIT_MAX: u32 = model::limits::QUEUE_HELD_MAX as u32;
 
 /// Why something was not done.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -155,7 +155,7 @@ fn expected(
     facts: &BTreeMap<i64, Fact>,
     now: i64,
 ) -> Option<(u64, i64)> {
-    let free = |id: &&ConsumerId| dispatch.consumers[id].held < dispatch.consumers[id].credit;
+    let free = |id: &&ConsumerId| dispatch.consumers[id].held.len() < dispatch.consumers[id].credit;
     let later = dispatch.consumers.keys().filter(|id| Some(**id) > dispatch.last).find(free);
     let consumer = later.or_else(|| dispatch.consumers.keys().find(free))?;
     let fits = |offset: &i64| {
@@ -249,7 +249,7 @@ impl Day {
         }
         assert_eq!(self.dispatch.in_flight(), self.holds.len());
         for (id, consumer) in &self.dispatch.consumers {
-            assert_eq!(consumer.held, self.holds.values().filter(|holder| *holder == id).count());
+            assert_eq!(consumer.held.len(), self.holds.values().filter(|holder| *holder == id).count());
         }
     }
 }

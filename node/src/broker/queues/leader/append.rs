@@ -16,8 +16,8 @@ use crate::broker::Broker;
 use crate::peer::queues::{DeadLetter, Heard, Saying, Unpublished};
 use crate::router::{AppendJob, Committed, Refused};
 
-/// A message that may not wait at all is there for so long: until it is committed, and a consumer that waits has it.
-const AT_ONCE_MS: i64 = 100;
+/// The shortest life of a delayed message once it is due: the leader needs a moment to wake and offer it to consumers.
+const DELAYED_TTL_MS_MIN: i64 = 100;
 
 /// A message that is taken.
 enum Taken {
@@ -67,7 +67,7 @@ impl Handle {
         let priority = arguments.max_priority.and_then(|max| Some(saying.priority?.min(max)));
         let delay = saying.delay_ms.filter(|delay| *delay > 0);
         let ttl = arguments.message_ttl_ms.into_iter().chain(saying.ttl_ms).min();
-        let ttl = ttl.map(|ttl| if ttl == 0 { AT_ONCE_MS } else { ttl });
+        let ttl = ttl.map(|ttl| if delay.is_some() { ttl.max(DELAYED_TTL_MS_MIN) } else { ttl });
         let ttl = ttl.map(|ttl| if planted::is(Bug::ExpiryEarly) { ttl / 2 } else { ttl });
         let not_before = delay.map(|delay| now_ms.saturating_add(delay));
         let expires_at = ttl.map(|ttl| not_before.unwrap_or(now_ms).saturating_add(ttl.max(0)));

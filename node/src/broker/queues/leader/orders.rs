@@ -79,6 +79,11 @@ impl Orders {
         self.settlements.iter().any(|(ordered, _)| verdict(*ordered))
     }
 
+    /// Whether a purge waits.
+    pub(super) fn purges(&self) -> bool {
+        self.changes.iter().any(|(change, _)| matches!(change, Change::Purge))
+    }
+
     /// Gives the cursor these rules, whatever was to be given before.
     pub(super) fn open(&mut self, config: Config) {
         self.commands.retain(|command| !matches!(command, CursorCommand::Open { .. }));

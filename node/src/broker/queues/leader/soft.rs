@@ -12,7 +12,7 @@ use super::pace::Pace;
 use super::shown::Shown;
 use super::strays::Strays;
 use crate::broker::queues::types::CREDIT_MAX;
-use crate::peer::queues::{Attachment, Attendant, Settled, Unattended};
+use crate::peer::queues::{Attachment, Attendant, Hold, Settled, Unattended};
 
 /// Messages that were given to consumers and did not leave for their gateways yet.
 const OUTBOX_MAX: usize = 1_024;
@@ -115,8 +115,10 @@ pub(super) struct Soft {
 impl Soft {
     /// Nobody is here yet. An earlier leader may have delivered what is below `old_below`.
     pub(super) fn new(old_below: i64, rules: &Arguments) -> Self {
+        let mut dispatch = Dispatch::default();
+        dispatch.offered_below(old_below);
         Self {
-            dispatch: Dispatch::default(),
+            dispatch,
             gateways: BTreeMap::new(),
             ended: BTreeMap::new(),
             consumers: BTreeMap::new(),
@@ -250,11 +252,12 @@ impl Soft {
         }
         let pace = max_rate.map(Pace::new);
         let id = self.add(Consumer { gateway: from, number, credit, priority, exclusive, pace, gets });
-        let held = attendant.holds.iter().flat_map(|hold| (hold.first..hold.end).map(|offset| (offset, hold.failures)));
+        let open = |hold: &Hold| hold.first.max(cursor.state().floor)..hold.end.min(cursor.state().next);
+        let held = attendant.holds.iter().flat_map(|hold| open(hold).map(|offset| (offset, hold.failures)));
         let is_held = |(offset, failures): &(i64, u32)| {
             cursor.is_live(*offset) && cursor.exception(*offset).failures == *failures
         };
-        for (offset, _) in held.take(CREDIT_MAX as usize).filter(is_held) {
+        for (offset, _) in held.filter(is_held) {
             self.dispatch.claim(id, offset, deadline);
         }
         Ok(())
@@ -332,7 +335,7 @@ impl Soft {
         }
         let candidates = self.consumers.iter().filter(|(_, consumer)| !consumer.gets);
         let rank = |(id, consumer): &(&ConsumerId, &Consumer)| {
-            let works = !self.dispatch.held(**id).is_empty();
+            let works = self.dispatch.count_of(**id) > 0;
             (works, self.active == Some(**id), consumer.priority, std::cmp::Reverse(id.0))
         };
         self.active = candidates.max_by_key(rank).map(|(id, _)| *id);
@@ -395,13 +398,24 @@ impl Soft {
 
     /// Gives messages to consumers: to those of the highest priority first.
     pub(super) fn deliver(&mut self, cursor: &AckSet, now: Now, deadline: i64) {
-        let waiting: usize = self.gateways.values().map(|gateway| gateway.outbox.len()).sum();
         let paced = self.pace.map_or(usize::MAX, |pace| pace.room(now.steady));
-        let mut room = OUTBOX_MAX.saturating_sub(waiting).min(paced);
-        if !self.mixed {
+        let room = self.outbox_room().min(paced);
+        if self.mixed {
+            self.deliver_by_level(cursor, now, deadline, room);
+        } else {
             self.deliver_alike(cursor, now, deadline, room);
-            return;
         }
+        // A full outbox says nothing about the consumers: they may still take what is left.
+        if self.outbox_room() > 0 {
+            self.dispatch.offered_below(cursor.state().next);
+        }
+    }
+
+    fn outbox_room(&self) -> usize {
+        OUTBOX_MAX.saturating_sub(self.gateways.values().map(|gateway| gateway.outbox.len()).sum())
+    }
+
+    fn deliver_by_level(&mut self, cursor: &AckSet, now: Now, deadline: i64, mut room: usize) {
         let consuming = self.consumers.values().filter(|consumer| !consumer.gets);
         let levels: BTreeSet<i32> = consuming.map(|consumer| consumer.priority).collect();
         for level in levels.into_iter().rev() {

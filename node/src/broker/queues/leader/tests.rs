@@ -1,5 +1,5 @@
 //! The soft side of a queue's leader, rule by rule, on a cursor without a raft.
-use model::cursor::ackset::{Ranges, Settlement};
+use model::cursor::ackset::{AckSet, Fact, Reason, Settlement};
 use model::machine::At;
 
 use super::soft::{Now, Outgoing, Soft};
@@ -347,4 +347,30 @@ fn who_asks_for_a_message_gets_it_and_nobody_else_does() {
     let got = soft.get(&cursor, HERE, (attachment(1), 9), (Now::default(), 1_000));
     assert_eq!(got.flatten().map(|outgoing| outgoing.offset), Some(1));
     assert!(soft.pushes().is_empty());
+}
+
+#[test]
+fn a_message_that_expires_on_its_way_in_is_offered_once_to_consumers_that_wait() {
+    const CREDIT: u32 = 1_500;
+    let (mut cursor, mut soft) = (AckSet::default(), Soft::new(0, &Arguments::default()));
+    attend(&mut soft, &cursor, HERE, 1, &[consumer(1, CREDIT)]);
+    let facts = (0..2_000).map(|offset| Fact { offset, expires_at: Some(0), ..Fact::default() }).collect();
+    apply(&mut cursor, Command::Publish { next: 2_000, facts });
+    assert_eq!(soft.dispatch().expired(&cursor, 0, TURN_MAX), Ranges::default(), "nothing was offered yet");
+    assert_eq!(soft.get(&cursor, HERE, (attachment(1), 2), (Now::default(), 1_000)), Some(None));
+    let delivered: usize = (0..10).map(|_| leaves(&mut soft, &cursor).len()).sum();
+    assert_eq!(delivered, CREDIT as usize, "more than the outbox takes in one turn");
+    assert!(settle(&mut soft, &mut cursor, HERE, settled(1, 0, 0, AGAIN)));
+    assert_eq!(leaves(&mut soft, &cursor), []);
+    assert_eq!(soft.dispatch().expired(&cursor, 0, TURN_MAX), Ranges::of([(0, 1), (1_500, 2_000)]));
+}
+
+#[test]
+fn a_new_leader_takes_over_all_that_a_consumer_holds_and_gives_more_once_that_is_allowed() {
+    let (cursor, mut soft) = (published(25_001), Soft::new(25_000, &Arguments::default()));
+    let holds = vec![Hold { first: 0, end: 25_000, failures: 0 }];
+    attend(&mut soft, &cursor, HERE, 1, &[Attendant { holds, ..consumer(1, 30_000) }]);
+    assert_eq!(leaves(&mut soft, &cursor), []);
+    soft.dispatch().allow_beyond_share();
+    assert_eq!(leaves(&mut soft, &cursor), [(1, 1, 25_000, false)]);
 }
