@@ -45,16 +45,19 @@ pub enum ExchangeKind {
     Headers,
     /// One binding, by a hash; the binding key is its weight.
     ConsistentHash,
+    /// One binding, by a hash of the routing key modulo their number. Storage level 3.
+    ModulusHash,
 }
 
 impl ExchangeKind {
     /// All, with the names that AMQP clients use.
-    pub const ALL: [(&'static str, ExchangeKind); 5] = [
+    pub const ALL: [(&'static str, ExchangeKind); 6] = [
         ("direct", ExchangeKind::Direct),
         ("topic", ExchangeKind::Topic),
         ("fanout", ExchangeKind::Fanout),
         ("headers", ExchangeKind::Headers),
         ("x-consistent-hash", ExchangeKind::ConsistentHash),
+        ("x-modulus-hash", ExchangeKind::ModulusHash),
     ];
 
     /// The kind of this name.

@@ -7,7 +7,8 @@ use super::{
     IncrementalChange, NewTopic, OpKind, Operate, Outcome, Partition, Placing, TopologyCommand, TopologyError, Wanted,
 };
 use crate::balance::Move;
-use crate::controller::topology::{TopologyChange, Vhost};
+use crate::controller::topology::{Policy, TopologyChange, Vhost};
+use crate::exchange::Args;
 use crate::ids::{GroupId, NodeId};
 use crate::limits::{IMAGE_BYTES_LAST, IMAGE_BYTES_MAX, NAME_BYTES_MAX};
 use crate::size::stored;
@@ -170,16 +171,20 @@ impl Image {
     fn topology_growth(&self, command: &TopologyCommand) -> usize {
         let vhost = self.topology.vhost(&command.vhost);
         match (&command.change, vhost) {
-            (TopologyChange::AddVhost, None) => 2 * FRAME_BYTES + stored(&command.vhost),
+            (TopologyChange::AddVhost, None) => 2 * (FRAME_BYTES + stored(&command.vhost)),
             (_, None) => 0,
-            (TopologyChange::DeclareQueue(new), Some(vhost)) if vhost.queue(&new.name).is_none() => {
+            (TopologyChange::DeclareQueue(new) | TopologyChange::DeclareQueueAs(new, _), Some(vhost))
+                if vhost.queue(&new.name).is_none() =>
+            {
                 let topic = NewTopic::named(String::new(), new.topic);
                 let topic = NewTopic { partitions: 1, ..topic };
-                FRAME_BYTES + stored(new) + stored(&command.vhost) + NAME_BYTES_MAX + self.topic_growth(&topic)
+                let names = stored(&new.name) + NAME_BYTES_MAX;
+                FRAME_BYTES + stored(command) + names + self.topic_growth(&topic)
             }
-            (TopologyChange::DeclareExchange { name, spec }, Some(vhost)) if vhost.exchange(name).is_none() => {
-                FRAME_BYTES + stored(name) + stored(spec)
-            }
+            (
+                TopologyChange::DeclareExchange { name, .. } | TopologyChange::DeclareExchangeAs(name, ..),
+                Some(vhost),
+            ) if vhost.exchange(name).is_none() => FRAME_BYTES + stored(name) + stored(&command.change),
             (TopologyChange::Bind(binding), Some(vhost)) => {
                 let has = vhost.exchange(&binding.source).is_some_and(|source| source.bindings.has(binding));
                 if has { 0 } else { stored(binding) }
@@ -187,6 +192,13 @@ impl Image {
             (TopologyChange::SetPolicy { name, policy }, Some(vhost)) => {
                 let known = vhost.policies.get(name.as_str()).map_or(0, |known| stored(name) + stored(&**known));
                 (stored(name) + stored(policy)).saturating_sub(known)
+            }
+            (TopologyChange::SetPolicyAs(name, policy, declared), Some(vhost)) => {
+                let bytes = |policy: &Policy, declared: Option<&Args>| {
+                    stored(name) + stored(policy) + declared.map_or(0, |declared| stored(name) + stored(declared))
+                };
+                let known = vhost.policies.get(name.as_str()).map_or(0, |known| bytes(known, known.declared.as_ref()));
+                bytes(policy, Some(declared)).saturating_sub(known)
             }
             _ => 0,
         }

@@ -338,7 +338,10 @@ impl Image {
         }
     }
 
-    pub(super) fn restore(snapshot: Snapshot) -> Self {
+    pub(super) fn restore(mut snapshot: Snapshot) -> Self {
+        if let Some(level3) = &snapshot.level3 {
+            level3.declared.fill(&mut snapshot.topology);
+        }
         let mut image = Image {
             cluster_id: snapshot.cluster_id,
             founders: snapshot.founders,

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::image::Configs;
-use super::{Command, ConfigResource, Image, Outcome, STORAGE_VERSION};
+use super::topology::Declared;
+use super::{Command, ConfigResource, Image, Outcome, Placing, STORAGE_VERSION};
 
 /// The level of [`STORAGE_VERSION`] that this module describes.
 pub const LEVEL: i16 = 3;
@@ -18,6 +19,8 @@ pub const LEVEL: i16 = 3;
 pub struct Level3 {
     /// Configs of groups and of subscriptions to client metrics.
     pub configs: BTreeMap<ConfigResource, Configs>,
+    /// Arguments of queues, exchanges and policies as clients gave them.
+    pub declared: Declared,
 }
 
 impl Command {
@@ -27,6 +30,9 @@ impl Command {
             Command::AlterConfigs(alter) => alter.changes.iter().any(|(resource, _)| resource.needs_level3()),
             Command::IncrementalAlterConfigs(alter) => {
                 alter.changes.iter().any(|change| change.resource.needs_level3())
+            }
+            Command::Topology(command) | Command::Place { what: Placing::Topology(command), .. } => {
+                command.change.needs_level3()
             }
             _ => false,
         }
@@ -49,12 +55,13 @@ impl Image {
 
     /// The state of level 3, for a snapshot and for counting its bytes.
     pub(super) fn level3(&self) -> Level3 {
-        Level3 { configs: (*self.settings.named).clone() }
+        Level3 { configs: (*self.settings.named).clone(), declared: Declared::of(&self.topology) }
     }
 
     /// Adds the state of level 3 to an image that was restored from the rest of its snapshot.
     pub(super) fn restore_level3(&mut self, state: Level3) {
-        let Level3 { configs } = state;
+        // The topology is built with its declared arguments.
+        let Level3 { configs, declared: _ } = state;
         Arc::make_mut(&mut self.settings).named = Arc::new(configs);
     }
 }

@@ -3,11 +3,13 @@
 //! Never says what a queue holds: that is the partition's own machine.
 
 mod arguments;
+mod declared;
 mod error;
 mod exchanges;
 mod name;
 mod policies;
 mod queues;
+mod retry;
 mod route;
 #[cfg(test)]
 mod tests;
@@ -25,9 +27,11 @@ use crate::exchange::{Args, Binding, Destination, ExchangeKind, HashOn, Table};
 use crate::ids::{GroupId, NodeId, TopicId};
 
 pub use arguments::{Arguments, Overflow, max_rate};
+pub use declared::Declared;
 pub use error::{EntityKind, TopologyError};
 pub use policies::{AppliesTo, Policy};
 pub(super) use queues::refuse_growth;
+pub use retry::{Requeue, TypedRetry};
 pub use route::{NoExchange, Route};
 
 /// The virtual host that is always there.
@@ -97,6 +101,12 @@ pub enum TopologyChange {
         /// Its name.
         name: String,
     },
+    /// [`TopologyChange::DeclareQueue`] with the arguments as they were declared. Storage level 3.
+    DeclareQueueAs(NewQueue, Args),
+    /// [`TopologyChange::DeclareExchange`] with the arguments as they were declared. Storage level 3.
+    DeclareExchangeAs(String, ExchangeSpec, Args),
+    /// [`TopologyChange::SetPolicy`] with the definition as it was given. Storage level 3.
+    SetPolicyAs(String, Policy, Args),
 }
 
 /// A queue to be made, if there is none.
@@ -123,6 +133,9 @@ pub struct QueueSpec {
     pub auto_delete: bool,
     /// The rest.
     pub arguments: Arguments,
+    /// The arguments as the client gave them, unknown ones too; never compared. `None` if it was declared below storage level 3.
+    #[serde(skip)]
+    pub declared: Option<Args>,
 }
 
 /// A connection.
@@ -170,6 +183,9 @@ pub struct ExchangeSpec {
     pub alternate: Option<String>,
     /// What a consistent hash is taken of.
     pub hash_on: HashOn,
+    /// The arguments as the client gave them, unknown ones too; never compared. `None` if it was declared below storage level 3.
+    #[serde(skip)]
+    pub declared: Option<Args>,
 }
 
 /// An exchange.
@@ -347,6 +363,16 @@ impl Image {
             TopologyChange::DropVhost => self.drop_vhost(&vhost),
             TopologyChange::SetPolicy { name, policy } => self.set_policy(&vhost, &name, policy),
             TopologyChange::DropPolicy { name } => self.drop_policy(&vhost, &name),
+            TopologyChange::DeclareQueueAs(mut new, declared) => {
+                new.spec.declared = Some(declared);
+                self.declare_queue(&vhost, new, terms)
+            }
+            TopologyChange::DeclareExchangeAs(name, spec, declared) => {
+                self.declare_exchange(&vhost, &name, ExchangeSpec { declared: Some(declared), ..spec })
+            }
+            TopologyChange::SetPolicyAs(name, policy, declared) => {
+                self.set_policy(&vhost, &name, Policy { declared: Some(declared), ..policy })
+            }
         };
         self.check_topology(&vhost);
         (matches!(result, Ok(true)), Outcome::Topology(result.map(drop)))

@@ -108,6 +108,11 @@ impl Table {
                 self.iter().filter(|(_, _, args)| fits(args)).for_each(|(_, destination, _)| found(destination));
             }
             ExchangeKind::ConsistentHash => self.drawn(message).into_iter().for_each(found),
+            ExchangeKind::ModulusHash => {
+                let hashed = hash::spread_hash([&hash::subject(&HashOn::Key, message), &[], &[]]);
+                let place = hashed % self.len().max(1) as u64;
+                self.iter().nth(place as usize).into_iter().for_each(|(_, destination, _)| found(destination));
+            }
         }
     }
 

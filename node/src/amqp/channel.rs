@@ -20,11 +20,11 @@ use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use model::controller::topology::{EntityKind, TopologyError};
-use model::exchange::{ArgValue, Args};
+use model::exchange::Args;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 use wire::amqp::method::{Method, access, channel, confirm, tx};
-use wire::amqp::{ReplyCode, ShortStr, Table, Value};
+use wire::amqp::{ReplyCode, ShortStr, Table};
 
 use self::acknowledge::Unacked;
 use self::confirms::Confirms;
@@ -36,6 +36,7 @@ use super::failure::{Failure, Result, failure};
 use super::session::Session;
 use crate::broker::TopologyFailure;
 use crate::broker::queues::Subscription;
+use crate::broker::queues::said::argument;
 
 /// How long the end of a channel waits until its messages are back in their queues: leaders that changed have them by then.
 const GIVEN_BACK_WITHIN: Duration = Duration::from_secs(2);
@@ -225,27 +226,6 @@ fn refused(failure: TopologyFailure) -> Failure {
         }
     };
     Failure::new(code, error.to_string())
-}
-
-/// A value as the topology compares it.
-fn argument(value: &Value) -> ArgValue {
-    match value {
-        Value::Void => ArgValue::Void,
-        Value::Bool(value) => ArgValue::Bool(*value),
-        Value::Str(bytes) | Value::Bytes(bytes) => ArgValue::Bytes(bytes.to_vec()),
-        Value::Timestamp(seconds) => ArgValue::Timestamp(*seconds),
-        Value::F32(number) => ArgValue::Float(f64::from(*number).to_bits()),
-        Value::F64(number) => ArgValue::Float(number.to_bits()),
-        Value::Array(array) => ArgValue::Other { tag: b'A', bytes: array.as_bytes().to_vec() },
-        Value::Table(table) => ArgValue::Other { tag: b'F', bytes: table.as_bytes().to_vec() },
-        Value::U64(number) => i64::try_from(*number)
-            .map_or_else(|_| ArgValue::Other { tag: b'L', bytes: number.to_be_bytes().to_vec() }, ArgValue::Int),
-        Value::Decimal(decimal) => {
-            let bytes = [&[decimal.scale][..], &decimal.value.to_be_bytes()].concat();
-            ArgValue::Other { tag: b'D', bytes }
-        }
-        number => ArgValue::Int(number.as_integer().unwrap_or_default()),
-    }
 }
 
 /// Arguments as the topology reads them; of two with one name the first counts.

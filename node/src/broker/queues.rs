@@ -1,11 +1,13 @@
 //! Queues as the protocols see them: messages in, deliveries out, settlements back.
 //! A queue is a topic of one partition with an ack-set cursor in that partition's own raft. The node of a client is its gateway to the
 //! queue (`gateway`); the partition's leader gives messages to consumers (`leader`). Both speak by `peer::queues`, or by calls.
+pub mod fields;
 mod gateway;
 mod keeper;
 mod leader;
 pub mod message;
 mod operate;
+mod pattern;
 mod peek;
 pub mod publication;
 mod records;
@@ -33,9 +35,10 @@ use crate::peer::queues::{Heard, Told, Unpublished};
 
 pub use gateway::{Got, Subscription};
 pub use operate::QueueChange;
+pub use pattern::Pattern;
 pub use peek::{MessageReport, PEEK_MAX, properties_view};
 pub use redrive::Redriven;
-pub use rules::{Policies, Rules, compile};
+pub use rules::{Policies, Rules};
 pub use types::*;
 
 type Work = BoxFuture<'static, ()>;
@@ -43,6 +46,7 @@ type Work = BoxFuture<'static, ()>;
 /// The queues of a node, by their rafts: those that are led here or may be, and those that clients of this node use.
 pub(super) struct Queues {
     session: u64,
+    pub(super) policies: Policies,
     replies: replies::Replies,
     links: Mutex<BTreeMap<GroupId, Arc<Link>>>,
     leaders: Mutex<BTreeMap<GroupId, Arc<Handle>>>,
@@ -55,7 +59,15 @@ impl Queues {
     pub(super) fn new() -> Self {
         let (work, begun) = mpsc::unbounded_channel();
         let (begun, replies) = (Mutex::new(Some(begun)), replies::Replies::default());
-        Self { session: rand::random(), links: Mutex::default(), leaders: Mutex::default(), replies, work, begun }
+        Self {
+            session: rand::random(),
+            policies: Policies::default(),
+            links: Mutex::default(),
+            leaders: Mutex::default(),
+            replies,
+            work,
+            begun,
+        }
     }
 
     fn session(&self) -> u64 {

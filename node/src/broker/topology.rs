@@ -4,6 +4,7 @@
 mod owners;
 mod policies;
 mod report;
+mod values;
 
 use std::sync::Arc;
 
@@ -18,9 +19,9 @@ use super::{Broker, Error, random_topic_id};
 
 pub use policies::{PolicyDeclaration, PolicyReport};
 pub use report::{
-    BindingReport, DestinationKind, ExchangeDeclaration, ExchangeReport, QueueDeclaration, QueueReport, Scalar, Values,
-    VhostReport,
+    BindingReport, DestinationKind, ExchangeDeclaration, ExchangeReport, QueueDeclaration, QueueReport, VhostReport,
 };
+pub use values::{Scalar, Values};
 
 /// What a queue is named by the server: this, and what nobody can guess.
 const GENERATED: &str = "amq.gen-";
@@ -120,6 +121,7 @@ impl Broker {
     }
 
     async fn change_topology(&self, vhost: &str, change: TopologyChange) -> Result<(), TopologyFailure> {
+        let change = if self.has_level3().await { change.at_level3() } else { change };
         let command = Command::Topology(Box::new(TopologyCommand { vhost: vhost.to_owned(), change }));
         let reply = self.control(command).await?;
         match reply.outcome {
@@ -179,6 +181,10 @@ impl Broker {
     /// There is no such exchange.
     pub fn route(&self, vhost: &str, exchange: &str, message: &Routed<'_>) -> Result<Route, NoExchange> {
         let topology = self.0.image.borrow().topology.clone();
-        topology.vhost(vhost).ok_or(NoExchange)?.route(exchange, message)
+        let by_policy = |exchange: &Exchange| {
+            let (_, policy) = self.0.queues.policies.of_exchange(&topology, vhost, &exchange.name)?;
+            policy.alternate().map(str::to_owned)
+        };
+        topology.vhost(vhost).ok_or(NoExchange)?.route(exchange, message, by_policy)
     }
 }

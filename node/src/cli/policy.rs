@@ -41,7 +41,7 @@ enum Verb {
         /// Of all that match the highest is the queue's
         #[arg(long, default_value_t, allow_hyphen_values = true)]
         priority: i32,
-        /// all, queues, classic_queues, quorum_queues or streams
+        /// all, exchanges, queues, classic_queues, quorum_queues or streams
         #[arg(long, default_value = "all")]
         apply_to: String,
     },
@@ -60,13 +60,14 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
             let mut policies: Vec<PolicyReport> = get(address, "/v1/policies").await?.json()?;
             policies.retain(|report| report.policy.vhost == vhost);
             print(format, &policies, |policies| {
-                let row = |PolicyReport { policy, queues }: &PolicyReport| {
+                let row = |PolicyReport { policy, queues, .. }: &PolicyReport| {
                     let (name, pattern) = (policy.name.clone(), policy.pattern.clone());
                     let (priority, queues) = (policy.priority.to_string(), queues.to_string());
                     [name, pattern, policy.apply_to.clone(), priority, shown(&policy.definition), queues]
                 };
                 let head = ["POLICY", "PATTERN", "APPLIES TO", "PRIORITY", "DEFINITION", "QUEUES"];
                 table(head, &policies.iter().map(row).collect::<Vec<_>>())
+                    + &policies.iter().map(older_matching).collect::<String>()
             })?;
         }
         Verb::Set { name, pattern, definition, priority, apply_to } => {
@@ -82,4 +83,17 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// A note on a policy that would apply to other queues if it were set again; else nothing.
+fn older_matching(report: &PolicyReport) -> String {
+    let (name, count) = (&report.policy.name, report.queues_changed_if_set_again);
+    if count == 0 {
+        return String::new();
+    }
+    let change = if report.policy.apply_to == "classic_queues" { "gains" } else { "loses" };
+    format!(
+        "\nPolicy {name} counts queues without a declared type as quorum queues.\nSet again after \
+         `flotilla cluster features finalize`, it counts them as classic\nqueues, as RabbitMQ does, and {change} {count} of them.\n"
+    )
 }

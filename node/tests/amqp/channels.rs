@@ -193,9 +193,9 @@ async fn arguments_are_compared_whatever_the_width_of_a_number() {
         .await;
     let text = client.channel_closed(406).await;
     assert!(text.contains("inequivalent arg 'x-max-length' for queue 'widths'"), "{text}");
-    let unknown = TableBuilder::default().put("x-no-such", &Value::Bool(true)).build().expect("flat");
-    client.send(1, queue::Declare { queue: short("other"), arguments: unknown, ..Default::default() }).await;
-    assert!(client.channel_closed(406).await.contains("x-no-such"));
+    let wrong = TableBuilder::default().put("x-overflow", &Value::Bool(true)).build().expect("flat");
+    client.send(1, queue::Declare { queue: short("other"), arguments: wrong, ..Default::default() }).await;
+    assert!(client.channel_closed(406).await.contains("x-overflow"));
 }
 
 #[tokio::test]

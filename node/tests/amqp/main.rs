@@ -6,6 +6,7 @@ mod client;
 #[allow(dead_code, reason = "shared with the tests of the other protocol")]
 mod node;
 
+mod arguments;
 mod channels;
 mod ends;
 mod frames;

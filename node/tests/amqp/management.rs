@@ -145,12 +145,15 @@ async fn definitions_are_taken_in_and_given_out() {
     let sources: Vec<_> = bindings.as_array().expect("rows").iter().map(|row| row["source"].as_str()).collect();
     assert_eq!(sources, [Some(""), Some("events")]);
     for (what, why) in [
-        (json!({ "policies": [{ "name": "ha", "pattern": "", "definition": { "ha-mode": "all" } }] }), "ha-mode"),
+        (
+            json!({ "policies": [{ "name": "far", "pattern": "", "definition": { "federation-upstream": "a" } }] }),
+            "federation",
+        ),
         (json!({ "parameters": [{ "name": "limits" }] }), "no parameters"),
         (json!({ "vhosts": [{ "name": "" }] }), "needs a name"),
         (
-            json!({ "queues": [{ "name": "q", "durable": true, "auto_delete": false, "arguments": { "x-new": 1 } }] }),
-            "x-new",
+            json!({ "queues": [{ "name": "q", "durable": true, "auto_delete": false, "arguments": { "x-overflow": 1 } }] }),
+            "x-overflow",
         ),
         (json!({ "queues": [{ "name": "orders", "durable": false, "auto_delete": false }] }), "durable"),
         (

@@ -2,14 +2,14 @@
 
 use serde_json::json;
 use wire::amqp::Table;
-use wire::amqp::method::basic;
+use wire::amqp::method::{basic, queue};
 
 use crate::frames::{Frames, short, start};
 use crate::management::{GUEST, get, import, names, raw};
 use crate::node::{Node, until};
 
 /// Waits until the queue has so many messages that are ready.
-async fn has(node: &Node, queue: &str, count: u64) {
+pub async fn has(node: &Node, queue: &str, count: u64) {
     let page = format!("/api/queues/%2F/{queue}");
     until("so many are ready", async || (get(node, &page).await["messages_ready"] == count).then_some(())).await;
 }
@@ -75,7 +75,7 @@ async fn policies_are_refused_listed_and_go_through_definitions() {
         (json!({ "pattern": "(", "definition": {} }), "is no regular expression"),
         (json!({ "pattern": "q", "definition": { "max-lenght": 1 } }), "'max-lenght': is not known"),
         (json!({ "pattern": "q", "definition": { "max-priority": 1 } }), "cannot be set by a policy"),
-        (json!({ "pattern": "q", "definition": {}, "apply-to": "exchanges" }), "cannot apply to 'exchanges'"),
+        (json!({ "pattern": "q", "definition": {}, "apply-to": "topics" }), "cannot apply to 'topics'"),
         (json!({ "pattern": "q" }), "missing field `definition`"),
     ];
     for (body, why) in refused {
@@ -89,20 +89,39 @@ async fn policies_are_refused_listed_and_go_through_definitions() {
     assert_eq!(import(&node, &refused).await.0, 200);
     assert_eq!(names(&get(&node, "/api/vhosts").await), ["/", "new"], "what can be had is there");
     let policy = json!({
-        "vhost": "/", "name": "p", "pattern": "^q", "apply-to": "quorum_queues", "priority": -1,
+        "vhost": "/", "name": "p", "pattern": "^q", "apply-to": "classic_queues", "priority": -1,
         "definition": { "message-ttl": 5_000 },
     });
     let queue = json!({ "name": "q", "vhost": "/", "durable": true, "auto_delete": false, "arguments": {} });
-    let classic = json!({
-        "name": "q.classic", "vhost": "/", "durable": true, "auto_delete": false,
-        "arguments": { "x-queue-type": "classic" },
+    let quorum = json!({
+        "name": "q.quorum", "vhost": "/", "durable": true, "auto_delete": false,
+        "arguments": { "x-queue-type": "quorum" },
     });
-    let definitions = json!({ "policies": [policy], "queues": [queue, classic] });
+    let definitions = json!({ "policies": [policy], "queues": [queue, quorum] });
     assert_eq!(import(&node, &definitions).await, (204, String::new()));
     assert_eq!(get(&node, "/api/policies").await, json!([policy]));
     assert_eq!(get(&node, "/api/policies/%2F/p").await, policy);
     assert_eq!(get(&node, "/api/definitions").await["policies"], json!([policy]));
     let queues = get(&node, "/api/queues").await;
     let of: Vec<&serde_json::Value> = queues.as_array().expect("a list").iter().map(|queue| &queue["policy"]).collect();
-    assert_eq!((names(&queues), of), (vec!["q", "q.classic"], vec![&json!("p"), &json!(null)]));
+    assert_eq!((names(&queues), of), (vec!["q", "q.quorum"], vec![&json!("p"), &json!(null)]));
+}
+
+#[tokio::test]
+async fn a_policy_gives_an_alternate_exchange_to_the_exchanges_that_it_matches() {
+    let node = start().await;
+    let mut client = Frames::channel(&node).await;
+    client.declare("rest", Table::default()).await;
+    client.ask(1, queue::Bind { queue: short("rest"), exchange: short("amq.fanout"), ..Default::default() }).await;
+    let is_routed = async |exchange: &str| {
+        let message = json!({ "routing_key": "k", "payload": "", "payload_encoding": "string", "properties": {} });
+        let request = format!("POST /api/exchanges/%2F/{exchange}/publish");
+        raw(&node, &request, GUEST, &message.to_string()).await.2["routed"].as_bool().expect("an answer")
+    };
+    let policy = |pattern| json!({ "pattern": pattern, "apply-to": "exchanges", "definition": { "alternate-exchange": "amq.fanout" } });
+    assert_eq!(put(&node, "rest", policy(r"^(?!amq\.topic).*")).await, 201);
+    assert_eq!([is_routed("amq.direct").await, is_routed("amq.topic").await], [true, false]);
+    assert_eq!(put(&node, "rest", policy("topic")).await, 204);
+    assert_eq!([is_routed("amq.direct").await, is_routed("amq.topic").await], [false, true]);
+    has(&node, "rest", 2).await;
 }

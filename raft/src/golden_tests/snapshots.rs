@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use model::controller::configs::ConfigChange;
 use model::controller::image::{Node, Settings, Snapshot, Topic};
+use model::controller::level3::Level3;
 use model::controller::retired::Retired;
 use model::controller::topology::{Queue, VhostSnapshot};
 use model::controller::{
@@ -15,6 +16,7 @@ use storage::codec;
 use super::controller::{TOPIC, endpoint, one_move, texts};
 use super::topology::{binding, exchange_spec, policy, queue_spec};
 use super::{check, pin, replica, variants};
+use crate::image_codec;
 
 const NOW: i64 = 1_700_000_000_000;
 
@@ -92,12 +94,11 @@ fn vhost() -> VhostSnapshot {
     }
 }
 
-#[test]
-fn controller() {
+fn image() -> Snapshot {
     // The fields of these are their own.
     let retired = Retired { node: NodeId(9), store: StoreId(90), incarnation: 2 };
     let retired = codec::decode(&codec::encode(&(vec![retired], 1_u32)), codec::LIMIT_MAX).unwrap();
-    let image = Snapshot {
+    Snapshot {
         cluster_id: "flotilla-test".to_owned(),
         founders: 3,
         version: 70_000,
@@ -112,7 +113,13 @@ fn controller() {
         retired,
         topology: vec![vhost()],
         level3: None,
-    };
+    }
+}
+
+#[test]
+fn controller() {
+    let image = image();
+    assert_eq!(image_codec::encode(&image), codec::encode(&image), "version 1 below storage level 3");
     let machine = ControllerMachine::restore(image.clone());
     assert_eq!(machine.snapshot(), image, "the machine begins where it was");
     check("1/controller-snapshot", |golden| {
@@ -123,4 +130,23 @@ fn controller() {
             Leaving: Duty::Leaving;
         });
     });
+}
+
+/// A controller that has something in each field of [`Level3`].
+fn at_level3() -> ControllerMachine {
+    let mut image = image();
+    image.settings.features.insert("storage.version".to_owned(), 3);
+    let vhost = &mut image.topology[0];
+    vhost.queues[0].spec.declared = Some(binding().arguments);
+    vhost.exchanges[0].1.declared = Some(BTreeMap::new());
+    vhost.policies[0].1.declared = Some(policy().as_declared());
+    let configs = BTreeMap::from([(ConfigResource::Group("readers".to_owned()), texts(&[("a.key", "1")]))]);
+    ControllerMachine::restore(Snapshot { level3: Some(Level3 { configs, ..Level3::default() }), ..image })
+}
+
+#[test]
+fn controller_at_level3() {
+    let encode = |machine: &ControllerMachine| image_codec::encode(&machine.snapshot()).to_vec();
+    let decode = |bytes: &[u8]| image_codec::decode(bytes, codec::LIMIT_MAX).map(ControllerMachine::restore);
+    assert_eq!(decode(&encode(&at_level3())).unwrap(), at_level3());
 }

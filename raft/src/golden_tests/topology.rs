@@ -35,7 +35,7 @@ pub(super) fn arguments() -> Arguments {
 
 pub(super) fn queue_spec() -> QueueSpec {
     let exclusive = Some(Owner { node: NodeId(2), boot: u64::MAX / 3, connection: 7 });
-    QueueSpec { durable: true, exclusive, auto_delete: true, arguments: arguments() }
+    QueueSpec { durable: true, exclusive, auto_delete: true, arguments: arguments(), declared: None }
 }
 
 pub(super) fn exchange_spec() -> ExchangeSpec {
@@ -47,6 +47,7 @@ pub(super) fn exchange_spec() -> ExchangeSpec {
         internal: true,
         alternate: Some("others".to_owned()),
         hash_on: HashOn::Header("customer".to_owned()),
+        declared: None,
     }
 }
 
@@ -57,7 +58,13 @@ pub(super) fn binding() -> Binding {
 }
 
 pub(super) fn policy() -> Policy {
-    Policy { pattern: "^orders".to_owned(), applies_to: AppliesTo::Queues, priority: -1, definition: arguments() }
+    Policy {
+        pattern: "^orders".to_owned(),
+        applies_to: AppliesTo::Queues,
+        priority: -1,
+        definition: arguments(),
+        declared: None,
+    }
 }
 
 #[test]
@@ -71,7 +78,7 @@ fn changes() {
         let new = NewQueue { name: name(), spec: queue_spec(), topic: TOPIC, server_named: true };
         let plain = NewQueue { spec: QueueSpec::default(), server_named: false, ..new.clone() };
         variants!(golden, TopologyChange {
-            DeclareQueue: TopologyChange::DeclareQueue(new), TopologyChange::DeclareQueue(plain);
+            DeclareQueue: TopologyChange::DeclareQueue(new.clone()), TopologyChange::DeclareQueue(plain);
             DeleteQueue: TopologyChange::DeleteQueue { name: name(), topic: Some(TOPIC) };
             DeclareExchange: TopologyChange::DeclareExchange { name: name(), spec: exchange_spec() },
                 TopologyChange::DeclareExchange { name: name(), spec: ExchangeSpec::default() };
@@ -83,6 +90,9 @@ fn changes() {
             DropVhost: TopologyChange::DropVhost;
             SetPolicy: TopologyChange::SetPolicy { name: name(), policy: policy() };
             DropPolicy: TopologyChange::DropPolicy { name: name() };
+            DeclareQueueAs: TopologyChange::DeclareQueueAs(new, binding().arguments);
+            DeclareExchangeAs: TopologyChange::DeclareExchangeAs(name(), exchange_spec(), binding().arguments);
+            SetPolicyAs: TopologyChange::SetPolicyAs(name(), policy(), binding().arguments);
         });
     });
 }
@@ -101,6 +111,7 @@ fn parts() {
             Classic: AppliesTo::Classic;
             Quorum: AppliesTo::Quorum;
             Streams: AppliesTo::Streams;
+            Exchanges: AppliesTo::Exchanges;
         });
         variants!(golden, ExchangeKind {
             Direct: ExchangeKind::Direct;
@@ -108,6 +119,7 @@ fn parts() {
             Fanout: ExchangeKind::Fanout;
             Headers: ExchangeKind::Headers;
             ConsistentHash: ExchangeKind::ConsistentHash;
+            ModulusHash: ExchangeKind::ModulusHash;
         });
         variants!(golden, HashOn {
             Key: HashOn::Key;

@@ -79,6 +79,34 @@ def queue_on() -> None:
     connection.close()
 
 
+def declare_on() -> None:
+    """An old queue is declared again with arguments that it has not kept, before and after the upgrade is final."""
+
+    def shown(path: str, name: str) -> Any:
+        return next(row for row in http("GET", path) if (row["vhost"], row["name"]) == ("/", name))
+
+    def declare(new: str) -> tuple[Any, int, int]:
+        """What a new queue has kept; how many queues a policy for classic queues has, and would gain if it were set again."""
+        queue(channel, "ranked", max_priority=9, queue_mode="lazy", my_team=new)
+        assert shown("/v1/queues", "ranked")["arguments"] == {"x-max-priority": 9}
+        queue(channel, new, my_team="shop")
+        report = shown("/v1/policies", "typed")
+        return shown("/v1/queues", new)["arguments"], report["queues"], report["queues_changed_if_set_again"]
+
+    connection = eventually(amqp)
+    channel = connection.channel()
+    policy = {"name": "typed", "pattern": "^ranked$", "apply-to": "classic_queues", "definition": {"max-length": 1000}}
+    storage = next(row for row in http("GET", "/v1/features") if row["name"] == "storage.version")
+    if storage["level"] < 3:
+        http("POST", "/v1/policies", policy)
+        assert declare("early") == ({}, 0, 1)
+        http("POST", "/v1/features", {"set": {"storage.version": storage["max"]}})
+        assert declare("late") == ({"x-my-team": "shop"}, 0, 1)
+    http("POST", "/v1/policies", policy)
+    assert declare("late") == ({"x-my-team": "shop"}, 1, 0)
+    connection.close()
+
+
 def finish() -> None:
     """Replicas may catch up again, an operator lets a move go on, and node 2 may lead."""
     http("POST", "/v1/configs", {"unset": ["leader.replication.throttled.rate"]})
@@ -107,3 +135,4 @@ if __name__ == "__main__":
     queue_on()
     create("new-topic", 1)
     write("new-topic", 0)
+    declare_on()

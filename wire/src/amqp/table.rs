@@ -189,6 +189,15 @@ impl Array {
         &self.0
     }
 
+    /// Of bytes that were [`Array::as_bytes`] once.
+    ///
+    /// # Errors
+    /// [`Error::Malformed`].
+    pub fn from_bytes(bytes: Bytes) -> Result<Self> {
+        check(&bytes, false, 1)?;
+        Ok(Self(bytes))
+    }
+
     /// The values in their order.
     pub fn iter(&self) -> impl Iterator<Item = Value> + use<> {
         let mut reader = Reader::new(self.0.clone());

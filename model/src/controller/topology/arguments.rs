@@ -1,11 +1,11 @@
 //! The arguments of a queue: read from what a client sent, compared when a queue is declared again.
-//! Invariant: an argument that begins with `x-` and means nothing here is refused by name, never forgotten in silence.
+//! Holds only the arguments that have an effect; `declared` keeps all of them. Invariant: a known argument with a wrong value is refused by name.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::TopologyError;
+use super::{TopologyError, retry};
 use crate::cursor::ackset::{Backoff, Config};
 use crate::exchange::{ArgValue, Args};
 use crate::limits::QUEUE_MS_MAX;
@@ -13,22 +13,6 @@ use crate::planted::{self, Bug};
 
 /// Of a backoff that names no longest wait, ms.
 const RETRY_MS_MAX: i64 = 60 * 60 * 1_000;
-
-/// Where RabbitMQ keeps and moves its replicas, and how it stores them: there is nothing like it here, and they change nothing that a
-/// client can see.
-const WITHOUT_MEANING: [&str; 11] = [
-    "x-queue-mode",
-    "x-queue-version",
-    "x-queue-master-locator",
-    "x-queue-leader-locator",
-    "x-quorum-initial-group-size",
-    "x-quorum-target-group-size",
-    "x-initial-cluster-size",
-    "x-max-in-memory-length",
-    "x-max-in-memory-bytes",
-    "x-dead-letter-strategy",
-    "x-cancel-on-ha-failover",
-];
 
 /// What happens at the greatest length.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,7 +59,7 @@ pub struct Arguments {
     pub max_priority: Option<u8>,
     /// `x-single-active-consumer`.
     pub single_active_consumer: bool,
-    /// `x-queue-type`, as given: `classic`, `quorum` or `stream`. All are the same here.
+    /// `x-queue-type`, as given: `classic`, `quorum` or `stream`.
     pub queue_type: Option<String>,
     /// `x-delivery-limit`, as given; none, and -1, is no limit. See [`Arguments::failures_max`].
     pub delivery_limit: Option<i32>,
@@ -90,14 +74,24 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    /// Reads what a client sent. What does not begin with `x-` is the client's own, and not kept.
+    /// Reads what a client sent. Unknown arguments are passed over, as in RabbitMQ.
     ///
     /// # Errors
-    /// An argument that is not known, has a value of another kind or out of range, or lacks another one.
+    /// An argument has a value of another kind or out of range, or lacks another one.
     pub fn parse(args: &Args) -> Result<Self, TopologyError> {
+        let (read, _unknown) = Self::parse_known(args)?;
+        if read.dead_letter_routing_key.is_some() && read.dead_letter_exchange.is_none() {
+            return Err(refused("x-dead-letter-routing-key", "is given without x-dead-letter-exchange"));
+        }
+        Ok(read)
+    }
+
+    /// The known arguments, and the names of the others.
+    pub(super) fn parse_known(args: &Args) -> Result<(Self, Vec<&str>), TopologyError> {
         let mut read = Arguments::default();
+        let mut unknown = Vec::new();
         let mut retry = (None, None);
-        for (name, value) in args.iter().filter(|(name, _)| name.starts_with("x-")) {
+        for (name, value) in args {
             match name.as_str() {
                 "x-message-ttl" => read.message_ttl_ms = Some(number(name, value, 0, QUEUE_MS_MAX)?),
                 "x-expires" => read.expires_ms = Some(number(name, value, 1, QUEUE_MS_MAX)?),
@@ -118,15 +112,13 @@ impl Arguments {
                 "x-dedup-window" => read.dedup_ms = Some(number(name, value, 1, QUEUE_MS_MAX)?),
                 "x-delayed-retry-min" => retry.0 = Some(number(name, value, 0, QUEUE_MS_MAX)?),
                 "x-delayed-retry-max" => retry.1 = Some(number(name, value, 0, QUEUE_MS_MAX)?),
-                known if WITHOUT_MEANING.contains(&known) => {}
-                _ => return Err(refused(name, "is not known")),
+                // `TypedRetry` reads it from the declared arguments.
+                "x-delayed-retry-type" => _ = one_of(name, value, &retry::TYPES)?,
+                other => unknown.push(other),
             }
         }
         read.retry = backoff(retry)?;
-        if read.dead_letter_routing_key.is_some() && read.dead_letter_exchange.is_none() {
-            return Err(refused("x-dead-letter-routing-key", "is given without x-dead-letter-exchange"));
-        }
-        Ok(read)
+        Ok((read, unknown))
     }
 
     /// The arguments that are set, by name, as a client would give them.
@@ -193,7 +185,7 @@ fn number(name: &str, value: &ArgValue, min: i64, max: i64) -> Result<i64, Topol
     }
 }
 
-fn text<'a>(name: &str, value: &'a ArgValue) -> Result<&'a str, TopologyError> {
+pub(super) fn text<'a>(name: &str, value: &'a ArgValue) -> Result<&'a str, TopologyError> {
     let text = value.as_text().filter(|text| text.len() <= crate::limits::NAME_BYTES_MAX);
     text.ok_or_else(|| refused(name, "a short text is expected"))
 }

@@ -34,6 +34,12 @@ impl ExchangeSpec {
             DELAYED => (true, text(DELAYED_TYPE)?.unwrap_or_default()),
             kind => (false, kind.to_owned()),
         };
+        if kind == "x-local-random" {
+            let why = "queues are replicated, so none is local to the publisher's node";
+            return Err(refused(format!(
+                "exchange type '{kind}' is not offered: {why}. Let the consumers share one queue"
+            )));
+        }
         let unknown = || refused(format!("unknown exchange type '{kind}'"));
         let kind = ExchangeKind::named(&kind).ok_or_else(unknown)?;
         let hash_on = match (text("hash-header")?, text("hash-property")?) {
@@ -47,7 +53,8 @@ impl ExchangeSpec {
                 return Err(refused("hash-header and hash-property are mutually exclusive".to_owned()));
             }
         };
-        Ok(ExchangeSpec { kind, delayed, hash_on, alternate: text("alternate-exchange")?, ..ExchangeSpec::default() })
+        let alternate = text("alternate-exchange")?;
+        Ok(ExchangeSpec { kind, delayed, hash_on, alternate, declared: Some(args.clone()), ..ExchangeSpec::default() })
     }
 
     /// The type's name, as clients declare it.
@@ -158,7 +165,7 @@ impl Image {
         check_reserved(EntityKind::Exchange, name, vhost)?;
         check_name(name)?;
         spec.alternate.as_deref().map_or(Ok(()), check_name)?;
-        if size_of(&spec.named()) > limits::ARGUMENT_BYTES_MAX {
+        if size_of(&spec.as_declared()) > limits::ARGUMENT_BYTES_MAX {
             return Err(TopologyError::Limit(format!("arguments above {} bytes", limits::ARGUMENT_BYTES_MAX)));
         }
         if known.exchanges.len() >= limits::EXCHANGES_MAX {

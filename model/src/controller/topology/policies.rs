@@ -1,11 +1,12 @@
-//! Policies: arguments for all queues of a virtual host whose names match. Kept as they are given; who matches is found by those who run
-//! the queues, so that replicas agree though they have other versions of the regular expressions.
+//! Policies: arguments for the queues and exchanges of a virtual host whose names match. Apply never matches a pattern, so that
+//! replicas agree though their builds have other versions of the regular expressions.
 //! Invariant: a policy sets only what can change while a queue lives.
 
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::arguments::text;
 use super::name::check_name;
 use super::{Arguments, EntityKind, QueueSpec, TopologyError, size_of};
 use crate::controller::Image;
@@ -15,28 +16,62 @@ use crate::limits;
 /// What cannot change while a queue lives.
 const FIXED: [&str; 3] = ["max-priority", "single-active-consumer", "queue-type"];
 
-/// Of which type of queues.
+/// The only key for exchanges.
+const ALTERNATE: &str = "alternate-exchange";
+
+/// RabbitMQ's keys for placing and storing its replicas. No message is lost by ignoring them, so they are kept without effect.
+const WITHOUT_EFFECT: [&str; 24] = [
+    "cancel-on-ha-failover",
+    "consumer-disconnected-timeout",
+    "dead-letter-strategy",
+    "ha-mode",
+    "ha-params",
+    "ha-promote-on-failure",
+    "ha-promote-on-shutdown",
+    "ha-sync-batch-size",
+    "ha-sync-mode",
+    "initial-cluster-size",
+    "max-age",
+    "max-in-memory-bytes",
+    "max-in-memory-length",
+    "max-segment-size",
+    "member-placement-tag",
+    "queue-leader-locator",
+    "queue-master-locator",
+    "queue-mode",
+    "queue-version",
+    "quorum-initial-group-size",
+    "quorum-target-group-size",
+    "stream-filter-size-bytes",
+    "stream-max-segment-size-bytes",
+    "target-group-size",
+];
+
+/// What a policy applies to. Variants are only ever added at the end: their order is on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AppliesTo {
-    /// Of all: policies of exchanges do not exist.
+    /// Queues and exchanges.
     All,
-    /// Of all.
+    /// Queues of every type.
     Queues,
-    /// Declared with this type.
+    /// Queues of this type.
     Classic,
-    /// Declared with this type, or with none.
+    /// Queues of this type.
     Quorum,
-    /// Declared with this type.
+    /// Queues of this type.
     Streams,
+    /// Exchanges. Storage level 3.
+    Exchanges,
 }
 
 impl AppliesTo {
-    const ALL: [(&'static str, AppliesTo); 5] = [
+    const ALL: [(&'static str, AppliesTo); 6] = [
         ("all", AppliesTo::All),
         ("queues", AppliesTo::Queues),
         ("classic_queues", AppliesTo::Classic),
         ("quorum_queues", AppliesTo::Quorum),
         ("streams", AppliesTo::Streams),
+        ("exchanges", AppliesTo::Exchanges),
     ];
 
     /// By RabbitMQ's name.
@@ -45,8 +80,8 @@ impl AppliesTo {
     /// There is no such name.
     pub fn named(name: &str) -> Result<Self, TopologyError> {
         let known = Self::ALL.into_iter().find(|(known, _)| *known == name).map(|(_, value)| value);
-        let words = || TopologyError::Precondition(format!("policies cannot apply to '{name}': only to queues"));
-        known.ok_or_else(words)
+        let all = Self::ALL.map(|(name, _)| name).join(", ");
+        known.ok_or_else(|| TopologyError::Precondition(format!("policies cannot apply to '{name}', only to {all}")))
     }
 
     /// RabbitMQ's name.
@@ -66,18 +101,46 @@ pub struct Policy {
     pub priority: i32,
     /// What it sets.
     pub definition: Arguments,
+    /// The definition as it was given, keys without effect too. `None` if the policy was set below storage level 3.
+    #[serde(skip)]
+    pub declared: Option<Args>,
 }
 
 impl Policy {
     /// Whether queues like this may have it, if their names match.
     pub fn takes(&self, spec: &QueueSpec) -> bool {
-        let kind = spec.arguments.queue_type.as_deref();
+        // A queue without a type is classic, as in RabbitMQ. An older policy keeps its queues until it is set again.
+        let untyped = if self.declared.is_some() { "classic" } else { "quorum" };
+        let kind = spec.arguments.queue_type.as_deref().unwrap_or(untyped);
         match self.applies_to {
             AppliesTo::All | AppliesTo::Queues => true,
-            AppliesTo::Classic => kind == Some("classic"),
-            AppliesTo::Quorum => matches!(kind, None | Some("quorum")),
-            AppliesTo::Streams => kind == Some("stream"),
+            AppliesTo::Classic => kind == "classic",
+            AppliesTo::Quorum => kind == "quorum",
+            AppliesTo::Streams => kind == "stream",
+            AppliesTo::Exchanges => false,
         }
+    }
+
+    /// Whether [`Policy::takes`] answers otherwise for this queue once the policy is set again at storage level 3.
+    pub fn changes_if_set_again(&self, spec: &QueueSpec) -> bool {
+        let is_by_type = matches!(self.applies_to, AppliesTo::Classic | AppliesTo::Quorum);
+        is_by_type && self.declared.is_none() && spec.arguments.queue_type.is_none()
+    }
+
+    /// Whether exchanges may have it, if their names match.
+    pub fn takes_exchanges(&self) -> bool {
+        matches!(self.applies_to, AppliesTo::All | AppliesTo::Exchanges)
+    }
+
+    /// The alternate exchange that it gives to exchanges which were declared without one.
+    pub fn alternate(&self) -> Option<&str> {
+        self.declared.as_ref()?.get(ALTERNATE)?.as_text()
+    }
+
+    /// Builds below storage level 3 know no policies of exchanges, and match nothing with a pattern that looks around.
+    pub(super) fn needs_level3(&self) -> bool {
+        let looks_around = ["(?=", "(?!", "(?<=", "(?<!"].iter().any(|opening| self.pattern.contains(opening));
+        looks_around || self.applies_to == AppliesTo::Exchanges || self.alternate().is_some()
     }
 }
 
@@ -85,7 +148,7 @@ impl Arguments {
     /// Reads the definition of a policy: arguments without their `x-`.
     ///
     /// # Errors
-    /// As [`Arguments::parse`], and for what cannot change while a queue lives.
+    /// A wrong value, an unknown key (as in RabbitMQ), or a key for what cannot change while a queue lives.
     pub fn of_policy(definition: &Args) -> Result<Self, TopologyError> {
         let refused = |why: String| TopologyError::Precondition(format!("invalid policy: {why}"));
         let mut args = Args::new();
@@ -95,7 +158,18 @@ impl Arguments {
             }
             args.insert(format!("x-{name}"), value.clone());
         }
-        Self::parse(&args).map_err(|error| refused(error.to_string().replace("'x-", "'")))
+        let (read, unknown) =
+            Self::parse_known(&args).map_err(|error| refused(error.to_string().replace("'x-", "'")))?;
+        for name in unknown.into_iter().filter_map(|name| name.strip_prefix("x-")) {
+            if name == ALTERNATE {
+                text(name, &definition[name])?;
+            } else if name.starts_with("federation-") {
+                return Err(refused(format!("'{name}' would bring no message here: Flotilla has no federation")));
+            } else if !WITHOUT_EFFECT.contains(&name) {
+                return Err(refused(format!("invalid arg '{name}': is not known")));
+            }
+        }
+        Ok(read)
     }
 
     /// What is set, by name, as the definition of a policy.
@@ -147,7 +221,7 @@ impl Image {
         if name.is_empty() {
             return Err(TopologyError::Precondition("a policy needs a name".to_owned()));
         }
-        if size_of(&policy.definition.definition()) > limits::ARGUMENT_BYTES_MAX {
+        if size_of(&policy.as_declared()) > limits::ARGUMENT_BYTES_MAX {
             return Err(TopologyError::Limit(format!("a definition above {} bytes", limits::ARGUMENT_BYTES_MAX)));
         }
         if known.policies.len() >= limits::POLICIES_MAX && !known.policies.contains_key(name) {
@@ -212,6 +286,7 @@ mod tests {
         assert_eq!(refused("x-expires", ArgValue::Int(3)), "invalid policy: 'x-expires' cannot be set by a policy");
         assert_eq!(refused("max-lenght", ArgValue::Int(3)), "invalid policy: invalid arg 'max-lenght': is not known");
         assert!(refused("expires", ArgValue::Int(0)).contains("0 is not from 1"));
-        assert!(AppliesTo::named("exchanges").is_err());
+        assert!(AppliesTo::named("topics").is_err());
+        assert!(refused("federation-upstream", ArgValue::text("far")).contains("no federation"));
     }
 }

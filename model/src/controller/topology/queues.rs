@@ -14,7 +14,35 @@ use crate::exchange::{Args, Destination};
 use crate::ids::{NodeId, TopicId};
 use crate::limits;
 
+/// The priorities of RabbitMQ's quorum queues: the highest, and that of a message which states none.
+const QUORUM_PRIORITY_MAX: u8 = 31;
+const QUORUM_PRIORITY_DEFAULT: u8 = 4;
+
 impl QueueSpec {
+    /// Reads the arguments of `queue.declare`; the flags are the caller's to set.
+    ///
+    /// # Errors
+    /// As [`super::Arguments::parse`].
+    pub fn parse(args: Args) -> Result<Self, TopologyError> {
+        Ok(Self { arguments: super::Arguments::parse(&args)?, declared: Some(args), ..Self::default() })
+    }
+
+    /// The priority that higher ones count as; `None` if the queue ignores priorities.
+    pub fn priority_max(&self) -> Option<u8> {
+        if self.has_quorum_priorities() { Some(QUORUM_PRIORITY_MAX) } else { self.arguments.max_priority }
+    }
+
+    /// The priority of a message that states none.
+    pub fn priority_default(&self) -> u8 {
+        if self.has_quorum_priorities() { QUORUM_PRIORITY_DEFAULT } else { 0 }
+    }
+
+    /// A queue that was declared below storage level 3 keeps its order: its log does not note the priorities of its messages.
+    fn has_quorum_priorities(&self) -> bool {
+        let is_quorum = self.arguments.queue_type.as_deref() == Some("quorum");
+        is_quorum && self.arguments.max_priority.is_none() && self.declared.is_some()
+    }
+
     fn check_same(&self, wanted: &QueueSpec, name: &str, vhost: &str) -> Result<(), TopologyError> {
         if self.exclusive != wanted.exclusive && self.exclusive.is_some() {
             return Err(TopologyError::Locked { name: name.to_owned(), vhost: vhost.to_owned() });
@@ -31,7 +59,7 @@ impl QueueSpec {
         }
         let (has, wants) = (self.arguments.named(), wanted.arguments.named());
         let differs = |arg: &&&'static str| match (has.get(*arg), wants.get(*arg)) {
-            // All types are the same here, and definitions from RabbitMQ name one where applications do not.
+            // Definitions from RabbitMQ name a type where applications do not.
             (None, _) | (_, None) if **arg == "x-queue-type" => false,
             (has, wants) => has != wants,
         };
@@ -39,11 +67,6 @@ impl QueueSpec {
             Some(arg) => differ(arg, quoted(has.get(arg)), quoted(wants.get(arg))),
             None => Ok(()),
         }
-    }
-
-    fn size(&self) -> usize {
-        let named = self.arguments.named().into_iter();
-        size_of(&named.map(|(name, value)| (name.to_owned(), value)).collect::<Args>())
     }
 }
 
@@ -61,7 +84,7 @@ impl Image {
         if !server_named {
             check_reserved(EntityKind::Queue, &name, vhost)?;
         }
-        if spec.size() > limits::ARGUMENT_BYTES_MAX {
+        if size_of(&spec.as_declared()) > limits::ARGUMENT_BYTES_MAX {
             return Err(TopologyError::Limit(format!("arguments above {} bytes", limits::ARGUMENT_BYTES_MAX)));
         }
         // A declaration is repeated when its answer was lost: it does not bring back what was deleted since.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::{Queue, Vhost};
+use super::{Exchange, Queue, Vhost};
 use crate::exchange::{Destination, Routed};
 use crate::planted::{self, Bug};
 
@@ -24,11 +24,16 @@ pub struct NoExchange;
 impl Vhost {
     /// The queues that get a message published to `exchange`; the empty name is the default exchange, which knows every queue
     /// by its name. What an exchange has no place for goes to its alternate one. Each exchange is asked once, so that cycles end, and
-    /// once more for a message that waits.
+    /// once more for a message that waits. `by_policy` names the alternate exchange of one that was declared without.
     ///
     /// # Errors
     /// There is no such exchange.
-    pub fn route(&self, exchange: &str, message: &Routed<'_>) -> Result<Route, NoExchange> {
+    pub fn route(
+        &self,
+        exchange: &str,
+        message: &Routed<'_>,
+        by_policy: impl Fn(&Exchange) -> Option<String>,
+    ) -> Result<Route, NoExchange> {
         if exchange.is_empty() {
             let queues: BTreeMap<_, _> = message.keys.iter().filter_map(|key| Some((key, self.queue(key)?))).collect();
             return Ok(Route { queues: queues.into_values().cloned().collect(), late: Vec::new() });
@@ -52,8 +57,8 @@ impl Vhost {
                     Destination::Exchange(name) => next.push(name.as_str()),
                 }
             });
-            next.extend(exchange.spec.alternate.as_deref().filter(|_| !fits));
-            for name in next {
+            let alternate = if fits { None } else { exchange.spec.alternate.clone().or_else(|| by_policy(exchange)) };
+            for name in next.into_iter().chain(alternate.as_deref()) {
                 let Some((name, exchange)) = self.exchanges.get_key_value(name) else { continue };
                 if asked.insert((name, is_late)) {
                     waiting.push((exchange, is_late));

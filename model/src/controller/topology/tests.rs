@@ -1,5 +1,7 @@
 //! The topology's rules one by one, and all of it under random commands.
 
+mod declared;
+
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
@@ -97,7 +99,7 @@ impl World {
 
     fn route(&self, exchange: &str, key: &str) -> Vec<String> {
         let message = Routed { keys: &[key], headers: &Args::new(), waits: false };
-        let route = self.vhost().route(exchange, &message).expect("declared");
+        let route = self.vhost().route(exchange, &message, |_| None).expect("declared");
         route.queues.iter().map(|queue| queue.name.clone()).collect()
     }
 }
@@ -291,7 +293,7 @@ fn exchanges_lead_to_exchanges_and_cycles_end() {
     assert_eq!(world.route("a", "x.y"), ["q", "r"], "each once");
     assert_eq!(world.route("a", "z"), Vec::<String>::new());
     assert_eq!(
-        world.vhost().route("none", &Routed { keys: &[""], headers: &Args::new(), waits: false }),
+        world.vhost().route("none", &Routed { keys: &[""], headers: &Args::new(), waits: false }, |_| None),
         Err(NoExchange)
     );
     let unused = TopologyChange::DeleteExchange { name: "b".to_owned(), if_unused: true };
@@ -313,7 +315,7 @@ fn what_has_no_place_goes_to_the_alternate_exchange() {
     assert_eq!(world.bind("rest", "", queue("unknown")), Ok(()));
     assert_eq!((world.route("first", "k"), world.route("first", "z")), (vec!["known".into()], vec!["unknown".into()]));
     let both = Routed { keys: &["z", "k"], headers: &Args::new(), waits: false };
-    let route = world.vhost().route("first", &both).expect("there");
+    let route = world.vhost().route("first", &both, |_| None).expect("there");
     assert_eq!(route.queues.len(), 1, "one of its keys has a place");
 }
 
@@ -326,8 +328,9 @@ fn keys_are_asked_for_together() {
     world.queue("q");
     assert_eq!(world.bind("first", "a", exchange("second")), Ok(()));
     assert_eq!(world.bind("second", "b", queue("q")), Ok(()));
-    let route =
-        |keys| world.vhost().route("first", &Routed { keys, headers: &Args::new(), waits: false }).expect("there");
+    let route = |keys| {
+        world.vhost().route("first", &Routed { keys, headers: &Args::new(), waits: false }, |_| None).expect("there")
+    };
     assert_eq!([route(&["a"]).queues.len(), route(&["b"]).queues.len(), route(&["a", "b"]).queues.len()], [0, 0, 1]);
 }
 
@@ -350,8 +353,9 @@ fn only_what_is_behind_a_delayed_exchange_is_late() {
     ] {
         assert_eq!(world.bind(source, "", destination), Ok(()));
     }
-    let route =
-        |waits| world.vhost().route("events", &Routed { keys: &[""], headers: &Args::new(), waits }).expect("there");
+    let route = |waits| {
+        world.vhost().route("events", &Routed { keys: &[""], headers: &Args::new(), waits }, |_| None).expect("there")
+    };
     let names = |queues: Vec<Arc<Queue>>| queues.iter().map(|queue| queue.name.clone()).collect::<Vec<_>>().join(" ");
     let Route { queues, late } = route(true);
     assert_eq!((names(queues), names(late)), ("beside both".to_owned(), "both late".to_owned()));
@@ -427,6 +431,7 @@ fn virtual_hosts_have_names_of_their_own_and_go_with_all_that_is_in_them() {
     world.change_in("b", TopologyChange::Bind(bound)).expect("bound");
     assert_eq!(world.machine.image().topology.vhost("b").expect("there").bindings().count(), 1);
     let policy = Policy {
+        declared: None,
         pattern: "^q".to_owned(),
         applies_to: AppliesTo::All,
         priority: 1,
@@ -477,7 +482,7 @@ fn arguments_of_queues_are_read_and_none_is_forgotten() {
     assert_eq!(read.named().into_iter().collect::<Vec<_>>(), BTreeMap::from(all).into_iter().collect::<Vec<_>>());
     assert_eq!(with(&[("x-queue-mode", text("lazy")), ("mine", int(1))]), Ok(Arguments::default()));
     for (name, value) in [
-        ("x-max-rate-of-nothing", int(1)),
+        ("x-delayed-retry-type", text("sometimes")),
         ("x-message-ttl", int(-1)),
         ("x-message-ttl", int(limits::QUEUE_MS_MAX + 1)),
         ("x-message-ttl", text("60")),

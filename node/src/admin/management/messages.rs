@@ -11,11 +11,12 @@ use futures::future::join_all;
 use model::cursor::ackset::{Reason, Verdict};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
-use wire::amqp::{self, Array, Properties, ShortStr, Table, TableBuilder};
+use wire::amqp::{Properties, ShortStr};
 
 use super::topology::exchange_name;
 use super::{Refusal, read};
 use crate::broker::Broker;
+use crate::broker::queues::fields::table_from_json;
 use crate::broker::queues::message::Content;
 use crate::broker::queues::publication::Publication;
 use crate::broker::queues::{ConsumeError, Got, PublishError, properties_view};
@@ -185,7 +186,9 @@ fn properties_of(given: &Value) -> Result<Properties, Refusal> {
         match name.as_str() {
             "content_type" => properties.content_type = Some(text()?),
             "content_encoding" => properties.content_encoding = Some(text()?),
-            "headers" => properties.headers = Some(table(value.as_object().ok_or_else(wrong)?).map_err(|_| wrong())?),
+            "headers" => {
+                properties.headers = Some(table_from_json(value.as_object().ok_or_else(wrong)?).map_err(|_| wrong())?)
+            }
             "delivery_mode" => properties.delivery_mode = Some(small()?),
             "priority" => properties.priority = Some(small()?),
             "correlation_id" => properties.correlation_id = Some(text()?),
@@ -202,27 +205,6 @@ fn properties_of(given: &Value) -> Result<Properties, Refusal> {
         }
     }
     Ok(properties)
-}
-
-fn table(given: &Map<String, Value>) -> amqp::Result<Table> {
-    let put = |table: TableBuilder, (name, value): (&String, &Value)| Ok(table.put(name, &field(value)?));
-    given.iter().try_fold(TableBuilder::default(), put)?.build()
-}
-
-fn field(value: &Value) -> amqp::Result<amqp::Value> {
-    Ok(match value {
-        Value::Null => amqp::Value::Void,
-        Value::Bool(value) => amqp::Value::Bool(*value),
-        Value::Number(number) => match number.as_i64() {
-            Some(number) => amqp::Value::I64(number),
-            None => amqp::Value::F64(number.as_f64().unwrap_or_default()),
-        },
-        Value::String(text) => amqp::Value::text(text),
-        Value::Array(values) => {
-            amqp::Value::Array(Array::new(&values.iter().map(field).collect::<amqp::Result<Vec<_>>>()?)?)
-        }
-        Value::Object(inner) => amqp::Value::Table(table(inner)?),
-    })
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use model::controller::topology::Requeue;
 use model::cursor::ackset::{Reason, Verdict};
 use model::planted::{self, Bug};
 use wire::amqp::method::basic;
@@ -16,10 +17,6 @@ use crate::broker::trace::{Operation, Traced};
 
 /// Given back, not by a consumer's failure.
 pub(super) const GIVEN_BACK: Verdict = Verdict::Release { counted: false, delay_ms: None };
-/// A consumer could not do it: to be tried again.
-const FAILED: Verdict = Verdict::Release { counted: true, delay_ms: None };
-/// Its consumer went without a word on it: tried in vain, and to be had again at once.
-const LOST: Verdict = Verdict::Release { counted: true, delay_ms: Some(0) };
 /// A consumer does not want it.
 const REJECTED: Verdict = Verdict::Reject(Reason::Rejected);
 
@@ -27,21 +24,26 @@ const REJECTED: Verdict = Verdict::Reject(Reason::Rejected);
 pub(super) struct Held {
     pub subscription: Arc<Subscription>,
     pub offset: i64,
+    /// How often the message had failed before this delivery.
+    pub failures: u32,
     /// Since it was delivered, if it is traced.
     pub traced: Option<Box<Traced>>,
 }
 
 impl Held {
     pub(super) fn settle(&self, verdict: Verdict) {
+        let result = match verdict {
+            Verdict::Accept => "accepted",
+            Verdict::Release { counted: true, .. } => "failed",
+            Verdict::Release { counted: false, .. } => "given back",
+            Verdict::Reject(_) | Verdict::Expire => "rejected",
+        };
+        self.settle_traced_as(verdict, result);
+    }
+
+    fn settle_traced_as(&self, verdict: Verdict, result: &'static str) {
         self.subscription.settle(self.offset, verdict);
         if let Some(traced) = &self.traced {
-            let result = match verdict {
-                Verdict::Accept => "accepted",
-                LOST => "lost with its channel",
-                Verdict::Release { counted: true, .. } => "failed",
-                Verdict::Release { counted: false, .. } => "given back",
-                Verdict::Reject(_) | Verdict::Expire => "rejected",
-            };
             traced.log(Operation { op: "settle", offset: Some(self.offset), result });
         }
     }
@@ -103,39 +105,54 @@ impl Unacked {
 }
 
 /// What a client held when its channel ended goes back to its queues: as failures where a delivery limit is named, so that a message that
-/// kills its consumers comes to an end.
+/// kills its consumers comes to an end. It waits only where the queue's type of retry says so.
 pub(super) fn lose(broker: &Broker, held: &[Held]) {
-    let mut limited = BTreeMap::new();
+    let mut by_queue = BTreeMap::new();
     for one in held {
         let queue = one.subscription.queue();
-        if *limited.entry(queue.topic).or_insert_with(|| broker.has_delivery_limit(queue))
-            && !planted::is(Bug::LossUncounted)
-        {
-            one.settle(LOST);
+        let rules = by_queue.entry(queue.topic).or_insert_with(|| broker.rules(queue));
+        let counted = rules.arguments.failures_max() > 0 && !planted::is(Bug::LossUncounted);
+        let delay_ms = rules.typed_retry.map_or(0, |retry| retry.delay_ms(Requeue::Failed, one.failures));
+        if counted || delay_ms > 0 {
+            one.settle_traced_as(Verdict::Release { counted, delay_ms: Some(delay_ms) }, "lost with its channel");
         }
     }
 }
 
 impl Channel {
     pub(super) fn acknowledge(&mut self, ack: &basic::Ack) -> Result<()> {
-        self.settle(ack.delivery_tag, ack.multiple, Verdict::Accept)
+        let taken = self.unacked.take(ack.delivery_tag, ack.multiple)?;
+        self.settle(taken, Verdict::Accept);
+        Ok(())
     }
 
     pub(super) fn nack(&mut self, nack: &basic::Nack) -> Result<()> {
-        self.settle(nack.delivery_tag, nack.multiple, if nack.requeue { FAILED } else { REJECTED })
+        let taken = self.unacked.take(nack.delivery_tag, nack.multiple)?;
+        self.refuse(taken, nack.requeue.then_some(Requeue::Returned));
+        Ok(())
     }
 
     pub(super) fn reject(&mut self, reject: &basic::Reject) -> Result<()> {
-        self.settle(reject.delivery_tag, false, if reject.requeue { FAILED } else { REJECTED })
+        let taken = self.unacked.take(reject.delivery_tag, false)?;
+        self.refuse(taken, reject.requeue.then_some(Requeue::Failed));
+        Ok(())
     }
 
-    fn settle(&mut self, tag: u64, multiple: bool, verdict: Verdict) -> Result<()> {
-        let taken = self.unacked.take(tag, multiple)?;
+    /// Requeues deliveries as failures, or ends them. Without a type of retry the queue's cursor decides how long they wait.
+    fn refuse(&mut self, taken: Vec<(u64, Held)>, requeue: Option<Requeue>) {
+        let Some(requeue) = requeue else { return self.settle(taken, REJECTED) };
+        for (tag, held) in taken {
+            let retry = self.session.broker().rules(held.subscription.queue()).typed_retry;
+            let delay_ms = retry.map(|retry| retry.delay_ms(requeue, held.failures));
+            self.settle(vec![(tag, held)], Verdict::Release { counted: true, delay_ms });
+        }
+    }
+
+    fn settle(&mut self, taken: Vec<(u64, Held)>, verdict: Verdict) {
         match &mut self.mode {
             Mode::Transacting(transaction) => transaction.settle(taken, verdict),
             Mode::Plain | Mode::Confirming => taken.iter().for_each(|(_, held)| held.settle(verdict)),
         }
-        Ok(())
     }
 
     /// All deliveries that wait go back to their queues.

@@ -17,7 +17,7 @@ use super::{Channel, Mode, argument, text};
 use crate::amqp::assembly::Content;
 use crate::amqp::failure::{Result, failure};
 use crate::amqp::outbox;
-use crate::broker::queues::{ConsumeError, ConsumerSpec, Got};
+use crate::broker::queues::{ConsumeError, ConsumerSpec, Delivered, Got};
 
 /// Events of a consumer that wait to be looked at; each is a few messages.
 const EVENTS: usize = 4;
@@ -118,7 +118,8 @@ impl Channel {
                 return Ok(());
             };
             let traced = traced(self.session.broker(), &queue, &delivered);
-            let held = Held { subscription: Arc::new(subscription), offset: delivered.offset, traced };
+            let Delivered { offset, failures, .. } = delivered;
+            let held = Held { subscription: Arc::new(subscription), offset, failures, traced };
             let Some((content, properties)) = readable(&delivered, &queue) else {
                 held.settle(Verdict::Reject(Reason::Failed));
                 continue;

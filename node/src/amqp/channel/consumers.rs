@@ -172,7 +172,8 @@ impl Channel {
     fn deliver(&mut self, consumer_tag: ShortStr, message: Delivered) {
         let Some(consumer) = self.consumers.by_tag.get(&consumer_tag) else { return };
         let traced = traced(self.session.broker(), &consumer.queue, &message);
-        let held = Held { subscription: consumer.subscription.clone(), offset: message.offset, traced };
+        let Delivered { offset, failures, .. } = message;
+        let held = Held { subscription: consumer.subscription.clone(), offset, failures, traced };
         let Some((content, properties)) = readable(&message, &consumer.queue) else {
             return held.settle(Verdict::Reject(Reason::Failed));
         };

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use model::controller::topology::{Arguments, Queue, QueueSpec};
+use model::controller::topology::{Queue, QueueSpec};
 use model::exchange::{Binding, Destination};
 use wire::amqp::method::queue::{self, Method};
 use wire::amqp::{ShortStr, Table};
@@ -52,11 +52,10 @@ impl Channel {
             self.named(&declare.queue)?
         } else {
             let name = &*without_breaks(text(&declare.queue)?);
-            let parsed = Arguments::parse(&arguments(&declare.arguments)?);
-            let arguments = parsed.map_err(|error| refused(error.into()))?;
+            let parsed = QueueSpec::parse(arguments(&declare.arguments)?).map_err(|error| refused(error.into()))?;
             let exclusive = declare.exclusive.then_some(self.session.owner);
             let (durable, auto_delete) = (declare.durable, declare.auto_delete);
-            let spec = QueueSpec { durable, exclusive, auto_delete, arguments };
+            let spec = QueueSpec { durable, exclusive, auto_delete, ..parsed };
             match broker.queue(&vhost, name) {
                 Some(queue) if queue.spec.exclusive != exclusive => return Err(locked(&queue)),
                 Some(_) => {}

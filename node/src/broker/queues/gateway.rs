@@ -17,7 +17,6 @@ use tokio::time::timeout;
 
 pub use self::consumer::Subscription;
 pub(super) use self::link::Link;
-use super::rules;
 use super::types::{ConsumeError, ConsumerSpec, Delivered, Events, Message, PublishError};
 use crate::broker::Broker;
 use crate::peer::queues::{Heard, QueueCounts, Told};
@@ -128,11 +127,6 @@ impl Broker {
             }
         };
         timeout(ANSWER, answered).await.unwrap_or_else(|_elapsed| Err(late()))
-    }
-
-    /// Whether messages of the queue die of failing too often: it or its policy names a delivery limit.
-    pub fn has_delivery_limit(&self, queue: &Queue) -> bool {
-        rules::has_delivery_limit(&self.image(), queue)
     }
 
     /// Whether the queue does not exist any more, as far as this node knows.

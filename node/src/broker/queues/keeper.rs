@@ -12,7 +12,6 @@ use tokio::task::{AbortHandle, JoinError, JoinSet};
 use tokio::time::{Instant, sleep};
 
 use super::leader::{CURSOR, Handle, Leader};
-use super::rules::Policies;
 use crate::broker::Broker;
 use crate::router::LocalPartition;
 
@@ -103,9 +102,8 @@ impl Broker {
             }
             stays
         });
-        let policies = Policies::of(&image);
         for (group, (queue, local)) in wanted {
-            let rules = policies.rules(&queue).arguments;
+            let rules = self.rules(&queue).arguments;
             if let Some((handle, _)) = kept.leaders.get(&group) {
                 handle.follow(rules);
             } else {

@@ -243,6 +243,7 @@ impl Leader {
         let rules = self.handle.rules();
         let leaves_word = self.handle.queue.spec.auto_delete && self.had_consumers;
         let config = if leaves_word { consumed::marked(&rules) } else { rules.cursor() };
+        let config = Config { priority: self.handle.queue.spec.priority_default(), ..config };
         let same = self.handle.cursor(|cursor| *cursor.config() == config) == Some(true);
         (!same).then_some(config)
     }

@@ -10,8 +10,9 @@ use model::controller::topology::Queue;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use utoipa::ToSchema;
-use wire::amqp::{Properties, Table, Value};
+use wire::amqp::Properties;
 
+use super::fields::{table_to_json, text};
 use super::leader::Handle;
 use super::message::{Content, record};
 use super::types::ConsumeError;
@@ -126,7 +127,7 @@ pub fn properties_view(properties: Properties) -> BTreeMap<String, Json> {
         ("delivery_mode", delivery_mode.map(Json::from)),
         ("priority", priority.map(Json::from)),
         ("timestamp", timestamp.map(Json::from)),
-        ("headers", headers.as_ref().map(table)),
+        ("headers", headers.as_ref().map(table_to_json)),
     ];
     let texts = [
         ("content_type", &properties.content_type),
@@ -142,30 +143,4 @@ pub fn properties_view(properties: Properties) -> BTreeMap<String, Json> {
     let texts = texts.into_iter().map(|(name, value)| (name, value.as_ref().map(|value| text(value.as_bytes()))));
     let given = numbers.into_iter().chain(texts).filter_map(|(name, value)| Some((name.to_owned(), value?)));
     given.collect()
-}
-
-fn table(table: &Table) -> Json {
-    let entry =
-        |(name, value): (wire::amqp::ShortStr, Value)| (String::from_utf8_lossy(&name).into_owned(), json(&value));
-    Json::Object(table.iter().map(entry).collect())
-}
-
-fn text(bytes: &Bytes) -> Json {
-    String::from_utf8_lossy(bytes).into_owned().into()
-}
-
-fn json(value: &Value) -> Json {
-    match value {
-        Value::Void => Json::Null,
-        Value::Bool(value) => (*value).into(),
-        Value::Str(bytes) => text(bytes),
-        Value::Bytes(bytes) => BASE64.encode(bytes).into(),
-        Value::Timestamp(number) | Value::U64(number) => (*number).into(),
-        Value::F32(number) => (*number).into(),
-        Value::F64(number) => (*number).into(),
-        Value::Decimal(decimal) => (f64::from(decimal.value) / 10f64.powi(decimal.scale.into())).into(),
-        Value::Array(array) => array.iter().map(|value| json(&value)).collect(),
-        Value::Table(inner) => table(inner),
-        number => number.as_integer().into(),
-    }
 }

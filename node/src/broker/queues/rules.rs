@@ -1,15 +1,12 @@
-//! What queues go by: their own arguments, and those of the policy that their name matches.
-//! Bounded: an expression is compiled within `PATTERN_BYTES_MAX`, and matching is linear.
+//! What queues and exchanges go by: their own arguments, and those of the policy that their name matches.
+//! Owns the compiled patterns of a node. Invariant: they are compiled again when the image that is asked about has other policies.
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
-use model::controller::Image;
-use model::controller::topology::{Arguments, Policy, Queue, Vhost};
-use regex::{Regex, RegexBuilder};
+use model::controller::topology::{Arguments, Policy, Queue, Topology, TypedRetry};
 
-/// What a compiled expression may use of memory.
-const PATTERN_BYTES_MAX: usize = 1 << 20;
+use super::Pattern;
 
 /// What a queue goes by.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -18,80 +15,81 @@ pub struct Rules {
     pub policy: Option<(Arc<str>, Arc<Policy>)>,
     /// Both together.
     pub arguments: Arguments,
+    /// Takes the place of `arguments.retry` where a type of retry is named. The gateway applies it, since it knows how a message came back.
+    pub typed_retry: Option<TypedRetry>,
 }
 
-/// The policies of an image, in the order in which they are asked.
-pub struct Policies<'a> {
-    by_vhost: BTreeMap<&'a str, Vec<Compiled<'a>>>,
+/// The compiled policies of each virtual host, in the order of their names.
+#[derive(Default)]
+pub struct Policies(Mutex<BTreeMap<String, Arc<[Compiled]>>>);
+
+struct Compiled {
+    /// `None` matches nothing: another build took the pattern, and this one does not.
+    pattern: Option<Pattern>,
+    name: Arc<str>,
+    policy: Arc<Policy>,
 }
 
-/// A policy with its name.
-struct Compiled<'a> {
-    pattern: Regex,
-    name: &'a Arc<str>,
-    policy: &'a Arc<Policy>,
-}
-
-/// The expression, which a name has to match somewhere.
-///
-/// # Errors
-/// It is none, or too large; in words.
-pub fn compile(pattern: &str) -> Result<Regex, String> {
-    RegexBuilder::new(pattern).size_limit(PATTERN_BYTES_MAX).build().map_err(|error| error.to_string())
-}
-
-impl<'a> Policies<'a> {
-    /// Those of this image.
-    pub fn of(image: &'a Image) -> Self {
-        let with_policies = image.topology.vhosts.iter().filter(|(_, vhost)| !vhost.policies.is_empty());
-        Self { by_vhost: with_policies.map(|(name, vhost)| (&**name, compiled(vhost))).collect() }
-    }
-
-    /// Those that queues of one virtual host may have.
-    fn of_vhost(image: &'a Image, vhost: &str) -> Self {
-        let known = image.topology.vhosts.get_key_value(vhost);
-        Self { by_vhost: known.map(|(name, vhost)| (&**name, compiled(vhost))).into_iter().collect() }
-    }
-
+impl Policies {
     /// What a queue goes by.
-    pub fn rules(&self, queue: &Queue) -> Rules {
-        let policies = self.by_vhost.get(queue.vhost.as_str()).into_iter().flatten();
-        let mut fitting = policies.filter(|one| one.policy.takes(&queue.spec) && one.pattern.is_match(&queue.name));
+    pub fn rules(&self, topology: &Topology, queue: &Queue) -> Rules {
+        let found = self.find(topology, &queue.vhost, &queue.name, |policy| policy.takes(&queue.spec));
+        let policy = found.as_ref().map(|(_, policy)| &**policy);
         let own = &queue.spec.arguments;
-        match fitting.next() {
-            Some(Compiled { name, policy, .. }) => {
-                let arguments = own.with(&policy.definition);
-                Rules { arguments, policy: Some(((*name).clone(), (*policy).clone())) }
-            }
-            None => Rules { policy: None, arguments: own.clone() },
+        let mut arguments = policy.map_or_else(|| own.clone(), |policy| own.with(&policy.definition));
+        let typed_retry = TypedRetry::of(&queue.spec, policy);
+        if typed_retry.is_some() {
+            arguments.retry = None;
         }
+        Rules { policy: found, arguments, typed_retry }
     }
-}
 
-/// Whether messages of this queue die of failing too often: it, or its policy, names a delivery limit.
-pub(super) fn has_delivery_limit(image: &Image, queue: &Queue) -> bool {
-    let vhost = image.topology.vhosts.get(queue.vhost.as_str());
-    let mut policies = vhost.into_iter().flat_map(|vhost| vhost.policies.values());
-    if policies.any(|policy| policy.definition.delivery_limit.is_some()) {
-        return Policies::of_vhost(image, &queue.vhost).rules(queue).arguments.failures_max() > 0;
+    /// The policy of an exchange, with its name.
+    pub fn of_exchange(&self, topology: &Topology, vhost: &str, exchange: &str) -> Option<(Arc<str>, Arc<Policy>)> {
+        self.find(topology, vhost, exchange, Policy::takes_exchanges)
     }
-    queue.spec.arguments.failures_max() > 0
-}
 
-/// An expression that another version of Flotilla took, and this one does not, matches nothing.
-fn compiled(vhost: &Vhost) -> Vec<Compiled<'_>> {
-    let policies = vhost.policies.iter();
-    let compiled =
-        policies.filter_map(|(name, policy)| Some(Compiled { pattern: compile(&policy.pattern).ok()?, name, policy }));
-    let mut policies: Vec<_> = compiled.collect();
-    policies.sort_by_key(|one| Reverse(one.policy.priority));
-    policies
+    /// Of the policies that apply and match the name, the one of highest priority; of these the first by name.
+    pub fn find(
+        &self,
+        topology: &Topology,
+        vhost: &str,
+        name: &str,
+        applies: impl Fn(&Policy) -> bool,
+    ) -> Option<(Arc<str>, Arc<Policy>)> {
+        let compiled = self.compiled(topology, vhost)?;
+        let fits = |one: &&Compiled| {
+            applies(&one.policy) && one.pattern.as_ref().is_some_and(|pattern| pattern.is_match(name))
+        };
+        let found = compiled.iter().filter(fits).min_by_key(|one| Reverse(one.policy.priority))?;
+        Some((found.name.clone(), found.policy.clone()))
+    }
+
+    fn compiled(&self, topology: &Topology, vhost: &str) -> Option<Arc<[Compiled]>> {
+        let policies_of =
+            |vhost: &str| topology.vhost(vhost).map(|known| &known.policies).filter(|all| !all.is_empty());
+        let policies = policies_of(vhost)?;
+        let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = cache.get(vhost).cloned().unwrap_or_default();
+        if known.iter().map(|one| Arc::as_ptr(&one.policy)).eq(policies.values().map(Arc::as_ptr)) {
+            return Some(known);
+        }
+        let compile = |(name, policy): (&Arc<str>, &Arc<Policy>)| {
+            let same = known.iter().find(|one| one.policy.pattern == policy.pattern);
+            let pattern = same.map_or_else(|| Pattern::new(&policy.pattern).ok(), |same| same.pattern.clone());
+            Compiled { pattern, name: name.clone(), policy: policy.clone() }
+        };
+        let compiled: Arc<[Compiled]> = policies.iter().map(compile).collect();
+        cache.retain(|vhost, _| policies_of(vhost).is_some());
+        cache.insert(vhost.to_owned(), compiled.clone());
+        Some(compiled)
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use model::controller::topology::{AppliesTo, DEFAULT_VHOST, QueueSpec, TopologyChange, TopologyCommand};
-    use model::controller::{Command, ControllerMachine};
+    use model::controller::{Command, ControllerMachine, Image};
     use model::{At, GroupId, Out, TopicId};
 
     use super::*;
@@ -111,10 +109,13 @@ mod tests {
     #[test]
     fn a_delivery_limit_is_the_queues_own_or_its_policys() {
         let mut machine = ControllerMachine::new();
-        let limited = |image: &Image, queue: Queue| has_delivery_limit(image, &queue);
+        let policies = Policies::default();
+        let limited =
+            |image: &Image, queue: Queue| policies.rules(&image.topology, &queue).arguments.failures_max() > 0;
         assert!(limited(&machine.image(), queue("jobs", Some(3))) && !limited(&machine.image(), queue("jobs", None)));
         let definition = Arguments { delivery_limit: Some(5), ..Arguments::default() };
-        let policy = Policy { pattern: "^jobs".to_owned(), applies_to: AppliesTo::All, priority: 0, definition };
+        let policy =
+            Policy { pattern: "^jobs".to_owned(), applies_to: AppliesTo::All, priority: 0, definition, declared: None };
         let change = TopologyChange::SetPolicy { name: "limit".to_owned(), policy };
         let command = Command::Topology(Box::new(TopologyCommand { vhost: DEFAULT_VHOST.to_owned(), change }));
         machine.apply(At { index: 1, term: 1, leader_ts: 0 }, command, &mut Out::default());

@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
-use model::controller::TopologyError;
 use model::controller::topology::{AppliesTo, Arguments, Policy, Queue, TopologyChange};
+use model::controller::{Image, TopologyError};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::TopologyFailure;
-use super::report::{Values, default_vhost, read, shown};
+use super::report::default_vhost;
+use super::values::{Values, read, shown};
 use crate::broker::Broker;
-use crate::broker::queues::{Policies, Rules, compile};
+use crate::broker::queues::{Pattern, Rules};
 
 /// A policy that is to be.
 #[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
@@ -23,7 +24,7 @@ pub struct PolicyDeclaration {
     pub name: String,
     /// The regular expression that a queue's name has to match somewhere.
     pub pattern: String,
-    /// `all`, `queues`, `classic_queues`, `quorum_queues` or `streams`, by their declared type; `all` if nothing is said.
+    /// `all`, `exchanges`, `queues`, or `classic_queues`, `quorum_queues` or `streams` by their declared type; `all` if nothing is said.
     #[serde(rename = "apply-to", default = "all")]
     pub apply_to: String,
     /// A queue has one policy: the one of highest priority, of these the first by name.
@@ -41,6 +42,10 @@ pub struct PolicyReport {
     pub policy: PolicyDeclaration,
     /// How many queues have it.
     pub queues: usize,
+    /// Queues without a declared type that the policy gains (`classic_queues`) or loses (`quorum_queues`) when it is set again. Above 0
+    /// only for a policy that was set below level 3 of `storage.version`.
+    #[serde(default)]
+    pub queues_changed_if_set_again: usize,
 }
 
 fn all() -> String {
@@ -49,7 +54,7 @@ fn all() -> String {
 
 /// What a policy sets, by name.
 pub(super) fn definition(policy: &Policy) -> Values {
-    shown(policy.definition.definition().iter())
+    shown(&policy.as_declared())
 }
 
 impl PolicyDeclaration {
@@ -60,13 +65,14 @@ impl PolicyDeclaration {
     pub fn policy(&self) -> Result<Policy, TopologyError> {
         let Self { pattern, apply_to, priority, definition, .. } = self;
         let no_pattern = |why| TopologyError::Precondition(format!("'{pattern}' is no regular expression: {why}"));
-        compile(pattern).map_err(no_pattern)?;
-        let definition = Arguments::of_policy(&read(definition.clone()))?;
+        Pattern::new(pattern).map_err(no_pattern)?;
+        let declared = read(definition.clone());
         Ok(Policy {
             pattern: pattern.clone(),
             applies_to: AppliesTo::named(apply_to)?,
             priority: *priority,
-            definition,
+            definition: Arguments::of_policy(&declared)?,
+            declared: Some(declared),
         })
     }
 }
@@ -75,10 +81,9 @@ impl Broker {
     /// All policies, by virtual host and name.
     pub fn policy_reports(&self) -> Vec<PolicyReport> {
         let image = self.image();
-        let policies = Policies::of(&image);
         let mut reports = Vec::new();
         for (vhost, known) in image.topology.vhosts.iter().filter(|(_, known)| !known.policies.is_empty()) {
-            let used: Vec<_> = known.queues.values().filter_map(|queue| policies.rules(queue).policy).collect();
+            let used: Vec<_> = known.queues.values().filter_map(|queue| self.rules(queue).policy).collect();
             for (name, policy) in &known.policies {
                 let declaration = PolicyDeclaration {
                     vhost: vhost.to_string(),
@@ -89,10 +94,22 @@ impl Broker {
                     definition: definition(policy),
                 };
                 let queues = used.iter().filter(|(used, _)| used == name).count();
-                reports.push(PolicyReport { policy: declaration, queues });
+                let changed = known.queues.values().filter(|queue| self.changes_if_set_again(&image, policy, queue));
+                reports.push(PolicyReport {
+                    policy: declaration,
+                    queues,
+                    queues_changed_if_set_again: changed.count(),
+                });
             }
         }
         reports
+    }
+
+    /// Whether the policy gains or loses the queue when it is set again: only the type decides, and no other policy comes first.
+    fn changes_if_set_again(&self, image: &Image, policy: &Arc<Policy>, queue: &Queue) -> bool {
+        let applies = |other: &Policy| std::ptr::eq(other, &**policy) || other.takes(&queue.spec);
+        let first = || self.0.queues.policies.find(&image.topology, &queue.vhost, &queue.name, applies);
+        policy.changes_if_set_again(&queue.spec) && first().is_some_and(|(_, first)| Arc::ptr_eq(&first, policy))
     }
 
     /// Makes a policy, or changes it: queues go by it within moments, messages that are there keep their time to live.
@@ -115,7 +132,7 @@ impl Broker {
 
     /// What a queue goes by.
     pub fn rules(&self, queue: &Queue) -> Rules {
-        Policies::of(&self.image()).rules(queue)
+        self.0.queues.policies.rules(&self.image().topology, queue)
     }
 
     /// Whether any of these queues may ask for the key of a message.

@@ -1,37 +1,16 @@
 //! The topology as operators read and write it: plain values, with the names that AMQP has for them.
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::controller::topology::{
-    Arguments, DEFAULT_VHOST, Exchange, ExchangeSpec, Queue, QueueSpec, TopologyError, Vhost,
-};
-use model::exchange::{ArgValue, Args, Binding, Destination};
+use model::controller::topology::{DEFAULT_VHOST, Exchange, ExchangeSpec, Queue, QueueSpec, TopologyError, Vhost};
+use model::exchange::{Binding, Destination};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::TopologyFailure;
 use super::policies::definition;
+use super::values::{Values, read, shown};
 use crate::broker::Broker;
-use crate::broker::queues::{Policies, QueueStanding, Rules};
-
-/// Arguments by name.
-pub type Values = BTreeMap<String, Scalar>;
-
-/// The value of an argument; what AMQP has beyond these is shown as text.
-#[derive(Clone, Debug, PartialEq, Deserialize, Serialize, ToSchema)]
-#[serde(untagged)]
-pub enum Scalar {
-    /// A truth value.
-    Bool(bool),
-    /// A whole number.
-    Int(i64),
-    /// Any other number.
-    Float(f64),
-    /// A text.
-    Text(String),
-    /// No value.
-    Void,
-}
+use crate::broker::queues::{QueueStanding, Rules};
 
 /// A virtual host.
 #[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
@@ -182,50 +161,6 @@ fn default_durable() -> bool {
     true
 }
 
-impl std::fmt::Display for Scalar {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Scalar::Bool(value) => value.fmt(f),
-            Scalar::Int(number) => number.fmt(f),
-            Scalar::Float(number) => number.fmt(f),
-            Scalar::Text(text) => text.fmt(f),
-            Scalar::Void => f.write_str("void"),
-        }
-    }
-}
-
-impl From<Scalar> for ArgValue {
-    fn from(value: Scalar) -> Self {
-        match value {
-            Scalar::Bool(value) => ArgValue::Bool(value),
-            Scalar::Int(number) => ArgValue::Int(number),
-            Scalar::Float(number) => ArgValue::Float(number.to_bits()),
-            Scalar::Text(text) => ArgValue::text(&text),
-            Scalar::Void => ArgValue::Void,
-        }
-    }
-}
-
-impl From<&ArgValue> for Scalar {
-    fn from(value: &ArgValue) -> Self {
-        match value {
-            ArgValue::Void => Scalar::Void,
-            ArgValue::Bool(value) => Scalar::Bool(*value),
-            ArgValue::Int(number) => Scalar::Int(*number),
-            ArgValue::Float(bits) => Scalar::Float(f64::from_bits(*bits)),
-            other => Scalar::Text(other.to_string()),
-        }
-    }
-}
-
-pub(super) fn read(values: Values) -> Args {
-    values.into_iter().map(|(name, value)| (name, value.into())).collect()
-}
-
-pub(super) fn shown<'a>(arguments: impl IntoIterator<Item = (impl Into<String>, &'a ArgValue)>) -> Values {
-    arguments.into_iter().map(|(name, value)| (name.into(), value.into())).collect()
-}
-
 impl From<BindingReport> for Binding {
     fn from(wanted: BindingReport) -> Self {
         let BindingReport { source, destination, destination_type, key, arguments, .. } = wanted;
@@ -259,7 +194,7 @@ impl ExchangeReport {
             durable: spec.durable,
             auto_delete: spec.auto_delete,
             internal: spec.internal,
-            arguments: shown(spec.named().iter()),
+            arguments: shown(&spec.as_declared()),
             bindings: bindings.len(),
         }
     }
@@ -269,10 +204,10 @@ impl QueueDeclaration {
     /// What is declared.
     ///
     /// # Errors
-    /// An argument means nothing.
+    /// An argument has a wrong value.
     pub fn spec(&self) -> Result<QueueSpec, TopologyError> {
-        let arguments = Arguments::parse(&read(self.arguments.clone()))?;
-        Ok(QueueSpec { durable: self.durable, auto_delete: self.auto_delete, arguments, exclusive: None })
+        let spec = QueueSpec::parse(read(self.arguments.clone()))?;
+        Ok(QueueSpec { durable: self.durable, auto_delete: self.auto_delete, ..spec })
     }
 }
 
@@ -280,7 +215,7 @@ impl ExchangeDeclaration {
     /// What is declared.
     ///
     /// # Errors
-    /// There is no such type, or an argument means nothing.
+    /// There is no such type, or an argument has a wrong value.
     pub fn spec(&self) -> Result<ExchangeSpec, TopologyError> {
         let Self { durable, auto_delete, internal, .. } = *self;
         let spec = ExchangeSpec::parse(&self.kind, &read(self.arguments.clone()))?;
@@ -306,10 +241,9 @@ impl Broker {
     pub async fn queue_reports(&self) -> Vec<QueueReport> {
         let standings = self.queue_standings().await;
         let image = self.image();
-        let policies = Policies::of(&image);
         let queues = image.topology.vhosts.values().flat_map(|vhost| vhost.queues.values());
         let row = |queue: &Arc<Queue>| {
-            self.queue_row(queue, policies.rules(queue), standings.get(&queue.partition_group).copied())
+            self.queue_row(queue, self.rules(queue), standings.get(&queue.partition_group).copied())
         };
         queues.map(row).collect()
     }
@@ -323,7 +257,7 @@ impl Broker {
             name: queue.name.clone(),
             durable: queue.spec.durable,
             auto_delete: queue.spec.auto_delete,
-            arguments: shown(queue.spec.arguments.named().iter().map(|(name, value)| (*name, value))),
+            arguments: shown(&queue.spec.as_declared()),
         };
         queues.filter(|queue| queue.spec.exclusive.is_none()).map(declared).collect()
     }
@@ -347,7 +281,7 @@ impl Broker {
             durable: queue.spec.durable,
             exclusive: queue.spec.exclusive.is_some(),
             auto_delete: queue.spec.auto_delete,
-            arguments: shown(queue.spec.arguments.named().iter().map(|(name, value)| (*name, value))),
+            arguments: shown(&queue.spec.as_declared()),
             policy,
             policy_definition,
             standing,
@@ -398,21 +332,5 @@ impl Broker {
         self.declare_exchange(&vhost, &name, spec).await?;
         let gone = || TopologyFailure::Unavailable("it was deleted while it was declared".to_owned());
         self.exchange(&vhost, &name).map(|exchange| ExchangeReport::of(&vhost, &exchange)).ok_or_else(gone)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn arguments_come_back_as_they_were_given() {
-        let given = serde_json::json!({ "b": true, "f": 1.5, "n": -3, "t": "text", "v": null });
-        let given: Values = serde_json::from_value(given).unwrap();
-        let read = read(given.clone());
-        assert_eq!(read["n"], ArgValue::Int(-3));
-        assert_eq!(shown(read.iter()), given);
-        let nested = serde_json::from_value::<Values>(serde_json::json!({ "a": [1] }));
-        assert!(nested.is_err(), "{nested:?}");
     }
 }

@@ -64,7 +64,7 @@ impl Handle {
     /// comes back is no repetition.
     fn note(&self, saying: &Saying, now_ms: i64, letter: Option<LetterNote>) -> Note {
         let arguments = self.rules();
-        let priority = arguments.max_priority.and_then(|max| Some(saying.priority?.min(max)));
+        let priority = self.queue.spec.priority_max().and_then(|max| Some(saying.priority?.min(max)));
         let delay = saying.delay_ms.filter(|delay| *delay > 0);
         let ttl = arguments.message_ttl_ms.into_iter().chain(saying.ttl_ms).min();
         let ttl = ttl.map(|ttl| if delay.is_some() { ttl.max(DELAYED_TTL_MS_MIN) } else { ttl });

@@ -1,0 +1,105 @@
+//! Arguments of queues and exchanges and definitions of policies, as clients gave them. Kept from storage level 3 on.
+//! The stored types of level 1 skip their field `declared`: it travels in commands of its own, and in [`Declared`] in a snapshot.
+//! Invariant: what is kept here is never compared when something is declared again.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::{ExchangeSpec, Policy, QueueSpec, Topology, TopologyChange, VhostSnapshot};
+use crate::exchange::{Args, ExchangeKind};
+
+/// The declared arguments of the whole topology, by virtual host.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Declared(BTreeMap<String, OfVhost>);
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct OfVhost {
+    queues: BTreeMap<String, Args>,
+    exchanges: BTreeMap<String, Args>,
+    policies: BTreeMap<String, Args>,
+}
+
+impl Declared {
+    pub(in crate::controller) fn of(topology: &Topology) -> Self {
+        let entry = |name: &str, declared: &Option<Args>| Some((name.to_owned(), declared.clone()?));
+        let mut all = BTreeMap::new();
+        for (name, vhost) in topology.vhosts.iter() {
+            let queues = vhost.queues.iter().filter_map(|(name, one)| entry(name, &one.spec.declared)).collect();
+            let exchanges = vhost.exchanges.iter().filter_map(|(name, one)| entry(name, &one.spec.declared)).collect();
+            let policies = vhost.policies.iter().filter_map(|(name, one)| entry(name, &one.declared)).collect();
+            all.insert(name.to_string(), OfVhost { queues, exchanges, policies });
+        }
+        Self(all)
+    }
+
+    /// Fills the skipped fields of virtual hosts that were decoded from a snapshot.
+    pub(in crate::controller) fn fill(&self, vhosts: &mut [VhostSnapshot]) {
+        for vhost in vhosts {
+            let Some(kept) = self.0.get(&vhost.name) else { continue };
+            for queue in &mut vhost.queues {
+                queue.spec.declared = kept.queues.get(&queue.name).cloned();
+            }
+            for (name, spec) in &mut vhost.exchanges {
+                spec.declared = kept.exchanges.get(name).cloned();
+            }
+            for (name, policy) in &mut vhost.policies {
+                policy.declared = kept.policies.get(name).cloned();
+            }
+        }
+    }
+}
+
+impl TopologyChange {
+    /// The form of this change that keeps its declared arguments when it is encoded.
+    #[must_use]
+    pub fn at_level3(self) -> Self {
+        match self {
+            Self::DeclareQueue(new) => {
+                let declared = new.spec.as_declared();
+                Self::DeclareQueueAs(new, declared)
+            }
+            Self::DeclareExchange { name, spec } => {
+                let declared = spec.as_declared();
+                Self::DeclareExchangeAs(name, spec, declared)
+            }
+            Self::SetPolicy { name, policy } => {
+                let declared = policy.as_declared();
+                Self::SetPolicyAs(name, policy, declared)
+            }
+            other => other,
+        }
+    }
+
+    /// Whether builds below storage level 3 cannot decode the change, or would not carry it out.
+    pub(in crate::controller) fn needs_level3(&self) -> bool {
+        match self {
+            Self::DeclareQueueAs(..) | Self::DeclareExchangeAs(..) | Self::SetPolicyAs(..) => true,
+            Self::DeclareExchange { spec, .. } => spec.kind == ExchangeKind::ModulusHash,
+            Self::SetPolicy { policy, .. } => policy.needs_level3(),
+            _ => false,
+        }
+    }
+}
+
+impl QueueSpec {
+    /// The arguments as they were declared; of an older queue, those that have an effect.
+    pub fn as_declared(&self) -> Args {
+        let known = || self.arguments.named().into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
+        self.declared.clone().unwrap_or_else(known)
+    }
+}
+
+impl ExchangeSpec {
+    /// The arguments as they were declared; of an older exchange, those that have an effect.
+    pub fn as_declared(&self) -> Args {
+        self.declared.clone().unwrap_or_else(|| self.named())
+    }
+}
+
+impl Policy {
+    /// The definition as it was given; of an older policy, the keys that have an effect.
+    pub fn as_declared(&self) -> Args {
+        self.declared.clone().unwrap_or_else(|| self.definition.definition())
+    }
+}
