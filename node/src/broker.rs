@@ -11,6 +11,7 @@ mod error;
 mod features;
 mod fleet;
 mod groups;
+mod health_log;
 mod keep;
 mod lag;
 mod leadership;
@@ -40,6 +41,7 @@ use crate::metrics::Metrics;
 use crate::peer::Peers;
 use crate::router::{AppendBudget, LocalPartition, Router};
 use crate::seams::Clock;
+use crate::throttle::Throttle;
 
 pub use crate::peer::questions::{
     ConnectionReport, ConsumerGroup, GroupMember, GroupStanding, Member, NodeState, PartitionLag, Quorum, Rebalanced,
@@ -136,6 +138,8 @@ struct Conditions {
     stopping: AtomicBool,
     /// A replica that did not serve yet when somebody asked.
     lagged: AtomicU32,
+    /// Why messages were refused lately, for the log.
+    nacks: Throttle,
 }
 
 impl Broker {
@@ -208,6 +212,11 @@ impl Broker {
         self.0.router.is_alive(node)
     }
 
+    /// Whether to name `node` to clients: it beats, or this node stood still and cannot know yet.
+    pub fn is_presumed_alive(&self, node: NodeId) -> bool {
+        self.0.router.is_presumed_alive(node)
+    }
+
     /// Whether so little space is left that appends are refused.
     pub fn is_disk_full(&self) -> bool {
         self.0.conditions.disk_full.load(Ordering::Relaxed)
@@ -267,7 +276,10 @@ impl Broker {
         let others_low = self.disk_alarms().into_iter().any(|node| node != self.node_id());
         self.0.conditions.others_low.store(others_low, Ordering::Relaxed);
         if self.0.conditions.disk_full.swap(full, Ordering::Relaxed) != full {
-            tracing::warn!(free_bytes = free, least, full, "appends are refused while the disk is full");
+            match full {
+                true => tracing::warn!(free_bytes = free, least, full, "appends are refused while the disk is full"),
+                false => tracing::info!(free_bytes = free, least, full, "the disk has space for appends again"),
+            }
         }
     }
 

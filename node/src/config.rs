@@ -4,6 +4,7 @@
 pub mod check;
 pub mod keys;
 pub mod load;
+pub mod log_filter;
 mod secret;
 pub mod settings;
 pub mod text;

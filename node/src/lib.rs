@@ -24,5 +24,6 @@ pub mod run;
 pub mod seams;
 mod services;
 pub mod telemetry;
+mod throttle;
 
 pub use run::{Addresses, Error, Node, run};

@@ -51,7 +51,7 @@ impl Listening {
     ) where
         F: Future<Output = ()> + Send + 'static,
     {
-        let mut refusals = Refusals::new();
+        let refusals = Refusals::new();
         let mut connections = JoinSet::new();
         let open = self.broker.metrics().connections.get_or_create_owned(&self.label);
         loop {
@@ -63,7 +63,7 @@ impl Listening {
                     Ok(stream) => match self.broker.place_for_client() {
                         Some(place) => drop(connections.spawn(self.admit(&stop, place, connection(stream)))),
                         None => {
-                            self.note_refusal(&mut refusals);
+                            self.note_refusal(&refusals);
                             if let Some(place) = refusals.place()
                                 && let Some(refusal) = refusal(stream)
                             {
@@ -110,7 +110,7 @@ impl Listening {
         }
     }
 
-    fn note_refusal(&self, refusals: &mut Refusals) {
+    fn note_refusal(&self, refusals: &Refusals) {
         self.broker.metrics().connections_refused.get_or_create(&self.label).inc();
         if let Some(refused) = refusals.count() {
             let connections_max = self.broker.config().limits.connections_max;

@@ -7,6 +7,7 @@ pub mod desk;
 pub mod inbox;
 pub mod lag;
 pub mod partition;
+mod pause;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -85,6 +86,7 @@ pub struct Router {
     node: NodeId,
     dead_after: Duration,
     started: Instant,
+    pauses: Mutex<pause::Pauses>,
     local: RwLock<BTreeMap<GroupId, Arc<LocalPartition>>>,
     /// Replicas that take no part any more because of what is on disk, found when they opened or while they ran, and why.
     quarantined: RwLock<BTreeMap<GroupId, String>>,
@@ -114,6 +116,7 @@ impl Router {
             node,
             dead_after,
             started: Instant::now(),
+            pauses: Mutex::default(),
             local: RwLock::default(),
             quarantined: RwLock::default(),
             unopened: RwLock::default(),

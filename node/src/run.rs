@@ -78,6 +78,13 @@ pub struct Addresses {
 }
 
 impl Addresses {
+    fn log_start(&self, config: &Config) {
+        let Self { kafka, admin, peer, amqp } = self;
+        let amqp = amqp.map(tracing::field::display);
+        let version = env!("CARGO_PKG_VERSION");
+        tracing::info!(version, node = config.node_id, data = ?config.data, %kafka, amqp, %admin, %peer, "flotilla starts");
+    }
+
     fn ports(&self) -> Ports {
         Ports {
             kafka: self.kafka.port(),
@@ -136,6 +143,7 @@ impl Node {
     /// The data folder or a listener cannot be used.
     pub async fn start(config: Config, seams: Seams) -> Result<Self, Error> {
         let (listeners, addresses) = bind(&config, &seams).await?;
+        addresses.log_start(&config);
         let engine = seams.engine.open(&config.data, &config.storage)?;
         let node = NodeId(config.node_id);
         let owner = storage::Owner { node, cluster: config.cluster_id.clone() };
@@ -182,17 +190,15 @@ impl Node {
         let bootstrap = Bootstrap::new(config, addresses.ports(), peers.clone(), engine.clone(), standing.clone())?;
         let bootstrap = Arc::new(bootstrap);
         bootstrap.attach(broker.clone());
-        let (boot, store) = (peers.directory().boot(), peers.directory().store());
-        let openings = Arc::new(Semaphore::new(OPENINGS));
         let context = Arc::new(Context {
             node,
-            store,
-            boot,
+            store: peers.directory().store(),
+            boot: peers.directory().boot(),
             groups,
             router,
             peers: peers.clone(),
             budget,
-            openings,
+            openings: Arc::new(Semaphore::new(OPENINGS)),
             shard_bounds,
             clock: clock.clone(),
             metrics,
@@ -350,6 +356,7 @@ impl Start {
         background.spawn(self.beat(closed.clone()));
         background.spawn(memory::keep(self.peers.directory().clone(), self.engine.clone()));
         background.spawn(survey(self.broker.clone()));
+        background.spawn(self.broker.clone().log_health());
         background.spawn(watch_disk(self.broker.clone()));
         background.spawn(learn(self.peers.clone(), self.bootstrap.clone(), self.context.image.subscribe()));
         background.spawn(self.bootstrap.clone().refresh_addresses());
@@ -399,7 +406,10 @@ impl Start {
             leads: None,
             wall_ms: Some(clock.own_ms()),
         };
-        heartbeat::run(peers, every, hears, now, move || router.leads())
+        heartbeat::run(peers, every, hears, now, move || {
+            router.tick();
+            router.leads()
+        })
     }
 
     /// Lives until it is stopped, until a peer has reason to refuse its data folder for ever, or until an actor finds that it must end.
@@ -457,7 +467,7 @@ impl Start {
                     }
                     _ => break,
                 },
-                Err(error) => tracing::info!(%error, "this node is not registered yet"),
+                Err(error) => tracing::debug!(%error, "this node is not registered yet"),
             }
             tokio::time::sleep(REGISTER_RETRY).await;
         }

@@ -6,19 +6,24 @@ pub mod levels;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::prelude::*;
 
+use crate::config::log_filter;
 use crate::config::units::LogFormat;
 
 /// Starts logging. `level` is a filter such as `info`; the variable RUST_LOG wins. A second call is ignored.
 pub fn start(format: LogFormat, level: &str) {
-    let filter = EnvFilter::try_from_default_env()
-        .or_else(|_| EnvFilter::try_new(level))
-        .unwrap_or_else(|_| EnvFilter::new("info"));
+    let variable = std::env::var(EnvFilter::DEFAULT_ENV).ok().filter(|text| !text.is_empty());
+    let filter = log_filter::parse(variable.as_deref().unwrap_or(level));
+    let ignored = filter.as_ref().err().cloned();
+    let filter = filter.or_else(|_| log_filter::parse(level)).unwrap_or_default();
     let lines = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_target(true);
     let lines = match format {
         LogFormat::Human => lines.with_ansi(std::io::IsTerminal::is_terminal(&std::io::stderr())).boxed(),
         LogFormat::Json => lines.json().flatten_event(true).with_current_span(true).with_span_list(false).boxed(),
     };
     let started = tracing_subscriber::registry().with(levels::adjustable(filter)).with(lines).try_init();
+    if let Some(why) = ignored {
+        tracing::warn!("RUST_LOG is ignored: {why}");
+    }
     if let Err(error) = started {
         tracing::debug!(%error, "logging was already set up");
     }

@@ -223,8 +223,8 @@ pub(crate) async fn watch(
         }
         sender.send_if_modified(|status| {
             let changed = *status != now;
-            if now.is_leader && !status.is_leader {
-                tracing::info!(%group, term = now.term, "leads");
+            if now.is_leader && !status.is_leader && !group.is_partition() {
+                tracing::info!(%group, term = now.term, "leads the controller");
             }
             *status = now;
             changed

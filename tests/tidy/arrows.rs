@@ -36,7 +36,8 @@ const ROOMS: &[(&str, &[&str])] = &[
 
 /// A dependency, the folder that owns it, and why nobody else may name it.
 const OWNERS: &[(&str, &[&str])] = &[
-    ("openraft", &["raft/"]),
+    // The filter of the log names a module of it in a string.
+    ("openraft", &["raft/", "node/src/config/log_filter.rs"]),
     ("rocksdb", &["storage/"]),
     ("bincode", &["storage/"]),
     ("ractor", &["node/src/actors", "node/src/lib.rs"]),

@@ -98,6 +98,8 @@ pub struct State {
     /// The raft slept, and is being woken; appends wait.
     rousing: bool,
     term: u64,
+    /// The last term in which the log was told that this replica leads.
+    led_term: u64,
     /// End with the actor, however it ends.
     watches: JoinSet<()>,
 }
@@ -125,7 +127,7 @@ impl Actor for Partition {
             let _stopping = myself.cast(Message::Work);
         }));
         self.context.router.insert(local.clone());
-        Ok(State { local, linger: Linger::default(), timed: false, rousing: false, term: 0, watches })
+        Ok(State { local, linger: Linger::default(), timed: false, rousing: false, term: 0, led_term: 0, watches })
     }
 
     async fn handle(
@@ -256,6 +258,9 @@ impl Partition {
         if role.term != state.term {
             metrics.elections.inc();
             state.term = role.term;
+        }
+        if role.is_leader && std::mem::replace(&mut state.led_term, role.term) != role.term {
+            tracing::info!(group = label.group, partition = state.local.name(), term = role.term, "leads");
         }
         metrics.term.get_or_create(&label).set(i64::try_from(role.term).unwrap_or(i64::MAX));
         metrics.leader.get_or_create(&label).set(role.leader.map_or(0, |node| i64::from(node.0)));

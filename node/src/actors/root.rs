@@ -269,7 +269,9 @@ impl Root {
             }
             self.context.router.remove(group);
         }
-        tracing::error!(group = group.0, reason, "an actor failed and starts again");
+        let placement = state.partitions.get(&group).map(|child| &child.assignment.placement);
+        let partition = placement.map(|placement| format!("{}-{}", placement.topic, placement.index));
+        tracing::error!(group = group.0, partition, reason, "an actor failed and starts again");
         self.restart_later(myself, group, state);
     }
 

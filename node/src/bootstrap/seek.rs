@@ -99,7 +99,7 @@ impl Bootstrap {
         self.config.seeds.iter().filter(|seed| **seed != me && **seed != bound).cloned().collect()
     }
 
-    /// Who answers, and the words of one that refuses to.
+    /// Who answers, and why one of the others does not: a refusal comes before silence.
     async fn probe(&self, addresses: &[String]) -> (Vec<(String, Seen)>, Option<String>) {
         let asked = addresses.iter().map(|address| async move {
             match self.peers.visit(address, &Visit::Probe).await {
@@ -111,15 +111,17 @@ impl Bootstrap {
                     Ok(Some((address.clone(), seen)))
                 }
                 Ok(_itself) => Ok(None),
-                Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Err(format!("{address}: {error}")),
-                Err(error) => {
-                    tracing::debug!(address, %error, "a seed does not answer");
-                    Ok(None)
-                }
+                Err(error) => Err((address, error)),
             }
         });
-        let (answers, refusals): (Vec<_>, Vec<_>) = join_all(asked).await.into_iter().partition(Result::is_ok);
-        (answers.into_iter().flatten().flatten().collect(), refusals.into_iter().find_map(Result::err))
+        let (answers, failures): (Vec<_>, Vec<_>) = join_all(asked).await.into_iter().partition(Result::is_ok);
+        let is_refusal = |error: &io::Error| error.kind() == io::ErrorKind::PermissionDenied;
+        let failure = failures.into_iter().filter_map(Result::err).min_by_key(|(_, error)| !is_refusal(error));
+        let why = failure.map(|(address, error)| match is_refusal(&error) {
+            true => format!("{address}: {error}"),
+            false => format!("no peer port answers at the seed {address}: {error}"),
+        });
+        (answers.into_iter().flatten().flatten().collect(), why)
     }
 
     /// Founds the cluster if this node is the lowest of the founders and all of them see the same.
@@ -128,10 +130,19 @@ impl Bootstrap {
         let mut founders: Vec<NodeId> = sees.keys().copied().chain([me.node]).collect();
         founders.sort_unstable();
         if founders.len() != expect as usize {
-            return Ok(Standing::Seeking(format!("{} of {expect} founders are here: {founders:?}", founders.len())));
+            let ids: Vec<u32> = founders.iter().map(|node| node.0).collect();
+            return Ok(Standing::Seeking(format!("{} of {expect} founders are here: {ids:?}", ids.len())));
         }
-        let agreed = sees.values().all(|seen| seen.expect == expect && seen.sees == founders);
-        if !agreed || founders.first() != Some(&me.node) {
+        if let Some((node, seen)) = sees.iter().find(|(_, seen)| seen.expect != expect) {
+            return Ok(Standing::Seeking(format!(
+                "bootstrap_expect is {expect} here, but {} on node {node}",
+                seen.expect
+            )));
+        }
+        if let Some((node, _)) = sees.iter().find(|(_, seen)| seen.sees != founders) {
+            return Ok(Standing::Seeking(format!("node {node} does not find the same founders through its seeds yet")));
+        }
+        if founders.first() != Some(&me.node) {
             return Ok(Standing::Seeking(format!("{expect} founders are here and agree")));
         }
         let members = sees.values().map(|seen| seen.me.clone()).chain([me]).collect();
@@ -162,7 +173,7 @@ impl Bootstrap {
                     Ok((_, Visited::Founded, _)) => {}
                     Ok(_) => left.push(founder),
                     Err(error) => {
-                        tracing::info!(node = founder.node.0, %error, "a founder is not told yet");
+                        tracing::debug!(node = founder.node.0, %error, "a founder is not told yet");
                         left.push(founder);
                     }
                 }

@@ -49,7 +49,10 @@ impl Bootstrap {
         if !named || founding.founders.len() != self.config.bootstrap_expect as usize {
             return Err(format!("node {} is not one of these founders", me.node));
         }
-        tracing::info!(cluster = founding.cluster, founders = founding.founders.len(), "taking part in a founding");
+        // The lowest founder repeats the founding after each of its starts.
+        if self.directory().cluster().is_none() {
+            tracing::info!(cluster = founding.cluster, founders = founding.founders.len(), "taking part in a founding");
+        }
         self.begin(founding)
     }
 

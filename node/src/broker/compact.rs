@@ -101,11 +101,11 @@ impl Broker {
         match &outcome {
             Outcome::Finished { moved, read } => {
                 metrics.finished(*moved, read.saturating_sub(*moved), self.0.clock.wall_ms());
-                tracing::info!(group = group.0, end = work.end, moved, read, "compacted");
+                tracing::info!(group = group.0, partition = local.name(), end = work.end, moved, read, "compacted");
             }
             Outcome::Abandoned(why) => {
                 metrics.abandoned.inc();
-                tracing::info!(group = group.0, why, "a compaction was abandoned");
+                tracing::info!(group = group.0, partition = local.name(), why, "a compaction was abandoned");
             }
             Outcome::NotWorth => {
                 metrics.not_worth.inc();

@@ -220,7 +220,10 @@ impl Broker {
                     OperationKind::Drain(node) => self.advance_drain(operation, node).await,
                     _ => self.advance(&image, operation, &mut free).await,
                 };
-                if let Err(error) = advanced {
+                // An operation can end meanwhile: by an operator, or by the controller's leader before this one.
+                if let Err(error) = advanced
+                    && self.image().open_operations().any(|open| open.id == operation.id)
+                {
                     tracing::info!(operation = operation.id, %error, "an operation does not advance");
                 }
             }

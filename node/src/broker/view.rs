@@ -82,10 +82,7 @@ impl Broker {
     /// The rafts of this node, the controller's first.
     pub fn groups(&self) -> Vec<GroupReport> {
         let controller = self.0.router.controller().map(|group| report(&group, "controller".to_owned()));
-        let partitions = self.0.router.locals().into_iter().map(|local| {
-            let placement = local.placement();
-            report(local.raft(), format!("{}-{}", placement.topic, placement.index))
-        });
+        let partitions = self.0.router.locals().into_iter().map(|local| report(local.raft(), local.name()));
         controller.into_iter().chain(partitions).chain(self.unopened()).collect()
     }
 

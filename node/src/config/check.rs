@@ -54,11 +54,8 @@ impl Findings<'_> {
             let parsed = seed.parse::<HostPort>();
             self.expect(parsed.is_ok(), "seeds", || parsed.err().unwrap_or_default());
         }
-        let level = &settings.log_level;
-        let filter = tracing_subscriber::EnvFilter::try_new(level);
-        self.expect(filter.is_ok(), "log.level", || {
-            format!("\"{level}\" is no filter; use for example \"info\" or \"info,raft=debug\"")
-        });
+        let filter = super::log_filter::parse(&settings.log_level);
+        self.expect(filter.is_ok(), "log.level", || filter.err().unwrap_or_default());
         self.expect((1..=256).contains(&settings.workers), "runtime.workers", || {
             "must be between 1 and 256".to_owned()
         });

@@ -53,7 +53,7 @@ pub(super) struct PartitionView {
 /// The view of this moment.
 pub(super) fn now(broker: &Broker) -> View<impl Fn(GroupId) -> Leader + use<>> {
     let image = broker.image();
-    let alive = image.nodes.keys().copied().filter(|node| broker.is_alive(*node)).collect();
+    let alive = image.nodes.keys().copied().filter(|node| broker.is_presumed_alive(*node)).collect();
     let (broker, lag) = (broker.clone(), broker.clone());
     View { image, alive, leader: move |group| broker.leader(group), behind: Box::new(move |group| lag.behind(group)) }
 }

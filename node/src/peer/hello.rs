@@ -192,7 +192,13 @@ async fn receive<O: Said, S: AsyncRead + AsyncWrite + Unpin>(
     let said = transcript(&theirs, &mine);
     let proof = Proof::of(directory.secret(), Side::Called, &said);
     write(io, O::FORMAT, &Answer::Ok((mine, proof))).await?;
-    let proof = read::<Proof>(io, O::FORMAT).await?;
+    let proof = read::<Proof>(io, O::FORMAT).await.map_err(|error| match error.kind() {
+        // The caller checks this node's proof first, and hangs up without a word if the proof is wrong.
+        io::ErrorKind::UnexpectedEof => {
+            refused(&format!("node {} hung up in the handshake; if that repeats, {OTHER_SECRET}", hello.node))
+        }
+        _ => error,
+    })?;
     let verdict = match proof.holds(directory.secret(), Side::Caller, &said) {
         true => directory.admit(&hello),
         false => Err(Refusal::Stranger(OTHER_SECRET.to_owned())),

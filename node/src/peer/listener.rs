@@ -24,6 +24,7 @@ use super::questions::{Answered, Question};
 use crate::metrics::{ListenerLabel, Metrics};
 use crate::seams::files::Files;
 use crate::seams::{Listener, Stop, Stream};
+use crate::throttle::Throttle;
 
 /// Visitors at a time: whoever founds or joins asks again.
 pub const VISITORS_MAX: usize = 64;
@@ -86,6 +87,7 @@ pub struct Server {
 /// Serves nodes until `stop`.
 pub async fn serve(server: Arc<Server>, mut listener: Box<dyn Listener>, stop: Stop) {
     let (mut connections, newest) = (JoinSet::new(), Arc::new(Newest::default()));
+    let refusals = Arc::new(Throttle::default());
     let gauge = server.metrics.connections.get_or_create_owned(&ListenerLabel { listener: "peer" });
     let connections_max = Files::allowed().for_nodes();
     loop {
@@ -95,7 +97,7 @@ pub async fn serve(server: Arc<Server>, mut listener: Box<dyn Listener>, stop: S
             Some(_ended) = connections.join_next() => {}
             accepted = listener.accept() => match accepted {
                 Ok(stream) if (connections.len() as u64) < connections_max => {
-                    connections.spawn(connection(server.clone(), newest.clone(), stream));
+                    connections.spawn(connection(server.clone(), newest.clone(), refusals.clone(), stream));
                 }
                 Ok(_one_too_many) => tracing::warn!("too many connections from nodes, closing the new one"),
                 Err(error) => {
@@ -108,13 +110,15 @@ pub async fn serve(server: Arc<Server>, mut listener: Box<dyn Listener>, stop: S
     }
 }
 
-async fn connection(server: Arc<Server>, newest: Arc<Newest>, mut stream: Stream) {
+async fn connection(server: Arc<Server>, newest: Arc<Newest>, refusals: Arc<Throttle>, mut stream: Stream) {
     let peer = stream.peer_addr();
     stream.notice_death();
     let hello = match hello::answer(&mut stream, &server.directory).await {
         Ok(hello) => hello,
         Err(error) => {
-            tracing::info!(%peer, %error, "a connection from a node was refused");
+            if let Some(times) = refusals.count(&format!("{} {error}", peer.ip())) {
+                tracing::info!(%peer, %error, times, "a connection from a node was refused");
+            }
             return;
         }
     };

@@ -82,6 +82,11 @@ impl LocalPartition {
         &self.placement
     }
 
+    /// Topic and partition as operators know them: `orders-0`.
+    pub fn name(&self) -> String {
+        format!("{}-{}", self.placement().topic, self.placement().index)
+    }
+
     /// Its raft.
     pub fn raft(&self) -> &raft::Group {
         &self.raft

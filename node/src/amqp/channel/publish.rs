@@ -112,6 +112,7 @@ impl Channel {
         let returnable = (mandatory && copies.is_empty()).then_some(publication.content);
         let sending = join_all(copies.into_iter().map(|(queue, message)| broker.publish(&queue, message)));
         let replying = join_all(addresses.iter().map(|address| broker.reply(*address, reply.clone())));
+        let broker = broker.clone();
         let sent = async move {
             let (sent, replied) = join(sending, replying).await;
             drop(held);
@@ -121,8 +122,11 @@ impl Channel {
                 traced.log(Operation { op: "publish", offset: None, result: &result });
             }
             // A queue that was deleted meanwhile would not have it either way: RabbitMQ confirms that, too.
-            let is_done = |sent: &_| matches!(sent, Ok(()) | Err(PublishError::NotFound));
+            let is_done = |sent: &std::result::Result<_, _>| matches!(sent, Ok(()) | Err(PublishError::NotFound));
             let is_safe = sent.iter().all(is_done) && !replied.contains(&Replied::Full);
+            if let Some(Err(why)) = sent.iter().find(|sent| !is_done(sent)) {
+                broker.log_nack(why);
+            }
             let is_unroutable = sent.is_empty() && replied.iter().all(|replied| *replied == Replied::Gone);
             if is_unroutable {
                 metrics.queues.unroutable.inc();

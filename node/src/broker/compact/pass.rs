@@ -310,7 +310,7 @@ impl<'a> Pass<'a> {
             Ok(None) => return Ok(None),
             Err(error) => {
                 let (group, offset) = (self.local.group().0, batch.base_offset);
-                tracing::warn!(group, offset, %error, "a batch is kept that cannot be read");
+                tracing::warn!(group, partition = self.local.name(), offset, %error, "a batch is kept that cannot be read");
                 view.placed(place)
             }
         };

@@ -1,0 +1,41 @@
+//! The filter of the log, as `log.level` and RUST_LOG give it. Invariant: no typo silences a node.
+
+use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::LevelFilter;
+
+/// What holds where the filter says nothing. openraft logs every step of every group at `info`, and `raft_inner` logs an error
+/// for each call that meets a stopping group, though the caller gets that error and handles it.
+const BASE: &str = "warn,openraft=error,openraft::raft::raft_inner=off";
+/// The crates that log.
+const TARGETS: [&str; 8] = ["flotilla", "model", "node", "openraft", "ractor", "raft", "storage", "wire"];
+
+/// Reads a filter such as `info` or `info,raft=debug`.
+pub fn parse(text: &str) -> Result<EnvFilter, String> {
+    let directives: Vec<&str> = text.split(',').map(str::trim).filter(|directive| !directive.is_empty()).collect();
+    // `EnvFilter` takes any unknown word for a module, and then logs that module alone.
+    let is_known =
+        |word: &&str| word.contains(['=', '[', ':']) || word.parse::<LevelFilter>().is_ok() || TARGETS.contains(word);
+    let base = if directives.contains(&"off") { "off" } else { BASE };
+    let filter = EnvFilter::try_new(format!("{base},{}", directives.join(",")));
+    filter.ok().filter(|_| directives.iter().all(is_known)).ok_or_else(|| {
+        format!(
+            "\"{text}\" is no filter; use error, warn, info, debug, trace or off, or for example \"info,raft=debug\""
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_word_that_is_no_level_is_refused() {
+        for typo in ["warning", "verbose", "info,debgu", "raft=loud", "info raft"] {
+            assert!(parse(typo).is_err_and(|why| why.contains("error, warn, info")), "{typo}");
+        }
+        for (text, level) in [("ERROR", "error"), ("info, raft=debug", "debug"), ("raft=error", "warn"), ("off", "off")]
+        {
+            assert_eq!(parse(text).unwrap().max_level_hint(), level.parse().ok(), "{text}");
+        }
+    }
+}
