@@ -421,7 +421,7 @@ impl Start {
             words = context.must_end() => Err(Error::Internal(words)),
             words = peers.directory().condemned() => {
                 bootstrap.condemn(&words)?;
-                Err(Error::Storage(storage::Error::Corrupt(words)))
+                Err(Error::Storage(storage::Error::Condemned(words)))
             }
         }
     }

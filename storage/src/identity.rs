@@ -69,10 +69,10 @@ pub fn read(engine: &dyn Engine) -> Result<Option<Identity>, Error> {
 /// folder without a cluster takes the owner's. Call it before `open` and before anything else is written.
 ///
 /// # Errors
-/// `Foreign`, `NewerFormat`, `Corrupt` when it was condemned, or what the engine says. Nothing is changed on an error.
+/// `Foreign`, `NewerFormat`, `Condemned`, or what the engine says. Nothing is changed on an error.
 pub fn claim(engine: &dyn Engine, owner: &Owner, fresh: StoreId) -> Result<Identity, Error> {
     if let Some(words) = engine.get(Table::Meta, &verdict_key())? {
-        return Err(Error::Corrupt(String::from_utf8_lossy(&words).into_owned()));
+        return Err(Error::Condemned(String::from_utf8_lossy(&words).into_owned()));
     }
     let mut identity = match read(engine)? {
         Some(identity) => identity,
@@ -244,7 +244,7 @@ mod tests {
         condemn(engine.as_ref(), "an old copy").unwrap();
         disk.crash(0);
         let refused = claim(disk.open().as_ref(), &owner(1, None), StoreId(8)).unwrap_err();
-        assert!(matches!(&refused, Error::Corrupt(words) if words == "an old copy"), "{refused}");
+        assert!(matches!(&refused, Error::Condemned(words) if words == "an old copy"), "{refused}");
     }
 
     #[test]

@@ -191,7 +191,10 @@ fn strike(world: &mut World, damage: Damage) -> (Outcome, String) {
     let outcome = noticed(world, id, from);
     if outcome != Outcome::NotMet {
         let said = world.servers.node(id).said(from);
-        assert!(said.contains(DAMAGE_SAID), "node {id} {outcome:?} without saying why: {said}");
+        assert!(
+            said.contains(DAMAGE_SAID) || said.contains("lost what was synced"),
+            "node {id} {outcome:?} without saying why: {said}"
+        );
         world.check_cargo();
         let probed = world.probe();
         assert!(probed.status.success(), "the two others do not serve: {probed:?}");

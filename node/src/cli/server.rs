@@ -15,7 +15,10 @@ use crate::config::settings::Settings;
 use crate::config::units::Raw;
 use crate::seams::files::Files;
 use crate::seams::{Rocks, Seams, Stop};
-use crate::telemetry;
+use crate::{Error, telemetry};
+
+/// The exit code when no restart can help (EX_CONFIG of sysexits.h); the systemd unit names it.
+const FOLDER_REFUSED: u8 = 78;
 
 /// Flags of the server; every setting can also be given by file, by `FLOTILLA__SECTION__KEY` and by `--set`.
 #[derive(Debug, Default, Args)]
@@ -116,8 +119,14 @@ pub fn run(options: Options) -> anyhow::Result<ExitCode> {
         result
     });
     runtime.shutdown_background();
-    if !Rocks::wait_closed(&data) {
+    // After these errors the store was never opened here: its lock is another process's.
+    let never_opened = matches!(result, Err(Error::Bind { .. } | Error::Storage(storage::Error::Locked(_))));
+    if !never_opened && !Rocks::wait_closed(&data) {
         tracing::warn!("the store is still open at the end of the process");
+    }
+    if let Err(Error::Storage(storage::Error::Condemned(why))) = &result {
+        eprintln!("error: {why}");
+        return Ok(ExitCode::from(FOLDER_REFUSED));
     }
     result?;
     Ok(ExitCode::SUCCESS)

@@ -249,7 +249,7 @@ async fn a_decommissioned_node_is_removed_when_it_is_dead_and_only_an_empty_fold
 
     let mut returned = world.start(4).await;
     let error = tokio::time::timeout(Duration::from_secs(20), returned.failed()).await.expect("it ends");
-    assert!(error.to_string().contains("was removed from the cluster"), "{error}");
+    assert!(error.to_string().starts_with("node 4 was removed from the cluster"), "{error}");
     returned.kill().await;
     assert!(gone(&broker));
 
