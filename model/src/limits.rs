@@ -81,8 +81,10 @@ pub const PRODUCER_ID_BLOCK_MAX: i64 = 1_000_000;
 pub const OPERATION_MOVES_MAX: usize = 10_000;
 /// Operations that have not ended: each is looked at several times a second.
 pub const OPERATIONS_OPEN_MAX: usize = 64;
-/// Operations that have ended and are remembered, without their moves, for whoever comes back to see.
+/// Operations that have ended and are remembered, for whoever comes back to see.
 pub const OPERATIONS_KEPT: usize = 64;
+/// Moves that an ended operation keeps: those of all kept operations together are no more than one running operation may have.
+pub const OPERATION_MOVES_KEPT: usize = 150;
 
 /// Batches in one entry: small batches that waited together. The count is a u16 in the header.
 pub const BATCHES_PER_ENTRY_MAX: usize = 1_024;
@@ -187,6 +189,6 @@ const _: () = assert!(CURSOR_FACTS_MAX <= CURSOR_SETTLE_MAX);
 const _: () = assert!(DEAD_TARGETS_MAX <= TARGETS_MAX);
 const _: () = assert!(SEGMENT_BYTES_MIN < SEGMENT_BYTES_MAX);
 const _: () = assert!(AUTO_CREATED_PER_ENTRY_MAX < TOPICS_MAX);
-const _: () = assert!(OPERATIONS_KEPT > 0);
+const _: () = assert!(OPERATIONS_KEPT > 0 && OPERATIONS_KEPT * OPERATION_MOVES_KEPT <= OPERATION_MOVES_MAX);
 const _: () = assert!(PRODUCER_ID_BLOCK <= PRODUCER_ID_BLOCK_MAX);
 const _: () = assert!(PRODUCER_EXPIRE_PER_APPLY_MAX < PRODUCERS_PER_PARTITION_MAX);

@@ -108,6 +108,7 @@ fn documented() -> OpenApiRouter<Broker> {
         .routes(routes!(operations::rebalance))
         .routes(routes!(operations::plan))
         .routes(routes!(operations::list))
+        .routes(routes!(operations::reassignments))
         .routes(routes!(operations::get))
         .routes(routes!(operations::watch))
         .routes(routes!(operations::steer))

@@ -1,6 +1,6 @@
 //! Long work on the cluster as data: what is to be moved, how far it is, and what nodes are meant to do. The controller's leader
 //! carries it out, whoever that is; here is only what is wanted and what is done.
-//! Invariants: an operation that has ended never changes again; of ended ones a bounded number is kept, without their moves.
+//! Invariants: an operation that has ended never changes again; of ended ones a bounded number is kept, with their first moves.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,13 +9,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::balance::Move;
 use crate::check;
-use crate::controller::{Code, Error, Image, Partition};
+use crate::controller::{Code, Error, Image, Partition, STORAGE_VERSION};
 use crate::ids::NodeId;
 use crate::limits;
 
 mod standing;
 
 pub use standing::Standing;
+
+/// The first level of `storage.version` at which an ended operation keeps moves.
+const KEEPS_MOVES: i16 = 3;
 
 /// Long work, and how far it is.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,7 +35,7 @@ pub struct Operation {
     pub started_ms: i64,
     /// When it changed last, ms since 1970.
     pub changed_ms: i64,
-    /// Partitions that change; empty once it has ended.
+    /// Partitions that change; only the first ones once it has ended.
     pub moves: Vec<Move>,
     /// Which of them are done, by place.
     pub done: BTreeSet<u32>,
@@ -159,8 +162,6 @@ impl Operation {
         if state == OperationState::Finished {
             (self.finished, self.bytes_done) = (self.total, self.bytes);
         }
-        self.moves = Vec::new();
-        self.done = BTreeSet::new();
     }
 
     fn take(&mut self, progress: Progress) {
@@ -287,6 +288,7 @@ impl Image {
 
     fn change_operation(&mut self, id: u64, now_ms: i64, change: impl FnOnce(&mut Operation)) -> Result<u64, Error> {
         let refuse = |message: String| Err(Error::new(Code::InvalidRequest, message));
+        let kept = if self.feature(STORAGE_VERSION) >= KEEPS_MOVES { limits::OPERATION_MOVES_KEPT } else { 0 };
         let Some(operation) = self.operations.get_mut(&id) else {
             return refuse(format!("there is no operation {id}"));
         };
@@ -296,6 +298,11 @@ impl Image {
         let operation = Arc::make_mut(operation);
         operation.changed_ms = now_ms;
         change(operation);
+        if operation.state.is_end() {
+            operation.moves.truncate(kept);
+            operation.moves.shrink_to_fit();
+            operation.done.retain(|place| (*place as usize) < kept);
+        }
         Ok(id)
     }
 

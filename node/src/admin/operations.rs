@@ -47,7 +47,7 @@ pub struct OperationView {
     bytes_done: u64,
     /// What it waits for, or how it ended.
     note: String,
-    /// The moves of one that has not ended; only when it is asked for by its number.
+    /// Its moves, the first 150 once it has ended; only when it is asked for by its number.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     moves: Vec<MoveView>,
 }
@@ -127,6 +127,9 @@ fn view(operation: &Operation) -> OperationView {
 /// With its moves, and of those under way how much is copied.
 async fn whole(broker: &Broker, image: &Image, operation: &Operation) -> OperationView {
     let moves = (0..).zip(&operation.moves).map(async |(place, one)| {
+        if operation.state.is_end() && !operation.done.contains(&place) {
+            return MoveView::cancelled(one);
+        }
         let standing = if operation.done.contains(&place) { Standing::Done } else { image.standing(one) };
         let percent = match standing {
             Standing::Copying => broker.copied_percent(image, one).await,
@@ -141,6 +144,16 @@ async fn whole(broker: &Broker, image: &Image, operation: &Operation) -> Operati
 #[utoipa::path(get, path = "/v1/operations", tag = "operations", responses((status = 200, description = "Oldest first", body = Vec<OperationView>)))]
 pub async fn list(State(broker): State<Broker>) -> Json<Vec<OperationView>> {
     Json(broker.image().operations.values().map(|operation| view(operation)).collect())
+}
+
+/// The partitions that move outside of any operation, such as those that Kafka's tools reassign
+#[utoipa::path(get, path = "/v1/reassignments", tag = "operations", responses((status = 200, description = "By topic and partition", body = Vec<MoveView>)))]
+pub async fn reassignments(State(broker): State<Broker>) -> Json<Vec<MoveView>> {
+    let image = broker.image();
+    let moves = broker.reassignments().await;
+    let views =
+        moves.iter().map(async |one| MoveView::new(one, Standing::Copying, broker.copied_percent(&image, one).await));
+    Json(join_all(views).await)
 }
 
 /// An operation with its moves

@@ -87,7 +87,7 @@ pub struct MoveView {
     to: Vec<u32>,
     /// Bytes to copy; 0 if only another replica shall lead.
     bytes: u64,
-    /// `waiting`, `copying`, `done` or `overtaken` by another change.
+    /// `waiting`, `copying`, `done`, `cancelled`, or `overtaken` by another change.
     state: &'static str,
     /// How much of the log the new replicas hold.
     copied_percent: Option<u8>,
@@ -155,6 +155,11 @@ impl MoveView {
         let (topic, partition) = (one.topic.clone(), one.index.0);
         let (from, to, bytes) = (numbers(&one.from), numbers(&one.to), one.bytes);
         Self { topic, partition, from, to, bytes, state, copied_percent }
+    }
+
+    /// A move that was not done when its operation ended.
+    pub fn cancelled(one: &Move) -> Self {
+        Self { state: "cancelled", ..Self::planned(one) }
     }
 
     /// One that is not begun.

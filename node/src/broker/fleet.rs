@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::join_all;
-use model::balance::{self, Carrier, Fleet, Piece, Plan, Risk};
+use model::balance::{self, Carrier, Fleet, Move, Piece, Plan, Risk};
 use model::controller::{Duty, Image};
 use model::{GroupId, NodeId, PartitionIndex};
 use tokio::time::timeout;
@@ -66,7 +66,52 @@ impl Broker {
     /// A plan that levels what nodes carry, or only who leads.
     pub async fn plan_rebalance(&self, leaders_only: bool) -> Plan {
         let fleet = self.fleet().await;
-        if leaders_only { balance::plan_leaders(&fleet) } else { balance::plan(&fleet) }
+        let mut plan = if leaders_only { balance::plan_leaders(&fleet) } else { balance::plan(&fleet) };
+        // The planner knows preferred leaders only. After a restart or a drain the real ones differ.
+        let handovers = self.handovers(&plan.moves);
+        plan.moves.extend(handovers);
+        for node in self.nodes() {
+            plan.before.entry(node.id).or_default().leaders = node.leads;
+        }
+        plan
+    }
+
+    /// A move for each partition outside of `planned` that its preferred leader could lead and does not. The replicas are in place
+    /// already, so an operation only hands the leadership over.
+    fn handovers(&self, planned: &[Move]) -> Vec<Move> {
+        let image = self.image();
+        let planned: BTreeSet<_> = planned.iter().map(|one| (&one.topic, one.index)).collect();
+        let mut moves = Vec::new();
+        for topic in image.topics.values() {
+            for (index, partition) in (0..).map(PartitionIndex).zip(&topic.partitions) {
+                let is_moving = partition.is_changing || planned.contains(&(&topic.name, index));
+                if is_moving || self.better_leader(&image, partition).is_none() {
+                    continue;
+                }
+                let leader = self.leader(partition.group).node;
+                let to = partition.nodes();
+                let mut from = to.clone();
+                from.sort_by_key(|node| Some(*node) != leader);
+                moves.push(Move { topic: topic.name.clone(), index, from, to, bytes: 0 });
+            }
+        }
+        moves
+    }
+
+    /// The changes of replicas under way that belong to no operation.
+    pub async fn reassignments(&self) -> Vec<Move> {
+        let fleet = self.fleet().await;
+        let image = self.image();
+        let of_operations = image.open_operations().flat_map(|operation| operation.left());
+        let of_operations: BTreeSet<_> = of_operations.map(|(_, one)| (&one.topic, one.index)).collect();
+        let is_other = |piece: &&Piece| piece.is_changing && !of_operations.contains(&(&piece.topic, piece.index));
+        let as_move = |piece: &Piece| {
+            let partition = image.topic(&piece.topic)?.partition(piece.index)?;
+            let from = partition.before().map(|replica| replica.node()).collect();
+            let bytes = piece.bytes * partition.adding.difference(&partition.removing).count() as u64;
+            Some(Move { topic: piece.topic.clone(), index: piece.index, from, to: piece.replicas.clone(), bytes })
+        };
+        fleet.pieces.iter().filter(is_other).filter_map(as_move).collect()
     }
 
     /// The partitions that would have no majority any more if `node` stopped now, the controller's among them.

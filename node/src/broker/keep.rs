@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::Broker;
 use super::leadership::Unmoved;
+use crate::peer::questions::Question;
 
 /// How often a drained node looks for leaderships.
 const LOOK: Duration = Duration::from_millis(500);
@@ -17,6 +18,8 @@ const LOOK: Duration = Duration::from_millis(500);
 const AT_ONCE: usize = 16;
 /// Who does not take over by then went away as it was asked: somebody else may be able to.
 const PATIENCE: Duration = Duration::from_secs(2);
+/// An undrain answers after this time at the latest; the periodic check hands over the rest.
+const GIVE_BACK: Duration = Duration::from_secs(15);
 
 impl Broker {
     /// Keeps leaderships where they belong, for ever.
@@ -80,11 +83,32 @@ impl Broker {
 
     /// What is led here although its preferred leader could lead it.
     fn preferences(&self, image: &Image) -> Vec<(GroupId, NodeId)> {
-        let preferred = |partition: &Partition| {
-            let node = partition.wanted().next()?.node();
-            let better = node != self.node_id() && self.may_lead(image, partition.group, node);
-            better.then_some((partition.group, node))
-        };
+        let preferred = |partition: &Partition| Some((partition.group, self.better_leader(image, partition)?));
         self.led_here(image).filter_map(preferred).collect()
+    }
+
+    /// The preferred leader of a partition, if it could lead and another node does.
+    pub(super) fn better_leader(&self, image: &Image, partition: &Partition) -> Option<NodeId> {
+        let node = partition.wanted().next()?.node();
+        let leader = self.0.router.leader(partition.group).node?;
+        (node != leader && self.may_lead(image, partition.group, node)).then_some(node)
+    }
+
+    /// Hands `node` the partitions that prefer it, as far as that succeeds within `GIVE_BACK`.
+    pub(super) async fn give_back(&self, node: NodeId) {
+        let image = self.image();
+        let mut wanted = Vec::new();
+        for (_, _, partition) in image.groups_of_node(node) {
+            if self.better_leader(&image, partition) == Some(node) {
+                wanted.push((partition.group, node));
+            }
+        }
+        let handing = async {
+            // A node that still takes itself for drained would hand them on.
+            if !wanted.is_empty() && self.ask(node, Question::Image(image.version)).await.is_ok() {
+                self.hand_over(wanted).await;
+            }
+        };
+        let _in_time_or_not = timeout(GIVE_BACK, handing).await;
     }
 }

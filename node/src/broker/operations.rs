@@ -140,12 +140,14 @@ impl Broker {
         }
     }
 
-    /// Lets a node serve again that was drained or decommissioned.
+    /// Lets a node serve again that was drained or decommissioned, and gives it its leaderships back.
     ///
     /// # Errors
     /// It serves already, or no controller.
     pub async fn restore(&self, node: NodeId) -> Result<(), NotBegun> {
-        self.operate(Operate::Restore(node)).await.map(drop)
+        self.operate(Operate::Restore(node)).await?;
+        self.give_back(node).await;
+        Ok(())
     }
 
     /// Pauses, resumes or cancels an operation. What a cancelled one is copying goes back to where it was.

@@ -87,7 +87,7 @@ async fn a_new_node_is_filled_while_the_controller_moves_and_nothing_is_lost() {
         let values: Vec<String> = read_all(&brokers, *partition).await.into_iter().map(|(_, value)| value).collect();
         assert_eq!(values, ["kept", "new"]);
     }
-    assert_eq!(broker.rebalance(false).await.unwrap(), None, "all is level");
+    assert_eq!(model::balance::plan(&broker.fleet().await).moves, [], "all is level");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -113,6 +113,7 @@ async fn a_drained_node_leads_nothing_until_it_is_restored() {
     }
     eventually("it is given nothing", || leads(2) == 0).await;
     broker.restore(NodeId(2)).await.unwrap();
+    eventually("node 2 leads again", || leads(2) > 0).await;
     assert!(matches!(broker.restore(NodeId(2)).await, Err(NotBegun::Refused(_))));
     nodes.pop().unwrap().kill().await;
     let broker = nodes[0].broker();
@@ -206,6 +207,7 @@ async fn another_order_makes_another_leader_and_what_has_ended_stays_so() {
     })
     .await;
     assert_eq!(broker.image().operations[&id].kind, OperationKind::Move);
+    assert_eq!(broker.image().operations[&id].moves[0].to, turned, "an ended operation lists its moves");
     for (verb, to) in [("pause", OperationState::Paused), ("cancel", OperationState::Cancelled)] {
         assert!(matches!(broker.steer(id, to).await, Err(NotBegun::Refused(_))), "{verb} after the end");
     }
@@ -260,4 +262,32 @@ async fn a_decommissioned_node_is_removed_when_it_is_dead_and_only_an_empty_fold
     let registered = broker.image().nodes[&NodeId(4)].clone();
     assert_eq!((registered.incarnation, broker.image().duty(NodeId(4))), (2, None));
     eventually("it is a member of the controller's group", || member(&broker)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rebalance_counts_real_leaders_and_gives_leaderships_back() {
+    let world = World::new(3, 3);
+    let nodes = cluster(&world, 3).await;
+    let brokers: Vec<&Broker> = nodes.iter().map(Node::broker).collect();
+    let partition = topic(&brokers, "t", 1, 3).await[0];
+    append(&brokers, partition, "a").await;
+    let placed = nodes_of(brokers[0], "t", 0);
+    let (preferred, broker) = (NodeId(placed[0]), brokers[placed[1] as usize - 1]);
+    // On a busy machine a handover can fail, so both are repeated.
+    let there_and_back = async {
+        while broker.plan_rebalance(true).await.before[&broker.node_id()].leaders == 0 {
+            drop(broker.transfer(partition, Some(broker.node_id())).await);
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        while broker.leader(GroupId::FIRST_PARTITION).node != Some(preferred) {
+            if let Ok(Some(id)) = broker.rebalance(true).await {
+                finished(broker, id).await;
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(crate::world::PATIENCE, Box::pin(there_and_back))
+        .await
+        .expect("the preferred leader leads again");
+    assert_eq!(nodes_of(broker, "t", 0), placed);
 }
