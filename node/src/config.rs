@@ -2,6 +2,7 @@
 //! Owns the meaning and the defaults of every setting; loading from file, environment and flags fills this struct.
 //! Never reads anything itself.
 pub mod check;
+pub mod compare;
 pub mod keys;
 pub mod load;
 pub mod log_filter;

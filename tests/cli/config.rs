@@ -47,3 +47,22 @@ fn the_effective_configuration_names_its_sources() {
     std::fs::write(&again, &text).expect("written");
     ok(&["check", "config", again.to_str().expect("UTF-8")], "");
 }
+
+#[test]
+fn the_files_of_a_cluster_are_compared_also_when_windows_saved_one() {
+    let files = [1, 2, 3, 4].map(|id| format!("{}/deploy/config/node{id}.toml", harness::repository().display()));
+    let all = ok(&["check", "config", &files[0], &files[1], &files[2], &files[3]], "");
+    assert!(all.ends_with("the 4 files fit together\n"), "{all}");
+
+    let text = std::fs::read_to_string(&files[1]).expect("read").replace("node_id = 2", "node_id = 1");
+    let text = text.replace("# cluster.secret", "cluster.secret").replace("0.1:9740", "0.1:9092").replace('\n', "\r\n");
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let utf16: Vec<u8> = format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+    std::fs::write(&file, utf16).expect("written");
+    let output = flotilla(&["check", "config", &files[0], file.path().to_str().expect("UTF-8")], "");
+    let errors = String::from_utf8_lossy(&output.stderr);
+    for words in ["node_id must differ", "cluster.secret must be the same", "seeds lacks 10.77.0.1:9740"] {
+        assert!(errors.contains(words), "{errors}");
+    }
+    assert_eq!(output.status.code(), Some(1));
+}

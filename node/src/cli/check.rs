@@ -1,4 +1,4 @@
-//! `flotilla check config FILE`: says everything that is wrong with a file, or that nothing is.
+//! `flotilla check config FILE...`: says everything that is wrong with each file and between them, or that nothing is.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -7,6 +7,7 @@ use anyhow::Context;
 use clap::{Args, Subcommand};
 
 use crate::config::load::{Sources, load};
+use crate::config::{compare, text};
 
 /// What to check.
 #[derive(Debug, Args)]
@@ -17,30 +18,45 @@ pub struct Options {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// A configuration file, without the environment
+    /// Configuration files, without the environment; several are also compared as the nodes of one cluster
+    #[command(after_help = "Examples:
+  flotilla check config node.toml
+  flotilla check config node1.toml node2.toml node3.toml")]
     Config {
-        /// The file
-        file: PathBuf,
+        /// One file, or one for each node
+        #[arg(required = true)]
+        files: Vec<PathBuf>,
     },
 }
 
 /// Runs it; exit code 1 if anything is wrong.
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
-    let Verb::Config { file } = &options.verb;
-    match load(&Sources { file: Some(read(file)?), ..Sources::default() }) {
-        Ok(_) => {
-            println!("{}: ok", file.display());
-            Ok(ExitCode::SUCCESS)
-        }
-        Err(problems) => {
-            eprintln!("{problems}");
-            Ok(ExitCode::FAILURE)
+    let Verb::Config { files } = &options.verb;
+    let mut nodes = Vec::new();
+    for file in files {
+        match load(&Sources { file: Some(read(file)?), ..Sources::default() }) {
+            Ok(loaded) => {
+                println!("{}: ok", file.display());
+                nodes.push(compare::Node { file: file.display().to_string(), config: loaded.settings.node });
+            }
+            Err(problems) if files.len() > 1 => eprintln!("{}: {problems}", file.display()),
+            Err(problems) => eprintln!("{problems}"),
         }
     }
+    if nodes.len() < files.len() {
+        return Ok(ExitCode::FAILURE);
+    }
+    if nodes.len() > 1 {
+        let conflicts = compare::conflicts(&nodes);
+        anyhow::ensure!(conflicts.is_empty(), "the files do not make one cluster\n  {}", conflicts.join("\n  "));
+        println!("the {} files fit together", nodes.len());
+    }
+    Ok(ExitCode::SUCCESS)
 }
 
 /// Path and text of a configuration file.
 pub fn read(file: &Path) -> anyhow::Result<(String, String)> {
-    let text = std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
-    Ok((file.display().to_string(), text))
+    let bytes = std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
+    let text = text::decode(&bytes).with_context(|| file.display().to_string())?;
+    Ok((file.display().to_string(), text.into_owned()))
 }

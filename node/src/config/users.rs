@@ -27,6 +27,12 @@ impl Users {
         self.0.is_empty()
     }
 
+    /// Whether both have the same users with the same passwords, in any order.
+    pub fn is_same(&self, other: &Self) -> bool {
+        self.0.len() == other.0.len()
+            && self.0.iter().all(|user| other.admits(user.name.as_bytes(), user.password.bytes(), false))
+    }
+
     /// Whether this is a user's name with the right password. How long it takes does not tell how much of a password is right.
     pub fn admits(&self, name: &[u8], password: &[u8], is_loopback: bool) -> bool {
         if self.is_empty() {
