@@ -48,18 +48,25 @@ pub struct Options {
 #[derive(Debug, Subcommand)]
 enum Verb {
     /// Write as much as the cluster takes, or at a rate
+    #[command(after_help = "Examples:\n  flotilla bench produce --dev --seconds 10 --batch 16KiB")]
     Produce(Load),
     /// Write for some seconds, then read it all from the start
+    #[command(after_help = "Examples:\n  flotilla bench consume --dev --record-size 100B")]
     Consume(Load),
     /// Time from when a record should be sent to when a consumer has it, at a rate
+    #[command(after_help = "Examples:\n  flotilla bench e2e --dev --rate 1000")]
     E2e(Load),
     /// What partitions cost that nobody uses
+    #[command(after_help = "Examples:\n  flotilla bench idle --dev --topics 10 --partitions 100")]
     Idle(Load),
     /// Kill the node that leads most, again and again, and time until its partitions acknowledge
+    #[command(after_help = "Examples:\n  flotilla bench failover --dev")]
     Failover(failover::Options),
     /// Let a fourth node join under a load, spread the replicas anew, and time what clients wait meanwhile
+    #[command(after_help = "Examples:\n  flotilla bench rebalance --dev --rate 10000")]
     Rebalance(Load),
     /// Write for some seconds, then read it all while producers go on at a rate, and time what these wait meanwhile
+    #[command(after_help = "Examples:\n  flotilla bench catch-up --dev --rate 10000")]
     CatchUp(Load),
     /// Append and sync, again and again
     #[command(hide = true)]

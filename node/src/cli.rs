@@ -4,8 +4,11 @@
 pub mod check;
 pub mod client;
 pub mod cluster;
+mod completion;
+mod connection;
 mod context;
 pub mod dev;
+mod grammar;
 pub mod group;
 mod http;
 pub mod leader;
@@ -18,14 +21,16 @@ pub mod queue;
 pub mod raft;
 pub mod rebalance;
 pub mod server;
+mod terminal;
 pub mod topic;
 mod vhost;
 mod whence;
 
+use std::ffi::OsString;
 use std::future::Future;
 use std::process::ExitCode;
 
-use clap::{Args, CommandFactory, Parser, Subcommand};
+use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 pub use http::{Response, delete, get, post, segment};
 use output::Format;
@@ -43,8 +48,15 @@ pub struct Cli {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Start a cluster of real processes on this machine
+    #[command(after_help = "Examples:
+  flotilla dev
+  flotilla dev --nodes 1 --ephemeral
+  flotilla dev --kafka-port 19092 --amqp-port 15672")]
     Dev(dev::Options),
     /// Run one node
+    #[command(after_help = "Examples:
+  flotilla server --config /etc/flotilla/node.toml
+  flotilla server --set log.level=debug --print-config")]
     Server(server::Options),
     /// Topics: ls, create, describe, alter, rm, produce, consume
     Topic(topic::Options),
@@ -56,11 +68,13 @@ enum Command {
     Vhost(vhost::Options),
     /// Policies of queues: ls, set, delete
     Policy(policy::Options),
+    /// AMQP connections: ls
+    Connection(connection::Options),
     /// Consumer groups: ls, describe, reset, rebalance, remove, rm
     Group(group::Options),
     /// The cluster as a whole: info, health, can-stop, config, features
     Cluster(cluster::Options),
-    /// Nodes: ls, drain, undrain, decommission, recommission, rm
+    /// Nodes: ls, describe, drain, undrain, decommission, recommission, rm
     Node(node::Options),
     /// Replicas of a partition: describe, move
     Partition(partition::Options),
@@ -76,9 +90,12 @@ enum Command {
     Bench(bench::Options),
     /// Names for clusters: ls, add, use, rm
     Context(context::Options),
-    /// Check a configuration file
+    /// Check configuration files
     Check(check::Options),
     /// Print a completion script
+    #[command(after_help = "Examples:
+  flotilla completion bash > ~/.local/share/bash-completion/completions/flotilla
+  flotilla completion fish > ~/.config/fish/completions/flotilla.fish")]
     Completion {
         /// For which shell
         shell: clap_complete::Shell,
@@ -96,7 +113,7 @@ pub struct Bootstrap {
 /// How to reach a node's HTTP listener.
 #[derive(Clone, Debug, Args)]
 pub struct Admin {
-    /// HTTP address of any node
+    /// Admin (HTTP) addresses, with commas; the first node that serves is asked
     #[arg(long, env = "FLOTILLA_ADMIN", default_value_t = context::admin(), global = true)]
     pub admin: String,
 }
@@ -112,7 +129,11 @@ pub struct Output {
 /// Parses the command line and runs it.
 pub fn main() -> ExitCode {
     let chosen = context::choose();
-    let cli = Cli::parse();
+    let words: Vec<OsString> = std::env::args_os().collect();
+    if words.get(1).is_some_and(|word| word == completion::HOOK) {
+        return on_one_thread(completion::candidates(definition(), words[1..].to_vec())).unwrap_or(ExitCode::FAILURE);
+    }
+    let cli = parse(words).unwrap_or_else(|error| grammar::exit(&error));
     // What asks no cluster runs whatever stands in the file of contexts.
     let asks_nobody = matches!(
         cli.command,
@@ -128,6 +149,14 @@ pub fn main() -> ExitCode {
     }
 }
 
+fn definition() -> clap::Command {
+    grammar::extend(Cli::command())
+}
+
+fn parse(words: Vec<OsString>) -> Result<Cli, clap::Error> {
+    Cli::from_arg_matches(&grammar::parse(definition(), words)?)
+}
+
 fn run(command: Command) -> anyhow::Result<ExitCode> {
     match command {
         Command::Dev(options) => on_runtime(dev::run(options)),
@@ -137,6 +166,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Exchange(options) => on_runtime(queue::run_exchange(options)),
         Command::Vhost(options) => on_runtime(vhost::run(options)),
         Command::Policy(options) => on_runtime(policy::run(options)),
+        Command::Connection(options) => on_runtime(connection::run(options)),
         Command::Group(options) => on_runtime(group::run(options)),
         Command::Cluster(options) => on_runtime(cluster::run(options)),
         Command::Node(options) => on_runtime(node::run(options)),
@@ -146,14 +176,9 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Operation(options) => on_runtime(operation::run(options)),
         Command::Raft(options) => on_runtime(raft::run(options)),
         Command::Bench(options) => on_one_thread(bench::run(options)),
-        Command::Context(options) => context::run(&options),
+        Command::Context(options) => on_runtime(context::run(&options)),
         Command::Check(options) => check::run(&options),
-        Command::Completion { shell } => {
-            let mut script = Vec::new();
-            clap_complete::generate(shell, &mut Cli::command(), "flotilla", &mut script);
-            output::write(&script)?;
-            Ok(ExitCode::SUCCESS)
-        }
+        Command::Completion { shell } => completion::script(definition(), shell),
     }
 }
 

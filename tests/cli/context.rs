@@ -4,13 +4,13 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 /// Runs `flotilla` with this file of contexts.
-fn with(file: &Path, context: &str, arguments: &[&str]) -> Output {
+pub fn with(file: &Path, context: &str, arguments: &[&str]) -> Output {
     let mut command = Command::new(harness::binary());
     command.args(arguments).env("FLOTILLA_CONTEXTS", file).env("FLOTILLA_CONTEXT", context);
     harness::feed(command.env_remove("FLOTILLA_ADMIN").env_remove("FLOTILLA_BOOTSTRAP"), "")
 }
 
-fn said(output: &Output) -> String {
+pub fn said(output: &Output) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr)
 }
 
@@ -18,19 +18,20 @@ fn said(output: &Output) -> String {
 fn a_command_asks_the_cluster_of_the_context_in_use() {
     let folder = tempfile::tempdir().expect("a folder");
     let file = folder.path().join("deep").join("contexts.toml");
-    // Ports of the discard service, where nobody listens: the words of the failure name the address.
-    let add = |name: &str, port: &str| {
-        let admin = format!("127.0.0.1:{port}");
-        let added = with(&file, "", &["context", "add", name, "--bootstrap", "127.0.0.1:9", "--admin", &admin]);
+    // Nobody listens there: the words of the failure name the address.
+    let port = harness::free_ports(3);
+    let [one, two, other] = [0, 1, 2].map(|offset| format!("127.0.0.1:{}", port + offset));
+    let add = |name: &str, admin: &str| {
+        let added = with(&file, "", &["context", "add", name, "--bootstrap", "127.0.0.1:9", "--admin", admin]);
         assert!(added.status.success(), "{}", said(&added));
     };
-    add("one", "9");
-    add("two", "7");
+    add("one", &one);
+    add("two", &two);
     let info = |context: &str, more: &[&str]| said(&with(&file, context, &[&["cluster", "info"], more].concat()));
     assert!(with(&file, "", &["context", "use", "one"]).status.success());
-    assert!(info("", &[]).contains("http://127.0.0.1:9 "), "{}", info("", &[]));
-    assert!(info("two", &[]).contains("http://127.0.0.1:7 "), "{}", info("two", &[]));
-    assert!(info("two", &["--admin", "127.0.0.1:1"]).contains("http://127.0.0.1:1 "), "what is said comes first");
+    assert!(info("", &[]).contains(&one), "{}", info("", &[]));
+    assert!(info("two", &[]).contains(&two), "{}", info("two", &[]));
+    assert!(info("two", &["--admin", &other]).contains(&other), "what is said comes first");
     assert!(info("three", &[]).contains("there is no context \"three\""), "{}", info("three", &[]));
     let listed = said(&with(&file, "", &["context", "ls"]));
     assert!(listed.contains("*  one   127.0.0.1:9"), "{listed}");

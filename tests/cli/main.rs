@@ -5,6 +5,7 @@ mod config;
 mod context;
 mod dev;
 mod group;
+mod node;
 mod queue;
 mod topic;
 

@@ -1,21 +1,19 @@
-//! `flotilla cluster info|health|can-stop|config|features`: one answer about all nodes. Health asks every node whether it serves.
+//! `flotilla cluster info|health|can-stop|config|features`: one answer about all nodes.
 
 mod config;
 mod features;
+mod health;
 
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, sleep};
 
 use super::node::Node;
 use super::output::{Format, list, pairs, print, table};
 use super::{Admin, Output, get};
 use crate::config::units::parse_duration;
-
-const POLL: Duration = Duration::from_millis(200);
 
 /// Which cluster to ask, and what.
 #[derive(Debug, Args)]
@@ -31,13 +29,17 @@ pub struct Options {
 #[derive(Debug, Subcommand)]
 enum Verb {
     /// Id, controller, nodes
+    #[command(after_help = "Examples:\n  flotilla cluster info")]
     Info,
     /// Whether a node can stop and every partition keeps a majority in sync; exit code 1 and the list if not
+    #[command(after_help = "Examples:\n  flotilla cluster can-stop 2")]
     CanStop {
         /// Its id
         node: u32,
     },
     /// Whether every node serves and every partition has a leader; exit code 1 if not
+    #[command(alias = "status")]
+    #[command(after_help = "Examples:\n  flotilla cluster health --wait --timeout 2m")]
     Health {
         /// Ask again until healthy
         #[arg(long, short)]
@@ -77,19 +79,6 @@ pub struct Cluster {
     pub nodes: Vec<Node>,
 }
 
-/// The outcome of a look at all nodes.
-#[derive(Clone, Debug, Serialize)]
-pub struct Health {
-    /// Nothing is wrong.
-    pub healthy: bool,
-    /// What is wrong.
-    pub problems: Vec<String>,
-    /// Who leads the controller.
-    pub controller: Option<u32>,
-    /// Nodes that serve.
-    pub nodes_ready: Vec<u32>,
-}
-
 /// Runs it.
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let (address, format) = (&options.admin.admin, options.output.output);
@@ -99,14 +88,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
         Verb::Features { verb } => features::run(address, verb, format).await,
         Verb::CanStop { node } => can_stop(address, node, format).await,
         Verb::Health { wait, timeout } => {
-            let deadline = Instant::now() + if wait { timeout } else { Duration::ZERO };
-            let mut health = look(address).await;
-            while !health.healthy && Instant::now() < deadline {
-                sleep(POLL).await;
-                health = look(address).await;
-            }
-            print(format, &health, show_health)?;
-            Ok(if health.healthy { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+            health::run(address, if wait { timeout } else { Duration::ZERO }, format).await
         }
     }
 }
@@ -155,44 +137,4 @@ async fn info(address: &str, format: Format) -> anyhow::Result<ExitCode> {
         ])
     })?;
     Ok(ExitCode::SUCCESS)
-}
-
-/// Asks one node for the list, then every node whether it serves.
-pub async fn look(address: &str) -> Health {
-    let mut health = Health { healthy: false, problems: Vec::new(), controller: None, nodes_ready: Vec::new() };
-    let cluster: Cluster = match get(address, "/v1/cluster").await.and_then(|answer| answer.json()) {
-        Ok(cluster) => cluster,
-        Err(error) => {
-            health.problems.push(format!("{error:#}"));
-            return health;
-        }
-    };
-    health.controller = cluster.controller;
-    if cluster.controller.is_none() {
-        health.problems.push("the controller has no leader".to_owned());
-    }
-    if cluster.leaderless > 0 {
-        health.problems.push(format!("{} of {} partitions have no leader", cluster.leaderless, cluster.partitions));
-    }
-    for node in &cluster.nodes {
-        match get(&node.admin, "/readyz").await {
-            Ok(answer) if answer.status == 200 => health.nodes_ready.push(node.id),
-            Ok(answer) => health.problems.push(format!("node {} is not ready: {}", node.id, answer.body.trim())),
-            Err(error) => health.problems.push(format!("node {}: {error:#}", node.id)),
-        }
-    }
-    health.healthy = health.problems.is_empty() && !cluster.nodes.is_empty();
-    health
-}
-
-fn show_health(health: &Health) -> String {
-    let mut text = pairs(&[
-        ("healthy", if health.healthy { "yes" } else { "no" }.to_owned()),
-        ("controller", health.controller.map_or_else(|| "none".to_owned(), |id| format!("node {id}"))),
-        ("ready", list(&health.nodes_ready)),
-    ]);
-    for problem in &health.problems {
-        text.push_str(&format!("problem     {problem}\n"));
-    }
-    text
 }

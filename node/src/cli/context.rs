@@ -1,20 +1,27 @@
 //! `flotilla context`: names for clusters, kept in a file of the person who types. The addresses of the context in use are the defaults
 //! of `--bootstrap` and `--admin`; what is said on the command line or in FLOTILLA_BOOTSTRAP and FLOTILLA_ADMIN comes first.
+//! A second file remembers the other nodes of each cluster, so that a context works while the node that it names is down.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::OnceLock;
+use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use clap::{Args, Subcommand};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::Output;
 use super::output::{Format, print, table};
+use super::{Output, check, http};
 
-/// What there is without any context: the first node of `make dev`.
-const DEV: (&str, &str) = ("127.0.0.1:9092", "127.0.0.1:9640");
+/// What there is without any context: the nodes of `make dev`.
+const DEV: (&str, &str) =
+    ("127.0.0.1:9092, 127.0.0.1:9093, 127.0.0.1:9094", "127.0.0.1:9640, 127.0.0.1:9641, 127.0.0.1:9642");
+
+/// A cluster that cannot be reached delays a command no longer.
+const REMEMBER_WITHIN: Duration = Duration::from_secs(2);
 
 /// The context that this process uses.
 static IN_USE: OnceLock<Addresses> = OnceLock::new();
@@ -31,24 +38,30 @@ pub struct Options {
 #[derive(Debug, Subcommand)]
 enum Verb {
     /// All contexts; the star is at the one in use
+    #[command(after_help = "Examples:\n  flotilla context ls")]
     Ls,
     /// Name a cluster, or change what the name stands for
+    #[command(
+        after_help = "Examples:\n  flotilla context add prod --bootstrap node1:9092,node2:9092 --admin node1:9640"
+    )]
     Add {
         /// Its name
         name: String,
         /// Kafka addresses, with commas
-        #[arg(long)]
+        #[arg(long, short)]
         bootstrap: String,
-        /// HTTP address of any node
+        /// Admin (HTTP) addresses, with commas; the other nodes are found through them
         #[arg(long)]
         admin: String,
     },
     /// Use a context from now on
+    #[command(after_help = "Examples:\n  flotilla context use prod")]
     Use {
         /// Its name
         name: String,
     },
     /// Forget a context
+    #[command(after_help = "Examples:\n  flotilla context rm prod")]
     Rm {
         /// Its name
         name: String,
@@ -88,7 +101,39 @@ pub fn bootstrap() -> String {
 
 /// The default of `--admin`.
 pub fn admin() -> String {
-    IN_USE.get().map_or(DEV.1, |addresses| &addresses.admin).to_owned()
+    IN_USE.get().map_or_else(|| DEV.1.to_owned(), |addresses| with_other_nodes(&addresses.admin))
+}
+
+/// The remembered nodes, by the admin addresses of their context. Each carries its cluster's id, since an address may come to
+/// mean another cluster: that of `flotilla dev`, for one, if the context leads through a tunnel.
+type OtherNodes = BTreeMap<String, Vec<String>>;
+
+fn nodes_path() -> Option<PathBuf> {
+    path().map(|path| path.with_extension("nodes.toml"))
+}
+
+fn with_other_nodes(admin: &str) -> String {
+    let mut known: OtherNodes = load(&nodes_path()).unwrap_or_default();
+    [vec![admin.to_owned()], known.remove(admin).unwrap_or_default()].concat().join(", ")
+}
+
+/// Renews the remembered nodes, if `address` is that of the context in use. A command does not fail for want of that.
+pub async fn refresh(address: &str) {
+    if let Some(addresses) = IN_USE.get().filter(|_| address == admin()) {
+        drop(remember_nodes(&addresses.admin).await);
+    }
+}
+
+async fn remember_nodes(admin: &str) -> anyhow::Result<()> {
+    let cluster: serde_json::Value =
+        tokio::time::timeout(REMEMBER_WITHIN, http::get(admin, "/v1/cluster")).await??.json()?;
+    let id = cluster["cluster_id"].as_str().filter(|id| !id.is_empty()).context("the node has no cluster yet")?;
+    let named = http::parse(admin)?;
+    let nodes = cluster["nodes"].as_array().into_iter().flatten().filter_map(|node| node["admin"].as_str());
+    let others = nodes.filter(|node| named.iter().all(|named| named.host_port != *node));
+    let mut known: OtherNodes = load(&nodes_path()).unwrap_or_default();
+    known.insert(admin.to_owned(), others.map(|node| format!("{node}#{id}")).collect());
+    save(&known, &nodes_path())
 }
 
 /// Finds the context in use; before the command line is read, which has its addresses as defaults.
@@ -96,7 +141,7 @@ pub fn admin() -> String {
 /// # Errors
 /// The file cannot be read, or names one that is not there: nobody should command another cluster than they think.
 pub fn choose() -> anyhow::Result<()> {
-    let contexts = Contexts::load(&path())?;
+    let contexts: Contexts = load(&path())?;
     let name = std::env::var("FLOTILLA_CONTEXT").ok().filter(|name| !name.is_empty());
     if let Some(name) = name.or(contexts.in_use.clone()) {
         let _first = IN_USE.set(contexts.named(&name)?.clone());
@@ -105,15 +150,19 @@ pub fn choose() -> anyhow::Result<()> {
 }
 
 /// Runs it.
-pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
+pub async fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let path = path();
-    let mut contexts = Contexts::load(&path)?;
+    let mut contexts: Contexts = load(&path)?;
     match &options.verb {
         Verb::Ls => {
             ls(options.output.output, &contexts)?;
             return Ok(ExitCode::SUCCESS);
         }
         Verb::Add { name, bootstrap, admin } => {
+            http::parse(admin)?;
+            if remember_nodes(admin).await.is_err() {
+                eprintln!("no cluster answers at {admin} yet; `flotilla cluster health` finds its other nodes later");
+            }
             contexts.contexts.insert(name.clone(), Addresses { bootstrap: bootstrap.clone(), admin: admin.clone() });
         }
         Verb::Use { name } => {
@@ -126,7 +175,7 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
             contexts.in_use.take_if(|used| used == name);
         }
     }
-    contexts.save(&path)?;
+    save(&contexts, &path)?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -151,23 +200,23 @@ fn path() -> Option<PathBuf> {
     folder("FLOTILLA_CONTEXTS").or_else(|| Some(configs?.join("flotilla").join("contexts.toml")))
 }
 
+fn load<T: Default + DeserializeOwned>(path: &Option<PathBuf>) -> anyhow::Result<T> {
+    let Some(path) = path.as_deref().filter(|path| path.exists()) else { return Ok(T::default()) };
+    let (name, text) = check::read(path)?;
+    toml::from_str(&text).context(name)
+}
+
+/// Written beside and renamed, so that there is always a whole file.
+fn save(value: &impl Serialize, path: &Option<PathBuf>) -> anyhow::Result<()> {
+    let path = path.as_deref().context("there is no home folder: name a file by FLOTILLA_CONTEXTS")?;
+    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    std::fs::create_dir_all(folder).with_context(|| folder.display().to_string())?;
+    let beside = path.with_extension(format!("toml.{}", std::process::id()));
+    std::fs::write(&beside, toml::to_string(value)?).with_context(|| beside.display().to_string())?;
+    std::fs::rename(&beside, path).with_context(|| path.display().to_string())
+}
+
 impl Contexts {
-    fn load(path: &Option<PathBuf>) -> anyhow::Result<Self> {
-        let Some(path) = path.as_deref().filter(|path| path.exists()) else { return Ok(Self::default()) };
-        let text = std::fs::read_to_string(path).with_context(|| path.display().to_string())?;
-        toml::from_str(&text).with_context(|| path.display().to_string())
-    }
-
-    /// Written beside and renamed, so that there is always a whole file.
-    fn save(&self, path: &Option<PathBuf>) -> anyhow::Result<()> {
-        let path = path.as_deref().context("there is no home folder: name a file by FLOTILLA_CONTEXTS")?;
-        let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        std::fs::create_dir_all(folder).with_context(|| folder.display().to_string())?;
-        let beside = path.with_extension(format!("toml.{}", std::process::id()));
-        std::fs::write(&beside, toml::to_string(self)?).with_context(|| beside.display().to_string())?;
-        std::fs::rename(&beside, path).with_context(|| path.display().to_string())
-    }
-
     fn named(&self, name: &str) -> anyhow::Result<&Addresses> {
         match self.contexts.get(name) {
             Some(found) => Ok(found),

@@ -9,6 +9,7 @@ mod plain;
 mod ports;
 mod ready;
 mod view;
+mod window;
 
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};

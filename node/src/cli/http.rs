@@ -1,18 +1,25 @@
-//! One HTTP request to a node's admin listener. HTTP/1.1 with `Connection: close`, bodies bounded; no TLS, no redirects.
+//! HTTP requests to the admin port, of the first node in a list that serves. Bodies are bounded; no TLS, no redirects.
+//! Invariant: a request is sent to one node only, so a change is never made twice.
 
 use std::fmt;
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, anyhow, bail, ensure};
+use http_body_util::{BodyExt, Limited};
+use hyper::header::{CONNECTION, CONTENT_TYPE, HOST};
+use hyper::{Method, Request};
+use hyper_util::rt::TokioIo;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use serde_json::Value;
 use tokio::net::TcpStream;
 
+const DEFAULT_PORT: u16 = 9640;
 const DEADLINE: Duration = Duration::from_secs(5);
 /// A change may wait for an election.
 const CHANGE_DEADLINE: Duration = Duration::from_secs(30);
-const RESPONSE_BYTES_MAX: u64 = 64 << 20;
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 /// Status and body of an answer.
 pub struct Response {
@@ -52,74 +59,122 @@ impl fmt::Display for Problem {
 
 /// Any text as one segment of a path.
 pub fn segment(text: &str) -> String {
-    let escaped = |byte: u8| match byte {
-        b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => char::from(byte).to_string(),
-        _ => format!("%{byte:02X}"),
-    };
-    text.bytes().map(escaped).collect()
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    utf8_percent_encode(text, ESCAPED).to_string()
 }
 
-/// Gets `path` from `address`, which is `host:port`, with or without `http://`.
+/// Gets `path` from `address`: one `host:port` or several with commas, with or without `http://`.
 pub async fn get(address: &str, path: &str) -> anyhow::Result<Response> {
-    exchange(address, ("GET", path), None, DEADLINE).await
+    send(&choose(address).await?, Method::GET, path, None).await
 }
 
 /// Sends `body` as JSON to `path`.
-pub async fn post(address: &str, path: &str, body: &serde_json::Value) -> anyhow::Result<Response> {
-    exchange(address, ("POST", path), Some(body.to_string()), CHANGE_DEADLINE).await
+pub async fn post(address: &str, path: &str, body: &Value) -> anyhow::Result<Response> {
+    send(&choose(address).await?, Method::POST, path, Some(body)).await
 }
 
 /// Deletes `path`; `body` says how.
-pub async fn delete(address: &str, path: &str, body: &serde_json::Value) -> anyhow::Result<Response> {
-    exchange(address, ("DELETE", path), Some(body.to_string()), CHANGE_DEADLINE).await
+pub async fn delete(address: &str, path: &str, body: &Value) -> anyhow::Result<Response> {
+    send(&choose(address).await?, Method::DELETE, path, Some(body)).await
 }
 
-/// A method and a path.
-type What<'a> = (&'static str, &'a str);
-
-async fn exchange(address: &str, what: What<'_>, body: Option<String>, within: Duration) -> anyhow::Result<Response> {
-    let address = address.trim_start_matches("http://").trim_end_matches('/');
-    let exchange = tokio::time::timeout(within, converse(address, what, body)).await;
-    exchange.with_context(|| format!("http://{address}{}: no answer within {within:?}", what.1))?
-}
-
-async fn converse(address: &str, (method, path): What<'_>, body: Option<String>) -> anyhow::Result<Response> {
-    let mut stream = TcpStream::connect(address)
-        .await
-        .with_context(|| format!("cannot connect to http://{address} (is a node running?)"))?;
-    let head = format!("{method} {path} HTTP/1.1\r\nHost: {address}\r\nAccept: */*\r\nConnection: close\r\n");
-    let request = match body {
-        None => format!("{head}\r\n"),
-        Some(body) => {
-            format!("{head}Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}", body.len())
-        }
-    };
-    stream.write_all(request.as_bytes()).await?;
-    let mut raw = Vec::new();
-    stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut raw).await?;
-    let text = String::from_utf8_lossy(&raw);
-    let (head, body) = text.split_once("\r\n\r\n").context("not an HTTP answer")?;
-    let status = head.split_whitespace().nth(1).and_then(|code| code.parse().ok()).context("not an HTTP answer")?;
-    let chunked = head.to_ascii_lowercase().contains("transfer-encoding: chunked");
-    let body = if chunked { unchunk(body).context("bad chunked body")? } else { body.to_owned() };
-    Ok(Response { status, body })
-}
-
-fn unchunk(mut rest: &str) -> Option<String> {
-    let mut body = String::new();
-    loop {
-        let (size, after) = rest.split_once("\r\n")?;
-        let size = usize::from_str_radix(size.split(';').next()?.trim(), 16).ok()?;
-        if size == 0 {
-            return Some(body);
-        }
-        body.push_str(after.get(..size)?);
-        rest = after.get(size..)?.strip_prefix("\r\n")?;
+/// The `host:port` of the first node in the list that is ready, or else of the first that answers.
+pub async fn choose(list: &str) -> anyhow::Result<String> {
+    let addresses = parse(list)?;
+    if let [Address { host_port, cluster: None }] = &addresses[..] {
+        return Ok(host_port.clone());
     }
+    let mut unready = None;
+    let mut failures = String::new();
+    for address in addresses {
+        match address.is_ready().await {
+            Ok(true) => return Ok(address.host_port),
+            Ok(false) => unready = unready.or(Some(address.host_port)),
+            Err(error) => failures += &format!("\n  {error:#}"),
+        }
+    }
+    unready.ok_or_else(|| anyhow!("no node answers{failures}"))
+}
+
+/// One entry of a list. With `#ID` at its end it counts only while the node there belongs to that cluster.
+pub struct Address {
+    /// Without a scheme.
+    pub host_port: String,
+    cluster: Option<String>,
+}
+
+/// Reads a list of admin addresses.
+pub fn parse(list: &str) -> anyhow::Result<Vec<Address>> {
+    let entries: Vec<&str> = list.split(',').map(str::trim).filter(|entry| !entry.is_empty()).collect();
+    ensure!(!entries.is_empty(), "the admin address is empty: give one such as 127.0.0.1:{DEFAULT_PORT}");
+    entries.into_iter().map(Address::parse).collect()
+}
+
+impl Address {
+    fn parse(entry: &str) -> anyhow::Result<Self> {
+        let (url, cluster) = entry.split_once('#').map_or((entry, None), |(url, id)| (url, Some(id.to_owned())));
+        let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
+        let host = rest.trim_end_matches('/');
+        match scheme.to_ascii_lowercase().as_str() {
+            "http" => {}
+            "https" => bail!("the admin port has no TLS: use http://{host}"),
+            _ => bail!("the admin port speaks http, not {scheme}; its number is {DEFAULT_PORT} by default"),
+        }
+        ensure!(
+            !host.contains(['/', '@', ' ']),
+            "an admin address is host:port, without path or user; put commas between several"
+        );
+        ensure!(
+            host.parse::<u16>().is_err(),
+            "the admin address {host} lacks its host: did you mean 127.0.0.1:{host}?"
+        );
+        let has_port = host.contains(':') && !host.ends_with(']');
+        Ok(Self { host_port: if has_port { host.to_owned() } else { format!("{host}:{DEFAULT_PORT}") }, cluster })
+    }
+
+    async fn is_ready(&self) -> anyhow::Result<bool> {
+        let host = &self.host_port;
+        if let Some(id) = &self.cluster {
+            let cluster: Value = send(host, Method::GET, "/v1/cluster", None).await?.json()?;
+            ensure!(cluster["cluster_id"] == *id, "http://{host} belongs to another cluster");
+        }
+        Ok(send(host, Method::GET, "/readyz", None).await?.status == 200)
+    }
+}
+
+async fn send(host: &str, method: Method, path: &str, body: Option<&Value>) -> anyhow::Result<Response> {
+    let within = if method == Method::GET { DEADLINE } else { CHANGE_DEADLINE };
+    let request = Request::builder().method(method).uri(path).header(HOST, host).header(CONNECTION, "close");
+    let request = match body {
+        Some(body) => request.header(CONTENT_TYPE, "application/json").body(body.to_string()),
+        None => request.body(String::new()),
+    };
+    let request = request.with_context(|| format!("http://{host}{path} is no valid URL"))?;
+    let response = tokio::time::timeout(within, Box::pin(exchange(host, request))).await;
+    response.map_err(|_| anyhow!("http://{host}{path}: no answer within {within:?}"))?
+}
+
+async fn exchange(host: &str, request: Request<String>) -> anyhow::Result<Response> {
+    let stream = TcpStream::connect(host)
+        .await
+        .with_context(|| format!("cannot connect to http://{host} (is a node running?)"))?;
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+    // The task ends when the response is read or dropped.
+    tokio::spawn(connection);
+    let response = sender.send_request(request).await.map_err(|error| {
+        anyhow!("{host} gave no HTTP answer ({error}): is it a Kafka, AMQP or peer port? The admin port is {DEFAULT_PORT} by default")
+    })?;
+    let status = response.status().as_u16();
+    let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
+    let body = body.map_err(|error| anyhow!("the answer of http://{host} was cut off: {error}"))?;
+    Ok(Response { status, body: String::from_utf8_lossy(&body.to_bytes()).into_owned() })
 }
 
 #[cfg(test)]
 mod tests {
+    use rand::seq::IndexedRandom;
+    use rand::{SeedableRng, rngs::StdRng};
+
     use super::*;
 
     #[test]
@@ -129,8 +184,17 @@ mod tests {
     }
 
     #[test]
-    fn chunks_are_joined() {
-        assert_eq!(unchunk("3\r\nabc\r\n2;x=y\r\nde\r\n0\r\n\r\n").as_deref(), Some("abcde"));
-        assert_eq!(unchunk("9\r\nabc\r\n"), None);
+    fn every_spelling_of_a_list_gives_its_addresses() {
+        let mut dice = StdRng::seed_from_u64(1);
+        let mut any = |choices: &[&'static str]| *choices.choose(&mut dice).unwrap();
+        for _ in 0..200 {
+            let hosts = [(); 3].map(|()| any(&["node-1", "10.0.0.1", "[::1]"]));
+            let spelt = hosts.map(|host| {
+                [any(&["", " http://", "HTTP://"]), host, any(&["", ":9640"]), any(&["", "/", "#id", "\r", ","])]
+                    .concat()
+            });
+            let read: Vec<String> = parse(&spelt.join(",")).unwrap().into_iter().map(|one| one.host_port).collect();
+            assert_eq!(read, hosts.map(|host| format!("{host}:9640")), "{spelt:?}");
+        }
     }
 }

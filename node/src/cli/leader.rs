@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::output::{Format, print};
-use super::{Admin, Output, post};
+use super::{Admin, Output, post, segment};
 
 /// Which node to ask, and what.
 #[derive(Debug, Args)]
@@ -23,6 +23,7 @@ pub struct Options {
 #[derive(Debug, Subcommand)]
 enum Verb {
     /// Hand a partition over; clients follow by themselves
+    #[command(after_help = "Examples:\n  flotilla leader transfer orders 0 --to 2")]
     Transfer {
         /// Its topic
         topic: String,
@@ -42,7 +43,7 @@ struct LedBy {
 /// Runs it.
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let Verb::Transfer { topic, partition, to } = options.verb;
-    let path = format!("/v1/topics/{topic}/partitions/{partition}/leader");
+    let path = format!("/v1/topics/{}/partitions/{partition}/leader", segment(&topic));
     transfer(&options.admin.admin, &path, to, options.output.output).await
 }
 

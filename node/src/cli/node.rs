@@ -1,14 +1,19 @@
-//! `flotilla node ls|drain|undrain|decommission|recommission|rm`: the nodes as one of them sees them, and taking things from them.
+//! `flotilla node ls|describe|drain|undrain|decommission|recommission|rm`: the nodes as one of them sees them, and taking things from them.
+
+mod show;
 
 use std::process::ExitCode;
 
+use anyhow::Context;
 use clap::{Args, Subcommand};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::operation::{self, Begun, Move};
-use super::output::{Format, print, table};
-use super::{Admin, Output, delete, get, post};
+use super::output::{Format, print};
+use super::{Admin, Output, context, delete, get, post};
+use crate::broker::NodeState;
+use crate::seams::formats::Formats;
 
 /// Which node to ask, and what.
 #[derive(Debug, Args)]
@@ -23,23 +28,35 @@ pub struct Options {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// All nodes
+    /// All nodes, with version, uptime, free disk and memory
+    #[command(after_help = "Examples:\n  flotilla node ls --admin node1:9640,node2:9640")]
     Ls,
+    /// Addresses, version, uptime, disk, memory and open files
+    #[command(after_help = "Examples:\n  flotilla node describe 2")]
+    Describe {
+        /// The node's id; all nodes if none is given
+        node: Option<u32>,
+    },
     /// Take all leaderships from a node, before it is stopped; refused if a partition would lose its majority
+    #[command(after_help = "Examples:\n  flotilla node drain 2 --watch")]
     Drain(Taking),
-    /// Let a node lead again that was drained
+    /// Let a node lead again that was drained, and give it its leaderships back
+    #[command(after_help = "Examples:\n  flotilla node undrain 2")]
     Undrain {
         /// Its id
         node: u32,
     },
     /// Take all replicas from a node, before it is removed; refused if one has no other place
+    #[command(after_help = "Examples:\n  flotilla node decommission 4 --dry-run")]
     Decommission(Taking),
     /// Let a node hold replicas again that was decommissioned
+    #[command(after_help = "Examples:\n  flotilla node recommission 4")]
     Recommission {
         /// Its id
         node: u32,
     },
     /// Take a decommissioned node that is dead out of the cluster's books; its data folder may not come back
+    #[command(after_help = "Examples:\n  flotilla node rm 4")]
     Rm {
         /// Its id
         node: u32,
@@ -84,6 +101,11 @@ pub struct Node {
     /// `serving`, `drained` or `leaving`.
     #[serde(default)]
     pub duty: String,
+    /// What its build speaks and reads.
+    pub formats: Option<Formats>,
+    /// Absent if the node is down or runs an older build.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub state: Option<NodeState>,
 }
 
 impl Node {
@@ -101,7 +123,12 @@ impl Node {
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let (address, format) = (&options.admin.admin, options.output.output);
     match options.verb {
-        Verb::Ls => ls(address, format).await,
+        Verb::Ls => {
+            print(format, &nodes(address).await?, |nodes| show::table(nodes))?;
+            context::refresh(address).await;
+            Ok(ExitCode::SUCCESS)
+        }
+        Verb::Describe { node } => describe(address, node, format).await,
         Verb::Drain(taking) => take(address, "drain", &taking, format).await,
         Verb::Decommission(taking) => take(address, "decommission", &taking, format).await,
         Verb::Rm { node, dry_run } => {
@@ -144,25 +171,22 @@ async fn take(address: &str, verb: &str, taking: &Taking, format: Format) -> any
     Ok(ExitCode::SUCCESS)
 }
 
-async fn ls(address: &str, format: Format) -> anyhow::Result<ExitCode> {
-    let nodes: Vec<Node> = get(address, "/v1/nodes").await?.json()?;
-    print(format, &nodes, |nodes| {
-        let row = |node: &Node| {
-            [
-                node.id.to_string(),
-                node.role().to_owned(),
-                node.kafka.clone(),
-                node.admin.clone(),
-                node.peer.clone(),
-                node.rack.clone().unwrap_or_default(),
-                node.leads.to_string(),
-                node.duty.clone(),
-            ]
-        };
-        table(
-            ["NODE", "ROLE", "KAFKA", "ADMIN", "PEER", "RACK", "LEADS", "DUTY"],
-            &nodes.iter().map(row).collect::<Vec<_>>(),
-        )
-    })?;
+async fn nodes(address: &str) -> anyhow::Result<Vec<Node>> {
+    get(address, "/v1/nodes").await?.json()
+}
+
+async fn describe(address: &str, id: Option<u32>, format: Format) -> anyhow::Result<ExitCode> {
+    let nodes = nodes(address).await?;
+    match id {
+        None => print(format, &nodes, |nodes| nodes.iter().map(show::details).collect::<Vec<_>>().join("\n"))?,
+        Some(id) => {
+            let node = nodes.iter().find(|node| node.id == id);
+            print(
+                format,
+                node.with_context(|| format!("there is no node {id} (see `flotilla node ls`)"))?,
+                show::details,
+            )?;
+        }
+    }
     Ok(ExitCode::SUCCESS)
 }

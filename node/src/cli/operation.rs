@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::bail;
 use clap::{Args, Subcommand};
+use indicatif::{ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressStyle};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::time::sleep;
@@ -16,8 +17,7 @@ use super::{Admin, Output, get, post};
 const LOOK: Duration = Duration::from_millis(300);
 /// A node that does not answer is asked again so many times: another may be about to lead.
 const TRIES: u32 = 20;
-/// Characters of a progress bar.
-const BAR: usize = 30;
+const BAR: &str = "{prefix} [{bar:12}] {pos}/{len} {elapsed}  {wide_msg}";
 
 /// Which node to ask, and what.
 #[derive(Debug, Args)]
@@ -32,29 +32,36 @@ pub struct Options {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Those that go on, and the last that have ended
+    /// Those that go on, the last that have ended, and moves begun by Kafka's tools
+    #[command(after_help = "Examples:\n  flotilla operation ls")]
     Ls,
     /// Each move of one
+    #[command(after_help = "Examples:\n  flotilla operation describe 3")]
     Describe {
         /// Its number
         id: u64,
     },
     /// Follow one to its end; exit code 1 if it ends otherwise than finished
+    #[command(alias = "wait")]
+    #[command(after_help = "Examples:\n  flotilla operation watch 3")]
     Watch {
         /// Its number
         id: u64,
     },
     /// Begin nothing new
+    #[command(after_help = "Examples:\n  flotilla operation pause 3")]
     Pause {
         /// Its number
         id: u64,
     },
     /// Go on
+    #[command(after_help = "Examples:\n  flotilla operation resume 3")]
     Resume {
         /// Its number
         id: u64,
     },
     /// End one; what is being copied goes back
+    #[command(after_help = "Examples:\n  flotilla operation cancel 3")]
     Cancel {
         /// Its number
         id: u64,
@@ -134,7 +141,12 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let (id, verb) = match options.verb {
         Verb::Ls => {
             let operations: Vec<Operation> = get(address, "/v1/operations").await?.json()?;
-            print(format, &operations, |operations| show(operations))?;
+            // An older node does not have this page.
+            let others: Vec<Move> = get(address, "/v1/reassignments").await?.json().unwrap_or_default();
+            print(format, &operations, |operations| match others.is_empty() {
+                true => show(operations),
+                false => show(operations) + "\nmoving outside of operations:\n" + &moves(&others),
+            })?;
             return Ok(ExitCode::SUCCESS);
         }
         Verb::Describe { id } => {
@@ -173,13 +185,30 @@ pub async fn look(address: &str, id: u64) -> anyhow::Result<Operation> {
 /// One line that is written over again on a terminal, a line for each change elsewhere. An end of the program does not end it.
 pub async fn watch(address: &str, id: u64, format: Format) -> anyhow::Result<ExitCode> {
     let (mut told, mut failures) = (String::new(), 0);
+    let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stdout())
+        .with_style(ProgressStyle::with_template(BAR)?.progress_chars("#."))
+        .with_finish(ProgressFinish::AndClear);
     let operation = loop {
         match look(address, id).await {
             Ok(operation) => {
                 failures = 0;
-                let line = progress(&operation);
+                let line = format!(
+                    "operation {id}  {}  {}/{}  {}",
+                    operation.what(),
+                    operation.finished,
+                    operation.total,
+                    status(&operation)
+                );
                 if format == Format::Table && line != told {
-                    write(format!("{line}\n").as_bytes())?;
+                    if bar.is_hidden() || operation.is_over() {
+                        bar.finish_and_clear();
+                        write(format!("{line}\n").as_bytes())?;
+                    } else {
+                        bar.set_length(operation.total.into());
+                        bar.set_position(operation.finished.into());
+                        bar.set_prefix(operation.what());
+                        bar.set_message(status(&operation));
+                    }
                     told = line;
                 }
                 if operation.is_over() {
@@ -200,25 +229,16 @@ pub async fn watch(address: &str, id: u64, format: Format) -> anyhow::Result<Exi
     }
 }
 
-fn progress(operation: &Operation) -> String {
-    let Operation { id, state, finished, total, .. } = operation;
-    let full = if *total == 0 { BAR } else { *finished as usize * BAR / *total as usize };
-    let bar = "#".repeat(full) + &".".repeat(BAR - full.min(BAR));
-    let copied = if operation.bytes == 0 {
-        String::new()
-    } else {
-        format!("  {} of {}", bytes(operation.bytes_done), bytes(operation.bytes))
-    };
+/// Bytes, state, note, and the partitions that are being copied.
+fn status(operation: &Operation) -> String {
+    let mut parts = vec![operation.state.clone(), operation.note.clone()];
+    if operation.bytes > 0 {
+        parts.insert(0, format!("{} of {}", bytes(operation.bytes_done), bytes(operation.bytes)));
+    }
     let copying = operation.moves.iter().filter(|one| one.state == "copying");
-    let copying: Vec<String> =
-        copying.map(|one| format!("{}-{} {}%", one.topic, one.partition, one.copied_percent.unwrap_or(0))).collect();
-    let line = format!(
-        "operation {id}  {}  [{bar}] {finished}/{total}{copied}  {state}  {} {}",
-        operation.what(),
-        operation.note,
-        copying.join(" ")
-    );
-    line.trim_end().to_owned()
+    parts.extend(copying.map(|one| format!("{}-{} {}%", one.topic, one.partition, one.copied_percent.unwrap_or(0))));
+    parts.retain(|part| !part.is_empty());
+    parts.join("  ")
 }
 
 pub(super) fn show(operations: &[Operation]) -> String {
@@ -244,7 +264,13 @@ fn describe(operation: &Operation) -> String {
         ("copied", format!("{} of {}", bytes(operation.bytes_done), bytes(operation.bytes))),
         ("note", operation.note.clone()),
     ]);
-    if operation.moves.is_empty() { head } else { head + "\n" + &moves(&operation.moves) }
+    match operation.moves.len() {
+        0 => head,
+        kept if kept < operation.total as usize => {
+            format!("{head}\nthe first {kept} moves:\n{}", moves(&operation.moves))
+        }
+        _ => head + "\n" + &moves(&operation.moves),
+    }
 }
 
 /// A table of moves.

@@ -34,12 +34,19 @@ pub fn write(bytes: &[u8]) -> std::io::Result<()> {
 
 /// Left-aligned columns, two spaces apart, no trailing blanks.
 pub fn table<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> String {
+    table_without(head, rows, &[])
+}
+
+/// The same without the columns that have these headings.
+pub fn table_without<const N: usize>(head: [&str; N], rows: &[[String; N]], left_out: &[&str]) -> String {
+    let shown: Vec<usize> = (0..N).filter(|column| !left_out.contains(&head[*column])).collect();
     let width = |column: usize| {
         rows.iter().map(|row| row[column].chars().count()).chain([head[column].chars().count()]).max().unwrap_or(0)
     };
     let widths: Vec<usize> = (0..N).map(width).collect();
     let line = |cells: &[String]| {
-        let padded: Vec<String> = cells.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}")).collect();
+        let padded: Vec<String> =
+            shown.iter().map(|column| format!("{:<1$}", cells[*column], widths[*column])).collect();
         padded.join("  ").trim_end().to_owned() + "\n"
     };
     let head: Vec<String> = head.iter().map(|cell| (*cell).to_owned()).collect();

@@ -9,8 +9,8 @@ use serde_json::json;
 
 use super::node::Node;
 use super::operation::{self, Begun};
-use super::output::{Format, print, table};
-use super::{Admin, Output, get, post};
+use super::output::{Format, print};
+use super::{Admin, Output, get, post, segment, terminal};
 
 /// Which node to ask, and what.
 #[derive(Debug, Args)]
@@ -26,6 +26,7 @@ pub struct Options {
 #[derive(Debug, Subcommand)]
 enum Verb {
     /// Move the replicas of a partition to other nodes
+    #[command(after_help = "Examples:\n  flotilla partition move orders 0 --to 4,2,1 --watch")]
     Move {
         /// Its topic
         topic: String,
@@ -39,6 +40,7 @@ enum Verb {
         watch: bool,
     },
     /// Bytes on disk, log start and what holds the bytes, of every replica
+    #[command(after_help = "Examples:\n  flotilla partition describe orders 0")]
     Describe {
         /// Its topic
         topic: String,
@@ -82,7 +84,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     match options.verb {
         Verb::Describe { topic, partition } => describe(address, &topic, partition, format).await,
         Verb::Move { topic, partition, to, watch } => {
-            let path = format!("/v1/topics/{topic}/partitions/{partition}/replicas");
+            let path = format!("/v1/topics/{}/partitions/{partition}/replicas", segment(&topic));
             let begun: Begun = post(address, &path, &json!({ "nodes": to })).await?.json()?;
             operation::begun(address, &begun, watch, format).await
         }
@@ -99,7 +101,8 @@ async fn describe(address: &str, topic: &str, partition: Option<u32>, format: Fo
         }));
     }
     if replicas.is_empty() {
-        bail!("no living node has a replica of it");
+        let name = partition.map_or_else(|| topic.to_owned(), |partition| format!("{topic}-{partition}"));
+        bail!("no living node has a replica of \"{name}\" (see `flotilla topic ls`)");
     }
     replicas.sort_by_key(|replica| (replica.partition, replica.node));
     print(format, &replicas, |replicas| {
@@ -132,7 +135,7 @@ async fn describe(address: &str, topic: &str, partition: Option<u32>, format: Fo
             "CHECKPOINT",
             "PINNED BY",
         ];
-        table(head, &replicas.iter().map(row).collect::<Vec<_>>())
+        terminal::table(head, &replicas.iter().map(row).collect::<Vec<_>>(), &["CHECKPOINT", "PURGED", "CLEAN", "ROLE"])
     })?;
     Ok(ExitCode::SUCCESS)
 }

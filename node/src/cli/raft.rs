@@ -23,10 +23,13 @@ pub struct Options {
 #[derive(Debug, Subcommand)]
 enum Verb {
     /// All groups with a replica on the node
+    #[command(after_help = "Examples:\n  flotilla raft ls --admin node2:9640")]
     Ls,
     /// How far the members of the controller's group are
+    #[command(after_help = "Examples:\n  flotilla raft quorum")]
     Quorum,
     /// Hand the controller over to another of its voters
+    #[command(after_help = "Examples:\n  flotilla raft transfer --to 2")]
     Transfer {
         /// Its node
         #[arg(long)]

@@ -24,12 +24,16 @@ pub struct Options {
 #[derive(Debug, Subcommand)]
 enum Verb {
     /// Show what would move, what would not and why, and what nodes carry before and after
+    #[command(after_help = "Examples:\n  flotilla rebalance plan")]
     Plan {
         /// Only who leads: no byte is copied
         #[arg(long)]
         leaders: bool,
     },
     /// Plan anew and begin
+    #[command(after_help = "Examples:
+  flotilla rebalance apply --watch
+  flotilla rebalance apply --leaders")]
     Apply {
         /// Only who leads: no byte is copied
         #[arg(long)]
@@ -42,6 +46,7 @@ enum Verb {
         watch: bool,
     },
     /// The rebalances that go on
+    #[command(after_help = "Examples:\n  flotilla rebalance status")]
     Status,
 }
 

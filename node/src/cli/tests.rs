@@ -1,12 +1,12 @@
-//! The command line as people type it: every form of the issue parses, mistakes are refused.
+//! The command line as people type it: every example and synonym parses, mistakes are refused.
 
-use clap::{CommandFactory, Parser};
+use clap::Parser;
 
-use super::Cli;
+use super::{Cli, definition, parse};
 
 #[test]
 fn the_definition_is_consistent() {
-    Cli::command().debug_assert();
+    definition().debug_assert();
 }
 
 #[test]
@@ -100,4 +100,49 @@ fn mistakes_are_refused() {
         let arguments = std::iter::once("flotilla").chain(line.split(' '));
         assert!(Cli::try_parse_from(arguments).is_err(), "{line}");
     }
+}
+
+/// Parses the `flotilla` command in a line of shell, and gives what was understood.
+fn understood(line: &str) -> Result<String, clap::Error> {
+    let word = regex::Regex::new(r#"('[^']*'|"[^"]*"|\S)+"#).unwrap();
+    let words = word.find_iter(line).map(|word| word.as_str()).skip_while(|word| *word != "flotilla");
+    let words = words.take_while(|word| !["|", ">", "<", "#"].contains(word));
+    parse(words.map(|word| word.replace(['\'', '"'], "").into()).collect()).map(|cli| format!("{cli:?}"))
+}
+
+#[test]
+fn every_command_has_examples_that_parse_and_fit_80_columns() {
+    let mut commands = vec![definition()];
+    while let Some(command) = commands.pop() {
+        let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+        let examples: Vec<&str> =
+            help.lines().filter(|line| line.starts_with("  ") && line.contains("flotilla ")).collect();
+        assert!(!examples.is_empty(), "{command} ({:?}) has no example", command.get_about());
+        for example in examples {
+            assert!(example.len() <= 80, "too long: {example}");
+            understood(example).unwrap_or_else(|error| panic!("{example}: {error}"));
+        }
+        commands.extend(command.get_subcommands().filter(|verb| !verb.is_hide_set()).cloned());
+    }
+}
+
+#[test]
+fn synonyms_and_options_before_the_noun_mean_the_same() {
+    let meaning = |line| understood(&format!("flotilla {line}")).unwrap_or_else(|error| panic!("{line}: {error}"));
+    for (typed, meant) in [
+        ("node delete 4", "node rm 4"),
+        ("vhost rm a", "vhost delete a"),
+        ("group delete a", "group rm a"),
+        ("cluster features list", "cluster features ls"),
+        ("operation status 3", "operation describe 3"),
+        ("cluster status --watch", "cluster health --wait"),
+        ("node drain 2 --wait", "node drain 2 --watch"),
+        ("--admin a:1 -o json node ls", "node ls --admin a:1 -o json"),
+        ("--admin=a:1 -b b:2 node ls", "node ls --admin a:1"),
+        ("--bootstrap b:2 topic ls", "topic ls -b b:2"),
+    ] {
+        assert_eq!(meaning(typed), meaning(meant));
+    }
+    let refused = understood("flotilla -b prod:9092 vhost rm a").unwrap_err().to_string();
+    assert!(refused.contains("uses the admin port"), "the only address must not be dropped: {refused}");
 }

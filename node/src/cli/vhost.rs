@@ -23,13 +23,16 @@ pub struct Options {
 #[derive(Debug, Subcommand)]
 enum Verb {
     /// All virtual hosts
+    #[command(after_help = "Examples:\n  flotilla vhost ls")]
     Ls,
     /// Make a virtual host
+    #[command(after_help = "Examples:\n  flotilla vhost add shop")]
     Add {
         /// Its name
         name: String,
     },
     /// Delete a virtual host with its queues, their messages, and its exchanges; its connections end
+    #[command(after_help = "Examples:\n  flotilla vhost delete shop")]
     Delete {
         /// Its name
         name: String,

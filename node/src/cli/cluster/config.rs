@@ -14,11 +14,14 @@ use crate::cli::{get, post};
 #[derive(Debug, Subcommand)]
 pub enum Verb {
     /// Settings with their values; of one with what it does
+    #[command(aliases = ["ls", "list", "describe", "show"])]
+    #[command(after_help = "Examples:\n  flotilla cluster config get num.partitions")]
     Get {
         /// Only this one
         key: Option<String>,
     },
     /// Change settings, all of them or none
+    #[command(after_help = "Examples:\n  flotilla cluster config set log.retention.ms=86400000 --dry-run")]
     Set {
         /// Keys with their new values
         #[arg(value_name = "KEY=VALUE", required = true, value_parser = assignment)]
@@ -27,6 +30,8 @@ pub enum Verb {
         how: How,
     },
     /// Take settings back to their defaults
+    #[command(aliases = ["rm", "delete"])]
+    #[command(after_help = "Examples:\n  flotilla cluster config unset log.retention.ms")]
     Unset {
         /// Which
         #[arg(required = true)]
@@ -35,8 +40,10 @@ pub enum Verb {
         how: How,
     },
     /// Settings that are not the defaults, and those of single nodes
+    #[command(after_help = "Examples:\n  flotilla cluster config diff")]
     Diff,
     /// The last changes of settings, of topics too
+    #[command(after_help = "Examples:\n  flotilla cluster config history")]
     History,
 }
 
@@ -53,7 +60,8 @@ pub struct How {
 
 fn assignment(text: &str) -> Result<(String, String), String> {
     let (key, value) = text.split_once('=').ok_or("KEY=VALUE is expected")?;
-    Ok((key.to_owned(), value.to_owned()))
+    // `$(cat FILE)` hands on the byte order mark and the carriage returns of a file from Windows.
+    Ok((key.trim_start_matches('\u{feff}').trim().to_owned(), value.trim().to_owned()))
 }
 
 /// Runs it.

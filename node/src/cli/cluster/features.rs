@@ -13,8 +13,10 @@ use crate::cli::{get, post};
 #[derive(Debug, Subcommand)]
 pub enum Verb {
     /// All, with the levels that there are
+    #[command(after_help = "Examples:\n  flotilla cluster features ls")]
     Ls,
     /// Set levels, higher or lower; 0 is off
+    #[command(after_help = "Examples:\n  flotilla cluster features set group.version=0")]
     Set {
         /// Features with their new levels
         #[arg(value_name = "NAME=LEVEL", required = true, value_parser = assignment)]
@@ -23,6 +25,7 @@ pub enum Verb {
         how: How,
     },
     /// Raise all to the highest level that the nodes can work at
+    #[command(after_help = "Examples:\n  flotilla cluster features finalize --dry-run")]
     Finalize {
         #[command(flatten)]
         how: How,

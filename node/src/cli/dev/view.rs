@@ -1,24 +1,23 @@
-//! The live view: a table of the nodes, keys to kill and restart them, and what happened. Plain ANSI, redrawn in place.
-//! Owns the terminal's raw mode, given back when dropped.
+//! The live view: a table of the nodes, keys to kill and restart them, and what happened.
 
 use std::collections::VecDeque;
-use std::io::Write;
 use std::path::Path;
 use std::time::Duration;
 
-use crossterm::terminal;
 use tokio::io::AsyncReadExt;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
 
 use super::checker::Checker;
 use super::fleet::{Event, Fleet, Order, State};
+use super::window::Window;
 use super::{Home, Options};
 use crate::cli::cluster::Cluster;
-use crate::cli::get;
-use crate::cli::output::{bytes, table};
+use crate::cli::output::bytes;
+use crate::cli::{get, terminal};
 
 const REDRAW: Duration = Duration::from_millis(250);
+const KEYS: &str = "keys: [l]oad on/off  [k]ill the busiest node  [r]estart what is down\n      [1-5] kill or restart that node  [q]uit\n";
 const HISTORY: usize = 8;
 /// How long the load runs before the first kill.
 const LOAD_LEAD: Duration = Duration::from_secs(2);
@@ -27,7 +26,7 @@ const LOAD_LEAD: Duration = Duration::from_secs(2);
 pub async fn run(fleet: &mut Fleet, options: &Options, home: &Home) -> anyhow::Result<()> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
-    eprintln!("  starting {} nodes ...", options.nodes);
+    eprintln!("starting {} nodes ...", options.nodes);
     tokio::select! {
         ready = fleet.ready() => drop(ready?),
         _ = terminate.recv() => return Ok(()),
@@ -75,7 +74,7 @@ struct Screen {
     checker: Option<Checker>,
     cluster: Option<Cluster>,
     history: VecDeque<String>,
-    shown_lines: usize,
+    window: Window,
     quitting: bool,
     victim: Option<(Instant, u32)>,
     started: Instant,
@@ -83,12 +82,13 @@ struct Screen {
 
 impl Screen {
     fn new(fleet: &Fleet, home: &Home) -> anyhow::Result<Self> {
-        terminal::enable_raw_mode()?;
+        let here = std::env::current_dir().unwrap_or_default();
+        let folder =
+            home.path().strip_prefix(here).map_or_else(|_| home.path().to_owned(), |below| Path::new(".").join(below));
         let kept =
-            if home.is_kept() { format!("data kept in {}", home.path().display()) } else { "data not kept".to_owned() };
+            if home.is_kept() { format!("data kept in {}", folder.display()) } else { "data not kept".to_owned() };
         let seconds = fleet.started().elapsed().as_secs_f64();
-        let headline =
-            format!("  flotilla {} dev cluster  ready in {seconds:.1} s  ·  {kept}", env!("CARGO_PKG_VERSION"));
+        let headline = format!("flotilla {} dev cluster, ready in {seconds:.1} s, {kept}", env!("CARGO_PKG_VERSION"));
         Ok(Self {
             headline,
             home: home.path().to_owned(),
@@ -96,7 +96,7 @@ impl Screen {
             checker: None,
             cluster: None,
             history: VecDeque::new(),
-            shown_lines: 0,
+            window: Window::open()?,
             quitting: false,
             victim: None,
             started: fleet.started(),
@@ -209,25 +209,25 @@ impl Screen {
     }
 
     fn draw(&mut self, fleet: &Fleet) -> std::io::Result<()> {
-        let text = self.text(fleet);
-        let mut out = std::io::stdout().lock();
-        if self.shown_lines > 0 {
-            write!(out, "\x1b[{}A\r\x1b[J", self.shown_lines)?;
+        let mut events: String = self.history.iter().map(|line| format!("{line}\n")).collect();
+        if self.quitting {
+            events.push_str("stopping ...\n");
         }
-        self.shown_lines = text.lines().count();
-        write!(out, "{}", text.replace('\n', "\r\n"))?;
-        out.flush()
+        self.window.draw(&self.text(fleet), &events)
     }
 
     fn text(&self, fleet: &Fleet) -> String {
         let states = fleet.states();
+        let running: Vec<u32> = states.iter().filter(|(_, state)| *state != State::Down).map(|(id, _)| *id).collect();
+        let has_majority = running.len() * 2 > states.len();
         let rows: Vec<_> = fleet
             .members()
             .iter()
             .zip(states)
             .map(|(member, (id, state))| {
                 let node = self.cluster.iter().flat_map(|cluster| &cluster.nodes).find(|node| node.id == id);
-                let up = state == State::Up;
+                // A node without a majority still believes that it leads.
+                let up = state == State::Up && has_majority;
                 let role = if up { node.map_or("member", |node| node.role()) } else { "" };
                 [
                     id.to_string(),
@@ -242,31 +242,29 @@ impl Screen {
                 ]
             })
             .collect();
-        let nodes = table(["NODE", "STATE", "ROLE", "KAFKA", "AMQP", "ADMIN", "LEADS", "DISK", "PID"], &rows);
-        let first = self.bootstrap.split(',').next().unwrap_or_default();
-        let mut text = format!("{}\n\n{}", self.headline, indent(&nodes));
-        text.push_str(&format!("\n  try:  flotilla topic produce hello -b {first}  ·  kcat -b {first} -L\n"));
-        text.push_str("  keys: [k]ill the leader of most  [1-9] kill or restart that node  [r]estart what is down  [l]oad on/off  [q]uit\n");
+        let head = ["NODE", "STATE", "ROLE", "KAFKA", "AMQP", "ADMIN", "LEADS", "DISK", "PID"];
+        let nodes = terminal::table(head, &rows, &["PID", "DISK", "ADMIN", "AMQP", "ROLE"]);
+        let mut text = format!("{}\n\n{nodes}\n", self.headline);
+        match fleet.members().iter().find(|member| running.contains(&member.id)) {
+            Some(member) if has_majority => {
+                text += &format!("try:  echo hi | flotilla topic produce hello -b {}\n", member.kafka);
+                text += &format!("      kcat -b {} -L  ·  {}\n", member.kafka, member.admin);
+            }
+            _ if self.quitting => {}
+            _ => {
+                text += &format!(
+                    "NO MAJORITY: {} of {} nodes run, so writes wait. Press r to restart the rest.\n\n",
+                    running.len(),
+                    rows.len()
+                )
+            }
+        }
+        text += KEYS;
         if let Some(checker) = &self.checker {
-            text.push_str(&format!("\n  {}\n", checker.report()));
+            text += &format!("\n{}\n", checker.report());
         }
-        text.push('\n');
-        self.history.iter().for_each(|line| text.push_str(&format!("  {line}\n")));
-        if self.quitting {
-            text.push_str("  stopping ...\n");
-        }
-        text
+        text + "\n"
     }
-}
-
-impl Drop for Screen {
-    fn drop(&mut self) {
-        drop(terminal::disable_raw_mode());
-    }
-}
-
-fn indent(text: &str) -> String {
-    text.lines().map(|line| format!("  {line}\n")).collect()
 }
 
 /// Bytes of the files right in a folder and one level below.

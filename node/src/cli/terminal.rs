@@ -1,0 +1,56 @@
+//! Text that fits the window. Output to a pipe or a file is never changed, so scripts see every column.
+
+use std::io::IsTerminal;
+
+use super::output;
+
+/// Columns of the window that standard output goes to; no limit without one.
+pub fn width() -> usize {
+    match std::io::stdout().is_terminal().then(crossterm::terminal::size) {
+        Some(Ok((columns @ 1.., _))) => columns.into(),
+        _ => usize::MAX,
+    }
+}
+
+/// Whether no line is longer than `width`.
+pub fn fits(text: &str, width: usize) -> bool {
+    text.lines().all(|line| line.chars().count() <= width)
+}
+
+/// A table that loses its `optional` columns, in that order, until it fits the window.
+pub fn table<const N: usize>(head: [&str; N], rows: &[[String; N]], optional: &[&str]) -> String {
+    let width = width();
+    let without = |count: usize| output::table_without(head, rows, &optional[..count]);
+    (0..optional.len()).map(without).find(|text| fits(text, width)).unwrap_or_else(|| without(optional.len()))
+}
+
+/// Breaks long lines between words. The rest of a line stands below its last column; a word that is too long stays whole.
+pub fn wrap(text: &str, width: usize) -> String {
+    let mut wrapped = String::new();
+    for line in text.lines() {
+        let last_column = line.rfind("  ").map_or(0, |at| line[..at].chars().count() + 2);
+        let indent = last_column.min(width / 2);
+        let mut used = 0;
+        for word in line.split_inclusive(' ') {
+            if used > indent && word != " " && used + word.trim_end().chars().count() > width {
+                wrapped.truncate(wrapped.trim_end_matches(' ').len());
+                wrapped += &format!("\n{:indent$}", "");
+                used = indent;
+            }
+            wrapped += word;
+            used += word.chars().count();
+        }
+        wrapped.push('\n');
+    }
+    wrapped
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_rest_of_a_line_stands_below_its_last_column() {
+        assert_eq!(wrap("  -a  one two three four\n\nend", 13), "  -a  one two\n      three\n      four\n\nend\n");
+    }
+}

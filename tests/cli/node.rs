@@ -1,0 +1,104 @@
+//! What an operator is told, by commands and logs, while nodes are missing, down or started wrongly.
+
+use std::process::Command;
+use std::time::Duration;
+
+use harness::{Servers, binary};
+
+use crate::context::{said, with};
+use crate::dev::within;
+use crate::{flotilla, ok};
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+fn logged(servers: &mut Servers, id: u32, words: &str) {
+    within(PATIENCE, words, || servers.node(id).said(0).contains(words));
+}
+
+#[test]
+fn a_node_that_finds_no_cluster_says_why() {
+    let mut servers = Servers::new(3, &[]);
+    servers.start(1);
+    logged(&mut servers, 1, "1 of 3 founders are here: [1]; no peer port answers at the seed");
+    let admin = servers.node(1).admin().to_string();
+    assert!(servers.node(1).said(0).lines().any(|line| line.contains("flotilla starts") && line.contains(&admin)));
+    let health = said(&flotilla(&["cluster", "health", "--admin", &admin], ""));
+    assert!(health.contains("node 1 is not ready: 1 of 3 founders are here"), "{health}");
+
+    servers.node(2).environment.insert("FLOTILLA__CLUSTER__SECRET", "sixteen bytes or more".to_owned());
+    servers.start(2);
+    logged(&mut servers, 2, ": the two nodes have different secrets");
+    logged(&mut servers, 1, "node 2 hung up in the handshake; if that repeats, the two nodes have different secrets");
+}
+
+#[test]
+fn a_context_outlives_the_node_that_it_names() {
+    let mut servers = Servers::new(3, &[]);
+    servers.start_all();
+    servers.ready_within(PATIENCE);
+    let file = servers.home.path().join("contexts.toml");
+    let run = |line: &str| said(&with(&file, "prod", &line.split(' ').collect::<Vec<_>>()));
+    let shows = |line: &str, words: &str| within(PATIENCE, words, || run(line).contains(words));
+    let [first, second] = [1, 2].map(|id| servers.node(id).admin());
+    run(&format!("context add prod --bootstrap {} --admin {first}", servers.bootstrap()));
+    shows("node drain 3", "has begun");
+    shows("cluster health", "node 3 is drained");
+    shows("node describe 2", "open files");
+
+    servers.node(1).kill();
+    shows("cluster health", "ready       2,3");
+    shows(&format!("--admin {first},{second} node undrain 3"), "node 3 serves");
+    shows(&format!("cluster health --admin {first}"), "controller  unknown");
+    shows(&format!("node ls --admin {first},{second}#other"), "belongs to another cluster");
+    logged(&mut servers, 2, "a node is down or cut off node=1");
+    servers.node(3).kill();
+    logged(&mut servers, 2, "this node reaches no majority");
+}
+
+#[test]
+fn wrong_addresses_and_a_folder_in_use_are_named() {
+    let mut servers = Servers::new(1, &["seeds="]);
+    servers.start_all();
+    servers.ready_within(PATIENCE);
+    let node = servers.node(1);
+    for (address, words) in [
+        (node.kafka().to_string(), "The admin port is 9640"),
+        (node.amqp().to_string(), "The admin port is 9640"),
+        (format!("https://{}", node.admin()), "has no TLS: use http://127"),
+    ] {
+        let text = said(&flotilla(&["node", "ls", "--admin", &address], ""));
+        assert!(text.contains(words), "{text}");
+    }
+    let listeners = ["kafka", "admin", "peer", "amqp"].map(|name| format!("--{name}=127.0.0.1:0"));
+    let text =
+        said(&harness::feed(Command::new(binary()).args(["server", "--data"]).arg(&node.data).args(listeners), ""));
+    assert!(text.contains("in use by another process") && !text.contains("still open"), "{text}");
+}
+
+#[test]
+fn bash_completes_names_and_values() {
+    const TAB: &str = r#"source <("$0" completion bash); COMP_LINE="flotilla $1"; COMP_POINT=${#COMP_LINE}
+        COMP_WORDS=($COMP_LINE); COMP_CWORD=$((${#COMP_WORDS[@]} - 1))
+        _flotilla_names "$0" "${COMP_WORDS[-1]}" "${COMP_WORDS[-2]}"; echo "${COMPREPLY[*]}""#;
+    let cluster = harness::Cluster::start(harness::Options { nodes: 1, ..Default::default() });
+    let admin = &cluster.nodes[0].admin;
+    ok(&["queue", "declare", "my $jobs", "--admin", admin], "");
+    ok(&["topic", "create", "orders", "-b", &cluster.bootstrap()], "");
+    for (line, completed) in [
+        (format!("--admin {admin} queue rm m"), r"my\ \$jobs"),
+        (format!("topic consume -b {} -n 3 or", cluster.bootstrap()), "orders"),
+        ("topic produce orders -z zs".to_owned(), "zstd"),
+        ("exchange declare events --type fa".to_owned(), "fanout"),
+    ] {
+        within(PATIENCE, &line, || {
+            said(&harness::feed(Command::new("bash").args(["-c", TAB]).arg(binary()).arg(&line), "")).trim()
+                == completed
+        });
+    }
+}
+
+#[test]
+fn usage_lines_leave_out_what_the_environment_gave() {
+    let text = said(&harness::feed(Command::new(binary()).args(["node", "drain"]).env("FLOTILLA_ADMIN", "a:1"), ""));
+    assert!(text.contains("Usage: flotilla node drain [OPTIONS] <NODE>"), "{text}");
+}
