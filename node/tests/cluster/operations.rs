@@ -232,7 +232,7 @@ async fn a_decommissioned_node_is_removed_when_it_is_dead_and_only_an_empty_fold
     finished(&broker, id).await;
     assert_eq!(against(4).await, "it is alive, or was until a moment ago");
     nodes.pop().unwrap().kill().await;
-    eventually("its death is known", || !broker.is_alive(NodeId(4))).await;
+    eventually("all know of its death", || nodes.iter().all(|node| !node.broker().is_alive(NodeId(4)))).await;
     let removed = async |dry_run: bool| broker.remove_node(NodeId(4), dry_run).await;
     let until = tokio::time::Instant::now() + Duration::from_secs(20);
     while removed(true).await.is_err() {
