@@ -69,6 +69,8 @@ fn wrong_addresses_and_a_folder_in_use_are_named() {
         let text = said(&flotilla(&["node", "ls", "--admin", &address], ""));
         assert!(text.contains(words), "{text}");
     }
+    let text = said(&flotilla(&["topic", "ls", "-b", &node.admin().to_string()], ""));
+    assert!(text.contains("The Kafka port is 9092"), "{text}");
     let listeners = ["kafka", "admin", "peer", "amqp"].map(|name| format!("--{name}=127.0.0.1:0"));
     let text =
         said(&harness::feed(Command::new(binary()).args(["server", "--data"]).arg(&node.data).args(listeners), ""));

@@ -105,14 +105,14 @@ impl Client {
     /// A connection to any broker that answers: known brokers first, then the bootstrap addresses.
     pub async fn any(&self) -> Result<Arc<Connection>, Error> {
         let known: Vec<String> = self.view().brokers.values().cloned().collect();
-        let mut last = Error::NoBootstrap;
+        let mut first = None;
         for address in known.iter().chain(&self.0.seeds) {
             match self.link(address).await {
                 Ok(link) => return Ok(link),
-                Err(error) => last = error,
+                Err(error) => first = first.or(Some(error)),
             }
         }
-        Err(last)
+        Err(first.unwrap_or(Error::NoBootstrap))
     }
 
     /// A connection to the broker with that id.

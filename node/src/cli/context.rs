@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::output::{Format, print, table};
 use super::{Output, check, http};
+use crate::config::load::pasted_hint;
 
 /// What there is without any context: the nodes of `make dev`.
 const DEV: (&str, &str) =
@@ -156,6 +157,9 @@ pub async fn run(options: &Options) -> anyhow::Result<ExitCode> {
     match &options.verb {
         Verb::Ls => {
             ls(options.output.output, &contexts)?;
+            if let Some(name) = contexts.in_use.as_ref().filter(|name| contexts.named(name).is_err()) {
+                eprintln!("warning: in_use is \"{name}\", which is none of these");
+            }
             return Ok(ExitCode::SUCCESS);
         }
         Verb::Add { name, bootstrap, admin } => {
@@ -203,7 +207,8 @@ fn path() -> Option<PathBuf> {
 fn load<T: Default + DeserializeOwned>(path: &Option<PathBuf>) -> anyhow::Result<T> {
     let Some(path) = path.as_deref().filter(|path| path.exists()) else { return Ok(T::default()) };
     let (name, text) = check::read(path)?;
-    toml::from_str(&text).context(name)
+    toml::from_str(&text)
+        .map_err(|error| anyhow::anyhow!("{name}: {}{}", error.to_string().trim_end(), pasted_hint(&text, &error)))
 }
 
 /// Written beside and renamed, so that there is always a whole file.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::leader::transfer;
 use super::output::{Format, list, print, table};
-use super::{Admin, Output, get};
+use super::{Admin, Output, get, terminal};
 
 /// Which node to ask, and what.
 #[derive(Debug, Args)]
@@ -133,7 +133,7 @@ async fn ls(address: &str, format: Format) -> anyhow::Result<ExitCode> {
         };
         let head =
             ["GROUP", "NAME", "ROLE", "ASLEEP", "LEADER", "TERM", "LAST", "COMMITTED", "APPLIED", "VOTERS", "LEARNERS"];
-        table(head, &groups.iter().map(row).collect::<Vec<_>>())
+        terminal::table(head, &groups.iter().map(row).collect::<Vec<_>>(), &["ASLEEP", "COMMITTED", "TERM", "LEARNERS"])
     })?;
     Ok(ExitCode::SUCCESS)
 }

@@ -175,7 +175,7 @@ impl Loader {
         let at = |offset: usize| Source::File { path: path.to_owned(), line: line_of(text, offset) };
         for error in errors {
             let offset = error.span().map_or(0, |span| span.start);
-            self.problem(at(offset), error.message().to_owned());
+            self.problem(at(offset), error.message().to_owned() + &pasted_hint(text, &error));
         }
         self.table("", table.get_ref(), &at);
     }
@@ -199,6 +199,19 @@ impl Loader {
             }
         }
     }
+}
+
+/// Names the likely cause of a syntax error in text that was pasted from a web page or a word processor; else empty.
+pub fn pasted_hint(text: &str, error: &toml::de::Error) -> String {
+    let line = error.span().and_then(|span| text.lines().nth(line_of(text, span.start) - 1)).unwrap_or_default();
+    let odd = line.chars().find_map(|character| match character {
+        '\u{a0}' | '\u{202f}' => Some("a no-break space"),
+        '\u{200b}' | '\u{feff}' => Some("an invisible character"),
+        '\u{2018}'..='\u{201e}' => Some("typographic quotes"),
+        '`' => Some("backticks"),
+        _ => None,
+    });
+    odd.map(|what| format!(" (the line has {what})")).unwrap_or_default()
 }
 
 fn unknown(name: &str) -> String {

@@ -19,6 +19,7 @@ use wire::kafka::{ApiKey, frame};
 use super::Error;
 
 const CLIENT_ID: &str = "flotilla";
+const NOT_KAFKA: &str = "no Kafka answer came. The Kafka port is 9092 by default";
 const ANSWER_DEADLINE: Duration = Duration::from_secs(30);
 const INFLIGHT_MAX: usize = 256;
 const FRAME_BYTES_MAX: usize = 256 << 20;
@@ -72,7 +73,10 @@ impl Connection {
             versions: Versions::new(),
             reader,
         };
-        let offered = connection.send(0, &ApiVersionsRequest::default()).await?;
+        let offered = connection.send(0, &ApiVersionsRequest::default()).await.map_err(|error| match error {
+            Error::Disconnected { .. } => failed(std::io::Error::other(NOT_KAFKA)),
+            other => other,
+        })?;
         Error::check(offered.error_code)?;
         connection.versions =
             offered.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version))).collect();

@@ -106,3 +106,11 @@ fn the_printed_form_loads_to_the_same_values() {
     assert!(first.print().contains("# node.toml:2\n"));
     assert!(first.print().contains("# default\n"));
 }
+
+#[test]
+fn characters_that_come_with_pasting_are_named() {
+    for (text, words) in [("rack =\u{a0}\"a\"", "no-break space"), ("rack = \u{201c}a\u{201d}", "typographic quotes")] {
+        let problems = load(&with_file(text)).expect_err("no TOML").to_string();
+        assert!(problems.contains(words), "{problems}");
+    }
+}
