@@ -21,6 +21,7 @@ pub mod planted;
 pub mod producer;
 pub mod record;
 pub mod retention;
+pub mod shared;
 pub mod size;
 pub mod tally;
 

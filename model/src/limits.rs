@@ -8,6 +8,10 @@ pub const TOPICS_MAX: usize = 20_000;
 /// Deleted topics that the controller remembers, so that a creation repeated after a lost answer does not make one again: more than
 /// are deleted within the ten seconds that a command is repeated for.
 pub const DELETED_TOPICS_KEPT: usize = 256;
+/// Changes of partitions that an image remembers. A reader that is further behind walks all partitions once.
+pub const JOURNAL_ENTRIES_KEPT: usize = 4_096;
+/// Debug builds check every topic, queue and binding after each command while there are at most so many.
+pub const CHECKED_IN_FULL_MAX: usize = 64;
 /// Exchanges of one virtual host, and bindings of all of them: about 300 bytes each on every node. A binding more or less copies the
 /// pointers of its exchange.
 pub const EXCHANGES_MAX: usize = 10_000;

@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::check;
 use crate::controller::features::Levels;
+use crate::controller::indexes::Indexes;
+use crate::controller::journal::{Changed, Journal};
 use crate::controller::level3::Level3;
 use crate::controller::topology::{Topology, VhostSnapshot};
 use crate::controller::{
@@ -16,6 +18,7 @@ use crate::controller::{
 use crate::ids::{GroupId, NodeId, PartitionIndex, ReplicaId, StoreId, TopicId};
 use crate::limits;
 use crate::planted::{self, Bug};
+use crate::shared::SharedMap;
 use crate::size::stored;
 
 /// Config values by key.
@@ -74,14 +77,6 @@ pub struct Topic {
     pub partitions: Vec<Partition>,
 }
 
-/// Groups of one topic that were given out together: `count` groups from the key, for partitions from `first`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct GroupBlock {
-    topic: TopicId,
-    first: i32,
-    count: u32,
-}
-
 /// All metadata of one version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Image {
@@ -93,8 +88,8 @@ pub struct Image {
     pub version: u64,
     /// Registered nodes.
     pub nodes: BTreeMap<NodeId, Arc<Node>>,
-    /// Topics by name. Shared with other versions, as the indexes are: a change of anything else copies none of them.
-    pub topics: Arc<BTreeMap<Arc<str>, Arc<Topic>>>,
+    /// Topics by name.
+    pub topics: SharedMap<Arc<str>, Arc<Topic>>,
     /// What was set for the cluster and its nodes.
     pub settings: Arc<Settings>,
     /// The next partition gets this group.
@@ -109,10 +104,10 @@ pub struct Image {
     pub retired: Arc<Retirements>,
     /// Exchanges, queues and bindings.
     pub topology: Arc<Topology>,
-    by_id: Arc<BTreeMap<TopicId, Arc<Topic>>>,
-    by_group: Arc<BTreeMap<GroupId, GroupBlock>>,
+    pub(super) indexes: Indexes,
+    journal: Journal,
     /// The topics that were deleted last, oldest first.
-    deleted: VecDeque<Arc<CreatedTopic>>,
+    deleted: Arc<VecDeque<Arc<CreatedTopic>>>,
 }
 
 /// An image without its indexes, as stored in a Raft snapshot.
@@ -156,7 +151,7 @@ impl Default for Image {
             founders: 0,
             version: 0,
             nodes: BTreeMap::new(),
-            topics: Arc::default(),
+            topics: SharedMap::default(),
             settings: Arc::default(),
             next_group: GroupId::FIRST_PARTITION,
             next_producer_id: 0,
@@ -164,9 +159,9 @@ impl Default for Image {
             operations: BTreeMap::new(),
             retired: Arc::default(),
             topology: Arc::default(),
-            by_id: Arc::default(),
-            by_group: Arc::default(),
-            deleted: VecDeque::new(),
+            indexes: Indexes::default(),
+            journal: Journal::default(),
+            deleted: Arc::default(),
         }
     }
 }
@@ -198,7 +193,7 @@ impl Image {
 
     /// The topic of this id.
     pub fn topic_by_id(&self, id: TopicId) -> Option<&Arc<Topic>> {
-        self.by_id.get(&id)
+        self.indexes.by_id.get(&id)
     }
 
     /// What came of an earlier attempt to create the topic of this id, also if it has been deleted since.
@@ -219,9 +214,9 @@ impl Image {
 
     /// Topic and partition of a Raft group.
     pub fn partition_of_group(&self, group: GroupId) -> Option<(&Arc<Topic>, PartitionIndex)> {
-        let (first_group, block) = self.by_group.range(..=group).next_back()?;
+        let (first_group, block) = self.indexes.by_group.range(..=group).next_back()?;
         let place = group.0 - first_group.0;
-        let topic = self.by_id.get(&block.topic).filter(|_| place < block.count)?;
+        let topic = self.indexes.by_id.get(&block.topic).filter(|_| place < block.count)?;
         Some((topic, PartitionIndex(block.first + place as i32)))
     }
 
@@ -242,8 +237,12 @@ impl Image {
         node: NodeId,
         first: GroupId,
     ) -> impl Iterator<Item = (&Arc<Topic>, PartitionIndex, &Partition)> {
-        let block = self.by_group.range(..=first).next_back().map_or(first, |(block, _)| *block);
-        let blocks = self.by_group.range(block..).filter_map(|(_, block)| Some((block, self.by_id.get(&block.topic)?)));
+        let block = self.indexes.by_group.range(..=first).next_back().map_or(first, |(block, _)| *block);
+        let blocks = self
+            .indexes
+            .by_group
+            .range(block..)
+            .filter_map(|(_, block)| Some((block, self.indexes.by_id.get(&block.topic)?)));
         blocks.flat_map(move |(block, topic)| {
             let start = block.first as usize;
             let placed = topic.partitions.iter().enumerate().skip(start).take(block.count as usize);
@@ -253,50 +252,51 @@ impl Image {
         })
     }
 
-    /// Adds a topic or replaces the one of the same id, keeping the indexes.
-    pub(super) fn put_topic(&mut self, topic: Topic) {
-        let known = self.by_id.get(&topic.id).map_or(0, |old| old.partitions.len());
-        self.index_groups(&topic, known);
-        let topic = Arc::new(topic);
-        Arc::make_mut(&mut self.topics).insert(Arc::from(topic.name.as_str()), topic.clone());
-        Arc::make_mut(&mut self.by_id).insert(topic.id, topic);
-        check!(self.topics.len() == self.by_id.len(), TopicIndexesAgree, "names and ids differ");
+    /// The partitions that came, went, were placed anew, or gained or lost a queue after `version`. `None` if any of them may have
+    /// changed: the version is too old, a snapshot was installed, or a policy changed.
+    pub fn changed_since(&self, version: u64) -> Option<Changed> {
+        self.journal.since(version)
     }
 
-    /// Indexes the groups of the partitions from `known` on; neighbours share a block.
-    fn index_groups(&mut self, topic: &Topic, known: usize) {
-        if topic.partitions.len() <= known {
-            return;
+    /// Records that the version being drafted changes the partition of `group`, which must be in the indexes.
+    pub(super) fn record_change(&mut self, group: GroupId) {
+        if let Some((topic, _)) = self.partition_of_group(group) {
+            let name = Arc::from(topic.name.as_str());
+            self.journal.record(self.version + 1, group, name);
         }
-        let by_group = Arc::make_mut(&mut self.by_group);
-        for (index, partition) in topic.partitions.iter().enumerate().skip(known) {
-            let group = partition.group;
-            if let Some((first, block)) = by_group.range_mut(..=group).next_back() {
-                let last = first.0 + (block.count - 1);
-                check!(last < group.0, GroupNeverReused, "group {group} was given to {block:?}");
-                let neighbour = last + 1 == group.0 && block.first + block.count as i32 == index as i32;
-                if block.topic == topic.id && neighbour {
-                    block.count += 1;
-                    continue;
-                }
-            }
-            by_group.insert(group, GroupBlock { topic: topic.id, first: index as i32, count: 1 });
+    }
+
+    /// Records that the version being drafted may change any partition.
+    pub(super) fn record_change_of_all(&mut self) {
+        self.journal = Journal::after(self.version + 1);
+    }
+
+    /// Adds a topic or replaces the one of the same id, keeping the indexes.
+    pub(super) fn put_topic(&mut self, topic: Topic) {
+        let topic = Arc::new(topic);
+        for group in self.indexes.put(&topic) {
+            self.record_change(group);
         }
+        self.topics.insert(Arc::from(topic.name.as_str()), topic);
+        check!(self.topics.len() == self.indexes.by_id.len(), TopicIndexesAgree, "names and ids differ");
     }
 
     /// Forgets a topic, and the queue that lives in it; its groups are never given out again.
     pub(super) fn remove_topic(&mut self, topic: &Topic) {
         self.forget_queue_of(topic.id);
-        Arc::make_mut(&mut self.topics).remove(topic.name.as_str());
-        Arc::make_mut(&mut self.by_id).remove(&topic.id);
-        Arc::make_mut(&mut self.by_group).retain(|_, block| block.topic != topic.id);
-        self.deleted.push_back(Arc::new(CreatedTopic::from(topic)));
-        if self.deleted.len() > limits::DELETED_TOPICS_KEPT {
-            self.deleted.pop_front();
+        for partition in &topic.partitions {
+            self.record_change(partition.group);
         }
-        check!(self.topics.len() == self.by_id.len(), TopicIndexesAgree, "names and ids differ");
+        self.topics.remove(topic.name.as_str());
+        self.indexes.remove(topic.id);
+        let deleted = Arc::make_mut(&mut self.deleted);
+        deleted.push_back(Arc::new(CreatedTopic::from(topic)));
+        if deleted.len() > limits::DELETED_TOPICS_KEPT {
+            deleted.pop_front();
+        }
+        check!(self.topics.len() == self.indexes.by_id.len(), TopicIndexesAgree, "names and ids differ");
         if planted::is(Bug::GroupReused) {
-            let last = self.by_group.last_key_value();
+            let last = self.indexes.by_group.last();
             self.next_group = last.map_or(GroupId::FIRST_PARTITION, |(first, block)| GroupId(first.0 + block.count));
         }
     }
@@ -311,12 +311,13 @@ impl Image {
 
     /// Asserts that the indexes agree; in production only their sizes, which costs nothing.
     pub(super) fn check_indexes(&self) {
-        let named =
-            |(name, topic): (&Arc<str>, &Arc<Topic>)| **name == *topic.name && self.by_id.contains_key(&topic.id);
-        let agree = self.topics.len() == self.by_id.len()
-            && self.by_group.len() >= self.topics.len()
-            && (cfg!(not(debug_assertions)) || self.topics.iter().all(named));
-        check!(agree, TopicIndexesAgree, "{} names, {} ids", self.topics.len(), self.by_id.len());
+        let named = |(name, topic): (&Arc<str>, &Arc<Topic>)| {
+            **name == *topic.name && self.indexes.by_id.contains_key(&topic.id)
+        };
+        let agree = self.topics.len() == self.indexes.by_id.len()
+            && self.indexes.by_group.len() >= self.topics.len()
+            && (!is_checked_in_full(self.topics.len()) || self.topics.iter().all(named));
+        check!(agree, TopicIndexesAgree, "{} names, {} ids", self.topics.len(), self.indexes.by_id.len());
     }
 
     pub(super) fn snapshot(&self) -> Snapshot {
@@ -325,7 +326,7 @@ impl Image {
             founders: self.founders,
             version: self.version,
             nodes: self.nodes.values().map(|node| (**node).clone()).collect(),
-            topics: self.by_id.values().map(|topic| (**topic).clone()).collect(),
+            topics: self.indexes.by_id.values().map(|topic| (**topic).clone()).collect(),
             settings: Settings { named: Arc::default(), ..(*self.settings).clone() },
             next_group: self.next_group,
             next_producer_id: self.next_producer_id,
@@ -350,7 +351,7 @@ impl Image {
             settings: Arc::new(snapshot.settings),
             next_group: snapshot.next_group,
             next_producer_id: snapshot.next_producer_id,
-            deleted: snapshot.deleted.into_iter().map(Arc::new).collect(),
+            deleted: Arc::new(snapshot.deleted.into_iter().map(Arc::new).collect()),
             duties: snapshot.duties,
             operations: snapshot.operations.into_iter().map(|one| (one.id, Arc::new(one))).collect(),
             retired: Arc::new(snapshot.retired),
@@ -361,6 +362,12 @@ impl Image {
             image.put_topic(topic);
         }
         image.restore_level3(snapshot.level3.unwrap_or_default());
+        image.journal = Journal::after(image.version);
         image
     }
+}
+
+/// Whether a check after a command may walk so many things.
+pub(super) fn is_checked_in_full(count: usize) -> bool {
+    cfg!(debug_assertions) && count <= limits::CHECKED_IN_FULL_MAX
 }

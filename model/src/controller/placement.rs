@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::check;
+use crate::controller::indexes::Held;
 use crate::controller::{
     AlterReplicas, Code, CreatePartitions, CreateTopics, Duty, Error, Image, Node, Registration, TopologyCommand,
 };
@@ -53,7 +54,7 @@ struct Load {
     rack: Option<String>,
 }
 
-/// How many replicas and preferred leaders each registered node has, counted once per command, and may have.
+/// How many replicas and preferred leaders each registered node has, and may have.
 #[derive(Clone, Debug)]
 pub(super) struct Loads {
     nodes: BTreeMap<NodeId, Load>,
@@ -71,8 +72,8 @@ impl Loads {
         let nodes = image.nodes.values().map(|node| (node.id, empty(node))).collect();
         let replicas_max = limits::REPLICAS_PER_NODE_MAX.min(terms.replicas_per_node_max as usize);
         let mut loads = Loads { nodes, replicas_max };
-        for partition in image.topics.values().flat_map(|topic| &topic.partitions) {
-            loads.add(&partition.nodes());
+        for (node, held) in image.indexes.by_node.iter() {
+            loads.add_to(*node, *held);
         }
         loads
     }
@@ -80,12 +81,16 @@ impl Loads {
     /// Counts a placement.
     pub(super) fn add(&mut self, replicas: &[NodeId]) {
         for (place, node) in replicas.iter().enumerate() {
-            let load = self.nodes.get_mut(node);
-            check!(load.is_some(), PlacementDistinct, "node {node} holds a replica and is not registered");
-            if let Some(load) = load {
-                load.replicas += 1;
-                load.leaders += usize::from(place == 0);
-            }
+            self.add_to(*node, Held { replicas: 1, leaders: usize::from(place == 0) });
+        }
+    }
+
+    fn add_to(&mut self, node: NodeId, held: Held) {
+        let load = self.nodes.get_mut(&node);
+        check!(load.is_some(), PlacementDistinct, "node {node} holds a replica and is not registered");
+        if let Some(load) = load {
+            load.replicas += held.replicas;
+            load.leaders += held.leaders;
         }
     }
 

@@ -402,6 +402,14 @@ fn operate() -> impl Strategy<Value = Operate> {
     ]
 }
 
+fn reassignment() -> impl Strategy<Value = Command> {
+    (name(), proptest::collection::vec((1u32..4).prop_map(NodeId), 1..3)).prop_map(|(topic, nodes)| {
+        let changes = vec![ReplicaChange { topic, index: PartitionIndex(0), to: Wanted::On(nodes), revision: None }];
+        let what = Placing::AlterReplicas(AlterReplicas { changes, may_change_count: true });
+        Command::Place { terms: Terms::default(), what }
+    })
+}
+
 fn command() -> impl Strategy<Value = Command> {
     let registration = (0u32..6, 0u64..8).prop_map(|(id, store)| match store {
         0..6 => register(id, id as u64, None),
@@ -427,6 +435,7 @@ fn command() -> impl Strategy<Value = Command> {
         2 => (proptest::collection::vec(change, 1..3), any::<bool>()).prop_map(|(changes, validate_only)| Command::AlterConfigs(AlterConfigs { changes, validate_only })),
         2 => (proptest::collection::vec(step, 1..3), any::<bool>()).prop_map(|(changes, validate_only)| Command::IncrementalAlterConfigs(IncrementalAlterConfigs { changes, validate_only })),
         1 => operate().prop_map(Command::Operate),
+        3 => reassignment(),
         1 => (0u32..6, -1i64..3000).prop_map(|(node, count)| Command::AllocateProducerIds(AllocateProducerIds { node: NodeId(node), count })),
         1 => "[a-c]{0,2}".prop_map(|cluster_id| Command::Found { cluster_id, founders: 2 }),
     ]
@@ -507,6 +516,9 @@ proptest! {
                 producer_ids += block.count;
             }
             sound(&machine.image(), &mut groups)?;
+            let (old, new) = (before.image(), machine.image());
+            let differing: Vec<_> = groups.keys().copied().filter(|group| old.placed(*group) != new.placed(*group)).collect();
+            prop_assert_eq!(new.changed_since(old.version).unwrap().into_keys().collect::<Vec<_>>(), differing);
             prop_assert_eq!(&ControllerMachine::restore(machine.snapshot()), &machine);
         }
     }

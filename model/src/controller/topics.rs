@@ -107,24 +107,13 @@ pub fn check_topic_name(name: &str) -> Result<(), Error> {
     }
 }
 
-/// Names that differ only in '.' and '_' collide in Kafka's metric names.
-fn collision_key(name: &str) -> Option<String> {
-    name.contains(['.', '_']).then(|| name.replace('.', "_"))
-}
-
-struct Creation {
-    loads: Loads,
-    collisions: BTreeMap<String, String>,
-}
-
 impl Image {
     pub(super) fn create_topics(&mut self, create: CreateTopics, terms: &Terms) -> Vec<Result<CreatedTopic, Error>> {
         let CreateTopics { topics, auto, .. } = create;
         let mut seen = BTreeSet::new();
         let twice: BTreeSet<String> =
             topics.iter().filter(|topic| !seen.insert(topic.name.as_str())).map(|topic| topic.name.clone()).collect();
-        let names = self.topics.keys().filter_map(|name| Some((collision_key(name)?, name.to_string())));
-        let mut creation = Creation { loads: Loads::of(self, terms), collisions: names.collect() };
+        let mut loads = Loads::of(self, terms);
         let mut results = Vec::with_capacity(topics.len());
         for (place, topic) in topics.into_iter().enumerate() {
             results.push(if twice.contains(&topic.name) && !auto {
@@ -133,30 +122,27 @@ impl Image {
                 let message = format!("more than {} topics at once", limits::AUTO_CREATED_PER_ENTRY_MAX);
                 Err(Error::new(Code::PolicyViolation, message))
             } else {
-                self.create_topic(topic, &mut creation)
+                self.create_topic(topic, &mut loads)
             });
         }
         results
     }
 
-    fn create_topic(&mut self, new: NewTopic, creation: &mut Creation) -> Result<CreatedTopic, Error> {
+    fn create_topic(&mut self, new: NewTopic, loads: &mut Loads) -> Result<CreatedTopic, Error> {
         // The command is repeated when its answer was lost, under the same id: it has one effect.
         let made = self.made(new.id).filter(|made| made.name == new.name && !planted::is(Bug::CreationForgotten));
         if let Some(made) = made {
             return Ok(made);
         }
-        self.check_new_topic(&new, creation)?;
+        self.check_new_topic(&new)?;
         let placed = match new.assignments.is_empty() {
-            true => self.place_topic(&new, creation)?,
-            false => check_assignments(&new, &creation.loads)?,
+            true => self.place_topic(&new, loads)?,
+            false => check_assignments(&new, loads)?,
         };
         let replication = placed.first().map_or(0, Vec::len) as i16;
         let partitions = self.number(placed, 0)?;
         if !new.assignments.is_empty() {
-            partitions.iter().for_each(|partition| creation.loads.add(&partition.nodes()));
-        }
-        if let Some(key) = collision_key(&new.name) {
-            creation.collisions.insert(key, new.name.clone());
+            partitions.iter().for_each(|partition| loads.add(&partition.nodes()));
         }
         let count = partitions.len() as i32;
         let created = CreatedTopic { name: new.name.clone(), id: new.id, partitions: count, replication };
@@ -164,13 +150,13 @@ impl Image {
         Ok(created)
     }
 
-    fn check_new_topic(&self, new: &NewTopic, creation: &Creation) -> Result<(), Error> {
+    fn check_new_topic(&self, new: &NewTopic) -> Result<(), Error> {
         check_topic_name(&new.name)?;
         if self.topic(&new.name).is_some() {
             return Err(Error::new(Code::TopicAlreadyExists, format!("Topic '{}' already exists.", new.name)));
         }
-        if let Some(other) = collision_key(&new.name).and_then(|key| creation.collisions.get(&key)) {
-            let message = format!("Topic '{}' collides with existing topic: {other}", new.name);
+        if let Some(other) = self.indexes.colliding(&new.name) {
+            let message = format!("Topic '{}' collides with existing topic: {}", new.name, other.name);
             return Err(Error::new(Code::InvalidTopic, message));
         }
         if new.id.is_zero() || self.topic_by_id(new.id).is_some() {
@@ -182,7 +168,7 @@ impl Image {
         self.check_configs(&ConfigResource::Topic(new.name.clone()), &Configs::new(), &new.configs)
     }
 
-    fn place_topic(&self, new: &NewTopic, creation: &mut Creation) -> Result<Vec<Vec<NodeId>>, Error> {
+    fn place_topic(&self, new: &NewTopic, loads: &mut Loads) -> Result<Vec<Vec<NodeId>>, Error> {
         let partitions = match new.partitions {
             -1 => self.default_partitions_of(&new.name),
             1.. => new.partitions,
@@ -200,9 +186,9 @@ impl Image {
                 return Err(Error::new(Code::InvalidReplicationFactor, message));
             }
         };
-        let mut loads = creation.loads.clone();
-        let placed = loads.place(partitions as usize, replication)?;
-        creation.loads = loads;
+        let mut draft = loads.clone();
+        let placed = draft.place(partitions as usize, replication)?;
+        *loads = draft;
         Ok(placed)
     }
 

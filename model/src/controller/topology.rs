@@ -15,16 +15,17 @@ mod route;
 mod tests;
 mod vhosts;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use crate::check;
+use crate::controller::image::is_checked_in_full;
 use crate::controller::placement::Terms;
 use crate::controller::{Image, Outcome};
 use crate::exchange::{Args, Binding, Destination, ExchangeKind, HashOn, Table};
 use crate::ids::{GroupId, NodeId, TopicId};
+use crate::shared::{SharedMap, SharedMultiMap};
 
 pub use arguments::{Arguments, Overflow, max_rate};
 pub use declared::Declared;
@@ -202,22 +203,24 @@ pub struct Exchange {
 /// One virtual host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Vhost {
-    /// Queues by name. Shared with other versions: a binding more or less copies none of them.
-    pub queues: Arc<BTreeMap<Arc<str>, Arc<Queue>>>,
+    /// Queues by name.
+    pub queues: SharedMap<Arc<str>, Arc<Queue>>,
     /// Exchanges by name, without the default one, which is every queue by its name.
-    pub exchanges: BTreeMap<Arc<str>, Arc<Exchange>>,
+    pub exchanges: SharedMap<Arc<str>, Arc<Exchange>>,
     /// Policies by name.
-    pub policies: BTreeMap<Arc<str>, Arc<Policy>>,
-    /// Of all exchanges together.
-    bindings: usize,
+    pub policies: SharedMap<Arc<str>, Arc<Policy>>,
+    /// The bindings of all exchanges, by their destination.
+    bindings: SharedMultiMap<Destination, Arc<Binding>>,
+    /// Names of exclusive queues, by the node of their connection and the start of its process.
+    exclusive: SharedMultiMap<(NodeId, u64), String>,
 }
 
 /// All of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topology {
     /// Virtual hosts by name.
-    pub vhosts: BTreeMap<Arc<str>, Arc<Vhost>>,
-    by_topic: Arc<BTreeMap<TopicId, Arc<Queue>>>,
+    pub vhosts: SharedMap<Arc<str>, Arc<Vhost>>,
+    by_topic: SharedMap<TopicId, Arc<Queue>>,
 }
 
 /// As stored in a Raft snapshot.
@@ -237,8 +240,8 @@ pub struct VhostSnapshot {
 
 impl Default for Topology {
     fn default() -> Self {
-        let vhosts = BTreeMap::from([(Arc::from(DEFAULT_VHOST), Arc::new(Vhost::founded()))]);
-        Topology { vhosts, by_topic: Arc::default() }
+        let vhosts = SharedMap::from_iter([(Arc::from(DEFAULT_VHOST), Arc::new(Vhost::founded()))]);
+        Topology { vhosts, by_topic: SharedMap::default() }
     }
 }
 
@@ -271,14 +274,12 @@ impl Vhost {
 
     /// All bindings, without the default exchange's.
     pub fn bindings(&self) -> impl Iterator<Item = Binding> {
-        self.exchanges.values().flat_map(|exchange| {
-            exchange.bindings.iter().map(|(key, destination, arguments)| Binding {
-                source: exchange.name.clone(),
-                destination: destination.clone(),
-                key: key.to_owned(),
-                arguments: arguments.clone(),
-            })
-        })
+        self.exchanges.values().flat_map(|exchange| exchange.bindings.bindings()).cloned()
+    }
+
+    /// The bindings that lead to `destination`, in the same order.
+    pub fn bindings_to<'a>(&'a self, destination: &Destination) -> impl Iterator<Item = &'a Arc<Binding>> + use<'a> {
+        self.bindings.sets().get(destination).into_iter().flatten()
     }
 
     fn put_exchange(&mut self, name: &str, spec: ExchangeSpec) {
@@ -304,9 +305,9 @@ impl Vhost {
     }
 
     fn restore(snapshot: VhostSnapshot) -> Self {
-        let queues = snapshot.queues.into_iter().map(|one| (Arc::from(one.name.as_str()), Arc::new(one))).collect();
         let policies = snapshot.policies.into_iter().map(|(name, one)| (Arc::from(name), Arc::new(one))).collect();
-        let mut vhost = Vhost { queues: Arc::new(queues), policies, ..Vhost::default() };
+        let mut vhost = Vhost { policies, ..Vhost::default() };
+        snapshot.queues.into_iter().for_each(|queue| vhost.put_queue(Arc::new(queue)));
         snapshot.exchanges.into_iter().for_each(|(name, spec)| vhost.put_exchange(&name, spec));
         snapshot.bindings.iter().for_each(|binding| _ = vhost.bind(binding));
         vhost
@@ -330,10 +331,10 @@ impl Topology {
 
     pub(super) fn restore(snapshot: Vec<VhostSnapshot>) -> Self {
         let restored = |one: VhostSnapshot| (Arc::from(one.name.as_str()), Arc::new(Vhost::restore(one)));
-        let vhosts: BTreeMap<Arc<str>, Arc<Vhost>> = snapshot.into_iter().map(restored).collect();
+        let vhosts: SharedMap<Arc<str>, Arc<Vhost>> = snapshot.into_iter().map(restored).collect();
         let queues = vhosts.values().flat_map(|vhost| vhost.queues.values());
         let by_topic = queues.map(|queue| (queue.topic, queue.clone())).collect();
-        Topology { vhosts, by_topic: Arc::new(by_topic) }
+        Topology { vhosts, by_topic }
     }
 
     fn vhost_mut(&mut self, name: &str) -> Result<&mut Vhost, TopologyError> {
@@ -378,21 +379,22 @@ impl Image {
         (matches!(result, Ok(true)), Outcome::Topology(result.map(drop)))
     }
 
-    /// Asserts that nothing leads nowhere; in production only the counts, which cost nothing.
+    /// Asserts that nothing leads nowhere, in debug builds.
     pub(super) fn check_topology(&self, vhost: &str) {
         let Some(vhost) = self.topology.vhost(vhost) else { return };
+        if !is_checked_in_full(vhost.queues.len().max(vhost.exchanges.len()).max(vhost.bindings.len())) {
+            return;
+        }
         let counted: usize = vhost.exchanges.values().map(|exchange| exchange.bindings.len()).sum();
-        let whole = || {
-            let mut ends = vhost.exchanges.values().flat_map(|exchange| exchange.bindings.iter());
-            ends.all(|(_, destination, _)| vhost.has(destination))
-                && vhost.queues.values().all(|queue| {
-                    let topic = self.topic_by_id(queue.topic).and_then(|topic| topic.partitions.first());
-                    topic.is_some_and(|partition| partition.group == queue.partition_group)
-                        && self.topology.queue_of_topic(queue.topic) == Some(queue)
-                })
-        };
-        let agree = counted == vhost.bindings && (cfg!(not(debug_assertions)) || whole());
-        check!(agree, TopologyWhole, "{counted} bindings of {}", vhost.bindings);
+        let mut ends = vhost.exchanges.values().flat_map(|exchange| exchange.bindings.iter());
+        let whole = ends.all(|(_, destination, _)| vhost.has(destination))
+            && vhost.queues.values().all(|queue| {
+                let topic = self.topic_by_id(queue.topic).and_then(|topic| topic.partitions.first());
+                topic.is_some_and(|partition| partition.group == queue.partition_group)
+                    && self.topology.queue_of_topic(queue.topic) == Some(queue)
+            });
+        let indexed = vhost.bindings.len();
+        check!(whole && counted == indexed, TopologyWhole, "{counted} bindings of {indexed}");
     }
 }
 

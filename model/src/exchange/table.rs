@@ -1,24 +1,20 @@
-//! The bindings of one exchange, found by what a message says. A change copies pointers, so that images share what stayed.
+//! The bindings of one exchange, found by what a message says. Versions of a table share the bindings that stayed.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::topic::Tree;
 use super::value::Args;
 use super::{Binding, Destination, ExchangeKind, HashOn, Routed, hash, headers};
-
-/// Where the bindings of one key lead, and under which arguments.
-type Ends = BTreeSet<(Destination, Args)>;
+use crate::shared::SharedMultiMap;
 
 /// The routing table of an exchange.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Table {
     kind: ExchangeKind,
     hash_on: HashOn,
-    by_key: BTreeMap<Arc<str>, Arc<Ends>>,
+    by_key: SharedMultiMap<Arc<str>, Arc<Binding>>,
     /// The keys as patterns, of a topic exchange.
     patterns: Tree,
-    count: usize,
 }
 
 impl Table {
@@ -29,68 +25,46 @@ impl Table {
 
     /// How many bindings there are.
     pub fn len(&self) -> usize {
-        self.count
+        self.by_key.len()
     }
 
     /// Whether nothing is bound.
     pub fn is_empty(&self) -> bool {
-        self.count == 0
+        self.len() == 0
     }
 
     /// All bindings, as (key, destination, arguments).
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Destination, &Args)> {
-        self.by_key
-            .iter()
-            .flat_map(|(key, ends)| ends.iter().map(move |(destination, args)| (&**key, destination, args)))
+        self.bindings().map(|binding| (binding.key.as_str(), &binding.destination, &binding.arguments))
+    }
+
+    /// All bindings, ordered by key, destination and arguments.
+    pub(crate) fn bindings(&self) -> impl Iterator<Item = &Binding> {
+        self.by_key.sets().values().flatten().map(Arc::as_ref)
     }
 
     /// Whether there is this very binding.
     pub fn has(&self, binding: &Binding) -> bool {
-        let end = (binding.destination.clone(), binding.arguments.clone());
-        self.by_key.get(binding.key.as_str()).is_some_and(|ends| ends.contains(&end))
+        self.by_key.sets().get(binding.key.as_str()).is_some_and(|bindings| bindings.contains(binding))
     }
 
     /// Adds a binding; tells whether it was new.
-    pub(crate) fn insert(&mut self, binding: &Binding) -> bool {
+    pub(crate) fn insert(&mut self, binding: &Arc<Binding>) -> bool {
         let key: Arc<str> = Arc::from(binding.key.as_str());
-        if self.kind == ExchangeKind::Topic && !self.by_key.contains_key(&key) {
+        if self.kind == ExchangeKind::Topic && !self.by_key.sets().contains_key(&key) {
             self.patterns.insert(&key);
         }
-        let ends = Arc::make_mut(self.by_key.entry(key).or_default());
-        let new = ends.insert((binding.destination.clone(), binding.arguments.clone()));
-        self.count += usize::from(new);
-        new
+        self.by_key.insert(key, binding.clone())
     }
 
     /// Removes a binding; tells whether it was there.
     pub(crate) fn remove(&mut self, binding: &Binding) -> bool {
-        if !self.has(binding) {
-            return false;
-        }
-        self.retain_of(&binding.key, |destination, args| {
-            (destination, args) != (&binding.destination, &binding.arguments)
-        });
-        true
-    }
-
-    /// Removes all bindings to a destination; tells whether there were any.
-    pub(crate) fn remove_all(&mut self, gone: &Destination) -> bool {
-        let leads = |ends: &Ends| ends.iter().any(|(destination, _)| destination == gone);
-        let keys: Vec<Arc<str>> =
-            self.by_key.iter().filter(|(_, ends)| leads(ends)).map(|(key, _)| key.clone()).collect();
-        keys.iter().for_each(|key| self.retain_of(key, |destination, _| destination != gone));
-        !keys.is_empty()
-    }
-
-    fn retain_of(&mut self, key: &str, keep: impl Fn(&Destination, &Args) -> bool) {
-        let Some(ends) = self.by_key.get_mut(key).map(Arc::make_mut) else { return };
-        let before = ends.len();
-        ends.retain(|(destination, args)| keep(destination, args));
-        self.count -= before - ends.len();
-        if ends.is_empty() {
-            self.by_key.remove(key);
+        let key = binding.key.as_str();
+        let was_there = self.by_key.remove(key, binding);
+        if was_there && !self.by_key.sets().contains_key(key) {
             self.patterns.remove(key);
         }
+        was_there
     }
 
     /// Calls `found` with where the message goes from here; with one destination perhaps more than once.
@@ -117,7 +91,7 @@ impl Table {
     }
 
     fn ends_of(&self, key: &str) -> impl Iterator<Item = &Destination> {
-        self.by_key.get(key).into_iter().flat_map(|ends| ends.iter()).map(|(destination, _)| destination)
+        self.by_key.sets().get(key).into_iter().flatten().map(|binding| &binding.destination)
     }
 
     fn drawn(&self, message: &Routed<'_>) -> Option<&Destination> {

@@ -1,5 +1,7 @@
 //! Routing, rule by rule, and topic patterns against a plain matcher.
 
+use std::sync::Arc;
+
 use proptest::prelude::*;
 
 use super::*;
@@ -12,13 +14,13 @@ fn table(kind: ExchangeKind, bindings: &[(&str, &str)]) -> Table {
     table
 }
 
-fn binding(key: &str, queue: &str, arguments: &[(&str, ArgValue)]) -> Binding {
-    Binding {
+fn binding(key: &str, queue: &str, arguments: &[(&str, ArgValue)]) -> Arc<Binding> {
+    Arc::new(Binding {
         source: "x".to_owned(),
         destination: Destination::Queue(queue.to_owned()),
         key: key.to_owned(),
         arguments: args(arguments),
-    }
+    })
 }
 
 fn args(arguments: &[(&str, ArgValue)]) -> Args {
@@ -82,12 +84,9 @@ fn what_is_unbound_is_not_found_and_leaves_nothing() {
     assert!(topic.remove(&binding("a.#", "1", &[])));
     assert!(!topic.remove(&binding("a.#", "1", &[])));
     assert_eq!((by_key(&topic, "a.b"), topic.len()), ("123".into(), 3));
-    assert!(topic.remove_all(&Destination::Queue("1".to_owned())));
-    assert!(!topic.remove_all(&Destination::Exchange("2".to_owned())), "an exchange of that name is another thing");
+    assert!(topic.remove(&binding("a.b", "1", &[])));
     assert_eq!(by_key(&topic, "a.b"), "23");
-    for gone in ["2", "3"] {
-        topic.remove_all(&Destination::Queue(gone.to_owned()));
-    }
+    assert!(topic.remove(&binding("a.#", "2", &[])) && topic.remove(&binding("#.b", "3", &[])));
     assert_eq!(topic, Table::new(ExchangeKind::Topic, HashOn::Key));
 }
 

@@ -1,8 +1,9 @@
 //! Patterns of words, as a tree of words: `*` is one word, `#` any number of them. Copy-on-write along the path that changes.
 //! Invariant: a pattern is found at most once, and the work is bounded by words times nodes, whatever the patterns are.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
+
+use crate::shared::SharedMap;
 
 const ONE: &str = "*";
 const MANY: &str = "#";
@@ -15,7 +16,7 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
 /// A word of patterns, and those that go on from it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Tree {
-    next: BTreeMap<Arc<str>, Arc<Tree>>,
+    next: SharedMap<Arc<str>, Tree>,
     /// The pattern that ends here.
     pattern: Option<Arc<str>>,
 }
@@ -24,7 +25,7 @@ impl Tree {
     pub fn insert(&mut self, pattern: &Arc<str>) {
         let mut node = self;
         for word in words(pattern) {
-            node = Arc::make_mut(node.next.entry(Arc::from(word)).or_default());
+            node = node.next.or_default(Arc::from(word));
         }
         node.pattern = Some(pattern.clone());
     }
@@ -38,7 +39,7 @@ impl Tree {
             self.pattern = None;
             return;
         };
-        let Some(node) = self.next.get_mut(word).map(Arc::make_mut) else { return };
+        let Some(node) = self.next.get_mut(word) else { return };
         node.remove_words(words);
         if node.pattern.is_none() && node.next.is_empty() {
             self.next.remove(word);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::error::quoted;
 use super::name::{check_name, check_reserved};
 use super::{EntityKind, ExchangeSpec, RESERVED, TopologyError, Vhost, size_of};
+use crate::check;
 use crate::controller::Image;
 use crate::exchange::{ArgValue, Args, Binding, Destination, ExchangeKind, HashOn, headers_are_legal, weight_of};
 use crate::limits;
@@ -98,52 +99,60 @@ impl ExchangeSpec {
 }
 
 impl Vhost {
+    fn has_binding(&self, binding: &Binding) -> bool {
+        self.exchange(&binding.source).is_some_and(|source| source.bindings.has(binding))
+    }
+
     /// Adds a binding; tells whether it was new. Without its source there is nothing to add it to.
     pub(super) fn bind(&mut self, binding: &Binding) -> bool {
-        let Some(exchange) = self.exchanges.get_mut(binding.source.as_str()) else { return false };
-        let new = Arc::make_mut(exchange).bindings.insert(binding);
-        self.bindings += usize::from(new);
-        new
+        if self.has_binding(binding) {
+            return false;
+        }
+        let Some(source) = self.exchanges.get_mut(binding.source.as_str()) else { return false };
+        let binding = Arc::new(binding.clone());
+        Arc::make_mut(source).bindings.insert(&binding);
+        self.bindings.insert(binding.destination.clone(), binding)
     }
 
     /// Removes a binding, and its exchange if that was the last one that kept it.
     fn unbind(&mut self, binding: &Binding) -> bool {
-        let Some(exchange) = self.exchanges.get_mut(binding.source.as_str()) else { return false };
-        if !exchange.bindings.has(binding) {
+        if !self.has_binding(binding) {
             return false;
         }
-        Arc::make_mut(exchange).bindings.remove(binding);
-        self.bindings -= 1;
-        if exchange.spec.auto_delete && exchange.bindings.is_empty() {
-            self.remove_exchange(&binding.source);
+        if let Some(source) = self.remove_binding(binding) {
+            self.remove(source);
         }
         true
     }
 
-    /// Removes all that leads to `gone`, and the exchanges that end with that.
-    pub(super) fn remove_bindings_to(&mut self, gone: &Destination) {
-        let mut ended = Vec::new();
-        for exchange in self.exchanges.values_mut() {
-            if !exchange.bindings.iter().any(|(_, destination, _)| destination == gone) {
-                continue;
-            }
-            let exchange = Arc::make_mut(exchange);
-            let before = exchange.bindings.len();
-            exchange.bindings.remove_all(gone);
-            self.bindings -= before - exchange.bindings.len();
-            if exchange.spec.auto_delete && exchange.bindings.is_empty() {
-                ended.push(exchange.name.clone());
-            }
-        }
-        ended.iter().for_each(|name| self.remove_exchange(name));
+    /// Removes a binding that exists. Gives its source, if that is an auto-delete exchange and has no binding left.
+    fn remove_binding(&mut self, binding: &Binding) -> Option<Destination> {
+        let source = Arc::make_mut(self.exchanges.get_mut(binding.source.as_str())?);
+        let in_both = source.bindings.remove(binding) && self.bindings.remove(&binding.destination, binding);
+        check!(in_both, TopologyWhole, "{binding:?} is missing at one of its ends");
+        (source.spec.auto_delete && source.bindings.is_empty()).then(|| Destination::Exchange(source.name.clone()))
     }
 
-    /// As deep as exchanges that delete themselves are bound to one another, which is bounded by their number; each call has
-    /// one less of them.
+    /// Removes a queue or an exchange with its bindings, and the auto-delete exchanges that lose their last binding by that.
+    pub(super) fn remove(&mut self, first: Destination) {
+        let mut ending = vec![first];
+        while let Some(gone) = ending.pop() {
+            match &gone {
+                Destination::Queue(name) => self.remove_queue(name),
+                Destination::Exchange(name) => self.remove_exchange(name),
+            }
+            let bindings: Vec<_> = self.bindings_to(&gone).cloned().collect();
+            for binding in bindings {
+                ending.extend(self.remove_binding(&binding));
+            }
+        }
+    }
+
+    /// The bindings that lead to the exchange stay.
     fn remove_exchange(&mut self, name: &str) {
-        if let Some(gone) = self.exchanges.remove(name) {
-            self.bindings -= gone.bindings.len();
-            self.remove_bindings_to(&Destination::Exchange(name.to_owned()));
+        let Some(exchange) = self.exchanges.remove(name) else { return };
+        for binding in exchange.bindings.bindings() {
+            self.bindings.remove(&binding.destination, binding);
         }
     }
 }
@@ -191,7 +200,7 @@ impl Image {
             let (kind, name, vhost) = (EntityKind::Exchange, name.to_owned(), vhost.to_owned());
             return Err(TopologyError::InUse { kind, name, vhost });
         }
-        known.remove_exchange(name);
+        known.remove(Destination::Exchange(name.to_owned()));
         Ok(true)
     }
 
@@ -210,7 +219,7 @@ impl Image {
             _ => {}
         }
         check_binding(source.spec.kind, binding)?;
-        if known.bindings >= limits::BINDINGS_MAX && !source.bindings.has(binding) {
+        if known.bindings.len() >= limits::BINDINGS_MAX && !source.bindings.has(binding) {
             return Err(TopologyError::Limit(format!("the vhost has {} bindings", limits::BINDINGS_MAX)));
         }
         Ok(known.bind(binding))

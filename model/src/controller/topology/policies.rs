@@ -228,12 +228,14 @@ impl Image {
             return Err(TopologyError::Limit(format!("the vhost has {} policies", limits::POLICIES_MAX)));
         }
         known.policies.insert(Arc::from(name), Arc::new(policy));
+        self.record_change_of_all();
         Ok(true)
     }
 
     pub(super) fn drop_policy(&mut self, vhost: &str, name: &str) -> Result<bool, TopologyError> {
         let known = Arc::make_mut(&mut self.topology).vhost_mut(vhost)?;
         let gone = known.policies.remove(name);
+        self.record_change_of_all();
         gone.map(|_| true).ok_or_else(|| TopologyError::none(EntityKind::Policy, name, vhost))
     }
 }

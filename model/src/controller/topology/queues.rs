@@ -1,11 +1,12 @@
 //! Queues: declared with their topic, deleted with what leads to them. Invariant: a queue has one topic of one partition, which no
 //! other has; a topic that was there before the queue stays behind it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::error::quoted;
 use super::name::{check_name, check_reserved, derived_topic_name, is_topic_name};
-use super::{EntityKind, NewQueue, Owner, Queue, QueueSpec, TopologyError, size_of};
+use super::{EntityKind, NewQueue, Queue, QueueSpec, TopologyError, Vhost, size_of};
 use crate::check;
 use crate::controller::placement::Terms;
 use crate::controller::topics::{CreateTopics, NewTopic};
@@ -70,6 +71,28 @@ impl QueueSpec {
     }
 }
 
+impl Vhost {
+    /// The nodes whose connections have exclusive queues here, each with the start of its process.
+    pub fn owning_processes(&self) -> impl Iterator<Item = (NodeId, u64)> {
+        self.exclusive.sets().keys().copied()
+    }
+
+    pub(super) fn put_queue(&mut self, queue: Arc<Queue>) {
+        if let Some(owner) = queue.spec.exclusive {
+            self.exclusive.insert((owner.node, owner.boot), queue.name.clone());
+        }
+        self.queues.insert(Arc::from(queue.name.as_str()), queue);
+    }
+
+    /// The bindings that lead to the queue stay.
+    pub(super) fn remove_queue(&mut self, name: &str) {
+        let Some(queue) = self.queues.remove(name) else { return };
+        if let Some(owner) = queue.spec.exclusive {
+            self.exclusive.remove(&(owner.node, owner.boot), &queue.name);
+        }
+    }
+}
+
 impl Image {
     pub(super) fn declare_queue(&mut self, vhost: &str, new: NewQueue, terms: &Terms) -> Result<bool, TopologyError> {
         let NewQueue { name, spec, topic, server_named } = new;
@@ -101,12 +124,14 @@ impl Image {
     }
 
     fn put_queue(&mut self, queue: Queue) {
+        self.record_change(queue.partition_group);
         let topology = Arc::make_mut(&mut self.topology);
         let queue = Arc::new(queue);
-        let other = Arc::make_mut(&mut topology.by_topic).insert(queue.topic, queue.clone());
+        let other = topology.by_topic.get(&queue.topic);
         check!(other.is_none(), TopologyWhole, "{other:?} has the topic of {}", queue.name);
+        topology.by_topic.insert(queue.topic, queue.clone());
         if let Ok(vhost) = topology.vhost_mut(&queue.vhost) {
-            Arc::make_mut(&mut vhost.queues).insert(Arc::from(queue.name.as_str()), queue);
+            vhost.put_queue(queue);
         }
     }
 
@@ -184,11 +209,11 @@ impl Image {
 
     /// Takes a queue out, with what leads to it; its topic stays.
     fn forget_queue(&mut self, queue: &Queue) {
+        self.record_change(queue.partition_group);
         let topology = Arc::make_mut(&mut self.topology);
-        Arc::make_mut(&mut topology.by_topic).remove(&queue.topic);
+        topology.by_topic.remove(&queue.topic);
         if let Ok(vhost) = topology.vhost_mut(&queue.vhost) {
-            Arc::make_mut(&mut vhost.queues).remove(queue.name.as_str());
-            vhost.remove_bindings_to(&Destination::Queue(queue.name.clone()));
+            vhost.remove(Destination::Queue(queue.name.clone()));
         }
     }
 
@@ -202,11 +227,11 @@ impl Image {
 
     pub(super) fn drop_owned(&mut self, vhost: &str, node: NodeId, but: Option<u64>) -> Result<bool, TopologyError> {
         let known = self.topology.vhost(vhost).ok_or_else(|| TopologyError::none(EntityKind::Vhost, vhost, vhost))?;
-        let goes = |owner: Owner| owner.node == node && but != Some(owner.boot);
-        let gone: Vec<_> =
-            known.queues.values().filter(|queue| queue.spec.exclusive.is_some_and(goes)).cloned().collect();
-        for queue in &gone {
-            self.delete_queue(vhost, &queue.name, Some(queue.topic))?;
+        let ended = known.exclusive.sets().iter().filter(|((owner, boot), _)| *owner == node && but != Some(*boot));
+        // In the order of their names: the image remembers in which order topics were deleted.
+        let gone: BTreeSet<String> = ended.flat_map(|(_, names)| names).cloned().collect();
+        for name in &gone {
+            self.delete_queue(vhost, name, None)?;
         }
         Ok(!gone.is_empty())
     }

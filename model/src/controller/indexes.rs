@@ -1,0 +1,108 @@
+//! What the image derives from its topics, so that a command about one topic walks no others.
+//! Invariant: the indexes depend on the topics alone, not on the commands that led to them. Never stored.
+
+use std::sync::Arc;
+
+use super::{Partition, Topic};
+use crate::check;
+use crate::ids::{GroupId, NodeId, TopicId};
+use crate::shared::SharedMap;
+
+/// Groups of one topic that were given out together: `count` groups from the key, for partitions from `first`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct GroupBlock {
+    pub topic: TopicId,
+    pub first: i32,
+    pub count: u32,
+}
+
+/// How many partitions a node holds, and of how many it is the preferred leader.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Held {
+    pub replicas: usize,
+    pub leaders: usize,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Indexes {
+    pub by_id: SharedMap<TopicId, Arc<Topic>>,
+    pub by_group: SharedMap<GroupId, GroupBlock>,
+    /// Only the nodes that hold a replica.
+    pub by_node: SharedMap<NodeId, Held>,
+    by_collision_key: SharedMap<String, TopicId>,
+}
+
+/// Names that differ only in '.' and '_' collide in Kafka's metric names.
+fn collision_key(name: &str) -> Option<String> {
+    name.contains(['.', '_']).then(|| name.replace('.', "_"))
+}
+
+impl Indexes {
+    /// The topic whose name collides with `name`.
+    pub fn colliding(&self, name: &str) -> Option<&Arc<Topic>> {
+        self.by_id.get(self.by_collision_key.get(&collision_key(name)?)?)
+    }
+
+    /// Adds a topic or replaces the one of the same id. Gives the groups of the partitions that are new or differ.
+    pub fn put(&mut self, topic: &Arc<Topic>) -> Vec<GroupId> {
+        let old = self.by_id.get(&topic.id).cloned();
+        let mut changed = Vec::new();
+        for (index, partition) in topic.partitions.iter().enumerate() {
+            match old.as_ref().and_then(|old| old.partitions.get(index)) {
+                Some(before) if before == partition => continue,
+                Some(before) => self.subtract_replicas(before),
+                None => self.add_group(partition.group, topic.id, index as i32),
+            }
+            self.add_replicas(partition);
+            changed.push(partition.group);
+        }
+        if let Some(key) = collision_key(&topic.name) {
+            self.by_collision_key.insert(key, topic.id);
+        }
+        self.by_id.insert(topic.id, topic.clone());
+        changed
+    }
+
+    pub fn remove(&mut self, id: TopicId) {
+        let Some(topic) = self.by_id.remove(&id) else { return };
+        for partition in &topic.partitions {
+            self.by_group.remove(&partition.group);
+            self.subtract_replicas(partition);
+        }
+        if let Some(key) = collision_key(&topic.name) {
+            self.by_collision_key.remove(&key);
+        }
+    }
+
+    /// Neighbours share a block.
+    fn add_group(&mut self, group: GroupId, topic: TopicId, index: i32) {
+        let before = self.by_group.range(..=group).next_back();
+        if let Some((&first, &block)) = before {
+            let last = first.0 + (block.count - 1);
+            check!(last < group.0, GroupNeverReused, "group {group} was given to {block:?}");
+            if block.topic == topic && last + 1 == group.0 && block.first + block.count as i32 == index {
+                return self.by_group.insert(first, GroupBlock { count: block.count + 1, ..block });
+            }
+        }
+        self.by_group.insert(group, GroupBlock { topic, first: index, count: 1 });
+    }
+
+    fn add_replicas(&mut self, partition: &Partition) {
+        for (place, node) in partition.nodes().into_iter().enumerate() {
+            let held = self.by_node.or_default(node);
+            held.replicas += 1;
+            held.leaders += usize::from(place == 0);
+        }
+    }
+
+    fn subtract_replicas(&mut self, partition: &Partition) {
+        for (place, node) in partition.nodes().into_iter().enumerate() {
+            let Some(held) = self.by_node.get_mut(&node) else { continue };
+            held.replicas -= 1;
+            held.leaders -= usize::from(place == 0);
+            if held.replicas == 0 {
+                self.by_node.remove(&node);
+            }
+        }
+    }
+}
