@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use model::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
-use tokio::sync::watch;
+use tokio::sync::broadcast;
 use tokio::time::Instant;
 
 pub use budget::AppendBudget;
@@ -25,6 +25,8 @@ pub use partition::{LocalPartition, Role};
 
 /// A node that is silent for so long is gone. For less it may only have been paused, or not have had time to beat since this one started.
 const GONE: Duration = Duration::from_secs(5);
+/// A reader of [`Router::changes`] that is further behind is told that it lagged.
+const CHANGES_KEPT: usize = 4_096;
 
 /// Who leads a group, as far as this node knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,7 +63,7 @@ pub struct PeerState {
     /// It takes no leadership over.
     pub stopping: bool,
     /// The groups it leads.
-    pub leads: BTreeMap<GroupId, Led>,
+    pub leads: Arc<BTreeMap<GroupId, Led>>,
     /// The terms of `leads`, which change less often.
     terms: Arc<BTreeMap<GroupId, u64>>,
     seen: Instant,
@@ -72,7 +74,7 @@ pub struct PeerState {
 impl PeerState {
     /// What a heartbeat says now, but for the groups.
     pub fn now(boot: u64, hears_us: bool, image_version: u64, disk_ok: bool, stopping: bool) -> Self {
-        let (leads, terms) = (BTreeMap::new(), Arc::default());
+        let (leads, terms) = (Arc::default(), Arc::default());
         Self { boot, hears_us, image_version, disk_ok, stopping, leads, terms, seen: Instant::now(), ended: false }
     }
 
@@ -94,7 +96,7 @@ pub struct Router {
     unopened: RwLock<BTreeMap<GroupId, String>>,
     controller: RwLock<Option<raft::Group>>,
     peers: RwLock<BTreeMap<NodeId, PeerState>>,
-    changes: watch::Sender<u64>,
+    changes: broadcast::Sender<GroupId>,
     /// Counts changes of roles and of who lags.
     roles: AtomicU64,
     /// The groups led here as of that many changes, the controller's first.
@@ -122,7 +124,7 @@ impl Router {
             unopened: RwLock::default(),
             controller: RwLock::default(),
             peers: RwLock::default(),
-            changes: watch::Sender::new(0),
+            changes: broadcast::Sender::new(CHANGES_KEPT),
             roles: AtomicU64::new(1),
             led: Mutex::default(),
         }
@@ -155,10 +157,11 @@ impl Router {
 
     /// A replica runs now.
     pub fn insert(&self, partition: Arc<LocalPartition>) {
-        lock_mut(&self.quarantined).remove(&partition.group());
-        lock_mut(&self.unopened).remove(&partition.group());
-        lock_mut(&self.local).insert(partition.group(), partition);
-        self.changed();
+        let group = partition.group();
+        lock_mut(&self.quarantined).remove(&group);
+        lock_mut(&self.unopened).remove(&group);
+        lock_mut(&self.local).insert(group, partition);
+        self.changed(group);
     }
 
     /// A replica takes no part any more because of what is on disk.
@@ -194,7 +197,7 @@ impl Router {
         if let Some(gone) = lock_mut(&self.local).remove(&group) {
             gone.pulse();
         }
-        self.changed();
+        self.changed(group);
     }
 
     /// The controller's raft, once it runs here.
@@ -205,17 +208,17 @@ impl Router {
     /// The controller's raft runs now, or no longer.
     pub fn set_controller(&self, group: Option<raft::Group>) {
         *lock_mut(&self.controller) = group;
-        self.changed();
+        self.role_changed();
     }
 
-    /// Follows the coming and going of local replicas.
-    pub fn changes(&self) -> watch::Receiver<u64> {
+    /// The groups whose replica on this node starts or ends from now on.
+    pub fn changes(&self) -> broadcast::Receiver<GroupId> {
         self.changes.subscribe()
     }
 
-    fn changed(&self) {
+    fn changed(&self, group: GroupId) {
         self.role_changed();
-        self.changes.send_modify(|count| *count += 1);
+        let _no_reader = self.changes.send(group);
     }
 
     /// Notes a heartbeat, with the groups that `from` leads if they may have changed; true if the node's process is another one
@@ -233,7 +236,7 @@ impl Router {
             if *state.terms != terms {
                 state.terms = Arc::new(terms);
             }
-            state.leads = leads;
+            state.leads = Arc::new(leads);
         }
         restarted
     }

@@ -71,6 +71,8 @@ pub struct Coordinator {
     tally: Tally,
     /// The deletion of a topic that was looked at last.
     deletion: Option<model::TopicId>,
+    /// The version of the image that subscriptions were last compared with. Without one, the next image is compared with all groups.
+    refreshed: Option<u64>,
 }
 
 impl Coordinator {
@@ -78,7 +80,7 @@ impl Coordinator {
     pub fn new(context: Arc<Context>, local: Arc<LocalPartition>) -> Self {
         let (groups, alarms, queue) = (BTreeMap::new(), Alarms::default(), VecDeque::new());
         let tally = Tally::default();
-        Self { context, local, term: None, groups, alarms, queue, flight: None, tally, deletion: None }
+        Self { context, local, term: None, groups, alarms, queue, flight: None, tally, deletion: None, refreshed: None }
     }
 
     /// Serves until the raft is gone.
@@ -256,7 +258,10 @@ impl Coordinator {
     fn refuse(&mut self, group: &str, after: After, why: &Denied) {
         match &after {
             After::Beat(who, ..) => self.session(who).into_iter().for_each(|session| session.beats = false),
-            After::Refresh => tracing::warn!(group, %why, "a group does not learn of new topics"),
+            After::Refresh => {
+                tracing::warn!(group, %why, "a group does not learn of new topics");
+                self.refreshed = None;
+            }
             _ => {}
         }
         let joins = matches!(after, After::Join(..));
@@ -280,6 +285,9 @@ impl Coordinator {
             let only_joins = matches!(&after, After::Join(who, _) if who.instance.is_none());
             if after.is_outdated(image) && outcome.is_ok() {
                 outdated.insert(group.clone());
+            }
+            if matches!(after, After::Refresh) && outcome.is_err() {
+                self.refreshed = None;
             }
             *touched.entry(group).or_insert(true) &= only_joins;
             if let After::Beat(who, ..) = &after {

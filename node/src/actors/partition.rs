@@ -54,6 +54,8 @@ pub struct Assignment {
     pub replica: ReplicaId,
     /// All replicas of the first placement, while the group may be new; the first is the preferred leader and founds it.
     pub founders: Option<Vec<ReplicaId>>,
+    /// The only replica of a new queue waits for no turn among the openings: a client waits for it, and its election cannot time out.
+    pub opens_at_once: bool,
 }
 
 /// What the actor is told.
@@ -110,7 +112,10 @@ impl Actor for Partition {
     type Arguments = Assignment;
 
     async fn pre_start(&self, myself: ActorRef<Message>, assignment: Assignment) -> Result<State, ActorProcessingErr> {
-        let turn = self.context.openings.clone().acquire_owned().await?;
+        let turn = match assignment.opens_at_once {
+            true => None,
+            false => Some(self.context.openings.clone().acquire_owned().await?),
+        };
         let raft = self.open(&assignment, turn).await?;
         let image = self.context.image.borrow().clone();
         retention::space_checkpoints(&self.context, &image, &assignment.placement, &raft);
@@ -187,13 +192,18 @@ impl Actor for Partition {
 
 impl Partition {
     /// Opens the raft; after a failure of this actor it may be open still, and begins anew.
-    async fn open(&self, assignment: &Assignment, turn: OwnedSemaphorePermit) -> Result<raft::Group, raft::Error> {
+    async fn open(
+        &self,
+        assignment: &Assignment,
+        turn: Option<OwnedSemaphorePermit>,
+    ) -> Result<raft::Group, raft::Error> {
         let group = assignment.group;
         let _not_open = self.context.groups.close(group).await;
         let founders = assignment.founders.clone();
         let opened = self.context.groups.open(group, assignment.kind, assignment.replica, founders).await;
         // One that somebody leads already needs no election.
         if let Ok(raft) = &opened
+            && let Some(turn) = turn
             && self.context.router.leader(group).node.is_none()
         {
             tokio::spawn(until_settled(self.context.router.clone(), raft.clone(), turn));

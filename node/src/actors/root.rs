@@ -66,6 +66,13 @@ impl Child {
     fn new(assignment: Assignment) -> Self {
         Child { assignment, inbox: Arc::default(), actor: None, started: Instant::now(), ending: false }
     }
+
+    fn end(&mut self) {
+        if let Some(actor) = self.actor.as_ref().filter(|_| !self.ending) {
+            let _ended = actor.cast(PartitionMessage::Destroy);
+        }
+        self.ending = true;
+    }
 }
 
 impl Actor for Root {
@@ -99,14 +106,17 @@ impl Actor for Root {
                 if image.nodes.get(&self.context.node).is_none_or(|me| me.store != self.context.store) {
                     return Ok(());
                 }
+                let changed = self.changed_groups(&image, state);
                 state.image = image;
                 self.limit_catch_up(&state.image);
-                self.follow(&myself, state);
+                changed.into_iter().for_each(|group| self.follow(&myself, group, state));
                 self.sweep(state);
             }
             Message::Destroyed(group, replica) => {
-                state.partitions.retain(|of, child| *of != group || child.assignment.replica != replica);
-                self.follow(&myself, state);
+                if state.partitions.get(&group).is_some_and(|child| child.assignment.replica == replica) {
+                    state.partitions.remove(&group);
+                }
+                self.follow(&myself, group, state);
             }
             Message::Restart(GroupId::CONTROLLER) => {
                 if let Err(error) = self.start_controller(&myself, state).await {
@@ -163,37 +173,46 @@ impl Root {
         Ok(())
     }
 
-    /// Starts what is placed here and does not run, ends what runs and is placed here no longer. A replica that takes the
-    /// place of an earlier one on this node is started when that one is gone.
-    fn follow(&self, myself: &ActorRef<Message>, state: &mut State) {
-        let image = state.image.clone();
-        let mut gone: BTreeSet<GroupId> = state.partitions.keys().copied().collect();
-        for (topic, index, partition) in image.groups_of_node(self.context.node) {
-            let Some(replica) = partition.replica_on(self.context.node) else { continue };
-            if planted::is(Bug::WipedBeforeFinished) && partition.removing.contains(&replica) {
-                continue;
-            }
-            state.strays.remove(&partition.group);
-            match state.partitions.get(&partition.group) {
-                Some(child) if child.assignment.replica == replica => drop(gone.remove(&partition.group)),
-                Some(_earlier) => {}
-                None => {
-                    let placement = Placement { topic: topic.name.as_str().into(), id: topic.id, index };
-                    let (group, founders) = (partition.group, partition.founders());
-                    let kind = if topic.is_internal() { raft::Kind::Coordinator } else { raft::Kind::Partition };
-                    let child = Child::new(Assignment { placement, group, kind, replica, founders });
-                    state.partitions.insert(group, child);
-                    self.start_partition(myself, group, state);
-                }
-            }
+    /// The groups that `image` may place otherwise than the image before it.
+    fn changed_groups(&self, image: &Image, state: &State) -> BTreeSet<GroupId> {
+        if let Some(changed) = image.changed_since(state.image.version) {
+            return changed.into_keys().collect();
         }
-        for group in gone {
-            let Some(child) = state.partitions.get_mut(&group).filter(|child| !child.ending) else { continue };
-            child.ending = true;
-            if let Some(actor) = &child.actor {
-                let _ended = actor.cast(PartitionMessage::Destroy);
-            }
+        let placed = image.groups_of_node(self.context.node).map(|(_, _, partition)| partition.group);
+        placed.chain(state.partitions.keys().copied()).collect()
+    }
+
+    /// Starts the replica of `group` that is placed here, or ends the one that is not. A replica that takes the place of an
+    /// earlier one on this node is started when that one is gone.
+    fn follow(&self, myself: &ActorRef<Message>, group: GroupId, state: &mut State) {
+        let wanted = self.assignment(group, state);
+        if wanted.is_some() {
+            state.strays.remove(&group);
         }
+        match (state.partitions.get_mut(&group), wanted) {
+            (None, None) => {}
+            (None, Some(wanted)) => {
+                state.partitions.insert(group, Child::new(wanted));
+                self.start_partition(myself, group, state);
+            }
+            (Some(child), Some(wanted)) if child.assignment.replica == wanted.replica => {}
+            (Some(child), _) => child.end(),
+        }
+    }
+
+    /// The replica of `group` that the image places on this node.
+    fn assignment(&self, group: GroupId, state: &State) -> Option<Assignment> {
+        let (topic, index) = state.image.partition_of_group(group)?;
+        let partition = topic.partition(index)?;
+        let replica = partition.replica_on(self.context.node)?;
+        if planted::is(Bug::WipedBeforeFinished) && partition.removing.contains(&replica) {
+            return None;
+        }
+        let placement = Placement { topic: topic.name.as_str().into(), id: topic.id, index };
+        let kind = if topic.is_internal() { raft::Kind::Coordinator } else { raft::Kind::Partition };
+        let is_new_queue = state.image.queue_of_topic(topic.id).is_some() && !state.strays.contains_key(&group);
+        let opens_at_once = is_new_queue && partition.replicas.len() == 1;
+        Some(Assignment { placement, group, kind, replica, founders: partition.founders(), opens_at_once })
     }
 
     /// Kafka's tools set this for the time of a reassignment, and take it away at its end.
@@ -255,7 +274,7 @@ impl Root {
         let Some(group) = state.running.remove(&id) else { return };
         if reason == DESTROYED {
             state.partitions.remove(&group);
-            return self.follow(myself, state);
+            return self.follow(myself, group, state);
         }
         if let Some(child) = state.partitions.get_mut(&group).filter(|child| child.ending) {
             child.actor = None;

@@ -33,8 +33,12 @@ impl Broker {
         let mut known: BTreeMap<GroupId, u32> = BTreeMap::new();
         let mut attended: BTreeMap<GroupId, AbortHandle> = BTreeMap::new();
         let mut running = JoinSet::new();
+        let mut version = 0;
         loop {
-            let changing = changing(&image.borrow_and_update());
+            let changing = {
+                let image = image.borrow_and_update();
+                changing(&image, &known, std::mem::replace(&mut version, image.version))
+            };
             for (group, revision) in &changing {
                 let is_old = known.get(group) == Some(revision) && planted::is(Bug::ChangeForgotten);
                 if !is_old && self.leads(*group) && !attended.contains_key(group) {
@@ -138,8 +142,11 @@ impl Broker {
     }
 }
 
-/// The partitions whose replicas are being changed, and for which revision.
-fn changing(image: &Image) -> BTreeMap<GroupId, u32> {
-    let partitions = image.topics.values().flat_map(|topic| &topic.partitions);
-    partitions.filter(|partition| partition.is_changing).map(|p| (p.group, p.revision)).collect()
+/// The partitions whose replicas are being changed, and for which revision. `known` were those of the image of `version`.
+fn changing(image: &Image, known: &BTreeMap<GroupId, u32>, version: u64) -> BTreeMap<GroupId, u32> {
+    let candidates: Vec<_> = match image.changed_since(version) {
+        Some(changed) => changed.keys().chain(known.keys()).filter_map(|group| image.placed(*group)).collect(),
+        None => image.topics.values().flat_map(|topic| &topic.partitions).collect(),
+    };
+    candidates.into_iter().filter(|partition| partition.is_changing).map(|p| (p.group, p.revision)).collect()
 }

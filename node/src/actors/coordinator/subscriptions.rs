@@ -40,13 +40,24 @@ impl<'a> Lookup<'a> {
     pub(super) fn topics(&mut self, subscription: &Subscription) -> BTreeSet<TopicId> {
         let named = subscription.names.iter().filter_map(|name| self.image.topic(name));
         let mut topics: BTreeSet<TopicId> = named.map(|topic| topic.id).collect();
-        if let Some(pattern) = &subscription.pattern {
-            let compiled = self.patterns.entry(pattern.clone()).or_insert_with(|| compile(pattern).ok());
-            let all = compiled.iter().flat_map(|regex| self.image.topics.values().map(move |topic| (regex, topic)));
-            let matching = all.filter(|(regex, topic)| !topic.is_internal() && regex.is_match(&topic.name));
-            topics.extend(matching.map(|(_, topic)| topic.id));
+        let all = self.image.topics.values();
+        if let Some(regex) = self.regex(subscription) {
+            let matching = all.filter(|topic| !topic.is_internal() && regex.is_match(&topic.name));
+            topics.extend(matching.map(|topic| topic.id));
         }
         topics
+    }
+
+    /// Whether a subscription names or matches one of these topics, which need not exist.
+    fn covers_any(&mut self, subscription: &Subscription, topics: &BTreeSet<&str>) -> bool {
+        let regex = self.regex(subscription);
+        subscription.names.iter().any(|name| topics.contains(name.as_str()))
+            || regex.is_some_and(|regex| topics.iter().any(|name| regex.is_match(name)))
+    }
+
+    fn regex(&mut self, subscription: &Subscription) -> Option<&Regex> {
+        let pattern = subscription.pattern.as_ref()?;
+        self.patterns.entry(pattern.clone()).or_insert_with(|| compile(pattern).ok()).as_ref()
     }
 
     /// Those of these names that exist.
@@ -90,11 +101,22 @@ impl Coordinator {
         }
     }
 
-    /// Tells each group which topics it subscribes to by now.
+    /// Tells the groups that subscribe to a changed topic which topics they subscribe to by now.
     pub(super) fn refresh(&mut self, image: &Image) {
+        let changed = self.refreshed.replace(image.version).and_then(|version| image.changed_since(version));
+        let names: Option<BTreeSet<&str>> = changed.as_ref().map(|all| all.values().map(|name| &**name).collect());
+        if names.as_ref().is_some_and(BTreeSet::is_empty) {
+            return;
+        }
         let mut lookup = Lookup::new(image);
         let refresh = |(id, group): (&String, &Group)| {
-            let (topics, members) = lookup.news(group.consumer()?)?;
+            let group = group.consumer()?;
+            if let Some(names) = &names
+                && !group.members.values().any(|member| lookup.covers_any(&member.subscription, names))
+            {
+                return None;
+            }
+            let (topics, members) = lookup.news(group)?;
             Some(Command::Refresh { group: id.clone(), topics, members })
         };
         let commands = self.read(|machine| machine.groups().filter_map(refresh).collect::<Vec<_>>());

@@ -82,6 +82,7 @@ impl Coordinator {
         }
         self.tally = Tally::default();
         self.deletion = None;
+        self.refreshed = None;
         self.follow_image();
         self.alarms.set(now, Alarm::Retention);
     }

@@ -1,6 +1,7 @@
 //! Keeps a leader's loop for each queue that has a replica here, ends what is of queues that are no more, and runs what belongs to
 //! queues for as long as the node lives: when this ends, all of it does.
-use std::collections::BTreeMap;
+//! A queue or replica that comes or goes is followed at once and alone; a look at all queues measures rates and restarts failed loops.
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,12 +16,10 @@ use super::leader::{CURSOR, Handle, Leader};
 use crate::broker::Broker;
 use crate::router::LocalPartition;
 
-/// Changes that come within so long are looked at together.
-const GATHER: Duration = Duration::from_millis(5);
 /// How often all is looked at without a change.
 const LOOK: Duration = Duration::from_secs(2);
-/// With thousands of queues a look takes long: so many times as long nobody looks again, after a change and without, but never longer
-/// than this.
+/// With thousands of queues a look takes long: so many times as long nobody looks again, after a change that may concern
+/// all queues and without one, but never longer than this.
 const GATHER_REST: u32 = 20;
 const GATHER_MAX: Duration = Duration::from_millis(500);
 const LOOK_REST: u32 = 500;
@@ -56,19 +55,27 @@ impl Broker {
         let _links = Links(self);
         let (mut image, mut locals) = (self.image_watch(), self.0.router.changes());
         let mut kept = Kept::default();
+        let mut version = image.borrow_and_update().version;
         let (mut look_at, mut rested_at) = (Instant::now(), Instant::now());
         loop {
             tokio::select! {
                 biased;
                 Some(work) = begun.recv() => drop(kept.tasks.spawn(work)),
                 Some(ended) = kept.tasks.join_next() => note(ended),
-                changed = image.changed() => match changed {
-                    Ok(()) => look_at = look_at.min(rested_at.max(Instant::now() + GATHER)),
-                    Err(_) => return,
-                },
-                changed = locals.changed() => match changed {
-                    Ok(()) => look_at = look_at.min(rested_at.max(Instant::now() + GATHER)),
-                    Err(_) => return,
+                changed = image.changed() => {
+                    if changed.is_err() {
+                        return;
+                    }
+                    let new = image.borrow_and_update().clone();
+                    match new.changed_since(version) {
+                        Some(changed) => changed.into_keys().for_each(|group| self.match_queue(group, &mut kept)),
+                        None => look_at = look_at.min(rested_at),
+                    }
+                    version = new.version;
+                }
+                changed = locals.recv() => match changed {
+                    Ok(group) => self.match_queue(group, &mut kept),
+                    Err(_lagged) => look_at = look_at.min(rested_at),
                 },
                 () = tokio::time::sleep_until(look_at) => {
                     let began = Instant::now();
@@ -81,50 +88,55 @@ impl Broker {
         }
     }
 
-    /// Starts what is missing and ends what is too much.
+    /// Looks at every replica, leader's loop and link of this node.
     fn match_queues(&self, kept: &mut Kept) {
-        let image = self.image();
-        let mut wanted: BTreeMap<GroupId, (Arc<Queue>, Arc<LocalPartition>)> = BTreeMap::new();
-        for local in self.0.router.locals().into_iter().filter(|local| local.desk().is_none()) {
-            match image.queue_of_topic(local.placement().id) {
-                Some(queue) => drop(wanted.insert(local.group(), (queue.clone(), local))),
-                None => self.close_cursor(&local, &mut kept.stray),
-            }
-        }
-        let is_kept = |handle: &Handle| {
-            let known = wanted.get(&handle.local.group());
-            known.is_some_and(|(queue, local)| *queue == handle.queue && Arc::ptr_eq(local, &handle.local))
-        };
-        kept.leaders.retain(|_, (handle, task)| {
-            let stays = is_kept(handle) && !task.is_finished();
-            if !stays {
-                task.abort();
-            }
-            stays
-        });
-        for (group, (queue, local)) in wanted {
-            let rules = self.rules(&queue).arguments;
-            if let Some((handle, _)) = kept.leaders.get(&group) {
-                handle.follow(rules);
-            } else {
-                let (handle, visits) = Handle::new(queue, rules, local);
-                let task = kept.tasks.spawn(Leader::new(self.clone(), handle.clone()).run(visits));
-                kept.leaders.insert(group, (handle, task));
-            }
-        }
+        let mut groups: BTreeSet<GroupId> = self.0.router.locals().iter().map(|local| local.group()).collect();
+        groups.extend(kept.leaders.keys());
+        groups.extend(self.0.queues.links().keys());
+        groups.into_iter().for_each(|group| self.match_queue(group, kept));
         kept.leaders.values().for_each(|(handle, _)| handle.measure());
-        *self.0.queues.leaders() = kept.leaders.iter().map(|(group, (handle, _))| (*group, handle.clone())).collect();
-        self.end_links();
     }
 
-    /// Links to queues that are no more end.
-    fn end_links(&self) {
-        let mut links = self.0.queues.links();
-        let over: Vec<GroupId> =
-            links.iter().filter(|(_, link)| self.is_over(link.queue())).map(|(group, _)| *group).collect();
-        let over: Vec<_> = over.into_iter().filter_map(|group| links.remove(&group)).collect();
-        drop(links);
-        over.iter().for_each(|link| link.end("the queue was deleted"));
+    /// Runs a leader's loop for `group` exactly if it has a queue and a replica on this node.
+    fn match_queue(&self, group: GroupId, kept: &mut Kept) {
+        self.end_link(group);
+        let Some(local) = self.0.router.local(group).filter(|local| local.desk().is_none()) else {
+            kept.stray.remove(&group);
+            return self.end_leader(group, kept);
+        };
+        let Some(queue) = self.image().queue_of_topic(local.placement().id).cloned() else {
+            self.close_cursor(&local, &mut kept.stray);
+            return self.end_leader(group, kept);
+        };
+        kept.stray.remove(&group);
+        let rules = self.rules(&queue).arguments;
+        if let Some((handle, task)) = kept.leaders.get(&group)
+            && handle.queue == queue
+            && Arc::ptr_eq(&handle.local, &local)
+            && !task.is_finished()
+        {
+            return handle.follow(rules);
+        }
+        self.end_leader(group, kept);
+        let (handle, visits) = Handle::new(queue, rules, local);
+        let task = kept.tasks.spawn(Leader::new(self.clone(), handle.clone()).run(visits));
+        self.0.queues.leaders().insert(group, handle.clone());
+        kept.leaders.insert(group, (handle, task));
+    }
+
+    fn end_leader(&self, group: GroupId, kept: &mut Kept) {
+        if let Some((_, task)) = kept.leaders.remove(&group) {
+            task.abort();
+            self.0.queues.leaders().remove(&group);
+        }
+    }
+
+    /// Ends this node's link to the queue of `group`, if the queue is deleted.
+    fn end_link(&self, group: GroupId) {
+        if let Some(link) = self.linked(group).filter(|link| self.is_over(link.queue())) {
+            self.0.queues.links().remove(&group);
+            link.end("the queue was deleted");
+        }
     }
 
     /// A topic that outlives its queue remembers nothing of it: else it would keep its records for nobody.

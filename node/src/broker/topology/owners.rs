@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use model::NodeId;
 use model::controller::Image;
-use model::controller::topology::{Owner, TopologyChange};
+use model::controller::topology::TopologyChange;
 use tokio::time::sleep;
 
 use crate::broker::Broker;
@@ -42,14 +42,16 @@ impl Broker {
     /// The nodes whose exclusive queues are to go, with the start whose queues stay.
     fn bereft(&self, image: &Image, leads_controller: bool) -> BTreeSet<(String, NodeId, Option<u64>)> {
         let here = self.owner(0);
-        let gone = |owner: Owner| match owner.node == here.node {
-            true => (owner.boot != here.boot).then_some(Some(here.boot)),
-            false => (leads_controller && self.0.router.is_gone(owner.node)).then_some(None),
-        };
-        let of_vhost = |(name, vhost): (&std::sync::Arc<str>, &std::sync::Arc<model::controller::topology::Vhost>)| {
-            let owners = vhost.queues.values().filter_map(|queue| queue.spec.exclusive);
-            owners.filter_map(|owner| Some((name.to_string(), owner.node, gone(owner)?))).collect::<Vec<_>>()
-        };
-        image.topology.vhosts.iter().flat_map(of_vhost).collect()
+        let mut bereft = BTreeSet::new();
+        for (name, vhost) in image.topology.vhosts.iter() {
+            for (node, boot) in vhost.owning_processes() {
+                if node == here.node && boot != here.boot {
+                    bereft.insert((name.to_string(), node, Some(here.boot)));
+                } else if leads_controller && self.0.router.is_gone(node) {
+                    bereft.insert((name.to_string(), node, None));
+                }
+            }
+        }
+        bereft
     }
 }
