@@ -1,0 +1,95 @@
+"""Measures what one operation costs the nodes' processors at two sizes, ten times apart, each on a new cluster.
+Work that grows with its size costs the same for one operation at both; work that grows with the square costs ten times as much.
+Fails where a cost grows clearly, or a case does not finish."""
+
+import argparse
+import sys
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+
+import queues
+import topics
+from cluster import Cluster, Cost, started
+
+# Deeper trees and colder caches stay below this.
+GROWTH_MAX = 2.5
+# A busy host can double a cost, so the larger size is measured up to so often before its case fails.
+ATTEMPTS = 3
+ROW = "{:<17}{:<13}{:>8}{:>9}{:>9}{:>8}{:>10}{}"
+
+
+@dataclass
+class Case:
+    run: Callable[[Cluster, int], None]
+    larger_size: int
+    nodes: int = 1
+
+
+CASES = {
+    "bindings-direct": Case(partial(queues.bindings, "direct"), 20_000),
+    "bindings-topic": Case(partial(queues.bindings, "topic"), 20_000),
+    "bindings-fanout": Case(partial(queues.bindings, "fanout"), 20_000),
+    "bindings-headers": Case(partial(queues.bindings, "headers"), 20_000),
+    "bindings-hash": Case(partial(queues.bindings, "x-consistent-hash"), 20_000),
+    "definitions": Case(partial(queues.definitions, 1_000), 50_000),
+    "declare": Case(queues.declare, 5_000),
+    "unacknowledged": Case(queues.unacknowledged, 100_000),
+    "one-group": Case(topics.one_group, 100_000),
+    "members": Case(topics.members, 2_000),
+    "delete-records": Case(topics.delete_records, 10_000),
+    "three-nodes": Case(partial(queues.definitions, 10), 50_000, nodes=3),
+}
+
+
+def measure(case: Case, size: int, options: argparse.Namespace) -> dict[str, Cost]:
+    with started(options.binary, options.port, case.nodes) as cluster:
+        case.run(cluster, size)
+        return cluster.costs
+
+
+def growths(small: dict[str, Cost], large: dict[str, Cost]) -> dict[str, float]:
+    return {operation: cost.processor / small[operation].processor for operation, cost in large.items()}
+
+
+def passes(name: str, options: argparse.Namespace) -> bool:
+    """Runs a case and prints its rows."""
+    case = CASES[name]
+    size = max(1, round(case.larger_size * options.scale / 10))
+    try:
+        small, large = measure(case, size, options), measure(case, 10 * size, options)
+        for _ in range(ATTEMPTS - 1):
+            if max(growths(small, large).values()) <= GROWTH_MAX:
+                break
+            large = {operation: min(cost, large[operation]) for operation, cost in measure(case, 10 * size, options).items()}
+    except Exception as error:
+        print(f"{name:<17}FAIL {error!r}", flush=True)
+        return False
+    for operation, growth in growths(small, large).items():
+        seconds = [small[operation].processor, large[operation].processor, large[operation].wall]
+        before, after, wall = (f"{1000 * each:.3f}" for each in seconds)
+        verdict = " FAIL" if growth > GROWTH_MAX else ""
+        print(ROW.format(name, operation, f"{10 * size:,}", before, after, f"{growth:.1f}", wall, verdict), flush=True)
+    return max(growths(small, large).values()) <= GROWTH_MAX
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("cases", nargs="*", metavar="CASE", help=f"names or their beginnings; all if none: {', '.join(CASES)}")
+    parser.add_argument("--binary", required=True, help="path of the flotilla to measure")
+    parser.add_argument("--port", type=int, default=19600, help="first of 20 free ports (%(default)s)")
+    parser.add_argument("--scale", type=float, default=1.0, help="factor for all sizes, such as 0.1")
+    options = parser.parse_args()
+    for wanted in options.cases:
+        if not any(name.startswith(wanted) for name in CASES):
+            parser.error(f"no case begins with '{wanted}'")
+    chosen = [name for name in CASES if name.startswith(tuple(options.cases or CASES))]
+    print(f"Milliseconds for one operation. Growth above {GROWTH_MAX} fails.")
+    print(ROW.format("case", "operation", "size 10x", "CPU 1x", "CPU 10x", "growth", "wall 10x", ""), flush=True)
+    failed = [name for name in chosen if not passes(name, options)]
+    print(f"Failed: {', '.join(failed)}." if failed else "Nothing grows faster than its size.")
+    return 1 if failed else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
