@@ -6,21 +6,21 @@ mod cursors;
 pub mod desk;
 pub mod inbox;
 pub mod lag;
+mod leads;
 pub mod partition;
 mod pause;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use model::{GroupId, NodeId};
-use serde::{Deserialize, Serialize};
 use tokio::sync::broadcast;
 use tokio::time::Instant;
 
 pub use budget::AppendBudget;
 pub use inbox::{AppendJob, Committed, Inbox, Refused};
+pub use leads::{Leads, Led};
 pub use partition::{LocalPartition, Role};
 
 /// A node that is silent for so long is gone. For less it may only have been paused, or not have had time to beat since this one started.
@@ -36,18 +36,6 @@ pub struct Leadership {
     /// Its Raft term, 0 if unknown.
     pub term: u64,
 }
-
-/// What a leader says of a group it leads.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Led {
-    /// Its Raft term.
-    pub term: u64,
-    /// Nodes whose replica is not in sync ([`lag`]).
-    pub behind: BTreeSet<NodeId>,
-}
-
-/// The groups that a node leads.
-pub type Leads = Arc<Vec<(GroupId, Led)>>;
 
 /// What a node's heartbeats say.
 #[derive(Clone, Debug)]
@@ -97,10 +85,7 @@ pub struct Router {
     controller: RwLock<Option<raft::Group>>,
     peers: RwLock<BTreeMap<NodeId, PeerState>>,
     changes: broadcast::Sender<GroupId>,
-    /// Counts changes of roles and of who lags.
-    roles: AtomicU64,
-    /// The groups led here as of that many changes, the controller's first.
-    led: Mutex<(u64, Leads)>,
+    leads: leads::Cache,
 }
 
 fn lock<T>(table: &RwLock<T>) -> std::sync::RwLockReadGuard<'_, T> {
@@ -125,8 +110,7 @@ impl Router {
             controller: RwLock::default(),
             peers: RwLock::default(),
             changes: broadcast::Sender::new(CHANGES_KEPT),
-            roles: AtomicU64::new(1),
-            led: Mutex::default(),
+            leads: leads::Cache::default(),
         }
     }
 
@@ -208,7 +192,6 @@ impl Router {
     /// The controller's raft runs now, or no longer.
     pub fn set_controller(&self, group: Option<raft::Group>) {
         *lock_mut(&self.controller) = group;
-        self.role_changed();
     }
 
     /// The groups whose replica on this node starts or ends from now on.
@@ -217,7 +200,7 @@ impl Router {
     }
 
     fn changed(&self, group: GroupId) {
-        self.role_changed();
+        self.role_changed(group);
         let _no_reader = self.changes.send(group);
     }
 
@@ -361,25 +344,18 @@ impl Router {
     }
 
     /// The role of a partition here may have changed.
-    pub fn role_changed(&self) {
-        self.roles.fetch_add(1, Ordering::AcqRel);
+    pub fn role_changed(&self, group: GroupId) {
+        self.leads.invalidate(group);
     }
 
     /// The groups this node leads. Asked with every heartbeat: partitions whose roles stay cost nothing.
     pub fn leads(&self) -> Leads {
-        let led = |role: Role, behind| role.is_leader.then_some(Led { term: role.term, behind });
-        let controller = self.role(GroupId::CONTROLLER).and_then(|role| led(role, BTreeSet::new()));
-        let controller = controller.map(|led| (GroupId::CONTROLLER, led));
-        let now = self.roles.load(Ordering::Acquire);
-        let mut known = self.led.lock().unwrap_or_else(PoisonError::into_inner);
-        let first = known.1.first().filter(|(group, _)| *group == GroupId::CONTROLLER);
-        if known.0 != now || first != controller.as_ref() {
-            let locals = lock(&self.local);
-            let partitions = locals.iter().map(|(group, local)| (*group, led(local.role(), local.behind())));
-            let partitions = partitions.filter_map(|(group, led)| Some((group, led?)));
-            *known = (now, Arc::new(controller.into_iter().chain(partitions).collect()));
-        }
-        known.1.clone()
+        // No task watches the controller's role.
+        self.role_changed(GroupId::CONTROLLER);
+        self.leads.get(|group| {
+            let role = self.role(group).filter(|role| role.is_leader)?;
+            Some(Led { term: role.term, behind: self.local(group).map(|local| local.behind()).unwrap_or_default() })
+        })
     }
 
     /// Nodes whose replica of `group` is not in sync, as its leader says. Whether they live is another question.
@@ -394,11 +370,12 @@ impl Router {
 
     /// Looks how far the replicas of the partitions led here are behind.
     pub fn look_at_lag(&self, max: Duration) {
-        let leads = self.leads();
-        let locals = lock(&self.local);
-        let led = leads.iter().filter_map(|(group, _)| locals.get(group));
-        if led.filter(|local| local.look_at_lag(max)).count() > 0 {
-            self.role_changed();
+        for (group, led) in self.leads().iter() {
+            let Some(local) = self.local(*group) else { continue };
+            local.look_at_lag(max);
+            if local.behind() != led.behind {
+                self.role_changed(*group);
+            }
         }
     }
 }

@@ -373,12 +373,13 @@ fn watch_role(
     router: Arc<Router>,
     myself: ActorRef<Message>,
 ) -> impl Future<Output = ()> + use<> {
+    let group = local.group();
     let mut status = local.raft().status();
     async move {
         while myself.cast(Message::Role).is_ok() && status.changed().await.is_ok() {
-            router.role_changed();
+            router.role_changed(group);
         }
-        router.role_changed();
+        router.role_changed(group);
     }
 }
 

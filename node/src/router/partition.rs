@@ -112,10 +112,9 @@ impl LocalPartition {
         Role::of(&self.status.borrow())
     }
 
-    /// Looks which replicas were not at the end of this leader's log for longer than `max`; whether they are others than before.
-    pub fn look_at_lag(&self, max: Duration) -> bool {
+    /// Looks which replicas were not at the end of this leader's log for longer than `max`.
+    pub fn look_at_lag(&self, max: Duration) {
         let mut lag = self.lag();
-        let before = lag.1.clone();
         // Who sleeps has said that it holds all that its leader has; its answers are not counted meanwhile.
         lag.1 = match self.role().is_leader && !self.raft.is_asleep() {
             true => lag.0.look(&self.raft.metrics(), Instant::now(), max),
@@ -124,7 +123,6 @@ impl LocalPartition {
                 BTreeSet::new()
             }
         };
-        lag.1 != before
     }
 
     /// Nodes whose replica was not in sync at the last look, if this node led then as it does now.
