@@ -66,7 +66,7 @@ impl Image {
                 Placing::CreateTopics(create) => self.topics_growth(create),
                 Placing::CreatePartitions(create) => self.partitions_growth(create),
                 Placing::Topology(command) => self.topology_growth(command),
-                Placing::AlterReplicas(alter) => replicas_growth(alter),
+                Placing::AlterReplicas(alter) => replicas_growth(self, alter),
                 Placing::ReplaceStore(_) | Placing::RemoveNode(_) => 0,
             },
             Command::AlterConfigs(alter) => {
@@ -210,13 +210,17 @@ fn partition_bytes(replicas: usize) -> usize {
     stored(&Partition::new(GroupId::FIRST_PARTITION, &nodes)) + replicas * 9
 }
 
-fn replicas_growth(alter: &AlterReplicas) -> usize {
-    let wanted = |to: &Wanted| match to {
-        Wanted::On(nodes) => nodes.len() * REPLICA_BYTES,
+fn replicas_growth(image: &Image, alter: &AlterReplicas) -> usize {
+    let grows = |change: &super::ReplicaChange| match &change.to {
+        Wanted::On(nodes) => {
+            // Each present replica may be listed as being removed.
+            let present = image.topic(&change.topic).and_then(|topic| topic.partition(change.index));
+            nodes.len().max(present.map_or(0, |partition| partition.replicas.len())) * REPLICA_BYTES
+        }
         Wanted::Before => 0,
         Wanted::Renewed(_) => REPLICA_BYTES,
     };
-    alter.changes.iter().map(|change| wanted(&change.to)).sum()
+    alter.changes.iter().map(grows).sum()
 }
 
 fn moves_growth(moves: &[Move]) -> usize {
