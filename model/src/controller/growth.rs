@@ -172,6 +172,7 @@ impl Image {
         let vhost = self.topology.vhost(&command.vhost);
         match (&command.change, vhost) {
             (TopologyChange::AddVhost, None) => 2 * (FRAME_BYTES + stored(&command.vhost)),
+            (TopologyChange::AddVhostAs(metadata), _) => 3 * (FRAME_BYTES + stored(&command.vhost)) + stored(metadata),
             (_, None) => 0,
             (TopologyChange::DeclareQueue(new) | TopologyChange::DeclareQueueAs(new, _), Some(vhost))
                 if vhost.queue(&new.name).is_none() =>

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::image::Configs;
-use super::topology::Declared;
+use super::topology::{Declared, VhostMetadata};
 use super::{Command, ConfigResource, Image, Outcome, Placing, STORAGE_VERSION};
 
 /// The level of [`STORAGE_VERSION`] that this module describes.
@@ -21,6 +21,8 @@ pub struct Level3 {
     pub configs: BTreeMap<ConfigResource, Configs>,
     /// Arguments of queues, exchanges and policies as clients gave them.
     pub declared: Declared,
+    /// Descriptions, tags and default queue types, by virtual host.
+    pub vhosts: BTreeMap<String, VhostMetadata>,
 }
 
 impl Command {
@@ -55,13 +57,18 @@ impl Image {
 
     /// The state of level 3, for a snapshot and for counting its bytes.
     pub(super) fn level3(&self) -> Level3 {
-        Level3 { configs: (*self.settings.named).clone(), declared: Declared::of(&self.topology) }
+        Level3 {
+            configs: (*self.settings.named).clone(),
+            declared: Declared::of(&self.topology),
+            vhosts: self.vhost_metadata(),
+        }
     }
 
     /// Adds the state of level 3 to an image that was restored from the rest of its snapshot.
     pub(super) fn restore_level3(&mut self, state: Level3) {
         // The topology is built with its declared arguments.
-        let Level3 { configs, declared: _ } = state;
+        let Level3 { configs, declared: _, vhosts } = state;
+        self.restore_vhost_metadata(vhosts);
         Arc::make_mut(&mut self.settings).named = Arc::new(configs);
     }
 }

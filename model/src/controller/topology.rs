@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use crate::check;
 use crate::controller::image::is_checked_in_full;
 use crate::controller::placement::Terms;
-use crate::controller::{Image, Outcome};
+use crate::controller::{Command, Image, Outcome};
 use crate::exchange::{Args, Binding, Destination, ExchangeKind, HashOn, Table};
 use crate::ids::{GroupId, NodeId, TopicId};
 use crate::shared::{SharedMap, SharedMultiMap};
@@ -34,6 +34,7 @@ pub use policies::{AppliesTo, Policy};
 pub(super) use queues::refuse_growth;
 pub use retry::{Requeue, TypedRetry};
 pub use route::{NoExchange, Route};
+pub use vhosts::VhostMetadata;
 
 /// The virtual host that is always there.
 pub const DEFAULT_VHOST: &str = "/";
@@ -108,6 +109,8 @@ pub enum TopologyChange {
     DeclareExchangeAs(String, ExchangeSpec, Args),
     /// [`TopologyChange::SetPolicy`] with the definition as it was given. Storage level 3.
     SetPolicyAs(String, Policy, Args),
+    /// [`TopologyChange::AddVhost`] that also sets the metadata, of an existing virtual host too. Storage level 3.
+    AddVhostAs(VhostMetadata),
 }
 
 /// A queue to be made, if there is none.
@@ -203,6 +206,8 @@ pub struct Exchange {
 /// One virtual host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Vhost {
+    /// Empty below storage level 3.
+    pub metadata: Arc<VhostMetadata>,
     /// Queues by name.
     pub queues: SharedMap<Arc<str>, Arc<Queue>>,
     /// Exchanges by name, without the default one, which is every queue by its name.
@@ -349,6 +354,24 @@ impl Image {
         self.topology.queue_of_topic(topic)
     }
 
+    /// Applies a change to a private copy of the image, to learn what the controller would do. Tells whether anything changed.
+    ///
+    /// # Errors
+    /// The change is refused, and the copy stays as it was.
+    pub fn try_topology(&mut self, command: TopologyCommand, terms: &Terms) -> Result<bool, TopologyError> {
+        let mut draft = self.clone();
+        let (changed, outcome) = if command.change.needs_level3() && !self.has_level3() {
+            (false, Command::Topology(Box::new(command)).refused_below_level3())
+        } else {
+            draft.change_topology(command, terms)
+        };
+        if let Outcome::Topology(Err(error)) = outcome {
+            return Err(error);
+        }
+        *self = draft;
+        Ok(changed)
+    }
+
     /// Applies a change; tells whether there was anything to change.
     pub(super) fn change_topology(&mut self, command: TopologyCommand, terms: &Terms) -> (bool, Outcome) {
         let TopologyCommand { vhost, change } = command;
@@ -361,6 +384,7 @@ impl Image {
             TopologyChange::Unbind(binding) => self.unbind(&vhost, &binding),
             TopologyChange::DropOwned { node, but } => self.drop_owned(&vhost, node, but),
             TopologyChange::AddVhost => self.add_vhost(&vhost),
+            TopologyChange::AddVhostAs(metadata) => self.add_vhost_as(&vhost, metadata),
             TopologyChange::DropVhost => self.drop_vhost(&vhost),
             TopologyChange::SetPolicy { name, policy } => self.set_policy(&vhost, &name, policy),
             TopologyChange::DropPolicy { name } => self.drop_policy(&vhost, &name),

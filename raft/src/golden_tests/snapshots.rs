@@ -141,7 +141,8 @@ fn at_level3() -> ControllerMachine {
     vhost.exchanges[0].1.declared = Some(BTreeMap::new());
     vhost.policies[0].1.declared = Some(policy().as_declared());
     let configs = BTreeMap::from([(ConfigResource::Group("readers".to_owned()), texts(&[("a.key", "1")]))]);
-    ControllerMachine::restore(Snapshot { level3: Some(Level3 { configs, ..Level3::default() }), ..image })
+    let vhosts = image.topology.iter().map(|vhost| (vhost.name.clone(), super::topology::vhost_metadata())).collect();
+    ControllerMachine::restore(Snapshot { level3: Some(Level3 { configs, vhosts, ..Level3::default() }), ..image })
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use model::NodeId;
 use model::controller::TopologyCommand;
 use model::controller::topology::{
-    AppliesTo, Arguments, ExchangeSpec, NewQueue, Overflow, Owner, Policy, QueueSpec, TopologyChange,
+    AppliesTo, Arguments, ExchangeSpec, NewQueue, Overflow, Owner, Policy, QueueSpec, TopologyChange, VhostMetadata,
 };
 use model::cursor::ackset::Backoff;
 use model::exchange::{ArgValue, Binding, Destination, ExchangeKind, HashOn};
@@ -67,6 +67,14 @@ pub(super) fn policy() -> Policy {
     }
 }
 
+pub(super) fn vhost_metadata() -> VhostMetadata {
+    VhostMetadata {
+        description: "Shop".to_owned(),
+        tags: vec!["eu".to_owned()],
+        default_queue_type: Some("quorum".to_owned()),
+    }
+}
+
 #[test]
 fn changes() {
     /// As they are proposed: with the virtual host that they are in.
@@ -93,6 +101,7 @@ fn changes() {
             DeclareQueueAs: TopologyChange::DeclareQueueAs(new, binding().arguments);
             DeclareExchangeAs: TopologyChange::DeclareExchangeAs(name(), exchange_spec(), binding().arguments);
             SetPolicyAs: TopologyChange::SetPolicyAs(name(), policy(), binding().arguments);
+            AddVhostAs: TopologyChange::AddVhostAs(vhost_metadata());
         });
     });
 }

@@ -74,7 +74,9 @@ impl TopologyChange {
     /// Whether builds below storage level 3 cannot decode the change, or would not carry it out.
     pub(in crate::controller) fn needs_level3(&self) -> bool {
         match self {
-            Self::DeclareQueueAs(..) | Self::DeclareExchangeAs(..) | Self::SetPolicyAs(..) => true,
+            Self::DeclareQueueAs(..) | Self::DeclareExchangeAs(..) | Self::SetPolicyAs(..) | Self::AddVhostAs(_) => {
+                true
+            }
             Self::DeclareExchange { spec, .. } => spec.kind == ExchangeKind::ModulusHash,
             Self::SetPolicy { policy, .. } => policy.needs_level3(),
             _ => false,

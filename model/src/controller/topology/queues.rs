@@ -114,6 +114,7 @@ impl Image {
         if self.was_deleted(topic) {
             return Ok(false);
         }
+        let spec = known.metadata.typed(spec);
         let (made_topic, topic) = self.topic_for(vhost, &name, topic, &spec, terms)?;
         let partition_group = topic.partitions.first().map(|partition| partition.group);
         let none = || TopologyError::Precondition(format!("topic '{}' has no partition", topic.name));
