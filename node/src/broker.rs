@@ -3,6 +3,7 @@
 //! Invariant: appends of one caller to one partition are proposed in call order. Never a word of one protocol.
 mod append;
 mod auto_create;
+mod channels;
 mod compact;
 mod configs;
 mod connections;
@@ -43,10 +44,13 @@ use crate::router::{AppendBudget, LocalPartition, Router};
 use crate::seams::Clock;
 use crate::throttle::Throttle;
 
+pub use crate::peer::channels::{ChannelReport, ChannelState, ConsumerKey, ConsumerReport};
 pub use crate::peer::questions::{
-    ConnectionReport, ConsumerGroup, GroupMember, GroupStanding, Member, NodeState, PartitionLag, Quorum, Rebalanced,
+    Channels, ConnectionReport, ConsumerGroup, GroupMember, GroupStanding, Member, NodeState, PartitionLag, Quorum,
+    Rebalanced,
 };
 pub use auto_create::{TokenBucket, random_topic_id};
+pub use channels::ListedChannel;
 pub use configs::{ConfigIntake, NotSet, Setting, SettingChanged, SettingsChange, unknown_setting};
 pub use connections::{Connected, Registered};
 pub use error::{Error, Leader};
@@ -56,8 +60,8 @@ pub use leadership::Unmoved;
 pub use operations::NotBegun;
 pub use read::bytes_of;
 pub use topology::{
-    BindingReport, DestinationKind, ExchangeDeclaration, ExchangeReport, PolicyDeclaration, PolicyReport,
-    QueueDeclaration, QueueReport, Scalar, TopologyFailure, Values, VhostReport,
+    BindingReport, Declaration, DestinationKind, Draft, ExchangeDeclaration, ExchangeReport, PolicyDeclaration,
+    PolicyReport, QueueDeclaration, QueueReport, Scalar, TopologyFailure, Values, VhostReport,
 };
 pub use types::*;
 pub use wake::Wake;

@@ -1,6 +1,7 @@
 //! Nodes talking to nodes: one listener, up to four outgoing connections (lanes) per other node, heartbeats, visits.
 //! Owns the connections and the directory of who may speak. Implements `raft::Transport`.
 //! Never decodes a Raft message, never retries one.
+pub mod channels;
 pub mod clock;
 pub mod connector;
 pub mod directory;

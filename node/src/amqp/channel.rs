@@ -34,9 +34,9 @@ use self::transaction::Transaction;
 use super::assembly::Command;
 use super::failure::{Failure, Result, failure};
 use super::session::Session;
-use crate::broker::TopologyFailure;
 use crate::broker::queues::Subscription;
 use crate::broker::queues::said::argument;
+use crate::broker::{ChannelState, ListedChannel, TopologyFailure};
 
 /// How long the end of a channel waits until its messages are back in their queues: leaders that changed have them by then.
 const GIVEN_BACK_WITHIN: Duration = Duration::from_secs(2);
@@ -70,6 +70,7 @@ pub struct Channel {
     /// Of each subscription: why its messages are others' now, if they are.
     losses: FuturesUnordered<oneshot::Receiver<String>>,
     replies: Option<Replies>,
+    listed: ListedChannel,
 }
 
 /// What the client did not settle. It had no fair chance to where this node stops.
@@ -86,11 +87,11 @@ impl Drop for Channel {
 }
 
 impl Channel {
-    pub fn new(number: u16, session: Arc<Session>, commands: mpsc::Receiver<Command>) -> Self {
+    pub fn new(number: u16, session: Arc<Session>, commands: mpsc::Receiver<Command>, listed: ListedChannel) -> Self {
         let (confirms, consumers, unacked) = (Confirms::default(), Consumers::default(), Unacked::default());
         let (last_queue, mode, replies) = (String::new(), Mode::Plain, None);
         let losses = FuturesUnordered::new();
-        Self { number, session, commands, last_queue, mode, confirms, consumers, unacked, losses, replies }
+        Self { number, session, commands, last_queue, mode, confirms, consumers, unacked, losses, replies, listed }
     }
 
     /// From open-ok to close-ok.
@@ -133,8 +134,21 @@ impl Channel {
         self.losses.push(subscription.loss());
     }
 
+    /// Updates what operators see of the channel.
+    fn show(&self) {
+        self.listed.report().state = ChannelState {
+            confirms: matches!(self.mode, Mode::Confirming),
+            transactional: matches!(self.mode, Mode::Transacting(_)),
+            prefetch: self.consumers.prefetch,
+            global_prefetch: self.unacked.prefetch,
+            unacked: self.unacked.count(),
+            unconfirmed: self.confirms.unconfirmed(),
+        };
+    }
+
     async fn live(&mut self) -> Result<Over> {
         loop {
+            self.show();
             let prefetch_left = self.unacked.has_room();
             tokio::select! {
                 command = self.commands.recv(), if self.confirms.has_room() => {

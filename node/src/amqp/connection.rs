@@ -169,7 +169,6 @@ impl Connection<'_> {
     async fn run(&mut self, stop: &Stop) -> End {
         let mut looks = tokio::time::interval(LOOK);
         loop {
-            self.registered.has_channels(self.channels.len());
             let outcome = tokio::select! {
                 () = stop.stopped() => Err(failure!(ConnectionForced, "the server is shutting down").into()),
                 why = self.registered.closed() => Err(failure!(ConnectionForced, "{why}").into()),
@@ -251,7 +250,8 @@ impl Connection<'_> {
         let (commands, inbox) = mpsc::channel(COMMANDS);
         if let Entry::Vacant(entry) = self.channels.entry(number) {
             entry.insert(Slot { commands, assembly: Assembly::default() });
-            self.tasks.spawn(Channel::new(number, self.session.clone(), inbox).run());
+            let listed = self.registered.list_channel(number);
+            self.tasks.spawn(Channel::new(number, self.session.clone(), inbox, listed).run());
         }
         Ok(())
     }

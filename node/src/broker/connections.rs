@@ -2,14 +2,16 @@
 //! Owns the places and the list. A connection is on the list as long as its [`Registered`] lives, and has a place before.
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use model::GroupId;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::Broker;
-use crate::peer::questions::{Answered, ConnectionReport, Question};
+use super::channels::{ChannelList, ListedChannel};
+use crate::peer::questions::{Answered, Channels, ConnectionReport, Question};
 
 /// How often virtual hosts are looked for.
 const LOOK: Duration = Duration::from_secs(1);
@@ -25,7 +27,7 @@ pub(super) struct Connections {
 
 struct Open {
     report: ConnectionReport,
-    channels: Arc<AtomicUsize>,
+    channels: ChannelList,
     close: oneshot::Sender<String>,
 }
 
@@ -47,14 +49,14 @@ pub struct Connected {
 pub struct Registered {
     broker: Broker,
     number: u64,
-    channels: Arc<AtomicUsize>,
     closed: oneshot::Receiver<String>,
 }
 
 impl Registered {
-    /// It has so many channels.
-    pub fn has_channels(&self, count: usize) {
-        self.channels.store(count, Ordering::Relaxed);
+    /// Lists a channel of the connection.
+    pub fn list_channel(&self, number: u16) -> ListedChannel {
+        let mut open = self.broker.0.connections.open();
+        open.get_mut(&self.number).map(|open| open.channels.add(number)).unwrap_or_default()
     }
 
     /// Why an operator ends it; comes once. Cancel safe.
@@ -112,17 +114,38 @@ impl Broker {
         let connections = &self.0.connections;
         let number = connections.last.fetch_add(1, Ordering::Relaxed);
         let (close, closed) = oneshot::channel();
-        let channels = Arc::new(AtomicUsize::new(0));
-        connections.open().insert(number, Open { report, channels: channels.clone(), close });
-        Registered { broker: self.clone(), number, channels, closed }
+        connections.open().insert(number, Open { report, channels: ChannelList::default(), close });
+        Registered { broker: self.clone(), number, closed }
     }
 
     /// The connections of this node.
     pub(super) fn connections_here(&self) -> Vec<ConnectionReport> {
         let open = self.0.connections.open();
-        let report =
-            |open: &Open| ConnectionReport { channels: open.channels.load(Ordering::Relaxed), ..open.report.clone() };
+        let report = |open: &Open| ConnectionReport { channels: open.channels.count(), ..open.report.clone() };
         open.values().map(report).collect()
+    }
+
+    /// The channels of all nodes that answer: all, or those that consume from `queue`.
+    pub async fn channels(&self, queue: Option<GroupId>) -> Channels {
+        let mut all = Channels::default();
+        for answer in self.ask_all(Question::Channels(queue), DEADLINE).await {
+            if let Answered::Channels(of_node) = answer {
+                all.by_connection.extend(of_node.by_connection);
+                all.single_active.extend(of_node.single_active);
+            }
+        }
+        all
+    }
+
+    pub(super) fn channels_here(&self, queue: Option<GroupId>) -> Channels {
+        let mut by_connection = Vec::new();
+        for open in self.0.connections.open().values() {
+            let channels = open.channels.reports(queue);
+            if !channels.is_empty() {
+                by_connection.push((open.report.clone(), channels));
+            }
+        }
+        Channels { by_connection, single_active: self.single_active_here(queue) }
     }
 
     /// Ends the connections to virtual hosts that are no more, for ever.

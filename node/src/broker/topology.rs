@@ -1,6 +1,7 @@
 //! Exchanges, queues and bindings: declared and deleted by commands of the controller, looked up and routed on this node's image.
 //! Invariant: what a caller declared is in this node's image when the answer comes, and in that of every other node that lives and
 //! answers in time. Owns the names of queues that clients left nameless.
+mod draft;
 mod owners;
 mod policies;
 mod report;
@@ -11,12 +12,14 @@ use std::sync::Arc;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use model::controller::topology::{
     DEFAULT_VHOST, Exchange, ExchangeSpec, NewQueue, NoExchange, Owner, Queue, QueueSpec, Route, TopologyChange,
+    VhostMetadata,
 };
 use model::controller::{Command, Outcome, TopologyCommand, TopologyError};
 use model::exchange::{Binding, Routed};
 
 use super::{Broker, Error, random_topic_id};
 
+pub use draft::{Declaration, Draft};
 pub use policies::{PolicyDeclaration, PolicyReport};
 pub use report::{
     BindingReport, DestinationKind, ExchangeDeclaration, ExchangeReport, QueueDeclaration, QueueReport, VhostReport,
@@ -122,14 +125,16 @@ impl Broker {
 
     async fn change_topology(&self, vhost: &str, change: TopologyChange) -> Result<(), TopologyFailure> {
         let change = if self.has_level3().await { change.at_level3() } else { change };
-        let command = Command::Topology(Box::new(TopologyCommand { vhost: vhost.to_owned(), change }));
-        let reply = self.control(command).await?;
+        let version = self.commit_topology(TopologyCommand { vhost: vhost.to_owned(), change }).await?;
+        self.spread(version).await;
+        Ok(())
+    }
+
+    /// Gives the version of the image that has the change. Other nodes may not have that version yet.
+    async fn commit_topology(&self, command: TopologyCommand) -> Result<u64, TopologyFailure> {
+        let reply = self.control(Command::Topology(Box::new(command))).await?;
         match reply.outcome {
-            Outcome::Topology(result) => {
-                result?;
-                self.spread(reply.version).await;
-                Ok(())
-            }
+            Outcome::Topology(result) => Ok(result.map(|()| reply.version)?),
             other => Err(TopologyFailure::Unavailable(format!("unexpected outcome {other:?}"))),
         }
     }
@@ -150,6 +155,17 @@ impl Broker {
     /// Refused, or the controller cannot be reached.
     pub async fn add_vhost(&self, name: &str) -> Result<(), TopologyFailure> {
         self.change_topology(name, TopologyChange::AddVhost).await
+    }
+
+    /// Makes a virtual host if it is missing, and sets its metadata. Below storage level 3 the metadata is not kept.
+    ///
+    /// # Errors
+    /// Refused, or the controller cannot be reached.
+    pub async fn describe_vhost(&self, name: &str, metadata: VhostMetadata) -> Result<(), TopologyFailure> {
+        if !self.has_level3().await {
+            return self.add_vhost(name).await;
+        }
+        self.change_topology(name, TopologyChange::AddVhostAs(metadata)).await
     }
 
     /// Deletes a virtual host with its queues and exchanges; its connections end soon. Queues go one by one before: the controller

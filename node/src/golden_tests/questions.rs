@@ -6,9 +6,10 @@ use model::{GroupId, NodeId};
 
 use super::queues::standing;
 use super::{check, pin, variants};
+use crate::peer::channels::{ChannelReport, ChannelState, ConsumerKey, ConsumerReport};
 use crate::peer::questions::{
-    Answered, ConnectionReport, ConsumerGroup, GroupMember, GroupStanding, Member, NodeState, PartitionLag, Place,
-    Question, Quorum, Rebalanced,
+    Answered, Channels, ConnectionReport, ConsumerGroup, GroupMember, GroupStanding, Member, NodeState, PartitionLag,
+    Place, Question, Quorum, Rebalanced,
 };
 
 const GROUP: GroupId = GroupId(1024);
@@ -28,6 +29,7 @@ fn questions() {
             CloseConnection: Question::CloseConnection { name: "a:1 -> b:2".to_owned(), why: "bye".to_owned() };
             Image: Question::Image(300);
             State: Question::State;
+            Channels: Question::Channels(Some(GROUP));
         });
     });
 }
@@ -50,6 +52,7 @@ fn answers() {
             Closed: Answered::Closed(true);
             Image: Answered::Image;
             State: Answered::State(node_state());
+            Channels: Answered::Channels(channels());
         });
     });
 }
@@ -87,6 +90,24 @@ fn node_state() -> NodeState {
         files_open: None,
         files_max: 7,
         not_ready: Some("no".to_owned()),
+    }
+}
+
+fn channels() -> Channels {
+    let state = ChannelState {
+        confirms: true,
+        transactional: false,
+        prefetch: 2,
+        global_prefetch: 3,
+        unacked: 4,
+        unconfirmed: 5,
+    };
+    let consumer =
+        ConsumerReport { queue: GROUP, number: 6, no_ack: false, exclusive: true, priority: -1, max_rate: Some(7) };
+    let channel = ChannelReport { number: 1, state, consumers: BTreeMap::from([("worker".to_owned(), consumer)]) };
+    Channels {
+        by_connection: vec![(connection(), vec![channel])],
+        single_active: BTreeMap::from([(GROUP, ConsumerKey { gateway: NodeId(2), number: 6 })]),
     }
 }
 

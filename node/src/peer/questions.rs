@@ -8,6 +8,7 @@ use model::coordinator::Code;
 use model::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 
+use super::channels::{ChannelReport, ConsumerKey};
 use super::queues::QueueStanding;
 use crate::seams::formats::{BASELINE, NODE_STATE};
 
@@ -55,6 +56,8 @@ pub enum Question {
     Image(u64),
     /// The version of the node and what it uses of its machine.
     State,
+    /// The AMQP channels of the node: all, or those that consume from the queue of this group.
+    Channels(Option<GroupId>),
 }
 
 /// The answer to the [`Question`] of the same name.
@@ -82,6 +85,8 @@ pub enum Answered {
     Image,
     /// Of the node that answers.
     State(NodeState),
+    /// Of the node that answers.
+    Channels(Channels),
 }
 
 /// The version of a node and what it uses of its machine. A figure that the system does not give is null.
@@ -135,6 +140,15 @@ pub struct ConnectionReport {
     pub client: BTreeMap<String, String>,
     /// Open channels.
     pub channels: usize,
+}
+
+/// The channels of one node, or of several.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Channels {
+    /// Connections without a channel are left out.
+    pub by_connection: Vec<(ConnectionReport, Vec<ChannelReport>)>,
+    /// The active consumer of each queue with `x-single-active-consumer`, as the queue's leader tells.
+    pub single_active: BTreeMap<GroupId, ConsumerKey>,
 }
 
 /// A consumer group that was made to rebalance.
@@ -260,7 +274,7 @@ impl Question {
     /// The first peer format that has this question. An older node would end the connection on it.
     pub fn since(&self) -> u16 {
         match self {
-            Self::State => NODE_STATE,
+            Self::State | Self::Channels(_) => NODE_STATE,
             _ => BASELINE,
         }
     }

@@ -64,6 +64,10 @@ impl Unacked {
         self.last_tag
     }
 
+    pub(super) fn count(&self) -> usize {
+        self.held.len()
+    }
+
     pub(super) fn hold(&mut self, tag: u64, held: Held) {
         self.held.insert(tag, held);
     }

@@ -17,6 +17,7 @@ use super::{Channel, Mode, argument, text};
 use crate::amqp::assembly::Content;
 use crate::amqp::failure::{Result, failure};
 use crate::amqp::outbox;
+use crate::broker::ConsumerReport;
 use crate::broker::queues::{ConsumeError, ConsumerSpec, Delivered, Got};
 
 /// Events of a consumer that wait to be looked at; each is a few messages.
@@ -37,7 +38,7 @@ impl Channel {
             Method::Qos(qos) => self.qos(&qos),
             Method::Consume(consume) => self.consume(consume).await,
             Method::Cancel(cancel) => {
-                self.consumers.retire(&cancel.consumer_tag);
+                self.cancel(&cancel.consumer_tag);
                 self.replies.take_if(|replies| replies.tag == cancel.consumer_tag);
                 self.answer(basic::CancelOk { consumer_tag: cancel.consumer_tag }, cancel.no_wait);
                 Ok(())
@@ -97,10 +98,14 @@ impl Channel {
             max_rate: max_rate.transpose().map_err(|error| failure!(PreconditionFailed, "{error}"))?,
             tag_for_humans: tag.to_string_lossy().into_owned(),
         };
+        let ConsumerSpec { priority, exclusive, max_rate, .. } = spec;
         let (events, inbox) = mpsc::channel(EVENTS);
         let subscribed = self.session.broker().consume(&queue, spec, events).await;
         let subscription = Arc::new(subscribed.map_err(|error| unanswered(&queue, error))?);
         let (backlog, no_ack) = (VecDeque::new(), consume.no_ack);
+        let number = subscription.number();
+        let report = ConsumerReport { queue: queue.partition_group, number, no_ack, exclusive, priority, max_rate };
+        self.listed.report().consumers.insert(tag.to_string_lossy().into_owned(), report);
         self.heed_loss(&subscription);
         self.answer(basic::ConsumeOk { consumer_tag: tag.clone() }, consume.no_wait);
         self.consumers.insert(tag, Consumer { queue, subscription, events: inbox, backlog, no_ack });

@@ -60,6 +60,10 @@ impl Confirms {
         self.on_their_way.push(sending);
     }
 
+    pub fn unconfirmed(&self) -> usize {
+        self.unconfirmed.len()
+    }
+
     pub fn is_empty(&self) -> bool {
         self.on_their_way.is_empty()
     }

@@ -156,11 +156,16 @@ impl Consumer {
 }
 
 impl Channel {
+    pub(super) fn cancel(&mut self, tag: &ShortStr) {
+        self.consumers.retire(tag);
+        self.listed.report().consumers.remove(&*tag.to_string_lossy());
+    }
+
     pub(super) fn consumer_event(&mut self, event: ConsumerEvent) {
         match event {
             ConsumerEvent::Delivery(tag, message) => self.deliver(tag, message),
             ConsumerEvent::Cancelled(consumer_tag, why) => {
-                self.consumers.retire(&consumer_tag);
+                self.cancel(&consumer_tag);
                 tracing::debug!(consumer = ?consumer_tag, why, "a consumer is cancelled");
                 if self.session.cancels_notified {
                     self.put(basic::Cancel { consumer_tag, no_wait: true });

@@ -10,6 +10,7 @@ use tokio::time::timeout;
 use super::leader::Now;
 use super::types::QueueStanding;
 use crate::broker::Broker;
+use crate::peer::channels::ConsumerKey;
 use crate::peer::questions::{Answered, Question};
 
 /// How long a node may take to answer.
@@ -38,6 +39,13 @@ impl Broker {
         drop(leaders);
         let now = self.queue_now();
         handles.into_iter().filter_map(|handle| Some((handle.queue.clone(), handle.standing(now)?))).collect()
+    }
+
+    /// The single active consumers of the queues that are led here: of all, or of that of one group.
+    pub(in crate::broker) fn single_active_here(&self, of: Option<GroupId>) -> BTreeMap<GroupId, ConsumerKey> {
+        let leaders = self.0.queues.leaders();
+        let wanted = of.map_or_else(|| leaders.range(..), |of| leaders.range(of..=of));
+        wanted.filter_map(|(group, handle)| Some((*group, handle.single_active()?))).collect()
     }
 
     /// The time for the leaders of queues.

@@ -173,7 +173,7 @@ impl From<BindingReport> for Binding {
 }
 
 impl BindingReport {
-    fn of(vhost: &str, binding: Binding) -> Self {
+    pub(crate) fn of(vhost: &str, binding: Binding) -> Self {
         let (destination_type, destination) = match binding.destination {
             Destination::Queue(name) => (DestinationKind::Queue, name),
             Destination::Exchange(name) => (DestinationKind::Exchange, name),
@@ -185,7 +185,7 @@ impl BindingReport {
 }
 
 impl ExchangeReport {
-    fn of(vhost: &str, exchange: &Exchange) -> Self {
+    pub(crate) fn of(vhost: &str, exchange: &Exchange) -> Self {
         let Exchange { name, spec, bindings } = exchange;
         ExchangeReport {
             vhost: vhost.to_owned(),

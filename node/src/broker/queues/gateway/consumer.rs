@@ -25,6 +25,11 @@ impl Subscription {
         Self { link, consumer }
     }
 
+    /// The number by which the queue's leader knows the consumer among those of this node.
+    pub fn number(&self) -> u64 {
+        self.consumer
+    }
+
     /// Says what became of a message that it holds. It may be forgotten then: the link tells leader after leader until that is committed.
     pub fn settle(&self, offset: i64, verdict: Verdict) {
         self.link.settle(self.consumer, offset, verdict);

@@ -6,6 +6,7 @@ use model::cursor::ackset::{AckSet, Reason};
 use tokio::time::Instant;
 
 use super::{Handle, Now};
+use crate::peer::channels::ConsumerKey;
 use crate::peer::queues::{Deaths, QueueCounts, QueueStanding, QueueTraffic};
 
 /// Rates are those of so long at least.
@@ -26,6 +27,8 @@ pub(super) struct Shown {
     pub(super) delivered: u64,
     /// Those of messages that may have been delivered before.
     pub(super) redelivered: u64,
+    /// Only with `x-single-active-consumer`.
+    pub(super) single_active: Option<ConsumerKey>,
 }
 
 impl Shown {
@@ -76,6 +79,10 @@ impl Handle {
         let (publish_rate, deliver_rate) = self.meter().rates;
         let traffic = QueueTraffic { publish_rate, deliver_rate, ..self.traffic()? };
         self.is_open().then_some(QueueStanding { counts, dead, traffic })
+    }
+
+    pub(in crate::broker::queues) fn single_active(&self) -> Option<ConsumerKey> {
+        self.shown().single_active.filter(|_| self.is_open())
     }
 
     /// Takes the rates, if it is time.

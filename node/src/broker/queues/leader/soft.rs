@@ -12,6 +12,7 @@ use super::pace::Pace;
 use super::shown::Shown;
 use super::strays::Strays;
 use crate::broker::queues::types::CREDIT_MAX;
+use crate::peer::channels::ConsumerKey;
 use crate::peer::queues::{Attachment, Attendant, Hold, Settled, Unattended};
 
 /// Messages that were given to consumers and did not leave for their gateways yet.
@@ -171,6 +172,7 @@ impl Soft {
 
     /// What only this knows, where each delivery lasts `timeout_ms` at most.
     pub(super) fn shown(&self, timeout_ms: i64) -> Shown {
+        let active = self.active.and_then(|id| self.consumers.get(&id));
         Shown {
             taken: self.dispatch.taken_count(),
             unacked: self.dispatch.in_flight() as u64,
@@ -178,6 +180,7 @@ impl Soft {
             oldest_since: self.dispatch.next_deadline().map(|deadline| deadline.saturating_sub(timeout_ms)),
             delivered: self.sent.all,
             redelivered: self.sent.again,
+            single_active: active.map(|active| ConsumerKey { gateway: active.gateway, number: active.number }),
         }
     }
 
