@@ -1,5 +1,5 @@
 //! The HTTP listener: metrics, health, and JSON about the cluster and for its operators, on one port; all of it in an OpenAPI document.
-//! Owns the connections of that port: a share of the open files, each at most `CONNECTION_LIFE` long.
+//! Owns the connections of that port: a share of the open files, each with a deadline (`listener`).
 //! No web page of another site gets in (`foreign`). Never decides anything, never reaches below the broker.
 
 mod configs;
@@ -21,7 +21,7 @@ use std::io;
 
 use axum::extract::{MatchedPath, Request, State};
 use axum::http::{StatusCode, header};
-use axum::middleware::{Next, from_fn_with_state};
+use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
@@ -34,7 +34,7 @@ use crate::broker::Broker;
 use crate::broker::queues::QueueStanding;
 use crate::metrics::{ApiLabel, ConsumerGroupLabel, GroupLabel, LagLabel, QueueRow};
 use crate::seams::{Listener, Stop};
-use management::Peer;
+use listener::Peer;
 use problem::Problem;
 
 /// Serves HTTP on `listener` until `stop`; returns once every connection is closed.
@@ -128,6 +128,7 @@ fn routes(broker: Broker) -> Router {
         })
         .layer(from_fn_with_state(broker.clone(), foreign::refuse))
         .layer(from_fn_with_state(broker.clone(), timed))
+        .layer(from_fn(listener::pause_deadline))
         .with_state(broker)
 }
 

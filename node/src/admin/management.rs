@@ -1,84 +1,117 @@
 //! `/api`: as much of RabbitMQ's management API as scalers, health checks and rabbitmqadmin ask for, under the same names. Fields that
 //! Flotilla has nothing to say in are left out. Every page wants the name and password of an AMQP user.
+mod absent;
 mod auth;
+mod bindings;
+mod channels;
 mod connections;
-mod declare;
 mod definitions;
+mod exchanges;
+mod fields;
 mod health;
 mod import;
 mod listing;
 mod messages;
+mod nodes;
 mod overview;
 mod policies;
 mod queues;
-mod topology;
+mod refusal;
+mod request;
+mod vhosts;
+
+use std::sync::Arc;
 
 use axum::extract::{DefaultBodyLimit, Request};
-use axum::http::StatusCode;
-use axum::middleware::{from_fn_with_state, map_request};
-use axum::response::{IntoResponse, Response};
-use axum::routing::{delete, get, post};
-use axum::{Json, Router};
+use axum::middleware::{from_fn, from_fn_with_state, map_request, map_response};
+use axum::routing::{any, delete, get, post, put};
+use axum::{Extension, Router};
 use model::NodeId;
-use serde::de::DeserializeOwned;
-use serde_json::json;
 
-use crate::broker::{Broker, TopologyFailure};
+use crate::broker::Broker;
 
-pub use auth::Peer;
+pub use refusal::Refusal;
 
-/// Bytes of definitions that are imported.
-const DEFINITIONS_BYTES_MAX: usize = 16 << 20;
+/// Bytes of a request: the largest message in base64, or 100,000 bindings with indentation.
+const BODY_BYTES_MAX: usize = 32 << 20;
 
-/// All of them.
+/// Every page under `/api`.
 pub fn routes(broker: Broker) -> Router<Broker> {
-    let (large, of_vhost) = (DefaultBodyLimit::max(DEFINITIONS_BYTES_MAX), get(definitions::export_vhost));
+    topology_routes()
+        .merge(monitoring_routes())
+        .route("/api/{*other}", any(absent::page))
+        .method_not_allowed_fallback(absent::method)
+        .route_layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
+        .route_layer(from_fn(listing::shape))
+        .route_layer(map_response(refusal::from_rejection))
+        .route_layer(from_fn_with_state(broker, auth::check))
+}
+
+fn topology_routes() -> Router<Broker> {
+    Router::new()
+        .route("/api/definitions", get(definitions::export).post(import::post))
+        .route("/api/definitions/{vhost}", get(definitions::export).post(import::post))
+        .route("/api/import-status", get(import::status))
+        .route_layer(Extension(Arc::new(import::Imports::default())))
+        .route("/api/vhosts", get(vhosts::list))
+        .route("/api/vhosts/{name}", get(vhosts::one).put(vhosts::declare).delete(vhosts::delete))
+        .route("/api/queues", get(queues::list))
+        .route("/api/queues/detailed", get(queues::detailed))
+        .route("/api/queues/{vhost}", get(queues::list))
+        .route("/api/queues/{vhost}/{name}", get(queues::one).put(queues::declare).delete(queues::delete))
+        .route("/api/queues/{vhost}/{name}/contents", delete(messages::purge))
+        .route("/api/queues/{vhost}/{name}/get", post(messages::get))
+        .route("/api/queues/{vhost}/{name}/bindings", get(bindings::to_queue))
+        .route("/api/exchanges", get(exchanges::list))
+        .route("/api/exchanges/{vhost}", get(exchanges::list))
+        .route("/api/exchanges/{vhost}/{name}", get(exchanges::one).put(exchanges::declare).delete(exchanges::delete))
+        .route("/api/exchanges/{vhost}/{name}/publish", post(messages::publish))
+        .route("/api/exchanges/{vhost}/{name}/bindings/source", get(bindings::from_exchange))
+        .route("/api/exchanges/{vhost}/{name}/bindings/destination", get(bindings::to_exchange))
+        .route("/api/bindings", get(bindings::list))
+        .route("/api/bindings/{vhost}", get(bindings::list))
+        .route("/api/bindings/{vhost}/e/{source}/{kind}/{destination}", get(bindings::between).post(bindings::bind))
+        .route(
+            "/api/bindings/{vhost}/e/{source}/{kind}/{destination}/{key}",
+            get(bindings::one).delete(bindings::unbind),
+        )
+        .route("/api/policies", get(policies::list))
+        .route("/api/policies/{vhost}", get(policies::list))
+        .route("/api/policies/{vhost}/{name}", get(policies::one).put(policies::set).delete(policies::delete))
+}
+
+fn monitoring_routes() -> Router<Broker> {
     Router::new()
         .route("/api/overview", get(overview::overview))
         .route("/api/whoami", get(overview::whoami))
-        .route("/api/vhosts", get(overview::vhosts))
-        .route("/api/vhosts/{name}", get(overview::vhost).put(overview::add_vhost).delete(overview::delete_vhost))
-        .route("/api/nodes", get(overview::nodes))
-        .route("/api/nodes/{name}", get(overview::node))
-        .route("/api/queues", get(queues::all))
-        .route("/api/queues/{vhost}", get(queues::of_vhost))
-        .route("/api/queues/{vhost}/{name}", get(queues::one).put(declare::queue).delete(declare::delete_queue))
-        .route("/api/queues/{vhost}/{name}/contents", delete(messages::purge))
-        .route("/api/queues/{vhost}/{name}/get", post(messages::get))
-        .route("/api/queues/{vhost}/{name}/bindings", get(topology::bindings_of_queue))
-        .route("/api/exchanges", get(topology::exchanges))
-        .route("/api/exchanges/{vhost}", get(topology::exchanges_of_vhost))
-        .route(
-            "/api/exchanges/{vhost}/{name}",
-            get(topology::exchange).put(declare::exchange).delete(declare::delete_exchange),
-        )
-        .route("/api/exchanges/{vhost}/{name}/publish", post(messages::publish))
-        .route("/api/exchanges/{vhost}/{name}/bindings/source", get(topology::bindings_from))
-        .route("/api/exchanges/{vhost}/{name}/bindings/destination", get(topology::bindings_to))
-        .route("/api/bindings", get(topology::bindings))
-        .route("/api/bindings/{vhost}", get(topology::bindings_of_vhost))
-        .route("/api/bindings/{vhost}/e/{source}/{kind}/{destination}", get(declare::bindings).post(declare::bind))
-        .route(
-            "/api/bindings/{vhost}/e/{source}/{kind}/{destination}/{key}",
-            get(declare::binding).delete(declare::unbind),
-        )
-        .route("/api/policies", get(policies::all))
-        .route("/api/policies/{vhost}", get(policies::of_vhost))
-        .route("/api/policies/{vhost}/{name}", get(policies::one).put(policies::set).delete(policies::delete))
+        .route("/api/version", get(overview::version))
+        .route("/api/cluster-name", get(overview::cluster_name))
+        .route("/api/feature-flags", get(overview::feature_flags))
+        .route("/api/feature-flags/{name}/enable", put(overview::enable_feature_flag))
+        .route("/api/nodes", get(nodes::list))
+        .route("/api/nodes/{name}", get(nodes::one))
+        .route("/api/nodes/{name}/memory", get(nodes::memory))
         .route("/api/connections", get(connections::list))
         .route("/api/connections/{name}", get(connections::one).delete(connections::close))
-        .route("/api/definitions", get(definitions::export).post(import::all).layer(large))
-        .route("/api/definitions/{vhost}", of_vhost.post(import::of_vhost).layer(large))
-        .route("/api/feature-flags", get(overview::feature_flags))
+        .route("/api/connections/{name}/channels", get(channels::of_connection))
+        .route("/api/connections/username/{user}", get(connections::of_user).delete(connections::close_of_user))
+        .route("/api/vhosts/{vhost}/connections", get(connections::list))
+        .route("/api/vhosts/{vhost}/channels", get(channels::list))
+        .route("/api/channels", get(channels::list))
+        .route("/api/channels/{name}", get(channels::one))
+        .route("/api/consumers", get(channels::consumers))
+        .route("/api/consumers/{vhost}", get(channels::consumers))
         .route("/api/aliveness-test/{vhost}", get(health::aliveness))
+        .route("/api/healthchecks/node", get(health::ready))
         .route("/api/health/checks/alarms", get(health::alarms))
         .route("/api/health/checks/local-alarms", get(health::local_alarms))
         .route("/api/health/checks/virtual-hosts", get(health::virtual_hosts))
         .route("/api/health/checks/node-is-quorum-critical", get(health::quorum_critical))
+        .route("/api/health/checks/is-in-service", get(health::ready))
         .route("/api/health/checks/ready-to-serve-clients", get(health::ready))
+        .route("/api/health/checks/below-node-connection-limit", get(health::connection_limit))
         .route("/api/health/checks/port-listener/{port}", get(health::port))
         .route("/api/health/checks/protocol-listener/{protocol}", get(health::protocol))
-        .route_layer(from_fn_with_state(broker, auth::check))
 }
 
 /// Serves `/api/queues/` as `/api/queues`, as RabbitMQ does. A layer of `pages` itself would run after the route is chosen.
@@ -99,51 +132,4 @@ async fn drop_last_slash(mut request: Request) -> Request {
 /// A node's name.
 fn node_name(node: NodeId) -> String {
     format!("flotilla@{node}")
-}
-
-/// Why a request is not answered, in RabbitMQ's form.
-#[derive(Debug)]
-pub struct Refusal {
-    status: StatusCode,
-    error: &'static str,
-    reason: String,
-}
-
-impl Refusal {
-    fn not_found() -> Self {
-        Self { status: StatusCode::NOT_FOUND, error: "Object Not Found", reason: "Not Found".to_owned() }
-    }
-
-    fn unavailable(reason: String) -> Self {
-        Self { status: StatusCode::SERVICE_UNAVAILABLE, error: "unavailable", reason }
-    }
-
-    /// Nobody may do that from there.
-    pub fn forbidden(reason: impl Into<String>) -> Self {
-        Self { status: StatusCode::FORBIDDEN, error: "forbidden", reason: reason.into() }
-    }
-
-    fn bad_request(reason: impl Into<String>) -> Self {
-        Self { status: StatusCode::BAD_REQUEST, error: "bad_request", reason: reason.into() }
-    }
-}
-
-impl IntoResponse for Refusal {
-    fn into_response(self) -> Response {
-        (self.status, Json(json!({ "error": self.error, "reason": self.reason }))).into_response()
-    }
-}
-
-/// What was sent, whatever its sender calls it: as RabbitMQ, that takes all for JSON.
-fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
-    Json::from_bytes(body).map(|Json(read)| read).map_err(|rejection| Refusal::bad_request(rejection.body_text()))
-}
-
-impl From<TopologyFailure> for Refusal {
-    fn from(failure: TopologyFailure) -> Self {
-        match failure {
-            TopologyFailure::Refused(error) => Self::bad_request(error.to_string()),
-            TopologyFailure::Unavailable(why) => Self::unavailable(why),
-        }
-    }
 }

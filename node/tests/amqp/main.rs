@@ -8,6 +8,7 @@ mod node;
 
 mod arguments;
 mod channels;
+mod definitions;
 mod ends;
 mod frames;
 mod handshake;
@@ -16,5 +17,6 @@ mod management;
 mod messages;
 mod policies;
 mod replies;
+mod tools;
 mod traces;
 mod vhosts;

@@ -10,12 +10,18 @@ use crate::node::{Node, until};
 
 pub const GUEST: &str = "Authorization: Basic Z3Vlc3Q6Z3Vlc3Q=\r\n";
 
-/// Sends a request with these headers; gives the status, the head and the body.
-pub async fn raw(node: &Node, what: &str, headers: &str, body: &str) -> (u16, String, Value) {
+/// Sends a request with these headers.
+pub async fn send(node: &Node, what: &str, headers: &str, body: &[u8]) -> TcpStream {
     let mut stream = TcpStream::connect(node.running.addresses().admin).await.expect("the node listens");
     let head = format!("{what} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n{headers}");
-    let request = format!("{head}Content-Length: {}\r\n\r\n{body}", body.len());
-    stream.write_all(request.as_bytes()).await.expect("it is open");
+    let head = format!("{head}Content-Length: {}\r\n\r\n", body.len());
+    stream.write_all(&[head.as_bytes(), body].concat()).await.expect("it is open");
+    stream
+}
+
+/// Sends a request; gives the status, the head and the body of the response.
+pub async fn raw(node: &Node, what: &str, headers: &str, body: &(impl AsRef<[u8]> + ?Sized)) -> (u16, String, Value) {
+    let mut stream = send(node, what, headers, body.as_ref()).await;
     let mut answer = String::new();
     stream.read_to_string(&mut answer).await.expect("text");
     let (head, body) = answer.split_once("\r\n\r\n").expect("an answer");
@@ -121,7 +127,7 @@ async fn definitions_are_taken_in_and_given_out() {
     client.ask(1, exclusive).await;
     let definitions = json!({
         "rabbit_version": "4.1.0",
-        "users": [{ "name": "ann", "password_hash": "x" }],
+        "users": [],
         "permissions": [],
         "vhosts": [{ "name": "/" }],
         "queues": [{ "name": "orders", "vhost": "/", "durable": true, "auto_delete": false, "type": "quorum",
@@ -165,20 +171,6 @@ async fn definitions_are_taken_in_and_given_out() {
         let (status, reason) = import(&node, &what).await;
         assert!((400..500).contains(&status) && reason.contains(why), "{what}: {status} {reason}");
     }
-    let queue = |name: &str, arguments: Value| json!({ "name": name, "vhost": "/", "arguments": arguments });
-    let some =
-        json!({ "queues": [queue("a", json!([])), queue("b", json!({ "x-overflow": "up" })), queue("c", json!({}))] });
-    let (status, report) = asked(&node, "POST /api/definitions?dry_run=true", &some).await;
-    assert_eq!((status, names(&get(&node, "/api/queues").await).contains(&"a")), (200, false), "{report}");
-    assert_eq!(asked(&node, "POST /api/definitions", &some).await, (200, report.clone()), "it does what it said");
-    let left = &report["left_out"][0];
-    assert_eq!(
-        (&report["taken"], &left["kind"], &left["name"]),
-        (&json!({ "queue": 2 }), &json!("queue"), &json!("b"))
-    );
-    assert!(left["reason"].as_str().is_some_and(|reason| reason.contains("x-overflow")), "{left}");
-    let queues = get(&node, "/api/queues").await;
-    assert!(["a", "c"].iter().all(|name| names(&queues).contains(name)) && !names(&queues).contains(&"b"));
 }
 
 #[tokio::test]
@@ -231,7 +223,7 @@ async fn every_page_answers_and_is_measured() {
 }
 
 /// Asks as a user, with a body; gives the status and the answer.
-async fn asked(node: &Node, what: &str, body: &Value) -> (u16, Value) {
+pub async fn asked(node: &Node, what: &str, body: &Value) -> (u16, Value) {
     let (status, _, value) = raw(node, what, GUEST, &body.to_string()).await;
     (status, value)
 }
@@ -249,12 +241,12 @@ async fn things_are_declared_and_deleted_one_by_one() {
     assert_eq!(ask("PUT /api/exchanges/%2F/events", json!({ "type": "topic" })).await, 201);
     let (status, head, _) =
         raw(&node, "POST /api/bindings/%2F/e/events/q/jobs", GUEST, &json!({ "routing_key": "a.#" }).to_string()).await;
-    assert!(status == 201 && head.contains("jobs/a.%23"), "{head}");
+    assert!(status == 201 && head.contains("jobs/a.%2523"), "{head}");
     assert_eq!(ask("POST /api/bindings/%2F/e/events/q/jobs", json!({ "arguments": { "n": 1 } })).await, 201);
     let bindings = get(&node, "/api/bindings/%2F/e/events/q/jobs").await;
     let keys: Vec<_> = bindings.as_array().expect("rows").iter().map(|row| row["properties_key"].as_str()).collect();
     let hashed = keys.iter().flatten().find(|key| key.starts_with("~~")).expect("of the one with arguments");
-    assert_eq!((keys.len(), keys.contains(&Some("a.#"))), (2, true));
+    assert_eq!((keys.len(), keys.contains(&Some("a.%23"))), (2, true));
     assert_eq!(get(&node, "/api/exchanges/%2F/events/bindings/source").await, bindings);
     assert_eq!(ask(&format!("DELETE /api/bindings/%2F/e/events/q/jobs/{hashed}"), Value::Null).await, 204);
     assert_eq!(ask("DELETE /api/bindings/%2F/e/events/q/jobs/other", Value::Null).await, 404);

@@ -1,34 +1,21 @@
 //! Who asks: basic authentication (RFC 7617) against the users of the AMQP listener, `guest` from this machine only.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use axum::Json;
-use axum::extract::connect_info::{ConnectInfo, Connected};
-use axum::extract::{Request, State};
+use axum::extract::{ConnectInfo, Request, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use axum::serve::IncomingStream;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
 
-use crate::admin::listener::Connections;
+use crate::admin::listener::Peer;
 use crate::broker::Broker;
 
 /// What a login that fails costs at least, against guessing.
 const REFUSED_AFTER: Duration = Duration::from_millis(500);
-
-/// Where a request comes from.
-#[derive(Clone, Copy, Debug)]
-pub struct Peer(SocketAddr);
-
-impl Connected<IncomingStream<'_, Connections>> for Peer {
-    fn connect_info(stream: IncomingStream<'_, Connections>) -> Self {
-        Self(*stream.remote_addr())
-    }
-}
 
 /// The user whose request it is.
 #[derive(Clone, Debug)]
@@ -37,11 +24,11 @@ pub struct User(pub String);
 /// Lets users pass.
 pub async fn check(
     State(broker): State<Broker>,
-    ConnectInfo(Peer(peer)): ConnectInfo<Peer>,
+    ConnectInfo(peer): ConnectInfo<Peer>,
     mut request: Request,
     next: Next,
 ) -> Response {
-    let is_local = peer.ip().to_canonical().is_loopback();
+    let is_local = peer.address.ip().to_canonical().is_loopback();
     let users = &broker.config().listeners.amqp.users;
     let login = login(request.headers());
     match login.filter(|(name, password)| users.admits(name.as_bytes(), password.as_bytes(), is_local)) {

@@ -1,35 +1,51 @@
 //! AMQP connections of all nodes: listed, and ended.
 
 use axum::Json;
-use axum::extract::{Path, Query, State};
+use axum::extract::{Path, State};
 use axum::http::{HeaderMap, StatusCode};
 use serde_json::{Value, json};
 
-use super::listing::Paging;
+use super::request::Scope;
 use super::{Refusal, node_name};
 use crate::broker::{Broker, ConnectionReport};
 
-/// All of them.
-pub async fn list(State(broker): State<Broker>, Query(paging): Query<Paging>) -> Result<Json<Value>, Refusal> {
-    paging.of(broker.connections().await.iter().map(view).collect())
+pub async fn list(State(broker): State<Broker>, scope: Scope) -> Json<Value> {
+    Json(broker.connections().await.iter().filter(|connection| scope.has(&connection.vhost)).map(view).collect())
 }
 
-/// One.
+pub async fn of_user(State(broker): State<Broker>, Path(user): Path<String>) -> Json<Value> {
+    Json(broker.connections().await.iter().filter(|connection| connection.user == user).map(view).collect())
+}
+
 pub async fn one(State(broker): State<Broker>, Path(name): Path<String>) -> Result<Json<Value>, Refusal> {
-    let all = broker.connections().await;
-    let found = all.iter().find(|connection| connection.name == name);
-    found.map(|connection| Json(view(connection))).ok_or_else(Refusal::not_found)
+    Ok(Json(view(&find(&broker, &name).await?)))
 }
 
-/// Ends one; the header `X-Reason` says to its client why.
+pub async fn find(broker: &Broker, name: &str) -> Result<ConnectionReport, Refusal> {
+    broker.connections().await.into_iter().find(|connection| connection.name == name).ok_or_else(Refusal::not_found)
+}
+
 pub async fn close(
     State(broker): State<Broker>,
     Path(name): Path<String>,
     headers: HeaderMap,
 ) -> Result<StatusCode, Refusal> {
-    let why = headers.get("x-reason").and_then(|why| why.to_str().ok());
-    let closed = broker.close_connection(&name, why.unwrap_or("closed by an operator")).await;
+    let closed = broker.close_connection(&name, reason(&headers)).await;
     if closed { Ok(StatusCode::NO_CONTENT) } else { Err(Refusal::not_found()) }
+}
+
+pub async fn close_of_user(State(broker): State<Broker>, Path(user): Path<String>, headers: HeaderMap) -> StatusCode {
+    for connection in broker.connections().await {
+        if connection.user == user {
+            broker.close_connection(&connection.name, reason(&headers)).await;
+        }
+    }
+    StatusCode::NO_CONTENT
+}
+
+/// What the client of a closed connection is told.
+fn reason(headers: &HeaderMap) -> &str {
+    headers.get("x-reason").and_then(|why| why.to_str().ok()).unwrap_or("closed by an operator")
 }
 
 fn view(connection: &ConnectionReport) -> Value {

@@ -57,6 +57,11 @@ pub async fn aliveness(state: State<Broker>, Path(vhost): Path<String>) -> Resul
     if state.has_vhost(&vhost) { Ok(ready(state).await) } else { Err(Refusal::not_found()) }
 }
 
+/// Whether this node has room for another client.
+pub async fn connection_limit(State(broker): State<Broker>) -> Answer {
+    answer(broker.place_for_client().is_none().then(|| json!({ "reason": "node connection limit is reached" })))
+}
+
 /// Whether this node listens on a port.
 pub async fn port(State(broker): State<Broker>, Path(port): Path<u16>) -> Answer {
     let image = broker.image();
@@ -66,14 +71,15 @@ pub async fn port(State(broker): State<Broker>, Path(port): Path<u16>) -> Answer
     answer((!ports.contains(&port)).then_some(why))
 }
 
-/// Whether this node speaks a protocol.
+/// Whether this node speaks each of some protocols, which have commas between them.
 pub async fn protocol(State(broker): State<Broker>, Path(protocol): Path<String>) -> Answer {
     let mut protocols = vec!["http", "kafka"];
     if broker.config().listeners.amqp.bind.is_some() {
         protocols.extend(["amqp", "amqp091", "amqp0-9-1"]);
     }
     let why = json!({ "reason": "No active listener", "missing": protocol, "protocols": protocols });
-    answer((!protocols.contains(&protocol.to_ascii_lowercase().as_str())).then_some(why))
+    let speaks_all = protocol.to_ascii_lowercase().split(',').all(|wanted| protocols.contains(&wanted));
+    answer((!speaks_all).then_some(why))
 }
 
 /// Whether no partition would lose its majority if this node stopped.
@@ -82,11 +88,15 @@ pub async fn quorum_critical(State(broker): State<Broker>) -> Answer {
     let queue = |topic: &str| {
         let image = broker.image();
         let queue = image.topic(topic).and_then(|topic| image.queue_of_topic(topic.id).cloned());
-        queue.map_or_else(|| (topic.to_owned(), None), |queue| (queue.name.clone(), Some(queue.vhost.clone())))
+        queue.map_or_else(|| (topic.to_owned(), String::new()), |queue| (queue.name.clone(), queue.vhost.clone()))
     };
     let rows = risks.iter().map(|risk| {
         let (name, vhost) = queue(&risk.topic);
-        json!({ "name": name, "virtual_host": vhost, "partition": risk.index.0, "type": "quorum" })
+        let readable = match vhost.as_str() {
+            "" => format!("partition {} of topic '{name}'", risk.index),
+            vhost => format!("queue '{name}' in vhost '{vhost}'"),
+        };
+        json!({ "name": name, "readable_name": readable, "virtual_host": vhost, "partition": risk.index.0, "type": "quorum" })
     });
     let reason = "there are queues or partitions that would lose their quorum if the target node is shut down";
     let why = json!({ "reason": reason, "queues": rows.collect::<Vec<_>>() });

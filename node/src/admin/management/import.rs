@@ -1,279 +1,138 @@
-//! Definitions taken in: a document as Flotilla or RabbitMQ exports it, thing by thing. Whatever cannot be had is left out and named with
-//! the reason; the rest is there. Taking a document in twice is taking it in once.
+//! Imports definitions: reads the document, tries each row on a draft of the image, then proposes the rows that change something.
+//! A dry run ends before the last step. Owns the task of the import, which goes on when its client hangs up and ends with the listener.
+//! Invariant: a node runs one import at a time, so a client that tries again waits for the first attempt and finds its work done.
 
-use std::collections::BTreeMap;
+mod document;
+mod report;
 
-use axum::Json;
+use std::sync::Arc;
+use std::time::Duration;
+
 use axum::body::Bytes;
-use axum::extract::{Path, Query, State};
-use axum::http::StatusCode;
+use axum::extract::{Query, State};
 use axum::response::{IntoResponse, Response};
-use futures::future::{BoxFuture, FutureExt, TryFutureExt, ready};
+use axum::{Extension, Json};
 use futures::stream::{self, StreamExt};
-use model::controller::topology::{DEFAULT_VHOST, TopologyError};
-use serde::de::DeserializeOwned;
-use serde::{Deserialize, Deserializer, Serialize};
-use serde_json::Value;
+use model::controller::TopologyCommand;
+use serde::Deserialize;
+use tokio::sync::{Mutex, watch};
+use tokio::task::{JoinSet, coop};
+use tokio::time::Instant;
 
-use super::definitions::is_given;
-use super::policies::PolicyBody;
-use super::{Refusal, read};
-use crate::broker::{
-    BindingReport, Broker, DestinationKind, ExchangeDeclaration, QueueDeclaration, TopologyFailure, Values,
-};
+use self::document::{Document, Row};
+use self::report::{Kind, Label, Report, Stage};
+use super::Refusal;
+use super::request::{Scope, switch};
+use crate::broker::{Broker, TopologyFailure};
 
-/// Declarations under way at a time.
-const AT_ONCE: usize = 32;
+/// Changes in flight. A queue counts until it has a leader, which keeps the nodes from starting thousands of Raft groups at once.
+const QUEUES_AT_ONCE: usize = 64;
+const OTHERS_AT_ONCE: usize = 256;
+/// Between two lines of progress in the log.
+const LOG_EVERY: Duration = Duration::from_secs(5);
 
-/// A document: rows by kind. Kinds that are not named here are passed over: users and permissions are configured (`amqp.users`).
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct Document {
-    vhosts: Vec<Value>,
-    policies: Vec<Value>,
-    queues: Vec<Value>,
-    exchanges: Vec<Value>,
-    bindings: Vec<Value>,
-    parameters: Vec<Value>,
-    global_parameters: Vec<Value>,
+/// The imports of this node.
+#[derive(Default)]
+pub struct Imports {
+    running: Mutex<JoinSet<()>>,
+    /// Of the running import, or else of the last one.
+    report: watch::Sender<Report>,
 }
 
-#[derive(Deserialize)]
-struct Named {
-    name: String,
-}
-
-#[derive(Deserialize)]
-struct Queue {
-    name: String,
-    #[serde(default = "yes")]
-    durable: bool,
-    #[serde(default)]
-    auto_delete: bool,
-    #[serde(default, deserialize_with = "arguments")]
-    arguments: Values,
-}
-
-#[derive(Deserialize)]
-struct Exchange {
-    name: String,
-    #[serde(rename = "type")]
-    kind: String,
-    #[serde(default = "yes")]
-    durable: bool,
-    #[serde(default)]
-    auto_delete: bool,
-    #[serde(default)]
-    internal: bool,
-    #[serde(default, deserialize_with = "arguments")]
-    arguments: Values,
-}
-
-#[derive(Deserialize)]
-struct Binding {
-    source: String,
-    destination: String,
-    #[serde(default)]
-    destination_type: DestinationKind,
-    #[serde(default)]
-    routing_key: String,
-    #[serde(default, deserialize_with = "arguments")]
-    arguments: Values,
-}
-
-#[derive(Deserialize)]
-struct Policy {
-    name: String,
-    #[serde(flatten)]
-    policy: PolicyBody,
-}
-
-fn yes() -> bool {
-    true
-}
-
-/// PHP writes an empty table as an empty list.
-fn arguments<'de, D: Deserializer<'de>>(from: D) -> Result<Values, D::Error> {
-    #[derive(Deserialize)]
-    #[serde(untagged)]
-    enum Table {
-        Values(Values),
-        Empty([(); 0]),
-        None(()),
-    }
-    match Table::deserialize(from)? {
-        Table::Values(values) => Ok(values),
-        Table::Empty([]) | Table::None(()) => Ok(Values::new()),
-    }
-}
-
-/// How a document is taken in.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Default, Deserialize)]
 #[serde(default)]
 pub struct Options {
-    /// `true`: only look what would be left out.
-    dry_run: Option<String>,
+    #[serde(deserialize_with = "switch", alias = "dry-run", alias = "dryRun", alias = "dryrun")]
+    dry_run: bool,
 }
 
-/// Something that was left out.
-#[derive(Debug, Serialize)]
-struct LeftOut {
-    kind: &'static str,
-    name: String,
-    vhost: String,
-    reason: String,
+/// A row that changes the topology.
+struct Step {
+    label: Label,
+    command: TopologyCommand,
 }
 
-/// What became of a document.
-#[derive(Debug, Default, Serialize)]
-struct Report {
-    /// How many things of a kind are there now.
-    taken: BTreeMap<&'static str, usize>,
-    left_out: Vec<LeftOut>,
-}
-
-/// A document on its way in.
-struct Import {
-    broker: Broker,
-    /// Where things belong that do not say so themselves.
-    vhost: String,
-    is_dry: bool,
-    report: Report,
-}
-
-/// Done, or refused.
-type Taking = BoxFuture<'static, Result<(), TopologyFailure>>;
-
-/// Takes in a document of all virtual hosts.
-pub async fn all(
+pub async fn post(
     State(broker): State<Broker>,
+    Extension(imports): Extension<Arc<Imports>>,
+    scope: Scope,
     Query(options): Query<Options>,
     body: Bytes,
 ) -> Result<Response, Refusal> {
-    take_in(broker, DEFAULT_VHOST.to_owned(), &options, &body).await
+    let mut running = imports.running.lock().await;
+    running.join_next().await;
+    let (steps, mut report) = plan(&broker, Document::read(&body, scope.vhost)?).await?;
+    if options.dry_run {
+        steps.iter().for_each(|step| report.count_made(step.label.kind));
+        return Ok(Report { state: Stage::DryRun, ..report }.into_response());
+    }
+    imports.report.send_replace(Report { state: Stage::Running, remaining: steps.len(), ..report });
+    running.spawn(run(broker, steps, imports.report.clone()));
+    running.join_next().await;
+    Ok(imports.report.borrow().clone().into_response())
 }
 
-/// Takes in a document of one virtual host.
-pub async fn of_vhost(
-    State(broker): State<Broker>,
-    Path(vhost): Path<String>,
-    Query(options): Query<Options>,
-    body: Bytes,
-) -> Result<Response, Refusal> {
-    if !broker.has_vhost(&vhost) {
-        return Err(Refusal::not_found());
-    }
-    take_in(broker, vhost, &options, &body).await
+pub async fn status(Extension(imports): Extension<Arc<Imports>>) -> Json<Report> {
+    Json(imports.report.borrow().clone())
 }
 
-async fn take_in(broker: Broker, vhost: String, options: &Options, body: &[u8]) -> Result<Response, Refusal> {
-    let document: Document = read(body)?;
-    let is_dry = options.dry_run.as_deref() == Some("true");
-    let report = Import { broker, vhost, is_dry, report: Report::default() }.run(document).await;
-    match report.left_out.first() {
-        None if !is_dry => Ok(StatusCode::NO_CONTENT.into_response()),
-        Some(LeftOut { kind, name, reason, .. }) if report.taken.is_empty() => {
-            Err(Refusal::bad_request(format!("{kind} '{name}': {reason}")))
+/// Gives the rows that have to be proposed, and a report of all others.
+async fn plan(broker: &Broker, document: Document) -> Result<(Vec<Step>, Report), TopologyFailure> {
+    let mut draft = broker.draft_topology().await?;
+    let Document { rows, mut report, .. } = document;
+    let mut steps = Vec::new();
+    for Row { label, wanted } in rows {
+        match wanted.and_then(|wanted| draft.declare(wanted)) {
+            Ok(Some(command)) => steps.push(Step { label, command }),
+            Ok(None) => report.count_taken(label.kind),
+            Err(error) => report.leave_out(label, error),
         }
-        _ => Ok(Json(report).into_response()),
+        coop::consume_budget().await;
     }
+    Ok((steps, report))
 }
 
-impl Import {
-    async fn run(mut self, document: Document) -> Report {
-        let Document { vhosts, policies, queues, exchanges, bindings, parameters, global_parameters } = document;
-        self.each("vhost", vhosts, |broker, _, Named { name }| {
-            (Ok(()), async move { broker.add_vhost(&name).await }.boxed())
-        })
-        .await;
-        // Before the queues: none of them begins without its policy.
-        self.each("policy", policies, |broker, vhost, Policy { name, policy }| {
-            let policy = policy.named(vhost, name);
-            (policy.policy().map(drop), async move { broker.set_policy(policy).await }.boxed())
-        })
-        .await;
-        self.each("queue", queues, |broker, vhost, queue: Queue| {
-            let Queue { name, durable, auto_delete, arguments } = queue;
-            let wanted = QueueDeclaration { vhost, name, durable, auto_delete, arguments };
-            (wanted.spec().map(drop), async move { broker.declare_queue_of(wanted).await.map(drop) }.boxed())
-        })
-        .await;
-        let made = exchanges.into_iter().filter(|exchange| !is_given(exchange["name"].as_str().unwrap_or("?")));
-        self.each("exchange", made.collect(), |broker, vhost, exchange: Exchange| {
-            let Exchange { name, kind, durable, auto_delete, internal, arguments } = exchange;
-            let wanted = ExchangeDeclaration { vhost, name, kind, durable, auto_delete, internal, arguments };
-            (wanted.spec().map(drop), async move { broker.declare_wanted_exchange(wanted).await.map(drop) }.boxed())
-        })
-        .await;
-        // The exchange without a name has its bindings by itself.
-        let made = bindings.into_iter().filter(|binding| binding["source"] != "");
-        self.each("binding", made.collect(), |broker, vhost, binding: Binding| {
-            let Binding { source, destination, destination_type, routing_key: key, arguments } = binding;
-            let report = BindingReport { vhost: vhost.clone(), source, destination, destination_type, key, arguments };
-            (Ok(()), async move { broker.bind(&vhost, report.into()).await }.boxed())
-        })
-        .await;
-        for (kind, rows) in [("parameter", parameters), ("global parameter", global_parameters)] {
-            let reason = "there are no parameters of plugins, and no limits of virtual hosts";
-            let left_out: Vec<_> = rows.iter().map(|row| self.left_out(kind, row, reason.to_owned())).collect();
-            self.report.left_out.extend(left_out);
+async fn run(broker: Broker, steps: Vec<Step>, report: watch::Sender<Report>) {
+    let state = match propose(&broker, &steps, &report).await {
+        Ok(()) => Stage::Done,
+        Err(why) => {
+            tracing::warn!(why, "the import of definitions stops, since the controller does not answer");
+            Stage::Interrupted
         }
-        self.report
-    }
+    };
+    broker.spread(broker.image().version).await;
+    report.send_modify(|report| report.state = state);
+    report.borrow().log();
+}
 
-    /// Takes in all things of a kind, some at a time. `take` says whether a thing is legal, and what would make it.
-    async fn each<T: DeserializeOwned>(
-        &mut self,
-        kind: &'static str,
-        rows: Vec<Value>,
-        take: impl Fn(Broker, String, T) -> (Result<(), TopologyError>, Taking),
-    ) {
-        let mut under_way = Vec::new();
-        for row in rows {
-            let taking = match T::deserialize(&row) {
-                Ok(thing) => match take(self.broker.clone(), self.vhost_of(&row), thing) {
-                    (Ok(()), _) if self.is_dry => ready(Ok(())).boxed(),
-                    (Ok(()), taking) => taking.map_err(|error| error.to_string()).boxed(),
-                    (Err(error), _) => ready(Err(error.to_string())).boxed(),
-                },
-                Err(error) => ready(Err(error.to_string())).boxed(),
-            };
-            under_way.push(taking.map(move |taken| (row, taken)));
-        }
-        let outcomes: Vec<(Value, Result<(), String>)> = stream::iter(under_way).buffered(AT_ONCE).collect().await;
-        for (row, taken) in outcomes {
-            match taken {
-                Ok(()) => *self.report.taken.entry(kind).or_default() += 1,
-                Err(reason) => self.report.left_out.push(self.left_out(kind, &row, reason)),
+/// Finishes one kind before the next begins: a binding needs its ends.
+async fn propose(broker: &Broker, steps: &[Step], report: &watch::Sender<Report>) -> Result<(), String> {
+    let mut logged = Instant::now();
+    let kinds: Vec<&[Step]> = steps.chunk_by(|one, next| one.label.kind == next.label.kind).collect();
+    for steps in kinds {
+        let at_once = match steps[0].label.kind {
+            // Of two rows with one name the later one counts.
+            Kind::Vhost | Kind::Policy => 1,
+            Kind::Queue => QUEUES_AT_ONCE,
+            _ => OTHERS_AT_ONCE,
+        };
+        let proposals = (0..steps.len()).map(|at| async move { (at, broker.commit_drafted(&steps[at].command).await) });
+        let mut outcomes = stream::iter(proposals).buffer_unordered(at_once);
+        while let Some((at, outcome)) = outcomes.next().await {
+            let label = &steps[at].label;
+            match outcome {
+                Ok(()) => report.send_modify(|report| report.count_made(label.kind)),
+                Err(TopologyFailure::Refused(error)) => {
+                    report.send_modify(|report| report.leave_out(label.clone(), error))
+                }
+                Err(TopologyFailure::Unavailable(why)) => return Err(why),
+            }
+            report.send_modify(|report| report.remaining -= 1);
+            if logged.elapsed() >= LOG_EVERY {
+                logged = Instant::now();
+                tracing::info!(remaining = report.borrow().remaining, "definitions are being imported");
             }
         }
     }
-
-    fn vhost_of(&self, row: &Value) -> String {
-        row["vhost"].as_str().unwrap_or(&self.vhost).to_owned()
-    }
-
-    fn left_out(&self, kind: &'static str, row: &Value, reason: String) -> LeftOut {
-        let text = |name: &str| row[name].as_str().unwrap_or_default().to_owned();
-        let name = match kind {
-            "binding" => format!("{} -> {} ({})", text("source"), text("destination"), text("routing_key")),
-            _ => text("name"),
-        };
-        LeftOut { kind, name, vhost: self.vhost_of(row), reason }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn arguments_are_a_table_or_an_empty_list() {
-        let read = |text: &str| serde_json::from_str::<Queue>(text).map(|queue| queue.arguments.len());
-        assert_eq!(read(r#"{"name": "q", "arguments": {"x-max-length": 1}}"#).ok(), Some(1));
-        assert_eq!(read(r#"{"name": "q", "arguments": []}"#).ok(), Some(0));
-        assert_eq!(read(r#"{"name": "q", "arguments": null}"#).ok(), Some(0));
-        assert_eq!(read(r#"{"name": "q"}"#).ok(), Some(0));
-        assert!(read(r#"{"name": "q", "arguments": [1]}"#).is_err());
-    }
+    Ok(())
 }

@@ -1,11 +1,19 @@
-//! Long lists in pages, filtered by name, as RabbitMQ's pages of queues, exchanges and connections take them.
+//! The query that every page takes: `columns`, and for lists `sort` and `page` with a filter by name. Works on the finished response.
+
+use std::cmp::Ordering;
 
 use axum::Json;
+use axum::body::to_bytes;
+use axum::extract::{Query, Request};
+use axum::http::{Method, StatusCode};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
 use regex::RegexBuilder;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::Refusal;
+use super::request::read;
 
 /// Rows of a page, if nobody says how many, and at most.
 const SIZE_DEFAULT: usize = 100;
@@ -24,23 +32,73 @@ pub struct Paging {
     name: Option<String>,
     /// The name is an expression; `true` or `false`.
     use_regex: Option<String>,
+    /// The field to sort by; a dot leads into an object.
+    sort: Option<String>,
+    sort_reverse: Option<String>,
+    /// The fields to keep, with commas between them.
+    columns: Option<String>,
+}
+
+/// Applies the query to the response of a GET.
+pub async fn shape(Query(paging): Query<Paging>, request: Request, next: Next) -> Result<Response, Refusal> {
+    let Paging { page, sort, sort_reverse, columns, .. } = &paging;
+    let is_asked = page.is_some() || sort.is_some() || sort_reverse.is_some() || columns.is_some();
+    let applies = is_asked && request.method() == Method::GET;
+    let response = next.run(request).await;
+    if !applies || response.status() != StatusCode::OK {
+        return Ok(response);
+    }
+    let body = to_bytes(response.into_body(), usize::MAX).await.unwrap_or_default();
+    let shaped = match read(&body)? {
+        Value::Array(rows) => paging.of(rows)?,
+        object => Json(paging.narrowed(object)),
+    };
+    Ok(shaped.into_response())
+}
+
+fn field<'a>(row: &'a Value, path: &str) -> Option<&'a Value> {
+    path.split('.').try_fold(row, |value, name| value.get(name))
+}
+
+/// A missing field sorts first.
+fn compare(one: Option<&Value>, other: Option<&Value>) -> Ordering {
+    let [one, other] = [one, other].map(|value| value.map(|value| (value.as_f64(), value.as_str(), value.as_bool())));
+    one.partial_cmp(&other).unwrap_or(Ordering::Equal)
 }
 
 impl Paging {
     /// The page of `rows`; all of them, bare, if no page is asked for.
-    pub fn of(&self, rows: Vec<Value>) -> Result<Json<Value>, Refusal> {
-        let Some(page) = self.page else { return Ok(Json(Value::Array(rows))) };
+    fn of(&self, mut rows: Vec<Value>) -> Result<Json<Value>, Refusal> {
+        if let Some(sort) = &self.sort {
+            rows.sort_by(|one, other| compare(field(one, sort), field(other, sort)));
+        }
+        if self.sort_reverse.as_deref() == Some("true") {
+            rows.reverse();
+        }
+        let narrowed = |row| self.narrowed(row);
+        let Some(page) = self.page else { return Ok(Json(rows.into_iter().map(narrowed).collect())) };
         let (total, size) = (rows.len(), self.page_size.unwrap_or(SIZE_DEFAULT).clamp(1, SIZE_MAX));
         let rows = self.filtered(rows)?;
         let (filtered, pages) = (rows.len(), rows.len().div_ceil(size).max(1));
         if !(1..=pages).contains(&page) {
             return Err(Refusal::bad_request(format!("page out of range: there are {pages}")));
         }
-        let items: Vec<Value> = rows.into_iter().skip((page - 1) * size).take(size).collect();
+        let items: Vec<Value> = rows.into_iter().skip((page - 1) * size).take(size).map(narrowed).collect();
         Ok(Json(json!({
             "page": page, "page_size": size, "page_count": pages, "item_count": items.len(),
             "filtered_count": filtered, "total_count": total, "items": items,
         })))
+    }
+
+    fn narrowed(&self, row: Value) -> Value {
+        let Some(columns) = self.columns.as_deref().filter(|columns| !columns.is_empty()) else { return row };
+        let mut kept = json!({});
+        for column in columns.split(',') {
+            if let Some(value) = field(&row, column) {
+                *column.split('.').fold(&mut kept, |kept, name| &mut kept[name]) = value.clone();
+            }
+        }
+        kept
     }
 
     fn filtered(&self, mut rows: Vec<Value>) -> Result<Vec<Value>, Refusal> {

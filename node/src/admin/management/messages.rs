@@ -1,6 +1,8 @@
 //! Single messages for people and set-up scripts: published to an exchange, taken from a queue, all of a queue forgotten.
 //! Bounded: `GET_MAX` messages and `GET_BYTES` of bodies in one answer.
 
+use std::time::Duration;
+
 use axum::Json;
 use axum::body::Bytes;
 use axum::extract::{Path, State};
@@ -11,20 +13,23 @@ use futures::future::join_all;
 use model::cursor::ackset::{Reason, Verdict};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
+use tokio::time::timeout;
 use wire::amqp::{Properties, ShortStr};
 
-use super::topology::exchange_name;
-use super::{Refusal, read};
-use crate::broker::Broker;
+use super::request::{Named, read};
+use super::{Refusal, exchanges};
 use crate::broker::queues::fields::table_from_json;
 use crate::broker::queues::message::Content;
 use crate::broker::queues::publication::Publication;
 use crate::broker::queues::{ConsumeError, Got, PublishError, properties_view};
+use crate::broker::{Broker, ExchangeReport};
 
 /// Messages of one answer.
 const GET_MAX: usize = 1_000;
 /// Their bodies, but for the last.
 const GET_BYTES: usize = 16 << 20;
+/// How long a response waits until the messages that it shows are settled or back in their queue.
+const SETTLED_WITHIN: Duration = Duration::from_secs(2);
 
 /// A message to be published.
 #[derive(Deserialize)]
@@ -76,14 +81,11 @@ impl AckMode {
 /// Publishes a message; whether any queue got it.
 pub async fn publish(
     State(broker): State<Broker>,
-    Path((vhost, exchange)): Path<(String, String)>,
+    Path(named): Path<Named>,
     bytes: Bytes,
 ) -> Result<Json<Value>, Refusal> {
     let Outgoing { routing_key, properties, payload, payload_encoding } = read(&bytes)?;
-    let exchange = exchange_name(exchange);
-    if !broker.has_vhost(&vhost) || (!exchange.is_empty() && broker.exchange(&vhost, &exchange).is_none()) {
-        return Err(Refusal::not_found());
-    }
+    let ExchangeReport { vhost, name: exchange, .. } = exchanges::find(&broker, named)?;
     let body = match payload_encoding {
         Encoding::Base64 => STANDARD.decode(payload).map_err(|error| Refusal::bad_request(error.to_string()))?,
         Encoding::String | Encoding::Auto => payload.into_bytes(),
@@ -106,7 +108,7 @@ pub async fn publish(
 /// Takes messages of a queue.
 pub async fn get(
     State(broker): State<Broker>,
-    Path((vhost, name)): Path<(String, String)>,
+    Path(Named { vhost, name }): Path<Named>,
     bytes: Bytes,
 ) -> Result<Json<Value>, Refusal> {
     let Wanted { count, ackmode, encoding, truncate } = read(&bytes)?;
@@ -124,13 +126,15 @@ pub async fn get(
         held.push(got);
     }
     held.iter().for_each(|got| got.subscription.settle(got.delivered.offset, ackmode.verdict()));
+    let departures: Vec<_> = held.into_iter().filter_map(|got| got.subscription.departure()).collect();
+    let _as_far_as_it_goes = timeout(SETTLED_WITHIN, join_all(departures)).await;
     Ok(Json(rows.into()))
 }
 
 /// Forgets what is ready in a queue.
 pub async fn purge(
     State(broker): State<Broker>,
-    Path((vhost, name)): Path<(String, String)>,
+    Path(Named { vhost, name }): Path<Named>,
 ) -> Result<StatusCode, Refusal> {
     let queue = broker.queue(&vhost, &name).ok_or_else(Refusal::not_found)?;
     broker.purge(&queue).await.map_err(refused)?;
@@ -178,7 +182,7 @@ fn properties_of(given: &Value) -> Result<Properties, Refusal> {
         other => return Err(Refusal::bad_request(format!("properties {other} are no object"))),
     };
     let mut properties = Properties::default();
-    for (name, value) in given {
+    for (name, value) in given.iter().filter(|(_, value)| !value.is_null() && **value != json!([])) {
         let wrong = || Refusal::bad_request(format!("property {name}: {value} is not of its kind"));
         let text = || value.as_str().and_then(|text| ShortStr::new(text.to_owned()).ok()).ok_or_else(wrong);
         let number = || value.as_u64().or_else(|| value.as_str()?.parse().ok()).ok_or_else(wrong);

@@ -1,41 +1,65 @@
-//! Queues with their counts, as KEDA and rabbitmqadmin read them. Of a queue whose leader does not answer there are no counts.
+//! Queues: listed with their counts, declared and deleted. A queue whose leader does not answer has no counts.
 
 use axum::Json;
+use axum::body::Bytes;
 use axum::extract::{Path, Query, State};
+use axum::http::StatusCode;
 use model::{GroupId, NodeId};
 use serde_json::{Value, json};
 
-use super::listing::Paging;
-use super::{Refusal, node_name};
-use crate::broker::queues::{QueueStanding, QueueTraffic};
+use super::fields::{Fields, QUEUE_TYPE};
+use super::request::{Conditions, Named, Scope, declared};
+use super::{Refusal, channels, node_name};
+use crate::broker::queues::{QueueCounts, QueueStanding, QueueTraffic};
 use crate::broker::{Broker, QueueReport, Scalar};
 
-/// All queues.
-pub async fn all(State(broker): State<Broker>, Query(paging): Query<Paging>) -> Result<Json<Value>, Refusal> {
-    paging.of(broker.queue_reports().await.iter().map(|queue| view(&broker, queue)).collect())
-}
-
-/// Those of a virtual host.
-pub async fn of_vhost(
-    State(broker): State<Broker>,
-    Path(vhost): Path<String>,
-    Query(paging): Query<Paging>,
-) -> Result<Json<Value>, Refusal> {
-    if !broker.has_vhost(&vhost) {
-        return Err(Refusal::not_found());
-    }
+pub async fn list(State(broker): State<Broker>, scope: Scope) -> Json<Value> {
     let queues = broker.queue_reports().await;
-    let of_vhost = queues.iter().filter(|queue| queue.vhost == vhost);
-    paging.of(of_vhost.map(|queue| view(&broker, queue)).collect())
+    Json(queues.iter().filter(|queue| scope.has(&queue.vhost)).map(|queue| view(&broker, queue)).collect())
 }
 
-/// One queue.
-pub async fn one(
+/// RabbitMQ's `queues/detailed` lists all queues. A virtual host of that name keeps its page.
+pub async fn detailed(broker: State<Broker>) -> Json<Value> {
+    let vhost = Some("detailed".to_owned()).filter(|name| broker.has_vhost(name));
+    list(broker, Scope { vhost }).await
+}
+
+pub async fn one(State(broker): State<Broker>, Path(named): Path<Named>) -> Result<Json<Value>, Refusal> {
+    let queue = broker.queue(&named.vhost, &named.name).ok_or_else(Refusal::not_found)?;
+    let (report, consumers) =
+        tokio::join!(broker.queue_report(&queue), channels::consumers_of(&broker, queue.partition_group));
+    let mut view = view(&broker, &report);
+    view["consumer_details"] = consumers;
+    Ok(Json(view))
+}
+
+pub async fn declare(
     State(broker): State<Broker>,
-    Path((vhost, name)): Path<(String, String)>,
-) -> Result<Json<Value>, Refusal> {
-    let queue = broker.queue(&vhost, &name).ok_or_else(Refusal::not_found)?;
-    Ok(Json(view(&broker, &broker.queue_report(&queue).await)))
+    Path(Named { vhost, name }): Path<Named>,
+    body: Bytes,
+) -> Result<StatusCode, Refusal> {
+    let existed = broker.queue(&vhost, &name).is_some();
+    broker.declare_queue_of(Fields::of_body(&body)?.queue(vhost, name)?).await?;
+    Ok(declared(existed))
+}
+
+pub async fn delete(
+    State(broker): State<Broker>,
+    Path(Named { vhost, name }): Path<Named>,
+    Query(Conditions { if_unused, if_empty }): Query<Conditions>,
+) -> Result<StatusCode, Refusal> {
+    if if_unused || if_empty {
+        let queue = broker.queue(&vhost, &name).ok_or_else(Refusal::not_found)?;
+        let counts = broker.counts(&queue).await.map_err(|error| Refusal::unavailable(error.to_string()))?;
+        if if_unused && counts.consumers > 0 {
+            return Err(Refusal::bad_request(format!("queue '{name}' in vhost '{vhost}' in use")));
+        }
+        if if_empty && counts.ready > 0 {
+            return Err(Refusal::bad_request(format!("queue '{name}' in vhost '{vhost}' is not empty")));
+        }
+    }
+    broker.delete_queue(&vhost, &name).await?;
+    Ok(StatusCode::NO_CONTENT)
 }
 
 fn view(broker: &Broker, queue: &QueueReport) -> Value {
@@ -46,7 +70,7 @@ fn view(broker: &Broker, queue: &QueueReport) -> Value {
     let online = members.iter().copied().filter(|node| broker.is_alive(*node));
     let online: Vec<String> = online.map(node_name).collect();
     let members: Vec<String> = members.into_iter().map(node_name).collect();
-    let kind = match queue.arguments.get("x-queue-type") {
+    let kind = match queue.arguments.get(QUEUE_TYPE) {
         Some(Scalar::Text(kind)) => kind,
         _ => "quorum",
     };
@@ -54,32 +78,59 @@ fn view(broker: &Broker, queue: &QueueReport) -> Value {
         "name": queue.name, "vhost": queue.vhost, "type": kind, "durable": queue.durable, "auto_delete": queue.auto_delete,
         "exclusive": queue.exclusive, "arguments": queue.arguments, "members": members, "online": online,
         "state": if queue.standing.is_some() { "running" } else { "down" },
+        // NServiceBus asks again for a minute until this field is there.
+        "effective_policy_definition": queue.policy_definition,
     });
     if let Some(policy) = &queue.policy {
         view["policy"] = policy.as_str().into();
-        view["effective_policy_definition"] = json!(queue.policy_definition);
+    }
+    if let Some(limit) = delivery_limit(queue) {
+        view["delivery_limit"] = limit;
     }
     if let Some(leader) = queue.leader {
         view["node"] = node_name(NodeId(leader)).into();
         view["leader"] = view["node"].clone();
     }
-    if let (Some(standing), Some(fields)) = (&queue.standing, view.as_object_mut()) {
-        fields.extend(counts(standing));
+    if let Some(standing) = &queue.standing {
+        add_messages(&mut view, &standing.counts);
+        view["consumers"] = standing.counts.consumers.into();
+        view["message_stats"] = stats(&standing.traffic);
     }
     view
 }
 
-/// Messages that wait for their time are not among `messages`: nobody could take them.
-fn counts(standing: &QueueStanding) -> impl Iterator<Item = (String, Value)> {
-    let QueueStanding { counts, traffic, .. } = standing;
-    let fields = [
-        ("messages", (counts.ready + counts.unacked).into()),
-        ("messages_ready", counts.ready.into()),
-        ("messages_unacknowledged", counts.unacked.into()),
-        ("consumers", counts.consumers.into()),
-        ("message_stats", stats(traffic)),
-    ];
-    fields.into_iter().map(|(name, value)| (name.to_owned(), value))
+/// Only where the queue or its policy names one. Told "unlimited" of other queues, NServiceBus would make a policy for each of them.
+fn delivery_limit(queue: &QueueReport) -> Option<Value> {
+    let named = [queue.arguments.get("x-delivery-limit"), queue.policy_definition.get("delivery-limit")];
+    let limits = named.into_iter().flatten().map(|limit| match limit {
+        Scalar::Int(limit @ 0..) => *limit,
+        _ => i64::MAX,
+    });
+    limits.min().map(|limit| if limit == i64::MAX { "unlimited".into() } else { limit.into() })
+}
+
+/// Delayed messages are not among `messages`: no consumer could take them.
+pub fn add_messages(view: &mut Value, counts: &QueueCounts) {
+    view["messages"] = (counts.ready + counts.unacked).into();
+    view["messages_ready"] = counts.ready.into();
+    view["messages_unacknowledged"] = counts.unacked.into();
+}
+
+/// The sums of what [`add_messages`] and [`stats`] show, and of the consumers.
+pub fn totals<'a>(standings: impl Iterator<Item = &'a QueueStanding>) -> (QueueCounts, QueueTraffic) {
+    let mut counts = QueueCounts::default();
+    let mut traffic = QueueTraffic::default();
+    for queue in standings {
+        counts.ready += queue.counts.ready;
+        counts.unacked += queue.counts.unacked;
+        counts.consumers += queue.counts.consumers;
+        traffic.published += queue.traffic.published;
+        traffic.publish_rate += queue.traffic.publish_rate;
+        traffic.delivered += queue.traffic.delivered;
+        traffic.deliver_rate += queue.traffic.deliver_rate;
+        traffic.redelivered += queue.traffic.redelivered;
+    }
+    (counts, traffic)
 }
 
 /// What came and went, with the names that RabbitMQ has for it.

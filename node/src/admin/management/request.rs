@@ -1,0 +1,75 @@
+//! What the pages of `/api` have in common in their paths, queries and bodies.
+
+use axum::Json;
+use axum::extract::{FromRequestParts, Path};
+use axum::http::StatusCode;
+use axum::http::request::Parts;
+use serde::de::{DeserializeOwned, Error, Unexpected};
+use serde::{Deserialize, Deserializer};
+
+use super::Refusal;
+use crate::broker::Broker;
+use crate::config::text;
+
+/// The path of a queue, an exchange or a policy.
+#[derive(Deserialize)]
+pub struct Named {
+    pub vhost: String,
+    pub name: String,
+}
+
+/// The virtual host that the path names, or all of them. An unknown one is answered with 404.
+#[derive(Deserialize)]
+pub struct Scope {
+    pub vhost: Option<String>,
+}
+
+impl Scope {
+    pub fn has(&self, vhost: &str) -> bool {
+        self.vhost.as_ref().is_none_or(|only| only == vhost)
+    }
+}
+
+impl FromRequestParts<Broker> for Scope {
+    type Rejection = Refusal;
+
+    async fn from_request_parts(parts: &mut Parts, broker: &Broker) -> Result<Self, Refusal> {
+        let path = Path::<Self>::from_request_parts(parts, broker).await;
+        let Path(scope) = path.map_err(|rejection| Refusal::bad_request(rejection.body_text()))?;
+        match &scope.vhost {
+            Some(vhost) if !broker.has_vhost(vhost) => Err(Refusal::not_found()),
+            _ => Ok(scope),
+        }
+    }
+}
+
+/// The conditions of a deletion.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+pub struct Conditions {
+    #[serde(deserialize_with = "switch", alias = "if_unused")]
+    pub if_unused: bool,
+    #[serde(deserialize_with = "switch", alias = "if_empty")]
+    pub if_empty: bool,
+}
+
+/// A switch in a query; its name alone turns it on. An unknown word is refused, since a safeguard must not be off by a typing error.
+pub fn switch<'de, D: Deserializer<'de>>(from: D) -> Result<bool, D::Error> {
+    match String::deserialize(from)?.to_ascii_lowercase().as_str() {
+        "" | "true" | "1" | "yes" => Ok(true),
+        "false" | "0" | "no" => Ok(false),
+        other => Err(D::Error::invalid_value(Unexpected::Str(other), &"true or false")),
+    }
+}
+
+/// Reads a body as JSON whatever its content type is, as RabbitMQ does.
+pub fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
+    let text = text::decode(body).map_err(|error| Refusal::bad_request(error.to_string()))?;
+    let read = Json::from_bytes(text.as_bytes());
+    read.map(|Json(read)| read).map_err(|rejection| Refusal::bad_request(rejection.body_text()))
+}
+
+/// The status of a successful PUT.
+pub fn declared(existed: bool) -> StatusCode {
+    if existed { StatusCode::NO_CONTENT } else { StatusCode::CREATED }
+}

@@ -1,0 +1,71 @@
+//! Virtual hosts: listed with the sums of their queues, declared and deleted.
+
+use std::collections::BTreeMap;
+
+use axum::Json;
+use axum::body::Bytes;
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use model::GroupId;
+use model::controller::topology::Vhost;
+use serde_json::{Value, json};
+
+use super::Refusal;
+use super::fields::{Fields, UNDEFINED};
+use super::queues::{add_messages, stats, totals};
+use super::request::declared;
+use crate::broker::Broker;
+use crate::broker::queues::QueueStanding;
+
+pub async fn list(State(broker): State<Broker>) -> Json<Value> {
+    let standings = broker.queue_standings().await;
+    Json(broker.image().topology.vhosts.iter().map(|(name, vhost)| view(name, vhost, &standings)).collect())
+}
+
+pub async fn one(State(broker): State<Broker>, Path(name): Path<String>) -> Result<Json<Value>, Refusal> {
+    let vhost = broker.image().topology.vhost(&name).cloned().ok_or_else(Refusal::not_found)?;
+    Ok(Json(view(&name, &vhost, &broker.queue_standings().await)))
+}
+
+pub async fn declare(
+    State(broker): State<Broker>,
+    Path(name): Path<String>,
+    body: Bytes,
+) -> Result<StatusCode, Refusal> {
+    let existed = broker.has_vhost(&name);
+    match Fields::of_body(&body)?.vhost_metadata()? {
+        Some(metadata) => broker.describe_vhost(&name, metadata).await?,
+        None => broker.add_vhost(&name).await?,
+    }
+    Ok(declared(existed))
+}
+
+pub async fn delete(State(broker): State<Broker>, Path(name): Path<String>) -> Result<StatusCode, Refusal> {
+    broker.drop_vhost(&name).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+fn view(name: &str, vhost: &Vhost, standings: &BTreeMap<GroupId, QueueStanding>) -> Value {
+    let (counts, traffic) = totals(vhost.queues.values().filter_map(|queue| standings.get(&queue.partition_group)));
+    let metadata = &vhost.metadata;
+    let mut view = json!({
+        "name": name, "metadata": metadata_view(vhost), "description": metadata.description, "tags": metadata.tags,
+        "default_queue_type": metadata.default_queue_type.as_deref().unwrap_or(UNDEFINED),
+        "tracing": false, "message_stats": stats(&traffic),
+    });
+    add_messages(&mut view, &counts);
+    view
+}
+
+/// A virtual host as definitions show it.
+pub fn definition(name: &str, vhost: &Vhost) -> Value {
+    json!({ "name": name, "metadata": metadata_view(vhost) })
+}
+
+fn metadata_view(vhost: &Vhost) -> Value {
+    let mut view = json!({ "description": vhost.metadata.description, "tags": vhost.metadata.tags });
+    if let Some(kind) = &vhost.metadata.default_queue_type {
+        view["default_queue_type"] = kind.as_str().into();
+    }
+    view
+}
