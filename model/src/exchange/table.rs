@@ -39,7 +39,7 @@ impl Table {
     }
 
     /// All bindings, ordered by key, destination and arguments.
-    pub(crate) fn bindings(&self) -> impl Iterator<Item = &Binding> {
+    pub fn bindings(&self) -> impl Iterator<Item = &Binding> {
         self.by_key.sets().values().flatten().map(Arc::as_ref)
     }
 
