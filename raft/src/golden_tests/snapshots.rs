@@ -149,5 +149,5 @@ fn at_level3() -> ControllerMachine {
 fn controller_at_level3() {
     let encode = |machine: &ControllerMachine| image_codec::encode(&machine.snapshot()).to_vec();
     let decode = |bytes: &[u8]| image_codec::decode(bytes, codec::LIMIT_MAX).map(ControllerMachine::restore);
-    assert_eq!(decode(&encode(&at_level3())).unwrap(), at_level3());
+    check("3/controller-snapshot", |golden| golden.value("Snapshot", &at_level3(), encode, decode));
 }
