@@ -1,10 +1,14 @@
 //! Values as people write them: sizes ("64 MiB"), durations ("5s"), addresses, switches.
 //! Owns the `Setting` trait. Invariant: `read(show(x)) == x`. Never guesses a unit: a duration without one is refused.
 
+mod duration;
+
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
+
+pub use duration::{duration_in_words, parse_duration, show_duration};
 
 /// A value as found in a source, before its meaning is known.
 #[derive(Clone, Debug, PartialEq)]
@@ -78,50 +82,28 @@ impl std::str::FromStr for ByteSize {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let expected = || format!("a size such as \"64 MiB\" is expected, not \"{text}\"");
-        let (number, unit) = split_unit(text).ok_or_else(expected)?;
-        let factor = match unit.to_ascii_lowercase().as_str() {
-            "" | "b" => 1,
-            "kib" | "k" => 1 << 10,
-            "mib" | "m" => 1 << 20,
-            "gib" | "g" => 1 << 30,
+        let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len()));
+        let factor: u128 = match unit.trim().to_ascii_lowercase().as_str() {
+            "" | "b" | "bytes" => 1,
+            "kib" | "ki" | "k" => 1 << 10,
+            "mib" | "mi" | "m" => 1 << 20,
+            "gib" | "gi" | "g" => 1 << 30,
+            "tib" | "ti" | "t" => 1 << 40,
             "kb" => 1_000,
             "mb" => 1_000_000,
             "gb" => 1_000_000_000,
+            "tb" => 1_000_000_000_000,
             _ => return Err(expected()),
         };
-        number.checked_mul(factor).map(Self).ok_or_else(|| format!("\"{text}\" is too large"))
+        let (whole, decimals) = number.split_once('.').unwrap_or((number, ""));
+        // In much of the world "1.500 MB" is fifteen hundred.
+        if decimals.len() > if factor == 1 { 0 } else { 2 } {
+            return Err(format!("the point in \"{text}\" may group thousands: write the size without it"));
+        }
+        let digits: u64 = format!("{whole}{decimals}").parse().map_err(|_| expected())?;
+        let bytes = u128::from(digits) * factor / 10_u128.pow(decimals.len() as u32);
+        u64::try_from(bytes).map(Self).map_err(|_| format!("\"{text}\" is too large"))
     }
-}
-
-/// Splits `64 MiB` into 64 and `MiB`.
-fn split_unit(text: &str) -> Option<(u64, &str)> {
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    Some((text[..digits].parse().ok()?, text[digits..].trim()))
-}
-
-/// Reads `5s`, `250ms`, `10m`, `1h`, `7d`.
-pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    let expected = || format!("a duration such as \"5s\" or \"250ms\" is expected, not \"{text}\"");
-    let (number, unit) = split_unit(text).ok_or_else(expected)?;
-    let millis = match unit {
-        "ms" => 1,
-        "s" => 1_000,
-        "m" | "min" => 60_000,
-        "h" => 3_600_000,
-        "d" => 86_400_000,
-        _ => return Err(expected()),
-    };
-    number.checked_mul(millis).map(Duration::from_millis).ok_or_else(|| format!("\"{text}\" is too large"))
-}
-
-/// The shortest exact way to write a duration.
-pub fn show_duration(duration: Duration) -> String {
-    let millis = duration.as_millis();
-    let (unit, size) = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000)]
-        .into_iter()
-        .find(|(_, size)| millis > 0 && millis.is_multiple_of(*size))
-        .unwrap_or(("ms", 1));
-    format!("{}{unit}", millis / size)
 }
 
 /// A host name or address with a port, resolved when used.
@@ -290,3 +272,6 @@ impl<T: Setting> Setting for Vec<T> {
         format!("[{}]", self.iter().map(T::show).collect::<Vec<_>>().join(", "))
     }
 }
+
+#[cfg(test)]
+mod tests;
