@@ -76,6 +76,7 @@ fn documented() -> OpenApiRouter<Broker> {
         .routes(routes!(configs::changes))
         .routes(routes!(configs::features, configs::change_features))
         .routes(routes!(groups::list))
+        .routes(routes!(groups::describe))
         .routes(routes!(groups::rebalance))
         .routes(routes!(describe::nodes))
         .routes(routes!(describe::connections))

@@ -13,6 +13,21 @@ pub async fn list(State(broker): State<Broker>) -> Json<Vec<ConsumerGroup>> {
     Json(broker.consumer_groups().await)
 }
 
+/// One consumer group, with its lag in records and seconds
+#[utoipa::path(get, path = "/v1/groups/{group}", operation_id = "describe_group", tag = "groups", params(("group" = String, Path, description = "Its id")),
+    responses((status = 200, description = "As its coordinator sees it", body = ConsumerGroup),
+        (status = "default", description = "There is no such group, or its coordinator does not answer", body = Problem, content_type = "application/problem+json")))]
+pub async fn describe(
+    State(broker): State<Broker>,
+    InPath(group): InPath<String>,
+) -> Result<Json<ConsumerGroup>, Problem> {
+    match broker.consumer_group(&group).await {
+        Ok(Some(found)) => Ok(Json(found)),
+        Ok(None) => Err(Problem::not_found(format!("there is no group \"{group}\""))),
+        Err(why) => Err(Problem::unavailable(format!("the coordinator of group \"{group}\" does not answer: {why}"))),
+    }
+}
+
 /// Makes a consumer group rebalance, though nothing has changed in it
 #[utoipa::path(post, path = "/v1/groups/{group}/rebalance", tag = "groups", params(("group" = String, Path, description = "Its id")),
     request_body = Trial,

@@ -99,13 +99,22 @@ pub async fn purge(
 #[utoipa::path(post, path = "/v1/queues/{queue}/seek", tag = "queues", params(("queue" = String, Path, description = "Its name")),
     request_body = Seek,
     responses((status = 200, description = "It goes on from there", body = QueueChange),
-        (status = "default", description = "There is none, or its leader does not answer", body = Problem, content_type = "application/problem+json")))]
+        (status = "default", description = "There is none, the offset is past its end, or its leader does not answer", body = Problem, content_type = "application/problem+json")))]
 pub async fn seek(
     State(broker): State<Broker>,
-    InPath(queue): InPath<String>,
+    InPath(name): InPath<String>,
     InBody(seek): InBody<Seek>,
 ) -> Result<Json<QueueChange>, Problem> {
-    let queue = find(&broker, seek.vhost.as_deref(), &queue)?;
+    let queue = find(&broker, seek.vhost.as_deref(), &name)?;
+    if let SeekTo::Offset(offset) = seek.to {
+        // Asking for the counts waits until the queue has a leader.
+        broker.counts(&queue).await?;
+        let end = broker.log_end(queue.partition_group).await;
+        let end = end.ok_or_else(|| Problem::unavailable(format!("the leader of queue {name} does not answer")))?;
+        if offset > end {
+            return Err(Problem::conflict(format!("offset {offset} is past the end of queue {name}, which is {end}")));
+        }
+    }
     Ok(Json(broker.seek(&queue, seek.to).await?))
 }
 

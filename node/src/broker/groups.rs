@@ -81,7 +81,7 @@ impl Broker {
         }
     }
 
-    fn shard(&self, group: &str) -> Option<GroupId> {
+    pub(super) fn shard(&self, group: &str) -> Option<GroupId> {
         let image = self.0.image.borrow();
         let (topic, index) = image.shard_of(group)?;
         Some(image.topic_by_id(topic)?.partition(index)?.group)

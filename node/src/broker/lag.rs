@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use model::assign::Spot;
+use model::controller::features::STORAGE_VERSION;
+use model::controller::level3;
 use model::coordinator::{Group, Kind};
 use model::{GroupId, NodeId};
 use tokio::time::{Instant, timeout};
@@ -24,7 +26,8 @@ const PLACES_MAX: usize = 2_000;
 const GROWTH: Duration = Duration::from_secs(5);
 
 /// What lags were when they were looked at last, and how they grew.
-pub(super) type Lags = Mutex<BTreeMap<(String, Spot), Look>>;
+pub(super) type Lags = Mutex<Looks>;
+type Looks = BTreeMap<(String, Spot), Look>;
 
 #[derive(Clone, Copy)]
 pub(super) struct Look {
@@ -63,25 +66,55 @@ impl Broker {
         all
     }
 
+    /// One consumer group, if it exists. Only its coordinator is asked.
+    ///
+    /// # Errors
+    /// Why the coordinator does not answer.
+    pub async fn consumer_group(&self, id: &str) -> Result<Option<ConsumerGroup>, String> {
+        if self.shard(id).is_none() {
+            return Ok(None);
+        }
+        let coordinator = self.coordinator(id).await.map_err(|denied| denied.to_string())?;
+        // Below level 3 the coordinator may be of a build that only lists all of its groups.
+        let by_name = coordinator == self.node_id() || self.image().feature(STORAGE_VERSION) >= level3::LEVEL;
+        let question = if by_name { Question::ConsumerGroup(id.to_owned()) } else { Question::ConsumerGroups };
+        match timeout(DEADLINE * 2, self.ask(coordinator, question)).await.map_err(|late| late.to_string())?? {
+            Answered::ConsumerGroups(groups) => Ok(groups.into_iter().find(|group| group.group == id)),
+            other => Err(format!("unexpected answer {other:?}")),
+        }
+    }
+
     /// The groups that this node coordinates.
     pub async fn groups_coordinated_here(&self) -> Vec<ConsumerGroup> {
-        let (mut groups, mut wanted) = (Vec::new(), Vec::new());
+        let mut groups = Vec::new();
         for local in self.0.router.locals().into_iter().filter(|local| local.desk().is_some() && local.role().is_leader)
         {
-            local.raft().coordinator(|machine| {
-                for (id, group) in machine.groups() {
-                    let rows = self.rows(group);
-                    for (row, (spot, _)) in rows.iter().enumerate() {
-                        let offset = group.offsets.get(spot).map(|offset| offset.offset);
-                        wanted.extend(self.wanted(*spot, offset, (groups.len(), row)));
-                    }
-                    groups.push(Seen { group: self.seen(id, group, &rows), rows });
-                }
-            });
+            local.raft().coordinator(|machine| groups.extend(machine.groups().map(|(id, group)| self.seen(id, group))));
         }
-        self.look_up(wanted, &mut groups).await;
-        self.grow(&mut groups);
+        self.look_up(&mut groups).await;
+        let mut lags = self.0.groups.lags.lock().unwrap_or_else(PoisonError::into_inner);
+        *lags = grow(&mut groups, &lags);
         groups.into_iter().map(|seen| seen.group).collect()
+    }
+
+    /// The same for one id: one group, or none.
+    pub(super) async fn group_coordinated_here(&self, id: &str) -> Result<Vec<ConsumerGroup>, String> {
+        let seen = self.read_group(id, |group| group.map(|group| self.seen(id, group))).await;
+        let mut seen = seen.map_err(|denied| denied.to_string())?;
+        self.look_up(seen.as_mut_slice()).await;
+        let mut lags = self.0.groups.lags.lock().unwrap_or_else(PoisonError::into_inner);
+        let looks = grow(seen.as_mut_slice(), &lags);
+        lags.extend(looks);
+        Ok(seen.into_iter().map(|seen| seen.group).collect())
+    }
+
+    /// The offset behind the last record of a log, if its leader answers.
+    pub async fn log_end(&self, log: GroupId) -> Option<i64> {
+        let question = Question::Places(vec![(log, i64::MAX)]);
+        match timeout(DEADLINE, self.ask(self.leader(log).node?, question)).await {
+            Ok(Ok(Answered::Places(places))) => places.first()?.map(|place| place.end),
+            _ => None,
+        }
     }
 
     /// What is committed or assigned, and to whom.
@@ -110,12 +143,13 @@ impl Broker {
     fn wanted(&self, spot: Spot, offset: Option<i64>, row: (usize, usize)) -> Option<Wanted> {
         let log = self.image().topic_by_id(spot.topic)?.partition(spot.partition)?.group;
         let leader = self.0.router.leader(log).node?;
-        Some(Wanted { leader, log, offset: offset.unwrap_or(i64::MAX), row })
+        Some(Wanted { leader, log, offset: offset.unwrap_or(0), row })
     }
 
-    fn seen(&self, id: &str, group: &Group, rows: &[Row]) -> ConsumerGroup {
+    fn seen(&self, id: &str, group: &Group) -> Seen {
+        let rows = self.rows(group);
         let image = self.image();
-        let members = members(group, rows);
+        let members = members(group, &rows);
         let partition = |(spot, owner): &Row| {
             let committed = group.offsets.get(spot);
             let named = image.topic_by_id(spot.topic).map(|topic| topic.name.to_string());
@@ -133,7 +167,7 @@ impl Broker {
             }
         };
         let partitions = rows.iter().map(partition).collect();
-        ConsumerGroup {
+        let group = ConsumerGroup {
             group: id.to_owned(),
             protocol: group.kind.name().to_owned(),
             state: group.kind.state().to_owned(),
@@ -141,13 +175,20 @@ impl Broker {
             members,
             lag: 0,
             partitions,
-        }
+        };
+        Seen { group, rows }
     }
 
     /// Asks the leaders, each about all that is wanted of it, and fills the rows in.
-    async fn look_up(&self, wanted: Vec<Wanted>, groups: &mut [Seen]) {
+    async fn look_up(&self, groups: &mut [Seen]) {
         let mut by_leader = BTreeMap::<NodeId, Vec<Wanted>>::new();
-        wanted.into_iter().for_each(|one| by_leader.entry(one.leader).or_default().push(one));
+        for (index, Seen { group, rows }) in groups.iter().enumerate() {
+            for (row, (spot, _)) in rows.iter().enumerate() {
+                if let Some(wanted) = self.wanted(*spot, group.partitions[row].committed, (index, row)) {
+                    by_leader.entry(wanted.leader).or_default().push(wanted);
+                }
+            }
+        }
         let questions = by_leader.iter().flat_map(|(leader, all)| all.chunks(PLACES_MAX).map(|some| (*leader, some)));
         let asked = questions.map(async |(leader, some)| {
             let places = some.iter().map(|one| (one.log, one.offset)).collect();
@@ -162,33 +203,12 @@ impl Broker {
             let group = &mut groups[*group].group;
             let row = &mut group.partitions[*row];
             row.end = Some(place.end);
-            let Some(committed) = row.committed else { continue };
+            // Without a commit the whole log is unread: a consumer that fails on its first record must not look healthy.
+            let committed = row.committed.unwrap_or(0);
             let lag = (place.end - committed.max(place.log_start)).max(0);
             let waits_ms = place.timestamp_ms.map_or(0, |timestamp| (now_ms - timestamp).max(0));
             (row.lag, row.lag_seconds) = (Some(lag), Some(waits_ms as f64 / 1_000.0));
             group.lag += lag;
-        }
-    }
-
-    /// Compares with what the lags were, and remembers what they are.
-    fn grow(&self, groups: &mut [Seen]) {
-        let mut lags = self.0.groups.lags.lock().unwrap_or_else(PoisonError::into_inner);
-        let (before, now) = (std::mem::take(&mut *lags), Instant::now());
-        for Seen { group, rows } in groups {
-            for (row, (spot, _)) in group.partitions.iter_mut().zip(rows) {
-                let Some(lag) = row.lag else { continue };
-                let key = (group.group.clone(), *spot);
-                let look = match before.get(&key) {
-                    None => Look { at: now, lag, growth: None },
-                    Some(look) if now - look.at < GROWTH => *look,
-                    Some(look) => {
-                        let growth = (lag - look.lag) as f64 / (now - look.at).as_secs_f64();
-                        Look { at: now, lag, growth: Some(growth) }
-                    }
-                };
-                row.growth_per_second = look.growth;
-                lags.insert(key, look);
-            }
         }
     }
 
@@ -211,6 +231,29 @@ impl Broker {
         };
         Some(Place { log_start: bounds.log_start, end: bounds.high_watermark, timestamp_ms })
     }
+}
+
+/// Fills in how the lags have grown since `before`, and gives what to compare with next time.
+fn grow(groups: &mut [Seen], before: &Looks) -> Looks {
+    let mut lags = Looks::new();
+    let now = Instant::now();
+    for Seen { group, rows } in groups {
+        for (row, (spot, _)) in group.partitions.iter_mut().zip(rows) {
+            let Some(lag) = row.lag else { continue };
+            let key = (group.group.clone(), *spot);
+            let look = match before.get(&key) {
+                None => Look { at: now, lag, growth: None },
+                Some(look) if now - look.at < GROWTH => *look,
+                Some(look) => {
+                    let growth = (lag - look.lag) as f64 / (now - look.at).as_secs_f64();
+                    Look { at: now, lag, growth: Some(growth) }
+                }
+            };
+            row.growth_per_second = look.growth;
+            lags.insert(key, look);
+        }
+    }
+    lags
 }
 
 fn members(group: &Group, rows: &[Row]) -> Vec<GroupMember> {

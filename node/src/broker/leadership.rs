@@ -155,6 +155,7 @@ impl Broker {
             Question::ConsumerGroups => Ok(Answered::ConsumerGroups(self.groups_coordinated_here().await)),
             Question::State => Ok(Answered::State(self.state_here())),
             Question::Channels(queue) => Ok(Answered::Channels(self.channels_here(queue))),
+            Question::ConsumerGroup(id) => self.group_coordinated_here(&id).await.map(Answered::ConsumerGroups),
             Question::Connections => Ok(Answered::Connections(self.connections_here())),
             Question::Image(version) => {
                 self.catch_up(version, Instant::now() + SPREAD).await.map_err(|error| error.to_string())?;

@@ -30,6 +30,7 @@ fn questions() {
             Image: Question::Image(300);
             State: Question::State;
             Channels: Question::Channels(Some(GROUP));
+            ConsumerGroup: Question::ConsumerGroup("readers".to_owned());
         });
     });
 }

@@ -58,6 +58,8 @@ pub enum Question {
     State,
     /// The AMQP channels of the node: all, or those that consume from the queue of this group.
     Channels(Option<GroupId>),
+    /// The consumer group of this id; answered by `ConsumerGroups` with one group or none. Asked from storage level 3 on.
+    ConsumerGroup(String),
 }
 
 /// The answer to the [`Question`] of the same name.
@@ -228,7 +230,7 @@ pub struct PartitionLag {
     pub committed: Option<i64>,
     /// Offset after the last record; none if its leader does not answer.
     pub end: Option<i64>,
-    /// Records to read: from the committed offset, or the log start if that is behind it, to the end.
+    /// Records to read: from the committed offset to the end; from the log start if that is higher, or nothing is committed.
     pub lag: Option<i64>,
     /// For how long the next record to read has been there, s; 0 at the end.
     pub lag_seconds: Option<f64>,
@@ -274,7 +276,7 @@ impl Question {
     /// The first peer format that has this question. An older node would end the connection on it.
     pub fn since(&self) -> u16 {
         match self {
-            Self::State | Self::Channels(_) => NODE_STATE,
+            Self::State | Self::Channels(_) | Self::ConsumerGroup(_) => NODE_STATE,
             _ => BASELINE,
         }
     }
