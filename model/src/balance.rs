@@ -1,9 +1,10 @@
 //! Where replicas and leaders should be: a pure plan that levels what nodes carry, or empties nodes that leave.
-//! Invariants: a partition keeps its number of replicas, each on another node, and never loses a rack; nothing moves to a node that
+//! Invariants: a partition keeps its number of replicas (but in `replication`), each on another node, and never loses a rack; nothing moves to a node that
 //! takes nothing; a move only makes loads more equal, so that planning ends and a plan of the planned cluster is empty.
 //! Same input, same plan: ties go to the lower node id and the earlier partition.
 
 mod leaders;
+mod replication;
 mod risk;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{NodeId, PartitionIndex};
 
+pub use replication::plan_replication;
 pub use risk::{Risk, quorum_lost};
 
 /// What a replica weighs besides its bytes: its part of memory, of heartbeats and of what will be written to it.

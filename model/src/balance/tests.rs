@@ -236,3 +236,19 @@ proptest! {
         prop_assert!(plan.moves.iter().all(|one| one.bytes == 0));
     }
 }
+
+#[test]
+fn another_replication_keeps_racks_and_replicas_in_sync() {
+    let racks = [Some("a"), Some("a"), Some("b"), Some("b")];
+    let mut fleet = fleet(&racks, &[(MIB, &[1]), (MIB, &[1, 3, 2])]);
+    let planned = |fleet: &Fleet, topic, replicas| {
+        let moves = plan_replication(fleet, topic, replicas)?;
+        Some(moves.iter().flat_map(|one| &one.to).map(|node| node.0).collect::<Vec<_>>())
+    };
+    assert_eq!(planned(&fleet, "t0", 2), Some(vec![1, 4]), "the lighter node of the other rack");
+    assert_eq!(planned(&fleet, "t0", 5), None);
+    assert_eq!(planned(&fleet, "t1", 3), Some(vec![]));
+    assert_eq!(planned(&fleet, "t1", 2), Some(vec![1, 3]));
+    fleet.pieces[1].well.remove(&NodeId(1));
+    assert_eq!(planned(&fleet, "t1", 2), Some(vec![3, 2]));
+}
