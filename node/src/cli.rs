@@ -17,6 +17,7 @@ pub mod operation;
 pub mod output;
 pub mod partition;
 mod policy;
+mod quantity;
 pub mod queue;
 pub mod raft;
 pub mod rebalance;
@@ -63,7 +64,7 @@ enum Command {
     /// Queues: ls, describe, declare, bind, unbind, peek, purge, redrive, seek, delete
     Queue(queue::Options),
     /// Exchanges: ls, declare, bind, unbind, delete
-    Exchange(queue::ExchangeOptions),
+    Exchange(queue::exchange::Options),
     /// Virtual hosts: ls, add, delete
     Vhost(vhost::Options),
     /// Policies of queues: ls, set, delete
@@ -163,7 +164,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Server(options) => server::run(options),
         Command::Topic(options) => on_runtime(topic::run(options)),
         Command::Queue(options) => on_runtime(queue::run(options)),
-        Command::Exchange(options) => on_runtime(queue::run_exchange(options)),
+        Command::Exchange(options) => on_runtime(queue::exchange::run(options)),
         Command::Vhost(options) => on_runtime(vhost::run(options)),
         Command::Policy(options) => on_runtime(policy::run(options)),
         Command::Connection(options) => on_runtime(connection::run(options)),

@@ -7,7 +7,10 @@ mod dev;
 mod group;
 mod node;
 mod queue;
+mod records;
+mod shell;
 mod topic;
+mod typed;
 
 use std::process::{Command, Output};
 

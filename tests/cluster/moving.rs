@@ -62,7 +62,8 @@ fn fill(servers: &Servers, topic: &str) {
     let mut lines = String::new();
     (0..LINES).for_each(|number| writeln!(lines, "{number:0LINE_BYTES$}").expect("a string takes it"));
     let mut command = Command::new(binary());
-    let written = feed(command.args(["topic", "produce", topic, "-", "-b", &servers.bootstrap()]), &lines);
+    let written =
+        feed(command.args(["topic", "produce", topic, "--batch", "8KiB", "-b", &servers.bootstrap()]), &lines);
     assert!(written.status.success(), "{written:?}");
 }
 

@@ -58,7 +58,8 @@ impl World {
         let mut world = Self { servers, small, dice: Dice::new(seed) };
         world.ok(&["topic", "create", PROBE, "--partitions", "6", "--replication", "3"], "");
         world.ok(&["topic", "create", CARGO, "--partitions", "3", "--replication", "3"], "");
-        world.ok(&["topic", "produce", CARGO, "-"], &cargo().join("\n"));
+        // Small batches reach every partition, and blob files: large ones go to the value log.
+        world.ok(&["topic", "produce", CARGO, "--batch", "8KiB"], &cargo().join("\n"));
         world.healed(READY_WITHIN);
         world
     }

@@ -119,7 +119,7 @@ fn an_old_volume_costs_nothing_though_all_nodes_had_stopped() {
     world.healed(healed_within());
     let later: String = (0..2_000).map(|number| format!("{number:0>100}\n")).collect();
     world.ok(&["topic", "create", "later", "--partitions", "3", "--replication", "3"], "");
-    world.ok(&["topic", "produce", "later", "-"], &later);
+    world.ok(&["topic", "produce", "later", "--batch", "8KiB"], &later);
     stop_all(&mut world);
     copy(&folder, whole.path());
     put_back(&folder, old.path());

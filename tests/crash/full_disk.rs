@@ -84,7 +84,8 @@ fn completely(world: &mut World) -> String {
         );
         // What it has to itself, recycled logs for one, is soon used up. What it leads is refused; what it follows is not.
         for partition in ["0", "1", "2"] {
-            drop(world.cli(&["topic", "produce", &topic, "-p", partition, "--timeout", "200ms", "-"], &spill));
+            let produce = ["topic", "produce", &topic, "-p", partition, "--timeout", "200ms", "--batch", "8KiB"];
+            drop(world.cli(&produce, &spill));
         }
     }
     let (ended, said) = (Instant::now(), world.servers.node(SMALL).said(from).to_lowercase());

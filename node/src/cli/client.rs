@@ -7,6 +7,7 @@ mod connection;
 mod consumer;
 mod error;
 mod group;
+mod member;
 mod producer;
 
 use std::collections::BTreeMap;
@@ -22,6 +23,7 @@ pub use connection::{Connection, Versions};
 pub use consumer::{Fetched, Position, Start};
 pub use error::Error;
 pub use group::Offsets;
+pub use member::Member;
 pub use producer::Producer;
 
 /// How long a command tries before it gives up.
@@ -222,6 +224,16 @@ impl Client {
                 Err(error) => return Err(error),
             }
         }
+    }
+
+    /// The same, narrowed to `chosen` unless that is empty.
+    pub async fn chosen_partitions(&self, topic: &str, chosen: &[i32], create: bool) -> anyhow::Result<Vec<i32>> {
+        let mut partitions = self.partitions(topic, create).await?;
+        if let Some(&partition) = chosen.iter().find(|partition| !partitions.contains(partition)) {
+            anyhow::bail!("topic {topic} has no partition {partition}, only 0 to {}", partitions.len() - 1);
+        }
+        partitions.retain(|partition| chosen.is_empty() || chosen.contains(partition));
+        Ok(partitions)
     }
 }
 

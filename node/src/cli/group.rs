@@ -3,12 +3,12 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::bail;
+use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
-use super::client::{Client, Offsets, Start};
-use super::output::{Format, print, table};
+use super::client::Client;
+use super::output::{Format, counted, print, table};
 use super::whence::{Whence, whence};
 use super::{Admin, Bootstrap, Output, get, post, segment};
 use crate::broker::{ConsumerGroup, GroupStanding, PartitionLag, Rebalanced};
@@ -29,17 +29,28 @@ pub struct Options {
 #[derive(Debug, Subcommand)]
 enum Verb {
     /// All groups, with members and lag
+    #[command(after_help = "Examples:\n  flotilla group ls")]
     Ls,
-    /// Of each partition: what is committed, the lag in records and seconds, and who reads it
+    /// Commit, lag and member of each partition
+    #[command(after_help = "Examples:\n  flotilla group describe readers")]
     Describe {
         /// Its id
         group: String,
     },
     /// Move what a group without members has committed
+    #[command(
+        alias = "seek",
+        after_help = "Examples:
+  flotilla group reset readers --topic orders --to 2h --dry-run
+  flotilla group reset readers --topic orders --to '2026-01-31 12:00 local'
+  flotilla group reset readers --topic orders -p 0 --to 1500"
+    )]
     Reset(Reset),
     /// Make the members of a group share its partitions anew
+    #[command(after_help = "Examples:\n  flotilla group rebalance readers --watch")]
     Rebalance(Rebalance),
     /// Make a member leave; its partitions go to the others
+    #[command(after_help = "Examples:\n  flotilla group remove readers rdkafka-2239475")]
     Remove {
         /// Group id
         group: String,
@@ -47,6 +58,7 @@ enum Verb {
         member: String,
     },
     /// Delete groups without members, and what they have committed
+    #[command(after_help = "Examples:\n  flotilla group rm readers")]
     Rm {
         /// Their ids
         #[arg(required = true)]
@@ -59,13 +71,13 @@ struct Reset {
     /// Its id
     group: String,
     /// Topic
-    #[arg(long)]
+    #[arg(long, short)]
     topic: String,
     /// Only these partitions
     #[arg(long, short, value_delimiter = ',')]
     partition: Vec<i32>,
-    /// earliest, latest, an offset, a time ago such as 2h, or a time such as 2026-01-31T12:00:00Z or @ and ms since 1970
-    #[arg(long, value_parser = whence)]
+    /// earliest, latest, an offset, 2h (ago), a time, or @ and Unix time
+    #[arg(long, value_name = "POSITION", value_parser = whence, allow_hyphen_values = true)]
     to: Whence,
     /// Only show what it would do
     #[arg(long)]
@@ -104,13 +116,15 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
         Verb::Rebalance(wanted) => rebalance(admin, format, &wanted).await?,
         Verb::Remove { group, member } => {
             let before = one(admin, &group).await?;
-            client.remove_member(&group, &member).await?;
+            let failed = || format!("cannot remove \"{member}\" (`flotilla group describe {group}` names the members)");
+            client.remove_member(&group, &member).await.with_context(failed)?;
             let after = one(admin, &group).await?;
             told(format, &group, &[("members", before.members.len()), ("members_after", after.members.len())])?;
         }
         Verb::Rm { groups } => {
             for group in groups {
                 let offsets = one(admin, &group).await?.partitions.len();
+                ensure_no_members(&client, &group).await?;
                 client.delete_group(&group).await?;
                 told(format, &group, &[("offsets_removed", offsets)])?;
             }
@@ -124,9 +138,29 @@ async fn groups(admin: &str) -> anyhow::Result<Vec<ConsumerGroup>> {
 }
 
 async fn one(admin: &str, group: &str) -> anyhow::Result<ConsumerGroup> {
-    match groups(admin).await?.into_iter().find(|found| found.group == group) {
-        Some(found) => Ok(found),
-        None => bail!("there is no group \"{group}\""),
+    let response = get(admin, &format!("/v1/groups/{}", segment(group))).await?;
+    // A node of an older build has only the list.
+    if response.status == 404 && response.body.contains("no such page") {
+        let found = groups(admin).await?.into_iter().find(|found| found.group == group);
+        return found.with_context(|| format!("there is no group \"{group}\""));
+    }
+    response.json()
+}
+
+async fn ensure_no_members(client: &Client, group: &str) -> anyhow::Result<()> {
+    match &client.members(group).await?[..] {
+        [] => Ok(()),
+        [only] => bail!("group {group} has 1 member ({only}): stop it first"),
+        all @ [first, ..] => bail!("group {group} has {} members ({first} is one): stop them first", all.len()),
+    }
+}
+
+/// `-` if no partition's lag is known: 0 would say that all is read.
+fn lag(group: &ConsumerGroup) -> String {
+    if group.partitions.iter().any(|partition| partition.lag.is_some()) {
+        group.lag.to_string()
+    } else {
+        "-".to_owned()
     }
 }
 
@@ -171,7 +205,7 @@ fn ls(format: Format, groups: &Vec<ConsumerGroup>) -> anyhow::Result<()> {
                 group.state.clone(),
                 group.members.len().to_string(),
                 group.partitions.len().to_string(),
-                group.lag.to_string(),
+                lag(group),
                 group.coordinator.to_string(),
             ]
         };
@@ -197,31 +231,22 @@ fn describe(format: Format, group: &ConsumerGroup) -> anyhow::Result<()> {
             ]
         };
         let head = ["PARTITION", "COMMITTED", "END", "LAG", "SECONDS", "GROWTH/S", "MEMBER", "HOST"];
-        let (state, members) = (&group.state, group.members.len());
+        let members = counted(group.members.len() as u64, "member");
         let title =
-            format!("{}: {state}, {} protocol, {members} members, lag {}\n", group.group, group.protocol, group.lag);
+            format!("{}: {}, {} protocol, {members}, lag {}\n", group.group, group.state, group.protocol, lag(group));
         title + &table(head, &group.partitions.iter().map(row).collect::<Vec<_>>())
     })
 }
 
 async fn reset(client: &Client, format: Format, reset: Reset) -> anyhow::Result<()> {
-    let mut partitions = client.partitions(&reset.topic, false).await?;
-    if let Some(unknown) = reset.partition.iter().find(|partition| !partitions.contains(partition)) {
-        bail!("{} has no partition {unknown}", reset.topic);
-    }
-    partitions.retain(|partition| reset.partition.is_empty() || reset.partition.contains(partition));
-    let start = reset.to.start()?;
+    let partitions = client.chosen_partitions(&reset.topic, &reset.partition, false).await?;
+    ensure_no_members(client, &reset.group).await?;
     let before = client.committed(&reset.group, &reset.topic, &partitions).await?;
-    let mut after = Offsets::new();
-    for partition in partitions {
-        let first = client.offset(&reset.topic, partition, Start::Earliest).await?;
-        let end = client.offset(&reset.topic, partition, Start::Latest).await?;
-        // Kafka's tool also keeps to what exists.
-        after.insert(partition, client.offset(&reset.topic, partition, start).await?.clamp(first, end));
-    }
+    let after = reset.to.offsets(client, &reset.topic, &partitions).await?;
     if !reset.dry_run {
         client.commit(&reset.group, &reset.topic, &after).await?;
     }
+    eprintln!("{} {} to {}", if reset.dry_run { "would move" } else { "moved" }, reset.group, reset.to);
     let moved = |(partition, after): (&i32, &i64)| Moved {
         topic: reset.topic.clone(),
         partition: *partition,

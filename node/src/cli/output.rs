@@ -1,7 +1,6 @@
 //! Tables for people, JSON for programs.
 
 use std::io::Write;
-use std::time::{Duration, UNIX_EPOCH};
 
 use serde::Serialize;
 
@@ -70,8 +69,12 @@ pub fn list<T: ToString>(items: &[T]) -> String {
 
 /// A time of the wall clock, to the second: `2026-01-31T12:00:00Z` (RFC 3339).
 pub fn time(wall_ms: i64) -> String {
-    let since = Duration::from_millis(u64::try_from(wall_ms).unwrap_or(0));
-    UNIX_EPOCH.checked_add(since).map_or_else(|| "-".to_owned(), |at| humantime::format_rfc3339_seconds(at).to_string())
+    jiff::Timestamp::from_second(wall_ms.max(0) / 1_000).map_or_else(|_| "-".to_owned(), |at| at.to_string())
+}
+
+/// A number with its noun: `1 line`, `2 lines`.
+pub fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 /// Bytes for people: `1.2 MiB`.

@@ -7,9 +7,10 @@ use model::controller::topology::DEFAULT_VHOST;
 use serde_json::{Value, json};
 
 use super::output::{print, table};
-use super::queue::{argument, shown};
+use super::queue::arguments::{Owner, argument};
+use super::queue::shown;
 use super::{Admin, Output, delete, get, post, segment};
-use crate::broker::{PolicyDeclaration, PolicyReport, Scalar};
+use crate::broker::{PolicyDeclaration, PolicyReport};
 
 /// Which node to ask, and what about policies.
 #[derive(Debug, Args)]
@@ -28,16 +29,18 @@ pub struct Options {
 #[derive(Debug, Subcommand)]
 enum Verb {
     /// All policies of the virtual host
+    #[command(after_help = "Examples:\n  flotilla policy ls")]
     Ls,
     /// Make a policy, or change it
+    #[command(aliases = ["create", "add", "declare"], after_help = "Examples:\n  flotilla policy set short '^jobs' message-ttl=1h max-length=10000")]
     Set {
         /// Its name
         name: String,
         /// The regular expression that a queue's name has to match somewhere
         pattern: String,
-        /// What it sets, such as message-ttl=60000 or max-length=10000
+        /// What it sets, such as message-ttl=1h or max-length=10000
         #[arg(required = true, value_name = "KEY=VALUE", value_parser = argument)]
-        definition: Vec<(String, Scalar)>,
+        definition: Vec<(String, String)>,
         /// Of all that match the highest is the queue's
         #[arg(long, default_value_t, allow_hyphen_values = true)]
         priority: i32,
@@ -46,6 +49,7 @@ enum Verb {
         apply_to: String,
     },
     /// Delete a policy
+    #[command(after_help = "Examples:\n  flotilla policy delete short")]
     Delete {
         /// Its name
         name: String,
@@ -71,7 +75,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
             })?;
         }
         Verb::Set { name, pattern, definition, priority, apply_to } => {
-            let definition = definition.into_iter().collect();
+            let definition = Owner::Policy.read(definition)?;
             let wanted = PolicyDeclaration { vhost, name, pattern, apply_to, priority, definition };
             post(address, "/v1/policies", &json!(wanted)).await?.json::<Value>()?;
             print(format, &wanted, |wanted| format!("policy {} is there\n", wanted.name))?;

@@ -1,18 +1,20 @@
-//! `flotilla queue ...` and `flotilla exchange ...`: what AMQP clients declare, declared and looked at by operators.
+//! `flotilla queue ...`: declares, binds, shows and deletes queues. `exchange` shares the bindings.
 
+pub(super) mod arguments;
+pub mod exchange;
 mod operate;
 
 use std::process::ExitCode;
-use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use model::controller::topology::DEFAULT_VHOST;
 use serde_json::{Value, json};
 
+use self::arguments::{Owner, argument, literal};
 use super::output::{Format, pairs, print, table};
 use super::{Admin, Output, delete, get, post, segment};
 use crate::broker::queues::{QueueCounts, QueueStanding, QueueTraffic};
-use crate::broker::{BindingReport, DestinationKind, ExchangeReport, QueueReport, Scalar, Values};
+use crate::broker::{BindingReport, DestinationKind, QueueReport, Values};
 
 /// Which node to ask, and what about queues.
 #[derive(Debug, Args)]
@@ -28,20 +30,6 @@ pub struct Options {
     verb: Verb,
 }
 
-/// Which node to ask, and what about exchanges.
-#[derive(Debug, Args)]
-pub struct ExchangeOptions {
-    #[command(flatten)]
-    admin: Admin,
-    #[command(flatten)]
-    output: Output,
-    /// Virtual host
-    #[arg(long, global = true, default_value = DEFAULT_VHOST)]
-    vhost: String,
-    #[command(subcommand)]
-    verb: ExchangeVerb,
-}
-
 /// Whom to ask, how to print, and which virtual host is meant.
 #[derive(Clone, Copy)]
 struct At<'a> {
@@ -53,13 +41,16 @@ struct At<'a> {
 #[derive(Debug, Subcommand)]
 enum Verb {
     /// All queues, with their messages and consumers
+    #[command(after_help = "Examples:\n  flotilla queue ls --vhost shop")]
     Ls,
     /// Messages, arguments, topic, leader and bindings
+    #[command(after_help = "Examples:\n  flotilla queue describe jobs")]
     Describe {
         /// Its name
         name: String,
     },
-    /// Declare a queue; a topic of its name and of one partition becomes it
+    /// Declare a queue, or make one of a topic with one partition
+    #[command(after_help = "Examples:\n  flotilla queue declare jobs -a x-message-ttl=1h -a x-max-length-bytes=10MB")]
     Declare {
         /// Its name
         name: String,
@@ -69,67 +60,41 @@ enum Verb {
         /// Deleted with its last consumer
         #[arg(long)]
         auto_delete: bool,
-        /// Arguments such as x-message-ttl=60000
+        /// Arguments such as x-message-ttl=1h
         #[arg(long, short, value_name = "KEY=VALUE", value_parser = argument)]
-        argument: Vec<(String, Scalar)>,
+        argument: Vec<(String, String)>,
     },
     /// Bind a queue to an exchange
+    #[command(after_help = "Examples:\n  flotilla queue bind amq.topic jobs --key 'order.*'")]
     Bind(Binding),
-    /// Remove a binding
+    /// Remove a binding of a queue
+    #[command(after_help = "Examples:\n  flotilla queue unbind amq.topic jobs --key 'order.*'")]
     Unbind(Binding),
-    /// Look at messages; nobody loses one by it
+    /// Look at messages without taking them
+    #[command(after_help = "Examples:\n  flotilla queue peek jobs --from 100 -n 20 --body")]
     Peek(operate::Peek),
     /// Forget the messages that no consumer has
+    #[command(after_help = "Examples:\n  flotilla queue purge jobs")]
     Purge {
         /// Its name
         name: String,
     },
     /// Send dead letters back to where they died, or to another queue
+    #[command(after_help = "Examples:\n  flotilla queue redrive failed --limit 500")]
     Redrive(operate::Redrive),
-    /// Go on from elsewhere: acknowledged messages behind it are delivered again
+    /// Deliver again from an offset or a time, or skip to it
+    #[command(
+        alias = "reset",
+        after_help = "Examples:
+  flotilla queue seek jobs --to 2h
+  flotilla queue seek jobs --to 2026-01-31T12:00:00+01:00"
+    )]
     Seek(operate::Seek),
     /// Delete a queue with its messages and bindings
+    #[command(after_help = "Examples:\n  flotilla queue delete jobs")]
     Delete {
         /// Its name
         name: String,
-    },
-}
-
-#[derive(Debug, Subcommand)]
-enum ExchangeVerb {
-    /// All exchanges
-    Ls,
-    /// Declare an exchange
-    Declare {
-        /// Its name
-        name: String,
-        /// direct, topic, fanout, headers, x-consistent-hash or x-delayed-message
-        #[arg(long = "type", short = 't', default_value = "direct")]
-        kind: String,
-        /// Not durable
-        #[arg(long)]
-        transient: bool,
-        /// Deleted with its last binding
-        #[arg(long)]
-        auto_delete: bool,
-        /// Not for clients to publish to
-        #[arg(long)]
-        internal: bool,
-        /// Arguments such as alternate-exchange=rest
-        #[arg(long, short, value_name = "KEY=VALUE", value_parser = argument)]
-        argument: Vec<(String, Scalar)>,
-    },
-    /// Bind an exchange to an exchange
-    Bind(Binding),
-    /// Remove a binding
-    Unbind(Binding),
-    /// Delete an exchange with its bindings
-    Delete {
-        /// Its name
-        name: String,
-        /// Only if it has no bindings
-        #[arg(long)]
-        if_unused: bool,
     },
 }
 
@@ -141,23 +106,11 @@ struct Binding {
     /// Where they go
     destination: String,
     /// Binding key
-    #[arg(long, short, default_value = "")]
+    #[arg(long, short, alias = "routing-key", default_value = "")]
     key: String,
     /// Arguments such as x-match=any
     #[arg(long, short, value_name = "KEY=VALUE", value_parser = argument)]
-    argument: Vec<(String, Scalar)>,
-}
-
-/// `key=value`: a whole number and a truth value are what they look like, all else is text.
-pub(super) fn argument(text: &str) -> Result<(String, Scalar), String> {
-    let (key, value) = text.split_once('=').ok_or("KEY=VALUE is expected")?;
-    let number = value.parse().map(Scalar::Int);
-    let value = number.or_else(|_| value.parse().map(Scalar::Bool)).unwrap_or_else(|_| Scalar::Text(value.to_owned()));
-    Ok((key.to_owned(), value))
-}
-
-fn values(given: Vec<(String, Scalar)>) -> Values {
-    given.into_iter().collect()
+    argument: Vec<(String, String)>,
 }
 
 /// Runs a command about queues.
@@ -167,9 +120,9 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
         Verb::Ls => ls(at).await?,
         Verb::Describe { name } => describe(at, &name).await?,
         Verb::Declare { name, transient, auto_delete, argument } => {
-            let (durable, arguments) = (!transient, values(argument));
+            let arguments = Owner::Queue.read(argument)?;
             let wanted = json!({
-                "vhost": at.vhost, "name": name, "durable": durable, "auto_delete": auto_delete, "arguments": arguments,
+                "vhost": at.vhost, "name": name, "durable": !transient, "auto_delete": auto_delete, "arguments": arguments,
             });
             let queue: QueueReport = post(at.address, "/v1/queues", &wanted).await?.json()?;
             print(at.format, &queue, |queue| format!("queue {} is there, in topic {}\n", queue.name, queue.topic))?;
@@ -180,34 +133,12 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
         Verb::Purge { name } => operate::purge(at, &name).await?,
         Verb::Redrive(redrive) => operate::redrive(at, redrive).await?,
         Verb::Seek(seek) => operate::seek(at, seek).await?,
-        Verb::Delete { name } => remove(at, ("queues", &name), false).await?,
+        Verb::Delete { name } => remove(at, "queues", &name, false).await?,
     }
     Ok(ExitCode::SUCCESS)
 }
 
-/// Runs a command about exchanges.
-pub async fn run_exchange(options: ExchangeOptions) -> anyhow::Result<ExitCode> {
-    let at = At { address: &options.admin.admin, format: options.output.output, vhost: &options.vhost };
-    match options.verb {
-        ExchangeVerb::Ls => ls_exchanges(at).await?,
-        ExchangeVerb::Declare { name, kind, transient, auto_delete, internal, argument } => {
-            let wanted = json!({
-                "vhost": at.vhost, "name": name, "type": kind, "durable": !transient, "auto_delete": auto_delete,
-                "internal": internal, "arguments": values(argument),
-            });
-            let exchange: ExchangeReport = post(at.address, "/v1/exchanges", &wanted).await?.json()?;
-            print(at.format, &exchange, |exchange| format!("exchange {} is there\n", exchange.name))?;
-        }
-        ExchangeVerb::Bind(binding) => bind(at, binding, DestinationKind::Exchange).await?,
-        ExchangeVerb::Unbind(binding) => unbind(at, binding, DestinationKind::Exchange).await?,
-        ExchangeVerb::Delete { name, if_unused } => {
-            remove(at, ("exchanges", &name), if_unused).await?;
-        }
-    }
-    Ok(ExitCode::SUCCESS)
-}
-
-async fn remove(at: At<'_>, (kind, name): (&str, &str), if_unused: bool) -> anyhow::Result<()> {
+async fn remove(at: At<'_>, kind: &str, name: &str, if_unused: bool) -> anyhow::Result<()> {
     let how = json!({ "vhost": at.vhost, "if_unused": if_unused });
     delete(at.address, &format!("/v1/{kind}/{}", segment(name)), &how).await?.json::<Value>()?;
     print(at.format, &json!({ "name": name, "result": "deleted" }), |_| format!("deleted {name}\n"))
@@ -215,9 +146,10 @@ async fn remove(at: At<'_>, (kind, name): (&str, &str), if_unused: bool) -> anyh
 
 fn wanted(vhost: &str, binding: Binding, to: DestinationKind) -> Value {
     let Binding { source, destination, key, argument } = binding;
+    let arguments: Values = argument.into_iter().map(|(name, text)| (name, literal(text))).collect();
     json!({
         "vhost": vhost, "source": source, "destination": destination, "destination_type": to, "key": key,
-        "arguments": values(argument),
+        "arguments": arguments,
     })
 }
 
@@ -300,7 +232,7 @@ fn known(queue: &QueueReport, of: impl FnOnce(&QueueStanding) -> String) -> Stri
 
 /// For how long the oldest delivery is out.
 fn oldest(standing: &QueueStanding) -> String {
-    let age = |ms| humantime::format_duration(Duration::from_secs(ms / 1_000)).to_string();
+    let age = |ms: u64| format!("{:#}", jiff::SignedDuration::from_secs((ms / 1_000).cast_signed()));
     standing.counts.oldest_unacked_ms.map_or_else(|| "-".to_owned(), age)
 }
 
@@ -346,19 +278,5 @@ async fn describe(at: At<'_>, name: &str) -> anyhow::Result<()> {
         let row = |binding: &BindingReport| [binding.source.clone(), binding.key.clone(), shown(&binding.arguments)];
         let rows: Vec<_> = bindings.iter().map(row).collect();
         format!("{head}\n{}", table(["EXCHANGE", "KEY", "ARGUMENTS"], &rows))
-    })
-}
-
-async fn ls_exchanges(at: At<'_>) -> anyhow::Result<()> {
-    let mut exchanges: Vec<ExchangeReport> = get(at.address, "/v1/exchanges").await?.json()?;
-    exchanges.retain(|exchange| exchange.vhost == at.vhost);
-    print(at.format, &exchanges, |exchanges| {
-        let row = |exchange: &ExchangeReport| {
-            let marks = [("auto-delete", exchange.auto_delete), ("internal", exchange.internal)];
-            let (kind, bindings) = (exchange.kind.clone(), exchange.bindings.to_string());
-            [exchange.name.clone(), kind, features(exchange.durable, &marks), bindings, shown(&exchange.arguments)]
-        };
-        let rows: Vec<_> = exchanges.iter().map(row).collect();
-        table(["EXCHANGE", "TYPE", "KIND", "BINDINGS", "ARGUMENTS"], &rows)
     })
 }

@@ -1,7 +1,10 @@
 //! `flotilla topic ...`: over the Kafka protocol, so that it works on any cluster a client can reach.
 
 mod consume;
+mod escape;
+mod flag_o;
 mod produce;
+mod replication;
 
 use std::process::ExitCode;
 
@@ -9,17 +12,19 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 use wire::kafka::messages::metadata::MetadataResponseTopic;
 
+use super::Bootstrap;
 use super::client::{Client, ConfigChange, ConfigEntry, Error};
 use super::output::{Format, list, print, table};
-use super::{Bootstrap, Output};
+use super::quantity::kafka_settings;
 
 /// Which cluster, and what to do.
 #[derive(Debug, Args)]
 pub struct Options {
     #[command(flatten)]
     bootstrap: Bootstrap,
-    #[command(flatten)]
-    output: Output,
+    /// How to print
+    #[arg(long, short, default_value = "table", value_parser = flag_o::Parser, allow_negative_numbers = true, global = true)]
+    output: Vec<flag_o::Value>,
     #[command(subcommand)]
     verb: Verb,
 }
@@ -27,12 +32,16 @@ pub struct Options {
 #[derive(Debug, Subcommand)]
 enum Verb {
     /// All topics
+    #[command(after_help = "Examples:\n  flotilla topic ls --all")]
     Ls {
         /// Internal ones too
         #[arg(long)]
         all: bool,
     },
     /// Create a topic
+    #[command(after_help = "Examples:
+  flotilla topic create orders -p 6 -r 3
+  flotilla topic create logs -c retention.ms=7d -c retention.bytes=10GB")]
     Create {
         /// Its name
         name: String,
@@ -40,32 +49,25 @@ enum Verb {
         #[arg(long, short, default_value_t = -1, allow_negative_numbers = true)]
         partitions: i32,
         /// Replicas; -1 = the cluster's default
-        #[arg(long, short, default_value_t = -1, allow_negative_numbers = true)]
+        #[arg(long, short, alias = "replication-factor", default_value_t = -1, allow_negative_numbers = true)]
         replication: i16,
-        /// Configuration
-        #[arg(long, short, value_name = "KEY=VALUE", value_parser = key_value)]
+        /// Set a key; times and sizes may have units
+        #[arg(long, short, alias = "set", value_name = "KEY=VALUE", value_parser = key_value)]
         config: Vec<(String, String)>,
     },
     /// Partitions, leaders, replicas and configuration
+    #[command(after_help = "Examples:\n  flotilla topic describe orders")]
     Describe {
         /// Its name
         name: String,
     },
-    /// Change configuration or add partitions
-    Alter {
-        /// Its name
-        name: String,
-        /// Set a key
-        #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
-        set: Vec<(String, String)>,
-        /// Back to the default
-        #[arg(long, value_name = "KEY")]
-        unset: Vec<String>,
-        /// New number of partitions, more than now
-        #[arg(long)]
-        partitions: Option<i32>,
-    },
+    /// Change configuration, partitions or replicas
+    #[command(after_help = "Examples:
+  flotilla topic alter orders --set retention.ms=12h --unset retention.bytes
+  flotilla topic alter orders --replication 3 --wait")]
+    Alter(Alter),
     /// Delete topics and their records
+    #[command(after_help = "Examples:\n  flotilla topic rm orders logs")]
     Rm {
         /// Their names
         #[arg(required = true)]
@@ -77,6 +79,27 @@ enum Verb {
     Consume(consume::Consume),
 }
 
+#[derive(Debug, Args)]
+struct Alter {
+    /// Its name
+    name: String,
+    /// Set a key; times and sizes may have units
+    #[arg(long, short = 'c', alias = "config", value_name = "KEY=VALUE", value_parser = key_value)]
+    set: Vec<(String, String)>,
+    /// Back to the default
+    #[arg(long, value_name = "KEY")]
+    unset: Vec<String>,
+    /// New number of partitions, more than now
+    #[arg(long, short)]
+    partitions: Option<i32>,
+    /// New number of replicas of each partition
+    #[arg(long, short, alias = "replication-factor", value_parser = clap::value_parser!(u16).range(1..))]
+    replication: Option<u16>,
+    /// Wait until the replicas have changed
+    #[arg(long, short, requires = "replication")]
+    wait: bool,
+}
+
 /// Splits `key=value`.
 fn key_value(text: &str) -> Result<(String, String), String> {
     let (key, value) = text.split_once('=').ok_or("KEY=VALUE is expected")?;
@@ -84,20 +107,25 @@ fn key_value(text: &str) -> Result<(String, String), String> {
 }
 
 /// Runs it.
-pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
+pub async fn run(mut options: Options) -> anyhow::Result<ExitCode> {
     let client = Client::new(&options.bootstrap.bootstrap);
-    let format = options.output.output;
+    let mut format = Format::Table;
+    for value in options.output {
+        match (value, &mut options.verb) {
+            (flag_o::Value::Format(chosen), _) => format = chosen,
+            (flag_o::Value::Start(at), Verb::Consume(consume)) if consume.start.is_none() => consume.start = Some(at),
+            (flag_o::Value::Until(at), Verb::Consume(consume)) if consume.until.is_none() => consume.until = Some(at),
+            _ => anyhow::bail!("-o and another option both say where to start or to end: give one"),
+        }
+    }
     match options.verb {
         Verb::Ls { all } => ls(&client, format, all).await?,
         Verb::Create { name, partitions, replication, config } => {
-            client.create_topic(&name, (partitions, replication), &config).await?;
+            client.create_topic(&name, (partitions, replication), &kafka_settings(config)?).await?;
             done(format, "created", &name)?;
         }
         Verb::Describe { name } => describe(&client, format, &name).await?,
-        Verb::Alter { name, set, unset, partitions } => {
-            alter(&client, &name, set, unset, partitions).await?;
-            done(format, "altered", &name)?;
-        }
+        Verb::Alter(wanted) => alter(&client, format, wanted).await?,
         Verb::Rm { names } => {
             for name in names {
                 client.delete_topic(&name).await?;
@@ -215,18 +243,13 @@ fn show(description: &Description) -> String {
     )
 }
 
-async fn alter(
-    client: &Client,
-    name: &str,
-    set: Vec<(String, String)>,
-    unset: Vec<String>,
-    partitions: Option<i32>,
-) -> anyhow::Result<()> {
-    let sets = set.into_iter().map(|(key, value)| ConfigChange::Set(key, value));
+async fn alter(client: &Client, format: Format, wanted: Alter) -> anyhow::Result<()> {
+    let Alter { ref name, set, unset, partitions, replication, wait } = wanted;
+    let sets = kafka_settings(set)?.into_iter().map(|(key, value)| ConfigChange::Set(key, value));
     let changes: Vec<ConfigChange> = sets.chain(unset.into_iter().map(ConfigChange::Unset)).collect();
     anyhow::ensure!(
-        !changes.is_empty() || partitions.is_some(),
-        "nothing to change: give --set, --unset or --partitions"
+        !changes.is_empty() || partitions.is_some() || replication.is_some(),
+        "nothing to change: give --set, --unset, --partitions or --replication"
     );
     if !changes.is_empty() {
         client.alter_topic(name, &changes).await?;
@@ -234,5 +257,8 @@ async fn alter(
     if let Some(count) = partitions {
         client.grow_topic(name, count).await?;
     }
-    Ok(())
+    if let Some(replicas) = replication {
+        replication::change(client, name, replicas, wait).await?;
+    }
+    done(format, "altered", name)
 }

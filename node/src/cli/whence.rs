@@ -1,72 +1,203 @@
-//! From where to go on in a log, as it is said on the command line: an end, an offset, a time.
+//! A position in a log as people type it: an end, an offset, the last records, a time.
+//! Never guesses: a form with two meanings is refused, and `Display` says what was understood.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::fmt;
+use std::time::Duration;
 
-use super::client::Start;
-use crate::config::units::parse_duration;
+use anyhow::bail;
+use jiff::Timestamp;
+use jiff::fmt::temporal::{DateTimeParser, Pieces};
+use jiff::tz::TimeZone;
+
+use super::client::{Client, Offsets, Start};
+use super::output::{counted, time};
+use crate::config::units::{duration_in_words, parse_duration};
 use crate::seams::{Clock, SystemClock};
 
-/// As it was said.
+const EXPECTED: &str = "earliest, latest, an offset, -5 for the last five records, a time ago such as 2h, \
+    or a time such as 2026-01-31, 2026-01-31T12:00:00+01:00 or @ and ms since 1970 is expected";
+/// Numbers of ten digits: as seconds the years 2001 to 2286, as milliseconds the first months of 1970.
+const SECONDS: std::ops::Range<i64> = 1_000_000_000..10_000_000_000;
+
+/// A position in a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Whence {
-    /// There.
+    /// An end, an offset or a time.
     At(Start),
-    /// So long ago.
-    Ago(Duration),
+    /// So many records before the end of each partition.
+    Last(u32),
 }
 
 impl Whence {
-    /// Seen from now.
+    /// The position in each of the partitions, within the records that exist.
     ///
     /// # Errors
-    /// Longer ago than time is counted.
-    pub fn start(self) -> anyhow::Result<Start> {
+    /// An offset lies past the end of all partitions, or a leader does not answer.
+    pub async fn offsets(self, client: &Client, topic: &str, partitions: &[i32]) -> anyhow::Result<Offsets> {
+        let mut offsets = Offsets::new();
+        for &partition in partitions {
+            let find = |start| client.await_offset(topic, partition, start);
+            let offset = match self {
+                Self::At(start) => find(start).await?,
+                Self::Last(count) => (find(Start::Latest).await? - i64::from(count)).max(find(Start::Earliest).await?),
+            };
+            offsets.insert(partition, offset);
+        }
+        match (self, offsets.values().max()) {
+            (Self::At(Start::Offset(offset)), Some(&end)) if offset > end => {
+                bail!("offset {offset} is past the end of topic {topic}, which is {end}{}", self.hint())
+            }
+            _ => Ok(offsets),
+        }
+    }
+
+    /// The end of a refusal, for an offset that looks like a time.
+    pub fn hint(self) -> String {
         match self {
-            Whence::At(start) => Ok(start),
-            Whence::Ago(ago) => Ok(Start::Time(SystemClock::new().wall_ms() - i64::try_from(ago.as_millis())?)),
+            Self::At(Start::Offset(number)) if number >= SECONDS.start => since_1970(number)
+                .map(|ms| format!("; did you mean @{number}, the time {}?", time(ms)))
+                .unwrap_or_default(),
+            _ => String::new(),
         }
     }
 }
 
-fn since_epoch_ms(time: SystemTime) -> Option<i64> {
-    i64::try_from(time.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok()
+impl fmt::Display for Whence {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            Self::At(Start::Earliest) => f.write_str("the beginning"),
+            Self::At(Start::Latest) => f.write_str("the end"),
+            Self::At(Start::Offset(offset)) => write!(f, "offset {offset}"),
+            Self::Last(count) => write!(f, "the last {} of each partition", counted(count.into(), "record")),
+            Self::At(Start::Time(ms)) => {
+                let now_ms = SystemClock::new().wall_ms();
+                let seconds = now_ms.abs_diff(ms) / 1_000;
+                let rounded = if seconds < 3_600 { seconds } else { seconds / 60 * 60 };
+                let side = if ms > now_ms { "in the future" } else { "ago" };
+                write!(f, "{} (UTC; {} {side})", time(ms), duration_in_words(Duration::from_secs(rounded)))
+            }
+        }
+    }
 }
 
-/// Reads one.
-///
-/// # Errors
-/// What is expected.
+/// Reads a position; the error says what is expected.
 pub fn whence(text: &str) -> Result<Whence, String> {
-    let expected = "earliest, latest, an offset, a time ago such as 2h, or a time such as 2026-01-31T12:00:00Z or @ and ms since 1970 is expected";
-    Ok(match text {
-        "earliest" => Whence::At(Start::Earliest),
-        "latest" => Whence::At(Start::Latest),
-        _ => match (text.strip_prefix('@'), text.parse::<i64>()) {
-            (Some(ms), _) => Whence::At(Start::Time(ms.parse().map_err(|_| expected)?)),
-            (None, Ok(offset)) if offset >= 0 => Whence::At(Start::Offset(offset)),
-            (None, Ok(_)) => return Err(expected.to_owned()),
-            (None, Err(_)) => match humantime::parse_rfc3339_weak(text) {
-                Ok(time) => Whence::At(Start::Time(since_epoch_ms(time).ok_or(expected)?)),
-                Err(_) => Whence::Ago(parse_duration(text).map_err(|_| expected)?),
-            },
-        },
-    })
+    parse(text.trim(), SystemClock::new().wall_ms())
+}
+
+fn parse(text: &str, now_ms: i64) -> Result<Whence, String> {
+    let back =
+        text.strip_prefix("last").map(|rest| rest.trim_start_matches([' ', ':', '-'])).or(text.strip_prefix('-'));
+    if let Some(Ok(count)) = back.map(str::parse) {
+        return Ok(Whence::Last(count));
+    }
+    if let Ok(offset @ 0..) = text.parse() {
+        return Ok(Whence::At(Start::Offset(offset)));
+    }
+    if let Ok(ago) = parse_duration(back.or(text.strip_suffix("ago")).unwrap_or(text)) {
+        let ago_ms = i64::try_from(ago.as_millis()).map_err(|_| EXPECTED)?;
+        return Ok(Whence::At(Start::Time(now_ms - ago_ms)));
+    }
+    Ok(Whence::At(match text.to_ascii_lowercase().as_str() {
+        "earliest" | "beginning" | "start" | "oldest" => Start::Earliest,
+        "latest" | "end" | "newest" => Start::Latest,
+        "now" => Start::Time(now_ms),
+        // kcat writes `s@`.
+        _ => Start::Time(match text.strip_prefix('@').or(text.strip_prefix("s@")) {
+            Some(number) => since_1970(number.parse().map_err(|_| EXPECTED)?)?,
+            None => calendar(text)?.as_millisecond(),
+        }),
+    }))
+}
+
+/// Milliseconds of a number behind `@`.
+fn since_1970(number: i64) -> Result<i64, String> {
+    let ms = if SECONDS.contains(&number) { number * 1_000 } else { number };
+    match Timestamp::from_millisecond(ms) {
+        Ok(_) => Ok(ms),
+        Err(_) => Err(format!("@{number} is too long: seconds since 1970 have 10 digits, milliseconds 13")),
+    }
+}
+
+/// A date, perhaps a time, perhaps a zone. Without a zone it is UTC, so that a script means the same on every machine.
+fn calendar(text: &str) -> Result<Timestamp, String> {
+    let (moment, zone_word) = match text.rsplit_once(' ') {
+        Some((moment, word)) if !word.starts_with(|first: char| first.is_ascii_digit()) => (moment, Some(word)),
+        _ => (text, None),
+    };
+    let pieces = Pieces::parse(moment).map_err(|_| EXPECTED)?;
+    let own_zone = match pieces.to_numeric_offset() {
+        Some(offset) => Some(TimeZone::fixed(offset)),
+        None => pieces.to_time_zone().map_err(|error| error.to_string())?,
+    };
+    let zone = match (own_zone, zone_word) {
+        (Some(_), Some(_)) => return Err(format!("\"{text}\" has two time zones: give one")),
+        (None, Some(word)) => zone(word)?,
+        (own_zone, None) => own_zone.unwrap_or(TimeZone::UTC),
+    };
+    let on_the_clock = pieces.date().to_datetime(pieces.time().unwrap_or_default());
+    let not_once = |_| format!("clocks in that zone show {moment} twice or never: give an offset such as +01:00");
+    zone.to_ambiguous_timestamp(on_the_clock).unambiguous().map_err(not_once)
+}
+
+/// Abbreviations are refused: CST and IST each name three zones.
+fn zone(word: &str) -> Result<TimeZone, String> {
+    let zone = match word.to_ascii_lowercase().as_str() {
+        "utc" | "gmt" | "z" => Some(TimeZone::UTC),
+        "local" => TimeZone::try_system().ok(),
+        _ if word.starts_with(['+', '-']) || word.contains('/') => DateTimeParser::new().parse_time_zone(word).ok(),
+        _ => None,
+    };
+    zone.ok_or_else(|| format!("a time zone such as UTC, local, +01:00 or Europe/Berlin is expected, not \"{word}\""))
 }
 
 #[cfg(test)]
 mod tests {
+    use rand::{Rng, SeedableRng, rngs::StdRng};
+
     use super::*;
 
+    /// 2023-11-14T22:13:20Z.
+    const NOW: i64 = 1_700_000_000_000;
+
+    fn at(ms: i64) -> Whence {
+        Whence::At(Start::Time(ms))
+    }
+
     #[test]
-    fn it_is_an_end_an_offset_or_a_time() {
-        assert_eq!(whence("earliest"), Ok(Whence::At(Start::Earliest)));
-        assert_eq!(whence("17"), Ok(Whence::At(Start::Offset(17))));
-        assert_eq!(whence("9000000000"), Ok(Whence::At(Start::Offset(9_000_000_000))));
-        assert_eq!(whence("@1700000000000"), Ok(Whence::At(Start::Time(1_700_000_000_000))));
-        assert_eq!(whence("2023-11-14T22:13:20Z"), Ok(Whence::At(Start::Time(1_700_000_000_000))));
-        assert_eq!(whence("2h"), Ok(Whence::Ago(Duration::from_secs(7_200))));
-        for bad in ["", "-3", "soon", "@x", "2 weeks"] {
-            assert!(whence(bad).is_err(), "{bad}");
+    fn the_usual_forms_are_taken() {
+        for (forms, meaning) in [
+            ("earliest|beginning|EARLIEST", Whence::At(Start::Earliest)),
+            ("latest|end", Whence::At(Start::Latest)),
+            ("9000000000", Whence::At(Start::Offset(9_000_000_000))),
+            ("-5|last 5|last:5", Whence::Last(5)),
+            ("now|@1700000000000|@1700000000|s@1700000000000", at(NOW)),
+            ("2023-11-14T22:13:20Z|2023-11-14 22:13:20|2023-11-14 22:13:20 UTC|2023-11-14 17:13:20 -0500", at(NOW)),
+            ("2023-11-14|2023-11-14 00:00", at(1_699_920_000_000)),
+            ("2h|2 hours|2 hours ago|-2h|last 2h|1h60m", at(NOW - 7_200_000)),
+            ("@0", at(0)),
+        ] {
+            forms.split('|').for_each(|form| assert_eq!(parse(form, NOW), Ok(meaning), "{form}"));
+        }
+    }
+
+    #[test]
+    fn forms_with_two_meanings_are_refused() {
+        let forms = "|soon|last|@x|@1700000000000000|01/02/2024|12:00|12:00:00|1 month|1,000|2023-02-30\
+            |2023-11-14 12:00 CST|2023-11-14 10:00 PM|2023-11-14T12:00Z local|2023-10-29 02:30 Europe/Berlin";
+        forms.split('|').for_each(|form| assert!(parse(form, NOW).is_err(), "{form}"));
+    }
+
+    #[test]
+    fn any_time_is_read_back_from_any_zone() {
+        let mut rng = StdRng::seed_from_u64(1);
+        for _ in 0..1_000 {
+            let time = Timestamp::from_millisecond(rng.random_range(0..4 * NOW)).unwrap();
+            let offset = jiff::tz::Offset::from_seconds(rng.random_range(-48..56) * 900).unwrap();
+            for text in [time.display_with_offset(offset).to_string(), format!("{} {offset}", offset.to_datetime(time))]
+            {
+                assert_eq!(parse(&text, NOW), Ok(at(time.as_millisecond())), "{text}");
+            }
         }
     }
 }

@@ -1,14 +1,16 @@
 //! Topic administration over the Kafka protocol.
 
+use model::balance::Move;
 use wire::kafka::ErrorCode;
+use wire::kafka::messages::alter_partition_reassignments::{ReassignablePartition, ReassignableTopic};
 use wire::kafka::messages::create_partitions::CreatePartitionsTopic;
 use wire::kafka::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
 use wire::kafka::messages::delete_topics::DeleteTopicState;
 use wire::kafka::messages::describe_configs::DescribeConfigsResource;
 use wire::kafka::messages::incremental_alter_configs::{AlterConfigsResource, AlterableConfig};
 use wire::kafka::messages::{
-    CreatePartitionsRequest, CreateTopicsRequest, CreateTopicsResponse, DeleteTopicsRequest, DescribeConfigsRequest,
-    IncrementalAlterConfigsRequest,
+    AlterPartitionReassignmentsRequest, CreatePartitionsRequest, CreateTopicsRequest, CreateTopicsResponse,
+    DeleteTopicsRequest, DescribeConfigsRequest, IncrementalAlterConfigsRequest, ListPartitionReassignmentsRequest,
 };
 
 use super::{Client, Error, text};
@@ -92,6 +94,35 @@ impl Client {
         let response = self.any().await?.call(&request).await?;
         let answer = response.results.first().ok_or(Error::NoLeader)?;
         Error::check_with(answer.error_code, answer.error_message.as_ref().map(|message| message.as_str()))
+    }
+
+    /// Begins to move replicas of a topic's partitions.
+    pub async fn reassign(&self, name: &str, moves: &[Move]) -> Result<(), Error> {
+        let partition = |one: &Move| ReassignablePartition {
+            partition_index: one.index.0,
+            replicas: Some(one.to.iter().map(|node| node.0.cast_signed()).collect()),
+            ..Default::default()
+        };
+        let partitions = moves.iter().map(partition).collect();
+        let request = AlterPartitionReassignmentsRequest {
+            topics: vec![ReassignableTopic { name: text(name), partitions, ..Default::default() }],
+            allow_replication_factor_change: true,
+            timeout_ms: TIMEOUT_MS,
+            ..Default::default()
+        };
+        let response = self.call(&request, |response| code(response.error_code)).await?;
+        Error::check(response.error_code)?;
+        response.responses.iter().flat_map(|topic| &topic.partitions).try_for_each(|answer| {
+            Error::check_with(answer.error_code, answer.error_message.as_ref().map(|message| message.as_str()))
+        })
+    }
+
+    /// How many partitions of a topic have replicas on the move.
+    pub async fn reassigning(&self, name: &str) -> Result<usize, Error> {
+        let request = ListPartitionReassignmentsRequest { topics: None, timeout_ms: TIMEOUT_MS, ..Default::default() };
+        let response = self.call(&request, |response| code(response.error_code)).await?;
+        Error::check(response.error_code)?;
+        Ok(response.topics.iter().find(|topic| topic.name.as_str() == name).map_or(0, |topic| topic.partitions.len()))
     }
 
     /// Changes a topic's configuration.

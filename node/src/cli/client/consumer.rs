@@ -10,7 +10,7 @@ use wire::kafka::messages::fetch::{FetchPartition, FetchTopic};
 use wire::kafka::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use wire::kafka::messages::{FetchRequest, ListOffsetsRequest};
 
-use super::{Client, Error, text};
+use super::{Client, Error, PATIENCE, Patience, text};
 
 /// Most bytes one batch may unpack to.
 const UNPACKED_BYTES_MAX: usize = 256 << 20;
@@ -92,6 +92,24 @@ impl Client {
             return Box::pin(self.offset(topic, partition, Start::Latest)).await;
         }
         Ok(answer.offset)
+    }
+
+    /// The same, through elections. An offset outside the log becomes the nearer end.
+    pub async fn await_offset(&self, topic: &str, partition: i32, start: Start) -> Result<i64, Error> {
+        let mut patience = Patience::new(PATIENCE * 2);
+        let mut find = async |start| loop {
+            match self.offset(topic, partition, start).await {
+                Err(error) if error.passes() => {
+                    self.forget_leader(topic, partition);
+                    patience.pause(error).await?;
+                }
+                outcome => return outcome,
+            }
+        };
+        match start {
+            Start::Offset(offset) => Ok(offset.max(find(Start::Earliest).await?).min(find(Start::Latest).await?)),
+            _ => find(start).await,
+        }
     }
 
     /// One fetch of all positions that the leader of the first one leads; waits up to `wait` for a byte to come.

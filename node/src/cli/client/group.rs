@@ -7,9 +7,11 @@ use wire::kafka::messages::leave_group::MemberIdentity;
 use wire::kafka::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use wire::kafka::messages::offset_fetch::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
 use wire::kafka::messages::{
-    DeleteGroupsRequest, DeleteGroupsResponse, FindCoordinatorRequest, LeaveGroupRequest, LeaveGroupResponse,
+    ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DeleteGroupsRequest, DeleteGroupsResponse,
+    DescribeGroupsRequest, DescribeGroupsResponse, FindCoordinatorRequest, LeaveGroupRequest, LeaveGroupResponse,
     OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse, RequestBody,
 };
+use wire::kafka::{ErrorCode, Str, Uuid};
 
 use super::{Client, Connection, Error, PATIENCE, Patience, text};
 
@@ -37,8 +39,8 @@ impl Client {
         }
     }
 
-    /// Asks the coordinator of a group, again if it says that it cannot answer yet, or is none any more.
-    async fn ask_coordinator<Q: RequestBody, T>(
+    /// Asks the coordinator of a group, again if it cannot answer yet, is none any more, or dies.
+    pub(super) async fn ask_coordinator<Q: RequestBody, T>(
         &self,
         group: &str,
         request: &Q,
@@ -46,8 +48,8 @@ impl Client {
     ) -> Result<T, Error> {
         let mut patience = Patience::new(PATIENCE);
         loop {
-            match read(self.coordinator(group).await?.call(request).await?) {
-                Err(error @ Error::Code { .. }) if error.passes() => patience.pause(error).await?,
+            match self.coordinator(group).await?.call(request).await.and_then(&read) {
+                Err(error) if error.passes() => patience.pause(error).await?,
                 outcome => return outcome,
             }
         }
@@ -79,29 +81,40 @@ impl Client {
 
     /// Commits offsets of a group without members.
     pub async fn commit(&self, group: &str, topic: &str, offsets: &Offsets) -> Result<(), Error> {
-        let partition = |(index, offset): (&i32, &i64)| OffsetCommitRequestPartition {
-            partition_index: *index,
-            committed_offset: *offset,
-            committed_leader_epoch: -1,
-            ..Default::default()
-        };
-        let topics = OffsetCommitRequestTopic {
-            name: text(topic),
-            topic_id: self.topic_id(topic).await?,
-            partitions: offsets.iter().map(partition).collect(),
-            ..Default::default()
-        };
-        let request = OffsetCommitRequest {
-            group_id: text(group),
-            generation_id_or_member_epoch: -1,
-            topics: vec![topics],
-            ..Default::default()
-        };
+        self.send_commit(&commit_request(group, topic, self.topic_id(topic).await?, offsets)).await
+    }
+
+    pub(super) async fn send_commit(&self, request: &OffsetCommitRequest) -> Result<(), Error> {
         let read = |answer: OffsetCommitResponse| {
             let partitions = answer.topics.into_iter().flat_map(|topic| topic.partitions);
             partitions.map(|partition| partition.error_code).try_for_each(Error::check)
         };
-        self.ask_coordinator(group, &request, read).await
+        self.ask_coordinator(request.group_id.as_str(), request, read).await
+    }
+
+    /// The members of a group of either protocol, each as "client at host". A group that does not exist has none.
+    pub async fn members(&self, group: &str) -> Result<Vec<String>, Error> {
+        let check = |code| if code == ErrorCode::GroupIdNotFound.code() { Ok(()) } else { Error::check(code) };
+        let name = |client: &Str, host: &Str| format!("{client} at {host}");
+        let request = DescribeGroupsRequest { groups: vec![text(group)], ..Default::default() };
+        let read = |answer: DescribeGroupsResponse| {
+            let found = answer.groups.into_iter().next().ok_or(Error::NoLeader)?;
+            check(found.error_code).map(|()| found.members)
+        };
+        let classic = self.ask_coordinator(group, &request, read).await?;
+        if !classic.is_empty() {
+            return Ok(classic.iter().map(|member| name(&member.client_id, &member.client_host)).collect());
+        }
+        let request = ConsumerGroupDescribeRequest { group_ids: vec![text(group)], ..Default::default() };
+        let read = |answer: ConsumerGroupDescribeResponse| {
+            let found = answer.groups.first().ok_or(Error::NoLeader)?;
+            check(found.error_code)?;
+            Ok(found.members.iter().map(|member| name(&member.client_id, &member.client_host)).collect())
+        };
+        match self.ask_coordinator(group, &request, read).await {
+            Err(Error::Unsupported(_) | Error::Code { code: ErrorCode::UnsupportedVersion, .. }) => Ok(Vec::new()),
+            members => members,
+        }
     }
 
     /// Makes a member leave its group.
@@ -129,10 +142,32 @@ impl Client {
     }
 
     /// Offsets are committed by topic ids from some version on.
-    async fn topic_id(&self, topic: &str) -> Result<wire::kafka::Uuid, Error> {
+    pub(super) async fn topic_id(&self, topic: &str) -> Result<Uuid, Error> {
         let answer = self.metadata(Some(&[topic]), false).await?;
         let answer = answer.topics.into_iter().next().ok_or_else(|| Error::UnknownTopic(topic.to_owned()))?;
         Error::check(answer.error_code)?;
         Ok(answer.topic_id)
+    }
+}
+
+/// A commit that comes from no member.
+pub(super) fn commit_request(group: &str, topic: &str, topic_id: Uuid, offsets: &Offsets) -> OffsetCommitRequest {
+    let partition = |(index, offset): (&i32, &i64)| OffsetCommitRequestPartition {
+        partition_index: *index,
+        committed_offset: *offset,
+        committed_leader_epoch: -1,
+        ..Default::default()
+    };
+    let topics = OffsetCommitRequestTopic {
+        name: text(topic),
+        topic_id,
+        partitions: offsets.iter().map(partition).collect(),
+        ..Default::default()
+    };
+    OffsetCommitRequest {
+        group_id: text(group),
+        generation_id_or_member_epoch: -1,
+        topics: vec![topics],
+        ..Default::default()
     }
 }

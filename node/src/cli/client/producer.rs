@@ -36,22 +36,43 @@ impl Producer {
 
     /// Writes the records of `batch` to a partition and gives the offset of the first, once a majority has them on disk.
     pub async fn send(&mut self, topic: &str, partition: i32, batch: BatchBuilder) -> Result<i64, Error> {
-        let count = i32::try_from(batch.len()).unwrap_or(i32::MAX);
-        let sequence = self.sequences.entry((topic.to_owned(), partition)).or_insert(0);
-        let bytes = batch.producer(self.id, self.epoch, *sequence).build()?;
+        let records = batch.len();
+        let offset = self.deliver(topic, partition, batch).await?;
+        self.advance(topic, partition, records);
+        Ok(offset)
+    }
+
+    /// Writes one batch to each of several partitions at once. Gives for each batch how many records it wrote.
+    pub async fn send_all(&mut self, topic: &str, batches: BTreeMap<i32, BatchBuilder>) -> Vec<Result<usize, Error>> {
+        let sizes: Vec<_> = batches.iter().map(|(partition, batch)| (*partition, batch.len())).collect();
+        let deliveries = batches.into_iter().map(|(partition, batch)| self.deliver(topic, partition, batch));
+        let outcomes = futures::future::join_all(deliveries).await;
+        let written = sizes.into_iter().zip(outcomes).map(|((partition, records), outcome)| {
+            outcome?;
+            self.advance(topic, partition, records);
+            Ok(records)
+        });
+        written.collect()
+    }
+
+    async fn deliver(&self, topic: &str, partition: i32, batch: BatchBuilder) -> Result<i64, Error> {
+        let sequence = self.sequences.get(&(topic.to_owned(), partition)).copied().unwrap_or(0);
+        let bytes = batch.producer(self.id, self.epoch, sequence).build()?;
         let mut patience = Patience::new(self.patience);
-        let offset = loop {
+        loop {
             match self.client.produce(topic, partition, -1, bytes.clone()).await {
-                Ok(offset) => break offset,
                 Err(error) if error.passes() => {
                     self.client.forget_leader(topic, partition);
                     patience.pause(error).await?;
                 }
-                Err(error) => return Err(error),
+                outcome => return outcome,
             }
-        };
-        *sequence = sequence.wrapping_add(count) & i32::MAX;
-        Ok(offset)
+        }
+    }
+
+    fn advance(&mut self, topic: &str, partition: i32, records: usize) {
+        let sequence = self.sequences.entry((topic.to_owned(), partition)).or_insert(0);
+        *sequence = sequence.wrapping_add(i32::try_from(records).unwrap_or(i32::MAX)) & i32::MAX;
     }
 }
 

@@ -8,6 +8,7 @@ use clap::{Args, Subcommand};
 
 use crate::broker::{Setting, SettingChanged, SettingsChange, unknown_setting};
 use crate::cli::output::{Format, print, table, time};
+use crate::cli::quantity::kafka_settings;
 use crate::cli::{get, post};
 
 /// What to do with settings.
@@ -81,7 +82,7 @@ pub async fn run(address: &str, verb: Verb, format: Format) -> anyhow::Result<Ex
             None => bail!(unknown_setting(&key)),
         },
         Verb::Set { settings, how } => {
-            let set = settings.into_iter().collect();
+            let set = kafka_settings(settings)?.into_iter().collect();
             let How { node, dry_run } = how;
             change(address, SettingsChange { node, dry_run, set, unset: Vec::new() }, format).await?;
         }

@@ -2,6 +2,7 @@
 
 use std::fmt::Write;
 
+use anyhow::{anyhow, bail};
 use clap::Args;
 use serde_json::json;
 
@@ -31,7 +32,7 @@ pub struct Peek {
 pub struct Redrive {
     /// The queue that they are in
     name: String,
-    /// The queue that gets them; else each goes back to the one that it died in
+    /// The queue that gets them; else each goes back to where it died
     #[arg(long)]
     to: Option<String>,
     /// How many at most
@@ -43,8 +44,8 @@ pub struct Redrive {
 pub struct Seek {
     /// Its name
     name: String,
-    /// earliest, latest, an offset, a time ago such as 2h, or a time such as 2026-01-31T12:00:00Z or @ and ms since 1970
-    #[arg(long, value_parser = whence)]
+    /// earliest, latest, an offset, 2h (ago), a time, or @ and Unix time
+    #[arg(long, value_name = "POSITION", value_parser = whence, allow_hyphen_values = true)]
     to: Whence,
 }
 
@@ -120,13 +121,17 @@ pub async fn purge(at: At<'_>, name: &str) -> anyhow::Result<()> {
 }
 
 pub async fn seek(at: At<'_>, seek: Seek) -> anyhow::Result<()> {
-    let to = match seek.to.start()? {
-        Start::Earliest => SeekTo::Start,
-        Start::Latest => SeekTo::End,
-        Start::Offset(offset) => SeekTo::Offset(offset),
-        Start::Time(time) => SeekTo::TimeMs(time),
+    let to = match seek.to {
+        Whence::At(Start::Earliest) => SeekTo::Start,
+        Whence::At(Start::Latest) => SeekTo::End,
+        Whence::At(Start::Offset(offset)) => SeekTo::Offset(offset),
+        Whence::At(Start::Time(time)) => SeekTo::TimeMs(time),
+        Whence::Last(_) => bail!("a queue does not count from its end: give an offset, or a time such as 5m"),
     };
-    change(at, &path(&seek.name, "seek"), &json!({ "vhost": at.vhost, "to": to })).await
+    let changed = change(at, &path(&seek.name, "seek"), &json!({ "vhost": at.vhost, "to": to })).await;
+    changed.map_err(|error| anyhow!("{error:#}{}", seek.to.hint()))?;
+    eprintln!("moved {} to {}", seek.name, seek.to);
+    Ok(())
 }
 
 /// Goes on until there is nothing more to move: one request moves what it can in some seconds.

@@ -1,216 +1,132 @@
-//! `flotilla topic consume NAME`: reads all partitions, or one, without a group, and follows until ctrl-c.
-//! Records of one partition come in order; between partitions there is none.
+//! `flotilla topic consume NAME`: reads partitions, alone or as a member of a group, and follows until ctrl-c.
+//! Records of one partition come in order; between partitions there is none. A group commits only what is printed.
 
-use std::io::Write;
-use std::time::Duration;
+mod printer;
+mod reader;
 
+use anyhow::{Context, bail};
 use clap::Args;
-use serde::Serialize;
-use wire::kafka::batch::Record;
+use tokio::signal::unix::{SignalKind, signal};
 
-use crate::cli::client::{Client, Error, Patience, Position, Start};
-use crate::cli::output::Format;
-
-const WAIT: Duration = Duration::from_millis(500);
-const PATIENCE: Duration = Duration::from_secs(60);
+use self::printer::{Layout, Printer};
+use self::reader::Reader;
+use crate::cli::client::{Client, Member, Offsets, Start};
+use crate::cli::output::{Format, list};
+use crate::cli::whence::{Whence, whence};
 
 /// Options of `topic consume`.
 #[derive(Debug, Args)]
+#[command(after_help = r"Format:
+  %s value (or %v)   %S its length   %R its length as 4 bytes
+  %k key             %K its length   %h headers
+  %t topic           %p partition    %o offset   %T timestamp in ms
+  %% \n \r \t \xNN
+
+Examples:
+  flotilla topic consume orders
+  flotilla topic consume orders --last 5 -e -f '%p %o %k %s %h\n'
+  flotilla topic consume orders -s 2h --until 1h -o json
+  flotilla topic consume orders -G readers")]
 pub struct Consume {
     /// Topic
     name: String,
-    /// Only this partition
-    #[arg(long, short)]
-    partition: Option<i32>,
-    /// earliest, latest or an offset
-    #[arg(long, short = 's', default_value = "earliest", value_parser = start)]
-    start: Start,
+    /// Only these partitions, with commas
+    #[arg(long, short, value_delimiter = ',')]
+    partition: Vec<i32>,
+    /// From beginning (the default), end, an offset, 2h (ago) or a time
+    #[arg(long, short, alias = "offset", value_name = "POSITION", value_parser = whence, allow_hyphen_values = true)]
+    pub(super) start: Option<Whence>,
+    /// Start with the last N records of each partition
+    #[arg(long, value_name = "N")]
+    last: Option<u32>,
+    /// End before this offset or time
+    #[arg(long, value_name = "POSITION", value_parser = whence, allow_hyphen_values = true)]
+    pub(super) until: Option<Whence>,
     /// End after so many records
-    #[arg(short = 'n', long = "count")]
+    #[arg(long, short = 'n', short_alias = 'c')]
     count: Option<u64>,
     /// End at the end of what is there now, instead of following
     #[arg(long, short)]
     exit: bool,
-    /// Text around each record: %t topic, %p partition, %o offset, %T timestamp, %k key, %v value, \n, \t
-    #[arg(long, short, default_value = "%v\\n")]
-    format: String,
-}
-
-fn start(text: &str) -> Result<Start, String> {
-    match text {
-        "earliest" => Ok(Start::Earliest),
-        "latest" => Ok(Start::Latest),
-        offset => offset.parse().map(Start::Offset).map_err(|_| "earliest, latest or an offset is expected".to_owned()),
-    }
+    /// Join this group: go on from its commits, and commit what is printed
+    #[arg(long, short = 'G', short_alias = 'g', conflicts_with = "partition")]
+    group: Option<String>,
+    #[command(flatten)]
+    layout: Layout,
 }
 
 /// Runs it.
-pub async fn run(client: Client, output: Format, options: Consume) -> anyhow::Result<()> {
+pub async fn run(client: Client, format: Format, options: Consume) -> anyhow::Result<()> {
+    let topic = &options.name;
+    let start = match (options.start, options.last) {
+        (Some(_), Some(_)) => bail!("--last and --start both say where to start: give one"),
+        (start, last) => start.or(last.map(Whence::Last)).unwrap_or(Whence::At(Start::Earliest)),
+    };
+    for (word, position) in [("from", Some(start)), ("until", options.until)] {
+        if let Some(time @ Whence::At(Start::Time(_))) = position {
+            eprintln!("{word} {time}");
+        }
+    }
+    let partitions = client.chosen_partitions(topic, &options.partition, false).await?;
+    let positions = start.offsets(&client, topic, &partitions).await?;
+    let ends = match options.until.or(options.exit.then_some(Whence::At(Start::Latest))) {
+        Some(until) => Some(until.offsets(&client, topic, &partitions).await?),
+        None => None,
+    };
+    let printer = Printer::new(topic, format, &options.layout);
+    let reader = Reader { client: &client, topic, printer, left: options.count.unwrap_or(u64::MAX), positions, ends };
+    match &options.group {
+        Some(group) => in_group(reader, group).await.with_context(|| format!("as a member of group {group}")),
+        None => until_interrupted(alone(reader)).await,
+    }
+}
+
+/// Ctrl-C and a reader of standard output that leaves are ordinary ends.
+async fn until_interrupted(work: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
+    let is_broken_pipe = |error: &std::io::Error| error.kind() == std::io::ErrorKind::BrokenPipe;
     tokio::select! {
-        result = Box::pin(follow(&client, output, &options)) => match result {
-            Err(error) if is_broken_pipe(&error) => Ok(()),
+        result = Box::pin(work) => match result {
+            Err(error) if error.downcast_ref().is_some_and(is_broken_pipe) => Ok(()),
             other => other,
         },
         _ = tokio::signal::ctrl_c() => Ok(()),
     }
 }
 
-fn is_broken_pipe(error: &anyhow::Error) -> bool {
-    error.downcast_ref::<std::io::Error>().is_some_and(|error| error.kind() == std::io::ErrorKind::BrokenPipe)
-}
-
-async fn follow(client: &Client, output: Format, options: &Consume) -> anyhow::Result<()> {
-    let mut patience = Patience::new(PATIENCE);
-    let mut partitions = client.partitions(&options.name, false).await?;
-    partitions.retain(|partition| options.partition.is_none_or(|only| only == *partition));
-    anyhow::ensure!(!partitions.is_empty(), "topic {} has no such partition", options.name);
-    let mut reader = Reader { client, output, options, left: options.count.unwrap_or(u64::MAX), open: Vec::new() };
-    for partition in partitions {
-        let offset = reader.offset(partition, options.start, &mut patience).await?;
-        let end = if options.exit { reader.offset(partition, Start::Latest, &mut patience).await? } else { i64::MAX };
-        if offset < end {
-            reader.open.push((Position { topic: options.name.clone(), partition, offset }, end));
-        }
-    }
-    while reader.left > 0 && !reader.open.is_empty() {
-        match reader.round().await {
-            Ok(()) => patience = Patience::new(PATIENCE),
-            Err(error) => match error.downcast::<Error>() {
-                Ok(error) if error.passes() => {
-                    reader
-                        .open
-                        .iter()
-                        .for_each(|(position, _)| client.forget_leader(&position.topic, position.partition));
-                    patience.pause(error).await?;
-                }
-                Ok(error) => return Err(error.into()),
-                Err(error) => return Err(error),
-            },
-        }
+async fn alone(mut reader: Reader<'_>) -> anyhow::Result<()> {
+    while !reader.is_done() {
+        reader.advance().await?;
     }
     Ok(())
 }
 
-struct Reader<'a> {
-    client: &'a Client,
-    output: Format,
-    options: &'a Consume,
-    left: u64,
-    open: Vec<(Position, i64)>,
+/// However reading ends, the member leaves, so that the others need not wait for its session to expire.
+async fn in_group(mut reader: Reader<'_>, group: &str) -> anyhow::Result<()> {
+    let starts = std::mem::take(&mut reader.positions);
+    let mut member = Member::new(reader.client.clone(), group, reader.topic).await?;
+    let mut terminate = signal(SignalKind::terminate())?;
+    let read = tokio::select! {
+        result = until_interrupted(follow_assignments(&mut reader, &mut member, &starts)) => result,
+        _ = terminate.recv() => Ok(()),
+    };
+    let left = until_interrupted(async { Ok(member.leave(&reader.positions).await?) }).await;
+    read.and(left)
 }
 
-impl Reader<'_> {
-    /// Where `at` is now, from whoever leads the partition by then.
-    async fn offset(&self, partition: i32, at: Start, patience: &mut Patience) -> Result<i64, Error> {
-        loop {
-            match self.client.offset(&self.options.name, partition, at).await {
-                Ok(offset) => return Ok(offset),
-                Err(error) if error.passes() => {
-                    self.client.forget_leader(&self.options.name, partition);
-                    patience.pause(error).await?;
-                }
-                Err(error) => return Err(error),
+/// `starts` counts for partitions without a commit.
+async fn follow_assignments(reader: &mut Reader<'_>, member: &mut Member, starts: &Offsets) -> anyhow::Result<()> {
+    while !reader.is_done() {
+        if let Some(assigned) = member.heartbeat().await? {
+            reader.positions.clear();
+            reader.positions = member.resume(starts).await?;
+            if assigned.is_empty() {
+                eprintln!("waiting for partitions: other members of the group have them all");
+            } else {
+                eprintln!("reading partitions {}", list(&assigned));
             }
         }
-    }
-
-    /// One fetch from each leader, all at once.
-    async fn round(&mut self) -> anyhow::Result<()> {
-        let positions = self.open.iter().map(|(position, _)| position.clone()).collect();
-        let groups = self.client.by_leader(positions).await?;
-        let fetches = groups.iter().map(|group| self.client.fetch(group, WAIT));
-        let outcomes = futures::future::join_all(fetches).await;
-        let mut out = std::io::BufWriter::new(std::io::stdout().lock());
-        let mut failed = None;
-        for outcome in outcomes {
-            match outcome {
-                Ok(fetched) => {
-                    for partition in fetched {
-                        self.take(&partition, &mut out)?;
-                    }
-                }
-                Err(error) => failed = Some(error),
-            }
-        }
-        out.flush()?;
-        failed.map_or(Ok(()), |error| Err(error.into()))
-    }
-
-    fn take(&mut self, fetched: &crate::cli::client::Fetched, out: &mut impl Write) -> anyhow::Result<()> {
-        let Some(index) = self.open.iter().position(|(position, _)| position.partition == fetched.partition) else {
-            return Ok(());
-        };
-        let (position, end) = &mut self.open[index];
-        let end = *end;
-        for record in fetched.records(position)? {
-            if self.left == 0 || record.offset >= end {
-                break;
-            }
-            print_record(self.output, self.options, fetched.partition, &record, out)?;
-            self.left -= 1;
-        }
-        if position.offset >= end {
-            self.open.remove(index);
-        }
-        Ok(())
-    }
-}
-
-#[derive(Serialize)]
-struct Line<'a> {
-    topic: &'a str,
-    partition: i32,
-    offset: i64,
-    timestamp_ms: i64,
-    key: Option<String>,
-    value: Option<String>,
-    headers: Vec<(String, Option<String>)>,
-}
-
-fn print_record(
-    output: Format,
-    options: &Consume,
-    partition: i32,
-    record: &Record,
-    out: &mut impl Write,
-) -> anyhow::Result<()> {
-    let text = |bytes: &Option<bytes::Bytes>| bytes.as_ref().map(|bytes| String::from_utf8_lossy(bytes).into_owned());
-    if output == Format::Json {
-        let header = |header: wire::kafka::batch::Header| {
-            (String::from_utf8_lossy(&header.key).into_owned(), text(&header.value))
-        };
-        let line = Line {
-            topic: &options.name,
-            partition,
-            offset: record.offset,
-            timestamp_ms: record.timestamp_ms,
-            key: text(&record.key),
-            value: text(&record.value),
-            headers: record.headers.clone().map(header).collect(),
-        };
-        serde_json::to_writer(&mut *out, &line)?;
-        out.write_all(b"\n")?;
-        return Ok(());
-    }
-    let mut letters = options.format.chars();
-    while let Some(letter) = letters.next() {
-        match (letter, letters.clone().next()) {
-            ('%', Some('t')) => out.write_all(options.name.as_bytes())?,
-            ('%', Some('p')) => write!(out, "{partition}")?,
-            ('%', Some('o')) => write!(out, "{}", record.offset)?,
-            ('%', Some('T')) => write!(out, "{}", record.timestamp_ms)?,
-            ('%', Some('k')) => out.write_all(record.key.as_deref().unwrap_or_default())?,
-            ('%', Some('v')) => out.write_all(record.value.as_deref().unwrap_or_default())?,
-            ('%', Some('%')) => out.write_all(b"%")?,
-            ('\\', Some('n')) => out.write_all(b"\n")?,
-            ('\\', Some('t')) => out.write_all(b"\t")?,
-            ('\\', Some('\\')) => out.write_all(b"\\")?,
-            _ => {
-                write!(out, "{letter}")?;
-                continue;
-            }
-        }
-        letters.next();
+        reader.advance().await?;
+        member.commit(&reader.positions).await?;
     }
     Ok(())
 }

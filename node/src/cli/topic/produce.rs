@@ -1,132 +1,202 @@
-//! `flotilla topic produce NAME [FILE|-]`: each line is a record. Lines that wait are written together; each batch is
-//! acknowledged by a majority before the next of its partition is sent.
+//! `flotilla topic produce NAME [FILE|-]`: each line is a record, written as soon as no further line waits.
+//! Owns what a line means: key, value, null, blank. Lines that are skipped or look wrong are counted on standard error.
 
-use std::path::PathBuf;
+mod input;
+mod writer;
+
+use std::io::IsTerminal;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use bytes::Bytes;
 use clap::Args;
-use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncRead, BufReader};
+use clap::builder::NonEmptyStringValueParser;
+use indicatif::{ProgressBar, ProgressStyle};
+use tokio::sync::mpsc::Receiver;
 use wire::compression::Compression;
-use wire::kafka::batch::BatchBuilder;
 
-use crate::cli::client::{Client, Producer};
-use crate::cli::output::{Format, print};
-use crate::config::units::parse_duration;
-use crate::seams::{Clock, SystemClock};
-
-const LINES_MAX: usize = 1_000;
-const BATCH_BYTES: usize = 512 << 10;
+use self::input::{Lines, Splitter};
+use self::writer::{Record, Writer};
+use super::escape::unescape;
+use crate::cli::client::Client;
+use crate::cli::output::{Format, counted, print};
+use crate::config::units::{ByteSize, parse_duration};
 
 /// Options of `topic produce`.
 #[derive(Debug, Args)]
+#[command(after_help = r"Examples:
+  echo hello | flotilla topic produce orders
+  flotilla topic produce orders orders.tsv -K '\t' -H source=import
+  flotilla topic produce images logo.png --whole -k logo
+  echo 'ann:' | flotilla topic produce users -K : -Z")]
 pub struct Produce {
     /// Topic; created if the cluster allows it
     name: String,
     /// File with one record a line; - is standard input
     #[arg(default_value = "-")]
     file: PathBuf,
-    /// What stands between key and value; without it lines have no key
+    /// What stands between key and value, such as : or '\t'
     #[arg(long, short = 'K', value_name = "SEPARATOR")]
     key_separator: Option<String>,
+    /// The key of records that have none of their own
+    #[arg(long, short)]
+    key: Option<String>,
+    /// A header for every record; may be repeated
+    #[arg(long, short = 'H', value_name = "NAME=VALUE")]
+    header: Vec<String>,
+    /// Write empty keys and values as null (tombstones)
+    #[arg(long, short = 'Z')]
+    null: bool,
+    #[command(flatten)]
+    framing: Framing,
     /// Only this partition; otherwise by key, or in turn
     #[arg(long, short)]
     partition: Option<i32>,
-    /// none, gzip, snappy, lz4 or zstd
-    #[arg(long, short = 'z', default_value = "none", value_parser = compression)]
+    /// How batches are compressed
+    #[arg(long, short = 'z', default_value = "none", value_parser = compression())]
     compression: Compression,
+    /// The most that is sent at once
+    #[arg(long, default_value = "512KiB", value_name = "SIZE")]
+    batch: ByteSize,
     /// How long one batch is tried
     #[arg(long, default_value = "60s", value_parser = parse_duration)]
     timeout: Duration,
 }
 
-fn compression(name: &str) -> Result<Compression, String> {
-    Compression::from_name(name).ok_or_else(|| "none, gzip, snappy, lz4 or zstd is expected".to_owned())
+#[derive(Debug, Args)]
+struct Framing {
+    /// What ends a record
+    #[arg(long, short = 'D', default_value = r"\n", value_parser = NonEmptyStringValueParser::new())]
+    delimiter: String,
+    /// Write blank lines, too
+    #[arg(long)]
+    keep_blank: bool,
+    /// Binary input: cut at the delimiter and change nothing
+    #[arg(long)]
+    raw: bool,
+    /// All input is one record, byte for byte
+    #[arg(long, conflicts_with = "delimiter")]
+    whole: bool,
+}
+
+fn compression() -> impl clap::builder::TypedValueParser<Value = Compression> {
+    use clap::builder::{PossibleValuesParser, TypedValueParser};
+    let names = PossibleValuesParser::new(["none", "gzip", "snappy", "lz4", "zstd"]);
+    names.try_map(|name| Compression::from_name(&name).ok_or("this codec is not known"))
 }
 
 /// Runs it.
 pub async fn run(client: Client, format: Format, options: Produce) -> anyhow::Result<()> {
-    let partitions = client.partitions(&options.name, true).await?;
-    let producer = Producer::new(client, options.timeout).await?;
-    let input: Box<dyn AsyncRead + Unpin + Send> = match options.file.to_str() {
-        Some("-") => Box::new(tokio::io::stdin()),
-        _ => {
-            let text = std::fs::read(&options.file)?;
-            Box::new(std::io::Cursor::new(text))
-        }
+    let Produce { name: topic, framing, .. } = &options;
+    let input = input::open(&options.file, topic)?;
+    let mut session = Session {
+        options: &options,
+        separator: unescape(options.key_separator.as_deref().unwrap_or_default()),
+        is_text: !framing.raw && !framing.whole,
+        writer: Writer::new(client, &options).await?,
+        counts: Counts::default(),
     };
-    let mut session = Session { options, partitions, producer, turn: 0, written: 0, clock: SystemClock::new() };
-    let result = session.lines(BufReader::new(input)).await;
-    let (written, topic) = (session.written, &session.options.name);
+    let delimiter = if framing.whole { Bytes::new() } else { unescape(&framing.delimiter) };
+    let progress = progress(&options.file)?;
+    let lines = Splitter { delimiter, is_text: session.is_text }.spawn(progress.wrap_read(input));
+    let result = session.write_all(lines, &progress).await;
+    progress.finish_and_clear();
+    let written = session.writer.written;
     print(format, &serde_json::json!({ "topic": topic, "records": written }), |_| {
         format!("{written} records written to {topic}\n")
     })?;
+    session.warn();
     result
 }
 
-struct Session {
-    options: Produce,
-    partitions: Vec<i32>,
-    producer: Producer,
-    turn: usize,
-    written: u64,
-    clock: SystemClock,
+/// A bar for a file, a counter for a pipe, a hint for a person who types. Only a terminal shows them.
+fn progress(file: &Path) -> anyhow::Result<ProgressBar> {
+    if file == Path::new("-") && std::io::stdin().is_terminal() {
+        eprintln!("Type one record a line; Ctrl-D ends.");
+        return Ok(ProgressBar::hidden());
+    }
+    let (bar, template) = match file.metadata() {
+        Ok(file) if file.is_file() => (ProgressBar::new(file.len()), "{wide_bar} {msg}, {bytes_per_sec}, {eta} left"),
+        _ => (ProgressBar::no_length(), "{msg}, {bytes}, {bytes_per_sec}"),
+    };
+    Ok(bar.with_style(ProgressStyle::with_template(template)?).with_message("0 records"))
 }
 
-impl Session {
-    async fn lines(&mut self, mut input: impl AsyncBufRead + Unpin) -> anyhow::Result<()> {
-        let mut waiting: std::collections::BTreeMap<i32, BatchBuilder> = Default::default();
-        let (mut line, mut count, mut bytes) = (Vec::new(), 0, 0);
-        loop {
-            line.clear();
-            let read = input.read_until(b'\n', &mut line).await?;
-            if read > 0 {
-                let end = line.iter().rposition(|byte| !b"\r\n".contains(byte)).map_or(0, |last| last + 1);
-                let (key, value) = self.split(&line[..end]);
-                let partition = self.partition(key);
-                let batch = waiting.entry(partition).or_insert_with(|| BatchBuilder::new(self.options.compression));
-                batch.push(self.clock.wall_ms(), key, Some(value));
-                (count, bytes) = (count + 1, bytes + read);
+/// Lines that were read, and those among them that deserve a word.
+#[derive(Default)]
+struct Counts {
+    lines: u64,
+    blank: u64,
+    keyless: u64,
+    not_utf8: u64,
+}
+
+struct Session<'a> {
+    options: &'a Produce,
+    /// Empty: lines have no keys.
+    separator: Bytes,
+    is_text: bool,
+    writer: Writer<'a>,
+    counts: Counts,
+}
+
+impl Session<'_> {
+    async fn write_all(
+        &mut self,
+        mut input: Receiver<anyhow::Result<Lines>>,
+        progress: &ProgressBar,
+    ) -> anyhow::Result<()> {
+        while let Some(lines) = input.recv().await {
+            for line in lines.iter().flatten() {
+                self.write(line).await?;
             }
-            let more_waits = self.more_waits(&mut input, read);
-            if count >= LINES_MAX || bytes >= BATCH_BYTES || !more_waits {
-                for (partition, batch) in std::mem::take(&mut waiting) {
-                    let records = batch.len() as u64;
-                    self.producer.send(&self.options.name, partition, batch).await?;
-                    self.written += records;
-                }
-                (count, bytes) = (0, 0);
-                self.turn += 1;
+            if input.is_empty() || lines.is_err() {
+                self.writer.flush().await?;
             }
-            if read == 0 {
-                return Ok(());
-            }
+            lines?;
+            progress.set_message(counted(self.writer.written, "record"));
         }
+        self.writer.flush().await
     }
 
-    /// Whether another whole line is already here, so that it is worth going on collecting.
-    fn more_waits(&self, input: &mut (impl AsyncBufRead + Unpin), read: usize) -> bool {
-        use futures::FutureExt;
-        read > 0 && input.fill_buf().now_or_never().is_some_and(|filled| filled.is_ok_and(|rest| rest.contains(&b'\n')))
+    async fn write(&mut self, line: &[u8]) -> anyhow::Result<()> {
+        let options = self.options;
+        self.counts.lines += 1;
+        let is_tombstone = options.null && options.key.is_some() && line.is_empty();
+        if self.is_text && !options.framing.keep_blank && !is_tombstone && line.trim_ascii().is_empty() {
+            self.counts.blank += 1;
+            return Ok(());
+        }
+        let (key, value) = self.split(line);
+        let is_present = |bytes: &&[u8]| !(options.null && bytes.is_empty());
+        let fixed_key = options.key.as_deref().map(str::as_bytes);
+        self.counts.keyless += u64::from(key.or(fixed_key).is_none());
+        self.counts.not_utf8 += u64::from(self.is_text && str::from_utf8(line).is_err());
+        let key = key.filter(is_present).or(fixed_key);
+        self.writer.push(Record { line: self.counts.lines, key, value: Some(value).filter(is_present) }).await
     }
 
     fn split<'a>(&self, line: &'a [u8]) -> (Option<&'a [u8]>, &'a [u8]) {
-        let Some(separator) = self.options.key_separator.as_deref().map(str::as_bytes).filter(|text| !text.is_empty())
-        else {
-            return (None, line);
-        };
-        match line.windows(separator.len()).position(|window| window == separator) {
-            Some(at) => (Some(&line[..at]), &line[at + separator.len()..]),
-            None => (None, line),
+        if !self.separator.is_empty()
+            && let Some(at) = line.windows(self.separator.len()).position(|window| window == self.separator)
+        {
+            return (Some(&line[..at]), &line[at + self.separator.len()..]);
         }
+        (None, line)
     }
 
-    /// Same key, same partition as with the Java client.
-    fn partition(&self, key: Option<&[u8]>) -> i32 {
-        let turn = match (self.options.partition, key) {
-            (Some(partition), _) => return partition,
-            (None, Some(key)) => crate::cli::client::murmur2(key) as usize,
-            (None, None) => self.turn,
-        };
-        self.partitions[turn % self.partitions.len()]
+    fn warn(&self) {
+        let Counts { lines, blank, keyless, not_utf8 } = self.counts;
+        let lines = counted(lines - blank, "line");
+        if blank > 0 {
+            eprintln!("skipped {}; --keep-blank writes them", counted(blank, "blank line"));
+        }
+        if keyless > 0 && !self.separator.is_empty() {
+            eprintln!("warning: {keyless} of {lines} had no key: '{}' is not in them", self.separator.escape_ascii());
+        }
+        if not_utf8 > 0 {
+            eprintln!("warning: {not_utf8} of {lines} had bytes that are not UTF-8, which stay as they are");
+            eprintln!("  For binary input give --whole or --raw; convert Latin-1 with iconv.");
+        }
     }
 }

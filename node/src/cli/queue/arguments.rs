@@ -1,0 +1,107 @@
+//! Arguments of queues, exchanges and policies as people type them: units are resolved, and a misspelt name is refused.
+//! The server takes any name, as AMQP clients expect, so only the command line can catch the typo.
+
+use anyhow::bail;
+
+use crate::broker::{Scalar, Values};
+use crate::cli::quantity::Unit;
+
+/// How the text of a value is read.
+#[derive(Clone, Copy)]
+enum Kind {
+    Quantity(Unit),
+    /// Text, even if it looks like a number.
+    Text,
+    /// What it looks like.
+    Literal,
+}
+
+const QUEUE: &[(&str, Kind)] = &[
+    ("x-message-ttl", Kind::Quantity(Unit::Millis)),
+    ("x-expires", Kind::Quantity(Unit::Millis)),
+    ("x-consumer-timeout", Kind::Quantity(Unit::Millis)),
+    ("x-dedup-window", Kind::Quantity(Unit::Millis)),
+    ("x-delayed-retry-min", Kind::Quantity(Unit::Millis)),
+    ("x-delayed-retry-max", Kind::Quantity(Unit::Millis)),
+    ("x-max-length-bytes", Kind::Quantity(Unit::Bytes)),
+    ("x-max-length", Kind::Literal),
+    ("x-max-priority", Kind::Literal),
+    ("x-max-rate", Kind::Literal),
+    ("x-delivery-limit", Kind::Literal),
+    ("x-single-active-consumer", Kind::Literal),
+    ("x-delayed-retry-type", Kind::Text),
+    ("x-overflow", Kind::Text),
+    ("x-queue-type", Kind::Text),
+    ("x-dead-letter-exchange", Kind::Text),
+    ("x-dead-letter-routing-key", Kind::Text),
+];
+
+const EXCHANGE: &[(&str, Kind)] = &[
+    ("alternate-exchange", Kind::Text),
+    ("x-delayed-type", Kind::Text),
+    ("hash-header", Kind::Text),
+    ("hash-property", Kind::Text),
+];
+
+/// What the arguments belong to.
+#[derive(Clone, Copy)]
+pub enum Owner {
+    Queue,
+    Exchange,
+    Policy,
+}
+
+impl Owner {
+    /// The names that have an effect. Policies write them without `x-`.
+    fn known(self) -> Vec<(&'static str, Kind)> {
+        match self {
+            Self::Queue => QUEUE.to_vec(),
+            Self::Exchange => EXCHANGE.to_vec(),
+            Self::Policy => QUEUE.iter().chain(EXCHANGE).map(|(name, kind)| (stem(name), *kind)).collect(),
+        }
+    }
+
+    /// The values for the server.
+    pub fn read(self, typed: Vec<(String, String)>) -> anyhow::Result<Values> {
+        let known = self.known();
+        let mut values = Values::new();
+        for (name, text) in typed {
+            let value = match known.iter().find(|(known, _)| *known == name) {
+                Some((_, Kind::Quantity(unit))) => Scalar::Int(unit.read(&name, &text)?),
+                Some((_, Kind::Text)) => Scalar::Text(text),
+                Some((_, Kind::Literal)) => literal(text),
+                None => {
+                    if let Some((meant, _)) = known.iter().find(|(known, _)| resembles(&name, known)) {
+                        bail!("{name} would have no effect; did you mean {meant}?");
+                    }
+                    eprintln!("warning: {name} has no effect in Flotilla");
+                    literal(text)
+                }
+            };
+            values.insert(name, value);
+        }
+        Ok(values)
+    }
+}
+
+fn stem(name: &str) -> &str {
+    name.strip_prefix("x-").unwrap_or(name)
+}
+
+/// Whether two names differ only in `x-`, case, separators or one slip of the hand.
+fn resembles(typed: &str, known: &str) -> bool {
+    let letters = |name: &str| stem(&name.trim().to_lowercase().replace(['_', '.'], "-")).replace('-', "");
+    let typed = letters(typed);
+    strsim::osa_distance(&typed, &letters(known)) <= 1 || (typed == "ttl" && known.ends_with("-ttl"))
+}
+
+/// Splits `key=value`.
+pub fn argument(text: &str) -> Result<(String, String), String> {
+    let (key, value) = text.split_once('=').ok_or("KEY=VALUE is expected")?;
+    Ok((key.to_owned(), value.to_owned()))
+}
+
+/// A whole number and a truth value are what they look like; all else is text.
+pub fn literal(text: String) -> Scalar {
+    text.parse().map(Scalar::Int).or_else(|_| text.parse().map(Scalar::Bool)).unwrap_or(Scalar::Text(text))
+}

@@ -1,0 +1,119 @@
+//! `flotilla exchange ...`: declares, binds, lists and deletes exchanges.
+
+use std::process::ExitCode;
+
+use clap::builder::PossibleValue;
+use clap::{Args, Subcommand};
+use model::controller::topology::DEFAULT_VHOST;
+use serde_json::json;
+
+use super::arguments::{Owner, argument};
+use super::{At, Binding, bind, features, remove, shown, unbind};
+use crate::broker::{DestinationKind, ExchangeReport};
+use crate::cli::output::{print, table};
+use crate::cli::{Admin, Output, get, post};
+
+/// Which node to ask, and what about exchanges.
+#[derive(Debug, Args)]
+pub struct Options {
+    #[command(flatten)]
+    admin: Admin,
+    #[command(flatten)]
+    output: Output,
+    /// Virtual host
+    #[arg(long, global = true, default_value = DEFAULT_VHOST)]
+    vhost: String,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// All exchanges
+    #[command(after_help = "Examples:\n  flotilla exchange ls")]
+    Ls,
+    /// Declare an exchange
+    #[command(after_help = "Examples:\n  flotilla exchange declare events --type topic -a alternate-exchange=rest")]
+    Declare {
+        /// Its name
+        name: String,
+        /// How it routes
+        #[arg(long = "type", short = 't', default_value = "direct", value_parser = types())]
+        kind: String,
+        /// Not durable
+        #[arg(long)]
+        transient: bool,
+        /// Deleted with its last binding
+        #[arg(long)]
+        auto_delete: bool,
+        /// Not for clients to publish to
+        #[arg(long)]
+        internal: bool,
+        /// Arguments such as alternate-exchange=rest
+        #[arg(long, short, value_name = "KEY=VALUE", value_parser = argument)]
+        argument: Vec<(String, String)>,
+    },
+    /// Bind an exchange to an exchange
+    #[command(after_help = "Examples:\n  flotilla exchange bind events audit --key '#'")]
+    Bind(Binding),
+    /// Remove a binding
+    #[command(after_help = "Examples:\n  flotilla exchange unbind events audit --key '#'")]
+    Unbind(Binding),
+    /// Delete an exchange with its bindings
+    #[command(after_help = "Examples:\n  flotilla exchange delete events --if-unused")]
+    Delete {
+        /// Its name
+        name: String,
+        /// Only if it has no bindings
+        #[arg(long)]
+        if_unused: bool,
+    },
+}
+
+fn types() -> [PossibleValue; 7] {
+    [
+        PossibleValue::new("direct").help("By the whole routing key"),
+        PossibleValue::new("topic").help("By patterns with * and #"),
+        PossibleValue::new("fanout").help("To every binding"),
+        PossibleValue::new("headers").help("By headers"),
+        PossibleValue::new("x-consistent-hash").help("To one binding, by a weighted hash"),
+        PossibleValue::new("x-modulus-hash").help("To one binding, by a plain hash"),
+        PossibleValue::new("x-delayed-message").help("As x-delayed-type says, after x-delay"),
+    ]
+}
+
+/// Runs a command about exchanges.
+pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
+    let at = At { address: &options.admin.admin, format: options.output.output, vhost: &options.vhost };
+    match options.verb {
+        Verb::Ls => ls(at).await?,
+        Verb::Declare { name, kind, transient, auto_delete, internal, argument } => {
+            let wanted = json!({
+                "vhost": at.vhost, "name": name, "type": kind, "durable": !transient, "auto_delete": auto_delete,
+                "internal": internal, "arguments": Owner::Exchange.read(argument)?,
+            });
+            let exchange: ExchangeReport = post(at.address, "/v1/exchanges", &wanted).await?.json()?;
+            print(at.format, &exchange, |exchange| format!("exchange {} is there\n", exchange.name))?;
+        }
+        Verb::Bind(binding) => bind(at, binding, DestinationKind::Exchange).await?,
+        Verb::Unbind(binding) => unbind(at, binding, DestinationKind::Exchange).await?,
+        Verb::Delete { name, if_unused } => {
+            remove(at, "exchanges", &name, if_unused).await?;
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn ls(at: At<'_>) -> anyhow::Result<()> {
+    let mut exchanges: Vec<ExchangeReport> = get(at.address, "/v1/exchanges").await?.json()?;
+    exchanges.retain(|exchange| exchange.vhost == at.vhost);
+    print(at.format, &exchanges, |exchanges| {
+        let row = |exchange: &ExchangeReport| {
+            let marks = [("auto-delete", exchange.auto_delete), ("internal", exchange.internal)];
+            let (kind, bindings) = (exchange.kind.clone(), exchange.bindings.to_string());
+            [exchange.name.clone(), kind, features(exchange.durable, &marks), bindings, shown(&exchange.arguments)]
+        };
+        let rows: Vec<_> = exchanges.iter().map(row).collect();
+        table(["EXCHANGE", "TYPE", "KIND", "BINDINGS", "ARGUMENTS"], &rows)
+    })
+}

@@ -1,0 +1,52 @@
+//! Positions, units and names as people type them for topics, groups, queues, exchanges and policies.
+
+use crate::shell::Shell;
+
+#[test]
+fn a_slip_is_refused_and_what_is_understood_is_said() {
+    let sh = Shell::start(1);
+    sh.says("flotilla queue create jobs -a x-message-ttl=1h30m -a x-max-length-bytes=10MB", "(1 hour 30 minutes)");
+    sh.says("flotilla queue list", "x-max-length-bytes=10000000 x-message-ttl=5400000");
+    sh.says("flotilla policy set p ^none expires=1w; flotilla policy list | grep none", " expires=604800000");
+    sh.says("flotilla topic alter jobs -c retention.ms=3d", "retention.ms=259200000 (3 days)");
+    sh.says("flotilla topic describe jobs", " 259200000 ");
+    sh.refuses("flotilla topic create t --set retention.ms=1M", "may be minutes or months");
+    sh.refuses("flotilla queue declare q -a message-ttl=60000", "did you mean x-message-ttl?");
+    sh.refuses("flotilla queue declare q -a x-max-lenght=5", "did you mean x-max-length?");
+    sh.refuses("flotilla exchange declare e -a alternate_exchange=x", "did you mean alternate-exchange?");
+    sh.refuses("flotilla policy set p . x-max-length=5", "did you mean max-length?");
+    sh.says("flotilla queue declare q -a team=billing", "team has no effect");
+
+    sh.out("seq 9 | flotilla topic produce jobs");
+    for command in
+        ["flotilla queue seek jobs --to", "flotilla group reset g -t jobs --to", "flotilla topic consume jobs -e -s"]
+    {
+        sh.out(&format!("{command} 9"));
+        sh.says(&format!("{command} @1700000000"), " 2023-11-14T22:13:20Z");
+        sh.refuses(&format!("{command} 10"), "offset 10 is past the end");
+        sh.refuses(&format!("{command} 1797944527783"), "did you mean @1797944527783, the time 2026-12-22T13:02:07Z?");
+    }
+    sh.awaits("flotilla queue status jobs", "9 ready");
+    sh.says("flotilla group status g", "lag 9");
+    sh.out("flotilla group delete g; flotilla queue rm q; flotilla policy rm p; flotilla topic delete jobs");
+    sh.cluster.stop();
+}
+
+#[test]
+fn replicas_come_and_go_and_every_node_finds_a_group() {
+    let sh = Shell::start(3);
+    sh.out("flotilla topic create t -p 2 --replication-factor 1; seq 3 | flotilla topic produce t");
+    sh.refuses("flotilla topic alter t -r 4", "4 replicas need 4 nodes");
+    for replicas in [3, 2] {
+        // A node of a busy machine may count as down for a moment.
+        sh.awaits(&format!("flotilla topic alter t --replication {replicas} --wait"), "altered t");
+        sh.says("flotilla topic ls -o json", &format!("\"replication\": {replicas}"));
+    }
+    assert_eq!(sh.out("flotilla topic consume t -e"), "1\n2\n3\n");
+    sh.out("flotilla group reset 'a/b c' -t t --to -2");
+    for node in &sh.cluster.nodes {
+        sh.awaits(&format!("flotilla group describe 'a/b c' --admin {}", node.admin), "lag 2");
+    }
+    sh.refuses("flotilla group describe a", "there is no group \"a\"");
+    sh.cluster.stop();
+}
