@@ -1,7 +1,7 @@
-//! Changing the members of a group towards those wanted, one step after the other, from whatever is found: [`next`] decides from
-//! what the leader sees, so that another leader goes on where one died. A pure function, and what carries a step out.
-//! Invariants: nobody votes before it has caught up in bytes; a joint configuration is entered only with majorities that live and
-//! are caught up on both sides; a leader that leaves hands over first.
+//! Changes the members of a group step by step. [`next`] is a pure function of the leader's view, so a new leader
+//! continues a change that the previous leader began.
+//! Invariants: a learner becomes a voter only after it has caught up; a joint configuration begins only when a majority
+//! of the new voters is alive and caught up; a leader that leaves the group transfers leadership first.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,30 +10,26 @@ use model::{NodeId, ReplicaId};
 
 use crate::{Error, Group, Metrics};
 
-/// A replica is caught up when no more than this many of the bytes that were committed a moment ago are missing.
+/// A replica is caught up when it lacks at most this many bytes of the log.
 pub(crate) const CAUGHT_UP_BYTES: u64 = 1 << 20;
 
-/// Who shall be a member.
+/// The members that a group should have.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Goal {
-    /// Those who vote.
     pub voters: BTreeSet<ReplicaId>,
-    /// Those who only receive.
     pub learners: BTreeSet<ReplicaId>,
 }
 
-/// What is to be done next.
+/// The leader's next step towards a [`Goal`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Nothing: the members are those wanted, and committed.
+    /// The committed members are those of the goal.
     Done,
-    /// Nothing now, for the reason given.
+    /// No step is possible yet, for the given reason.
     Wait(&'static str),
-    /// Let a replica receive.
     AddLearner(ReplicaId),
-    /// Let a replica receive no more.
     RemoveLearner(ReplicaId),
-    /// Make exactly these the voters; those who voted and are none of them leave.
+    /// Make exactly these replicas the voters. All other voters leave the group.
     Vote(BTreeSet<ReplicaId>),
     /// Hand leadership to the voter on this node.
     HandOver(NodeId),
@@ -44,20 +40,19 @@ pub enum Step {
 pub struct Sight {
     /// The leader itself.
     pub me: ReplicaId,
-    /// Who votes: two sets while a change is under way.
+    /// One set, or two in a joint configuration.
     pub voters: Vec<BTreeSet<ReplicaId>>,
-    /// Who only receives.
     pub learners: BTreeSet<ReplicaId>,
     /// Whether these members are committed.
     pub is_committed: bool,
-    /// The replicas of nodes that live.
+    /// The replicas whose nodes are alive.
     pub alive: BTreeSet<ReplicaId>,
-    /// Of each replica that has answered: bytes that it lacks of what was committed a moment ago.
+    /// For each replica that has responded: the bytes that it lacks, up to the commit index of the previous plan.
     pub missing: BTreeMap<ReplicaId, u64>,
 }
 
 impl Sight {
-    /// Whether a replica could carry the group.
+    /// Whether the replica is the leader itself, or alive and caught up.
     fn is_fit(&self, replica: ReplicaId) -> bool {
         let has_bytes = self.missing.get(&replica).is_some_and(|bytes| *bytes <= CAUGHT_UP_BYTES);
         replica == self.me || (self.alive.contains(&replica) && has_bytes)
@@ -72,7 +67,7 @@ impl Sight {
     }
 }
 
-/// The next step from `sight` to `goal`.
+/// The next step from `view` to `goal`.
 pub fn next(sight: &Sight, goal: &Goal) -> Step {
     let Some(current) = sight.voters.last().filter(|_| sight.is_committed) else {
         return Step::Wait("the last change is not committed yet");
@@ -96,7 +91,7 @@ pub fn next(sight: &Sight, goal: &Goal) -> Step {
     if *current == goal.voters { Step::Done } else { vote(sight, current, goal) }
 }
 
-/// Out of a joint configuration that another leader began. Whoever was elected in it may be one of those who leave.
+/// The step out of a joint configuration that another leader began. The new leader may be a voter that has to leave.
 fn leave_joint(sight: &Sight, current: &BTreeSet<ReplicaId>) -> Step {
     let heir = || current.iter().find(|voter| sight.is_fit(**voter));
     match current.contains(&sight.me) {
@@ -105,7 +100,7 @@ fn leave_joint(sight: &Sight, current: &BTreeSet<ReplicaId>) -> Step {
     }
 }
 
-/// From the voters that there are to those wanted, all of which are members.
+/// The step from the current voters to the goal's voters, all of which are members already.
 fn vote(sight: &Sight, current: &BTreeSet<ReplicaId>, goal: &Goal) -> Step {
     if !goal.voters.difference(current).all(|learner| sight.may_vote(*learner)) {
         return Step::Wait("a new replica is catching up");
@@ -120,7 +115,7 @@ fn vote(sight: &Sight, current: &BTreeSet<ReplicaId>, goal: &Goal) -> Step {
     match heir {
         Some(heir) => Step::HandOver(heir.node()),
         None => {
-            // Whoever takes over must vote before.
+            // Only a voter can take over, so the leader stays until the learners are promoted.
             let with_me: BTreeSet<ReplicaId> = goal.voters.iter().copied().chain([sight.me]).collect();
             if *current == with_me { Step::Wait("nobody can take over yet") } else { Step::Vote(with_me) }
         }
@@ -128,7 +123,7 @@ fn vote(sight: &Sight, current: &BTreeSet<ReplicaId>, goal: &Goal) -> Step {
 }
 
 impl Group {
-    /// What this leader sees of its members and of those that are to become members.
+    /// This leader's view of the current and future members. Their lag is measured up to the index `before`.
     fn sight(&self, metrics: &Metrics, goal: &Goal, before: Option<u64>, is_alive: impl Fn(NodeId) -> bool) -> Sight {
         let members = metrics.voter_sets.iter().flatten().chain(&metrics.status.learners);
         let all: BTreeSet<ReplicaId> = members.chain(&goal.voters).chain(&goal.learners).copied().collect();
@@ -146,8 +141,9 @@ impl Group {
         }
     }
 
-    /// What this leader should do next so that the members become those of `goal`. Ask again and again: who has caught up is judged by
-    /// what was committed when it was asked last, since nobody can be blamed for lacking what came in between; at first nobody has.
+    /// The next step of this leader towards `goal`. Call it repeatedly: a replica's lag is measured against the commit
+    /// index of the previous call, because newer entries may still be in flight. On the first call no follower counts
+    /// as caught up.
     ///
     /// # Errors
     /// `NotLeader`.
@@ -160,15 +156,15 @@ impl Group {
         let mut looked = self.looked();
         let before = looked.filter(|(then, _)| *then == term).map(|(_, committed)| committed);
         let step = next(&self.sight(&metrics, goal, before, is_alive), goal);
-        // To take a step may last longer than a moment.
+        // A step can take long, after which this commit index is too old to measure against.
         *looked = matches!(step, Step::Done | Step::Wait(_)).then_some((term, committed));
         Ok(step)
     }
 
-    /// Takes a step; returns when it is committed, or another leads. There is nothing to take when there is nothing to do.
+    /// Carries out a step, and returns when the change is committed or leadership is transferred.
     ///
     /// # Errors
-    /// `NotLeader`, `Membership`, `Stopped`; `Timeout` when nobody took over.
+    /// `NotLeader`, `Membership`, `Stopped`; `Timeout` when no replica took over.
     pub async fn take(&self, step: Step) -> Result<(), Error> {
         match step {
             Step::Done | Step::Wait(_) => Ok(()),
@@ -192,8 +188,8 @@ mod tests {
         ids.split_whitespace().map(one).collect()
     }
 
-    /// `members`: voters, and behind a `+` the learners; two sets of voters are parted by `&`. Node 1 leads unless a `*` stands
-    /// before another; `!` marks the dead, `?` those who lack much, `~` those who never answered.
+    /// Parses `members`: voters, then `+` and the learners; `&` separates two sets of voters. `*` marks the leader
+    /// (node 1 by default), `!` a dead replica, `?` a lagging replica, `~` a replica that never responded.
     fn sight(members: &str) -> Sight {
         let plain = |text: &str| text.replace(['*', '!', '?', '~'], "");
         let marked = |mark: char| -> BTreeSet<ReplicaId> {
@@ -232,31 +228,31 @@ mod tests {
         let weak = Step::Wait("no majority of the wanted replicas is alive and caught up");
         let table = [
             ("1 2 3", "1 2 3", Step::Done),
-            // Growing: both learn, then both vote at once.
+            // Growing: both new replicas become learners, then voters in one step.
             ("1 2 3", "1 2 3 4 5", add("4")),
             ("1 2 3 + 4", "1 2 3 4 5", add("5")),
             ("1 2 3 + ?4 5", "1 2 3 4 5", catching_up.clone()),
             ("1 2 3 + ~4 5", "1 2 3 4 5", catching_up.clone()),
             ("1 2 3 + 4 !5", "1 2 3 4 5", catching_up.clone()),
             ("1 2 3 + 4 5", "1 2 3 4 5", vote("1 2 3 4 5")),
-            // The dead are waited for, but nobody waits behind them.
+            // A dead voter does not hold up a finished change, and a joint configuration is completed first.
             ("1 2 3 !4", "1 2 3 4", Step::Done),
             ("1 2 3 & 1 2 3 4", "1 2 3", vote("1 2 3 4")),
-            // A leader that was elected in a joint configuration and is to leave.
+            // A leader that was elected in a joint configuration and has to leave.
             ("1 2 *3 & 1 2 4", "1 2 4", over(1)),
             ("!1 ?2 *3 & !1 ?2 4", "1 2 4", over(4)),
             ("!1 ?2 *3 & !1 ?2 ~4", "1 2 4", Step::Wait("nobody can take over yet")),
-            // Shrinking needs a majority of those who stay.
+            // Shrinking needs a majority of the remaining voters.
             ("1 2 3 4 5", "1 2 3", vote("1 2 3")),
             ("1 2 !3", "1 2", vote("1 2")),
             ("1 !2 3", "1 2", weak.clone()),
             ("1 ?2 3", "1 2", weak.clone()),
             ("1 2 !3", "1", vote("1")),
-            // A move; the one that stays may be dead.
+            // A move; a remaining voter may be dead.
             ("1 2 3", "1 2 4", add("4")),
             ("1 !2 3 + 4", "1 2 4", vote("1 2 4")),
             ("1 !2 3 + ?4", "1 2 4", catching_up.clone()),
-            // The leader leaves: an heir that is fit first, or one that must vote before.
+            // The leader leaves: it hands over to a caught-up voter, and promotes the learners first if there is none.
             ("1 2 3 + 4", "2 3 4", over(2)),
             ("1 !2 3 + 4", "2 3 4", over(3)),
             ("1 ?2 3 + 4", "2 3 4", over(3)),
@@ -267,14 +263,14 @@ mod tests {
             ("1 + 2", "2", vote("1 2")),
             ("1 2", "2", over(2)),
             ("1 ?2", "2", weak),
-            // A second target, or none any more: strays leave first.
+            // The goal changes on the way: unwanted learners leave first.
             ("1 2 3 + 4", "1 2 5", Step::RemoveLearner(replicas("4").pop_first().unwrap())),
             ("1 2 4", "1 2 3", add("3")),
             // A new replica on the same node, whose old one is dead.
             ("1 2 !3", "1 2 3.2", add("3.2")),
             ("1 2 !3 + 3.2", "1 2 3.2", vote("1 2 3.2")),
             ("!1 *2 3 + 1.2", "1.2 2 3", vote("1.2 2 3")),
-            // Learners that are wanted as such.
+            // Learners that stay learners.
             ("1 2 3", "1 2 3 + 4", add("4")),
             ("1 2 3 + ?4", "1 2 3 + 4", Step::Done),
             ("1 2 3 + !4.2 4", "1 2 3 + 4.2", Step::RemoveLearner(replicas("4").pop_first().unwrap())),
@@ -288,8 +284,8 @@ mod tests {
         assert_eq!(next(&uncommitted, &goal("1 2 3")), Step::Wait("the last change is not committed yet"));
     }
 
-    /// Whatever is found and whatever is wanted: with everybody alive and caught up, a handful of steps leads there, with no
-    /// fewer voters on the way than at either end.
+    /// With all replicas alive and caught up, a few steps lead from any members to any goal. The number of voters never
+    /// falls below that of the smaller end.
     #[test]
     fn every_way_ends() {
         let sets: Vec<BTreeSet<ReplicaId>> =

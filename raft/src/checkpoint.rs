@@ -1,7 +1,7 @@
 //! Checkpoints of a partition: when one is due, how it is stored, and which one the log may be purged to.
-//! A checkpoint is a head and chunks of at most 64 KiB, named by its Raft index, never changed, written in one batch with the
-//! rows of the entry that it stands behind. It is deleted in the change that purges the log beyond it (`storage::Writer`).
-//! Invariant: what is purged is covered by a checkpoint written before, so the checkpoint survives whatever the purge does.
+//! A checkpoint is a head row and chunks of up to 64 KiB, keyed by Raft index. It is written in one batch with the rows
+//! of that entry, never changes, and is deleted by the purge that passes it.
+//! Invariant: the log is purged only up to a checkpoint that is already written.
 
 use std::collections::VecDeque;
 use std::io;
@@ -19,10 +19,9 @@ use crate::log_store::failed;
 use crate::snapshot;
 use crate::types::{Position, SMALL_BYTES_MAX, SetMembers, Snapshot, StoredMembership, invalid};
 
-/// Bytes of one chunk.
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// What is known of a checkpoint without reading it.
+/// The metadata of a checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Head {
     mark: Mark,
@@ -36,16 +35,17 @@ struct Head {
 pub(crate) struct Checkpoints {
     /// Oldest first, each with its size.
     marks: VecDeque<(Mark, u64)>,
-    /// The leader's clock at the first append behind the last checkpoint.
+    /// The leader's time at the first append after the newest checkpoint.
     began: Option<i64>,
-    /// Index of the one that the log is purged to, or is about to be: the snapshot for replicas that need older entries.
+    /// Index of the checkpoint that the log is, or is being, purged to. Replicas that need purged entries get it as
+    /// their snapshot.
     base: Option<u64>,
-    /// How far apart they should be.
+    /// The wanted distance between two checkpoints.
     pub(crate) segment: Segment,
 }
 
 impl Checkpoints {
-    /// What the disk has. May block on the device.
+    /// Reads the heads of the stored checkpoints. May block on the device.
     pub(crate) fn load(reader: &Reader, group: GroupId) -> io::Result<Self> {
         let rows = reader.rows(group, RowKind::Checkpoint).map_err(|error| failed(&error))?;
         let head = |value: &[u8]| codec::decode::<Head>(value, SMALL_BYTES_MAX);
@@ -58,22 +58,23 @@ impl Checkpoints {
         Ok(Checkpoints { marks, base, ..Checkpoints::default() })
     }
 
-    /// Those of a replica that has nothing but the one it installed.
+    /// The state after a snapshot is installed: that snapshot is the only checkpoint.
     pub(crate) fn installed(mark: Mark, bytes: u64, segment: Segment) -> Self {
         Checkpoints { marks: VecDeque::from([(mark, bytes)]), base: Some(mark.index), began: None, segment }
     }
 
-    /// The index of the one that stands for the purged part of the log.
+    /// Index of the checkpoint that replaces the purged part of the log.
     pub(crate) fn base(&self) -> Option<u64> {
         self.base
     }
 
-    /// Where they stand, oldest first.
+    /// The positions of the checkpoints, oldest first.
     pub(crate) fn marks(&self) -> impl DoubleEndedIterator<Item = &Mark> {
         self.marks.iter().map(|(mark, _)| mark)
     }
 
-    /// Whether one is due after an entry of the time `leader_ts` (0: none), which emptied the log if `emptied`.
+    /// Whether a checkpoint is due after an entry with the time `leader_ts` (0 if it has none). `emptied`: the entry
+    /// moved the log start to the log end.
     pub(crate) fn is_due(&mut self, machine: &PartitionMachine, leader_ts: i64, emptied: bool) -> bool {
         let state = machine.state();
         let (before, size) = self.marks.back().map_or((0, 0), |(mark, bytes)| (mark.position, *bytes));
@@ -91,7 +92,7 @@ impl Checkpoints {
         emptied || old || fresh >= far
     }
 
-    /// The rows of a new one, which is the newest from now on.
+    /// Registers a new checkpoint and returns the rows to write.
     pub(crate) fn add(
         &mut self,
         group: GroupId,
@@ -106,16 +107,16 @@ impl Checkpoints {
         rows(group, mark, members, data)
     }
 
-    /// The newest one below which `machine` needs no entry, if it is above `purged`.
+    /// Index of the newest checkpoint below which `machine` needs no entry, if that index is above `purged`.
     pub(crate) fn target(&self, machine: &PartitionMachine, purged: Option<u64>) -> Option<u64> {
         let passed = |mark: &Mark| machine.is_covered_by(mark) || planted::is(Bug::PurgePastReader);
-        // One that is too long for its reader would be all that is left of the log.
+        // A checkpoint that is too large to decode cannot replace the log.
         let can_be_read = |bytes: u64| bytes < SNAPSHOT_BYTES_MAX as u64;
         let (newest, _) = self.marks.iter().rev().find(|(mark, bytes)| can_be_read(*bytes) && passed(mark))?;
         purged.is_none_or(|purged| newest.index > purged).then_some(newest.index)
     }
 
-    /// Decides that the log is purged to the one at `index`, and forgets those before it.
+    /// Makes the checkpoint at `index` the base, and forgets older checkpoints.
     pub(crate) fn choose(&mut self, index: u64) {
         self.marks.retain(|(mark, _)| mark.index >= index);
         self.base = Some(index);
@@ -143,11 +144,11 @@ fn chunk_suffix(index: u64, number: usize) -> Bytes {
     [&index.to_be_bytes()[..], &(number as u32).to_be_bytes()[..]].concat().into()
 }
 
-/// The checkpoint at `index` as openraft's snapshot, behind the index of the entry that this replica has applied: with that one, whoever
-/// installs it has all records. May block on the device.
+/// Reads the checkpoint at `index` as a snapshot. `covered` is this replica's applied index: the receiver has all
+/// records once it has applied that far. May block on the device.
 ///
 /// # Errors
-/// `InvalidData` when it is not there or not whole.
+/// `InvalidData` when the checkpoint is missing or incomplete.
 pub(crate) fn read(reader: &Reader, group: GroupId, (index, covered): (u64, u64)) -> io::Result<Snapshot> {
     let row = |kind, suffix: Bytes| {
         let row = reader.row_at(group, kind, &suffix).map_err(|error| failed(&error))?;
@@ -169,15 +170,15 @@ pub(crate) fn read(reader: &Reader, group: GroupId, (index, covered): (u64, u64)
     Ok(Snapshot { meta: snapshot::meta(Some(last), &head.members)?, snapshot: sealed(covered, &data) })
 }
 
-/// What is sent of a checkpoint.
+/// The data of a partition's snapshot: `covered`, then the checkpoint.
 pub(crate) fn sealed(covered: u64, checkpoint: &[u8]) -> Bytes {
     [&covered.to_be_bytes(), checkpoint].concat().into()
 }
 
-/// Takes it apart.
+/// Reverses [`encode_snapshot`].
 ///
 /// # Errors
-/// `InvalidData` when there is nothing in it.
+/// `InvalidData` when the snapshot is too short.
 pub(crate) fn opened(mut snapshot: Bytes) -> io::Result<(u64, Bytes)> {
     let covered = snapshot.try_get_u64().map_err(|error| invalid("snapshot", error))?;
     Ok((covered, snapshot))

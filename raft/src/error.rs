@@ -1,40 +1,27 @@
-//! What can go wrong with a Raft group, as its user can act on it. Nothing of openraft shows.
+//! The errors of Raft groups. They expose no type of openraft.
 
 use model::{GroupId, NodeId, ReplicaId};
 
 /// Why a group cannot be opened, changed or asked.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The group is open already.
     #[error("group {0} is open")]
     AlreadyOpen(GroupId),
-    /// The group is not open on this node.
     #[error("group {0} is not open here")]
     NotOpen(GroupId),
-    /// What is on disk contradicts itself. The replica must not vote, serve or purge; it is rebuilt from its peers.
+    /// The stored data is inconsistent. The replica must not vote, serve or purge; it is rebuilt from its peers.
     #[error("group {group} is quarantined: {reason}")]
-    Quarantined {
-        /// The group.
-        group: GroupId,
-        /// What contradicts what.
-        reason: String,
-    },
-    /// This node had a later replica of the group: who asks for an earlier one knows less than the disk.
+    Quarantined { group: GroupId, reason: String },
+    /// The disk holds a later replica of the group, so the caller's metadata is stale.
     #[error("group {group} has replica {by} here already")]
     Superseded {
-        /// The group.
         group: GroupId,
         /// The replica whose data is here.
         by: ReplicaId,
     },
     /// Storage failed. The group acknowledges nothing any more.
     #[error("group {group} stopped: {reason}")]
-    Stopped {
-        /// The group.
-        group: GroupId,
-        /// What failed.
-        reason: String,
-    },
+    Stopped { group: GroupId, reason: String },
     /// Only the leader can do this.
     #[error("not the leader, which is {leader:?}")]
     NotLeader {
@@ -44,22 +31,11 @@ pub enum Error {
     /// A membership change that is not allowed now (another one is in progress, no learner, no voter left).
     #[error("membership change refused: {0}")]
     Membership(String),
-    /// A frame that is not one of ours, or not for this replica.
+    /// A frame that cannot be decoded, or that names another node as its sender.
     #[error("bad frame from node {from}: {reason}")]
-    BadFrame {
-        /// The sender.
-        from: NodeId,
-        /// What is wrong with it.
-        reason: String,
-    },
-    /// It did not happen within its time.
+    BadFrame { from: NodeId, reason: String },
     #[error("{what} took too long for replica {replica}")]
-    Timeout {
-        /// What was waited for.
-        what: &'static str,
-        /// Whom it concerns.
-        replica: ReplicaId,
-    },
+    Timeout { what: &'static str, replica: ReplicaId },
 }
 
 /// Why a payload was not committed by this proposal.

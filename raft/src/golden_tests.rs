@@ -1,5 +1,5 @@
-//! Golden bytes of what replicas store and say to each other (`tests/golden.rs`).
-//! The number of a folder is that of the peer format, or of the folder format.
+//! Golden bytes of the rows and messages of replicas (`tests/golden.rs`). A folder's number is the peer format or the
+//! data folder format.
 
 mod controller;
 mod coordinator;

@@ -1,5 +1,5 @@
-//! One replica of one Raft group, as the node uses it: propose, read what is applied, ask, change members.
-//! Invariants: payloads enter the log in the order of the calls of `propose`; what is readable is committed.
+//! The node's handle on one replica of a Raft group: proposals, reads of applied state, status and membership changes.
+//! Invariants: payloads enter the log in the order of the calls of `propose`; only committed state is readable.
 //! Must never wait for a disk or a peer in a method that is not async.
 
 use std::collections::BTreeSet;
@@ -31,7 +31,7 @@ use crate::status::{self, Mark, Metrics, Status};
 use crate::types::{Ballot, Data, LogId, Raft, TypeConfig};
 use crate::{Error, Kind, ProposeError, verdict};
 
-/// How often a learner's progress is looked at.
+/// How often `caught_up` polls a learner's progress.
 const CATCH_UP_TICK: Duration = Duration::from_millis(50);
 /// How long a transfer may take before it is reported as failed; the group elects a leader in any case.
 const TRANSFER_DEADLINE: Duration = Duration::from_secs(4);
@@ -43,11 +43,10 @@ pub struct Proposed {
     pub index: u64,
     /// Raft term of the entry: the leader epoch.
     pub term: u64,
-    /// What the machine says.
     pub reply: Reply,
 }
 
-/// A replica of a group. Clones are handles of the same; the group lives until `Groups::close`.
+/// A replica of a group. Clones share the replica, which runs until `Groups::close`.
 #[derive(Clone)]
 pub struct Group {
     inner: Arc<Inner>,
@@ -65,7 +64,7 @@ struct Inner {
     status: watch::Receiver<Status>,
     watcher: AbortHandle,
     installer: Installer,
-    /// The last look of a leader that changes members: its term, and what was committed then.
+    /// Term and commit index at the previous call of [`Group::plan`].
     looked: Mutex<Option<(u64, u64)>>,
 }
 
@@ -158,25 +157,23 @@ impl Group {
         &self.inner.rest
     }
 
-    /// The group.
     pub fn id(&self) -> GroupId {
         self.inner.group
     }
 
-    /// Which machine it replicates.
     pub fn kind(&self) -> Kind {
         self.inner.kind
     }
 
-    /// This replica of it.
     pub fn replica(&self) -> ReplicaId {
         self.inner.replica
     }
 
-    /// Puts the payloads into the log, in order, behind those of earlier calls, when this is called; the future
-    /// gives one result for each once it is applied here or lost. Dropping the future takes nothing back. Of a leader that sleeps
-    /// or was just elected the future asks a quorum first, so that the order is that of the polls: who cares for it calls
-    /// [`Group::rouse`] before.
+    /// Appends the payloads to the log, in order and after those of earlier calls. The future returns one result per
+    /// payload, once it is applied here or lost. Dropping the future does not cancel the proposal.
+    ///
+    /// A sleeping or newly elected leader first has to reach a quorum, and appends only when the future is polled. A
+    /// caller that needs the order of its calls awaits [`Group::wake`] first.
     pub fn propose(&self, payloads: Vec<Payload>) -> BoxFuture<'static, Vec<Result<Proposed, ProposeError>>> {
         if self.rest().proposes() || !(self.inner.status.borrow().is_leader || self.rest().is_in_doubt()) {
             return self.propose_now(payloads);
@@ -214,23 +211,25 @@ impl Group {
         .boxed()
     }
 
-    /// Whether this replica sleeps: an idle partition without ticks, that neither beats nor campaigns.
+    /// Whether this replica of an idle partition has stopped its Raft ticks: it sends no heartbeats and starts no
+    /// election.
     pub fn is_asleep(&self) -> bool {
         self.rest().asleep().is_some()
     }
 
-    /// Whether a leader may propose at once, and need not [`Group::rouse`] first.
+    /// Whether the leader can propose without calling [`Group::wake`] first.
     pub fn is_roused(&self) -> bool {
         self.rest().is_roused()
     }
 
-    /// Ends sleep: ticks go on, here and by the next heartbeats everywhere, and a quorum has answered one when this returns.
+    /// Wakes a sleeping leader, whose heartbeats wake the followers. Returns once a quorum has confirmed its
+    /// leadership.
     ///
     /// # Errors
     /// `NotLeader`, or `Closed`.
     pub async fn rouse(&self) -> Result<(), ProposeError> {
         self.wake();
-        // A quorum that is slow to answer may find it asleep again.
+        // The leader may fall asleep again while it waits for a slow quorum.
         while !self.rest().proposes() {
             self.linearize().await?;
             self.wake();
@@ -252,7 +251,7 @@ impl Group {
         self.inner.published.verdict()
     }
 
-    /// Stops this replica for good, and stores why: it must neither campaign nor serve. The first verdict stays.
+    /// Stops this replica permanently and stores the reason. Only the first reason is kept.
     pub fn quarantine(&self, words: &str) {
         if !self.inner.published.condemn(words) {
             return;
@@ -262,40 +261,40 @@ impl Group {
         tokio::spawn(async move { group.halt().await });
     }
 
-    /// Ends the raft as a failure within it would: fault drills and tests. Its owner has to open it again.
+    /// Stops the replica as an internal failure would. It stays stopped until the node reopens the group.
     pub async fn halt(&self) {
         if let Err(error) = self.raft().shutdown().await {
             tracing::warn!(group = %self.id(), %error, "a raft group ended in a panic");
         }
     }
 
-    /// Role and members, and when they change.
+    /// Watches the role and the members.
     pub fn status(&self) -> watch::Receiver<Status> {
         self.inner.status.clone()
     }
 
-    /// Role and members now.
+    /// The current role and members.
     pub fn status_now(&self) -> Status {
         self.inner.status.borrow().clone()
     }
 
-    /// Where the logs stand now.
+    /// The current log positions.
     pub fn metrics(&self) -> Metrics {
         status::metrics(&self.inner.raft, self.status_now())
     }
 
-    /// What this replica is now, in short.
+    /// A cheap summary of this replica's state.
     pub fn mark(&self) -> Mark {
         let asleep = self.rest().asleep().map(|pact| (pact.leader, pact.term));
         Mark { asleep, ..status::mark(&self.inner.raft) }
     }
 
-    /// Where this replica stands, and of a leader the other members.
+    /// This replica's log status and, on a leader, the progress of the other members.
     pub(crate) fn standing(&self) -> (Standing, Vec<Member>) {
         status::standing(&self.inner.raft)
     }
 
-    /// Reads the applied partition machine; `None` in a group of another kind. Apply waits meanwhile: be short.
+    /// Reads the applied partition machine; `None` in a group of another kind. Keep `read` short: it blocks apply.
     pub fn partition<R>(&self, read: impl FnOnce(&PartitionMachine) -> R) -> Option<R> {
         self.inner.published.partition(read)
     }
@@ -305,18 +304,18 @@ impl Group {
         self.inner.published.image()
     }
 
-    /// Reads the applied coordinator machine; `None` in a group of another kind. Holds up its applies: be short.
+    /// Reads the applied coordinator machine; `None` in a group of another kind. Keep `read` short: it blocks apply.
     pub fn coordinator<R>(&self, read: impl FnOnce(&CoordinatorMachine) -> R) -> Option<R> {
         self.inner.published.coordinator(read)
     }
 
-    /// Raft index of the last applied entry (0 before the first), and when it changes: wakes whoever waits for records.
+    /// Watches the index of the last applied entry (0 before the first).
     pub fn applied(&self) -> watch::Receiver<u64> {
         self.inner.published.index()
     }
 
-    /// Whether this replica leads and has applied an entry of its own term, and all that it had if it goes on in that term after a restart:
-    /// only then does it know every committed entry, and may say where the log ends.
+    /// Whether this replica leads and knows every committed entry, so that it may report the log end. It must have
+    /// applied an entry of its own term, and in a resumed term every entry that it held before the restart.
     pub fn knows_end(&self) -> bool {
         let status = self.inner.status.borrow();
         let applied = self.inner.published.last();
@@ -324,8 +323,8 @@ impl Group {
         status.leads() && applied.is_some_and(|id| own(id) || planted::is(Bug::EndBeforeOwnTerm))
     }
 
-    /// Waits until everything committed before the call is applied here, with proof of leadership by a quorum
-    /// (ReadIndex). Returns the index up to which it is.
+    /// Confirms leadership with a quorum (ReadIndex) and waits until every entry committed before the call is applied
+    /// here. Returns the read index.
     ///
     /// # Errors
     /// `NotLeader`, or `Closed`.
@@ -336,7 +335,8 @@ impl Group {
         if tokio::time::timeout(QUORUM_CONTACT, self.rest().trusted()).await.is_err() {
             return Err(ProposeError::NotLeader { leader: None });
         }
-        // By itself openraft waits for one lease: a busy machine or a slow disk would look like a change of leaders.
+        // openraft's default timeout is one lease, which would make a busy machine or a slow disk look like a leader
+        // change.
         let patient = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(QUORUM_CONTACT);
         match self.inner.raft.ensure_linearizable(patient).await {
             Ok(read) => Ok(read.index()),
@@ -350,7 +350,7 @@ impl Group {
         }
     }
 
-    /// Adds a replica that receives and does not vote, and returns once that is committed (not once it has caught up).
+    /// Adds a learner. Returns once the change is committed, without waiting for the learner to catch up.
     ///
     /// # Errors
     /// `NotLeader`, `Membership`, `Stopped`.
@@ -360,10 +360,10 @@ impl Group {
         result.map(drop).map_err(|error| self.change_error(error))
     }
 
-    /// Whether at most 1 MiB of entries is missing on `replica`, counted in bytes. Asks the leader's own view.
+    /// Whether `replica` lacks at most 1 MiB of this leader's log.
     ///
     /// # Errors
-    /// `NotLeader` when this replica cannot know.
+    /// `NotLeader`.
     pub fn is_caught_up(&self, replica: ReplicaId) -> Result<bool, Error> {
         let metrics = self.metrics();
         if !metrics.status.is_leader {
@@ -374,7 +374,7 @@ impl Group {
         Ok(matched.is_some_and(|matched| self.bytes_between(matched, last) <= CAUGHT_UP_BYTES))
     }
 
-    /// Bytes of the entries behind `after`, up to and including `upto`.
+    /// Bytes of the entries above `after`, up to and including `upto`.
     pub(crate) fn bytes_between(&self, after: u64, upto: u64) -> u64 {
         let upto_bytes = |index| self.inner.reader.group_bytes_upto(self.inner.group, index);
         upto_bytes(upto).saturating_sub(upto_bytes(after))
@@ -395,8 +395,8 @@ impl Group {
         Ok(())
     }
 
-    /// Makes exactly `voters` vote; who is none of them leaves the group. Each must be a voter or a learner that has
-    /// caught up ([`Group::caught_up`]). Returns once the new membership is committed.
+    /// Makes exactly `voters` the voters; all other voters leave the group. Each must be a voter already, or a learner
+    /// that has caught up ([`Group::caught_up`]). Returns once the new membership is committed.
     ///
     /// # Errors
     /// `NotLeader`, `Membership`, `Stopped`.
@@ -418,11 +418,11 @@ impl Group {
         result.map(drop).map_err(|error| self.change_error(error))
     }
 
-    /// Hands leadership to the voter on `node` and waits until another replica leads. When the target does not take
-    /// over, the leader stays silent and the others elect one.
+    /// Transfers leadership to the voter on `node` and waits until another replica leads. If the target does not take
+    /// over, this leader stays silent and the followers hold an election.
     ///
     /// # Errors
-    /// `NotLeader`; `Membership` when no voter lives on `node`; `Timeout` when nobody took over.
+    /// `NotLeader`; `Membership` when `node` has no voter; `Timeout` when no replica took over.
     pub async fn transfer_leader(&self, node: NodeId) -> Result<(), Error> {
         let mut status = self.status();
         let now = status.borrow_and_update().clone();
@@ -446,14 +446,15 @@ impl Group {
         }
     }
 
-    /// Ends this leadership for the good of `replica`; nothing is appended any more, whoever is elected.
+    /// Starts a leadership transfer to `replica` without waiting for it. This leader appends nothing more in its term.
     pub(crate) async fn give_way(&self, replica: ReplicaId) {
         self.rest().hands_over(self.status_now().term);
-        // One that has stopped leads nobody.
+        // An error means that the replica has stopped, which also ends its leadership.
         drop(self.inner.raft.trigger().transfer_leader(replica).await);
     }
 
-    /// Campaigns now, if this replica is a voter and no leader. With a pre-vote, so that it deposes nobody who lives.
+    /// Starts an election, if this replica is a voter and not the leader. The pre-vote keeps it from deposing a live
+    /// leader.
     ///
     /// # Errors
     /// `Stopped`.
@@ -471,7 +472,8 @@ impl Group {
         self.elect().await
     }
 
-    /// If one of the `dead` leads, this replica may vote for another at once. Says to openraft what a leader says that hands over.
+    /// Ends the leader's lease if its node is among `dead`, so that this replica may vote at once. To that end openraft
+    /// gets a transfer request in the dead leader's name.
     pub(crate) async fn forget_leases(&self, dead: &BTreeSet<NodeId>) -> Result<(), Error> {
         let Mark { term, leader, .. } = self.mark();
         let Some(leader) = leader.filter(|leader| dead.contains(&leader.node())) else { return Ok(()) };

@@ -1,6 +1,5 @@
-//! All Raft groups of one node: opens, closes and destroys them, and answers what their peers ask.
-//! Owns the `storage::Writer`. Invariants: a group is open at most once; it is founded only by founders of revision 1
-//! on a log never used; requests reach a group in the order of the calls of `handle`.
+//! Hosts all Raft groups of one node: opens, closes and destroys their replicas. Owns the `storage::Writer`.
+//! Invariants: a group is open at most once; only replicas of revision 1 found a group, and only on an unused log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -31,7 +30,8 @@ use crate::window::Windows;
 use crate::wire::{Answer, Call, Candidacy, Refusal, Request};
 use crate::{Error, Frame, Group, Kind, Options, Terms, Transport, owner, verdict};
 
-/// A leader that goes on is waited for so long: nodes that start together open thousands of groups in the same order, but not at the same time.
+/// How long a restarted follower waits for its leader to resume. Nodes that start together open thousands of groups in
+/// the same order, but not at the same time.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// The groups of one node. Clones share them.
@@ -54,17 +54,18 @@ struct Inner {
     led: Mutex<Led>,
 }
 
-/// Which partitions a node may lead on after its next start.
+/// Tracks the terms that this node's partition leaders may resume after a clean shutdown.
 #[derive(Default)]
 struct Led {
-    /// The groups that were opened since the start.
+    /// The groups that this process has opened.
     begun: BTreeSet<GroupId>,
-    /// The terms in which partitions were led when they closed: here, or before the start those that were not opened since.
+    /// The term of each partition that this node led when it closed the partition, in this process or the previous one.
+    /// Opening the partition removes its entry.
     closed: Terms,
 }
 
 impl Led {
-    /// The group's next replica here is another one, if there is any.
+    /// Forgets a destroyed replica.
     fn forget(&mut self, group: GroupId) {
         self.begun.remove(&group);
         self.closed.remove(&group);
@@ -78,7 +79,7 @@ enum Slot {
     Open(Group),
 }
 
-/// Frees the slot of a group whose opening or closing ends, however it ends.
+/// Holds a group's slot while the group opens or closes. Dropping it stores `becomes` in the slot, or frees the slot.
 struct Reservation<'a> {
     inner: &'a Inner,
     group: GroupId,
@@ -104,9 +105,10 @@ impl Inner {
         self.led.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The term in which `me` leads on, and whether another leader that does is waited for: once, after the node before stopped in order.
-    /// Who did not stop so may have told followers of entries that the disk has lost, and would put others in their
-    /// places; its vote is still on the disk when a process that only began to elect stops in order.
+    /// After a clean shutdown a leader may resume its term without an election, once. After a crash it must not: its
+    /// disk may lack entries that followers already have, and it would write different ones at the same index. The
+    /// stored vote does not suffice as proof, since it outlasts a crash followed by a clean shutdown.
+    /// Returns the term to resume, and whether to wait for another node that may resume.
     fn resumes(&self, group: GroupId, kind: Kind, me: ReplicaId, log: &LogStore) -> (Option<u64>, bool) {
         let mut led = self.led();
         let (is_first, closed) = (led.begun.insert(group), led.closed.remove(&group));
@@ -142,17 +144,21 @@ impl Groups {
         Groups { inner: Arc::new(inner) }
     }
 
-    /// Limits what is sent to new replicas of all groups, beside `catch_up_bytes_per_second`; the lower holds, 0 is no limit.
+    /// Sets the cluster's limit on catch-up traffic; 0 is no limit. The lower of it and `catch_up_bytes_per_second`
+    /// applies.
     pub fn limit_catch_up(&self, bytes_per_second: u64) {
         self.inner.throttle.limit(bytes_per_second);
     }
 
-    /// Opens a replica with what is on disk, or empty. `founders` are the replicas of a group that may be new: each of
-    /// them writes the same first entry into a log never used, and the first campaigns at once, so that a new group has
-    /// a leader within a round trip; only replicas of revision 1. What an earlier replica of this node left is destroyed first.
+    /// Opens a replica from its stored data, or empty. Data of an earlier replica on this node is destroyed first.
+    ///
+    /// Pass `founders` if the group may be new; they count only if all have revision 1. Each founder writes the same
+    /// first entry into its unused log, and the first founder campaigns at once, so the group has a leader within a
+    /// round trip.
     ///
     /// # Errors
-    /// `AlreadyOpen`; `Superseded` when this node had a later replica; `Quarantined` when the disk contradicts itself; `Stopped` when it cannot be read, or has failed.
+    /// `AlreadyOpen`; `Superseded` when this node had a later replica; `Quarantined` when the stored data is
+    /// inconsistent; `Stopped` when storage has failed.
     pub async fn open(
         &self,
         group: GroupId,
@@ -193,7 +199,7 @@ impl Groups {
             log.found(&founders).await.map_err(quarantined)?;
         }
         let (term, waits) = self.inner.resumes(group, kind, replica, &log);
-        // A leader begins its term with an entry.
+        // Every leader begins its term with an entry, so a log that ends in another term cannot be resumed.
         let last = last.as_ref().map(Position::from).filter(|last| Some(last.term) == term);
         let resumed = last.map(|last| Resumed { last });
         let config = settings::config(kind, resumed.is_some()).map_err(|error| stopped(&error))?;
@@ -221,10 +227,10 @@ impl Groups {
         Network { transport, group, replica, published, rest, throttle, windows }
     }
 
-    /// The groups that the disk holds something of, open or not, and as which replica. May block on the device.
+    /// The replicas that have data on this disk, open or not. May block on the device.
     ///
     /// # Errors
-    /// `Stopped` when it cannot be read.
+    /// `Stopped` when the disk cannot be read.
     pub fn on_disk(&self) -> Result<Vec<(GroupId, ReplicaId)>, Error> {
         let group = GroupId::CONTROLLER;
         owner::all(&self.inner.reader).map_err(|error| Error::Stopped { group, reason: error.to_string() })
@@ -258,7 +264,7 @@ impl Groups {
             .collect()
     }
 
-    /// Stops a replica and returns when everything it wrote can be read. What is on disk stays.
+    /// Stops a replica and waits for its writes. Its data stays on disk.
     ///
     /// # Errors
     /// `NotOpen`; `Stopped` when storage has failed (the replica is closed all the same).
@@ -271,17 +277,17 @@ impl Groups {
         Ok(())
     }
 
-    /// Waits until all that was submitted is on disk: openraft takes for held what a log has when it opens, so that nobody may
-    /// see entries in it that are on their way, or that a failed store will never write.
+    /// Waits until all submitted writes are done. openraft treats the entries that it finds on opening as durable, so
+    /// it must not see entries that are still queued, or that a failed store will never write.
     async fn settled(&self, group: GroupId) -> Result<(), Error> {
         settled(&self.inner.writer).await.map_err(|error| Error::Stopped { group, reason: error.to_string() })
     }
 
-    /// Stops a replica, if it is open, and removes its log and tables. Afterwards the node may hold the group again
-    /// under a new replica id only. What belongs to a later replica than `replica` stays.
+    /// Stops a replica, if it is open, and deletes its log and rows. Afterwards the node may hold the group again only
+    /// under a new replica id. Does nothing if the data belongs to a later replica than `replica`.
     ///
     /// # Errors
-    /// `AlreadyOpen` while it opens or closes; `Stopped` when storage has failed.
+    /// `AlreadyOpen` while the group opens or closes; `Stopped` when storage has failed.
     pub async fn destroy(&self, group: GroupId, replica: ReplicaId) -> Result<(), Error> {
         if self.get(group).is_some_and(|open| open.replica().revision() > replica.revision()) {
             return Ok(());
@@ -314,19 +320,18 @@ impl Groups {
         Ok(reservation)
     }
 
-    /// Bytes that are submitted to the disk and not there yet: a peer listener reads its next append frame only when
-    /// they are within its budget.
+    /// Bytes queued for the disk. A peer listener reads its next append frame only while they are within its budget.
     pub fn queued_bytes(&self) -> usize {
         self.inner.writer.queued_bytes()
     }
 
-    /// Waits until fewer than `limit` bytes are on their way to the disk.
+    /// Waits until fewer than `limit` bytes are queued for the disk.
     pub async fn below(&self, limit: usize) {
         self.inner.writer.below(limit).await;
     }
 
-    /// Answers a request of a peer. The request is on its way into the group when this returns, before the future is
-    /// polled: call it in the order of arrival.
+    /// Answers a peer's request. The request is queued for its group during the call, before the future is polled, so
+    /// call this in the order of arrival.
     ///
     /// # Errors
     /// `BadFrame`: close the connection.
@@ -413,12 +418,12 @@ impl Groups {
         &self.inner.restless
     }
 
-    /// Who was woken lately because something happened to a node, and when.
+    /// The partitions that a change of the cluster view woke recently, and when.
     pub(crate) fn woken(&self) -> MutexGuard<'_, BTreeMap<GroupId, Instant>> {
         self.inner.woken.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What the next process may lead on, if no group is open, nor opens or closes, and the store has all that they wrote.
+    /// The terms that the next process may resume. `None` unless all groups are closed and the store has not failed.
     pub fn left(&self) -> Option<Terms> {
         let at_rest = self.inner.open().is_empty() && self.inner.writer.closed().borrow().is_none();
         at_rest.then(|| self.inner.led().closed.clone())
@@ -429,9 +434,8 @@ impl Groups {
         self.inner.open().keys().copied().filter(|group| group.is_partition()).collect()
     }
 
-    /// How many they are.
     pub(crate) fn partition_count(&self) -> usize {
-        // All but the few that are none: this is asked often.
+        // This runs often, so count the few groups that are not partitions.
         let open = self.inner.open();
         open.len() - open.range(..GroupId::FIRST_PARTITION).count()
     }
@@ -441,12 +445,12 @@ impl Groups {
         self.inner.open().contains_key(&group)
     }
 
-    /// What was around this node when it was last looked.
+    /// The view that `check_idle` received last.
     pub(crate) fn around(&self) -> Arc<Around> {
         self.inner.around.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Remembers what is around this node, and says whether that is news.
+    /// Stores the view. Returns it, and whether it has changed.
     pub(crate) fn look_around(&self, now: Around) -> (Arc<Around>, bool) {
         let mut around = self.inner.around.write().unwrap_or_else(PoisonError::into_inner);
         let changed = **around != now;
@@ -457,7 +461,7 @@ impl Groups {
     }
 }
 
-/// Does not campaign for a while, since the leader goes on when its node has come back. Who is told to campaign does.
+/// Suspends timed elections for `RESUME_WAIT`, so that the leader can resume its term. [`Group::elect`] still works.
 fn expect_leader(raft: &Raft) {
     raft.runtime_config().elect(false);
     let raft = raft.clone();
@@ -488,7 +492,7 @@ fn answer<E: std::fmt::Display>(result: Result<Answer, E>) -> Result<Frame, Erro
     Ok(answer.to_frame())
 }
 
-/// Polls the future once now, which is when openraft queues the request.
+/// Polls the future once at once, because openraft queues a request on the first poll.
 fn started<F>(future: F) -> BoxFuture<'static, Result<Frame, Error>>
 where
     F: Future<Output = Result<Frame, Error>> + Send + 'static,

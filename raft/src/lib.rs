@@ -1,5 +1,5 @@
-//! Many Raft groups under one roof: openraft over `storage`'s committer and a `Transport` that the node brings.
-//! Owns openraft (no type of it is public) and the only `storage::Writer`: nothing reaches the disk without agreement.
+//! The Raft groups of a node: openraft over `storage` and a `Transport` that the node provides.
+//! Owns openraft (none of its types is public) and the only `storage::Writer`.
 //! Must never name a socket, an address or a client protocol.
 #![forbid(unsafe_code)]
 
@@ -64,8 +64,8 @@ pub enum Kind {
     Coordinator,
 }
 
-/// Told what the entries just applied have changed. Called on every replica, in order, from the group's own task:
-/// it must return at once. The node decides who is the leader and acts.
+/// Receives the effects of newly applied entries. Every replica, leader or not, calls it in log order from the group's
+/// task, so it must return at once.
 pub type Effects = Arc<dyn Fn(GroupId, &[Effect]) + Send + Sync>;
 
 /// How a node hosts its groups.
@@ -75,9 +75,9 @@ pub struct Options {
     pub effects: Option<Effects>,
     /// A partition without a new entry for so long falls asleep; `None` keeps all awake.
     pub quiesce_after: Option<Duration>,
-    /// Bytes a second that this node sends to replicas that do not vote yet; 0: no limit.
+    /// Bytes per second that this node sends to learners; 0: no limit.
     pub catch_up_bytes_per_second: u64,
-    /// The node before stopped in order, and the store has all that it wrote: the partitions that it led in these terms it leads on,
-    /// without an election. `None` after any other end.
+    /// After a clean shutdown, the terms that this node's partition leaders may resume without an election. `None`
+    /// after a crash.
     pub resumes: Option<Terms>,
 }

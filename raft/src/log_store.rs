@@ -44,7 +44,7 @@ pub(crate) fn closed(why: &Closed) -> io::Error {
     io::Error::other(why.to_string())
 }
 
-/// `InvalidData` when what is stored is wrong, so that the replica is quarantined; else the device failed.
+/// Maps corrupt data to `InvalidData`, which quarantines the replica, and device failures to `Other`.
 pub(crate) fn failed(error: &storage::Error) -> io::Error {
     let kind = match error {
         storage::Error::Corrupt(_) | storage::Error::Broken { .. } | storage::Error::Decode(_) => {
@@ -55,19 +55,19 @@ pub(crate) fn failed(error: &storage::Error) -> io::Error {
     io::Error::new(kind, error.to_string())
 }
 
-/// A `Done` that nobody waits for: the committer closes for good on an error, and the next append reports it.
+/// A `Done` that ignores the result. An error closes the committer, so the next append reports it.
 pub(crate) fn unwatched() -> Done {
     Box::new(|_| {})
 }
 
-/// Waits until all that was submitted is written.
+/// Waits until all submitted writes are done.
 pub(crate) async fn settled(writer: &Writer) -> io::Result<()> {
     let (done, wait) = awaited();
     writer.put(Vec::new(), done);
     wait.await
 }
 
-/// A `Done` and what waits for it.
+/// A `Done`, and a future for its result.
 pub(crate) fn awaited() -> (Done, impl Future<Output = io::Result<()>> + Send) {
     let (sender, receiver) = oneshot::channel();
     let done: Done = Box::new(move |result| {
@@ -113,7 +113,7 @@ impl LogStore {
         Row { group: self.group, kind, suffix: Bytes::new(), value: Some(value) }
     }
 
-    /// The leader that was elected last, as far as this replica knew when it wrote this, and its term.
+    /// Term and leader of the stored vote, if that vote is committed.
     pub(crate) fn leader(&self) -> Option<(u64, ReplicaId)> {
         let vote = self.marks().vote.filter(|vote| vote.committed);
         vote.map(|vote| (vote.leader_id.term, vote.leader_id.voted_for))
@@ -130,8 +130,8 @@ impl LogStore {
         Ok(marks.vote.is_none() && marks.purged.is_none() && self.last()?.is_none())
     }
 
-    /// Writes a group's first entry, its founders, into an empty log, as openraft's `initialize` does. That would refuse a
-    /// replica that has voted: if its candidate died before it replicated anything, the group would have no members.
+    /// Writes the founding membership into an empty log. openraft's `initialize` does the same but refuses a replica
+    /// that has voted: if the candidate then died before replicating, the group would have no members.
     pub(crate) async fn found(&self, founders: &[ReplicaId]) -> io::Result<()> {
         if self.last()?.is_some() {
             return Ok(());
@@ -199,7 +199,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         Ok(all)
     }
 
-    /// Read while it is consumed, so that applying a long run never holds all of it.
+    /// Reads lazily, so that applying a long range never holds all of it in memory.
     async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = Result<Entry, io::Error>> + Send
     where
         RB: RangeBounds<u64> + Clone + Debug + Send,
@@ -244,7 +244,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(())
     }
 
-    /// Not waited for, and written when something else is: queued behind the entries that it names, it is a hint that is never ahead.
+    /// The commit index is only a hint, so its write is deferred. It is queued after the entries that it covers, and is
+    /// therefore never ahead of the log.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         if let Some(id) = &committed {
             self.writer.put_along(vec![self.row(RowKind::Committed, codec::encode(&Position::from(id)))]);
@@ -257,8 +258,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(self.marks().committed)
     }
 
-    /// An error unless the entries are readable: openraft applies what is committed as soon as this returns, also while
-    /// it has yet to hear from `callback` that the store took nothing.
+    /// Fails at once if the store refuses the entries: openraft may read and apply them as soon as this returns, before
+    /// `callback` reports the refusal.
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> Result<(), io::Error>
     where
         I: IntoIterator<Item = Entry> + Send,
@@ -282,7 +283,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 }
 
-/// The row that says what is purged.
+/// The row that stores the last purged log id.
 pub(crate) fn purge_mark(group: GroupId, last: &LogId) -> Row {
     let value = Some(codec::encode(&Position::from(last)));
     Row { group, kind: RowKind::Purged, suffix: Bytes::new(), value }

@@ -1,5 +1,6 @@
-//! The replicated machines of `model`, as one: an entry of the log in, a reply out.
-//! Must never panic on replicated bytes. Invariant: an entry that this build does not understand is never skipped (`unknown`).
+//! Applies a log entry to the replicated machine of its group, one of the three in `model`.
+//! Invariant: an entry that this build does not understand is never skipped (`unknown`).
+//! Must never panic on replicated bytes.
 
 use model::command::{Header, Payload, Tag};
 use model::controller::ControllerMachine;
@@ -23,10 +24,10 @@ pub(crate) enum Machine {
 }
 
 impl Machine {
-    /// Entry 0 is the founding membership, written by openraft before any leader: it means nothing to a machine.
+    /// Applies one entry. Entry 0 is the founding membership, which the machines ignore.
     ///
     /// # Errors
-    /// The entry is not understood: the replica must not go on.
+    /// This build does not understand the entry; the replica must stop.
     pub(crate) fn apply(
         &mut self,
         id: LogId,
@@ -68,7 +69,7 @@ fn command<C: DeserializeOwned>(payload: &Payload, own: Tag, apply: impl FnOnce(
     }
 }
 
-/// The command in an entry with this header, which is the payload's own. A later version of a tag's commands is told from the first here.
+/// Decodes the command in `payload`. Only version 0 exists; a new version of a tag's commands gets its arm here.
 fn decode<C: DeserializeOwned>(header: &Header, payload: &Payload) -> Result<C, DeadReason> {
     match (header.version, payload.body.as_slice()) {
         (0, [body]) if body.len() > ENTRY_BYTES_MAX => Err(DeadReason::TooLarge),

@@ -29,13 +29,13 @@ use crate::window::{Window, Windows};
 use crate::wire::{self, Answer, Call, Candidacy, Refusal, Request};
 use crate::{Lane, Transport, TransportError};
 
-/// Wait before a vote is asked again of a node that has not opened the group yet: a group is founded on all its
-/// nodes at once, and one of them is always first.
+/// Pause before a vote request is repeated to a node that has not opened the group yet. The founders of a group never
+/// open it at quite the same time.
 const NOT_OPEN_PAUSE: Duration = Duration::from_millis(25);
-/// How long the news that entries are committed may wait for the next request, which brings them too. Those of the controller do not:
-/// every node serves what it says.
+/// How long a new commit index may wait for a request with entries. The controller's does not wait, because every node
+/// serves metadata from its own replica.
 const NEWS_WAIT: Duration = Duration::from_millis(10);
-/// A request with fewer bytes of entries is not worth a turn: its follower is nearly even.
+/// Smaller requests bypass the catch-up window: their follower has nearly caught up.
 const TURN_BYTES_MIN: usize = 16 << 10;
 
 type RpcError = RPCError<TypeConfig>;
@@ -52,7 +52,7 @@ pub(crate) struct Network {
     pub(crate) windows: Arc<Windows>,
 }
 
-/// The way to one other replica.
+/// The client for one other replica.
 #[derive(Clone)]
 pub(crate) struct Peer {
     transport: Arc<dyn Transport>,
@@ -96,7 +96,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 }
 
 impl Peer {
-    /// Hands the request to the transport now; what is returned waits for the answer, which may be a refusal.
+    /// Hands the request to the transport during the call. The future waits for the answer, which may be a refusal.
     fn send(
         &self,
         (lane, action): (Lane, RPCTypes),
@@ -132,13 +132,13 @@ impl Peer {
         }
     }
 
-    /// What may go in one request: to a voter, or without a limit, anything.
+    /// The size limit of a request to a throttled learner; `None` for a voter, or without a throttle.
     fn step_bytes(&self) -> Option<usize> {
         self.throttle.step_bytes().filter(|_| !self.published.is_voter(self.to))
     }
 
-    /// The `nth` request of a session in as many as it takes. The first may be a probe for where the other's log ends: whatever part of it
-    /// is acknowledged, openraft then sends the rest again.
+    /// Splits the `nth` request of a stream for the throttle. The first request stays whole: it may be a probe for the
+    /// follower's log end, and after a partial acknowledgement openraft would send the rest again.
     fn steps(&self, nth: usize, request: AppendEntriesRequest<TypeConfig>) -> Vec<AppendEntriesRequest<TypeConfig>> {
         match self.step_bytes() {
             Some(bytes) if nth > 0 => wire::split(request, bytes),
@@ -146,8 +146,8 @@ impl Peer {
         }
     }
 
-    /// Takes turns with other groups where nobody waits for the entries, since a quorum has the first of them already; gives the room that
-    /// they take on the way. Every node waits for those of the controller.
+    /// Waits for room in the node's catch-up window if the request begins with committed entries, which no client waits
+    /// for. The controller bypasses the window, because every node waits for its entries.
     async fn turn(&self, request: &AppendEntriesRequest<TypeConfig>) -> Option<OwnedSemaphorePermit> {
         let bytes = wire::entry_bytes(request);
         let is_late = request.prev_log_id < request.leader_commit && bytes >= TURN_BYTES_MIN;
@@ -171,9 +171,9 @@ impl Peer {
     }
 }
 
-/// Requests without entries say what is committed, and so does the next one with entries: they wait for it, up to `wait`. On their way
-/// alone they cost nearly what an entry costs, and one follows each commit of a partition that has nothing else to send just then.
-/// Nobody but the followers' own machines waits for the news; Kafka's followers hear them with their next fetch, after up to 500 ms.
+/// Holds a request without entries back for up to `wait`, and drops it if another request follows: that one carries the
+/// commit index too. openraft makes such a request after each commit, and sending it costs nearly as much as an entry.
+/// The wait delays only the followers' apply; Kafka's followers wait up to 500 ms for the high watermark.
 fn with_entries<S>(input: S, wait: Duration) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>>
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
@@ -236,7 +236,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         });
         let sent = paced.map(|(room, request)| self.append(request).inspect(move |_answer| drop(room)));
         let answers = sent.buffered(FRAMES_IN_FLIGHT).flat_map(|answer| {
-            // openraft purges nothing that a session still has to send. Without one, it has a checkpoint for this replica.
+            // openraft does not purge entries that a stream still has to send. Ending the stream lets the purge run,
+            // and the follower gets a checkpoint.
             let is_overdue = matches!(&answer, Ok(Ok(matched)) if self.published.is_overdue(matched.as_ref()));
             let end = is_overdue.then(|| Err(RPCError::Network(NetworkError::from_string("the log is to be purged"))));
             futures::stream::iter(std::iter::once(answer).chain(end))
@@ -341,7 +342,7 @@ mod tests {
     use crate::types::{Ballot, Data, Entry, EntryPayload};
     use crate::window::WINDOW_BYTES;
 
-    /// Keeps what is sent until it is answered.
+    /// A transport that holds each request until the test answers it.
     #[derive(Default)]
     struct Slow(Mutex<VecDeque<(GroupId, oneshot::Sender<Frame>)>>);
 
@@ -371,7 +372,7 @@ mod tests {
         }
     }
 
-    /// The way of `group` to node 2.
+    /// The client of `group` for node 2.
     fn peer((transport, windows): &(Arc<Slow>, Arc<Windows>), group: GroupId) -> Peer {
         let published = Arc::new(Published::new(State::new(Machine::Partition(Box::default())), watch::channel(()).1));
         let rest = Arc::new(Rest::new(group, Arc::default(), None));

@@ -1,6 +1,6 @@
-//! Which replica the data of a group on this disk belongs to: one row, written before anything else of that replica.
-//! Invariant: nothing of one replica is ever taken for another's. What an earlier one left is destroyed before a later one of the
-//! same node begins; an earlier one never begins again.
+//! Records which replica owns a group's data on this disk: one row, written before any other data of that replica.
+//! Invariants: an earlier replica's data is destroyed before a later replica opens; the earlier replica never opens
+//! again.
 
 use model::{GroupId, ReplicaId};
 use storage::{Reader, Row, RowKind, Writer, codec};
@@ -9,7 +9,7 @@ use crate::Error;
 use crate::log_store::{awaited, failed, unwatched};
 use crate::types::{SMALL_BYTES_MAX, invalid};
 
-/// The replica that a stored row ([`storage::RowKind::Local`]) names. For whoever reads a disk.
+/// Decodes the replica id in a [`storage::RowKind::Local`] row. The simulation inspects disks with it.
 ///
 /// # Errors
 /// Not a replica id.
@@ -21,7 +21,7 @@ fn decode(value: &[u8]) -> std::io::Result<ReplicaId> {
     owner(value).map_err(|error| invalid("replica id", error))
 }
 
-/// The groups that a disk holds something of, and as which replica. May block on the device.
+/// The replicas that have data on this disk. May block on the device.
 pub(crate) fn all(reader: &Reader) -> std::io::Result<Vec<(GroupId, ReplicaId)>> {
     let rows = reader.every_row(RowKind::Local).map_err(|error| failed(&error))?;
     rows.into_iter().map(|(group, value)| Ok((group, decode(&value)?))).collect()
@@ -42,7 +42,7 @@ async fn wipe(writer: &Writer, group: GroupId) -> Result<(), Error> {
     wait.await.map_err(stopped(group))
 }
 
-/// Destroys what the group has on this disk, unless it is a later replica's than `replica`.
+/// Destroys the group's data, unless it belongs to a later replica than `replica`.
 pub(crate) async fn destroy(writer: &Writer, reader: &Reader, group: GroupId, replica: ReplicaId) -> Result<(), Error> {
     match read(reader, group).map_err(stopped(group))? {
         Some(owner) if owner.revision() > replica.revision() => Ok(()),
@@ -50,7 +50,8 @@ pub(crate) async fn destroy(writer: &Writer, reader: &Reader, group: GroupId, re
     }
 }
 
-/// Makes the group's data `replica`'s. Without a row it is that of the first replica here: earlier builds wrote none.
+/// Makes `replica` the owner, after destroying an earlier replica's data. Data without an owner row belongs to revision
+/// 1.
 pub(crate) async fn claim(writer: &Writer, reader: &Reader, group: GroupId, replica: ReplicaId) -> Result<(), Error> {
     match read(reader, group).map_err(stopped(group))? {
         Some(owner) if owner == replica => return Ok(()),

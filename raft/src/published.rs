@@ -1,4 +1,4 @@
-//! What a group has applied, as others read it while its state machine writes it.
+//! The applied state of a group, shared between the state machine that writes it and the tasks that read it.
 //! Must never hold the lock across an await.
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,18 +26,18 @@ pub(crate) struct State {
     pub(crate) machine: Machine,
     pub(crate) last: Option<LogId>,
     pub(crate) members: StoredMembership,
-    /// Of a partition.
+    /// Empty unless the group is a partition.
     pub(crate) checkpoints: Checkpoints,
 }
 
 impl State {
-    /// Before the first entry.
+    /// The state before the first entry.
     pub(crate) fn new(machine: Machine) -> Self {
         let (members, checkpoints) = (StoredMembership::default(), Checkpoints::default());
         State { machine, last: None, members, checkpoints }
     }
 
-    /// Takes the checkpoint that is due after an entry; gives its rows.
+    /// Takes a checkpoint if one is due after the entry just applied, and returns its rows.
     pub(crate) fn checkpoint(&mut self, group: GroupId, leader_ts: i64, reply: &Reply, out: &mut Out) -> Vec<Row> {
         let Machine::Partition(machine) = &mut self.machine else { return Vec::new() };
         let emptied = matches!(reply, Reply::LogStart(_)) && machine.log_start() == machine.next_offset();
@@ -48,7 +48,7 @@ impl State {
         self.checkpoints.add(group, &checkpoint, machine.state(), &self.members)
     }
 
-    /// The checkpoint that the log can be purged to, if it is not purged so far.
+    /// Index of the checkpoint that the log can be purged to, if it is above `purged`.
     pub(crate) fn purge_target(&self, purged: Option<u64>) -> Option<u64> {
         match &self.machine {
             Machine::Partition(machine) => self.checkpoints.target(machine, purged),
@@ -67,28 +67,30 @@ impl State {
     }
 }
 
-/// The applied state of a group, read by anybody, written by its state machine only.
+/// The applied state of a group. Only the group's state machine applies entries to it.
 pub(crate) struct Published {
     state: RwLock<State>,
     index: watch::Sender<u64>,
     seals: Mutex<Seals>,
-    /// The entry that this build does not understand, in words.
+    /// Describes the entry that stopped the replica, if this build does not understand one.
     unknown: OnceLock<String>,
     bytes_since_snapshot: AtomicU64,
-    /// Where openraft was told to purge the log to, and where it had been told to a round ago.
+    /// The purge index last given to openraft, and its value at the previous `ask_purge`.
     told: AtomicU64,
     told_before: AtomicU64,
-    /// Replicas that lack entries up to this one get a checkpoint instead: the log waited a whole round for them.
+    /// Followers below this index get a checkpoint instead of entries: they held up a purge for a whole round of
+    /// `ask_purge`.
     overdue: AtomicU64,
     /// Bytes of the state, while it is too large for a snapshot; else 0.
     outgrown: AtomicU64,
-    /// Told when a controller has applied enough bytes for a snapshot, and when the log of a partition can be purged.
+    /// Notified when a controller or coordinator has applied enough bytes for a snapshot, or a partition's log can be
+    /// purged.
     pub(crate) snapshot_due: Notify,
-    /// Closed once nobody writes for the group any more.
+    /// Closes when the state machine and all its snapshot builders are dropped.
     ended: watch::Receiver<()>,
 }
 
-/// A partition's digest here, and one that its leader has told for an entry not applied yet.
+/// This replica's log digest, and a digest from the leader that waits until its entry is applied here.
 #[derive(Debug, Default)]
 pub(crate) struct Seals {
     pub(crate) here: Option<Seal>,
@@ -97,7 +99,8 @@ pub(crate) struct Seals {
 }
 
 impl Seals {
-    /// Compares what can be compared. What is behind us can not be: the leader tells again soon.
+    /// Compares the two digests if they have the same index, and describes a mismatch. Drops a leader's digest that
+    /// this replica has passed; the next append brings a newer one.
     pub(crate) fn check(&mut self) -> Option<String> {
         let (here, told) = self.here.zip(self.told)?;
         if here.index >= told.index {
@@ -129,8 +132,8 @@ impl Published {
         }
     }
 
-    /// Waits until the state machine and its snapshots are at rest. openraft ends without them, and what they wrote later would get among
-    /// the rows of the replica that is opened next, or stay behind one that is destroyed.
+    /// Waits until the state machine and its snapshot builders are gone. openraft's shutdown does not wait for them,
+    /// and a late write would mix with the rows of the next replica, or outlive a destroyed one.
     pub(crate) async fn ended(&self) {
         let mut ended = self.ended.clone();
         while ended.changed().await.is_ok() {}
@@ -160,7 +163,7 @@ impl Published {
         }
     }
 
-    /// Reads the partition machine with the marks of its checkpoints, oldest first.
+    /// Reads the partition machine and its checkpoints; `None` in a group of another kind.
     pub(crate) fn marked<R>(&self, read: impl FnOnce(&PartitionMachine, &Checkpoints) -> R) -> Option<R> {
         let state = self.read();
         match &state.machine {
@@ -169,7 +172,7 @@ impl Published {
         }
     }
 
-    /// Says how far apart checkpoints should be.
+    /// Sets the wanted distance between two checkpoints.
     pub(crate) fn set_segment(&self, segment: Segment) {
         if self.read().checkpoints.segment != segment {
             self.write().checkpoints.segment = segment;
@@ -181,12 +184,13 @@ impl Published {
         self.read().purge_target(purged)
     }
 
-    /// openraft was told to purge the log to this entry.
+    /// Records that openraft was asked to purge up to `target`.
     pub(crate) fn purges_to(&self, target: u64) {
         self.told.store(target, Ordering::Relaxed);
     }
 
-    /// Asks once more for what is not purged. What openraft knew of a whole round ago is overdue: a replica that is slow for long reads there.
+    /// Retries an outstanding purge. A purge that was already requested at the previous call becomes overdue: a slow
+    /// follower is holding it up.
     pub(crate) fn ask_purge(&self, purged: Option<u64>) {
         let before = self.told_before.swap(self.told.load(Ordering::Relaxed), Ordering::Relaxed);
         if purged < Some(before) {
@@ -197,7 +201,7 @@ impl Published {
         }
     }
 
-    /// Whether a replica that has no more than `matched` has to be content with a checkpoint.
+    /// Whether a follower at `matched` holds up an overdue purge, and gets a checkpoint instead of entries.
     pub(crate) fn is_overdue(&self, matched: Option<&LogId>) -> bool {
         matched.map_or(0, |id| id.index) < self.overdue.load(Ordering::Relaxed)
     }
@@ -222,20 +226,20 @@ impl Published {
         self.seals.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The digest of a partition's log up to what is applied here.
+    /// The digest of a partition's log up to the last applied entry.
     pub(crate) fn seal(&self) -> Option<Seal> {
         self.seals().here
     }
 
-    /// Takes the leader's digest, to be compared now or once its entry is applied here. Gives a difference in words: equal
-    /// log ids with different bytes, so nothing may be acknowledged any more.
+    /// Compares the leader's digest, at once or when its entry is applied here. Describes a mismatch: the logs have
+    /// different bytes under equal log ids, and this replica must stop.
     pub(crate) fn compare(&self, told: Option<Seal>) -> Option<String> {
         let mut seals = self.seals();
         seals.told = seals.told.or(told);
         seals.check()
     }
 
-    /// Notes what was found against this replica; false if something was before.
+    /// Records why this replica is quarantined. Returns false, and keeps the first reason, if it already was.
     pub(crate) fn condemn(&self, words: &str) -> bool {
         let mut seals = self.seals();
         let is_first = seals.verdict.is_none();
@@ -243,7 +247,6 @@ impl Published {
         is_first
     }
 
-    /// What was found against this replica.
     pub(crate) fn verdict(&self) -> Option<String> {
         self.seals().verdict.clone()
     }
@@ -253,13 +256,13 @@ impl Published {
         self.unknown.get_or_init(|| words.to_owned());
     }
 
-    /// The entry that is not understood, in words.
+    /// Describes the entry that stopped the replica, if this build does not understand one.
     pub(crate) fn unknown_entry(&self) -> Option<String> {
         self.unknown.get().cloned()
     }
 
-    /// Whether `replica` votes, by what is applied here. A first replica does until it is known that it does not: its group
-    /// may be new.
+    /// Whether `replica` is a voter in the applied membership. An unknown replica of revision 1 counts as a voter,
+    /// because a new group has not applied its founders yet.
     pub(crate) fn is_voter(&self, replica: ReplicaId) -> bool {
         let state = self.read();
         let members = state.members.membership();
@@ -267,12 +270,11 @@ impl Published {
         members.voter_ids().any(|voter| voter == replica) || (is_stranger && replica.revision() == 1)
     }
 
-    /// Last applied log id.
     pub(crate) fn last(&self) -> Option<LogId> {
         self.read().last
     }
 
-    /// Counts bytes that were applied; tells when there are enough for a snapshot.
+    /// Counts applied bytes, and notifies `snapshot_due` when they reach `SNAPSHOT_BYTES`.
     pub(crate) fn count(&self, bytes: u64) {
         let before = self.bytes_since_snapshot.fetch_add(bytes, Ordering::Relaxed);
         if before < SNAPSHOT_BYTES && before + bytes >= SNAPSHOT_BYTES {
@@ -280,12 +282,12 @@ impl Published {
         }
     }
 
-    /// A snapshot of all that is applied is made: the count begins anew.
+    /// Resets the count of applied bytes when a snapshot is taken.
     pub(crate) fn restart_count(&self) {
         self.bytes_since_snapshot.store(0, Ordering::Relaxed);
     }
 
-    /// The state has this many bytes, too many for a snapshot; 0: it has fewer.
+    /// Records the size of a state that is too large for a snapshot; 0 if the state fits.
     pub(crate) fn set_outgrown(&self, bytes: u64) {
         self.outgrown.store(bytes, Ordering::Relaxed);
     }
@@ -295,12 +297,12 @@ impl Published {
         Some(self.outgrown.load(Ordering::Relaxed)).filter(|bytes| *bytes > 0)
     }
 
-    /// Wakes those who wait for the entry that is applied now.
+    /// Publishes the applied index to its watchers.
     pub(crate) fn tell(&self, last: Option<LogId>) {
         self.index.send_replace(last.map_or(0, |id| id.index));
     }
 
-    /// Index of the last applied entry, and when it changes.
+    /// Watches the index of the last applied entry.
     pub(crate) fn index(&self) -> watch::Receiver<u64> {
         self.index.subscribe()
     }

@@ -1,6 +1,5 @@
-//! Frees the log of a partition up to the newest checkpoint below its log start; each replica does so for itself.
-//! Also says what the log holds on disk, and what keeps it from being freed.
-//! Invariant: the snapshot is the checkpoint before the log is purged to it; what is above the log start stays.
+//! Retention of a partition's log: what may be deleted or compacted, how much space the log takes, and what pins it.
+//! Each replica purges its own log, up to the newest checkpoint below which it needs no entry.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,13 +13,13 @@ use crate::Group;
 use crate::published::Published;
 use crate::types::Raft;
 
-/// How long a snapshot, which is a checkpoint written long ago, may take to become openraft's.
+/// How long a purge waits for openraft to adopt the checkpoint as its snapshot.
 const SNAPSHOT_WAIT: Duration = Duration::from_secs(5);
 
-/// What the log of one replica holds on disk.
+/// The disk usage of one replica's log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Space {
-    /// Bytes of its entries.
+    /// Bytes of all stored entries.
     pub bytes: u64,
     /// Offset of the first record that may be read.
     pub log_start: i64,
@@ -36,14 +35,14 @@ pub struct Space {
     pub checkpoint: Option<u64>,
     /// Checkpoints kept.
     pub checkpoints: usize,
-    /// Bytes from the first entry on that a reader can need, to within a point of the sparse index.
+    /// Bytes from the first entry that a reader can need to the log end, as precise as the sparse index.
     pub retained: u64,
-    /// Of a leader: the last entry that its slowest replica is known to hold, and whose that is.
+    /// On a leader: the match index and the node of the slowest replica.
     pub slowest: Option<(u64, NodeId)>,
 }
 
 impl Space {
-    /// What holds the bytes, in words.
+    /// Tells the operator what keeps the bytes from being freed.
     pub fn pinned_by(&self) -> String {
         let words = match (self.target, self.slowest) {
             (Some(target), Some((held, node))) if held < target => return format!("slow follower on node {node}"),
@@ -56,10 +55,10 @@ impl Space {
     }
 }
 
-/// Makes the snapshot that is due, and purges the log of a partition to it.
+/// Takes the snapshot that is due. A partition's log is then purged up to it, never before.
 pub(crate) async fn snapshot(group: GroupId, raft: Raft, published: Arc<Published>) {
     let target = published.purge_target(None);
-    // A group that has stopped does neither; the checkpoint stays, and the log with it.
+    // The group has stopped; its checkpoint and its log stay.
     if raft.trigger().snapshot().await.is_err() {
         return;
     }
@@ -76,12 +75,13 @@ pub(crate) async fn snapshot(group: GroupId, raft: Raft, published: Arc<Publishe
 }
 
 impl Group {
-    /// Says how far apart checkpoints should be.
+    /// Sets the wanted distance between two checkpoints.
     pub fn set_segment(&self, segment: Segment) {
         self.published().set_segment(segment);
     }
 
-    /// Where the log start of a partition should move to at `now_ms`, if it should: never beyond what a cursor still needs.
+    /// The new log start that retention allows at `now_ms`, if any. It never passes a message that a cursor still
+    /// needs.
     pub fn expired(&self, rules: &Rules, now_ms: i64) -> Option<i64> {
         self.published()
             .marked(|machine, checkpoints| {
@@ -93,13 +93,13 @@ impl Group {
             .flatten()
     }
 
-    /// What of the log of a partition may be compacted at `now_ms`, if anything.
+    /// The part of a partition's log that may be compacted at `now_ms`, if any.
     pub fn compactable(&self, rules: &compaction::Rules, now_ms: i64) -> Option<Work> {
         self.published().marked(|machine, checkpoints| rules.work(now_ms, machine, checkpoints.marks())).flatten()
     }
 
-    /// What retention would delete at `now_ms` of the log of a partition but for messages there that a cursor still needs, where moving
-    /// these frees most of it.
+    /// The expired part of the log that stays only because a cursor still needs some of its messages. `None` unless
+    /// moving those messages frees at least half of that part.
     pub fn held_back(&self, rules: &Rules, now_ms: i64) -> Option<Work> {
         let (mark, left) = self
             .published()
@@ -114,18 +114,19 @@ impl Group {
         (left <= dirty_bytes / 2).then_some(work)
     }
 
-    /// Purges what the log start has passed, if there is a checkpoint for it. Done by itself when the log start moves; asked
-    /// again, round after round, for what failed then or waits for a slow replica.
+    /// Retries a purge that failed or waits for a slow follower; call it periodically. The first attempt runs by itself
+    /// when the log start moves.
     pub fn purge(&self) {
         self.published().ask_purge(self.purged());
     }
 
-    /// Bytes of the state of a controller or a coordinator, if they are too many for a snapshot: its log is not purged.
+    /// The size of a controller's or coordinator's state, if it is too large for a snapshot. The log is not purged
+    /// meanwhile.
     pub fn outgrown(&self) -> Option<u64> {
         self.published().outgrown()
     }
 
-    /// What the log holds on disk; `None` in a group of another kind.
+    /// The disk usage of a partition's log; `None` in a group of another kind.
     pub fn space(&self) -> Option<Space> {
         let (metrics, reader, id) = (self.metrics(), self.reader(), self.id());
         let purged = metrics.purged;

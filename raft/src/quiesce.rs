@@ -1,6 +1,7 @@
-//! Quiescence (docs/adr/006): when the replicas of an idle partition may switch their ticks off, and what ends that. Pure: where a
-//! log stands and who lives is given. Invariant: a leader sleeps only if every living member, and with it a majority of the voters,
-//! holds exactly its log, committed and applied, and has said that it sleeps too. Who sleeps trusts the heartbeats between nodes.
+//! Quiescence (docs/adr/006): pure rules for when the replicas of an idle partition stop their Raft ticks (sleep), and
+//! when they wake. A sleeping replica relies on the heartbeats between nodes.
+//! Invariant: a leader sleeps only if every live member has applied exactly the leader's log and agreed to sleep, and
+//! the live voters are a majority.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,31 +13,31 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::Position;
 
-/// Between the turns of two followers to campaign for the place of a leader that is gone.
+/// The gap between the campaigns of two followers whose leader is gone.
 const TURN: Duration = Duration::from_millis(500);
 
-/// What a node knows of another by its heartbeats.
+/// Another node, as its heartbeats describe it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Neighbour {
-    /// Changes with every start of its process.
+    /// The boot id, which changes with every start of the node's process.
     pub boot: u64,
-    /// Whether it says that it hears this start of this node.
+    /// Whether the node receives the heartbeats of this process.
     pub hears_us: bool,
-    /// The groups that it says it leads, and in which term.
+    /// The groups that the node claims to lead, with their terms.
     pub leads: Arc<BTreeMap<GroupId, u64>>,
 }
 
-/// What a node knows of the others.
+/// The other nodes, as this node sees them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Around {
-    /// Who lives, by their heartbeats.
+    /// The nodes whose heartbeats arrive.
     pub living: BTreeMap<NodeId, Neighbour>,
-    /// Whose process has ended: no lease binds who followed it.
+    /// The nodes whose process is known to have ended. Their followers need not wait for a lease to expire.
     pub ended: BTreeSet<NodeId>,
 }
 
 impl Around {
-    /// The start of a node's process that lives, and hears us if it must.
+    /// The boot id of `node` if it is alive and, with `must_hear`, receives this node's heartbeats.
     pub(crate) fn boot(&self, node: NodeId, must_hear: bool) -> Option<u64> {
         self.living.get(&node).filter(|neighbour| neighbour.hears_us || !must_hear).map(|neighbour| neighbour.boot)
     }
@@ -47,7 +48,7 @@ impl Around {
     }
 }
 
-/// Where a replica stands.
+/// The term, leader and log positions of a replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Standing {
     pub(crate) term: u64,
@@ -85,11 +86,11 @@ pub(crate) struct Member {
     pub(crate) matched: Option<Position>,
 }
 
-/// The starts of the processes that a sleeper relies on; `None` of a node that is dead.
+/// The nodes that a sleeping replica watches, each with its boot id, or `None` if it was dead.
 pub(crate) type Eyes = Vec<(NodeId, Option<u64>)>;
 
-/// The pact that the leader `me` may offer to its other members, and whom it relies on: the living have to agree, and with me be a
-/// majority. `lives` gives the starts of nodes that live and hear us.
+/// The agreement that the leader `me` can offer, and the nodes to watch. `None` unless all live members hold the whole
+/// log and the live voters are a majority. `lives` returns the boot id of a live node that hears this node.
 pub(crate) fn offer(
     me: ReplicaId,
     standing: &Standing,
@@ -105,7 +106,7 @@ pub(crate) fn offer(
     (majority && held).then_some((Pact { leader: me, term: standing.term, last }, eyes))
 }
 
-/// Whether a follower that stands so may sleep under `pact`.
+/// Checks that a replica's leader, term and log match the agreement.
 pub(crate) fn accept(pact: &Pact, standing: &Standing) -> Result<(), &'static str> {
     if (standing.leader, standing.term) != (Some(pact.leader), pact.term) {
         return Err("it follows another leader");
@@ -116,8 +117,8 @@ pub(crate) fn accept(pact: &Pact, standing: &Standing) -> Result<(), &'static st
     Ok(())
 }
 
-/// Whether something has happened to those whom a sleeper relies on. A leader relies on members that hear it, a follower on a
-/// leader that says it leads.
+/// Whether a sleeping replica has to wake because a watched node died, returned, restarted or claims a later term. A
+/// leader also wakes when a member stops hearing it, and a follower when its leader stops claiming the term.
 pub(crate) fn disturbed(group: GroupId, me: ReplicaId, pact: &Pact, eyes: &Eyes, around: &Around) -> bool {
     let leads = pact.leader == me;
     if !leads && planted::is(Bug::DeathUnnoticed) {
@@ -129,8 +130,8 @@ pub(crate) fn disturbed(group: GroupId, me: ReplicaId, pact: &Pact, eyes: &Eyes,
     other_start || claimed || unled
 }
 
-/// How long a follower waits before it campaigns for the place of a leader that is gone, so that not all do at once: the same order
-/// of voters in everybody's eyes, another one in each group.
+/// How long a follower waits before it campaigns to replace a lost leader, so that the followers do not split the vote.
+/// All replicas of a group compute the same order, which rotates from group to group.
 pub(crate) fn turn(group: GroupId, me: ReplicaId, leader: ReplicaId, voters: &BTreeSet<ReplicaId>) -> Duration {
     let others: Vec<ReplicaId> = voters.iter().copied().filter(|voter| *voter != leader).collect();
     let first = group.0 as usize % others.len().max(1);

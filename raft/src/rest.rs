@@ -1,5 +1,5 @@
-//! Whether one replica sleeps, and the switch of its ticks. Owns the switch: ticks change with the state, under its lock, so that
-//! nobody who is awake can be without them. The decisions are `quiesce`'s.
+//! The sleep state of one replica; the rules are in `quiesce`.
+//! Invariant: the Raft ticks are switched under the lock of the state, so an awake replica always ticks.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,14 +12,15 @@ use tokio::time::Instant;
 use crate::quiesce::{self, Around, Eyes, Pact};
 use crate::types::{Position, Raft};
 
-/// Who woke stays awake for so long at least: a round of heartbeats, and no hot loop where somebody refuses to sleep.
+/// A woken leader stays awake at least this long. That allows a round of heartbeats, and prevents a hot loop when a
+/// follower refuses to sleep.
 const AWAKE_MIN: Duration = Duration::from_millis(500);
-/// How long a leader stays awake that nobody asks for anything.
+/// The idle time after which a leader sleeps if it had no proposal in its term.
 const UNUSED: Duration = Duration::from_millis(200);
-/// A leader without a quorum tells the others to be awake so often.
+/// How often a leader without a quorum sends `Wake` to the other members.
 const ALARM: Duration = Duration::from_secs(1);
 
-/// The replicas of a node that somebody has to look at again: who sleeps well is not among them.
+/// The groups that the next `check_idle` has to visit. Undisturbed sleeping replicas are not in the set.
 #[derive(Default)]
 pub(crate) struct Restless(Mutex<BTreeSet<GroupId>>);
 
@@ -32,47 +33,46 @@ impl Restless {
         self.groups().insert(group);
     }
 
-    /// All of them, for somebody who looks now, and puts back who stays restless.
+    /// Empties the set. The caller puts back the groups that need another check.
     pub(crate) fn take(&self) -> BTreeSet<GroupId> {
         std::mem::take(&mut self.groups())
     }
 }
 
-/// The state of one replica.
 pub(crate) struct Rest {
     group: GroupId,
     restless: Arc<Restless>,
     resumed: Option<Resumed>,
-    /// Whether a leader that goes on may lack entries that others hold.
+    /// True while a resumed leader may lack entries that its followers hold.
     doubt: watch::Sender<bool>,
     inner: Mutex<Inner>,
-    /// Told when it falls asleep or wakes.
+    /// Notified when the replica falls asleep or wakes, and when `doubt` ends.
     pub(crate) changed: Notify,
 }
 
-/// How a leader goes on after its node has restarted.
+/// A term that the leader resumes after a clean restart.
 #[derive(Clone, Copy)]
 pub(crate) struct Resumed {
-    /// The last entry that it had, of the term in which it goes on.
+    /// The leader's last entry before the restart. It has the resumed term.
     pub(crate) last: Position,
 }
 
 #[derive(Default)]
 struct Inner {
     state: State,
-    /// A leader's last entry, and since when there is no newer one.
+    /// The leader's last entry, and when `is_idle` first saw it.
     idle: Option<(Position, Instant)>,
-    /// Something was proposed in the term of that entry.
+    /// Whether there was a proposal in the term of that entry.
     used: bool,
-    /// When it was asked for an entry last.
+    /// The time of the last proposal.
     asked: Option<Instant>,
-    /// A leader has no lease, since it slept or is new: its next entry needs a round of heartbeats first.
+    /// The leader has slept or is new, so it has no lease: it needs a round of heartbeats before it can propose.
     stale: bool,
     woken: Option<Instant>,
     /// The last entry that has arrived from a leader.
     seen: Option<Position>,
     alarmed: Option<Instant>,
-    /// The term in which this leader handed its place over: it is silent from then on, so the others must not sleep for it.
+    /// The term in which this leader began a transfer. It stays silent afterwards, so its followers must stay awake.
     handed_over: Option<u64>,
 }
 
@@ -80,28 +80,26 @@ struct Inner {
 enum State {
     #[default]
     Awake,
-    /// A leader without ticks that waits for the others to say that they sleep.
+    /// The leader has stopped its ticks and waits for the followers to agree.
     Asking(Pact),
     Asleep(Sleep),
 }
 
-/// How a replica sleeps.
+/// The result of checking a replica against the cluster view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sleeps {
-    /// It does not.
     No,
-    /// Until something changes.
+    /// Asleep, and the watched nodes are unchanged.
     Well,
-    /// Something has changed, and its turn is not yet.
+    /// A watched node has changed, but this follower's campaign delay has not passed.
     Badly,
-    /// It has to wake.
     Up,
 }
 
 struct Sleep {
     pact: Pact,
     eyes: Eyes,
-    /// Since when something is not as it was.
+    /// When a change of a watched node was first seen.
     disturbed: Option<Instant>,
 }
 
@@ -112,8 +110,8 @@ impl State {
 }
 
 impl Rest {
-    /// Of a replica that is awake. One that goes on as a leader may have been deposed meanwhile: it has to hear from a quorum first, as
-    /// if it had slept.
+    /// Starts awake. A resumed leader may have been deposed meanwhile, so it has to reach a quorum first, as after
+    /// sleep.
     pub(crate) fn new(group: GroupId, restless: Arc<Restless>, resumed: Option<Resumed>) -> Self {
         restless.insert(group);
         let inner = Mutex::new(Inner { stale: resumed.is_some(), ..Inner::default() });
@@ -121,30 +119,29 @@ impl Rest {
         Self { group, restless, resumed, doubt, inner, changed: Notify::new() }
     }
 
-    /// Whether the leader of `term` was not elected since its node started: no quorum has said so far that it leads.
+    /// Whether this replica resumed `term` after a restart, without an election.
     pub(crate) fn is_resumed(&self, term: u64) -> bool {
         self.resumed.is_some_and(|resumed| resumed.last.term == term)
     }
 
-    /// Whether this replica goes on as a leader that may lack entries which others hold.
+    /// Whether this replica is a resumed leader that may lack entries which its followers hold.
     pub(crate) fn is_in_doubt(&self) -> bool {
         *self.doubt.borrow()
     }
 
-    /// It lacks nothing, or does not lead any more.
+    /// Call when the resumed leader is known to lack nothing, or has lost its leadership.
     pub(crate) fn trust(&self) {
         self.doubt.send_replace(false);
         self.changed.notify_one();
     }
 
-    /// Waits for the end of the doubt.
+    /// Waits for `end_doubt`, if this replica is in doubt.
     pub(crate) async fn trusted(&self) {
-        // The sender lives as long as this.
+        // Cannot fail: `self` owns the sender.
         drop(self.doubt.subscribe().wait_for(|doubt| !doubt).await);
     }
 
-    /// Whether entries that its leader of `term` had before its node restarted are not applied yet, up to `applied`: others may know that
-    /// they are committed.
+    /// Whether a leader that resumed `term` still has to apply entries from before its restart. They may be committed.
     pub(crate) fn is_behind(&self, term: u64, applied: u64) -> bool {
         self.resumed.is_some_and(|resumed| resumed.last.term == term && applied < resumed.last.index)
     }
@@ -157,13 +154,13 @@ impl Rest {
         matches!(self.inner().state, State::Awake)
     }
 
-    /// Awake, and not since a moment ago: an entry may be proposed without asking a quorum first.
+    /// Whether the replica is awake and can propose without reaching a quorum first.
     pub(crate) fn is_roused(&self) -> bool {
         let inner = self.inner();
         matches!(inner.state, State::Awake) && !inner.stale
     }
 
-    /// The pact of one that sleeps or is about to.
+    /// The agreement under which the replica sleeps, or which it is offering.
     pub(crate) fn pact(&self) -> Option<Pact> {
         match &self.inner().state {
             State::Awake => None,
@@ -171,7 +168,7 @@ impl Rest {
         }
     }
 
-    /// The pact of one that sleeps.
+    /// The agreement under which the replica sleeps.
     pub(crate) fn asleep(&self) -> Option<Pact> {
         match &self.inner().state {
             State::Asleep(sleep) => Some(sleep.pact),
@@ -179,12 +176,12 @@ impl Rest {
         }
     }
 
-    /// When it woke last.
+    /// When the replica last woke.
     pub(crate) fn woken(&self) -> Option<Instant> {
         self.inner().woken
     }
 
-    /// Switches the ticks on, if they are off. Whether they were.
+    /// Starts the ticks. Returns false if the replica was awake already.
     pub(crate) fn wake(&self, raft: &Raft) -> bool {
         let mut inner = self.inner();
         if matches!(inner.state, State::Awake) {
@@ -199,28 +196,27 @@ impl Rest {
         true
     }
 
-    /// It leads from now on, by votes: openraft refuses entries until a quorum has answered a request too.
+    /// Records an election win. openraft refuses proposals until a quorum has also answered an append.
     pub(crate) fn elected(&self) {
         self.inner().stale = true;
     }
 
-    /// A quorum has answered its leader since it woke.
+    /// Records that a quorum has answered, unless the leader has fallen asleep again.
     pub(crate) fn refreshed(&self) {
         let mut inner = self.inner();
         inner.stale &= !matches!(inner.state, State::Awake);
     }
 
-    /// The leader of `term` hands its place over.
+    /// Records that the leader of `term` begins a transfer.
     pub(crate) fn hands_over(&self, term: u64) {
         self.inner().handed_over = Some(term);
     }
 
-    /// Whether the leader of `term` has handed its place over, and nobody has taken it yet.
     pub(crate) fn has_handed_over(&self, term: u64) -> bool {
         self.inner().handed_over == Some(term)
     }
 
-    /// The leader is asked for an entry: it does not fall asleep before its raft has seen it. Whether it may propose at once.
+    /// Records a proposal, which keeps the leader awake until openraft has seen it. Returns [`Self::can_propose`].
     pub(crate) fn proposes(&self) -> bool {
         let mut inner = self.inner();
         inner.used = true;
@@ -228,8 +224,8 @@ impl Rest {
         matches!(inner.state, State::Awake) && !inner.stale
     }
 
-    /// Whether the leader's last entry is `last` for as long as `after`. Nobody needs to be waited for who has not asked for anything
-    /// in this term: thousands that were elected at once go to sleep again at once.
+    /// Whether `last` has been the leader's last entry for `after`. A leader without a proposal in its term waits at
+    /// most `UNUSED`, so that thousands of partitions fall asleep quickly after a failover.
     pub(crate) fn is_idle(&self, last: Position, after: Duration) -> bool {
         let mut inner = self.inner();
         let since = match inner.idle {
@@ -246,7 +242,8 @@ impl Rest {
         matches!(inner.state, State::Awake) && rested && since.elapsed() >= after
     }
 
-    /// The leader switches its ticks off and asks the others. False if it is not awake, or was asked for an entry a moment ago.
+    /// Stops the leader's ticks before it offers the agreement. Returns false if the leader is not awake or had a
+    /// recent proposal.
     pub(crate) fn ask(&self, raft: &Raft, pact: Pact) -> bool {
         let mut inner = self.inner();
         let unasked = inner.asked.is_none_or(|asked| asked.elapsed() >= AWAKE_MIN);
@@ -259,7 +256,7 @@ impl Rest {
         awake
     }
 
-    /// All others sleep under the pact that was asked for. False if something has happened since.
+    /// Puts the leader to sleep after the followers have agreed. Returns false if it woke meanwhile.
     pub(crate) fn agreed(&self, pact: Pact, eyes: Eyes) -> bool {
         let mut inner = self.inner();
         let asking = matches!(inner.state, State::Asking(asked) if asked == pact);
@@ -271,13 +268,13 @@ impl Rest {
         asking
     }
 
-    /// An entry has arrived, and the raft may not have looked at it yet.
+    /// Records the arrival of an entry, which openraft may not have processed yet.
     pub(crate) fn saw(&self, last: Position) {
         let mut inner = self.inner();
         inner.seen = inner.seen.max(Some(last));
     }
 
-    /// A follower sleeps. False if an entry that the pact does not know of has arrived.
+    /// Puts a follower to sleep. Returns false if an entry beyond the agreement has arrived.
     pub(crate) fn follow(&self, raft: &Raft, pact: Pact, eyes: Eyes) -> bool {
         let mut inner = self.inner();
         if inner.seen > Some(pact.last) {
@@ -292,7 +289,7 @@ impl Rest {
         true
     }
 
-    /// What becomes of a sleeper by what is `around` it; a follower whose leader is gone waits for its `turn` first.
+    /// Checks whether the replica has to wake. A follower first waits for the time that `delay` returns for its leader.
     pub(crate) fn sleeps(&self, me: ReplicaId, around: &Around, turn: impl FnOnce(ReplicaId) -> Duration) -> Sleeps {
         let mut inner = self.inner();
         let State::Asleep(sleep) = &mut inner.state else { return Sleeps::No };
@@ -304,7 +301,7 @@ impl Rest {
         if sleep.pact.leader == me || since.elapsed() >= turn(sleep.pact.leader) { Sleeps::Up } else { Sleeps::Badly }
     }
 
-    /// Whether the others have not been told lately that this leader has lost its quorum; they are told now.
+    /// Whether a leader without a quorum should send `Wake` again. True at most once per `ALARM`.
     pub(crate) fn alarms(&self) -> bool {
         let mut inner = self.inner();
         let due = inner.alarmed.is_none_or(|at| at.elapsed() >= ALARM);

@@ -1,7 +1,7 @@
-//! A leader that goes on after its node stopped in order and started again (docs/adr/013) is in doubt first: its disk may be an older
-//! copy of itself, without entries that it wrote in this very term. It would give their indexes out again, and Raft, which compares
-//! terms and indexes only, would take the new entries for the old ones.
-//! Invariant: a leader in doubt appends nothing and serves nobody. The doubt ends when a quorum holds no more than this replica does.
+//! Checks the log of a leader that resumes its term after a clean restart (docs/adr/013). Its disk may be an old copy
+//! that lacks entries of this very term. The leader would reuse their indexes, and Raft, which compares only terms and
+//! indexes, would not notice.
+//! Invariant: until a quorum reports no longer log, the leader is in doubt: it appends nothing and serves no client.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,13 +19,13 @@ use crate::status::{self, Status};
 use crate::types::{Ballot, Position};
 use crate::wire::{Answer, Call, Candidacy};
 
-/// Nodes that start together open a group at different moments: who has not opened it is asked again after this, twice as long each time ...
+/// The first pause before a voter is asked again, since it may not have opened the group yet. Doubles up to
+/// `PAUSE_MAX`.
 const PAUSE: Duration = Duration::from_millis(25);
-/// ... up to this.
 const PAUSE_MAX: Duration = Duration::from_millis(400);
 
 impl Groups {
-    /// Ends the doubt about the leader that goes on; one that lacks entries hands over.
+    /// Ends the doubt about a resumed leader. A leader that lacks entries steps down first.
     pub(crate) async fn resume(self, group: Group, resumed: Resumed) {
         if let Some((replica, held)) = self.find_longer(&group, resumed.last).await {
             tracing::warn!(
@@ -36,14 +36,14 @@ impl Groups {
             group.give_way(replica).await;
             let mut status = group.status();
             let over = |now: &Status| now.term > resumed.last.term || now.stopped.is_some();
-            // An error is the end of the group, too.
+            // An error means that the group has stopped.
             drop(status.wait_for(over).await);
         }
         group.rest().trust();
     }
 
-    /// A voter that holds more than `last` in the same term, and its last entry; none once a quorum holds no more, or the term is over.
-    /// A pre-vote asks for that and changes nothing.
+    /// Finds a voter whose log goes beyond `last` in the same term, and returns it with its last entry. `None` once a
+    /// quorum has no longer log, or the term is over. Asks with pre-votes, which change no state.
     async fn find_longer(&self, group: &Group, last: Position) -> Option<(ReplicaId, Position)> {
         if planted::is(Bug::RestoredUnasked) {
             return None;
@@ -75,7 +75,7 @@ impl Groups {
                         }
                         content.insert(voter);
                     }
-                    // One that knows of a later term tells so in its answers to heartbeats.
+                    // A voter with a later term deposes this leader through its answers to heartbeats.
                     Some(_) => {}
                     None => break,
                 }

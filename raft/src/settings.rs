@@ -15,32 +15,33 @@ pub(crate) const HEARTBEAT: Duration = Duration::from_millis(200);
 pub(crate) const ELECTION_MIN: Duration = Duration::from_millis(400);
 /// Longest wait before an election; openraft's leader lease is the same.
 pub(crate) const ELECTION_MAX: Duration = Duration::from_millis(600);
-/// Deadline of small requests that openraft gives none.
+/// Deadline of the requests that are sent outside openraft.
 pub(crate) const RPC_DEADLINE: Duration = Duration::from_secs(2);
-/// Deadline of an append. Longer than a connection may be silent: whoever answers at all is slow, and has to take what is sent again on top
-/// of what it has not come to yet.
+/// Deadline of an append, longer than a connection may stay silent. A follower on a live connection is only slow, and
+/// repeating the append would add to its backlog.
 pub(crate) const APPEND_DEADLINE: Duration = Duration::from_secs(10);
 /// Deadline of a small snapshot.
 pub(crate) const SNAPSHOT_DEADLINE: Duration = Duration::from_secs(30);
-/// A larger one has a second more for so many bytes: a slow link between two sites. A dead one is noticed by the connection.
+/// The deadline grows by one second for this many bytes, to allow for a slow link. The connection itself detects a dead
+/// link.
 pub(crate) const SNAPSHOT_BYTES_PER_SECOND_MIN: u64 = 256 << 10;
-/// A leader that has not heard from a quorum for this long says so: two election timeouts.
+/// A leader reports lost contact after this long without an answer from a quorum: two election timeouts.
 pub(crate) const QUORUM_CONTACT: Duration = Duration::from_millis(1_200);
 /// Bytes of entries in one append frame, unless one entry is larger.
 pub(crate) const FRAME_BYTES: usize = 1 << 20;
 /// Append frames in flight to one follower of one group.
 pub(crate) const FRAMES_IN_FLIGHT: usize = 16;
-/// A snapshot of the controller is taken after this many entries. A start applies again what is behind it, and each entry that makes a
-/// topic copies the maps of all of them.
+/// Entries between two snapshots of the controller. Few, because a start replays the entries after the snapshot, and
+/// they can be costly to apply.
 const CONTROLLER_SNAPSHOT_ENTRIES: u64 = 1_000;
-/// One of a coordinator shard, whose entries are commits, cheap and many.
+/// Entries between two snapshots of a coordinator shard, whose offset commits are cheap and many.
 const COORDINATOR_SNAPSHOT_ENTRIES: u64 = 10_000;
-/// Either is also taken after this many bytes of entries.
+/// A controller or coordinator also takes a snapshot after this many bytes of entries.
 pub(crate) const SNAPSHOT_BYTES: u64 = 16 << 20;
-/// Entries of such a group kept behind its snapshot, for followers that are a little late.
+/// Entries that a controller or coordinator keeps below its snapshot, for followers that lag a little.
 const ENTRIES_BEHIND_SNAPSHOT: u64 = 1_000;
 
-/// The configuration of a group of `kind`, whose leader goes on after a restart if it `resumes`.
+/// openraft's configuration for a group of `kind`. With `resumes`, the leader keeps its term after a restart.
 pub(crate) fn config(kind: Kind, resumes: bool) -> Result<Arc<Config>, openraft::ConfigError> {
     let (snapshot_policy, max_in_snapshot_log_to_keep) = match kind {
         Kind::Partition if planted::is(Bug::PurgeByDefault) => (SnapshotPolicy::LogsSinceLast(50), 10),
@@ -63,7 +64,7 @@ pub(crate) fn config(kind: Kind, resumes: bool) -> Result<Arc<Config>, openraft:
         // A follower that lost entries votes all the same, so the leader sends them again, with a warning (ADR 005).
         allow_log_reversion: Some(true),
         enable_leader_restore: Some(resumes || planted::is(Bug::LeaderRestore) || planted::is(Bug::DigestIgnored)),
-        // For statistics that are not compiled in, and 148 KB of each replica by default.
+        // The default takes 148 KB per replica, for statistics that are not compiled in.
         log_stage_capacity: Some(1),
         backoff: "50ms 100ms 200ms ..500ms".to_owned(),
         ..Config::default()

@@ -1,7 +1,6 @@
-//! Puts the idle partitions of a node to sleep and wakes them: looks at all of them when told, asks the other members, and lets
-//! requests of peers disturb sleepers. Every request of an awake leader, every entry and every campaign that its voters would
-//! allow an awake replica wakes a sleeper; a heartbeat of a leader that sleeps on does not.
-//! Invariant: who refuses a vote in its sleep wakes its leader, whose heartbeats end the campaign and wake the others.
+//! Puts the idle partitions of a node to sleep and wakes them.
+//! A sleeping replica wakes on an entry, a request of an awake leader, or a vote request after its leader is gone.
+//! Invariant: a sleeping replica that refuses a vote wakes its leader, whose heartbeats end the campaign.
 
 use std::time::Duration;
 
@@ -17,19 +16,22 @@ use crate::settings::RPC_DEADLINE;
 use crate::wire::{Answer, Append, Call, Refusal, Request};
 use crate::{Group, Kind, Lane};
 
-/// Heartbeats that were under way when the ticks stopped have arrived after this, or wake somebody once more.
+/// The leader's pause between stopping its ticks and offering sleep. A heartbeat still in flight would wake a follower
+/// again.
 const SETTLE: Duration = Duration::from_millis(50);
-/// The others answer within this or everybody wakes. With `SETTLE` and a heartbeat's interval less than a lease.
+/// The leader wakes unless all live members agree within this time. Together with `SETTLE` and one heartbeat interval
+/// it is shorter than a lease.
 const ASK_DEADLINE: Duration = Duration::from_millis(250);
-/// Sleepers woken because something happened to a node that have not gone to sleep again: with thousands awake at once the beats of
-/// the nodes come too late, which wakes everybody, for ever.
+/// How many partitions a change of the cluster view may keep awake at once. Thousands would delay the heartbeats
+/// between nodes, which would wake all partitions again, without end.
 const WOKEN_MAX: usize = 512;
-/// One that stays awake for so long has another reason to, and keeps nobody from waking any more.
+/// After this time a woken partition stops counting towards `WOKEN_MAX`: it is awake for another reason.
 const WOKEN: Duration = Duration::from_secs(5);
 
 impl Groups {
-    /// Looks at every partition, with what is `around` this node now: wakes who has to wake, lets the idle ones fall asleep. Call it
-    /// some times a second. Who sleeps well costs nothing. Returns how many do.
+    /// Checks which idle partitions can stop their Raft ticks and which must start them again, given the latest
+    /// heartbeats. Call it every 50 ms; while the view is unchanged, sleeping partitions cost nothing. Returns the
+    /// number of sleeping partitions.
     pub fn tend(&self, around: Around) -> usize {
         let (around, changed) = self.look_around(around);
         let Some(after) = self.options().quiesce_after else { return 0 };
@@ -39,7 +41,7 @@ impl Groups {
         woken.retain(|_, at| at.elapsed() < WOKEN);
         for id in looked_at {
             let Some(group) = self.get(id) else {
-                // It opens or closes, or is gone.
+                // The group is opening, closing or gone.
                 if self.is_reserved(id) {
                     self.restless().insert(id);
                 }
@@ -47,7 +49,7 @@ impl Groups {
             };
             let turn = |leader| quiesce::turn(group.id(), group.replica(), leader, &group.status().borrow().voters);
             match group.rest().sleeps(group.replica(), &around, turn) {
-                // The log of a coordinator is written by timers too: it never sleeps.
+                // Only partitions sleep: timers also write to a coordinator's log.
                 _ if group.kind() != Kind::Partition => {}
                 Sleeps::Well => {
                     woken.remove(&id);
@@ -66,7 +68,7 @@ impl Groups {
         asleep
     }
 
-    /// Lets the leader of an idle partition ask the others; wakes those of one without a quorum.
+    /// On a leader: offers sleep if the partition is idle, and wakes the other members if the quorum is lost.
     fn look_awake(&self, group: &Group, after: Duration, around: &Around) {
         let (standing, others) = group.standing();
         if standing.leader != Some(group.replica()) {
@@ -99,7 +101,7 @@ impl Groups {
         }
     }
 
-    /// A request that openraft does not know of.
+    /// Sends a request outside openraft. Returns `None` on an error or a timeout.
     pub(crate) fn tell(
         &self,
         group: &Group,
@@ -114,7 +116,7 @@ impl Groups {
         }
     }
 
-    /// The leader asks this replica to sleep.
+    /// Answers the leader's request to sleep.
     pub(crate) fn lie_down(&self, group: &Group, from: ReplicaId, pact: Pact) -> Answer {
         let agree = || {
             self.options().quiesce_after.ok_or("it never sleeps")?;
@@ -133,7 +135,8 @@ impl Groups {
         }
     }
 
-    /// What a request of `from` does to this replica, if it sleeps, before it is looked at.
+    /// Runs before each peer request. A sleeping replica wakes, stays asleep, or refuses a vote because its leader is
+    /// alive.
     pub(crate) fn disturb(&self, group: &Group, from: ReplicaId, call: &Call) -> Result<(), Refusal> {
         if let Call::Append(Append { entries, .. }) = call
             && let Some(last) = entries.last()
@@ -164,7 +167,7 @@ impl Groups {
         }
     }
 
-    /// Wakes the leader, which this replica may be.
+    /// Wakes the leader, whether that is this replica or a remote one.
     fn call_leader(&self, group: &Group, pact: Pact) {
         if pact.leader == group.replica() {
             group.wake();
@@ -175,7 +178,7 @@ impl Groups {
 }
 
 impl Group {
-    /// Switches the ticks on.
+    /// Wakes this replica, without waiting for a quorum.
     pub(crate) fn wake(&self) {
         if self.rest().wake(self.raft()) {
             tracing::debug!(group = %self.id(), "awake");

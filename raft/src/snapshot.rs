@@ -1,5 +1,5 @@
-//! Complete machine state as bytes. A controller's is written when it is taken, and the controller recovers from it; a
-//! partition's is one of its checkpoints, which are written as its entries are applied (`checkpoint`).
+//! Stores and builds snapshots. A controller or coordinator writes its whole state, and recovers from it. A partition's
+//! snapshot is one of its checkpoints (`checkpoint`).
 //! Invariant: head and data of a snapshot are written in one batch, so they always belong together.
 
 use std::io;
@@ -31,7 +31,7 @@ pub(crate) struct Snapshots {
     pub(crate) group: GroupId,
     pub(crate) writer: Writer,
     pub(crate) reader: Reader,
-    /// Dropped by the last who writes for the group (`Published::ended`).
+    /// `Published::ended` waits until every clone of this sender is dropped.
     pub(crate) _writes: watch::Sender<()>,
 }
 
@@ -53,7 +53,7 @@ impl Snapshots {
         let (head, data) = loop {
             let Some(head) = row(&HEAD)? else { return Ok(None) };
             let data = row(&DATA)?.ok_or_else(|| invalid("snapshot", "no data"))?;
-            // The next snapshot may have come in between: its data belongs to another head.
+            // A newer snapshot may have been written between the two reads.
             if row(&HEAD)?.as_ref() == Some(&head) {
                 break (head, data);
             }
@@ -64,16 +64,16 @@ impl Snapshots {
     }
 }
 
-/// The metadata that openraft wants of a snapshot.
+/// A snapshot's metadata in openraft's form.
 pub(crate) fn meta(last: Option<Position>, members: &SetMembers) -> io::Result<SnapshotMeta> {
     Ok(SnapshotMeta { last_log_id: last.map(LogId::from), last_membership: members.to_raft()? })
 }
 
 /// What a snapshot is made of.
 pub(crate) enum Source {
-    /// A controller's state, not yet written.
+    /// A machine's encoded state, not yet written.
     New(SnapshotMeta, Bytes),
-    /// The checkpoint of a partition at the first index, written behind its entry, and what was applied when it was chosen.
+    /// The partition's checkpoint at `index`. `covered` is the applied index when the checkpoint was chosen.
     Checkpoint((u64, u64)),
 }
 
@@ -86,13 +86,13 @@ pub(crate) struct SnapshotBuilder {
 impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     type SnapshotData = Bytes;
 
-    /// Durable when it returns: openraft may purge the log behind it.
+    /// Returns once the snapshot is durable, because openraft may then purge the log below it.
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
         let Snapshots { group, writer, reader, .. } = &self.snapshots;
         let (done, wait) = awaited();
         let rows = match &self.source {
             Source::New(meta, data) => self.snapshots.rows(meta, data.clone()),
-            // The rows of a checkpoint are synced, and whatever was put before this is done when this is.
+            // The checkpoint's rows were submitted earlier, with a sync. An empty put waits for them.
             Source::Checkpoint(_) => Vec::new(),
         };
         writer.put(rows, done);

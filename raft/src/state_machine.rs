@@ -1,7 +1,7 @@
 //! openraft's state machine over `model`'s machines.
-//! Invariants: a run of entries is applied, its rows and the applied id are ONE put behind the log, then replies go out;
-//! a partition recovers from exactly its rows (or begins with a checkpoint), the others from a snapshot and the log.
-//! Must never panic on replicated bytes, never wait for a sync, never hold the lock across an await.
+//! Invariants: a partition stores the rows of a run of entries and the applied id in one put, queued before the replies
+//! go out, and recovers from these rows. A controller or coordinator recovers from its snapshot and the log.
+//! Apply must never panic on replicated bytes, wait for a sync, or hold the lock across an await.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -36,7 +36,7 @@ use crate::{Effects, Kind, verdict};
 const RUN_ENTRIES: usize = 256;
 /// Bytes that one row or the checkpoint of a partition may have.
 const STATE_BYTES_MAX: usize = codec::LIMIT_MAX;
-/// Bytes that the state of a controller or a coordinator may have: what is there is read, however much it is.
+/// The snapshot of a controller or coordinator is decoded whatever its size, so that the node can always start.
 const WHOLE_BYTES_MAX: usize = usize::MAX;
 /// The tables of a partition.
 const PARTITION_ROWS: [RowKind; 10] = [
@@ -52,7 +52,7 @@ const PARTITION_ROWS: [RowKind; 10] = [
     RowKind::Recent,
 ];
 
-/// The row behind every run: what the machine's rows are the state of.
+/// The last applied entry and the membership, written together with the machine's rows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct AppliedRow {
     last: Option<Position>,
@@ -93,10 +93,11 @@ impl StateMachine {
         self.published.clone()
     }
 
-    /// Applies a run of entries, stores what it changed, publishes, answers.
+    /// Applies a run of entries, stores the changed rows, publishes the applied index and sends the replies.
     ///
     /// # Errors
-    /// `InvalidData` when the log differs from the leader's: nothing of the run is stored or answered.
+    /// `InvalidData` when the log differs from the leader's or an entry is unknown. Nothing of the run is stored or
+    /// answered.
     fn apply_run(&self, run: Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
         let mut out = Out::default();
         let mut replies = Vec::with_capacity(run.len());
@@ -139,7 +140,7 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Notes the digest after an entry, and compares it with what the leader has told for that entry.
+    /// Records the digest after an entry, and compares it with the leader's digest for that entry.
     fn seal(&self, state: &State) -> io::Result<()> {
         let difference = {
             let mut seals = self.published.seals();
@@ -159,8 +160,7 @@ impl StateMachine {
         }
     }
 
-    /// One put for the whole run. The counters' row is written by every apply, and a cursor's chunk by many: only the last value of
-    /// each is stored.
+    /// Stores the whole run in one put. Of a row that the run wrote several times, only the last value is stored.
     fn store(&self, writes: &[Write], mut rows: Vec<Row>, last: Option<LogId>, members: &StoredMembership) {
         let mut stored = BTreeSet::new();
         rows.extend(writes.iter().rev().filter(|write| stored.insert(write.key())).map(|write| self.row(write)));
@@ -192,7 +192,8 @@ impl StateMachine {
         Row { group: self.group, kind: RowKind::Applied, suffix: Bytes::new(), value: Some(codec::encode(&row)) }
     }
 
-    /// The snapshot to be: of a partition the newest checkpoint that nobody can read below, if there is one.
+    /// The source of the next snapshot. For a partition that is the newest checkpoint that the log can be purged to, if
+    /// any.
     fn due(&self) -> Option<Source> {
         let mut state = self.published.write();
         if !matches!(state.machine, Machine::Partition(_)) {
@@ -204,7 +205,7 @@ impl StateMachine {
         Some(Source::Checkpoint((index, state.last.map_or(0, |last| last.index))))
     }
 
-    /// Whether the snapshot could be read back, and sent to other nodes. If not, says so: the log behind it has to stay.
+    /// Whether the snapshot is small enough to be sent to other nodes. If not, reports that the log cannot be purged.
     fn can_be_read(&self, source: &Source) -> bool {
         let bytes = match source {
             Source::New(_, data) => data.len(),
@@ -219,7 +220,7 @@ impl StateMachine {
         fits
     }
 
-    /// The state as it is.
+    /// Encodes the current state.
     fn now(&self) -> Source {
         let state = self.published.read();
         let data = match &state.machine {
@@ -234,7 +235,7 @@ impl StateMachine {
         Source::New(SnapshotMeta { last_log_id: state.last, last_membership: state.members.clone() }, data)
     }
 
-    /// The rows that turn what is stored into exactly `rows`.
+    /// The rows that replace all stored tables of the partition with `writes`.
     fn replacing(&self, writes: &[Write]) -> io::Result<Vec<Row>> {
         let mut rows = Vec::new();
         for kind in PARTITION_ROWS {
@@ -296,11 +297,12 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok(())
     }
 
-    /// Without a checkpoint to purge to, a partition's snapshot is put off, unless openraft insists. So is one that nobody could read.
+    /// Unless openraft forces it, postpones a snapshot that is too large, and that of a partition without a checkpoint
+    /// to purge to.
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
         let insists = force || planted::is(Bug::PurgeByDefault);
         let source = self.due().or_else(|| insists.then(|| self.now()))?;
-        // openraft insists only where it purged the log before: then there is nothing else to begin with.
+        // openraft forces a snapshot only when the log is already purged, so nothing else can take its place.
         if !self.can_be_read(&source) && !force {
             return None;
         }
@@ -311,7 +313,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         SnapshotBuilder { snapshots: self.snapshots.clone(), source: self.now() }
     }
 
-    /// All or nothing: the machine, what is applied, the checkpoint itself and the purge of the log below it are one change.
+    /// Writes one atomic change. For a partition it holds the rows, the applied id, the checkpoint and the purge below
+    /// it.
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: Bytes) -> Result<(), io::Error> {
         let kind = self.published.kind();
         let state = match kind {
@@ -330,7 +333,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         };
         match self.published.marked(base).flatten() {
             Some(index) => {
-                // It may have been chosen a moment ago, and still wait to be written.
+                // The checkpoint's rows may still be queued.
                 settled(&self.snapshots.writer).await?;
                 checkpoint::read(&self.snapshots.reader, self.group, index).map(Some)
             }
@@ -380,7 +383,7 @@ impl StateMachine {
         let machine = machine.map_err(|id| invalid("snapshot", format_args!("{} does not hold", id.name())))?;
         let members = meta.last_membership.clone();
         let mark = Mark::of(&state, leader_ts);
-        // What was applied before may still wait to be written, and would come back behind what replaces it.
+        // Rows of earlier entries may still be queued. `replacing` has to see them, or they would survive the snapshot.
         settled(&self.snapshots.writer).await?;
         let mut rows = self.replacing(&machine.rows())?;
         rows.push(self.applied_row(meta.last_log_id, &members));

@@ -1,6 +1,7 @@
-//! What a group says about itself: `Status` when its role changes, `Metrics` when it is asked.
-//! Invariant: a leader that has not heard from a quorum for two election timeouts says so within a tick.
-//! Must never wake for every entry: a status changes with the role, not with the log.
+//! Reports the state of a replica: `Status` is published when the role changes, `Metrics` and `Mark` are read on
+//! demand.
+//! Invariant: a leader reports lost quorum contact within a tick after two election timeouts.
+//! The watching task must never wake for every entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use crate::rest::Rest;
 use crate::settings::QUORUM_CONTACT;
 use crate::types::{Ballot, LogId, Position, Raft, SMALL_BYTES_MAX, TypeConfig};
 
-/// How often a leader out of contact looks whether the quorum is back.
+/// How often a leader without quorum contact checks whether the quorum is back.
 const CONTACT_TICK: Duration = Duration::from_millis(100);
 
 type RaftMetrics = openraft::RaftMetrics<TypeConfig>;
@@ -31,30 +32,25 @@ pub struct Status {
     pub leader: Option<NodeId>,
     /// The current Raft term: the leader epoch.
     pub term: u64,
-    /// Whether this replica is the leader.
     pub is_leader: bool,
-    /// Of a leader: whether a quorum answered within two election timeouts. Without it answer NOT_LEADER.
+    /// On a leader: whether a quorum answered within two election timeouts. If not, clients get NOT_LEADER.
     pub quorum_contact: bool,
-    /// Replicas that vote.
     pub voters: BTreeSet<ReplicaId>,
-    /// Replicas that only receive.
     pub learners: BTreeSet<ReplicaId>,
     /// Why the group has stopped; it acknowledges nothing any more.
     pub stopped: Option<String>,
 }
 
 impl Status {
-    /// Whether clients may be served as by a leader.
+    /// Whether this replica may serve clients as the leader.
     pub fn leads(&self) -> bool {
         self.is_leader && self.quorum_contact && self.stopped.is_none()
     }
 }
 
-/// Where the logs of a group stand, from this replica's point of view. Indexes are of Raft entries; `None` is before
-/// the first.
+/// The log positions of a group, as this replica sees them. Numbers are Raft indexes; `None` is before the first entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Metrics {
-    /// Role and members.
     pub status: Status,
     /// Last entry in the log, durable or not.
     pub last: Option<u64>,
@@ -66,22 +62,21 @@ pub struct Metrics {
     pub snapshot: Option<u64>,
     /// Last entry removed from the log's start.
     pub purged: Option<u64>,
-    /// Of a leader: the last entry that each replica is known to hold.
+    /// On a leader: the match index of each replica.
     pub matched: BTreeMap<ReplicaId, Option<u64>>,
-    /// Of a leader: time since each replica last answered; `None` if it never did.
+    /// On a leader: the time since each replica last answered; `None` if it never did.
     pub heard_ago: BTreeMap<ReplicaId, Option<Duration>>,
-    /// Of a leader: time since a quorum last answered.
+    /// On a leader: the time since a quorum last answered.
     pub quorum_acked_ago: Option<Duration>,
-    /// Who votes: one set, or two while a change of members is under way.
+    /// One set, or two in a joint configuration.
     pub voter_sets: Vec<BTreeSet<ReplicaId>>,
 }
 
-/// What a replica is at one moment, cheap enough to be asked every millisecond. What is asked rarely is in [`Metrics`].
+/// A summary of a replica's state, cheap enough to read every millisecond. [`Metrics`] has the details.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Mark {
     /// The current Raft term.
     pub term: u64,
-    /// Whether this replica is the leader of that term.
     pub is_leader: bool,
     /// The leader, as far as this replica knows.
     pub leader: Option<ReplicaId>,
@@ -91,13 +86,11 @@ pub struct Mark {
     pub applied: Option<u64>,
     /// Entry that holds the members in force, committed or not.
     pub members: Option<u64>,
-    /// Whether the group has stopped.
     pub stopped: bool,
-    /// Of a sleeper: the leader and the term that it sleeps under.
+    /// While the replica sleeps: the leader and term of its sleep agreement.
     pub asleep: Option<(ReplicaId, u64)>,
 }
 
-/// The mark of a replica, now.
 pub(crate) fn mark(raft: &Raft) -> Mark {
     let receiver = raft.metrics();
     let metrics = receiver.borrow_watched();
@@ -113,12 +106,13 @@ pub(crate) fn mark(raft: &Raft) -> Mark {
     }
 }
 
-/// Who votes, as of the last change of this replica's role: one set, or two while a change of members is under way.
+/// The voters in openraft's server metrics: one set, or two in a joint configuration.
 pub(crate) fn voter_sets(raft: &Raft) -> Vec<BTreeSet<ReplicaId>> {
     raft.server_metrics().borrow_watched().membership_config.membership().get_joint_config().clone()
 }
 
-/// Where a replica stands, and of a leader whose membership is settled the other members.
+/// The replica's log status and, on a leader, the progress of the other members. The status names no leader during a
+/// membership change, which keeps the group awake.
 pub(crate) fn standing(raft: &Raft) -> (Standing, Vec<Member>) {
     let receiver = raft.metrics();
     let metrics = receiver.borrow_watched();
@@ -140,7 +134,7 @@ pub(crate) fn standing(raft: &Raft) -> (Standing, Vec<Member>) {
     (standing, members.collect())
 }
 
-/// The term of a stored vote ([`storage::RowKind::Vote`]): what a replica has promised. For whoever reads a disk.
+/// Decodes the term in a [`storage::RowKind::Vote`] row. The simulation inspects disks with it.
 ///
 /// # Errors
 /// Not a vote.
@@ -148,7 +142,7 @@ pub fn voted_term(row: &[u8]) -> Result<u64, storage::Error> {
     storage::codec::decode::<Ballot>(row, SMALL_BYTES_MAX).map(|ballot| ballot.term)
 }
 
-/// The last entry that a stored purge mark ([`storage::RowKind::Purged`]) says is removed. For whoever reads a disk.
+/// Decodes the last purged index in a [`storage::RowKind::Purged`] row. The simulation inspects disks with it.
 ///
 /// # Errors
 /// Not a purge mark.
@@ -173,8 +167,8 @@ fn status(metrics: &RaftMetrics, contact: bool) -> Status {
     }
 }
 
-/// Overwrites the role by what the watch that woke us says: openraft sends the full metrics after it, so they may still
-/// be those from before the change, and nothing else would wake us for them.
+/// Takes role and members from the server metrics, which wake `watch`. openraft publishes the full metrics later, so
+/// they may still be stale, and their update does not wake `watch`.
 fn take_role(now: &mut Status, raft: &Raft) {
     let receiver = raft.server_metrics();
     let roles = receiver.borrow_watched();
@@ -186,7 +180,6 @@ fn take_role(now: &mut Status, raft: &Raft) {
     now.learners = membership.learner_ids().collect();
 }
 
-/// The full picture, now.
 pub(crate) fn metrics(raft: &Raft, known: Status) -> Metrics {
     let receiver = raft.metrics();
     let metrics = receiver.borrow_watched();
@@ -251,7 +244,7 @@ pub(crate) async fn watch(
     });
 }
 
-/// The status now, and when to look again without being told: only a leader needs to.
+/// The current status, and when a leader has to check its quorum contact again.
 fn look(raft: &Raft, rest: &Rest, led_since: &mut Option<(u64, Instant)>) -> (Status, Option<Instant>) {
     let receiver = raft.metrics();
     let metrics = receiver.borrow_watched();
@@ -274,12 +267,12 @@ fn look(raft: &Raft, rest: &Rest, led_since: &mut Option<(u64, Instant)>) -> (St
         now.quorum_contact = false;
         return (now, None);
     }
-    // While it sleeps, the heartbeats between nodes say whether a quorum is there.
+    // While the leader sleeps, the heartbeats between nodes show whether it has a quorum.
     if now.voters.len() <= 1 || rest.pact().is_some() {
         return (now, None);
     }
     let since = rest.woken().map_or(since, |woken| since.max(woken));
-    // An election is a quorum's word too; who resumed has none yet.
+    // Winning an election counts as quorum contact. Resuming a term does not.
     let unheard = if rest.is_resumed(now.term) { QUORUM_CONTACT } else { since.elapsed() };
     let silent = acked_ago(&metrics).map_or(unheard, |ago| ago.min(since.elapsed()));
     let left = QUORUM_CONTACT.saturating_sub(silent);

@@ -51,7 +51,7 @@ mod rocks {
 
     struct OnRocks(Kind);
 
-    /// Goes when RocksDB has closed what is in it.
+    /// A temporary folder that is removed only after RocksDB has closed it.
     struct Folder(tempfile::TempDir);
 
     impl Drop for Folder {

@@ -1,5 +1,6 @@
-//! Holds the appends to new replicas of all groups of a node down to a rate, so that catching up leaves room for clients. What goes
-//! to voters is never held up. Invariant: requests leave in the order they came in, each after those before it have had their time.
+//! Limits the rate of appends to learners over all groups of a node, so that catching up leaves room for clients.
+//! Appends to voters are never throttled.
+//! Invariant: requests pass in their order of arrival.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -7,30 +8,31 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-/// What may be sent at once after a pause.
+/// After a pause, this much unused time may be spent at once.
 const BURST: Duration = Duration::from_millis(50);
-/// The limit is kept over this time: what is written and synced at once holds up whoever shares the disk with the new replica.
+/// One request carries the bytes of this much time. A larger write would delay other commits on the learner's disk.
 const STEP: Duration = Duration::from_millis(10);
-/// Less at once would cost a sync more than it spares.
+/// A smaller request is not worth its sync.
 const STEP_BYTES_MIN: u64 = 64 << 10;
 
-/// A rate that all new replicas share.
+/// A rate that all learners share.
 pub(crate) struct Throttle {
-    /// Of the node's own settings; 0 is no limit.
+    /// The limit in the node's settings; 0 is no limit.
     own: u64,
-    /// Of the cluster's configs; 0 is no limit.
+    /// The limit in the cluster's configs; 0 is no limit.
     asked: watch::Sender<u64>,
-    /// When all that was let through has had its time.
+    /// The time until which earlier requests have used up the rate.
     spent_until: Mutex<Instant>,
 }
 
 impl Throttle {
-    /// Lets so many bytes through in a second; 0: as many as there are.
+    /// A `bytes_per_second` of 0 is no limit.
     pub(crate) fn new(bytes_per_second: u64) -> Self {
         Throttle { own: bytes_per_second, asked: watch::Sender::new(0), spent_until: Mutex::new(Instant::now()) }
     }
 
-    /// Sets another limit beside the first; the lower holds. Who waits for its turn under another limit goes at once: that limit may have been days.
+    /// Sets the cluster's limit; the lower of the two limits applies. A change releases all waiting requests, since
+    /// their wait under the old limit could last days.
     pub(crate) fn limit(&self, bytes_per_second: u64) {
         self.asked.send_if_modified(|asked| {
             let is_new = *asked != bytes_per_second;
@@ -46,7 +48,7 @@ impl Throttle {
         [self.own, *self.asked.borrow()].into_iter().filter(|limit| *limit > 0).min()
     }
 
-    /// What may go in one request; `None`: nothing has to wait.
+    /// The size limit of one request; `None` without a rate limit.
     pub(crate) fn step_bytes(&self) -> Option<usize> {
         let step = |limit: u64| (limit / (1_000 / STEP.as_millis() as u64)).max(STEP_BYTES_MIN);
         self.bytes_per_second().map(|limit| usize::try_from(step(limit)).unwrap_or(usize::MAX))

@@ -11,7 +11,7 @@ use model::{GroupId, NodeId};
 pub enum Lane {
     /// Entries, in order. May be slow.
     Append,
-    /// Heartbeats, votes and transfers, so that bulk catch-up cannot fake a death.
+    /// Heartbeats, votes and transfers, so that catch-up traffic cannot make a node look dead.
     Control,
     /// Snapshots, one frame each: the entries of other groups do not wait behind 100 MB.
     Snapshot,
@@ -21,7 +21,6 @@ pub enum Lane {
 /// slices as suits the sender: the receiver may get them in one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Frame {
-    /// What is asked or answered.
     pub head: Bytes,
     /// Entries or a snapshot.
     pub body: Vec<Bytes>,
@@ -33,7 +32,7 @@ impl Frame {
         self.head.len() + self.body.iter().map(Bytes::len).sum::<usize>()
     }
 
-    /// Whether there is nothing in it; an encoded frame never is.
+    /// An encoded frame is never empty.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -53,23 +52,13 @@ impl Frame {
 pub enum TransportError {
     /// There is no connection and none can be made now: try again later, not at once.
     #[error("node {node} is unreachable: {reason}")]
-    Unreachable {
-        /// The peer.
-        node: NodeId,
-        /// What the connection said.
-        reason: String,
-    },
+    Unreachable { node: NodeId, reason: String },
     /// The connection broke before the answer came; whether the request arrived is unknown.
     #[error("connection to node {node} broke: {reason}")]
-    Broken {
-        /// The peer.
-        node: NodeId,
-        /// What the connection said.
-        reason: String,
-    },
+    Broken { node: NodeId, reason: String },
 }
 
-/// The way to the other nodes.
+/// Carries requests to the other nodes.
 pub trait Transport: Send + Sync + 'static {
     /// Sends `request` to the group's replica on node `to`. Requests of one lane to one node arrive in the order of
     /// the calls of this method (not of the first polls of what it returns). The caller applies its own deadline by

@@ -17,7 +17,7 @@ pub(crate) const SMALL_BYTES_MAX: usize = 1 << 20;
 
 #[allow(deprecated)]
 mod runtime {
-    /// openraft's own tokio runtime; its crate is not ours to name.
+    /// openraft's re-export, which spares a direct dependency on its runtime crate.
     pub(crate) type Runtime = openraft::impls::TokioRuntime;
 }
 
@@ -44,7 +44,7 @@ pub(crate) type StoredMembership = openraft::StoredMembership<CommittedLeaderId,
 pub(crate) type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, ReplicaId, ()>;
 pub(crate) type Snapshot = openraft::Snapshot<CommittedLeaderId, ReplicaId, (), bytes::Bytes>;
 
-/// What is proposed: an entry of `model`, whose bytes no log line prints.
+/// A proposed payload. It prints only its size, so that records never reach the node's log output.
 #[derive(Clone)]
 pub(crate) struct Data(pub(crate) Payload);
 
@@ -104,7 +104,8 @@ impl From<Ballot> for Vote {
     }
 }
 
-/// The members of a group as they are stored and sent: voter sets (two while a change is joint) and everybody.
+/// The members of a group as they are stored and sent. `voters` has two sets in a joint configuration; `everybody`
+/// includes the learners.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Members {
     pub(crate) voters: Vec<BTreeSet<ReplicaId>>,
@@ -149,12 +150,12 @@ impl SetMembers {
     }
 }
 
-/// An error about bytes that are not what they should be.
+/// An `InvalidData` error about stored or received bytes.
 pub(crate) fn invalid(what: &str, error: impl fmt::Display) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("{what}: {error}"))
 }
 
-/// The bytes of a Raft entry, whatever it is.
+/// Encodes a Raft entry of any kind.
 pub(crate) fn to_payload(payload: EntryPayload) -> Payload {
     match payload {
         EntryPayload::Blank => Payload::blank(0),
@@ -165,11 +166,11 @@ pub(crate) fn to_payload(payload: EntryPayload) -> Payload {
     }
 }
 
-/// The Raft entry that the bytes stand for.
+/// Reverses [`to_payload`].
 pub(crate) fn from_payload(payload: Payload) -> io::Result<EntryPayload> {
     let tag = match payload.header() {
         Ok(header) => header.tag,
-        // It is kept like others, and stops the replica when it is applied (`unknown`).
+        // An entry with an unknown tag is stored normally, and stops the replica when it is applied (`unknown`).
         Err(command::Error::Tag(_)) => return Ok(EntryPayload::Normal(Data(payload))),
         Err(error) => return Err(invalid("entry", error)),
     };

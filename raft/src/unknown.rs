@@ -1,6 +1,7 @@
-//! Entries that this build does not understand. Only nodes write headers and commands, whatever clients send: another build wrote such an
-//! entry, and it means something. Who skipped it would have another state than the other replicas, and delete what only they know of.
-//! So the replica stops there, in words, and goes on under a build that understands the entry. Nothing is stored or deleted.
+//! Entries that this build does not understand. Only nodes write headers and commands, so another build wrote such an
+//! entry.
+//! A replica that skipped it would diverge from its peers. The replica therefore stops before the entry, deletes
+//! nothing, and continues under a build that understands it.
 
 use std::io;
 
@@ -17,7 +18,7 @@ use crate::types::LogId;
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Unknown {
     index: u64,
-    /// What it is, as far as that is known.
+    /// Tag and versions of the entry, as far as they can be read.
     what: String,
 }
 
@@ -35,10 +36,10 @@ impl Unknown {
 }
 
 impl Published {
-    /// The reply, unless the entry was not understood.
+    /// Passes the reply on, or records and logs the unknown entry.
     ///
     /// # Errors
-    /// `InvalidData`, which ends the raft: nothing may be applied behind the entry.
+    /// `InvalidData`, which stops the replica: no later entry may be applied.
     pub(crate) fn understood(&self, group: GroupId, reply: Result<Reply, Unknown>) -> io::Result<Reply> {
         reply.map_err(|Unknown { index, what }| {
             let words = format!(
@@ -54,7 +55,8 @@ impl Published {
 }
 
 impl Group {
-    /// Why this replica has stopped, if that is an entry that this build does not understand: to open it again is of no use.
+    /// Describes the entry that stopped this replica, if this build does not understand one. Reopening the replica does
+    /// not help.
     pub fn unknown_entry(&self) -> Option<String> {
         self.published().unknown_entry()
     }

@@ -1,6 +1,6 @@
-//! The verdict on a replica whose log differs from its leader's (equal log ids, other bytes) or is damaged. It is stored, and the
-//! replica takes no part any more, also after a restart: it neither votes nor serves, and nothing is purged.
-//! Invariant: only destroying the replica takes a verdict back.
+//! Stores why a replica is quarantined: its log is damaged, or has other bytes than the leader's under equal log ids.
+//! A quarantined replica does not vote, serve or purge, even after a restart.
+//! Invariant: only destroying the replica ends its quarantine.
 
 use bytes::Bytes;
 use model::GroupId;
@@ -9,7 +9,7 @@ use storage::{Reader, Row, RowKind, Writer};
 use crate::log_store::unwatched;
 use crate::wire::Seal;
 
-/// What was found, in words for the operator.
+/// Describes a digest mismatch for the operator.
 pub(crate) fn words(here: Seal, told: Seal) -> String {
     let Seal { index, digest } = here;
     format!(
@@ -18,17 +18,17 @@ pub(crate) fn words(here: Seal, told: Seal) -> String {
     )
 }
 
-/// Stores a verdict, behind all that was written before.
+/// Logs the reason and queues its row.
 pub(crate) fn store(writer: &Writer, group: GroupId, verdict: &str) {
     tracing::error!(%group, verdict, "a replica is quarantined");
     let value = Some(Bytes::copy_from_slice(verdict.as_bytes()));
     writer.put(vec![Row { group, kind: RowKind::Verdict, suffix: Bytes::new(), value }], unwatched());
 }
 
-/// The stored verdict. May block on the device.
+/// The stored reason, if the replica is quarantined. May block on the device.
 ///
 /// # Errors
-/// What the engine says.
+/// The engine's error.
 pub(crate) fn read(reader: &Reader, group: GroupId) -> Result<Option<String>, storage::Error> {
     let row = reader.row(group, RowKind::Verdict)?;
     Ok(row.map(|words| String::from_utf8_lossy(&words).into_owned()))

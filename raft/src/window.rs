@@ -1,6 +1,6 @@
-//! How much of what followers lack is on its way to each node, all groups together. A node that comes back lacks entries of hundreds of
-//! groups: they take turns, so that what somebody waits for is never behind more than a window of them.
-//! Invariants: who waits is served in the order of asking; a request that is larger than the window goes alone.
+//! Bounds the catch-up bytes in flight to each node, over all groups. A returning node lacks entries of hundreds of
+//! groups; they take turns, so a new entry never waits behind more than one window.
+//! Invariants: requests enter in their order of arrival; a request larger than the window goes alone.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -10,7 +10,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::settings::{FRAME_BYTES, FRAMES_IN_FLIGHT};
 
-/// On their way to one node and not answered: what one group may have in flight.
+/// The size of a window: as much as one group may have in flight.
 pub(crate) const WINDOW_BYTES: usize = FRAMES_IN_FLIGHT * FRAME_BYTES;
 
 /// The windows of all nodes.
@@ -29,7 +29,7 @@ impl Windows {
 }
 
 impl Window {
-    /// Waits for room for so many bytes, which are on their way until what this returns is dropped.
+    /// Waits until `bytes` fit into the window. They count as in flight until the permit is dropped.
     pub(crate) async fn enter(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
         self.0.clone().acquire_many_owned(bytes.min(WINDOW_BYTES) as u32).await.ok()
     }

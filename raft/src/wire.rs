@@ -41,9 +41,9 @@ pub(crate) enum Call {
         last: Option<Position>,
         members: SetMembers,
     },
-    /// Fall asleep, as your leader does.
+    /// The leader asks a follower to sleep.
     Sleep(Pact),
-    /// Be awake: the sender cannot do without you.
+    /// Asks a sleeping replica to start its ticks.
     Wake,
 }
 
@@ -54,18 +54,18 @@ pub(crate) struct Append {
     pub(crate) committed: Option<Position>,
     pub(crate) entries: Vec<EntryHead>,
     pub(crate) seal: Option<Seal>,
-    /// The leader sleeps on: this only asks who follows it.
+    /// The leader stays asleep and only confirms its leadership, so the follower need not wake.
     pub(crate) asleep: bool,
 }
 
-/// What a partition's log digests to at an applied entry: equal on every replica that has applied it.
+/// The digest of a partition's log up to `index`. It is equal on every replica that has applied that entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Seal {
     pub(crate) index: u64,
     pub(crate) digest: u64,
 }
 
-/// Where an entry stands and how many bytes of the body are its.
+/// An entry's log id and its length in the frame's body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct EntryHead {
     pub(crate) at: Position,
@@ -93,7 +93,7 @@ pub(crate) enum Answer {
     Awake(String),
 }
 
-/// Why a replica did not look at a request.
+/// Why a replica did not process a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub(crate) enum Refusal {
     #[error("the group is not open there")]
@@ -144,7 +144,7 @@ fn payload_bytes(entry: &Entry) -> usize {
     }
 }
 
-/// The same append as several, one behind the other, of at most `bytes` each unless one entry is larger.
+/// Splits an append into consecutive appends of at most `bytes` each. A larger entry goes alone.
 pub(crate) fn split(
     mut request: AppendEntriesRequest<TypeConfig>,
     bytes: usize,

@@ -1,4 +1,4 @@
-//! Appends on their way: whole in any slicing, cut in order, refused where lengths lie. Their bytes are pinned by `golden_tests/wire`.
+//! Encoding, splitting and length checks of appends. `golden_tests/wire` pins their bytes.
 
 use bytes::Bytes;
 use model::NodeId;

@@ -1,8 +1,7 @@
-//! The one binary encoding of structured values, on disk and between nodes: the version of the value's type in a byte, then
-//! bincode 2 (varint, little endian). bincode has neither names nor defaults: a type that changes gets the next version, and its
-//! old form stays, with `From`. Every decode has a size limit, and allocates at most a fixed multiple of the bytes present.
-//! The encoding of published types is pinned by golden files (`tests/golden.rs`).
-//! Never used for payload bytes: they travel beside it.
+//! The binary encoding of structured values, on disk and between nodes: a version byte, then bincode 2 (varint, little endian).
+//! bincode has no field names or defaults, so a changed type gets the next version, and its old form stays with a `From`.
+//! Every decode has a size limit and bounded allocation. Golden files (`tests/golden.rs`) pin the bytes of released types.
+//! Never encodes payload bytes, which travel separately.
 
 use bincode::config::{self, Config};
 use bytes::Bytes;
@@ -14,8 +13,8 @@ use crate::Error;
 /// The version of a type that has never changed: what [`encode`] writes and [`decode`] reads.
 pub const FIRST: u8 = 1;
 
-/// The most that a caller expects of a value that others may have sent, bytes: the checkpoint of a log with the fullest cursor fits. A
-/// node's own rows may be longer.
+/// The largest size of a value from another node. It fits the checkpoint of a log with the fullest cursor. A node's own
+/// rows may be larger.
 pub const LIMIT_MAX: usize = model::limits::ENTRY_BYTES_MAX;
 
 /// Encodes a value of a type in its first version.
@@ -26,7 +25,7 @@ pub fn encode<T: Serialize + ?Sized>(value: &T) -> Bytes {
     encode_version(FIRST, value)
 }
 
-/// Encodes a value whose type is the given version of what it describes.
+/// Encodes a value with the given version byte.
 ///
 /// # Panics
 /// As [`encode`].
@@ -38,12 +37,12 @@ pub fn encode_version<T: Serialize + ?Sized>(version: u8, value: &T) -> Bytes {
     }
 }
 
-/// The version of an encoded value; `None` of no bytes.
+/// The version of an encoded value; `None` if `bytes` is empty.
 pub fn version(bytes: &[u8]) -> Option<u8> {
     bytes.first().copied()
 }
 
-/// Decodes a value in its first version, which must fill `bytes` exactly. `limit`: the most bytes the caller expects of such a value.
+/// Decodes a value in its first version. The value must fill `bytes` exactly and take at most `limit` bytes.
 ///
 /// # Errors
 /// `Decode`: too long, another version, malformed, or bytes left over.
@@ -51,7 +50,7 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8], limit: usize) -> Result<T, Erro
     decode_version(FIRST, bytes, limit)
 }
 
-/// Decodes a value whose type is the given version of what it describes.
+/// Decodes a value whose version byte must be `known`.
 ///
 /// # Errors
 /// As [`decode`].
@@ -66,8 +65,8 @@ pub fn decode_version<T: DeserializeOwned>(known: u8, bytes: &[u8], limit: usize
     }
 }
 
-/// bincode's own limit is a constant of the configuration: one step for small values, one for medium, one for all, so
-/// that a length field in a short value cannot make us allocate much.
+/// bincode's limit is a compile-time constant. Three size classes keep a length field in a short value from causing a
+/// large allocation.
 fn decode_bounded<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
     match bytes.len() {
         0..=1_024 => decode_as(bytes, config::standard().with_limit::<{ 64 << 10 }>()),

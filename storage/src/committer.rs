@@ -1,6 +1,6 @@
-//! The one committer of a node: drains the queue, builds one batch, has it written with one sync, completes in order.
-//! The queue is unbounded by count: senders take their bytes from a budget before (`Writer::queued_bytes`, `below`).
-//! Invariant: completion order is submission order, and after the first error nothing is ever written or confirmed again.
+//! The committer of a node: takes queued changes, has the engine write them as one batch with one sync, and completes them.
+//! The queue itself is unbounded; senders apply backpressure with `Writer::queued_bytes` and `Writer::below`.
+//! Invariants: changes complete in submission order; after the first error nothing is written or confirmed.
 //! Never blocks a sender, never retries a failed write.
 
 use std::collections::VecDeque;
@@ -20,8 +20,9 @@ use crate::tail::Tails;
 use crate::writer::LogEntry;
 use crate::{Error, Stats, keys};
 
-/// What waits for a change to go along with is written when there are so many, or so many bytes: a long log that is applied anew makes no
-/// changes, and who waits in `below` may be the one who would make the next.
+/// Changes queued with `defer` are written together with the next one that is submitted. Beyond these bounds they are
+/// written anyway: replaying a long log submits nothing else, and the task that would submit the next change may itself
+/// be waiting in `below`.
 const LEFT_MAX: usize = 1_024;
 const LEFT_BYTES: usize = 256 << 10;
 
@@ -29,7 +30,7 @@ const LEFT_BYTES: usize = 256 << 10;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the store takes no more writes: {why}")]
 pub struct Closed {
-    /// What happened first.
+    /// The first error, or the reason for the refusal.
     pub why: Arc<str>,
 }
 
@@ -43,13 +44,13 @@ impl Closed {
 /// committer's thread: it must be short and must not block.
 pub type Done = Box<dyn FnOnce(Result<(), Closed>) + Send>;
 
-/// What is to be written.
+/// One atomic write.
 pub(crate) enum Change {
     /// Log entries of one group; always synced.
     Append {
         group: GroupId,
         entries: Vec<LogEntry>,
-        /// Rows that belong to them.
+        /// The size marks that these entries make due.
         marks: Vec<Op>,
     },
     /// Any other operations.
@@ -90,7 +91,7 @@ struct State {
     waiting: VecDeque<Submission>,
     /// Number of the newest submission; numbers are dense.
     newest: u64,
-    /// Number of the newest one that does not wait for another.
+    /// Number of the newest submission that is not deferred.
     due: u64,
     waker: Option<Waker>,
     /// All writers are gone: end once `waiting` is empty.
@@ -99,7 +100,7 @@ struct State {
 }
 
 impl State {
-    /// Whether something is to be written now.
+    /// Whether the committer has a batch to write.
     fn is_due(&self) -> bool {
         self.waiting.front().is_some_and(|first| first.number <= self.due || self.ending)
     }
@@ -137,7 +138,7 @@ impl Queue {
         self.push(change, done, true)
     }
 
-    /// As `submit`, but the change waits until another is submitted, until much waits, or until the end.
+    /// Like `submit`, but the change waits for the next `submit`, for the bounds on deferred changes, or for shutdown.
     pub(crate) fn leave(&self, change: Change, done: Done) -> Result<u64, (Done, Closed)> {
         self.push(change, done, false)
     }
@@ -200,7 +201,7 @@ impl Queue {
         self.space.notify_waiters();
     }
 
-    /// Closes for good; the first reason stays. Everything queued completes with it.
+    /// Closes the queue permanently and fails all queued changes. Keeps and returns the first reason.
     fn close(&self, why: Closed) -> Closed {
         let mut state = self.lock();
         let closed = state.closed.get_or_insert(why).clone();
@@ -221,7 +222,7 @@ impl Queue {
     }
 }
 
-/// What the committer wants written next: all of `ops` in order, and a sync if `sync`.
+/// The engine's next write: all of `ops` in order, then a sync if `sync` is set.
 pub struct Batch {
     /// The operations of all submissions in this batch.
     pub ops: Vec<Op>,
@@ -296,7 +297,7 @@ impl Committer {
 }
 
 impl Drop for Committer {
-    /// Whatever ends the driver, nobody waits for it.
+    /// Fails the queued changes, so that no caller waits for a driver that has ended.
     fn drop(&mut self) {
         self.queue.close(Closed::new("the committer has ended"));
     }

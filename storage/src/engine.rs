@@ -1,6 +1,6 @@
-//! What a disk must do for us: ordered tables, atomic batches, a sync. Two implementations pass one conformance suite.
-//! Owns nothing; invariants are stated at each method and checked by `tests/conformance.rs`.
-//! Never decides meaning, order or durability policy: that is the committer's.
+//! The interface of a disk: ordered tables, atomic batches and a sync.
+//! Each method states its invariants; `tests/conformance.rs` checks them for RocksDB and the simulated disk.
+//! An engine never decides the order of writes or when to sync: the committer does.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -31,23 +31,15 @@ pub enum Table {
 pub enum Op {
     /// Sets `key` to the concatenation of `parts`.
     Put {
-        /// Which table.
         table: Table,
-        /// The key.
         key: Bytes,
         /// The value in slices, so that a header needs no copy of its payload.
         parts: Vec<Bytes>,
     },
     /// Removes `key`, present or not.
-    Delete {
-        /// Which table.
-        table: Table,
-        /// The key.
-        key: Bytes,
-    },
+    Delete { table: Table, key: Bytes },
     /// Removes every key in `from..to`.
     DeleteRange {
-        /// Which table.
         table: Table,
         /// First key removed.
         from: Bytes,
@@ -92,11 +84,12 @@ pub trait Engine: Send + Sync + 'static {
     /// `Io`; never retried (a failed fsync may have dropped the pages).
     fn sync(&self) -> Result<(), Error>;
 
-    /// How far what is durable reaches, as a number: it grows with every sync and never falls, over restarts too. A store that
-    /// has a lower one than it once told lacks what was synced: it is an old copy of itself.
+    /// A sequence number for the durable writes. It never falls, even across restarts, so a store that reports less
+    /// than it once did is an old copy.
     fn synced(&self) -> u64;
 
-    /// A number for where the store is: a copy of its files, elsewhere or put back in their place, has another one. 0 where that cannot be told.
+    /// Identifies this physical copy of the store: a copy of the files has another number, even at the same path. 0 if
+    /// unknown.
     fn place(&self) -> u64;
 
     /// The value of one key. May block on the device.
@@ -118,7 +111,7 @@ pub trait Engine: Send + Sync + 'static {
     /// Takes over the committer and drives it until it ends: a thread in the product, a task in the simulation.
     fn drive(self: Arc<Self>, committer: Committer);
 
-    /// A hint that `from..to` was deleted and its space should be given back, some time.
+    /// Hints that `from..to` was deleted, so that the engine can free its space later.
     fn reclaim(&self, table: Table, from: Bytes, to: Bytes);
 
     /// Space taken and left.
@@ -127,7 +120,7 @@ pub trait Engine: Send + Sync + 'static {
     /// `Io`.
     fn disk_usage(&self) -> Result<DiskUsage, Error>;
 
-    /// Space left, without a look at what is taken.
+    /// The free space alone, which can be cheaper to find than `disk_usage`.
     ///
     /// # Errors
     /// `Io`.
@@ -137,7 +130,7 @@ pub trait Engine: Send + Sync + 'static {
 }
 
 impl ScanLimit {
-    /// Whether a scan that has so many rows ends before the next, with which it has so many bytes.
+    /// Whether a scan that holds `rows` rows ends before the next row. `bytes` includes that next row.
     fn is_reached(self, rows: usize, bytes: usize) -> bool {
         rows > 0 && (bytes > self.bytes || rows >= self.rows)
     }

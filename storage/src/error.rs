@@ -4,7 +4,7 @@ use model::GroupId;
 
 use crate::committer::Closed;
 
-/// Why the store could not do what was asked. Each variant asks for another reaction of the caller.
+/// A failure of the store. Each variant needs a different reaction from the caller.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
     /// The device or the engine failed; the committer closes for good on it.
@@ -18,12 +18,7 @@ pub enum Error {
     Locked(String),
     /// The folder belongs to another node or cluster.
     #[error("the data folder belongs to {found}, this is {expected}: check the configured folder; nothing was changed")]
-    Foreign {
-        /// Whom the folder belongs to.
-        found: String,
-        /// Who opened it.
-        expected: String,
-    },
+    Foreign { found: String, expected: String },
     /// The folder was written by a newer program.
     #[error(
         "the data folder has format {found}, this program knows formats up to {known}: start the newer program; nothing was changed"
@@ -42,18 +37,10 @@ pub enum Error {
     Corrupt(String),
     /// Two entries of one log share an index, or one is missing: same reaction as `Corrupt`.
     #[error("log of group {group} is not one line at index {index}: {what}")]
-    Broken {
-        /// The group whose log it is.
-        group: GroupId,
-        /// The index in question.
-        index: u64,
-        /// What is there instead.
-        what: String,
-    },
+    Broken { group: GroupId, index: u64, what: String },
     /// Bytes that do not decode as the expected type or exceed the given limit.
     #[error("cannot decode: {0}")]
     Decode(String),
-    /// The committer is closed.
     #[error(transparent)]
     Closed(#[from] Closed),
 }

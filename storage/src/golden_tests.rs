@@ -1,5 +1,5 @@
-//! Golden bytes of what this crate stores itself: keys, and what a folder says of itself (`tests/golden.rs`).
-//! The number of a folder is that of the folder format.
+//! Golden bytes of this crate's keys and identity rows (`tests/golden.rs`). A folder's number is the data folder
+//! format.
 
 #[path = "../../tests/golden.rs"]
 mod golden;
@@ -120,7 +120,7 @@ fn a_folder_that_was_condemned_says_why() {
     });
 }
 
-/// Entries, and marks behind each MiB that say how large the log is.
+/// Entries, and the size mark after each MiB.
 #[tokio::test]
 async fn the_log_of_a_group() {
     let engine = SimDisk::new(1).open();

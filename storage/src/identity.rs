@@ -1,6 +1,6 @@
-//! Whose folder this is and in which format: one row, written when the folder is new, checked at every start.
-//! Invariants: a folder of another node, another cluster or a newer format is refused before anything is changed; one that
-//! was condemned is refused for ever.
+//! The owner and format of a data folder, checked at every start, and the note of a clean shutdown.
+//! Invariants: a folder of another node, another cluster or a newer format is refused before anything is changed; a
+//! condemned folder is refused for ever.
 
 use std::collections::BTreeMap;
 
@@ -11,48 +11,48 @@ use serde::{Deserialize, Serialize};
 use crate::engine::{Engine, Op, Table};
 use crate::{Error, RowKind, codec, keys};
 
-/// The format of a new data folder: an older build can open it until its cluster stores what that build does not know.
+/// The format of a new data folder. Older builds can open the folder until [`raise`] changes its format.
 pub const FIRST_FORMAT: u32 = 1;
 /// The newest format of a data folder that this program reads: the highest level of `storage.version`.
 pub const FORMAT: u32 = model::controller::STORAGE_VERSION.max as u32;
 
 const ROW_BYTES_MAX: usize = 4096;
-/// 16 bytes a group, and never so many.
+/// A generous limit: a group takes at most 16 bytes.
 const LEFT_BYTES_MAX: usize = 64 << 20;
 
-/// `Engine::place` of a store whose file system does not tell: every copy has the same.
+/// `Engine::place` on a file system that cannot tell a copy from the original.
 const NOWHERE: u64 = 0;
 
-/// The terms in which groups were led.
+/// The term of each group that a node led.
 pub type Terms = BTreeMap<GroupId, u64>;
 
-/// Who opens a folder.
+/// The node that opens a folder.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Owner {
     /// The node's configured id.
     pub node: NodeId,
-    /// The cluster it is configured for or already a member of; `None` while it does not know.
+    /// The node's cluster; `None` while the node does not know it.
     pub cluster: Option<String>,
 }
 
-/// What a folder says of itself.
+/// The identity that a folder stores.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     /// Format of keys and values in this folder.
     pub format: u32,
     /// Random, one per folder: a wiped disk has another.
     pub store: StoreId,
-    /// The node it was made for.
+    /// The node that created the folder.
     pub node: NodeId,
-    /// The cluster it belongs to, once known.
+    /// The folder's cluster, once known.
     pub cluster: Option<String>,
 }
 
-/// Reads what an opened folder says of itself; `None` when it is new. The format is checked first, so that a newer
-/// layout of the rest is never misread.
+/// Reads the folder's identity; `None` if the folder is new. The format is checked first, so that a newer layout is
+/// never misread.
 ///
 /// # Errors
-/// `NewerFormat`, `Decode`, or what the engine says.
+/// `NewerFormat`, `Decode`, or the engine's error.
 pub fn read(engine: &dyn Engine) -> Result<Option<Identity>, Error> {
     let Some(row) = engine.get(Table::Meta, &key())? else { return Ok(None) };
     let (format, identity) = match row.split_at_checked(4) {
@@ -100,10 +100,10 @@ pub fn claim(engine: &dyn Engine, owner: &Owner, fresh: StoreId) -> Result<Ident
     Ok(identity)
 }
 
-/// The folder may hold what only builds read that know `format`; older ones refuse it from now on. Never lowered.
+/// Raises the folder's format, so that builds which do not know `format` refuse the folder. Never lowers it.
 ///
 /// # Errors
-/// `Corrupt` if nobody has claimed the folder, or what the engine says.
+/// `Corrupt` if the folder is unclaimed, or the engine's error.
 pub fn raise(engine: &dyn Engine, format: u32) -> Result<(), Error> {
     let Some(identity) = read(engine)? else { return Err(Error::Corrupt("nobody has claimed the folder".to_owned())) };
     if identity.format >= format {
@@ -112,37 +112,37 @@ pub fn raise(engine: &dyn Engine, format: u32) -> Result<(), Error> {
     write(engine, &Identity { format, ..identity })
 }
 
-/// The folder must not be used any more, and `words` say why: it is an old copy of itself, say. Nothing is deleted.
+/// Marks the folder as unusable, for example because it is an old copy. `words` tell the operator why. Deletes nothing.
 ///
 /// # Errors
-/// What the engine says.
+/// The engine's error.
 pub fn condemn(engine: &dyn Engine, words: &str) -> Result<(), Error> {
     let parts = vec![Bytes::copy_from_slice(words.as_bytes())];
     engine.write(&[Op::Put { table: Table::Meta, key: verdict_key(), parts }], true)
 }
 
-/// What a node that stopped in order said of itself.
+/// The note that a node leaves at a clean shutdown.
 #[derive(Serialize, Deserialize)]
 struct Left {
-    /// Where the store was (`Engine::place`).
+    /// `Engine::place` at the shutdown.
     place: u64,
     led: Terms,
 }
 
-/// Notes that the node stops in order, and what it `led`: all that was written here is on disk. Nothing may be under way any more.
+/// Records a clean shutdown with the terms that the node `led`. Call it only after all other writes have completed.
 ///
 /// # Errors
-/// What the engine says.
+/// The engine's error.
 pub fn leave(engine: &dyn Engine, led: Terms) -> Result<(), Error> {
     let left = codec::encode(&Left { place: engine.place(), led });
     engine.write(&[Op::Put { table: Table::Meta, key: left_key(), parts: vec![left] }], true)
 }
 
-/// What the node before led when it stopped; none if it did not stop in order, or this is a copy of its store, which may lack what came
-/// later. Asked once: the note is gone when this returns, since it says nothing of what comes.
+/// Deletes the note of a clean shutdown and returns its terms; the note is valid for one start only. `None` after a
+/// crash, and if the store may be a copy, which could lack later writes.
 ///
 /// # Errors
-/// What the engine says.
+/// The engine's error.
 pub fn take_left(engine: &dyn Engine) -> Result<Option<Terms>, Error> {
     let Some(row) = engine.get(Table::Meta, &left_key())? else { return Ok(None) };
     engine.write(&[Op::Delete { table: Table::Meta, key: left_key() }], true)?;

@@ -39,7 +39,7 @@ pub enum RowKind {
     Size = 13,
     /// What the node itself keeps about a group (placement, replica id).
     Local = 14,
-    /// Why a replica takes no part any more: its log differs from its leader's.
+    /// Why a replica is quarantined.
     Verdict = 15,
     /// The parts of checkpoints; suffix = index, number.
     CheckpointChunk = 16,
@@ -47,11 +47,11 @@ pub enum RowKind {
     Moved = 17,
     /// How far compaction of a partition has come.
     Clean = 18,
-    /// What the cursors on a partition's log remember; suffix = cursor, and the cursor's own key.
+    /// The state of the cursors on a partition's log; suffix = cursor, and the cursor's own key.
     Cursor = 19,
-    /// The last letter that a partition took of each source; suffix = source.
+    /// The last dead letter that a partition accepted from each source; suffix = source.
     Inbox = 20,
-    /// Keys of messages that a partition takes once; suffix = key.
+    /// Deduplication keys of recent messages; suffix = key.
     Recent = 21,
 }
 
@@ -108,7 +108,7 @@ pub fn log(group: GroupId, index: u64, term: u64) -> Bytes {
     key.freeze()
 }
 
-/// The first possible log key of `group` at `index`. An index past the last gives the next group's first key.
+/// The first possible log key of `group` at `index`.
 pub fn log_from(group: GroupId, index: u64) -> Bytes {
     log(group, index, 0)
 }

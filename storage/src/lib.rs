@@ -1,7 +1,6 @@
-//! The log and the tables of one node: the trait `Engine` (RocksDB, or a simulated disk), the one committer, the tail cache.
-//! Owns rocksdb, the key layout, every fsync, and `codec` (bincode).
-//! Invariant: what `Writer` accepted is executed in that order, and a `Done` with `Ok` is true after any crash.
-//! Never knows consensus or a client protocol.
+//! The log and the tables of one node: the trait `Engine` (RocksDB, or a simulated disk), the committer, the tail cache.
+//! Owns rocksdb, the key layout, every fsync, and `codec` (bincode). Never knows consensus or a client protocol.
+//! Invariants: changes are written in the order in which `Writer` accepts them; a synced change whose `Done` got `Ok` survives any crash.
 #![forbid(unsafe_code)]
 
 pub mod codec;
@@ -38,7 +37,7 @@ pub struct Options {
     pub tail_bytes: usize,
     /// The committer takes at most this many queued bytes into one write (and one sync), bytes.
     pub batch_bytes: usize,
-    /// Who reads aside (`Reader::entries_aside`) pauses up to so many times as long as each read took; 0: reads as others do.
+    /// `Reader::entries_aside` pauses for up to this many times the duration of each read; 0 turns the pauses off.
     pub aside_pauses: u32,
 }
 
@@ -48,12 +47,12 @@ impl Default for Options {
     }
 }
 
-/// Makes what is found durable, reads the bounds of every group's log, starts the committer on `engine`, and returns the two
-/// handles. What a killed process wrote and never synced is found again: a replica that counted it as held could lose it later.
-/// The committer ends, after writing what is queued, when the last `Writer` is dropped.
+/// Syncs the engine, reads the bounds of every log, starts the committer, and returns the two handles. The sync is
+/// needed because a killed process leaves unsynced entries, which a replica would otherwise count as durable.
+/// When the last `Writer` is dropped, the committer writes the queued changes and ends.
 ///
 /// # Errors
-/// What the engine says while it syncs and the bounds are read; `Error::Corrupt` for a key that is not ours.
+/// The engine's error; `Error::Corrupt` for a key that is not ours.
 ///
 /// # Panics
 /// The simulated engine spawns its committer with tokio: call it inside a runtime.

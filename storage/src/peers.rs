@@ -1,6 +1,6 @@
-//! How far the disks of the other nodes were synced, by what they told: kept, so that an old copy of a data folder is known as one also
-//! after all nodes have stopped (docs/adr/005). One row, which builds without it neither read nor miss.
-//! Invariant: it never says more than a disk has synced. It may say less: it is written now and then, and needs no sync of its own.
+//! Stores the synced sequence numbers that the other nodes reported, so that an old copy of a data folder is detected
+//! even after all nodes have stopped (docs/adr/005). One row, which older builds ignore.
+//! Invariant: a stored number never exceeds what that disk has synced. It may lag, so the row needs no sync of its own.
 
 use std::collections::BTreeMap;
 
@@ -10,15 +10,14 @@ use serde::{Deserialize, Serialize};
 use crate::engine::{Engine, Op, Table};
 use crate::{Error, RowKind, codec, keys};
 
-/// 20 bytes a node, and never so many.
+/// A generous limit: a node takes about 20 bytes.
 const ROW_BYTES_MAX: usize = 1 << 20;
 
 /// The disk of another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Disk {
-    /// Its data folder.
     pub store: StoreId,
-    /// How far it was synced at least ([`Engine::synced`]).
+    /// A lower bound of the disk's [`Engine::synced`].
     pub synced: u64,
 }
 
@@ -32,16 +31,16 @@ fn key() -> bytes::Bytes {
 /// The disks as they were last written; none in a folder that has no such row.
 ///
 /// # Errors
-/// `Decode`, or what the engine says.
+/// `Decode`, or the engine's error.
 pub fn read(engine: &dyn Engine) -> Result<Disks, Error> {
     let row = engine.get(Table::Meta, &key())?;
     Ok(row.map(|row| codec::decode(&row, ROW_BYTES_MAX)).transpose()?.unwrap_or_default())
 }
 
-/// Writes the disks. They are durable with the next change that is.
+/// Writes the row. It becomes durable with the next sync.
 ///
 /// # Errors
-/// What the engine says.
+/// The engine's error.
 pub fn write(engine: &dyn Engine, disks: &Disks) -> Result<(), Error> {
     engine.write(&[Op::Put { table: Table::Meta, key: key(), parts: vec![codec::encode(disks)] }], false)
 }

@@ -1,7 +1,6 @@
-//! Reads of logs and rows: the tail cache first, else the engine on its blocking pool.
-//! Invariants: a range of entries is one line of the log as it was at one moment: dense, one term per index; and what
-//! comes from the engine has a sound header. The checksums of batches are the caller's.
-//! Never writes.
+//! Reads logs and rows: from the tail cache, or else from the engine on its blocking pool. Never writes.
+//! Invariants: a read returns consecutive entries of the log as it was at one moment; entries from the engine have a
+//! valid header. The caller checks the checksums of batches.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -19,14 +18,13 @@ use crate::tail::Tails;
 use crate::writer::LogEntry;
 use crate::{Error, RowKind, keys};
 
-/// A read that raced this many cuts of its log in a row gives up: something is wrong with whoever cuts.
+/// How often a read starts over because a truncation or purge raced it.
 const ATTEMPTS: usize = 100;
-/// While the store commits, a read that steps aside takes this much at once, and pauses after as much: what a kernel reads ahead by
-/// default, a fraction of a millisecond of a device.
+/// The step of `entries_aside` between two pauses. It equals the kernel's default read-ahead, which occupies a device
+/// for a fraction of a millisecond.
 const ASIDE_BYTES: usize = 128 << 10;
-/// A pause has one step at least, since what the kernel has read ahead seems to take no time ...
+/// A pause lasts at least one step, because a read that the kernel's read-ahead serves seems to take no time.
 const ASIDE_PAUSE_STEP: Duration = Duration::from_millis(1);
-/// ... and ends some time.
 const ASIDE_PAUSE_MAX: Duration = Duration::from_millis(10);
 /// Rows of one step of a scan of a table.
 const STEP: ScanLimit = ScanLimit { bytes: 1 << 20, rows: 10_000 };
@@ -36,7 +34,7 @@ const STEP: ScanLimit = ScanLimit { bytes: 1 << 20, rows: 10_000 };
 pub struct Reader {
     engine: Arc<dyn Engine>,
     tails: Arc<Tails>,
-    /// A pause is so many times as long as the read before it: a slow device is left alone for longer.
+    /// See [`crate::Options::aside_pauses`].
     aside_pauses: u32,
 }
 
@@ -53,8 +51,8 @@ impl Reader {
         self.read(group, from..to, max_bytes, false).await
     }
 
-    /// As `entries`, for who can wait: while the store commits, what the cache does not hold is read in small steps with
-    /// pauses, since commits wait for the device behind every read.
+    /// Like `entries`, at low priority. While the store is committing, uncached entries are read in small steps with
+    /// pauses, because commits wait for the device behind every read.
     ///
     /// # Errors
     /// As `entries`.
@@ -96,8 +94,8 @@ impl Reader {
         Err(Error::Broken { group, index: wanted.start, what: format!("cut {ATTEMPTS} times during one read") })
     }
 
-    /// Pauses if `bytes`, which it `took` so long to read, complete the next `ASIDE_BYTES`. No longer than leaders here
-    /// take to get half as much from clients: a reader that is not faster than who writes would never be done.
+    /// Pauses if `bytes` complete the next `ASIDE_BYTES`. The pause ends early once this node's leaders have taken half
+    /// as many bytes from clients: a reader that is slower than the producers would never catch up.
     async fn pause(&self, bytes: usize, took: Duration) {
         let stats = &self.tails.stats;
         if !stats.read_aside(bytes, ASIDE_BYTES) {
@@ -169,7 +167,7 @@ impl Reader {
     /// All rows of a kind, (suffix, value) in suffix order. Blocks on the device: for starts and small tables.
     ///
     /// # Errors
-    /// What the engine says.
+    /// The engine's error.
     pub fn rows(&self, group: GroupId, kind: RowKind) -> Result<Vec<(Bytes, Bytes)>, Error> {
         let found = scan_all(self.engine.as_ref(), keys::meta(kind, group, &[]), keys::meta_end(kind, group))?;
         found.into_iter().map(|(key, value)| Ok((keys::parse_meta(&key)?.1, value))).collect()
@@ -178,7 +176,7 @@ impl Reader {
     /// The row of a kind that has one row per group. Blocks on the device.
     ///
     /// # Errors
-    /// What the engine says.
+    /// The engine's error.
     pub fn row(&self, group: GroupId, kind: RowKind) -> Result<Option<Bytes>, Error> {
         self.engine.get(Table::Meta, &keys::meta(kind, group, &[]))
     }
@@ -186,7 +184,7 @@ impl Reader {
     /// The rows of a kind that has one row per group, of all groups. Blocks on the device.
     ///
     /// # Errors
-    /// What the engine says.
+    /// The engine's error.
     pub fn every_row(&self, kind: RowKind) -> Result<Vec<(GroupId, Bytes)>, Error> {
         let found = scan_all(self.engine.as_ref(), keys::meta(kind, GroupId(0), &[]), keys::kind_end(kind))?;
         found.into_iter().map(|(key, value)| Ok((keys::parse_meta(&key)?.0, value))).collect()
@@ -195,7 +193,7 @@ impl Reader {
     /// One row by its suffix. Blocks on the device.
     ///
     /// # Errors
-    /// What the engine says.
+    /// The engine's error.
     pub fn row_at(&self, group: GroupId, kind: RowKind, suffix: &[u8]) -> Result<Option<Bytes>, Error> {
         self.engine.get(Table::Meta, &keys::meta(kind, group, suffix))
     }
@@ -213,7 +211,7 @@ impl Reader {
     /// Every group that has a log, a vote, a purge mark or a local row, ascending. Blocks on the device.
     ///
     /// # Errors
-    /// What the engine says.
+    /// The engine's error.
     pub fn groups(&self) -> Result<Vec<GroupId>, Error> {
         let mut groups = self.tails.groups();
         for kind in [RowKind::Vote, RowKind::Purged, RowKind::Local] {
@@ -254,7 +252,7 @@ impl Reader {
     ) -> Result<T, Error> {
         let (send, receive) = oneshot::channel();
         let engine = self.engine.clone();
-        // The receiver is gone only when the read was given up.
+        // The receiver is gone only if the read was cancelled.
         self.engine.run(Box::new(move || drop(send.send(job(engine.as_ref()))))).await;
         receive.await.map_err(|_| Error::Closed(crate::Closed::new("the engine shuts down")))
     }
@@ -264,7 +262,7 @@ fn bytes_of(entries: &[LogEntry]) -> usize {
     entries.iter().map(|entry| entry.payload.len()).sum()
 }
 
-/// Reads entries of `range` from the engine and checks that they are one dense line from its start.
+/// Reads entries of `range` from the engine, and checks that their indexes are consecutive from its start.
 fn read_log(engine: &dyn Engine, group: GroupId, range: Range<u64>, bytes: usize) -> Result<Vec<LogEntry>, Error> {
     let (from, to) = (keys::log_from(group, range.start), keys::log_from(group, range.end));
     let rows = engine.scan(Table::Log, &from, &to, ScanLimit { bytes, rows: usize::MAX }, false)?;

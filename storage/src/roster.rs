@@ -1,6 +1,5 @@
-//! What a folder remembers of its cluster besides the id: one row whose type the node chooses, written at the founding
-//! or joining and read at every start.
-//! Invariant: written and synced before anybody is told that it is.
+//! The roster: one row about the folder's cluster, whose type the node chooses. The node writes it when it founds or
+//! joins the cluster, and reads it at every start.
 
 use bytes::Bytes;
 use model::GroupId;
@@ -19,7 +18,7 @@ fn key() -> Bytes {
 /// The row, if there is one.
 ///
 /// # Errors
-/// `Decode`, or what the engine says.
+/// `Decode`, or the engine's error.
 pub fn read<T: DeserializeOwned>(engine: &dyn Engine) -> Result<Option<T>, Error> {
     engine.get(Table::Meta, &key())?.map(|row| codec::decode(&row, ROW_BYTES_MAX)).transpose()
 }
@@ -27,7 +26,7 @@ pub fn read<T: DeserializeOwned>(engine: &dyn Engine) -> Result<Option<T>, Error
 /// Writes the row; it is durable when this returns.
 ///
 /// # Errors
-/// What the engine says.
+/// The engine's error.
 pub fn write<T: Serialize>(engine: &dyn Engine, roster: &T) -> Result<(), Error> {
     engine.write(&[Op::Put { table: Table::Meta, key: key(), parts: vec![codec::encode(roster)] }], true)
 }

@@ -1,6 +1,7 @@
-//! How many bytes a log holds, and up to which index: a line through (index, bytes so far) marks, one every
-//! `MARK_BYTES`, kept as rows of kind `Size` so that a start needs no scan.
-//! Invariant: exact while only appended to; after a truncation, purge or restart off by at most one mark's distance.
+//! Estimates the bytes of a log up to any index, by interpolating between marks that lie `MARK_BYTES` apart. The marks
+//! are stored as `Size` rows, so that a start needs no scan.
+//! Invariant: the total is exact under appends; a truncation, purge or restart costs at most `MARK_BYTES` of precision
+//! at each end.
 
 use std::collections::VecDeque;
 
@@ -53,7 +54,7 @@ impl SizeLine {
             }
         };
         let point = Point { index, total: last.total + bytes };
-        // The back is a mark, or the base, or a running end that moves.
+        // The new point replaces the last point, unless that is the base or a mark.
         if self.points.len() > 1 && last.total != self.marked {
             self.points.pop_back();
         }

@@ -35,7 +35,7 @@ impl Histogram {
         self.buckets.iter().map(|bucket| bucket.load(Relaxed)).sum()
     }
 
-    /// Their sum.
+    /// The sum of all counted values.
     pub fn sum(&self) -> u64 {
         self.sum.load(Relaxed)
     }
@@ -52,15 +52,15 @@ pub struct Stats {
     pub batch_bytes: Histogram,
     /// Submissions in one committed batch.
     pub batch_submissions: Histogram,
-    /// Bytes that clients gave to leaders here.
+    /// Bytes that this node's leaders have proposed.
     pub proposed_bytes: AtomicU64,
     /// Log entries read from the engine, because the tail cache did not hold them.
     pub cold_entries: AtomicU64,
-    /// Bytes of those that were read in small steps, since the store committed meanwhile.
+    /// Bytes that `Reader::entries_aside` read in small steps.
     pub aside_bytes: AtomicU64,
     /// Log entries read from the tail cache.
     pub tail_entries: AtomicU64,
-    /// Bytes in the tail cache now, with what they cost beside.
+    /// Bytes in the tail cache, including overhead.
     pub tail_bytes: AtomicU64,
 }
 
@@ -77,7 +77,7 @@ impl Stats {
         self.cold_entries.fetch_add(cold as u64, Relaxed);
     }
 
-    /// Counts bytes read aside; whether they complete the next `step`.
+    /// Counts bytes of `Reader::entries_aside`. Returns whether the total crosses a multiple of `step`.
     pub(crate) fn read_aside(&self, bytes: usize, step: usize) -> bool {
         let before = self.aside_bytes.fetch_add(bytes as u64, Relaxed);
         (before + bytes as u64) / step as u64 > before / step as u64

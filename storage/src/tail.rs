@@ -1,9 +1,7 @@
-//! The tail cache and the bounds of every log, as if every queued change were already done.
-//! Owns: the newest entries of the node under one byte budget, whoever reads them; those not durable stay even above it.
-//! Over the budget the oldest entry of all groups goes first: each log has what came within the same span of time, so that
-//! nobody who keeps up with a quiet log pays for a busy one, and no old slice keeps a frame in memory that others shared.
-//! Invariants: the cached entries end at the log's last; what is not in the engine yet is cached; so the engine is asked
-//! only for indexes below the cached ones, and never for one above a queued truncation.
+//! The tail cache and the bounds of every log, as if all queued changes were written. Above its budget the cache evicts
+//! the oldest written entry of any group, so all logs keep the same span of time and no old slice pins a shared frame.
+//! Invariants: the cached entries end at the log's last entry; unwritten entries are always cached. So reads ask the
+//! engine only for indexes below the cache, and never above a queued truncation.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
@@ -21,9 +19,9 @@ use crate::size::{Point, SizeLine};
 use crate::writer::LogEntry;
 use crate::{Error, RowKind, Stats, keys};
 
-/// What one cached entry costs beside its stored bytes, bytes (slot, head, their counters) ...
+/// The memory overhead of one cached entry: slot, head and reference counts.
 const SLOT_BYTES: usize = 160;
-/// ... and each slice of its body.
+/// The memory overhead of each slice of an entry's body.
 const SLICE_BYTES: usize = size_of::<Bytes>() + 8;
 /// The newest entries of a log that are read at a start to learn their mean size.
 const SAMPLE: ScanLimit = ScanLimit { bytes: 64 << 10, rows: 16 };
@@ -47,7 +45,7 @@ struct Inner {
     budget: usize,
     /// Every submission up to this number is written.
     flushed: u64,
-    /// When the last of them was.
+    /// When the last batch was written.
     flushed_at: Option<Instant>,
 }
 
@@ -56,9 +54,9 @@ struct Inner {
 struct Tail {
     bounds: Option<Bounds>,
     slots: VecDeque<Slot>,
-    /// Time of the last truncation or purge: a read that went to the engine is void if it changed meanwhile.
+    /// `Inner::clock` at the last truncation or purge. A read from the engine starts over if this changes meanwhile.
     edited: u64,
-    /// Everything below this index is deleted, since this process deleted it; 0 before its first purge of the log.
+    /// This process has deleted all entries below this index; 0 before its first purge of the log.
     swept: u64,
     size: SizeLine,
 }
@@ -68,7 +66,7 @@ struct Tail {
 struct Bounds {
     first: u64,
     last: u64,
-    /// `None` after a truncation below the cached entries: the engine knows.
+    /// `None` after a truncation below the cached entries; the term is then read from the engine.
     last_term: Option<u64>,
 }
 
@@ -100,7 +98,7 @@ pub(crate) struct Found {
     pub(crate) cold: Range<u64>,
     pub(crate) entries: Vec<LogEntry>,
     pub(crate) edited: u64,
-    /// Whether the store has committed of late.
+    /// Whether the store has committed within `IDLE_AFTER`.
     pub(crate) busy: bool,
 }
 
@@ -152,7 +150,8 @@ impl Tails {
         Ok(())
     }
 
-    /// Submits a change that removes entries, and hides them, in one step. `change` is told below which index there is nothing any more.
+    /// Submits a change that removes entries, and hides them from readers, in one step. `change` receives
+    /// `Tail::swept`.
     pub(crate) fn edit(
         &self,
         group: GroupId,
@@ -169,7 +168,7 @@ impl Tails {
         Ok(())
     }
 
-    /// Every submission up to `number` is written: what it appended may leave the cache now.
+    /// Records that all submissions up to `number` are written, so that their entries may be evicted.
     pub(crate) fn flushed(&self, number: u64) {
         let mut inner = self.lock();
         inner.flushed = number;
@@ -182,7 +181,7 @@ impl Tails {
         self.stats.tail_bytes.store(inner.bytes as u64, Relaxed);
     }
 
-    /// What there is in `from..to`: cached entries up to `max_bytes` (one at least), and the range before them.
+    /// Finds `from..to`: the cached entries up to `max_bytes` (at least one), and the uncached range before them.
     pub(crate) fn find(&self, group: GroupId, from: u64, to: u64, max_bytes: usize) -> Found {
         let inner = self.lock();
         let Some((bounds, tail)) = inner.groups.get(&group).and_then(|tail| Some((tail.bounds?, tail))) else {
@@ -208,7 +207,7 @@ impl Tails {
         Found { cold, entries, edited: tail.edited, busy }
     }
 
-    /// When the group's log was last cut; 0 for a group without a log.
+    /// The group's `Tail::edited`; 0 for an unknown group.
     pub(crate) fn edited(&self, group: GroupId) -> u64 {
         self.lock().edited(group)
     }
@@ -253,7 +252,8 @@ impl Inner {
         self.groups.get(&group).map_or(0, |tail| tail.edited)
     }
 
-    /// Makes the group if it is not there; its `edited` differs from that of every group before it.
+    /// Adds the group if it is missing, with a fresh `edited`, so that a read notices when a group was destroyed and
+    /// recreated.
     fn ensure(&mut self, group: GroupId) {
         if !self.groups.contains_key(&group) {
             let edited = self.tick();

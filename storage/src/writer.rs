@@ -19,11 +19,10 @@ use crate::{RowKind, Stats, keys};
 /// One entry of one log. Cloning shares the bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogEntry {
-    /// Place in the log, from 0 or 1, dense.
+    /// The Raft index. A log has no gaps.
     pub index: u64,
     /// Raft term of the leader that wrote it.
     pub term: u64,
-    /// What it says.
     pub payload: Payload,
 }
 
@@ -36,9 +35,7 @@ impl LogEntry {
 /// One row of a group's tables.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Row {
-    /// Whose row.
     pub group: GroupId,
-    /// Which table.
     pub kind: RowKind,
     /// The rest of the key; empty for a single-row kind.
     pub suffix: Bytes,
@@ -68,9 +65,9 @@ impl Writer {
         Writer { inner: Arc::new(Inner { queue, tails }) }
     }
 
-    /// Appends entries whose indexes follow the log's last without a hole (any first index when the log is empty).
-    /// Says whether it took them: they are readable then when this returns, and durable at `done`. A closed store takes
-    /// none; an append that does not fit is refused alone. The reason is in `done`.
+    /// Appends entries that follow the log's last index without a gap; an empty log takes any first index. If this
+    /// returns true, the entries are readable at once and durable at `done`. Otherwise `done` gets the reason: the
+    /// store is closed, or the entries do not fit, which leaves the store open.
     pub fn append(&self, group: GroupId, entries: Vec<LogEntry>, done: Done) -> bool {
         let Inner { queue, tails } = self.inner.as_ref();
         refuse(tails.append(group, entries, queue, done))
@@ -92,12 +89,11 @@ impl Writer {
         self.edit(group, Edit::TruncateAfter(index), |_| change, done);
     }
 
-    /// Removes every entry up to and including `upto`, and the checkpoints before it, and writes `rows`, all or none.
-    /// Durable at `done` when the rows are (`RowKind::synced`).
+    /// Atomically removes the entries up to and including `upto` and the checkpoints below it, and writes `rows`.
+    /// Durable at `done` if one of the rows needs a sync (`RowKind::synced`).
     ///
-    /// Each purge deletes from where the last one ended. RocksDB cuts deleted ranges that overlap into pieces, each with a list of all
-    /// ranges over it: a log that is always deleted from its start costs the square of its purges, in reads, flushes and at the next start.
-    /// The first purge of a process begins at the first possible key, whatever is there.
+    /// Each purge deletes from where the previous one ended, and the first purge of a process from index 0. Overlapping
+    /// range deletions would cost RocksDB quadratic time in reads, flushes and the next start.
     pub fn purge(&self, group: GroupId, upto: u64, rows: Vec<Row>, done: Done) {
         let behind = upto.saturating_add(1);
         let sync = must_sync(&rows);
@@ -121,16 +117,16 @@ impl Writer {
         self.edit(group, Edit::Purge(upto), change, done);
     }
 
-    /// Writes rows, all or none; visible to `Reader` at `done`. Durable at `done` when any of their kinds needs it
-    /// (`RowKind::synced`), else not later than the next change that is.
+    /// Writes rows atomically; `Reader` sees them at `done`. They are durable at `done` if one of them needs a sync
+    /// (`RowKind::synced`), and otherwise with the next sync.
     pub fn put(&self, rows: Vec<Row>, done: Done) {
         let sync = must_sync(&rows);
         let ops = rows.into_iter().map(row_op).collect();
         refuse(self.inner.queue.submit(Change::Ops { ops, sync, reclaim: None }, done).map(drop));
     }
 
-    /// As `put`, for rows that nobody waits for: those that need no sync are written with the next change of any group, or at the end. A
-    /// write of their own would cost as much as the entries that they follow.
+    /// Like `put`, without a `Done`. Rows that need no sync wait for the next change of any group, or for shutdown: a
+    /// write of their own would cost as much as an append.
     pub fn put_along(&self, rows: Vec<Row>) {
         let (queue, sync) = (&self.inner.queue, must_sync(&rows));
         let ops = rows.into_iter().map(row_op).collect();
@@ -166,7 +162,7 @@ impl Writer {
         self.inner.queue.closed()
     }
 
-    /// Counts what a leader took from clients: who reads old records is faster than that.
+    /// Counts the bytes that a leader proposes. `Reader::entries_aside` shortens its pauses to stay faster than them.
     pub fn proposed(&self, bytes: usize) {
         self.inner.queue.stats.proposed_bytes.fetch_add(bytes as u64, Relaxed);
     }
@@ -182,7 +178,7 @@ impl Writer {
     }
 }
 
-/// Completes a refused submission, outside of every lock; says whether it was none.
+/// Completes a refused submission, outside all locks. Returns whether the submission was accepted.
 fn refuse(submitted: Result<(), (Done, Closed)>) -> bool {
     submitted.map_err(|(done, closed)| done(Err(closed))).is_ok()
 }

@@ -1,5 +1,5 @@
-//! The stored folders of released builds (tests/baseline) hold every kind of row and of entry: what is not there, no test of them guards.
-//! Reads bytes only as old as the folders themselves: kinds by their numbers, never by today's types.
+//! Checks that the stored folders of released builds (tests/baseline) hold every kind of row and entry, since the tests
+//! on those folders cover only what they hold. Reads kinds by their numbers, never through the current types.
 #![cfg(feature = "rocks")]
 
 mod support;
@@ -12,11 +12,10 @@ use model::command::Tag;
 use storage::{Engine, RowKind, ScanLimit, Table};
 use support::rocks::open;
 
-/// Rows and entries of one look.
 const ALL: ScanLimit = ScanLimit { bytes: usize::MAX, rows: usize::MAX };
 const VERDICT: u8 = RowKind::Verdict as u8;
-/// Commands of the controller and of the coordinator shards that there were, by their places in the enums. The plain forms of what places
-/// replicas (3, 5, 13 of the controller) and UpdateNode (2) are proposed by nobody; Found (0) comes once, and is in the snapshot.
+/// The expected commands of the controller and the coordinator shards, by variant number. No node proposes the
+/// controller's UpdateNode (2) or its plain placement commands (3, 5, 13); Found (0) is in the snapshot.
 const CONTROLLER: [u8; 9] = [1, 4, 6, 7, 8, 9, 10, 11, 12];
 const COORDINATOR: [u8; 15] = [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14];
 
@@ -62,7 +61,7 @@ fn every_kind_of_row_and_entry_is_in_the_stored_folders() {
         assert!(unpacked.expect("tar runs").success(), "{ending} cannot be unpacked");
         let mut found = Found::default();
         (1..=3).for_each(|node| found.look(&copy.path().join(format!("node-{node}/db"))));
-        // A replica that differs from its leader's comes of a fault, and no client can make one.
+        // Only a fault quarantines a replica, so no client can cause that row.
         let rows: BTreeSet<u8> =
             (RowKind::Identity as u8..=RowKind::Recent as u8).filter(|kind| *kind != VERDICT).collect();
         assert_eq!(found.rows, rows, "rows of {ending}");

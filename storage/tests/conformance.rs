@@ -156,7 +156,7 @@ fn what_is_synced_never_falls(disk: &dyn Disk) {
     }
 }
 
-/// The store on top of an engine, through a reopen that nothing announced.
+/// The store on top of an engine, across an unannounced reopen.
 async fn store(disk: Box<dyn Disk>) {
     let options = Options { tail_bytes: 50_000, ..Options::default() };
     let (writer, reader) = storage::open(disk.open(), options.clone()).unwrap();

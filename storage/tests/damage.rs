@@ -16,7 +16,7 @@ fn start(folder: &Path) -> Result<(Writer, Reader), Error> {
     storage::open(try_open(folder)?, Options { tail_bytes: 0, ..Options::default() })
 }
 
-/// A folder with 60 entries of 10 kB, closed: in the value log if they are for files with that end, else in blob files.
+/// A closed folder with 60 entries of 10 kB: in the value log if `end` is its file suffix, else in blob files.
 async fn written(end: &str) -> RocksDisk {
     let disk = RocksDisk::new();
     let engine = disk.engine();
@@ -27,7 +27,7 @@ async fn written(end: &str) -> RocksDisk {
     }
     engine.flush().expect("flush");
     drop((writer, reader, engine));
-    // Opened once more, so that nothing holds it any longer.
+    // Reopening waits until the first engine has released the folder.
     drop(disk.engine());
     disk
 }
@@ -39,7 +39,7 @@ fn files(folder: &Path, end: &str) -> Vec<PathBuf> {
     found
 }
 
-/// What is read after a damage must be what was written, as far as there is no error.
+/// Reads a damaged store. Every entry that is read without an error must equal what was written.
 async fn outcome(folder: &Path) -> Result<usize, Error> {
     let (_writer, reader) = start(folder)?;
     let mut sound = 0;
@@ -122,7 +122,7 @@ struct SmallDevice {
 }
 
 impl SmallDevice {
-    /// `None`, said aloud, where mounting is not allowed.
+    /// Prints a note and returns `None` if mounting is not allowed.
     fn new() -> Option<Self> {
         let folder = tempfile::tempdir().expect("folder");
         let mut mount = Command::new("mount");

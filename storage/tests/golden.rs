@@ -1,4 +1,4 @@
-//! Golden bytes of what the RocksDB engine keeps beside values: places in the value log, what its files hold, how far the disk is synced.
+//! Golden bytes of the RocksDB engine's own data: pointers and extents of the value log, and the file `SYNCED`.
 #![cfg(feature = "rocks")]
 
 #[path = "../../tests/golden.rs"]
@@ -35,7 +35,7 @@ fn close(folder: &Path, engine: Arc<RocksEngine>) {
     assert!(wait_closed(folder, Duration::from_secs(60)));
 }
 
-/// What RocksDB itself has of a folder with one large value: its place, and the row that says what the file holds.
+/// Writes one large value, and returns its pointer and its extent row as RocksDB stores them.
 fn written(folder: &Path) -> (Vec<u8>, (Vec<u8>, Vec<u8>)) {
     let engine = open(folder).unwrap();
     engine.write(&[Op::Put { table: Table::Log, key: key(), parts: vec![value()] }], true).unwrap();

@@ -30,7 +30,7 @@ fn rounds(short: u64, long: u64) -> u64 {
 
 type Log = Vec<(u64, u64)>;
 
-/// The endless line of changes of one group that a seed and a start define; parent and child both walk it.
+/// An endless, seeded sequence of changes to one group. Parent and child both replay it.
 struct Script {
     random: StdRng,
     log: Log,
@@ -104,8 +104,9 @@ async fn child() {
     }
 }
 
-/// Runs the child for a while after its first confirmed change, kills it, returns the number of confirmed changes of each group. Of every
-/// fourth seed the time begins with the process, so that some die while they open the store.
+/// Runs the child for a while after its first confirmed change, kills it, and returns the number of confirmed changes
+/// per group. For every fourth seed the time counts from the process start, so that some children die while opening the
+/// store.
 #[allow(clippy::disallowed_methods, reason = "kills a real process at a real moment")]
 fn run_and_kill(folder: &Path, seed: u64, after: Duration) -> Vec<u64> {
     let mut child = Command::new(std::env::current_exe().expect("this program"))
@@ -127,7 +128,7 @@ fn run_and_kill(folder: &Path, seed: u64, after: Duration) -> Vec<u64> {
             };
             let place = GROUPS.iter().position(|known| known.to_string() == group).expect("a group of ours");
             confirmed[place] = number.parse().expect("a number");
-            // One is enough, and nobody takes the next.
+            // Only the first signal is received.
             let _sent_or_full = begun.try_send(());
         }
         confirmed
@@ -226,7 +227,7 @@ async fn a_torn_tail_over_a_recycled_file_loses_only_what_was_not_synced() {
         let newest = newest_wal(disk.folder.path());
         if newest != wal {
             rotated += 1;
-            // A new one holds what was just appended; while flushes are late there is no old one to take.
+            // A new file holds only the last append. While flushes lag there is no old file to recycle.
             recycled = std::fs::metadata(&newest).expect("a length").len() > 500_000;
             wal = newest;
         }

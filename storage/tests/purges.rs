@@ -16,14 +16,14 @@ use support::{GROUP, done, entries, ids};
 use tempfile::TempDir;
 
 const PURGES: u64 = 3_000;
-/// What a purge would cost that the ones before it weigh on is many times this.
+/// If each purge slowed the next one down, the measured times would be many times this limit.
 const LATE: Duration = Duration::from_secs(1);
 
 fn open(folder: &Path) -> std::sync::Arc<RocksEngine> {
     RocksEngine::open(folder, RocksOptions::default()).expect("open")
 }
 
-/// How long a store takes to open that was killed when its files were `folder`: the fastest of three, since a machine may be busy.
+/// The time to open a crash image of `folder`: the fastest of three tries, since the machine may be busy.
 #[allow(clippy::disallowed_methods, reason = "measures a real store")]
 fn start_after_death(folder: &Path) -> Duration {
     let start = |_| {

@@ -47,7 +47,7 @@ async fn entries_are_readable_at_once_and_durable_at_done() {
     assert_eq!((again.first(GROUP), again.last(GROUP).unwrap()), (Some(1), Some((3, 1))));
 }
 
-/// As found by simulated seeds 47 and 67: a process killed before its fsync leaves entries that its successor can read.
+/// A process that is killed before its fsync leaves entries that the next process can read.
 #[tokio::test(start_paused = true)]
 async fn what_a_killed_process_left_is_durable_once_it_is_found() {
     let disk = SimDisk::new(1);
@@ -223,7 +223,7 @@ async fn purge_and_destroy_remove_exactly_their_part() {
     }
 }
 
-/// What lies there below the first entry, whoever left it, goes with the first purge of a process.
+/// The first purge of a process also deletes leftovers below the log's first entry.
 #[tokio::test(start_paused = true)]
 async fn a_purge_removes_what_an_earlier_process_has_left() {
     let disk = SimDisk::new(1);
@@ -356,7 +356,7 @@ async fn the_budget_evicts_what_is_oldest_on_the_node() {
 #[tokio::test(start_paused = true)]
 async fn a_reader_at_the_end_of_a_quiet_log_never_reads_the_engine_beside_busy_ones() {
     let disk = SimDisk::new(1);
-    // Twenty turns of the busy logs fit: what is younger must be cached, whose ever it is.
+    // The cache fits twenty rounds of the busy logs. Younger entries of every log must be cached.
     let (writer, reader) = start(&disk, 50_000);
     let (quiet, busy) = (GROUP, [GroupId(2000), GroupId(2001)]);
     for turn in 1..=200u64 {
@@ -391,7 +391,7 @@ async fn old_reads_step_aside_while_the_store_commits() {
         (next, steps) = (next + step.len() as u64, steps + 1);
     }
     assert_eq!((steps, since.elapsed()), (8, Duration::from_millis(7)), "one pause for each 128 KiB");
-    // Who reads here and there pauses no more often.
+    // Scattered small reads do not pause more often.
     for index in 1..=13 {
         reader.entries_aside(GROUP, index, index + 1, usize::MAX).await.unwrap();
     }

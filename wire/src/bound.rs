@@ -72,8 +72,8 @@ impl Field {
     }
 }
 
-/// Checks that `bytes` begin with a request of this schema and version. Bytes after it are let be, as Kafka lets them:
-/// librdkafka 2.12 to 2.16 sends three of them after its Metadata request for all topics.
+/// Checks that `bytes` begin with a request of this schema and version. Trailing bytes are ignored, as in Kafka:
+/// librdkafka 2.12 to 2.16 sends three after its Metadata request for all topics.
 pub(crate) fn check(schema: &'static [Field], version: i16, flexible: bool, bytes: &[u8]) -> Result<()> {
     Scan { rest: bytes, version, flexible, elements_left: MAX_ELEMENTS }.fields(schema)
 }

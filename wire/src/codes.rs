@@ -24,7 +24,7 @@ macro_rules! codes {
                 }
             }
 
-            /// The protocol's name of it, in capitals.
+            /// The code's name in the protocol, in capitals.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self {

@@ -1,5 +1,6 @@
-//! The compressions of record batches: gzip, snappy (raw and xerial), lz4 frame, zstd. Reading is bounded by a cap.
-//! Invariant: output never passes the cap, and memory is written to for what was decompressed, not for what the input claims.
+//! The compression types of record batches: gzip, snappy (raw and xerial), lz4 frame, zstd.
+//! Invariant: output never exceeds the caller's cap, and memory use follows the real output, not the size that the
+//! input claims.
 //! Never: allocates by a length inside compressed data without checking it against the bytes present.
 
 mod unpacked;
@@ -12,7 +13,6 @@ pub use unpacked::Unpacked;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 #[repr(u8)]
 pub enum Compression {
-    /// Bytes as they are.
     #[default]
     None = 0,
     /// RFC 1952, also several members in a row.
@@ -30,16 +30,10 @@ pub enum Compression {
 pub enum CompressionError {
     /// The decompressed bytes would pass the caller's cap.
     #[error("decompressed size passes the cap of {max} bytes")]
-    TooLarge {
-        /// The cap.
-        max: usize,
-    },
+    TooLarge { max: usize },
     /// Not valid data of this compression.
     #[error("corrupt {} data", .codec.name())]
-    Corrupt {
-        /// The compression in question.
-        codec: Compression,
-    },
+    Corrupt { codec: Compression },
 }
 
 type Result<T> = std::result::Result<T, CompressionError>;
@@ -50,12 +44,12 @@ const XERIAL_HEADER: [u8; 16] = *b"\x82SNAPPY\x00\x00\x00\x00\x01\x00\x00\x00\x0
 const XERIAL_BLOCK_BYTES: usize = 32 << 10;
 /// A snappy copy of 3 bytes yields 64 at most, so no honest block expands by more than this.
 const SNAPPY_EXPANSION_MAX: usize = 22;
-/// 128 MiB: what zstd's level 22 asks for, which Kafka's producers may choose. The decoder writes to as much of it as it has output.
+/// 128 MiB, the window of zstd's level 22, which Kafka's producers may choose. The decoder touches only as much of the
+/// window as it outputs.
 const ZSTD_WINDOW_LOG_MAX: u32 = 27;
 const ZSTD_LEVEL: i32 = 3;
 
 impl Compression {
-    /// All of them.
     pub const ALL: [Self; 5] = [Self::None, Self::Gzip, Self::Snappy, Self::Lz4, Self::Zstd];
 
     /// From the low three bits of a batch's attributes.
@@ -216,7 +210,7 @@ impl<'a> SnappyBlocks<'a> {
     }
 }
 
-/// Appends one raw block. Its length is claimed at its front: checked against what the block can yield.
+/// Decompresses one raw block onto `output`, after checking that the block can yield the length that it claims.
 fn unsnappy_block(block: &[u8], max: usize, output: &mut Vec<u8>) -> Result<()> {
     let corrupt = CompressionError::Corrupt { codec: Compression::Snappy };
     let claimed = snap::raw::decompress_len(block).map_err(|_| corrupt)?;
@@ -287,7 +281,7 @@ mod tests {
         assert_eq!(Compression::Zstd.decompress(&zstd, 1 << 20).unwrap_err(), corrupt);
     }
 
-    /// As zstd's levels 20 to 22 write it when they do not know how much comes.
+    /// zstd's levels 20 to 22 use this window when the input size is unknown.
     #[test]
     fn the_widest_window_of_a_producer_is_read() {
         let mut writer = zstd::stream::Encoder::new(Vec::new(), 1).unwrap();

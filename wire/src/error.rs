@@ -14,34 +14,20 @@ pub enum Error {
     FrameTooLarge {
         /// The declared length, as read.
         bytes: i64,
-        /// The limit that held.
         max: usize,
     },
     /// The API is not in [`crate::kafka::versions`].
     #[error("api key {key} is not served")]
-    UnknownApi {
-        /// The key read from the header.
-        key: i16,
-        /// For an answer, if the caller wants to give one.
-        correlation_id: i32,
-    },
+    UnknownApi { key: i16, correlation_id: i32 },
     /// The API is served, this version of it is not. ApiVersions is answered (KIP-511), Produce 0-2 through
     /// [`crate::kafka::produce_legacy`]; otherwise close.
     #[error("{} version {version} is not served", .api.name())]
-    UnsupportedVersion {
-        /// The API asked for.
-        api: ApiKey,
-        /// The version asked for.
-        version: i16,
-        /// For an answer.
-        correlation_id: i32,
-    },
+    UnsupportedVersion { api: ApiKey, version: i16, correlation_id: i32 },
     /// The bytes do not follow the schema: too short, too long, null where none may be, a bad length.
     #[error("{what}: {problem} with {remaining} bytes left")]
     Malformed {
         /// The field being read.
         what: &'static str,
-        /// What is wrong with it.
         problem: &'static str,
         /// Bytes that were left, for finding the place.
         remaining: usize,

@@ -37,7 +37,7 @@
 //!
 //! # The life of an AMQP frame
 //! [`amqp::frame::next_frame`] takes it off the input; [`amqp::Method::decode`] or [`amqp::ContentHeader::decode`] reads
-//! its payload, or it is a part of a body. An [`amqp::Error`] knows the reply code that connection.close says of it.
+//! its payload, or it is a part of a body. An [`amqp::Error`] has the reply code for connection.close.
 #![forbid(unsafe_code)]
 
 pub mod amqp;

@@ -1,4 +1,4 @@
-//! Tests only: the seeds of the fuzz targets, which are what the tests make today.
+//! Tests only: keeps the stored seeds of the fuzz targets equal to what the tests generate.
 
 use std::path::{Path, PathBuf};
 

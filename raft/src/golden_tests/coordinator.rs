@@ -169,7 +169,7 @@ fn consumer() -> Kind {
     })
 }
 
-/// The fields of a shard are its own: it is made from what it is read from.
+/// A shard's fields are private, so the test decodes the shard from a value with the same layout.
 #[test]
 fn shard() {
     check("1/coordinator-shard", |golden| {

@@ -1,4 +1,4 @@
-//! What happens to messages of queues, as it stands in the log of their partition.
+//! Cursor commands, as a partition's log stores them.
 
 use model::GroupId;
 use model::cursor::ackset::{Backoff, Command, Config, Fact, Place, Ranges, Reason, Settlement, Verdict};
@@ -19,7 +19,7 @@ fn ranges() -> Ranges {
 
 #[test]
 fn batches() {
-    /// As it is proposed: one of a batch.
+    /// Pins the command inside a batch, as it is proposed.
     fn pin(golden: &mut Golden, name: &str, command: &CursorCommand) {
         super::pin(golden, name, &Batch(vec![command.clone()]));
     }

@@ -1,5 +1,5 @@
-//! The rows of a replica beside those of its machine: vote, marks, owner, verdict, what is applied, checkpoints, snapshots.
-//! Each test writes them as a replica does, and opens a replica on the bytes that are stored.
+//! A replica's own rows: vote, marks, owner, quarantine, applied id, checkpoints and snapshots.
+//! Each test writes them as a replica does, and opens a replica on the golden bytes.
 
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ fn stores(engine: Arc<SimEngine>) -> (Writer, Reader) {
     storage::open(engine, storage::Options::default()).unwrap()
 }
 
-/// Compares all rows of a disk, named by kind and suffix. Gives a store with those that the files have.
+/// Compares all rows of a disk, named by kind and suffix. Returns a store that holds the rows of the golden files.
 fn pin_rows(golden: &mut Golden, engine: &SimEngine) -> (Writer, Reader) {
     let all = ScanLimit { bytes: 1 << 20, rows: 100 };
     let rows = engine.scan(Table::Meta, &[], &[0xff; 32], all, false).unwrap();

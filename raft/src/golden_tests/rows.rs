@@ -81,7 +81,7 @@ fn rows() {
 
 #[test]
 fn rows_of_cursors() {
-    /// As it is stored, and the key that it is stored under.
+    /// Pins the row and its key.
     fn pin(golden: &mut Golden, name: &str, key: &Key) {
         let write = cursor_row(*key, None);
         golden.bytes(&format!("{name}, suffix"), &write.key().1);
@@ -105,7 +105,7 @@ fn rows_of_cursors() {
 fn values_of_cursors() {
     check("1/cursor-values", |golden| {
         let state = ackset::State { floor: 5, next: 300, start: 1, dead: [1, 2, 3, 300] };
-        // The fields of a block are its own.
+        // The fields of a block are private.
         let times = (vec![1_u16, 300], vec![NOW, NOW + 1]);
         let block: Block = codec::decode(&codec::encode(&times), codec::LIMIT_MAX).unwrap();
         let dead =

@@ -95,7 +95,7 @@ fn vhost() -> VhostSnapshot {
 }
 
 fn image() -> Snapshot {
-    // The fields of these are their own.
+    // The fields of these types are private.
     let retired = Retired { node: NodeId(9), store: StoreId(90), incarnation: 2 };
     let retired = codec::decode(&codec::encode(&(vec![retired], 1_u32)), codec::LIMIT_MAX).unwrap();
     Snapshot {

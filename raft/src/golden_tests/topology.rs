@@ -77,7 +77,7 @@ pub(super) fn vhost_metadata() -> VhostMetadata {
 
 #[test]
 fn changes() {
-    /// As they are proposed: with the virtual host that they are in.
+    /// Pins the change with its virtual host, as it is proposed.
     fn pin(golden: &mut Golden, name: &str, change: &TopologyChange) {
         super::pin(golden, name, &TopologyCommand { vhost: "/".to_owned(), change: change.clone() });
     }

@@ -22,7 +22,7 @@ fn append_of(entries: Vec<EntryHead>) -> Append {
 
 #[test]
 fn calls() {
-    /// As they are sent: with the replicas that they are from and for.
+    /// Pins the call with its sender and receiver, as it is sent.
     fn pin(golden: &mut Golden, name: &str, call: &Call) {
         super::pin(golden, name, &Request { from: replica(2), to: replica(1), call: call.clone() });
     }

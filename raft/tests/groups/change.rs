@@ -1,5 +1,5 @@
-//! Changing members step by step, by whoever leads: growing, shrinking, replacing, with leaders that die on the way, logs whose
-//! beginning is gone, and a limit on what catching up may cost.
+//! Membership changes step by step: growing, shrinking and replacing, with dying leaders, purged logs and a catch-up
+//! limit.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -25,7 +25,7 @@ async fn open(cluster: &Cluster, replica: ReplicaId) -> Group {
     cluster.nodes[&replica.node().0].open(GROUP, cluster.kind, replica, None).await.unwrap()
 }
 
-/// Takes one step, whoever leads; the step, if it succeeded.
+/// Lets the current leader take one step. Returns the step if it succeeded.
 async fn step(cluster: &Cluster, goal: &Goal) -> Option<Step> {
     let leader = cluster.group(cluster.leader().await);
     sleep(TICK).await;
@@ -81,7 +81,7 @@ async fn three_grow_to_five_and_shrink_to_the_three_that_came_last() {
     }
 }
 
-/// All three move away. After the `nth` step the leader loses power, and is back a little later.
+/// All three replicas move. After the `nth` step the leader loses power, and is back a little later.
 #[tokio::test(start_paused = true)]
 async fn whoever_leads_next_goes_on_where_the_leader_died() {
     for nth in 0..8 {
@@ -122,7 +122,7 @@ async fn another_goal_half_way_undoes_what_was_done() {
     drive(&mut cluster, &on([1, 2, 5]), in_peace).await;
     let status = cluster.group(cluster.leader().await).status_now();
     assert_eq!((status.voters, status.learners.len()), ([1, 2, 5].map(replica).into(), 0));
-    // Back to the first: the replica that was removed still has its log, and is the same.
+    // Back to the first members: the removed replica still has its log and its id.
     drive(&mut cluster, &on(1..=3), in_peace).await;
     for node in 4..=5 {
         cluster.nodes[&node].destroy(GROUP, ANY).await.unwrap();
@@ -182,7 +182,7 @@ async fn a_lost_disk_is_replaced_by_a_new_replica_on_the_same_node() {
     let reborn = ReplicaId::new(NodeId(lost), 2);
     open(&cluster, reborn).await;
     let wanted: Vec<_> = (1..=3).map(|node| if node == lost { reborn } else { replica(node) }).collect();
-    // The old replica on that node counts as alive by the node, but never answers.
+    // The old replica counts as alive because its node is, but it never answers.
     drive(&mut cluster, &goal(wanted.clone()), in_peace).await;
     assert_eq!(cluster.group(leader).status_now().voters, wanted.into_iter().collect());
     cluster.converge().await;
@@ -209,7 +209,7 @@ async fn data_of_an_earlier_replica_is_never_a_later_ones() {
     assert_eq!(node.on_disk().unwrap(), []);
 }
 
-/// Whoever has answered a new leader at all is not caught up by that.
+/// A learner does not count as caught up merely because it has answered the new leader.
 #[tokio::test(start_paused = true)]
 async fn a_new_leader_lets_nobody_vote_who_lacks_most_of_the_log() {
     let options = raft::Options { catch_up_bytes_per_second: 100_000, ..raft::Options::default() };

@@ -153,7 +153,8 @@ fn bindings(count: usize) -> Vec<Command> {
     hosts.chain((0..count).map(|number| change(number / 100, bind(number)))).collect()
 }
 
-/// A snapshot is due every 16 MiB, and 9,200 of these bindings are more than one can be. Whoever leads lets no image become so large; one that did, under an older leader, keeps its log and starts again.
+/// A snapshot is due every 16 MiB, and 9,200 of these bindings exceed its size limit. Only a leader of an older build
+/// lets an image grow so large; the replica then keeps its log and can still restart.
 #[tokio::test(start_paused = true)]
 async fn an_image_too_large_for_a_snapshot_starts_again() {
     let mut cluster = Cluster::new(1, 1, Kind::Controller).await;

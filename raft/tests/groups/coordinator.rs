@@ -98,7 +98,8 @@ fn commits(count: usize) -> Vec<Command> {
     (0..count).map(commit).collect()
 }
 
-/// A snapshot is due every 16 MiB, and 4,200 of these groups are more than one can be. Whoever leads lets no shard become so large; one that did, under an older leader, keeps its log and starts again.
+/// A snapshot is due every 16 MiB, and 4,200 of these groups exceed its size limit. Only a leader of an older build
+/// lets a shard grow so large; the replica then keeps its log and can still restart.
 #[tokio::test(start_paused = true)]
 async fn a_shard_too_large_for_a_snapshot_starts_again_and_can_shrink() {
     let mut cluster = Cluster::new(1, 1, Kind::Coordinator).await;

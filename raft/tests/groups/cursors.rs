@@ -43,7 +43,7 @@ async fn settle(group: &Group, verdict: Verdict, ranges: &[(i64, i64)]) {
     assert!(matches!(&reply, Answer::Settled(each) if each.iter().all(Result::is_ok)), "{reply:?}");
 }
 
-/// Publishes messages, each with a priority and a letter's number.
+/// Publishes messages, each with a priority and a dead letter's number.
 async fn publish(group: &Group, numbers: std::ops::RangeInclusive<u64>) {
     for number in numbers {
         let letter = LetterNote { source: SOURCE, number, lowest: number };
@@ -128,7 +128,7 @@ async fn settling_alone_makes_checkpoints() {
     assert!(after > before + 2, "{before} {after}");
 }
 
-/// What the leader does with messages that hold back what is too old: moves those that are needed, and leaves the others behind.
+/// Acts as the leader does when messages hold back retention: moves the messages that a cursor still needs.
 async fn relieve(group: &Group, rules: &Rules) -> bool {
     let Some(work) = group.held_back(rules, 1) else { return false };
     let (after, from, needed) =

@@ -29,7 +29,7 @@ impl Dice {
 type Ledger = Arc<Mutex<BTreeMap<i64, String>>>;
 type Handles = Arc<Mutex<BTreeMap<u32, Group>>>;
 
-/// Writes numbered records to whoever leads, and remembers what was acknowledged where.
+/// Writes numbered records to the current leader, and remembers the offset of each acknowledged record.
 async fn writer(name: u32, handles: Handles, ledger: Ledger) {
     for n in 0.. {
         let leader = handles.lock().unwrap().values().find(|group| group.status_now().leads()).cloned();
@@ -189,7 +189,7 @@ async fn a_follower_that_lost_acknowledged_entries_gets_them_again() {
     assert_eq!(texts(&cluster.disks[&3], &follower).await, ["kept", "lost", "later"]);
 }
 
-/// Whatever it was at: openraft ends before its state machine does.
+/// openraft stops before its state machine does, so a write may still be in progress.
 #[tokio::test(start_paused = true)]
 async fn who_is_destroyed_writes_nothing_more() {
     let mut cluster = Cluster::new(3, 3, Kind::Partition).await;
@@ -203,7 +203,7 @@ async fn who_is_destroyed_writes_nothing_more() {
         let node = &cluster.nodes[&3];
         node.destroy(GROUP, ANY).await.unwrap();
         tokio::time::sleep(Duration::from_secs(1)).await;
-        // Rows that nobody waits for are written with those of another group.
+        // Deferred rows are written with the next change of any group.
         node.open(GroupId(2000), Kind::Partition, replica(3), Some(vec![replica(3)])).await.unwrap();
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert_eq!(cluster.disks[&3].written_row(GROUP, RowKind::Applied), None, "{ms} ms after its start");

@@ -128,7 +128,7 @@ async fn the_other_founders_found_the_group_when_the_first_never_comes() {
     cluster.leader().await;
 }
 
-/// As found by simulated seed 263: who has voted is founded for openraft, also if its candidate died with the only log.
+/// openraft treats a replica that has voted as initialized, even if the candidate died with the only log.
 #[tokio::test(start_paused = true)]
 async fn the_other_founders_found_the_group_when_the_first_dies_as_a_candidate() {
     let mut cluster = Cluster::new(3, 0, Kind::Partition).await;

@@ -1,4 +1,5 @@
-//! Records that were moved: the log below is freed though the log start stays, and who has only the checkpoint reads the same.
+//! Moved records: the log below them is freed although the log start stays, and a replica that starts from the
+//! checkpoint reads the same records.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Purging at the log start: what is freed, who gets a checkpoint, and that no crash on the way shows a hole.
+//! Purging at the log start: which entries are freed, which replicas get a checkpoint, and that no crash leaves a hole.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -96,7 +96,7 @@ async fn every_replica_frees_what_the_log_start_has_passed() {
     assert_eq!(group.expired(&rules, 0), None);
 }
 
-/// Who is down and behind is offered the newest checkpoint again and again, also while the disk has not got to it.
+/// The leader keeps offering its newest checkpoint to a dead follower, even while the checkpoint is not yet written.
 #[tokio::test(start_paused = true)]
 async fn a_leader_goes_on_whose_checkpoint_is_asked_for_before_it_is_written() {
     let (mut cluster, leader) = cluster().await;
@@ -137,7 +137,7 @@ async fn a_follower_that_was_down_across_a_purge_gets_a_checkpoint_and_refuses_t
     assert_eq!(returned.quarantined(), None);
 }
 
-/// Its device is slower than what is written: it never has all that the log start has passed.
+/// The follower's disk is slower than the producer, so the follower never reaches the log start.
 #[tokio::test(start_paused = true)]
 async fn a_replica_that_is_slow_for_long_does_not_keep_the_logs_of_the_others() {
     let (cluster, leader) = cluster().await;

@@ -43,7 +43,7 @@ async fn a_new_group_has_its_first_founder_as_leader_at_once() {
     assert!(start.elapsed() < Duration::from_millis(200), "{:?}", start.elapsed());
 }
 
-/// Clients come as soon as anybody knows of a leader, before a quorum has answered it.
+/// Clients arrive as soon as a leader is known, before a quorum has answered it.
 #[tokio::test(start_paused = true)]
 async fn who_was_just_elected_takes_entries() {
     let cluster = Cluster::new(3, 3, Kind::Partition).await;
@@ -135,7 +135,7 @@ async fn a_crashed_leader_is_replaced_and_nothing_acknowledged_is_lost() {
         leaderless.push(start.elapsed());
         cluster.restart(leader).await;
     }
-    // A vote may be split, and one in a thousand was split twice: each time costs another election timeout.
+    // A vote may be split, rarely even twice. Each split costs another election timeout.
     leaderless.sort();
     assert!(leaderless[8] < Duration::from_secs(2) && leaderless[9] < Duration::from_secs(5), "{leaderless:?}");
     cluster.converge().await;
@@ -273,21 +273,21 @@ async fn a_leader_that_stopped_in_order_goes_on_without_an_election() {
     for node in (1..=3).filter(|node| *node != leader) {
         cluster.restart(node).await;
     }
-    // The others wait for one that comes later.
+    // The followers wait for a leader that starts later.
     tokio::time::sleep(Duration::from_millis(1_500)).await;
     cluster.restart(leader).await;
     assert_eq!(cluster.leader().await, leader);
     let two = write(&cluster.group(leader), "two").await.unwrap();
     assert_eq!((two.term, two.index), (term, 3), "founders, an own entry, one");
     cluster.converge().await;
-    // Only once: a process that fails later may have lost what it had told the others.
+    // A term is resumed only once: after a later failure the leader may lack entries that it has replicated.
     cluster.nodes[&leader].close(GROUP).await.unwrap();
     cluster.nodes[&leader].open(GROUP, Kind::Partition, replica(leader), None).await.unwrap();
     let next = cluster.leader().await;
     assert!(cluster.group(next).status_now().term > term);
 }
 
-/// Its last entry may be on a majority, and nobody had told it so when it stopped.
+/// The leader's last entry may have reached a majority without the leader learning of it before it stopped.
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_goes_on_knows_the_end_when_it_has_applied_all_that_it_had() {
     let mut cluster = Cluster::new(3, 3, Kind::Partition).await;
@@ -312,7 +312,7 @@ async fn a_leader_that_goes_on_knows_the_end_when_it_has_applied_all_that_it_had
     assert_eq!(group.metrics().applied, Some(3), "founders, an own entry, one and doubtful");
 }
 
-/// Its vote still says that it leads, and its disk has lost what the others have acknowledged.
+/// The stored vote still names the node as leader, but its disk has lost entries that the followers acknowledged.
 #[tokio::test(start_paused = true)]
 async fn who_crashed_and_then_stops_in_order_before_an_election_does_not_go_on() {
     let mut cluster = Cluster::new(3, 3, Kind::Partition).await;
@@ -373,8 +373,8 @@ async fn a_leader_that_goes_on_serves_nobody_before_a_quorum_answers() {
     assert_eq!(old.status_now().leader, cluster.group(next).status_now().leader);
 }
 
-/// Stops all in order, with the volume of the `nth` node from the leader on put back to what it was one stop before, and starts all again.
-/// Gives the cluster and the node whose volume that is.
+/// Stops all nodes cleanly, and restores the volume of the `nth` node after the leader to its state one stop earlier.
+/// Returns the cluster and that node.
 async fn with_an_old_volume(nth: u32, between: u32) -> (Cluster, u32) {
     let mut cluster = Cluster::new(3, 3, Kind::Partition).await;
     let leader = cluster.leader().await;
@@ -417,7 +417,7 @@ async fn an_old_volume_among_new_ones_costs_nothing_that_was_acknowledged() {
     }
 }
 
-/// It neither says where the log ends nor takes an entry, though its heartbeats are answered.
+/// The leader neither reports the log end nor accepts an entry, although the followers answer its heartbeats.
 #[tokio::test(start_paused = true)]
 async fn a_leader_with_an_old_volume_serves_nobody() {
     let (mut cluster, old) = with_an_old_volume(0, 5).await;

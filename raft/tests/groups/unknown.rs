@@ -25,7 +25,7 @@ fn of_version(version: u8, entry: Payload) -> Payload {
     with_header(entry, |head| head[2] = version)
 }
 
-/// Commits an entry where nobody understands it; gives why the replica stopped.
+/// Commits an entry that no replica understands, and returns why the replica stopped.
 async fn stopped_by(kind: Kind, entry: Payload) -> String {
     let mut cluster = Cluster::new(1, 1, kind).await;
     cluster.leader().await;
@@ -98,7 +98,7 @@ async fn unknown_kinds_of_entries_stop_the_replica() {
     assert!(foreign.contains("does not belong in this group"), "{foreign}");
 }
 
-/// What clients can bring about is answered, and never stops anything.
+/// Bad input from a client gets a reply, and never stops a replica.
 #[tokio::test(start_paused = true)]
 async fn what_clients_send_stops_nothing() {
     let cluster = Cluster::new(3, 3, Kind::Partition).await;

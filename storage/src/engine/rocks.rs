@@ -1,7 +1,7 @@
-//! RocksDB as the engine. Owns the crate's only threads: the committer's, a few for blocking reads, one that gives space
-//! back, one that watches over writes. Every tuned option is in `options`, with its reason.
-//! Invariants: one process has the folder open (`synced` is its lock); iterators live for one call, since they pin files.
-//! Never used in the simulation.
+//! The RocksDB engine; its tuning is in `options`. Never used in the simulation.
+//! Owns the crate's only threads: the committer, a pool for blocking reads, the reclaimer and the write watchdog.
+//! Invariants: one process has the folder open (`synced` is its lock); iterators live for one call, since they pin
+//! files.
 
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -35,9 +35,9 @@ use value_log::{HELD, Head, Place, ValueLog};
 
 /// A scan that may return more than this reads ahead, bytes.
 const READ_AHEAD_FROM: usize = 256 << 10;
-/// Smaller values are never in the value log, bytes.
+/// Values of at least this many bytes may go to the value log.
 const LARGE_VALUE: usize = 4 << 10;
-/// A read that so often finds places in files that are gone by then gives up: something is wrong with whoever removes them.
+/// How often a read starts over because the sweeper removed a value log file under it. Then the file counts as missing.
 const ATTEMPTS: usize = 100;
 
 type Job = Box<dyn FnOnce() + Send>;
@@ -50,7 +50,7 @@ pub struct RocksEngine {
     memtables: Memtables,
     values: Arc<ValueLog>,
     watch: watch::Watch,
-    /// After `db`, and after the threads that hold it: the folder is free only when RocksDB has closed it.
+    /// Declared after `db` and `watchdog`, so that the folder's lock is released only after RocksDB has closed.
     synced: synced::Synced,
     /// `None` only while dropping, so that the threads end.
     jobs: Option<Sender<Job>>,
@@ -59,11 +59,11 @@ pub struct RocksEngine {
 }
 
 impl RocksEngine {
-    /// Opens the store in `path`, made if missing. Replays what the last process left in the write-ahead log: up to the
-    /// first record that is not whole.
+    /// Opens or creates the store in `path`, and replays the write-ahead log up to its first incomplete record.
     ///
     /// # Errors
-    /// `Locked` when another process has it open; `Corrupt`, also when that record was confirmed once; `Io`, `Full`.
+    /// `Locked` when another process has the store open; `Corrupt`, also when confirmed writes are missing; `Io`,
+    /// `Full`.
     pub fn open(path: &Path, options: RocksOptions) -> Result<Arc<Self>, Error> {
         device::make_folder(path).map_err(|error| Error::Io(format!("{}: {error}", path.display())))?;
         let synced = synced::Synced::open(path)?;
@@ -114,7 +114,7 @@ impl RocksEngine {
         handle(&self.db, family(table))
     }
 
-    /// Makes the next memtables of the log as large as what is written asks for.
+    /// Adapts the size of the log's next memtables to the write rate.
     fn resize(&self, written: usize) {
         let Some(Size { bytes, count }) = self.memtables.note(written, Instant::now()) else { return };
         let options = [("write_buffer_size", bytes.to_string()), ("max_write_buffer_number", count.to_string())];
@@ -125,7 +125,7 @@ impl RocksEngine {
         }
     }
 
-    /// Leaves the device to flushes that are behind.
+    /// Pauses the committer while flushes lag, so that they get the device.
     #[allow(clippy::disallowed_methods, reason = "a thread of its own, in real time")]
     fn make_room(&self, took: Duration) {
         let bytes = |name| self.db.property_int_value_cf(handle(&self.db, name).ok()?, CUR_SIZE_ALL_MEM_TABLES).ok()?;
@@ -136,7 +136,7 @@ impl RocksEngine {
         }
     }
 
-    /// The error of a write that was ended because background work has failed.
+    /// The error of a write that the watchdog aborted.
     fn has_failed(&self, failure: &rocksdb::Error) -> Error {
         let text =
             format!("RocksDB could not write in the background ({}): {failure}", self.path.join("LOG").display());
@@ -146,7 +146,8 @@ impl RocksEngine {
         }
     }
 
-    /// The batch for RocksDB. Its large values are in the value log then, if they are worth that.
+    /// Builds RocksDB's batch. If the large values reach `value_log_bytes_min`, they are synced to the value log first
+    /// and the batch holds their pointers.
     fn batch(&self, head: &mut Head, ops: &[Op]) -> Result<WriteBatch, Error> {
         let large = ops.iter().map(log_value_bytes).filter(|bytes| *bytes >= LARGE_VALUE).sum::<usize>();
         let are_many = large >= self.options.value_log_bytes_min;
@@ -185,7 +186,8 @@ impl RocksEngine {
         Ok(batch)
     }
 
-    /// What stands in RocksDB, or the value at the place that stands there; `None` when that is gone meanwhile.
+    /// Returns the stored value, following a pointer into the value log. `None` if the sweeper has removed that file
+    /// meanwhile.
     fn value(&self, table: Table, stored: &[u8]) -> Result<Option<Bytes>, Error> {
         match Place::parse(stored).filter(|_| table == Table::Log) {
             Some(place) => self.values.read(&place),
@@ -193,7 +195,7 @@ impl RocksEngine {
         }
     }
 
-    /// A scan of what is there now; `None` when some of it is gone before it is read.
+    /// One attempt at a scan. `None` if the sweeper removed a value log file during it.
     fn try_scan(
         &self,
         table: Table,
@@ -231,17 +233,17 @@ impl RocksEngine {
     }
 }
 
-/// Whether writes are stopped, and nothing runs that could let them go on: background work has failed. RocksDB counts failures since it
-/// was opened; those that it got over do no harm.
+/// Whether a background failure has stopped writes, with no flush or compaction running that could release them. The
+/// error count alone does not tell: it includes errors that RocksDB has recovered from.
 fn is_stuck(db: &DB) -> bool {
     let count = |property| db.property_int_value(property).ok().flatten().unwrap_or(0);
     let runs = count(NUM_RUNNING_FLUSHES) + count(NUM_RUNNING_COMPACTIONS) > 0;
     count(BACKGROUND_ERRORS) > 0 && count(IS_WRITE_STOPPED) > 0 && !runs
 }
 
-/// Waits until no process has the store in `path` open any more, for `limit` at most; whether it is so. The committer's thread
-/// closes it some time after the last `Writer` is gone. A process that ends before, or a folder that goes, cuts off RocksDB's own
-/// threads, and the C++ library then aborts the process.
+/// Waits up to `limit` for the store in `path` to close, and returns whether it did. The committer's thread closes the
+/// store some time after the last `Writer` is dropped. Exiting or removing the folder earlier disrupts RocksDB's
+/// threads, and the C++ library aborts the process.
 #[allow(clippy::disallowed_methods, reason = "waits for threads in real time")]
 pub fn wait_closed(path: &Path, limit: Duration) -> bool {
     let started = std::time::Instant::now();
@@ -270,7 +272,7 @@ impl Drop for RocksEngine {
 
 impl Engine for RocksEngine {
     fn write(&self, ops: &[Op], sync: bool) -> Result<(), Error> {
-        // Nobody else may write before this is done.
+        // Holding the head keeps the sweeper from moving values during this write.
         let mut head = self.values.head();
         let batch = self.batch(&mut head, ops)?;
         let bytes = batch.size_in_bytes();
@@ -327,7 +329,7 @@ impl Engine for RocksEngine {
         let (send, receive) = oneshot::channel();
         let job: Job = Box::new(move || {
             job();
-            // Nobody waits any more when the read was given up.
+            // The receiver is gone if the read was cancelled.
             send.send(()).ok();
         });
         if let Some(jobs) = &self.jobs {
@@ -349,7 +351,7 @@ impl Engine for RocksEngine {
             drop(self);
         });
         if let Err(error) = started {
-            // The committer went with the closure: every write is refused from the start.
+            // The committer was dropped with the closure, so every write is refused.
             tracing::error!(%error, "cannot start the committer's thread");
         }
     }
@@ -365,7 +367,7 @@ impl Engine for RocksEngine {
         let failed = |error: std::io::Error| Error::Io(format!("{}: {error}", self.path.display()));
         let mut used = 0;
         for file in std::fs::read_dir(&self.path).map_err(failed)? {
-            // A file may go between the listing and this.
+            // A file may have been removed since the listing.
             used += file.and_then(|file| file.metadata()).map_or(0, |metadata| metadata.len());
         }
         Ok(DiskUsage { used, free: self.disk_free()? })
@@ -401,7 +403,7 @@ fn log_value_bytes(op: &Op) -> usize {
     }
 }
 
-/// An upper bound of the encoded size, so that the batch grows never.
+/// An upper bound of the encoded size, so that the batch never reallocates.
 fn batch_bytes(ops: &[Op]) -> usize {
     const PER_OP: usize = 16;
     let bytes = |op: &Op| match op {

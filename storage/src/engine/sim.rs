@@ -1,8 +1,7 @@
-//! A simulated disk: ordered maps, a journal of what is not synced, and faults on demand.
-//! Owns: `SimDisk`, the device, which outlives the engines that open it; a crash keeps the synced state and a chosen
-//! prefix of the journal in whole batches: a torn batch is a dropped one, what was synced before it stays, as with the
-//! checksummed records of a write-ahead log. A damaged row is an error to read, as a block is whose checksum is wrong.
-//! One engine at a time is attached. Never uses threads or real time: its committer is a task, its fsync virtual time.
+//! A simulated disk: ordered maps, a journal of unsynced batches, and faults on demand. `SimDisk` outlives its engines,
+//! of which one is attached at a time. A crash keeps the synced state and a chosen number of whole batches, as a
+//! write-ahead log does.
+//! Never uses threads or real time: its committer is a task, and an fsync takes virtual time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -45,15 +44,15 @@ struct State {
     read_max: Duration,
     random: u64,
     faults: Faults,
-    /// Put aside by `backup`.
+    /// The copy that `SimDisk::backup` made.
     backup: Option<Tables>,
-    /// Counts opens and crashes: an engine of an earlier one is dead.
+    /// Counts opens and crashes. An engine of an earlier generation is detached.
     generation: u64,
-    /// Counts devices that took this one's place.
+    /// The value of `Engine::place`. It changes when the contents are replaced.
     place: u64,
 }
 
-/// What is wrong, or will be.
+/// The active and the planned faults.
 #[derive(Default)]
 struct Faults {
     fail_write: bool,
@@ -61,16 +60,16 @@ struct Faults {
     /// A sync of this engine failed: the system has forgotten that those pages are not on the device, and every later
     /// sync succeeds and makes nothing durable ("fsyncgate").
     forgot: bool,
-    /// No sync takes less.
+    /// The shortest duration of a sync.
     sync_min: Duration,
     /// Log rows that cannot be read: their bytes are not what was written.
     rotten: BTreeSet<Bytes>,
-    /// The end of what was synced is missing.
+    /// Synced entries are missing from the ends of the logs.
     cut_off: bool,
 }
 
 impl SimDisk {
-    /// An empty device; `seed` decides its fsync times. They take no time until `set_fsync`.
+    /// An empty device. `seed` decides the durations of fsyncs, which are zero until `set_fsync`.
     pub fn new(seed: u64) -> Self {
         let state = State {
             live: Tables::default(),
@@ -89,8 +88,7 @@ impl SimDisk {
         SimDisk { state: Arc::new(Mutex::new(state)) }
     }
 
-    /// Attaches a new engine; one attached before is cut off, as after a crash of its process alone (what it wrote
-    /// stays, synced or not).
+    /// Attaches a new engine and detaches the previous one. As after a process crash, all writes stay, synced or not.
     pub fn open(&self) -> Arc<SimEngine> {
         let mut state = self.lock();
         state.generation += 1;
@@ -122,7 +120,7 @@ impl SimDisk {
         self.lock().fsync = (min, max.max(min));
     }
 
-    /// A read takes up to so long before the device looks, and as long again until its answer is here; each time chosen by the seed.
+    /// Delays each read by a seeded time of up to `max`, both before and after it accesses the tables.
     pub fn set_read(&self, max: Duration) {
         self.lock().read_max = max;
     }
@@ -142,23 +140,24 @@ impl SimDisk {
         self.lock().faults.fail_sync = true;
     }
 
-    /// No sync takes less than this; zero ends it.
+    /// Makes every sync take at least `least`; zero ends the fault.
     pub fn set_sync_min(&self, least: Duration) {
         self.lock().faults.sync_min = least;
     }
 
-    /// From now on so many bytes fit beside those that are there.
+    /// Sets the capacity so that `bytes` are free.
     pub fn set_free(&self, bytes: u64) {
         let mut state = self.lock();
         state.capacity = state.used.saturating_add(bytes);
     }
 
-    /// Space without end again.
+    /// Restores the default capacity.
     pub fn free(&self) {
         self.lock().capacity = CAPACITY_BYTES;
     }
 
-    /// Damages one durable log row: reading it is an error from now on. Says which; none if there is no row.
+    /// Damages a random durable log entry, so that reading it fails. Returns its group and index; `None` if all logs
+    /// are empty.
     pub fn rot(&self) -> Option<(GroupId, u64)> {
         let mut state = self.lock();
         let count = u64::try_from(state.durable.log.len()).ok().filter(|count| *count > 0)?;
@@ -188,23 +187,23 @@ impl SimDisk {
         gone.len()
     }
 
-    /// Whether the end of what was synced is missing. RocksDB's engine knows by the number it keeps beside the log.
+    /// Whether synced entries are missing. The RocksDB engine detects this with its `SYNCED` file.
     pub fn is_cut_off(&self) -> bool {
         self.lock().faults.cut_off
     }
 
-    /// An empty device in its place.
+    /// Replaces the device with an empty one.
     pub fn wipe(&self) {
         self.lock().replace(Tables::default());
     }
 
-    /// Puts a copy of what is durable aside.
+    /// Saves a copy of the durable state.
     pub fn backup(&self) {
         let mut state = self.lock();
         state.backup = Some(state.durable.copy());
     }
 
-    /// The copy comes back in place of all that is there. False if there is none.
+    /// Replaces the contents with the backup. Returns false if there is none.
     pub fn restore(&self) -> bool {
         let mut state = self.lock();
         let Some(copy) = state.backup.as_ref().map(Tables::copy) else { return false };
@@ -212,7 +211,7 @@ impl SimDisk {
         true
     }
 
-    /// As `restore`, of the whole device: nothing on it tells a copy from the original.
+    /// Like `restore`, but keeps `Engine::place`, as rolling back a whole volume does.
     pub fn roll_back(&self) -> bool {
         let place = self.lock().place;
         let restored = self.restore();
@@ -220,12 +219,12 @@ impl SimDisk {
         restored
     }
 
-    /// The file system does not say where the store is.
+    /// Makes `Engine::place` return 0, like a file system without creation times.
     pub fn hide_place(&self) {
         self.lock().place = 0;
     }
 
-    /// Flips one bit of a stored log entry, in what is seen and in what is durable. False when there is no such entry.
+    /// Flips one bit of a log entry, in the live and the durable table. Returns false if there is no such entry.
     pub fn corrupt(&self, group: GroupId, index: u64, byte: usize) -> bool {
         let mut state = self.lock();
         let (from, to) = (keys::log_from(group, index), keys::log_from(group, index + 1));
@@ -285,7 +284,7 @@ impl State {
         }
     }
 
-    /// None of these rows is damaged.
+    /// Fails if one of these rows is damaged.
     fn sound(&self, table: Table, keys: &[&[u8]]) -> Result<(), Error> {
         let rotten = &self.faults.rotten;
         match table == Table::Log && !rotten.is_empty() && keys.iter().any(|key| rotten.contains(*key)) {
@@ -294,7 +293,7 @@ impl State {
         }
     }
 
-    /// A row that is written again or deleted is no longer the damaged one.
+    /// Overwriting or deleting a row clears its damage.
     fn mend(&mut self, op: &Op) {
         match op {
             Op::Put { table: Table::Log, key, .. } | Op::Delete { table: Table::Log, key } => {
@@ -307,7 +306,7 @@ impl State {
         }
     }
 
-    /// The device holds `tables`, all of it durable; whoever was attached is cut off.
+    /// Makes `tables` the durable contents, and detaches the engine.
     fn replace(&mut self, tables: Tables) {
         self.generation += 1;
         self.place += 1;
@@ -437,7 +436,7 @@ impl SimEngine {
     }
 }
 
-/// Lets time pass, if there is any to pass.
+/// Sleeps, but does not yield for a zero duration.
 async fn pass(time: Duration) {
     if !time.is_zero() {
         tokio::time::sleep(time).await;

@@ -1,5 +1,5 @@
-//! What stands between a method with content and the body: the body's size and the properties.
-//! Invariant: [`RawProperties`] are well formed, and go out as the bytes that came in unless somebody rewrites them.
+//! The content header, which comes between a method and its body: the body's size and the properties.
+//! Invariant: [`RawProperties`] are well formed, and are sent on byte for byte unless the caller rewrites them.
 
 use bytes::{Bytes, BytesMut};
 
@@ -9,9 +9,8 @@ use super::{Error, Result, Table, method};
 /// A content header.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ContentHeader {
-    /// Bytes of the body, in as many frames as it takes.
+    /// The size of the whole body, over all its frames.
     pub body_bytes: u64,
-    /// The properties, unread.
     pub properties: RawProperties,
 }
 
@@ -38,11 +37,11 @@ impl ContentHeader {
     }
 }
 
-/// Properties as they lie on the wire: flags, then those that are there.
+/// Encoded properties: the flags, then the properties that are set.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RawProperties(Bytes);
 
-/// None.
+/// No properties.
 impl Default for RawProperties {
     fn default() -> Self {
         Self(Bytes::from_static(&[0, 0]))
@@ -50,7 +49,7 @@ impl Default for RawProperties {
 }
 
 impl RawProperties {
-    /// Of bytes that were [`RawProperties::as_bytes`] once, wherever they have been since.
+    /// Validates and wraps encoded properties, such as stored [`RawProperties::as_bytes`].
     ///
     /// # Errors
     /// [`super::Error::Malformed`].
@@ -59,13 +58,12 @@ impl RawProperties {
         Ok(Self(bytes))
     }
 
-    /// Each property by its name; slices of the same bytes.
+    /// Decodes the properties without copying.
     #[must_use]
     pub fn read(&self) -> Properties {
         Properties::read(self.0.clone()).unwrap_or_default()
     }
 
-    /// The bytes.
     #[must_use]
     pub const fn as_bytes(&self) -> &Bytes {
         &self.0
@@ -77,7 +75,7 @@ const KNOWN_FLAGS: u16 = 0xfffc;
 
 macro_rules! properties {
     ($($(#[$meta:meta])* $name:ident: $type:ty = $bit:literal;)*) => {
-        /// The properties of a message, each if it was given.
+        /// The decoded properties of a message.
         #[derive(Debug, Clone, Default, PartialEq, Eq)]
         pub struct Properties {
             $($(#[$meta])* pub $name: Option<$type>,)*
@@ -99,7 +97,7 @@ macro_rules! properties {
                 Ok(properties)
             }
 
-            /// The properties as they lie on the wire.
+            /// Encodes the properties.
             #[must_use]
             pub fn to_raw(&self) -> RawProperties {
                 let mut out = BytesMut::new();
@@ -126,7 +124,7 @@ properties! {
     content_type: ShortStr = 15;
     /// MIME encoding.
     content_encoding: ShortStr = 14;
-    /// What the application likes; the headers exchange routes by it.
+    /// The application's headers. A headers exchange routes by them.
     headers: Table = 13;
     /// 2 is persistent.
     delivery_mode: u8 = 12;
@@ -138,7 +136,7 @@ properties! {
     reply_to: ShortStr = 9;
     /// Milliseconds to live, in decimal digits.
     expiration: ShortStr = 8;
-    /// The application's name of it.
+    /// The application's id of the message.
     message_id: ShortStr = 7;
     /// Seconds since 1970.
     timestamp: u64 = 6;
@@ -146,8 +144,8 @@ properties! {
     kind: ShortStr = 5;
     /// Must be the user that publishes.
     user_id: ShortStr = 4;
-    /// Which application made it.
+    /// The publishing application.
     app_id: ShortStr = 3;
-    /// Deprecated, and carried.
+    /// Deprecated, but passed on.
     cluster_id: ShortStr = 2;
 }

@@ -1,4 +1,4 @@
-//! The one error of AMQP bytes. Each but the last is the peer's doing and closes its connection.
+//! Errors of the AMQP codec. All but `Encode` are the peer's fault and close its connection.
 
 use super::ReplyCode;
 
@@ -9,46 +9,37 @@ pub type Result<T> = std::result::Result<T, Error>;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The connection does not begin with the header of AMQP 0-9-1. Answer with [`super::frame::PROTOCOL_HEADER`] and
-    /// close. What came instead, up to eight bytes and then zeros.
+    /// close.
     #[error("not the protocol header of AMQP 0-9-1: {received:02x?}")]
     ProtocolHeader {
-        /// For the log: TLS, HTTP and AMQP 1.0 can be told by it.
+        /// The first bytes, padded with zeros. In the log they reveal TLS, HTTP or AMQP 1.0.
         received: [u8; 8],
     },
-    /// The size in front of a frame is above what was negotiated, or a frame to write is. Found before anything is
-    /// allocated.
+    /// A received or outgoing frame exceeds the negotiated size. For a received frame nothing is allocated.
     #[error("frame of {bytes} bytes exceeds the limit of {max}")]
     FrameTooLarge {
         /// The whole frame.
         bytes: u64,
-        /// The limit that held.
         max: usize,
     },
-    /// The bytes around a payload are not those of a frame.
+    /// The framing is invalid.
     #[error("frame: {problem} ({byte})")]
     Frame {
-        /// What is wrong.
         problem: &'static str,
-        /// The byte read there.
+        /// The offending byte.
         byte: u8,
     },
-    /// A frame that may not come there.
+    /// A well-formed frame that is not allowed in this place.
     #[error("unexpected: {0}")]
     Unexpected(&'static str),
     /// No method has these numbers.
     #[error("unknown method {class}.{method}")]
-    UnknownMethod {
-        /// Class id, as read.
-        class: u16,
-        /// Method id, as read.
-        method: u16,
-    },
+    UnknownMethod { class: u16, method: u16 },
     /// The payload does not follow its description: too short, too long, a bad length, an unknown tag, too deep.
     #[error("{what}: {problem} with {remaining} bytes left")]
     Malformed {
         /// The field being read.
         what: &'static str,
-        /// What is wrong with it.
         problem: &'static str,
         /// Bytes that were left, for finding the place.
         remaining: usize,
@@ -60,7 +51,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// What connection.close says of it. After [`Error::ProtocolHeader`] there is none: nobody would read it.
+    /// The reply code for connection.close. After [`Error::ProtocolHeader`] send no close: the peer could not read it.
     #[must_use]
     pub const fn reply_code(&self) -> ReplyCode {
         match self {

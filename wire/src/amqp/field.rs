@@ -1,5 +1,5 @@
-//! The elementary domains of AMQP: how an argument lies on the wire, in both directions.
-//! Invariant: a length is checked against the bytes present before they are taken; what is taken is a slice of them.
+//! Reads and writes the elementary domains of AMQP.
+//! Invariants: every length is checked against the bytes present; values are slices of the input.
 
 use std::borrow::Cow;
 
@@ -12,7 +12,7 @@ use super::{Error, Result};
 pub struct ShortStr(Bytes);
 
 impl ShortStr {
-    /// Of any bytes.
+    /// Wraps any bytes.
     ///
     /// # Errors
     /// [`Error::Encode`] above 255 bytes: names of another protocol may be longer.
@@ -21,7 +21,7 @@ impl ShortStr {
         if bytes.len() > u8::MAX.into() { Err(Error::Encode("short string above 255 bytes")) } else { Ok(Self(bytes)) }
     }
 
-    /// Of a text for people, such as a reply text: what does not fit is cut off, between characters.
+    /// Truncates a text, such as a reply text, to 255 bytes at a character boundary.
     #[must_use]
     pub fn shortened(text: &str) -> Self {
         Self(Bytes::copy_from_slice(&text.as_bytes()[..text.floor_char_boundary(u8::MAX.into())]))
@@ -33,13 +33,13 @@ impl ShortStr {
         std::str::from_utf8(&self.0).ok()
     }
 
-    /// The text, for people; what is no UTF-8 is replaced.
+    /// The text, with invalid UTF-8 replaced.
     #[must_use]
     pub fn to_string_lossy(&self) -> Cow<'_, str> {
         String::from_utf8_lossy(&self.0)
     }
 
-    /// The bytes, a slice of the frame they came in: a copy of a few bytes that is kept holds the whole frame.
+    /// The bytes, as a slice of their frame. Keeping a clone keeps the whole frame in memory.
     #[must_use]
     pub const fn as_bytes(&self) -> &Bytes {
         &self.0
@@ -60,7 +60,7 @@ impl std::fmt::Debug for ShortStr {
     }
 }
 
-/// Bits lie in one octet as long as only bits follow; `8` is a full one, or none.
+/// Consecutive bits share an octet. This count means that the next bit starts a new octet.
 const NO_OCTET: u8 = 8;
 
 /// Takes arguments off the front of a payload.
@@ -149,7 +149,7 @@ impl<'a> Writer<'a> {
 pub(crate) trait Argument: Sized {
     fn read(from: &mut Reader, what: &'static str) -> Result<Self>;
 
-    /// What is longer than its length field can say is longer than any frame: refused there.
+    /// Does not check lengths: a value that overflows its length field also exceeds the frame limit, which is checked.
     fn write(&self, to: &mut Writer<'_>);
 }
 

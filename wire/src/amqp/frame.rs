@@ -7,23 +7,23 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use super::field::Writer;
 use super::{ContentHeader, Error, Method, Result};
 
-/// What a client sends first, and what it is answered with if it sends anything else.
+/// The first bytes from a client, and the server's answer to any other first bytes.
 pub const PROTOCOL_HEADER: [u8; 8] = *b"AMQP\0\0\x09\x01";
 /// The smallest frame_max that may be negotiated: until then no peer may send more (clause 4.2.3 of the specification).
 pub const FRAME_MIN_BYTES: usize = 4096;
 /// Limit of a frame from a client before connection.tune-ok, as RabbitMQ has it: client properties and SASL responses
 /// of some clients pass 4096.
 pub const UNTUNED_FRAME_BYTES: usize = 8192;
-/// Some clients count the payload only, and forget the frame around it. RabbitMQ takes so much more, too.
+/// Tolerance above frame_max, because some clients count only the payload. RabbitMQ tolerates the same.
 pub const EXCESS_BYTES: u64 = 8;
-/// Of a frame, beside its payload.
+/// Bytes of a frame besides its payload.
 pub const OVERHEAD_BYTES: usize = HEAD_BYTES + 1;
 /// In front of the payload: kind, channel, size of the payload.
 pub const HEAD_BYTES: usize = 7;
-/// Behind the payload.
+/// The frame-end octet.
 pub const END: u8 = 0xce;
 
-/// What a payload is.
+/// The frame type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Kind {
@@ -33,14 +33,13 @@ pub enum Kind {
     Header = 2,
     /// A part of a message's body.
     Body = 3,
-    /// Nothing, on channel 0.
+    /// Empty, and only on channel 0.
     Heartbeat = 8,
 }
 
-/// A frame as it came.
+/// A received frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Frame {
-    /// What the payload is.
     pub kind: Kind,
     /// 0 is the connection itself.
     pub channel: u16,
@@ -136,13 +135,13 @@ pub fn put_heartbeat(buf: &mut BytesMut) {
     buf.put_u8(END);
 }
 
-/// How many bytes of a body fit into one frame: for who writes parts from where they are, between [`head`] and [`END`].
+/// How many body bytes fit into one frame, for callers that write parts between [`head`] and [`END`] without copying.
 #[must_use]
 pub fn body_part_bytes(max_frame_bytes: usize) -> usize {
     max_frame_bytes.clamp(FRAME_MIN_BYTES, u32::MAX as usize) - OVERHEAD_BYTES
 }
 
-/// What stands in front of a payload of so many bytes.
+/// Encodes the bytes in front of a payload.
 #[must_use]
 pub fn head(kind: Kind, channel: u16, payload_bytes: usize) -> [u8; HEAD_BYTES] {
     let ([c1, c0], [s3, s2, s1, s0]) = (channel.to_be_bytes(), (payload_bytes as u32).to_be_bytes());

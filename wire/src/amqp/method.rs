@@ -133,7 +133,7 @@ macro_rules! classes {
 }
 
 impl Method {
-    /// Class id and method id of a payload that may be otherwise malformed: what to cite in answer to it.
+    /// Class id and method id of a payload that may be malformed otherwise, to cite in the close method.
     #[must_use]
     pub fn id_of(payload: &[u8]) -> Option<(u16, u16)> {
         let [c1, c0, m1, m0] = *payload.first_chunk()?;

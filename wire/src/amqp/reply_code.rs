@@ -26,7 +26,7 @@ crate::codes::codes! {
 }
 
 impl ReplyCode {
-    /// Whether it closes the connection; the others close a channel or say why a message came back.
+    /// Whether the code closes the connection. Other codes close a channel or explain a returned message.
     #[must_use]
     pub const fn is_hard(self) -> bool {
         matches!(self as u16, 320 | 402 | 500..)

@@ -1,6 +1,6 @@
-//! Field tables: kept as the bytes they came in, walked once for validity, read entry by entry when somebody asks.
-//! Invariant: the bytes of a [`Table`] or [`Array`] are well formed and nest at most [`DEPTH_MAX`] deep; recursion is
-//! bounded by that. A table that only passes through leaves as it came: order, doubles and tags.
+//! Field tables: kept encoded, validated once, and decoded entry by entry on demand. A table that only passes through
+//! keeps its order, duplicates and tags.
+//! Invariant: a [`Table`] or [`Array`] is well formed and nests at most [`DEPTH_MAX`] deep, which bounds recursion.
 
 use bytes::{Bytes, BytesMut};
 
@@ -78,7 +78,7 @@ impl Value {
         }
     }
 
-    /// After a check that the bytes hold one.
+    /// Reads one value from bytes that `check` has validated.
     fn read(from: &mut Reader) -> Result<Self> {
         let what = "table value";
         Ok(match u8::read(from, what)? {
@@ -137,7 +137,7 @@ fn put(to: &mut Writer<'_>, tag: u8, value: &impl Argument) {
 }
 
 impl Table {
-    /// The entries in their order, doubles included.
+    /// The entries in order, including duplicates.
     pub fn iter(&self) -> impl Iterator<Item = (ShortStr, Value)> + use<> {
         let mut reader = Reader::new(self.0.clone());
         std::iter::from_fn(move || entry(&mut reader).ok())
@@ -149,7 +149,6 @@ impl Table {
         self.iter().find(|(found, _)| **found == *name.as_bytes()).map(|(_, value)| value)
     }
 
-    /// Whether it has no entry.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -161,7 +160,7 @@ impl Table {
         &self.0
     }
 
-    /// Of bytes that were [`Table::as_bytes`] once, wherever they have been since.
+    /// Validates and wraps an encoded table, such as stored [`Table::as_bytes`].
     ///
     /// # Errors
     /// [`Error::Malformed`].
@@ -172,7 +171,7 @@ impl Table {
 }
 
 impl Array {
-    /// Of these values in this order.
+    /// Encodes the values in order.
     ///
     /// # Errors
     /// [`Error::Encode`] if it nests too deep.
@@ -227,7 +226,7 @@ pub struct TableBuilder {
 }
 
 impl TableBuilder {
-    /// Appends an entry. Whether the name is there already is the caller's business.
+    /// Appends an entry, without checking for a duplicate name.
     #[must_use]
     pub fn put(mut self, name: impl AsRef<[u8]>, value: &Value) -> Self {
         let name = name.as_ref();
@@ -246,7 +245,7 @@ impl TableBuilder {
         self
     }
 
-    /// The table.
+    /// Validates and returns the table.
     ///
     /// # Errors
     /// [`Error::Encode`] for a name above 255 bytes, or one level too many.
@@ -273,7 +272,7 @@ fn entry(reader: &mut Reader) -> Result<(ShortStr, Value)> {
     Ok((Argument::read(reader, "name in a table")?, Value::read(reader)?))
 }
 
-/// Walks the entries (`named`) of a table or the values of an array, which is `depth` deep itself. Allocates nothing.
+/// Validates the entries of a table (`named`) or the values of an array, at nesting level `depth`. Allocates nothing.
 fn check(mut rest: &[u8], named: bool, depth: usize) -> Result<()> {
     if depth > DEPTH_MAX {
         return Err(Error::Malformed { what: "table", problem: "nested too deep", remaining: rest.len() });

@@ -1,4 +1,4 @@
-//! What a frame, a method, a table must survive, beside a codec that we did not write.
+//! Tests of frames, methods and tables, also against an independent codec.
 
 mod differential;
 mod killers;

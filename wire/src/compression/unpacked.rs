@@ -1,5 +1,5 @@
-//! Decompressed bytes piece by piece, for who looks at each once and keeps none.
-//! Invariant: no more than the cap is ever decompressed. Holds one piece, and what the codec needs.
+//! Streaming decompression, for callers that read each byte once.
+//! Invariants: decompression stops at the cap; memory holds only one piece and the codec's state.
 
 use std::io::{BufRead, BufReader, Read, Take};
 
@@ -12,7 +12,7 @@ const PIECE_BYTES: usize = 16 << 10;
 pub struct Unpacked<'a> {
     codec: Compression,
     max: usize,
-    /// Ends one byte behind the cap, which tells what is too large from what just fits.
+    /// Limited to one byte more than the cap, to tell an oversized input from one that just fits.
     reader: BufReader<Take<Box<dyn Read + 'a>>>,
 }
 
@@ -22,7 +22,7 @@ impl<'a> Unpacked<'a> {
         Self { codec, max, reader: BufReader::with_capacity(PIECE_BYTES, reader.take(limit)) }
     }
 
-    /// Makes the next piece where the last one is consumed. Whether there is one.
+    /// Decompresses the next piece if the current one is consumed. Returns false at the end of the input.
     ///
     /// # Errors
     /// [`CompressionError`].
@@ -44,13 +44,13 @@ impl<'a> Unpacked<'a> {
         }
     }
 
-    /// What is left of the piece at hand.
+    /// The unconsumed part of the current piece.
     #[must_use]
     pub fn piece(&self) -> &[u8] {
         self.reader.buffer()
     }
 
-    /// Leaves the next `bytes` of the piece behind.
+    /// Advances by `bytes` within the current piece.
     pub fn consume(&mut self, bytes: usize) {
         self.reader.consume(bytes);
     }

@@ -28,62 +28,30 @@ const CRC_START: usize = 21;
 pub enum BatchError {
     /// The length field does not fit the bytes, or there are not enough for a header.
     #[error("batch length {declared} does not fit the {available} bytes present")]
-    Length {
-        /// What the length field says.
-        declared: i64,
-        /// What is there.
-        available: usize,
-    },
+    Length { declared: i64, available: usize },
     /// A batch of the formats before Kafka 0.11. Kafka 4 answers INVALID_RECORD.
     #[error("magic {magic} is not accepted any more")]
-    OldMagic {
-        /// 0 or 1.
-        magic: i8,
-    },
-    /// No batch format.
+    OldMagic { magic: i8 },
+    /// The magic is not 0, 1 or 2.
     #[error("unknown magic {magic}")]
-    UnknownMagic {
-        /// Neither 0, 1 nor 2.
-        magic: i8,
-    },
+    UnknownMagic { magic: i8 },
     /// The checksum does not match.
     #[error("crc is {computed:#010x}, the header says {declared:#010x}")]
-    Crc {
-        /// From the header.
-        declared: u32,
-        /// From the bytes.
-        computed: u32,
-    },
+    Crc { declared: u32, computed: u32 },
     /// The record count is not positive or does not match the last offset delta.
     #[error("{records} records with a last offset delta of {last_offset_delta}")]
-    Count {
-        /// From the header.
-        records: i32,
-        /// From the header.
-        last_offset_delta: i32,
-    },
-    /// The compression bits name none.
+    Count { records: i32, last_offset_delta: i32 },
+    /// The compression bits name no known compression type.
     #[error("unknown compression {bits}")]
-    UnknownCompression {
-        /// The three bits.
-        bits: i16,
-    },
+    UnknownCompression { bits: i16 },
     /// A producer id without epoch or sequence.
     #[error("producer {producer_id} with epoch {epoch} and sequence {sequence}")]
-    Producer {
-        /// From the header.
-        producer_id: i64,
-        /// From the header.
-        epoch: i16,
-        /// From the header.
-        sequence: i32,
-    },
+    Producer { producer_id: i64, epoch: i16, sequence: i32 },
     /// A record inside is not well-formed.
     #[error("record {index}: {problem}")]
     Record {
-        /// Which one, from 0.
+        /// The record's position in the batch, from 0.
         index: i32,
-        /// What is wrong.
         problem: &'static str,
     },
     /// The body cannot be decompressed.
@@ -92,7 +60,6 @@ pub enum BatchError {
     /// Larger than the topic allows.
     #[error("batch of {bytes} bytes exceeds {max}")]
     TooLarge {
-        /// Size of the batch.
         bytes: usize,
         /// `max.message.bytes`.
         max: usize,
@@ -100,7 +67,7 @@ pub enum BatchError {
 }
 
 impl BatchError {
-    /// What a Kafka broker answers.
+    /// The error code that a Kafka broker returns for this error.
     #[must_use]
     pub const fn error_code(&self) -> ErrorCode {
         match self {
@@ -213,13 +180,13 @@ impl Batch {
         BatchHeader { base_offset, leader_epoch, ..self.header }.to_bytes()
     }
 
-    /// The batch as `message.timestamp.type=LogAppendTime` wants it: copied, with one time for all records and the CRC that it then needs.
+    /// A copy for `message.timestamp.type=LogAppendTime`: one timestamp for all records, and a new CRC.
     #[must_use]
     pub fn with_log_append_time(&self, timestamp_ms: i64) -> Self {
         self.with_times(self.header.attributes | header::LOG_APPEND_TIME, timestamp_ms)
     }
 
-    /// The batch with its records' own times, the largest of which is `newest_ms`: copied, with the CRC that it then needs.
+    /// A copy for `CreateTime`, with `newest_ms` as its max timestamp and a new CRC.
     #[must_use]
     pub fn with_create_time(&self, newest_ms: i64) -> Self {
         self.with_times(self.header.attributes & !header::LOG_APPEND_TIME, newest_ms)

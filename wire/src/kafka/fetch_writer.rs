@@ -22,29 +22,26 @@ pub struct FetchResponse {
     pub error: ErrorCode,
     /// The fetch session, 0 for none (from v7, KIP-227).
     pub session_id: i32,
-    /// Topics that are answered; one may come several times, with other partitions.
+    /// A topic may appear several times, with different partitions.
     pub topics: Vec<FetchedTopic>,
     /// Addresses of the nodes named as current leaders (from v16, KIP-951).
     pub node_endpoints: Vec<NodeEndpoint>,
 }
 
-/// One topic in it.
+/// One topic of a Fetch response.
 #[derive(Debug, Clone)]
 pub struct FetchedTopic {
     /// Name, sent up to v12.
     pub name: Str,
     /// Id, sent from v13.
     pub id: Uuid,
-    /// Its partitions that are answered.
     pub partitions: Vec<FetchedPartition>,
 }
 
-/// One partition in it.
+/// One partition of a Fetch response.
 #[derive(Debug, Clone)]
 pub struct FetchedPartition {
-    /// Number of the partition.
     pub partition: i32,
-    /// Error of this partition.
     pub error: ErrorCode,
     /// -1 if unknown.
     pub high_watermark: i64,
@@ -244,7 +241,8 @@ impl Writer {
         }
     }
 
-    /// The tagged fields of the response: the endpoints, written aside since their size goes first.
+    /// Writes the response's tagged fields. The endpoints go to a separate buffer first, since their size precedes
+    /// them.
     fn endpoints(&mut self, endpoints: &[NodeEndpoint]) -> Result<()> {
         if self.version < 16 || endpoints.is_empty() {
             self.no_tags();
@@ -269,7 +267,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Length of an array or of bytes; `None` is null. A length above 2 GiB is caught by the frame's own.
+    /// Writes the length of an array or of bytes; `None` is null. `finish` catches lengths above 2 GiB.
     fn length(&mut self, length: Option<usize>) {
         if self.flexible {
             self.varint(length.map_or(0, |length| length + 1));

@@ -30,7 +30,8 @@ pub fn next_request(buf: &mut BytesMut, max_frame_bytes: usize) -> Result<Option
     next_frame(buf, limit)
 }
 
-/// Bytes of the request that begins so, its length not counted, for who makes room before reading it.
+/// The size of the request that begins with `head`, without its length field. Lets the caller reserve memory before
+/// reading.
 ///
 /// # Errors
 /// As [`next_request`].
@@ -59,8 +60,8 @@ pub fn next_response(buf: &mut BytesMut, max_frame_bytes: usize) -> Result<Optio
     next_frame(buf, max_frame_bytes)
 }
 
-/// How many bytes to make room for before the next read: what the frame at the front lacks, in steps, so that memory
-/// follows the bytes that came and not the length that was claimed.
+/// How many bytes to reserve for the next read: the missing part of the first frame, but in bounded steps, so that
+/// memory follows the received bytes and not the claimed length.
 #[must_use]
 pub fn read_hint(buf: &[u8]) -> usize {
     const STEP_MIN: usize = 8 << 10;
@@ -82,13 +83,11 @@ fn next_frame(buf: &mut BytesMut, max: usize) -> Result<Option<Bytes>> {
 /// A request whose header is read and whose API and version are served. The body is still bytes.
 #[derive(Debug, Clone)]
 pub struct Request {
-    /// Which API.
     pub api: ApiKey,
-    /// Which version of it; within the table's range.
+    /// Within the range that the API serves.
     pub version: i16,
     /// To be repeated in the response.
     pub correlation_id: i32,
-    /// What the client calls itself.
     pub client_id: Option<Str>,
     /// For [`super::messages::decode_request`]. A slice of the frame.
     pub body: Bytes,

@@ -21,15 +21,12 @@ mod sealed {
 
 /// The body of a request.
 pub trait RequestBody: sealed::Codec {
-    /// The API it belongs to.
     const API: ApiKey;
-    /// The body that answers it.
     type Response: ResponseBody;
 }
 
 /// The body of a response.
 pub trait ResponseBody: sealed::Codec {
-    /// The API it belongs to.
     const API: ApiKey;
 }
 
@@ -37,7 +34,7 @@ pub trait ResponseBody: sealed::Codec {
 ///
 /// # Errors
 /// [`Error::Malformed`] or [`Error::TooManyElements`] from the guard, before anything is allocated.
-/// [`Error::Decode`] for a string that is not UTF-8. Bytes after the request are let be, as Kafka lets them.
+/// [`Error::Decode`] for a string that is not UTF-8. Bytes after the request are ignored, as in Kafka.
 pub fn decode_request<T: RequestBody>(version: i16, mut body: Bytes) -> Result<T> {
     let api = T::API.api();
     if !api.serves(version) {
@@ -106,7 +103,7 @@ fn encoding(error: kacrab_protocol::ProtocolError) -> Error {
     Error::Encode(chain(&error))
 }
 
-/// An error with all its causes: the codec's own words end at "string codec failed".
+/// Formats an error with all its causes; the codec's own message says only "string codec failed".
 fn chain(error: &dyn std::error::Error) -> String {
     let causes = std::iter::successors(error.source(), |cause| cause.source());
     causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}"))
@@ -138,7 +135,7 @@ macro_rules! messages {
         messages!(@codec $response);
     )*
 
-    /// A request of any API, for what treats them all alike: tests, fuzzing, tracing of a simulation.
+    /// A request of any API, for tests, fuzzing and the simulation's trace.
     #[derive(Debug, Clone, PartialEq)]
     #[allow(missing_docs, clippy::large_enum_variant, reason = "one variant for each API, short-lived")]
     pub enum AnyRequest { $($api($request)),* }
@@ -147,7 +144,7 @@ macro_rules! messages {
         /// [`decode_request`] of the API's type.
         ///
         /// # Errors
-        /// As there.
+        /// The errors of that function.
         pub fn decode(api: ApiKey, version: i16, body: Bytes) -> Result<Self> {
             match api {
                 $(ApiKey::$api => decode_request(version, body).map(Self::$api),)*
@@ -157,7 +154,7 @@ macro_rules! messages {
         /// [`encode_request`] of the API's type.
         ///
         /// # Errors
-        /// As there.
+        /// The errors of that function.
         pub fn encode(&self, version: i16, correlation_id: i32, client_id: Option<&str>) -> Result<Bytes> {
             match self {
                 $(Self::$api(body) => encode_request(version, correlation_id, client_id, body),)*
@@ -174,7 +171,7 @@ macro_rules! messages {
         /// [`decode_response`] of the API's type.
         ///
         /// # Errors
-        /// As there.
+        /// The errors of that function.
         pub fn decode(api: ApiKey, version: i16, frame: Bytes) -> Result<(i32, Self)> {
             match api {
                 $(ApiKey::$api => decode_response(version, frame).map(|(id, body)| (id, Self::$api(body))),)*
@@ -184,7 +181,7 @@ macro_rules! messages {
         /// [`encode_response`] of the API's type.
         ///
         /// # Errors
-        /// As there.
+        /// The errors of that function.
         pub fn encode(&self, version: i16, correlation_id: i32) -> Result<Bytes> {
             match self {
                 $(Self::$api(body) => encode_response(correlation_id, version, body),)*

@@ -1,13 +1,13 @@
-//! What consumers of the classic protocol tell each other in opaque bytes: the topics that one subscribes to (JoinGroup, Kafka's
-//! ConsumerProtocolSubscription) and the partitions that it gets (SyncGroup, ConsumerProtocolAssignment), which all versions have
-//! in the same place. Never: refuses; bytes that are none of a consumer's say nothing.
+//! The classic consumer protocol's embedded messages: ConsumerProtocolSubscription (in JoinGroup) and
+//! ConsumerProtocolAssignment (in SyncGroup). Reads only fields whose position is the same in all versions.
+//! Never returns an error: other bytes give an empty result or `None`.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 /// Partitions, by the name of their topic.
 pub type Partitions = Vec<(String, Vec<i32>)>;
 
-/// From this version on a subscription says what the member goes on reading while it joins.
+/// The first version of a subscription that lists the member's owned partitions (KIP-429).
 const OWNED_FROM: i16 = 1;
 
 /// The topics of a subscription, or none if the bytes are no subscription.
@@ -22,8 +22,8 @@ pub fn partitions(mut assignment: Bytes) -> Partitions {
     assigned(&mut assignment).unwrap_or_default()
 }
 
-/// The partitions of an assignment that says nothing more: none of no bytes, `None` of bytes that are no assignment or that
-/// carry data for the assignor of those who understand it.
+/// The partitions of an assignment without user data. Empty bytes give an empty list. `None` if the bytes are malformed
+/// or carry user data.
 #[must_use]
 pub fn only_partitions(mut assignment: Bytes) -> Option<Partitions> {
     if assignment.is_empty() {
@@ -33,7 +33,7 @@ pub fn only_partitions(mut assignment: Bytes) -> Option<Partitions> {
     (user_data(&mut assignment)? == 0).then_some(partitions)
 }
 
-/// What a subscription says that its member goes on reading; `None` if the bytes are no subscription.
+/// The partitions that the member keeps reading while it joins; `None` if the bytes are not a subscription.
 #[must_use]
 pub fn owned(mut metadata: Bytes) -> Option<Partitions> {
     let says = metadata.clone().try_get_i16().ok()? >= OWNED_FROM;
@@ -59,7 +59,7 @@ pub fn assignment(partitions: &[(&str, Vec<i32>)]) -> Bytes {
     to.freeze()
 }
 
-/// Skips what only assignors understand; gives its length.
+/// Skips the assignor's user data and returns its length.
 fn user_data(from: &mut Bytes) -> Option<usize> {
     let length = usize::try_from(from.try_get_i32().ok()?.max(0)).ok()?;
     (length <= from.remaining()).then(|| from.advance(length))?;
@@ -82,7 +82,7 @@ fn listed(from: &mut Bytes) -> Option<Partitions> {
     (0..count).map(|_| topic(from)).collect()
 }
 
-/// A declared count of things that take `each` bytes at least: nothing is allocated that is not there.
+/// Reads a count of elements of at least `each` bytes, and checks it against the remaining bytes.
 fn count(from: &mut Bytes, each: usize) -> Option<usize> {
     let count = usize::try_from(from.try_get_i32().ok()?).ok()?;
     (count <= from.remaining() / each).then_some(count)

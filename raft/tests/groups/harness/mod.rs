@@ -1,5 +1,5 @@
-//! A cluster in one process: simulated disks, an in-memory transport with delay, cuts and deaths, paused time.
-//! Invariant: what a dead incarnation of a node says is never heard.
+//! A cluster in one process: simulated disks, paused time, and an in-memory transport with delay, cuts and deaths.
+//! Invariant: messages of a node's dead incarnation are never delivered.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -21,7 +21,7 @@ pub const GROUP: GroupId = GroupId(1024);
 /// Later than every replica.
 pub const ANY: ReplicaId = ReplicaId(u32::MAX as u64);
 pub const DELAY: Duration = Duration::from_millis(1);
-/// Partitions sleep only where somebody tends them.
+/// Partitions sleep only in tests that call `check_idle`.
 pub const QUIESCE_AFTER: Duration = Duration::from_millis(500);
 
 pub fn replica(node: u32) -> ReplicaId {
@@ -46,7 +46,7 @@ pub fn payload(text: &str) -> Payload {
     Payload::append(1, vec![batch(text)])
 }
 
-/// Who can hear whom, and who is alive.
+/// The live nodes and the cut links.
 #[derive(Default)]
 pub struct Wires {
     homes: BTreeMap<NodeId, (u64, Groups)>,
@@ -65,7 +65,7 @@ struct Parcel {
 
 pub type Net = Arc<Mutex<Wires>>;
 
-/// One incarnation of a node's way out.
+/// The transport of one incarnation of a node.
 struct Link {
     net: Net,
     node: NodeId,
@@ -135,9 +135,9 @@ pub struct Cluster {
     pub nodes: BTreeMap<u32, Groups>,
     pub kind: Kind,
     pub options: Options,
-    /// What nodes that ended in order led, for their next start.
+    /// The terms that cleanly stopped nodes may resume.
     left: BTreeMap<u32, Terms>,
-    /// The same of nodes whose volumes were copied.
+    /// The resumable terms at the time when a node's volume was copied.
     copied: BTreeMap<u32, Terms>,
 }
 
@@ -192,7 +192,7 @@ impl Cluster {
         }
     }
 
-    /// Ends a node in order; the power goes afterwards.
+    /// Shuts a node down cleanly, then cuts its power.
     pub async fn stop(&mut self, node: u32) {
         if let Some(groups) = self.nodes.remove(&node) {
             groups.close(GROUP).await.unwrap();
@@ -201,13 +201,13 @@ impl Cluster {
         self.crash(node, 0).await;
     }
 
-    /// Puts a copy of the volume of a node that has stopped in order aside.
+    /// Backs up the volume of a cleanly stopped node.
     pub fn copy_volume(&mut self, node: u32) {
         self.disks[&node].backup();
         self.copied.insert(node, self.left[&node].clone());
     }
 
-    /// Puts it back: nothing tells that it is a copy.
+    /// Restores the volume, in a way that the node cannot detect.
     pub fn put_volume_back(&mut self, node: u32) {
         assert!(self.disks[&node].roll_back());
         self.left.insert(node, self.copied[&node].clone());
@@ -236,7 +236,7 @@ impl Cluster {
         self.net.lock().unwrap().cut.clear();
     }
 
-    /// What the heartbeats between nodes would tell `node`: of a cut link nothing.
+    /// The cluster view that `node` would get from heartbeats, which do not cross a cut link.
     fn around(&self, node: u32) -> Around {
         let wires = self.net.lock().unwrap();
         let hears = |to, from| !wires.cut.contains(&(from, to)) && wires.homes.contains_key(&from);
@@ -250,7 +250,7 @@ impl Cluster {
         Around { living: others.map(neighbour).collect(), ended: ended.collect() }
     }
 
-    /// Lets time pass with the nodes tending their partitions, as a node's actors do.
+    /// Lets time pass while every node checks its idle partitions, as a real node does.
     pub async fn tend(&self, time: Duration) {
         let until = tokio::time::Instant::now() + time;
         while tokio::time::Instant::now() < until {

@@ -1,15 +1,14 @@
-//! What the device and the file system under a store can do, and what they had better not do.
+//! Creates the store's folder, and probes its file system and device for direct I/O and read-ahead.
 
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
-/// A device that reads further ahead than this holds commits up for milliseconds whenever somebody reads old records. Linux has
-/// 128 KiB by default.
+/// With a larger read-ahead, each read of old records delays commits by milliseconds. Linux's default is 128 KiB.
 const READ_AHEAD_MAX: u64 = 1 << 20;
 
-/// Makes a folder and those above it, with names as durable as what will be in it.
+/// Creates a folder and its missing parents, and syncs their directory entries.
 pub(super) fn make_folder(path: &Path) -> io::Result<()> {
     let made: Vec<&Path> = path.ancestors().take_while(|folder| !folder.exists()).collect();
     fs::create_dir_all(path)?;
@@ -25,7 +24,7 @@ pub(super) fn takes_direct_io(path: &Path) -> bool {
     let probe = path.join("DIRECT_IO_PROBE");
     let flags = rustix::fs::OFlags::DIRECT.bits() as i32;
     let opened = fs::OpenOptions::new().write(true).create(true).truncate(true).custom_flags(flags).open(&probe);
-    // Made by the line above, or not at all.
+    // The probe may not exist if opening it failed.
     drop(fs::remove_file(&probe));
     if let Err(error) = &opened {
         tracing::warn!(path = %path.display(), %error, "no direct i/o on this file system: flushes go through the page cache, at about half the speed");
@@ -33,7 +32,7 @@ pub(super) fn takes_direct_io(path: &Path) -> bool {
     opened.is_ok()
 }
 
-/// Warns of a device whose read-ahead is not meant for a store that reads and commits at once.
+/// Warns if the device's read-ahead exceeds `READ_AHEAD_MAX`.
 pub(super) fn warn_of_read_ahead(path: &Path) {
     if let Some((setting, bytes)) = read_ahead(path).filter(|(_, bytes)| *bytes > READ_AHEAD_MAX) {
         tracing::warn!(
@@ -45,12 +44,12 @@ pub(super) fn warn_of_read_ahead(path: &Path) {
     }
 }
 
-/// Where the kernel has the read-ahead of the device below this folder, and what it is, bytes. `None` where there is none, such as
+/// The sysfs path and the value, in bytes, of the read-ahead of the folder's device. `None` without a block device, as
 /// on tmpfs.
 fn read_ahead(path: &Path) -> Option<(String, u64)> {
     let device = fs::metadata(path).ok()?.dev();
     let device = format!("/sys/dev/block/{}:{}", rustix::fs::major(device), rustix::fs::minor(device));
-    // A partition has none of its own, its disk is the folder above.
+    // A disk partition has no queue of its own; its disk is the parent folder.
     ["queue", "../queue"].iter().find_map(|queue| {
         let setting = fs::canonicalize(format!("{device}/{queue}/read_ahead_kb")).ok()?;
         let kib: u64 = fs::read_to_string(&setting).ok()?.trim().parse().ok()?;

@@ -1,7 +1,7 @@
-//! How large a memtable of the log is: as much as is written in a quarter of a second. A flush takes the device from commits for as long
-//! as it lasts, so that a small one is better where little is written; where much is, many small ones cost throughput.
-//! And how long the committer leaves the device to flushes that are behind: RocksDB would stop it for seconds once all memtables are full.
-//! Invariant: all memtables together take no more memory at any size.
+//! Sizes the log's memtables to a quarter of a second of writes. A flush delays commits while it lasts, so small
+//! memtables suit a low write rate, but cost throughput at a high rate. Also paces the committer while flushes lag,
+//! since RocksDB stalls writes for seconds once all memtables are full.
+//! Invariant: size times count of the memtables is constant.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -10,15 +10,17 @@ use tokio::time::Instant;
 
 /// No memtable is made smaller than this, bytes.
 const SMALL: usize = 4 << 20;
-/// A memtable takes what is written in a second, halved so often.
+/// A memtable holds the bytes of one second, shifted right by this.
 const SHARE: u32 = 2;
-/// Between two looks at what was written.
+/// The interval over which the write rate is measured.
 const LOOK: Duration = Duration::from_secs(1);
-/// So many looks in a row must find less written before memtables shrink: each change writes a file of options.
+/// Memtables shrink only after this many intervals in a row with a lower rate, since each resize writes an options
+/// file.
 const CALM: u32 = 10;
-/// The pause after a commit, by the time that it took, when all memtables are about to be full; nothing while half of them are free.
+/// The pause after a commit, as a multiple of its duration, when the memtables are nearly full. It falls to zero at
+/// half full.
 const PAUSE: f64 = 5.0;
-/// No pause is longer: others wait for small commits.
+/// Caps the pause, because small commits wait behind it too.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 
 /// The size of one memtable, bytes, and how many there may be.
@@ -28,7 +30,7 @@ pub(super) struct Size {
     pub(super) count: i32,
 }
 
-/// Follows what is written.
+/// Tracks the write rate and picks the memtable size.
 pub(super) struct Memtables {
     largest: Size,
     state: Mutex<State>,
@@ -42,27 +44,25 @@ struct State {
 }
 
 impl Memtables {
-    /// Begins small; `largest` is for who writes much.
+    /// Starts at the smallest size, and grows to `largest` under load.
     pub(super) fn new(largest: Size, now: Instant) -> Self {
         let state = State { halved: largest.halvings(0), since: now, written: 0, calm: 0 };
         Self { largest, state: Mutex::new(state) }
     }
 
-    /// The size now.
     pub(super) fn size(&self) -> Size {
         self.largest.halved(self.state.lock().unwrap_or_else(PoisonError::into_inner).halved)
     }
 
-    /// How long the committer pauses after a commit that took so long, with so many bytes in memtables. Flushes share the device with it, and
-    /// have to keep up with it.
+    /// The committer's pause after a commit that lasted `took`, with `unflushed` bytes in memtables.
     pub(super) fn pause(&self, unflushed: u64, took: Duration) -> Duration {
-        // One of them is always there to be written to.
+        // One memtable always has to be free for writes.
         let full = self.largest.bytes as f64 * f64::from(self.largest.count - 1);
         let late = (2.0 * unflushed as f64 / full - 1.0).clamp(0.0, 1.0);
         took.mul_f64(PAUSE * late).min(PAUSE_MAX)
     }
 
-    /// Counts a write; gives the new size if it changes by that.
+    /// Counts a write, and returns the new size if the size changes.
     pub(super) fn note(&self, bytes: usize, now: Instant) -> Option<Size> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         state.written += bytes;
@@ -86,7 +86,7 @@ impl Size {
         Size { bytes: self.bytes >> times, count: self.count << times }
     }
 
-    /// How often this may be halved and still take `bytes`.
+    /// How often this size can be halved and still hold `bytes`.
     fn halvings(self, bytes: usize) -> u32 {
         (1..=10).take_while(|times| self.bytes >> times >= bytes.max(SMALL)).count() as u32
     }

@@ -7,37 +7,38 @@ use rocksdb::{BlockBasedOptions, Cache, DBCompressionType, LogLevel, Options};
 
 use super::memtables::Size;
 
-/// Of 100 rows that are not there, one costs a block.
+/// Gives about 1% false positives, each of which reads a block.
 const BLOOM_BITS_PER_ROW: f64 = 10.0;
 
-/// Values go to files of about this size. A file goes at once when all its values are dead, and a file system that tells its disk of
-/// freed blocks (`discard`) holds every commit up meanwhile: 14 ms for 64 MiB.
+/// The size of a blob file, which is deleted whole once all its values are dead. On a file system mounted with
+/// `discard` the deletion delays every commit: 14 ms for 64 MiB.
 const BLOB_FILE_BYTES: u64 = 16 << 20;
 
-/// A memtable with so many deleted ranges is flushed: whoever reads next after a deletion puts all of them in order again, which takes 0.1 ms
-/// for these.
+/// A memtable with this many range deletions is flushed. The first read after a deletion sorts all of them again, which
+/// takes 0.1 ms at this count.
 const DELETED_RANGES_MAX: u32 = 1_000;
 
-/// What may be tuned; the default is what was measured best on two cores and one disk.
+/// The tunable options. The defaults measure best on two cores and one disk.
 #[derive(Clone, Debug)]
 pub struct RocksOptions {
-    /// Size of one memtable of the log while much is written, bytes ([`super::memtables`]). A flush writes one of them, or several.
+    /// The largest size of a log memtable, used at a high write rate ([`super::memtables`]).
     pub memtable_bytes: usize,
     /// Log memtables of that size before writers wait: the full ones flush while the next fills.
     pub memtables: i32,
     /// Write-ahead log files kept to be overwritten: appending to a file that has its blocks needs no inode update.
     pub recycled_wal_files: usize,
-    /// Above this, the oldest write-ahead log is freed by flushing whatever still needs it, bytes.
-    /// About all memtables of the log: so many files are freed at once, and recycled.
+    /// Above this size RocksDB flushes memtables to free the oldest write-ahead log. About the size of all log
+    /// memtables, so that the files freed at once can be recycled.
     pub wal_bytes_max: u64,
     /// Flush and compact with O_DIRECT, which keeps the page cache for reads; ignored where it does not work.
     pub direct_io: bool,
     /// Flushes and compactions write at most this much, bytes per second; 0: no limit. A limit below what is
     /// committed stalls commits.
     pub flush_bytes_per_second: i64,
-    /// Values below stay in the table, others go to blob files, bytes.
+    /// Values of at least this size go to blob files; smaller values stay in the table.
     pub blob_bytes_min: u64,
-    /// The value log takes the values of a batch that has so many bytes of them: for less, its sync costs more than it saves.
+    /// A batch uses the value log if its large values total this many bytes. Below that the extra sync costs more than
+    /// it saves.
     pub value_log_bytes_min: usize,
     /// Cache of table blocks (keys and small rows), bytes.
     pub block_cache_bytes: usize,
@@ -47,7 +48,8 @@ pub struct RocksOptions {
     pub read_threads: usize,
     /// Deleted ranges are gathered for this long before their space is given back.
     pub reclaim_delay: Duration,
-    /// Tables kept open at most; others are opened when they are read. All of a large store would take memory, and files from clients.
+    /// How many table files stay open. Keeping all tables of a large store open would take memory, and file descriptors
+    /// that clients need.
     pub open_tables_max: i32,
 }
 
@@ -72,7 +74,7 @@ impl Default for RocksOptions {
 }
 
 impl RocksOptions {
-    /// What may wait in memory to be flushed.
+    /// The capacity of all log memtables together.
     pub(super) fn unflushed_bytes_max(&self) -> u64 {
         self.memtable_bytes as u64 * u64::from(self.memtables.unsigned_abs())
     }
@@ -83,20 +85,21 @@ impl RocksOptions {
         options.create_if_missing(true);
         options.create_missing_column_families(true);
         options.set_use_direct_io_for_flush_and_compaction(direct_io);
-        // With point-in-time recovery, the only mode that allows it. Recovery tells the end of a recycled log from old records behind it by the
-        // sequence numbers: between two logs none may be missing, or it drops the second one. So every write goes to the log, and nothing else
-        // takes numbers: no write without it, no ingested files (clippy.toml). facebook/rocksdb#12918; read it again at each upgrade.
+        // Recycling needs point-in-time recovery, which uses sequence numbers to tell the end of a recycled log from
+        // stale records, and drops a log that follows a gap. So every sequence number must be in the write-ahead log:
+        // clippy.toml forbids writes that bypass it, and ingested files. Check facebook/rocksdb#12918 at each upgrade.
         options.set_recycle_log_file_num(self.recycled_wal_files);
         options.set_max_total_wal_size(self.wal_bytes_max);
-        // Log and rows flush together, into one new write-ahead log. By itself a flush of the rows, which wait for `wal_bytes_max`, soon
-        // follows one of the log: the file between is short, and cutting the recycled one to its length held every commit up for 20 ms.
+        // All column families flush together, which starts one new write-ahead log. Separate flushes in quick
+        // succession leave a short log between them, and truncating a recycled file to that length delays every commit
+        // by 20 ms.
         options.set_atomic_flush(true);
         if self.flush_bytes_per_second > 0 {
             // Refill every 20 ms: short enough that a commit never waits behind a long burst.
             options.set_ratelimiter(self.flush_bytes_per_second, 20_000, 10);
         }
-        // What a flush writes at once: a commit waits behind it, 8 ms for RocksDB's 1 MiB on a disk of 120 MB/s. With half as much a flush
-        // is too slow where many commits are beside it.
+        // The size of one write of a flush. A commit waits behind it: 8 ms for the default of 1 MiB at 120 MB/s. At 128
+        // KiB flushes are too slow beside many commits.
         options.set_writable_file_max_buffer_size(256 << 10);
         // One flush and one compaction at a time: two cores serve three nodes.
         options.set_max_background_jobs(2);
@@ -132,18 +135,19 @@ impl RocksOptions {
     pub(super) fn meta_family(&self, memtables: Size) -> Options {
         let mut options = self.table();
         let mut blocks = self.blocks();
-        // Thousands of partitions ask at a start for rows that most of them do not have: hardly one of these reads a block.
+        // At a start, thousands of partitions look up rows that most of them lack. The filter spares these lookups a
+        // block read.
         blocks.set_bloom_filter(BLOOM_BITS_PER_ROW, false);
         options.set_block_based_table_factory(&blocks);
         options.set_write_buffer_size((self.memtable_bytes / 4).max(1 << 20));
-        // They flush together with those of the log, of which there are most while they are small: as now. With fewer, writes would stop while
-        // most of those are free.
+        // These memtables flush together with the log's, so they need the log's highest count, which is its count at
+        // opening. With fewer, writes would stall while most log memtables are free.
         options.set_max_write_buffer_number(memtables.count);
         options.set_arena_block_size(128 << 10);
         options
     }
 
-    /// What files of the value log hold: few rows, written again and again.
+    /// The extents of the value log: few rows, often overwritten.
     pub(super) fn held_family(&self, memtables: Size) -> Options {
         let mut options = self.table();
         options.set_write_buffer_size(4 << 20);
@@ -159,13 +163,15 @@ impl RocksOptions {
     }
 
     fn table(&self) -> Options {
-        // The crate has no setter for it. A name that RocksDB does not know would leave the default, without a limit: a test looks.
+        // The crate has no setter for this option. If RocksDB rejects the name there is no limit, which a test below
+        // detects.
         let limit = format!("memtable_max_range_deletions={DELETED_RANGES_MAX}");
         let mut options = Options::default().get_options_from_string(limit).unwrap_or_default();
         options.set_block_based_table_factory(&self.blocks());
         // Batches come compressed or do not compress.
         options.set_compression_type(DBCompressionType::None);
-        // Each flush adds a table to every family, and the one compaction at a time may be a long one: never a reason to slow a writer down.
+        // Each flush adds a table to every family, and the single running compaction may be long. That must not slow
+        // writes down.
         options.set_level_zero_slowdown_writes_trigger(200);
         options.set_level_zero_stop_writes_trigger(400);
         options
@@ -181,7 +187,7 @@ mod tests {
     use crate::engine::rocks::{RocksEngine, RocksOptions, wait_closed};
     use crate::{Engine, Op, RowKind, Table, keys};
 
-    /// Each is a range of its own: nothing else would flush so little.
+    /// The ranges are disjoint, and too small to fill a memtable.
     #[test]
     #[allow(clippy::disallowed_methods, reason = "waits for a thread in real time")]
     fn many_deleted_ranges_are_flushed() {

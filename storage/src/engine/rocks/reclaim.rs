@@ -1,5 +1,5 @@
-//! Gives the space of deleted ranges back: compacts the keys of the range, which frees every blob file that only held
-//! dead values; when many logs with other retentions keep too much garbage alive, rewrites the oldest blob files. Then the value log does the same.
+//! Frees the space of deleted ranges. Compacting a range drops the blob files that hold only dead values; if too much
+//! garbage remains in shared files, the oldest blob files are rewritten. The value log is swept afterwards.
 //! Invariant: runs on its own thread, one range at a time, and ends when the engine is dropped.
 
 use std::collections::BTreeMap;
@@ -51,10 +51,11 @@ pub(super) fn start(
     thread.map_err(|error| Error::Io(format!("cannot start a thread: {error}")))
 }
 
-/// Deleted ranges by where they begin: a log is deleted from its start again and again.
+/// Deleted ranges by their start. All purges of a log report the same start, so they merge into one range.
 type Gathered = BTreeMap<(Table, Bytes), Bytes>;
 
-/// The ranges of one delay after the first, or those that wait now; `None` when the engine is gone.
+/// Collects ranges until `delay` after the first one, or with `now` only those already queued. `None` when the engine
+/// is gone.
 fn gather(ranges: &Receiver<Range>, delay: Duration, now: bool) -> Option<Gathered> {
     let mut found = Gathered::new();
     let mut note = |Range { table, from, to }: Range| {
@@ -115,7 +116,7 @@ fn rewrite(db: &DB, family: &ColumnFamily) {
         )
     };
     match switch("true") {
-        // What was compacted before is at the bottom, where nothing is touched unless that is said.
+        // Compacted keys are in the bottom level, which RocksDB rewrites only when forced.
         Ok(()) => compact(db, family, (None, None), BottommostLevelCompaction::Force),
         Err(error) => tracing::warn!(%error, "cannot switch the rewriting of blob files on"),
     }
@@ -146,7 +147,7 @@ mod tests {
         let db = DB::open_cf_descriptors(&options.database(false), folder.path(), families).unwrap();
         let log = db.cf_handle(family(Table::Log)).unwrap();
         let [gone, stays] = [1, 2].map(GroupId);
-        // Every file has values of both.
+        // Every file has values of both groups.
         for index in 0..1_000 {
             for group in [gone, stays] {
                 db.put_cf(log, keys::log(group, index, 1), [7; 32 << 10]).unwrap();

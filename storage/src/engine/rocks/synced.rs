@@ -1,7 +1,7 @@
-//! How far the store was durable, in a file beside RocksDB's own, which is also the lock of the folder. RocksDB takes a
-//! damaged record in its write-ahead log for the torn end of it and drops all that follows; the number tells them apart.
-//! Invariant: the number is never above what a sync has confirmed. It is not synced itself: after a power failure it may
-//! be older (it then proves less), after the death of the process alone it is exact.
+//! The file `SYNCED` holds the last synced sequence number, and is the folder's lock. RocksDB treats a damaged record
+//! in its write-ahead log as a torn tail and drops all that follows; this number reveals the loss.
+//! Invariant: the number never exceeds what a sync has confirmed. The file itself is not synced, so the number may be
+//! lower after a power failure; after a process crash it is exact.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::os::unix::fs::FileExt;
@@ -16,12 +16,13 @@ const BYTES: usize = 12;
 /// The file: sequence number u64, crc32c of it u32, little endian.
 pub(super) struct Synced {
     file: File,
-    /// What the file says; 0 for a torn or new one, which proves nothing.
+    /// The number in the file; 0 if the file is torn or new.
     reached: AtomicU64,
 }
 
 impl Synced {
-    /// Takes the folder until this is dropped. RocksDB has a lock too, but moves and deletes files before it takes it.
+    /// Locks the folder until the result is dropped. RocksDB has a lock too, but moves and deletes files before taking
+    /// it.
     ///
     /// # Errors
     /// `Locked`, `Io`.
@@ -60,7 +61,7 @@ impl Synced {
         self.reached.load(Ordering::Acquire)
     }
 
-    /// When the file was made, ns since 1970, which no copy of it keeps; 0 where the file system does not say.
+    /// The file's creation time in ns since 1970, which a copy does not preserve; 0 if the file system has none.
     pub(super) fn born(&self) -> u64 {
         let born = self.file.metadata().and_then(|metadata| metadata.created());
         let born = born.ok().and_then(|born| born.duration_since(std::time::UNIX_EPOCH).ok());
@@ -77,7 +78,7 @@ impl Synced {
     }
 }
 
-/// Whether some process has the folder.
+/// Whether a process holds the folder's lock.
 pub(super) fn is_open(folder: &Path) -> bool {
     let file = OpenOptions::new().write(true).open(folder.join(NAME));
     file.is_ok_and(|file| matches!(file.try_lock(), Err(TryLockError::WouldBlock)))

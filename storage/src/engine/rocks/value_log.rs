@@ -1,7 +1,7 @@
-//! A value log (WiscKey, FAST '16) for what is committed many at once: large values go to files of their own, and RocksDB has their places. What
-//! it takes itself it writes twice, to its write-ahead log and to a blob file; a disk that is asked for all it can give writes half as much so.
-//! Invariants: a place is in RocksDB only once its value is durable; a file is removed only once no place in it is left, durably.
-//! Never changes a value that was written.
+//! A value log (WiscKey, FAST '16): the large values of large batches go to append-only files, and RocksDB stores pointers to them. That
+//! halves the bytes written, since RocksDB writes a value twice: to its write-ahead log and to a blob file.
+//! Invariants: a pointer enters RocksDB only after its value is durable; a file is removed only after all pointers into it are durably
+//! gone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, OpenOptions, read_dir, remove_file};
@@ -20,20 +20,19 @@ mod sweep;
 
 pub(super) use sweep::Sweeper;
 
-/// What the names of the files end with.
 const SUFFIX: &str = ".values";
-/// A file gets no more values from here on. As large as blob files, for the same reason.
+/// A new file begins at this size. Equal to `BLOB_FILE_BYTES`, for the same reason.
 const FILE_BYTES: u64 = 16 << 20;
-/// The buffer of the next write keeps no more than this, whatever one entry needed, bytes.
+/// The write buffer shrinks back to this capacity after a large entry.
 const BUFFER_BYTES_KEPT: usize = 8 << 20;
 /// Files kept open for readers.
 const OPEN_MAX: usize = 64;
-/// The column family with rows that say what each file holds.
+/// The column family of the [`Extent`] rows.
 pub(super) const HELD: &str = "default";
-/// The first bytes of a key say whose log it belongs to.
+/// The length of a key's owner: the group id that the key begins with.
 const OWNER_BYTES: usize = 4;
 
-/// Where a value is, as RocksDB has it: a mark, then numbers.
+/// The location of a value. RocksDB stores it as `MARK` followed by the fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Place {
     file: u64,
@@ -46,7 +45,7 @@ impl Place {
     const MARK: [u8; 8] = *b"\xffvalue\xff\x01";
     const STORED_BYTES: usize = 28;
 
-    /// The place that stands for a value, if this is none. A value that looks like one never stands for itself.
+    /// Parses a stored pointer; `None` for an inline value. A value that looks like a pointer is never stored inline.
     pub(super) fn parse(stored: &[u8]) -> Option<Self> {
         let numbers = stored.strip_prefix(&Self::MARK).filter(|_| stored.len() == Self::STORED_BYTES)?;
         let number = |at: usize| numbers.get(at..at + 4)?.try_into().ok().map(u32::from_be_bytes);
@@ -59,66 +58,67 @@ impl Place {
         [&Self::MARK[..], &self.file.to_be_bytes(), numbers.as_flattened()].concat()
     }
 
-    /// Whether a value would be taken for a place.
+    /// Whether `parse` would mistake this value for a pointer.
     pub(super) fn looks_like(value: &[Bytes]) -> bool {
         value.iter().map(Bytes::len).sum::<usize>() == Self::STORED_BYTES && Self::parse(&value.concat()).is_some()
     }
 
-    /// Length of the value.
     pub(super) fn value_bytes(&self) -> usize {
         self.bytes as usize
     }
 }
 
-/// What a file holds of one log: the value of no other key than those from `first` to `last`.
+/// The values of one group's log in one file. Their keys lie in `first..=last`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Held {
     first: Vec<u8>,
     last: Vec<u8>,
-    /// Of all its values there, also of those that are deleted.
+    /// Includes deleted values.
     bytes: u64,
 }
 
-/// What a file holds of all logs, as far as is known.
+/// The totals of one file's extents.
 #[derive(Clone, Copy, Debug, Default)]
 struct Tally {
-    /// Logs, each with a row of its own.
+    /// The number of extents: one per group.
     owners: usize,
     held_bytes: u64,
     file_bytes: u64,
 }
 
-/// The files.
+/// The files of the value log.
 pub(super) struct ValueLog {
     folder: PathBuf,
-    /// The last file of earlier processes.
+    /// The number of the newest file at opening.
     newest_before: u64,
     head: Mutex<Head>,
     open: Mutex<BTreeMap<u64, Arc<File>>>,
     ends: AtomicBool,
 }
 
-/// The file that is written to. Whoever writes to RocksDB has it meanwhile, so that no value is moved while it is deleted.
+/// The file that takes new values. Commits and the sweeper's moves hold its lock, so that a move cannot bring back a
+/// deleted value.
 #[derive(Default)]
 pub(super) struct Head {
-    /// Its number, or that of the last one of the process before.
+    /// The file's number; until the first write, that of the previous process's last file.
     number: u64,
     file: Option<File>,
-    /// Bytes written to it.
+    /// Bytes written to the file.
     end: u64,
-    /// What comes next.
+    /// The values that the next `finish` writes.
     buffer: Vec<u8>,
     held: BTreeMap<Vec<u8>, Held>,
-    /// Whose values are in the buffer.
+    /// The owners that have values in the buffer.
     touched: BTreeSet<Vec<u8>>,
-    /// Of all files.
+    /// The tallies of all files, by file number.
     tallies: BTreeMap<u64, Tally>,
-    /// Logs that were deleted whole since somebody swept, and the newest file then: one that is founded anew has nothing in those before.
+    /// The owners whose whole log was deleted since the last sweep, each with the head's number at that time. A
+    /// recreated log has no value in older files.
     destroyed: BTreeMap<Vec<u8>, u64>,
 }
 
 impl Head {
-    /// Adds a value; gives what stands for it in RocksDB, to be written once `finish` was successful.
+    /// Buffers a value and returns its encoded pointer. Write the pointer to RocksDB only after `finish` has succeeded.
     pub(super) fn add(&mut self, key: &[u8], parts: &[Bytes]) -> Vec<u8> {
         let start = self.buffer.len();
         parts.iter().for_each(|part| self.buffer.extend_from_slice(part));
@@ -138,22 +138,23 @@ impl Head {
         place.encode()
     }
 
-    /// Notes what is deleted.
+    /// Records a range deletion if it removes a whole log.
     pub(super) fn delete(&mut self, from: &[u8], to: &[u8]) {
         if owner(from) != owner(to) && from.iter().skip(OWNER_BYTES).all(|byte| *byte == 0) {
             self.destroyed.insert(owner(from).to_vec(), self.number);
         }
     }
 
-    /// Takes the notes of logs that were deleted whole, from one owner to another.
+    /// Removes and returns the entries of `destroyed` for the owners in `from..=to`.
     fn take_destroyed(&mut self, from: &[u8], to: &[u8]) -> BTreeMap<Vec<u8>, u64> {
         self.destroyed.extract_if(from.to_vec()..=to.to_vec(), |_, _| true).collect()
     }
 
-    /// Makes what was added durable. Gives rows that say what the file holds, to be written to RocksDB with the places.
+    /// Writes and syncs the buffered values. Returns the changed extent rows, to be written in one batch with the
+    /// pointers.
     ///
     /// # Errors
-    /// `Io`, `Full`. Then the file gets nothing more: what a failed sync has lost, the next one does not bring back.
+    /// `Io`, `Full`. The file then takes no more values, since a later sync does not restore what a failed sync lost.
     pub(super) fn finish(&mut self) -> Result<Vec<(Vec<u8>, Bytes)>, Error> {
         let (buffer, touched) = (std::mem::take(&mut self.buffer), std::mem::take(&mut self.touched));
         if let Some(file) = self.file.take_if(|_| !buffer.is_empty()) {
@@ -172,14 +173,14 @@ impl Head {
         Ok(touched.into_iter().filter_map(row).collect())
     }
 
-    /// No file below this gets anything more.
+    /// Files with a lower number than this take no more values.
     fn complete(&self) -> u64 {
         self.number + u64::from(self.file.is_none())
     }
 }
 
 impl ValueLog {
-    /// The files in `folder`. Values are added to new ones only: the last one may have an end that nobody knows.
+    /// Opens the value log in `folder`. New values go to a new file, because the last file may have a torn end.
     ///
     /// # Errors
     /// `Io`.
@@ -191,12 +192,12 @@ impl ValueLog {
         Ok(log)
     }
 
-    /// Keeps nobody any longer who moves values: the store closes.
+    /// Tells the sweeper to stop, because the store is closing.
     pub(super) fn end(&self) {
         self.ends.store(true, Ordering::Relaxed);
     }
 
-    /// The right to write to RocksDB.
+    /// Locks the head. Hold the lock while writing to the log table.
     pub(super) fn head(&self) -> MutexGuard<'_, Head> {
         self.head.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -210,16 +211,16 @@ impl ValueLog {
             return Ok(());
         }
         let number = head.number + 1;
-        // A number is never tried again: its file may be there though something failed.
+        // A number is never reused: its file may exist even after a failure.
         (head.number, head.file, head.end, head.held) = (number, None, 0, BTreeMap::new());
         let made = OpenOptions::new().write(true).create_new(true).open(self.path(number));
-        // Its name has to be as durable as what will be in it.
+        // Sync the folder, so that the directory entry is as durable as the values.
         let made = made.and_then(|file| File::open(&self.folder)?.sync_all().map(|()| file));
         head.file = Some(made.map_err(|error| failed(number, &error))?);
         Ok(())
     }
 
-    /// The value at a place; `None` when the file is gone: then nothing in RocksDB has this place any more.
+    /// Reads a value. `None` if the file is gone, which means that the value was moved or deleted.
     ///
     /// # Errors
     /// `Corrupt`, `Io`.
@@ -254,7 +255,7 @@ impl ValueLog {
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(failed(number, &error)),
             _ => drop(self.head().tallies.remove(&number)),
         }
-        // In this order: a reader may open it again until it is removed.
+        // Close the file last: until it is removed, a reader may open it again.
         self.open.lock().unwrap_or_else(PoisonError::into_inner).remove(&number);
         Ok(())
     }
@@ -274,12 +275,12 @@ impl ValueLog {
     }
 }
 
-/// Whose log a key belongs to.
+/// The group id that a key begins with.
 fn owner(key: &[u8]) -> &[u8] {
     key.get(..OWNER_BYTES).unwrap_or(key)
 }
 
-/// The key of the row that says what a file holds of a log.
+/// The key of an [`Extent`] row.
 fn row_key(number: u64, owner: &[u8]) -> Vec<u8> {
     [owner, &number.to_be_bytes()].concat()
 }

@@ -1,6 +1,6 @@
-//! Ends a write that RocksDB never would. When a flush fails because the device is full, RocksDB tries to recover by itself; if a write
-//! waits for that flush meanwhile, the recovery waits behind the write and the write for the recovery (`DBImpl::DelayWrite`, 11.8).
-//! Invariant: only a write that waits for long, of a store that is stuck, is ended; it is an error then.
+//! Aborts a write that is deadlocked in RocksDB. When a flush fails on a full device, RocksDB tries to recover; if a
+//! write is waiting for that flush, the write and the recovery wait for each other (`DBImpl::DelayWrite`, 11.8).
+//! Invariant: a write is aborted only if it has waited long and the store is stuck. It then returns an error.
 
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -13,10 +13,9 @@ use crate::Error;
 
 /// How long a write may wait in a store that is stuck.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// How often the thread looks.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// The thread, and what it looks at.
+/// The watching thread, and the state of the current write.
 pub(super) struct Watch {
     write: Arc<Mutex<Write>>,
     /// `None` only while dropping, so that the thread ends.
@@ -31,7 +30,7 @@ struct Write {
 }
 
 impl Watch {
-    /// Looks out until it is dropped; `end` ends a write that waits while `is_stuck`.
+    /// Starts the thread, which calls `end` when a write is overdue and `is_stuck` returns true.
     pub(super) fn start(
         is_stuck: impl Fn() -> bool + Send + 'static,
         end: impl Fn() + Send + 'static,
@@ -62,7 +61,7 @@ impl Watch {
         Ok(Watch { write, stop: Some(stop), thread: Some(thread) })
     }
 
-    /// Does a write; whether it was ended.
+    /// Runs `write`. Returns its result, and whether the watchdog aborted it.
     pub(super) fn over<R>(&self, write: impl FnOnce() -> R) -> (R, bool) {
         lock(&self.write, |write| write.began = Some(Instant::now()));
         let done = write();
@@ -97,7 +96,7 @@ mod tests {
 
     use super::*;
 
-    /// Longer than a thread of a busy machine sleeps between two lines.
+    /// Longer than a scheduling delay on a busy machine.
     const FAST: (Duration, Duration) = (Duration::from_millis(200), Duration::from_millis(5));
 
     fn watch(stuck: bool) -> (Watch, Receiver<()>) {

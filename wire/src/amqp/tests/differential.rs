@@ -28,7 +28,7 @@ fn we_read(mut bytes: BytesMut) -> (Kind, u16, Bytes) {
     (frame.kind, frame.channel, frame.payload)
 }
 
-/// They know the prefetch size and the ticket as reserved.
+/// `amq-protocol` treats the prefetch size and the ticket as reserved.
 fn samples(random: &mut Random) -> Vec<Method> {
     let mut samples = Method::samples(random);
     for method in &mut samples {
@@ -145,7 +145,7 @@ fn bodies_and_heartbeats_are_frames_to_both() {
     assert_eq!(header[..], frame::PROTOCOL_HEADER);
 }
 
-/// What they read as the arguments of queue.declare.
+/// The arguments of queue.declare, as `amq-protocol` reads them.
 fn arguments_they_read(arguments: Table) -> FieldTable {
     let declare = queue::Declare { arguments, ..queue::Declare::default() };
     match they_read(&written(&declare.into())) {

@@ -1,5 +1,4 @@
-//! What brings other brokers and codecs down, or what they cannot tell apart (reference, queues 3.4).
-//! Memory is counted over the same bytes in `tests/seeds.rs`.
+//! Inputs that crash or confuse other brokers and codecs. `tests/seeds.rs` measures memory on the same bytes.
 
 use bytes::{Bytes, BytesMut};
 
@@ -23,7 +22,7 @@ fn nested(levels: u32) -> Vec<u8> {
     [&b"\x01n"[..], &inner.collect::<Vec<_>>()].concat()
 }
 
-/// Name and bytes of each, as they would come before login.
+/// The name and bytes of each input, as it would arrive before login.
 pub(super) fn all() -> Vec<(&'static str, Vec<u8>)> {
     vec![
         ("nested-arrays", start_ok(&nested(1_600))),

@@ -1,4 +1,4 @@
-//! The seeds of the fuzz target: each method, a content header, and what has killed others.
+//! The seeds of the fuzz target: each method, content headers, and the inputs of `killers`.
 
 use bytes::BytesMut;
 

@@ -1,7 +1,7 @@
-//! Whether the records of a batch are what its header says, and what a broker must know of each before it appends them.
-//! Invariant: what passes is read whole by [`Batch::records`], at the offsets 0 to n-1.
-//! Never: allocates for a record, or holds more than a piece of a compressed batch.
-//! Every produced record passes here: inlined, it takes a quarter of the time.
+//! Validates the records of a batch against its header, and reports the facts that a broker checks before appending.
+//! Invariant: [`Batch::records`] reads every batch that passes, at the offsets 0 to n-1.
+//! Never: allocates per record, or holds more than a piece of a compressed batch.
+//! Every produced record passes here; forced inlining makes the check four times as fast.
 
 use super::{Batch, BatchError, HEADER_BYTES, Result};
 use crate::compression::{Compression, CompressionError, Unpacked};
@@ -9,17 +9,17 @@ use crate::compression::{Compression, CompressionError, Unpacked};
 /// What a broker must know of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RecordFacts {
-    /// Its place in the batch, from 0.
+    /// The record's position in the batch, from 0.
     pub index: i32,
-    /// The time that its producer gave it, ms since 1970; -1 for none.
+    /// The producer's timestamp, ms since 1970; -1 for none.
     pub timestamp_ms: i64,
-    /// Whether it has a key, perhaps an empty one.
+    /// An empty key counts as a key.
     pub has_key: bool,
 }
 
 impl Batch {
-    /// Walks all records and tells `each` of them. A compressed batch is decompressed piece by piece into at most `room` bytes, and what
-    /// that took is taken off `room`, also where it fails.
+    /// Validates all records and calls `each` for every one. A compressed batch may expand to at most `room` bytes; the
+    /// decompressed bytes are subtracted from `room`, even on an error.
     ///
     /// # Errors
     /// [`BatchError::UnknownCompression`], [`BatchError::Compression`], [`BatchError::Record`].
@@ -71,7 +71,7 @@ impl Fault {
 
 type Read<T> = std::result::Result<T, Fault>;
 
-/// Bytes in order, each looked at once.
+/// A source of bytes that is read once, in order.
 trait Input {
     fn byte(&mut self) -> Read<u8>;
     fn skip(&mut self, bytes: usize) -> Read<()>;
@@ -126,7 +126,7 @@ impl Input for Unpacked<'_> {
     }
 }
 
-/// Bytes of a number of 64 bits, seven in each.
+/// The longest varint of 64 bits.
 const NUMBER_BYTES_MAX: usize = 10;
 
 /// The fields of one record, which has `left` more bytes.
@@ -182,7 +182,7 @@ impl<I: Input> Fields<'_, I> {
         self.input.skip(bytes)
     }
 
-    /// Leaves a key, a value or a name behind; false if it is null.
+    /// Skips a key, value or header name. Returns false if it is null.
     #[inline(always)]
     fn skip_nullable(&mut self) -> Read<bool> {
         match self.varint()? {

@@ -159,7 +159,7 @@ impl BatchHeader {
         self.attributes & CONTROL != 0
     }
 
-    /// Whether producer id, epoch and sequence hold.
+    /// Whether the batch has a producer id, and with it an epoch and a sequence.
     #[must_use]
     pub const fn is_idempotent(&self) -> bool {
         self.producer_id > NO_PRODUCER

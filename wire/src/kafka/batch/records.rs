@@ -23,9 +23,8 @@ pub struct Record {
 /// One header of a record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Header {
-    /// Its name; not checked to be UTF-8.
+    /// Not checked to be UTF-8.
     pub key: Bytes,
-    /// Its value, which may be null.
     pub value: Option<Bytes>,
 }
 
@@ -43,7 +42,6 @@ impl Headers {
         self.left as usize
     }
 
-    /// Whether none is left.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.left == 0
@@ -117,7 +115,7 @@ impl Iterator for Records {
     }
 }
 
-/// Walks the headers once to check them; what remains must be exactly them.
+/// Validates the headers, which must fill the rest of the record exactly.
 fn take_headers(bytes: &mut Bytes) -> Option<Headers> {
     let left = take_varint(bytes).filter(|count| *count >= 0)?;
     let mut walk = bytes.clone();

@@ -1,5 +1,5 @@
-//! A batch that lost records, as log compaction makes it (Kafka's message format: a compacted batch keeps base offset, last offset
-//! delta, producer fields and leader epoch). Records stay byte for byte; the body is compressed again as it was.
+//! Removes records from a batch for log compaction. As in Kafka, the batch keeps its base offset, last offset delta,
+//! producer fields, leader epoch and compression type. The remaining records stay byte for byte.
 
 use bytes::{Bytes, BytesMut};
 
@@ -7,8 +7,8 @@ use super::{Batch, BatchHeader, CRC_START, HEADER_BYTES, LENGTH_PREFIX_BYTES, Re
 use crate::compression::Compression;
 
 impl Batch {
-    /// The batch at its place in the log, with the records that `keep` wants; none if it wants none. The body is decompressed
-    /// into at most `max_bytes`. Offsets of the records are those in the log.
+    /// A copy with the given base offset and leader epoch, and only the records that `keep` accepts; `None` if it
+    /// accepts none. `keep` sees log offsets. The body is decompressed into at most `max_bytes`.
     ///
     /// # Errors
     /// As [`Batch::records`]: a batch that cannot be read whole.
@@ -50,7 +50,7 @@ impl Batch {
         Ok(Some(joined(&header, &body)))
     }
 
-    /// The batch at its place in the log, whatever is in it.
+    /// A copy with the given base offset and leader epoch. Does not read the records.
     #[must_use]
     pub fn placed(&self, (base_offset, leader_epoch): (i64, i32)) -> Bytes {
         joined(&BatchHeader { base_offset, leader_epoch, ..*self.header() }, &self.bytes()[HEADER_BYTES..])

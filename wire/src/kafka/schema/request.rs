@@ -1,4 +1,4 @@
-//! Requests.
+//! The schemas of requests. Those of consumer groups are in `groups`.
 
 use super::groups::request as groups;
 use super::{BOOL, I8, I16, I32, I32_ARRAY, I64, STR, STR_ARRAY, UUID, array_of};

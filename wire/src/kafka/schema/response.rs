@@ -1,4 +1,4 @@
-//! Responses.
+//! The schemas of responses. Those of consumer groups are in `groups`.
 
 use super::groups::response as groups;
 use super::{BOOL, I8, I16, I32, I32_ARRAY, I64, STR, UUID, array_of};

@@ -74,7 +74,7 @@ fn mutated_responses_never_panic() {
 
 #[test]
 fn the_measured_killers_are_cheap_errors() {
-    // reference/kafka.md 3.1: 4 and 7 bytes of Metadata made kafka-protocol 0.18 ask for 154 and 309 GB.
+    // These 4 and 7 bytes of Metadata make kafka-protocol 0.18 ask for 154 and 309 GB.
     let v1 = AnyRequest::decode(ApiKey::Metadata, 1, Bytes::from_static(&[0x7f, 0xff, 0xff, 0xff]));
     assert!(matches!(v1, Err(Error::Malformed { what: "topics", .. })), "{v1:?}");
     let v9 = AnyRequest::decode(ApiKey::Metadata, 9, Bytes::from_static(&[0xff, 0xff, 0xff, 0xff, 0x0f, 0, 0]));

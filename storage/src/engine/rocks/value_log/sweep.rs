@@ -1,6 +1,6 @@
-//! Gives the space of deleted values back: removes files without a place in RocksDB, and moves what is left out of files that are mostly
-//! garbage, a little at a time.
-//! Invariants: one thread does this; whatever fails, at worst a file stays until the next start.
+//! Frees the space of deleted values: removes files that no pointer refers to, and moves live values out of files that
+//! are mostly garbage, in small steps.
+//! Invariants: only one thread sweeps; after a failure, at worst a file stays until the next start.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,40 +15,39 @@ use super::super::{error, family, handle};
 use super::{HELD, Held, OWNER_BYTES, Place, Tally, ValueLog, owner, row_key};
 use crate::{Error, Table, codec};
 
-/// A row about a file is never longer.
+/// The size limit of an extent row.
 const ROW_BYTES_MAX: usize = 1_024;
-/// A log is deleted from its start: behind so many files that it still needs, nobody looks for more.
+/// A log is deleted from its start, so the search for its dead extents ends after this many live extents.
 const NEEDED_MAX: usize = 16;
 /// Values are moved when at least half of the bytes of all files, and this many, are garbage.
 const GARBAGE_BYTES_MIN: u64 = 256 << 20;
-/// Bytes moved in one go, so that dead files do not wait for long ...
+/// Bytes moved in one sweep. The limit keeps dead files from waiting long for the next sweep.
 const MOVED_BYTES_MAX: u64 = 64 << 20;
-/// ... and in one step of it.
+/// Bytes moved in one step of a sweep.
 const STEP_BYTES: usize = 1 << 20;
-/// After a step commits have the disk for so many times as long ...
+/// After a step the sweeper leaves the disk to commits for this many times the step's duration, up to `PAUSE_MAX`.
 const PAUSES: u32 = 4;
-/// ... but no longer than this.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// Behind an owner, this is above all keys of its own.
+/// Appended to an owner, this sorts after all keys of that owner.
 const ABOVE: [u8; 17] = [0xff; 17];
 
-/// Who looks after the files.
+/// The garbage collector of the value log.
 pub(in super::super) struct Sweeper {
     db: Arc<DB>,
     log: Arc<ValueLog>,
-    /// Owners, from the first to the last, of whose logs something was deleted since somebody looked.
+    /// Inclusive ranges of owners whose logs had deletions since the last sweep.
     asked: BTreeSet<(Vec<u8>, Vec<u8>)>,
-    /// Files that were to be emptied: one that could not be is left alone.
+    /// Files that the sweeper has begun to empty. It does not try again after a failure.
     tried: BTreeSet<u64>,
 }
 
 impl Sweeper {
-    /// Looks at everything first: the last process may have ended before it did.
+    /// The first sweep checks all owners, since the previous process may have left work undone.
     pub(in super::super) fn new(db: Arc<DB>, log: Arc<ValueLog>) -> Self {
         Sweeper { db, log, asked: everybody(), tried: BTreeSet::new() }
     }
 
-    /// Counts what files of earlier processes hold; later ones are counted while they are written.
+    /// Builds the tallies of the files of earlier processes. `Head::finish` keeps those of new files.
     ///
     /// # Errors
     /// `Io`, `Corrupt`.
@@ -73,7 +72,7 @@ impl Sweeper {
         self.asked.insert((owner(from).into(), owner(to).into()));
     }
 
-    /// Frees what nobody needs any more; whether there is more to do at once.
+    /// Runs one sweep. Returns whether another sweep should follow at once.
     pub(in super::super) fn sweep(&mut self) -> bool {
         self.try_sweep().unwrap_or_else(|error| {
             tracing::warn!(%error, "the space of deleted values is not given back yet");
@@ -83,7 +82,7 @@ impl Sweeper {
     }
 
     fn try_sweep(&mut self) -> Result<bool, Error> {
-        // What is written from now on is in none of the files below.
+        // Writes during this sweep do not go to files below `complete`.
         let (db, complete) = (self.db.clone(), self.log.head().complete());
         for (from, to) in std::mem::take(&mut self.asked) {
             let mut destroyed = self.log.head().take_destroyed(&from, &to);
@@ -114,7 +113,7 @@ impl Sweeper {
         self.empty(&some.map(|(number, _)| number).collect())
     }
 
-    /// Forgets what files hold of a log, as far as it is deleted: nothing of it is in files before `destroyed`.
+    /// Deletes the dead extents of one log: those below its first key, and those in files below `destroyed`.
     fn look(&mut self, whose: &[u8], destroyed: u64, complete: u64) -> Result<(), Error> {
         let (files, log) = (handle(&self.db, HELD)?, handle(&self.db, family(Table::Log))?);
         let upto = [whose, &ABOVE].concat();
@@ -138,7 +137,7 @@ impl Sweeper {
         Ok(())
     }
 
-    /// Nothing of `held` is in the file any more.
+    /// Deletes the row of a dead extent and updates its file's tally.
     fn forget(&self, number: u64, held: &Held) -> Result<(), Error> {
         let key = row_key(number, owner(&held.first));
         self.db.delete_cf_opt(handle(&self.db, HELD)?, key, &options(false)).map_err(error)?;
@@ -151,7 +150,7 @@ impl Sweeper {
 
     fn remove(&mut self, gone: Vec<u64>) -> Result<(), Error> {
         if !gone.is_empty() {
-            // After a power failure no place in them may be back.
+            // Sync first, so that a power failure cannot bring back pointers into these files.
             self.db.flush_wal(true).map_err(error)?;
         }
         for number in gone.into_iter().take_while(|_| !self.log.ends.load(Ordering::Relaxed)) {
@@ -161,7 +160,8 @@ impl Sweeper {
         Ok(())
     }
 
-    /// Moves everything out of some files, and removes them; whether that went on to the end.
+    /// Moves the live values out of `files` and removes the files. Returns false if there are none, or the store is
+    /// closing.
     fn empty(&mut self, files: &BTreeSet<u64>) -> Result<bool, Error> {
         self.tried.extend(files);
         let all = rows(&self.db, handle(&self.db, HELD)?, &[], &ABOVE).map(parse);
@@ -183,7 +183,7 @@ impl Sweeper {
         Ok(!files.is_empty())
     }
 
-    /// Moves some values from a file to the newest one. Gives the key to go on with.
+    /// Moves about `STEP_BYTES` of values from a file to the head. Returns the key to continue with.
     fn step(&self, number: u64, from: &[u8], last: &[u8]) -> Result<Option<Vec<u8>>, Error> {
         let log = handle(&self.db, family(Table::Log))?;
         let (mut found, mut bytes, mut next) = (Vec::new(), 0, None);
@@ -193,7 +193,7 @@ impl Sweeper {
                 next = Some(key.into());
                 break;
             }
-            // Values between that are not in this file were read, too.
+            // Rows that point elsewhere count too, since they were read.
             bytes += stored.len();
             if let Some(place) = Place::parse(&stored).filter(|place| place.file == number)
                 && let Some(value) = self.log.read(&place)?
@@ -208,7 +208,7 @@ impl Sweeper {
         let (mut head, mut batch) = (self.log.head(), WriteBatch::default());
         self.log.prepare(&mut head)?;
         for (key, stored, value) in found {
-            // It may be deleted meanwhile, or another entry by now.
+            // The entry may have been deleted or overwritten meanwhile.
             if self.db.get_pinned_cf(log, &key).map_err(error)?.is_some_and(|now| now[..] == stored[..]) {
                 batch.put_cf(log, &key, head.add(&key, &[value]));
             }
@@ -225,7 +225,7 @@ fn everybody() -> BTreeSet<(Vec<u8>, Vec<u8>)> {
     [(Vec::new(), vec![0xff; OWNER_BYTES])].into()
 }
 
-/// A write that waited for a failed flush could wait for ever, and all commits behind it: these fail instead.
+/// The sweeper's writes fail instead of stalling: a stall after a failed flush could block all commits for ever.
 fn options(sync: bool) -> WriteOptions {
     let mut options = WriteOptions::default();
     options.set_sync(sync);
@@ -249,7 +249,7 @@ fn rows<'a>(db: &'a DB, family: &ColumnFamily, first: &[u8], last: &[u8]) -> imp
     db.iterator_cf_opt(family, options, IteratorMode::Start)
 }
 
-/// A row that says what a file holds of a log.
+/// Decodes an extent row into the file number and the extent.
 fn parse(row: Row) -> Result<(u64, Held), Error> {
     let (key, row) = row.map_err(error)?;
     let number = key.last_chunk().ok_or_else(|| Error::Corrupt(format!("a key of {} bytes", key.len())))?;
@@ -269,7 +269,7 @@ mod tests {
 
     const ALL: ScanLimit = ScanLimit { bytes: usize::MAX, rows: usize::MAX };
 
-    /// The value of each is its index.
+    /// Each entry's value repeats its index.
     fn puts(group: u32, indexes: std::ops::Range<u64>) -> Vec<Op> {
         let value = |index: u64| Bytes::from(index.to_be_bytes().repeat(1_000));
         let put =
@@ -297,7 +297,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let options = RocksOptions { value_log_bytes_min: 1, ..RocksOptions::default() };
         let mut engine = RocksEngine::open(folder.path(), options).unwrap();
-        // Tests sweep themselves.
+        // Stop the reclaimer: the tests run their own sweeper.
         let own = Arc::get_mut(&mut engine).unwrap();
         own.reclaims = None;
         own.reclaimer.take().unwrap().join().unwrap();
@@ -329,7 +329,7 @@ mod tests {
         close((folder, engine));
     }
 
-    /// It has low indexes again, and values in the newest file.
+    /// The recreated log has low indexes again, and its values are in the newest file.
     #[test]
     fn files_of_a_log_that_is_founded_anew_go() {
         let (folder, engine) = store();
@@ -372,7 +372,7 @@ mod tests {
         close((folder, engine));
     }
 
-    /// Somebody reads and somebody deletes meanwhile.
+    /// Reads and purges run while the sweeper moves values.
     #[test]
     fn what_is_moved_is_read_and_what_is_deleted_stays_so() {
         let (folder, engine) = store();
@@ -394,7 +394,7 @@ mod tests {
         close((folder, engine));
     }
 
-    /// What the last process did not come to.
+    /// The previous process ended before it swept.
     #[test]
     fn files_of_an_earlier_process_are_counted() {
         let (folder, engine) = store();
