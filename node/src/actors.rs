@@ -162,7 +162,7 @@ impl Tree {
     pub async fn stop(self) -> Option<raft::Terms> {
         self.end_helpers();
         let _already_stopped = self.root.stop_and_wait(None, Some(STOP)).await;
-        self.groups.left()
+        self.groups.resumable_terms()
     }
 }
 

@@ -236,7 +236,7 @@ impl Router {
     }
 
     /// The other nodes that live, for the sleep of rafts.
-    pub fn around(&self) -> raft::Around {
+    pub fn around(&self) -> raft::ClusterView {
         let peers = lock(&self.peers);
         let living = peers.iter().filter(|(_, peer)| peer.lives(self.dead_after));
         let neighbour = |(node, peer): (&NodeId, &PeerState)| {
@@ -244,7 +244,7 @@ impl Router {
             (*node, raft::Neighbour { boot: *boot, hears_us: *hears_us, leads: terms.clone() })
         };
         let ended = peers.iter().filter(|(_, peer)| peer.ended).map(|(node, _)| *node);
-        raft::Around { living: living.map(neighbour).collect(), ended: ended.collect() }
+        raft::ClusterView { living: living.map(neighbour).collect(), ended: ended.collect() }
     }
 
     /// Whether `node` is this one or has beaten lately.

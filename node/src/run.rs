@@ -148,7 +148,7 @@ impl Node {
         let node = NodeId(config.node_id);
         let owner = storage::Owner { node, cluster: config.cluster_id.clone() };
         let identity = storage::identity::claim(engine.as_ref(), &owner, StoreId(rand::random()))?;
-        let resumes = storage::identity::take_left(engine.as_ref())?;
+        let resumes = storage::identity::take_clean_shutdown(engine.as_ref())?;
         let (tail_bytes, aside_pauses) = (config.limits.tail_cache_bytes, config.storage.old_reads_pause);
         let options = storage::Options { tail_bytes, aside_pauses, ..Default::default() };
         let (writer, reader) = storage::open(engine.clone(), options)?;
@@ -272,8 +272,8 @@ impl Node {
         let in_order = led.is_some();
         let engine = self.engine.as_ref();
         if let Some(led) = led
-            && let Err(error) =
-                memory::write(&self.directory, engine).and_then(|()| storage::identity::leave(engine, led))
+            && let Err(error) = memory::write(&self.directory, engine)
+                .and_then(|()| storage::identity::note_clean_shutdown(engine, led))
         {
             tracing::warn!(%error, "the data folder does not say that the node stopped in order: its partitions will elect leaders");
         }

@@ -37,7 +37,7 @@ pub enum Step {
 
 /// The members of a group as its leader sees them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Sight {
+pub struct LeaderView {
     /// The leader itself.
     pub me: ReplicaId,
     /// One set, or two in a joint configuration.
@@ -51,72 +51,74 @@ pub struct Sight {
     pub missing: BTreeMap<ReplicaId, u64>,
 }
 
-impl Sight {
+impl LeaderView {
     /// Whether the replica is the leader itself, or alive and caught up.
-    fn is_fit(&self, replica: ReplicaId) -> bool {
+    fn is_ready(&self, replica: ReplicaId) -> bool {
         let has_bytes = self.missing.get(&replica).is_some_and(|bytes| *bytes <= CAUGHT_UP_BYTES);
         replica == self.me || (self.alive.contains(&replica) && has_bytes)
     }
 
-    fn majority_is_fit(&self, voters: &BTreeSet<ReplicaId>) -> bool {
-        voters.iter().filter(|voter| self.is_fit(**voter)).count() > voters.len() / 2
+    fn majority_is_ready(&self, voters: &BTreeSet<ReplicaId>) -> bool {
+        voters.iter().filter(|voter| self.is_ready(**voter)).count() > voters.len() / 2
     }
 
     fn may_vote(&self, learner: ReplicaId) -> bool {
-        self.is_fit(learner) || planted::is(Bug::LearnerNotCaughtUp)
+        self.is_ready(learner) || planted::is(Bug::LearnerNotCaughtUp)
     }
 }
 
 /// The next step from `view` to `goal`.
-pub fn next(sight: &Sight, goal: &Goal) -> Step {
-    let Some(current) = sight.voters.last().filter(|_| sight.is_committed) else {
+pub fn next(view: &LeaderView, goal: &Goal) -> Step {
+    let Some(current) = view.voters.last().filter(|_| view.is_committed) else {
         return Step::Wait("the last change is not committed yet");
     };
-    if sight.voters.len() > 1 {
-        return leave_joint(sight, current);
+    if view.voters.len() > 1 {
+        return leave_joint(view, current);
     }
     let wanted = |replica: &ReplicaId| goal.voters.contains(replica) || goal.learners.contains(replica);
-    if let Some(stray) = sight.learners.iter().find(|learner| !wanted(learner)) {
+    if let Some(stray) = view.learners.iter().find(|learner| !wanted(learner)) {
         return Step::RemoveLearner(*stray);
     }
-    let is_member = |replica: &ReplicaId| current.contains(replica) || sight.learners.contains(replica);
+    let is_member = |replica: &ReplicaId| current.contains(replica) || view.learners.contains(replica);
     let is_missing = |replica: &&ReplicaId| !is_member(replica);
     let mut newcomers = goal.voters.iter().chain(&goal.learners).filter(is_missing);
-    if let Some(newcomer) = newcomers.find(|replica| sight.alive.contains(replica)) {
+    if let Some(newcomer) = newcomers.find(|replica| view.alive.contains(replica)) {
         return Step::AddLearner(*newcomer);
     }
     if goal.voters.iter().any(|replica| is_missing(&replica)) {
         return Step::Wait("a node that shall receive is not alive");
     }
-    if *current == goal.voters { Step::Done } else { vote(sight, current, goal) }
+    if *current == goal.voters { Step::Done } else { vote(view, current, goal) }
 }
 
 /// The step out of a joint configuration that another leader began. The new leader may be a voter that has to leave.
-fn leave_joint(sight: &Sight, current: &BTreeSet<ReplicaId>) -> Step {
-    let heir = || current.iter().find(|voter| sight.is_fit(**voter));
-    match current.contains(&sight.me) {
+fn leave_joint(view: &LeaderView, current: &BTreeSet<ReplicaId>) -> Step {
+    let successor = || current.iter().find(|voter| view.is_ready(**voter));
+    match current.contains(&view.me) {
         true => Step::Vote(current.clone()),
-        false => heir().map_or(Step::Wait("nobody can take over yet"), |heir| Step::HandOver(heir.node())),
+        false => {
+            successor().map_or(Step::Wait("nobody can take over yet"), |successor| Step::HandOver(successor.node()))
+        }
     }
 }
 
 /// The step from the current voters to the goal's voters, all of which are members already.
-fn vote(sight: &Sight, current: &BTreeSet<ReplicaId>, goal: &Goal) -> Step {
-    if !goal.voters.difference(current).all(|learner| sight.may_vote(*learner)) {
+fn vote(view: &LeaderView, current: &BTreeSet<ReplicaId>, goal: &Goal) -> Step {
+    if !goal.voters.difference(current).all(|learner| view.may_vote(*learner)) {
         return Step::Wait("a new replica is catching up");
     }
-    if !sight.majority_is_fit(&goal.voters) && !planted::is(Bug::LearnerNotCaughtUp) {
+    if !view.majority_is_ready(&goal.voters) && !planted::is(Bug::LearnerNotCaughtUp) {
         return Step::Wait("no majority of the wanted replicas is alive and caught up");
     }
-    if goal.voters.contains(&sight.me) {
+    if goal.voters.contains(&view.me) {
         return Step::Vote(goal.voters.clone());
     }
-    let heir = current.intersection(&goal.voters).find(|voter| sight.is_fit(**voter));
-    match heir {
-        Some(heir) => Step::HandOver(heir.node()),
+    let successor = current.intersection(&goal.voters).find(|voter| view.is_ready(**voter));
+    match successor {
+        Some(successor) => Step::HandOver(successor.node()),
         None => {
             // Only a voter can take over, so the leader stays until the learners are promoted.
-            let with_me: BTreeSet<ReplicaId> = goal.voters.iter().copied().chain([sight.me]).collect();
+            let with_me: BTreeSet<ReplicaId> = goal.voters.iter().copied().chain([view.me]).collect();
             if *current == with_me { Step::Wait("nobody can take over yet") } else { Step::Vote(with_me) }
         }
     }
@@ -124,14 +126,20 @@ fn vote(sight: &Sight, current: &BTreeSet<ReplicaId>, goal: &Goal) -> Step {
 
 impl Group {
     /// This leader's view of the current and future members. Their lag is measured up to the index `before`.
-    fn sight(&self, metrics: &Metrics, goal: &Goal, before: Option<u64>, is_alive: impl Fn(NodeId) -> bool) -> Sight {
+    fn view(
+        &self,
+        metrics: &Metrics,
+        goal: &Goal,
+        before: Option<u64>,
+        is_alive: impl Fn(NodeId) -> bool,
+    ) -> LeaderView {
         let members = metrics.voter_sets.iter().flatten().chain(&metrics.status.learners);
         let all: BTreeSet<ReplicaId> = members.chain(&goal.voters).chain(&goal.learners).copied().collect();
         let missing = |replica: &ReplicaId| {
             let matched = metrics.matched.get(replica).copied().flatten()?;
             Some((*replica, self.bytes_between(matched, before?)))
         };
-        Sight {
+        LeaderView {
             me: self.replica(),
             voters: metrics.voter_sets.clone(),
             learners: metrics.status.learners.clone(),
@@ -153,11 +161,11 @@ impl Group {
             return Err(Error::NotLeader { leader: metrics.status.leader });
         }
         let (term, committed) = (metrics.status.term, metrics.committed.unwrap_or(0));
-        let mut looked = self.looked();
-        let before = looked.filter(|(then, _)| *then == term).map(|(_, committed)| committed);
-        let step = next(&self.sight(&metrics, goal, before, is_alive), goal);
+        let mut last_plan = self.last_plan();
+        let before = last_plan.filter(|(then, _)| *then == term).map(|(_, committed)| committed);
+        let step = next(&self.view(&metrics, goal, before, is_alive), goal);
         // A step can take long, after which this commit index is too old to measure against.
-        *looked = matches!(step, Step::Done | Step::Wait(_)).then_some((term, committed));
+        *last_plan = matches!(step, Step::Done | Step::Wait(_)).then_some((term, committed));
         Ok(step)
     }
 
@@ -190,7 +198,7 @@ mod tests {
 
     /// Parses `members`: voters, then `+` and the learners; `&` separates two sets of voters. `*` marks the leader
     /// (node 1 by default), `!` a dead replica, `?` a lagging replica, `~` a replica that never responded.
-    fn sight(members: &str) -> Sight {
+    fn view(members: &str) -> LeaderView {
         let plain = |text: &str| text.replace(['*', '!', '?', '~'], "");
         let marked = |mark: char| -> BTreeSet<ReplicaId> {
             members
@@ -203,7 +211,7 @@ mod tests {
         let voters: Vec<_> = voters.split('&').map(|set| replicas(&plain(set))).collect();
         let all: BTreeSet<_> = (1..=9).flat_map(|node| replicas(&format!("{node} {node}.2"))).collect();
         let lack = |replica: &ReplicaId| if marked('?').contains(replica) { CAUGHT_UP_BYTES + 1 } else { 9 };
-        Sight {
+        LeaderView {
             me: marked('*').first().copied().unwrap_or(ReplicaId::new(NodeId(1), 1)),
             voters,
             learners: replicas(&plain(learners)),
@@ -276,11 +284,11 @@ mod tests {
             ("1 2 3 + !4.2 4", "1 2 3 + 4.2", Step::RemoveLearner(replicas("4").pop_first().unwrap())),
         ];
         for (members, wanted, step) in table {
-            assert_eq!(next(&sight(members), &goal(wanted)), step, "{members} -> {wanted}");
+            assert_eq!(next(&view(members), &goal(wanted)), step, "{members} -> {wanted}");
         }
-        let none = Sight { alive: BTreeSet::new(), ..sight("1 2 3") };
+        let none = LeaderView { alive: BTreeSet::new(), ..view("1 2 3") };
         assert_eq!(next(&none, &goal("1 2 3 4")), dead);
-        let uncommitted = Sight { is_committed: false, ..sight("1 2 3") };
+        let uncommitted = LeaderView { is_committed: false, ..view("1 2 3") };
         assert_eq!(next(&uncommitted, &goal("1 2 3")), Step::Wait("the last change is not committed yet"));
     }
 
@@ -292,32 +300,32 @@ mod tests {
             ["1", "1 2", "1 2 3", "2 3 4", "1 2 3 4 5", "4 5 6", "1.2 2 3"].map(replicas).into();
         for (from, to) in sets.iter().flat_map(|from| sets.iter().map(move |to| (from, to))) {
             let Some(me) = from.first().copied() else { continue };
-            let mut sight = Sight { me, voters: vec![from.clone()], is_committed: true, ..Sight::default() };
+            let mut view = LeaderView { me, voters: vec![from.clone()], is_committed: true, ..LeaderView::default() };
             let goal = Goal { voters: to.clone(), learners: BTreeSet::new() };
             let mut steps = Vec::new();
             loop {
-                sight.alive = from.union(to).copied().collect();
-                sight.missing = sight.alive.iter().map(|replica| (*replica, 0)).collect();
-                let step = next(&sight, &goal);
+                view.alive = from.union(to).copied().collect();
+                view.missing = view.alive.iter().map(|replica| (*replica, 0)).collect();
+                let step = next(&view, &goal);
                 steps.push(step.clone());
                 assert!(steps.len() < 12, "{from:?} -> {to:?}: {steps:?}");
                 match step {
                     Step::Done => break,
                     Step::Wait(why) => panic!("{from:?} -> {to:?} waits: {why}"),
-                    Step::AddLearner(replica) => drop(sight.learners.insert(replica)),
-                    Step::RemoveLearner(replica) => drop(sight.learners.remove(&replica)),
+                    Step::AddLearner(replica) => drop(view.learners.insert(replica)),
+                    Step::RemoveLearner(replica) => drop(view.learners.remove(&replica)),
                     Step::Vote(voters) => {
                         assert!(voters.len() >= from.len().min(to.len()), "{from:?} -> {to:?}: {steps:?}");
-                        sight.learners.retain(|learner| !voters.contains(learner));
-                        sight.voters = vec![voters];
+                        view.learners.retain(|learner| !voters.contains(learner));
+                        view.voters = vec![voters];
                     }
                     Step::HandOver(node) => {
-                        let heir = sight.voters[0].iter().find(|voter| voter.node() == node && to.contains(voter));
-                        sight.me = *heir.expect("an heir that stays");
+                        let successor = view.voters[0].iter().find(|voter| voter.node() == node && to.contains(voter));
+                        view.me = *successor.expect("an heir that stays");
                     }
                 }
             }
-            assert_eq!(sight.voters, std::slice::from_ref(to), "{from:?} -> {to:?}");
+            assert_eq!(view.voters, std::slice::from_ref(to), "{from:?} -> {to:?}");
         }
     }
 }

@@ -167,11 +167,11 @@ pub(crate) fn read(reader: &Reader, group: GroupId, (index, covered): (u64, u64)
         ));
     }
     let last = Position { term: head.mark.term, index: head.mark.index };
-    Ok(Snapshot { meta: snapshot::meta(Some(last), &head.members)?, snapshot: sealed(covered, &data) })
+    Ok(Snapshot { meta: snapshot::meta(Some(last), &head.members)?, snapshot: encode_snapshot(covered, &data) })
 }
 
 /// The data of a partition's snapshot: `covered`, then the checkpoint.
-pub(crate) fn sealed(covered: u64, checkpoint: &[u8]) -> Bytes {
+pub(crate) fn encode_snapshot(covered: u64, checkpoint: &[u8]) -> Bytes {
     [&covered.to_be_bytes(), checkpoint].concat().into()
 }
 
@@ -179,7 +179,7 @@ pub(crate) fn sealed(covered: u64, checkpoint: &[u8]) -> Bytes {
 ///
 /// # Errors
 /// `InvalidData` when the snapshot is too short.
-pub(crate) fn opened(mut snapshot: Bytes) -> io::Result<(u64, Bytes)> {
+pub(crate) fn decode_snapshot(mut snapshot: Bytes) -> io::Result<(u64, Bytes)> {
     let covered = snapshot.try_get_u64().map_err(|error| invalid("snapshot", error))?;
     Ok((covered, snapshot))
 }

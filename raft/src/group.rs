@@ -24,12 +24,12 @@ use tokio::task::{AbortHandle, unconstrained};
 use crate::change::CAUGHT_UP_BYTES;
 use crate::install::Installer;
 use crate::published::Published;
-use crate::quiesce::{Member, Standing};
-use crate::rest::Rest;
+use crate::quiesce::{LogStatus, Member};
 use crate::settings::{ELECTION_MAX, QUORUM_CONTACT};
+use crate::sleep_state::SleepState;
 use crate::status::{self, Mark, Metrics, Status};
 use crate::types::{Ballot, Data, LogId, Raft, TypeConfig};
-use crate::{Error, Kind, ProposeError, verdict};
+use crate::{Error, Kind, ProposeError, quarantine};
 
 /// How often `caught_up` polls a learner's progress.
 const CATCH_UP_TICK: Duration = Duration::from_millis(50);
@@ -60,12 +60,12 @@ struct Inner {
     writer: Writer,
     reader: Reader,
     published: Arc<Published>,
-    rest: Arc<Rest>,
+    sleep_state: Arc<SleepState>,
     status: watch::Receiver<Status>,
     watcher: AbortHandle,
     installer: Installer,
     /// Term and commit index at the previous call of [`Group::plan`].
-    looked: Mutex<Option<(u64, u64)>>,
+    last_plan: Mutex<Option<(u64, u64)>>,
 }
 
 impl Drop for Inner {
@@ -105,12 +105,12 @@ impl Group {
         (group, kind, replica): (GroupId, Kind, ReplicaId),
         raft: Raft,
         (writer, reader): (Writer, Reader),
-        (published, rest): (Arc<Published>, Arc<Rest>),
+        (published, sleep_state): (Arc<Published>, Arc<SleepState>),
     ) -> Self {
         let (sender, status) = watch::channel(Status::default());
-        let watched = (published.clone(), rest.clone());
+        let watched = (published.clone(), sleep_state.clone());
         let watcher = tokio::spawn(status::watch(group, raft.clone(), watched, sender)).abort_handle();
-        let looked = Mutex::default();
+        let last_plan = Mutex::default();
         let inner = Inner {
             group,
             kind,
@@ -119,11 +119,11 @@ impl Group {
             writer,
             reader,
             published,
-            rest,
+            sleep_state,
             status,
             watcher,
             installer: Installer::default(),
-            looked,
+            last_plan,
         };
         Group { inner: Arc::new(inner) }
     }
@@ -136,8 +136,8 @@ impl Group {
         &self.inner.installer
     }
 
-    pub(crate) fn looked(&self) -> MutexGuard<'_, Option<(u64, u64)>> {
-        self.inner.looked.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn last_plan(&self) -> MutexGuard<'_, Option<(u64, u64)>> {
+        self.inner.last_plan.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn published(&self) -> &Published {
@@ -153,8 +153,8 @@ impl Group {
         self.metrics().purged
     }
 
-    pub(crate) fn rest(&self) -> &Rest {
-        &self.inner.rest
+    pub(crate) fn sleep_state(&self) -> &SleepState {
+        &self.inner.sleep_state
     }
 
     pub fn id(&self) -> GroupId {
@@ -175,12 +175,14 @@ impl Group {
     /// A sleeping or newly elected leader first has to reach a quorum, and appends only when the future is polled. A
     /// caller that needs the order of its calls awaits [`Group::wake`] first.
     pub fn propose(&self, payloads: Vec<Payload>) -> BoxFuture<'static, Vec<Result<Proposed, ProposeError>>> {
-        if self.rest().proposes() || !(self.inner.status.borrow().is_leader || self.rest().is_in_doubt()) {
+        if self.sleep_state().note_proposal()
+            || !(self.inner.status.borrow().is_leader || self.sleep_state().is_in_doubt())
+        {
             return self.propose_now(payloads);
         }
         let (group, count) = (self.clone(), payloads.len());
         async move {
-            match group.rouse().await {
+            match group.wake().await {
                 Ok(()) => group.propose_now(payloads).await,
                 Err(error) => vec![Err(error); count],
             }
@@ -214,12 +216,12 @@ impl Group {
     /// Whether this replica of an idle partition has stopped its Raft ticks: it sends no heartbeats and starts no
     /// election.
     pub fn is_asleep(&self) -> bool {
-        self.rest().asleep().is_some()
+        self.sleep_state().asleep().is_some()
     }
 
     /// Whether the leader can propose without calling [`Group::wake`] first.
-    pub fn is_roused(&self) -> bool {
-        self.rest().is_roused()
+    pub fn can_propose(&self) -> bool {
+        self.sleep_state().can_propose()
     }
 
     /// Wakes a sleeping leader, whose heartbeats wake the followers. Returns once a quorum has confirmed its
@@ -227,19 +229,19 @@ impl Group {
     ///
     /// # Errors
     /// `NotLeader`, or `Closed`.
-    pub async fn rouse(&self) -> Result<(), ProposeError> {
-        self.wake();
+    pub async fn wake(&self) -> Result<(), ProposeError> {
+        self.start_ticks();
         // The leader may fall asleep again while it waits for a slow quorum.
-        while !self.rest().proposes() {
+        while !self.sleep_state().note_proposal() {
             self.linearize().await?;
-            self.wake();
-            self.rest().refreshed();
+            self.start_ticks();
+            self.sleep_state().note_quorum();
         }
         Ok(())
     }
 
-    async fn roused(&self) -> Result<(), Error> {
-        match self.rouse().await {
+    async fn wake_for_change(&self) -> Result<(), Error> {
+        match self.wake().await {
             Err(ProposeError::NotLeader { leader }) => Err(Error::NotLeader { leader }),
             Err(ProposeError::Closed(reason)) => Err(self.stopped(reason)),
             Err(ProposeError::Lost { .. } | ProposeError::Busy) | Ok(()) => Ok(()),
@@ -248,15 +250,15 @@ impl Group {
 
     /// Why this replica is quarantined: its log differs from its leader's, or cannot be read.
     pub fn quarantined(&self) -> Option<String> {
-        self.inner.published.verdict()
+        self.inner.published.quarantine_reason()
     }
 
     /// Stops this replica permanently and stores the reason. Only the first reason is kept.
     pub fn quarantine(&self, words: &str) {
-        if !self.inner.published.condemn(words) {
+        if !self.inner.published.set_quarantined(words) {
             return;
         }
-        verdict::store(&self.inner.writer, self.inner.group, words);
+        quarantine::store(&self.inner.writer, self.inner.group, words);
         let group = self.clone();
         tokio::spawn(async move { group.halt().await });
     }
@@ -285,13 +287,13 @@ impl Group {
 
     /// A cheap summary of this replica's state.
     pub fn mark(&self) -> Mark {
-        let asleep = self.rest().asleep().map(|pact| (pact.leader, pact.term));
+        let asleep = self.sleep_state().asleep().map(|agreement| (agreement.leader, agreement.term));
         Mark { asleep, ..status::mark(&self.inner.raft) }
     }
 
     /// This replica's log status and, on a leader, the progress of the other members.
-    pub(crate) fn standing(&self) -> (Standing, Vec<Member>) {
-        status::standing(&self.inner.raft)
+    pub(crate) fn log_status(&self) -> (LogStatus, Vec<Member>) {
+        status::log_status(&self.inner.raft)
     }
 
     /// Reads the applied partition machine; `None` in a group of another kind. Keep `read` short: it blocks apply.
@@ -319,7 +321,8 @@ impl Group {
     pub fn knows_end(&self) -> bool {
         let status = self.inner.status.borrow();
         let applied = self.inner.published.last();
-        let own = |id: LogId| id.leader_id.term == status.term && !self.inner.rest.is_behind(status.term, id.index);
+        let own =
+            |id: LogId| id.leader_id.term == status.term && !self.inner.sleep_state.is_behind(status.term, id.index);
         status.leads() && applied.is_some_and(|id| own(id) || planted::is(Bug::EndBeforeOwnTerm))
     }
 
@@ -332,7 +335,7 @@ impl Group {
         if planted::is(Bug::EndWithoutQuorum) {
             return Ok(*self.applied().borrow());
         }
-        if tokio::time::timeout(QUORUM_CONTACT, self.rest().trusted()).await.is_err() {
+        if tokio::time::timeout(QUORUM_CONTACT, self.sleep_state().doubt_ended()).await.is_err() {
             return Err(ProposeError::NotLeader { leader: None });
         }
         // openraft's default timeout is one lease, which would make a busy machine or a slow disk look like a leader
@@ -355,7 +358,7 @@ impl Group {
     /// # Errors
     /// `NotLeader`, `Membership`, `Stopped`.
     pub async fn add_learner(&self, replica: ReplicaId) -> Result<(), Error> {
-        self.roused().await?;
+        self.wake_for_change().await?;
         let result = self.inner.raft.add_learner(replica, (), false).await;
         result.map(drop).map_err(|error| self.change_error(error))
     }
@@ -401,7 +404,7 @@ impl Group {
     /// # Errors
     /// `NotLeader`, `Membership`, `Stopped`.
     pub async fn change_voters(&self, voters: BTreeSet<ReplicaId>) -> Result<(), Error> {
-        self.roused().await?;
+        self.wake_for_change().await?;
         let change = ChangeMembers::ReplaceAllVoters(voters);
         let result = self.inner.raft.change_membership(change, false).await;
         result.map(drop).map_err(|error| self.change_error(error))
@@ -412,7 +415,7 @@ impl Group {
     /// # Errors
     /// `NotLeader`, `Membership`, `Stopped`.
     pub async fn remove_learner(&self, replica: ReplicaId) -> Result<(), Error> {
-        self.roused().await?;
+        self.wake_for_change().await?;
         let change = ChangeMembers::RemoveNodes(BTreeSet::from([replica]));
         let result = self.inner.raft.change_membership(change, true).await;
         result.map(drop).map_err(|error| self.change_error(error))
@@ -435,8 +438,8 @@ impl Group {
         if target == self.inner.replica {
             return Ok(());
         }
-        self.roused().await?;
-        self.rest().hands_over(now.term);
+        self.wake_for_change().await?;
+        self.sleep_state().note_transfer(now.term);
         self.inner.raft.trigger().transfer_leader(target).await.map_err(|fatal| self.stopped(fatal))?;
         let taken = status.wait_for(|new| new.term > now.term && new.leader.is_some() && !new.is_leader);
         match tokio::time::timeout(TRANSFER_DEADLINE, taken).await {
@@ -447,8 +450,8 @@ impl Group {
     }
 
     /// Starts a leadership transfer to `replica` without waiting for it. This leader appends nothing more in its term.
-    pub(crate) async fn give_way(&self, replica: ReplicaId) {
-        self.rest().hands_over(self.status_now().term);
+    pub(crate) async fn step_down_for(&self, replica: ReplicaId) {
+        self.sleep_state().note_transfer(self.status_now().term);
         // An error means that the replica has stopped, which also ends its leadership.
         drop(self.inner.raft.trigger().transfer_leader(replica).await);
     }
@@ -459,7 +462,7 @@ impl Group {
     /// # Errors
     /// `Stopped`.
     pub async fn elect(&self) -> Result<(), Error> {
-        self.wake();
+        self.start_ticks();
         self.inner.raft.trigger().elect(true).await.map_err(|fatal| self.stopped(fatal))
     }
 

@@ -19,20 +19,20 @@ use tokio::time::{Instant, sleep};
 use crate::log_store::{LogStore, failed, settled};
 use crate::network::Network;
 use crate::published::Published;
-use crate::quiesce::Around;
-use crate::rest::{Rest, Restless, Resumed};
+use crate::quiesce::ClusterView;
 use crate::settings;
+use crate::sleep_state::{NeedsCheck, Resumed, SleepState};
 use crate::snapshot;
 use crate::state_machine::StateMachine;
 use crate::throttle::Throttle;
 use crate::types::{Ballot, LogId, Position, Raft, Snapshot};
 use crate::window::Windows;
 use crate::wire::{Answer, Call, Candidacy, Refusal, Request};
-use crate::{Error, Frame, Group, Kind, Options, Terms, Transport, owner, verdict};
+use crate::{Error, Frame, Group, Kind, Options, Terms, Transport, owner, quarantine};
 
 /// How long a restarted follower waits for its leader to resume. Nodes that start together open thousands of groups in
 /// the same order, but not at the same time.
-const PATIENCE: Duration = Duration::from_secs(2);
+const RESUME_WAIT: Duration = Duration::from_secs(2);
 
 /// The groups of one node. Clones share them.
 #[derive(Clone)]
@@ -48,15 +48,15 @@ struct Inner {
     throttle: Arc<Throttle>,
     windows: Arc<Windows>,
     open: Mutex<BTreeMap<GroupId, Slot>>,
-    around: RwLock<Arc<Around>>,
-    restless: Arc<Restless>,
+    view: RwLock<Arc<ClusterView>>,
+    needs_check: Arc<NeedsCheck>,
     woken: Mutex<BTreeMap<GroupId, Instant>>,
-    led: Mutex<Led>,
+    resumable: Mutex<ResumableTerms>,
 }
 
 /// Tracks the terms that this node's partition leaders may resume after a clean shutdown.
 #[derive(Default)]
-struct Led {
+struct ResumableTerms {
     /// The groups that this process has opened.
     begun: BTreeSet<GroupId>,
     /// The term of each partition that this node led when it closed the partition, in this process or the previous one.
@@ -64,7 +64,7 @@ struct Led {
     closed: Terms,
 }
 
-impl Led {
+impl ResumableTerms {
     /// Forgets a destroyed replica.
     fn forget(&mut self, group: GroupId) {
         self.begun.remove(&group);
@@ -101,8 +101,8 @@ impl Inner {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn led(&self) -> MutexGuard<'_, Led> {
-        self.led.lock().unwrap_or_else(PoisonError::into_inner)
+    fn resumable(&self) -> MutexGuard<'_, ResumableTerms> {
+        self.resumable.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// After a clean shutdown a leader may resume its term without an election, once. After a crash it must not: its
@@ -110,7 +110,7 @@ impl Inner {
     /// stored vote does not suffice as proof, since it outlasts a crash followed by a clean shutdown.
     /// Returns the term to resume, and whether to wait for another node that may resume.
     fn resumes(&self, group: GroupId, kind: Kind, me: ReplicaId, log: &LogStore) -> (Option<u64>, bool) {
-        let mut led = self.led();
+        let mut led = self.resumable();
         let (is_first, closed) = (led.begun.insert(group), led.closed.remove(&group));
         drop(led);
         if !is_first || self.options.resumes.is_none() || kind != Kind::Partition {
@@ -127,7 +127,7 @@ impl Groups {
     /// Hosts groups on one store and one transport.
     pub fn new(options: Options, writer: Writer, reader: Reader, transport: Arc<dyn Transport>) -> Self {
         let throttle = Arc::new(Throttle::new(options.catch_up_bytes_per_second));
-        let led = Led { closed: options.resumes.clone().unwrap_or_default(), ..Led::default() };
+        let led = ResumableTerms { closed: options.resumes.clone().unwrap_or_default(), ..ResumableTerms::default() };
         let inner = Inner {
             options,
             writer,
@@ -136,10 +136,10 @@ impl Groups {
             throttle,
             windows: Arc::default(),
             open: Mutex::default(),
-            around: RwLock::default(),
-            restless: Arc::default(),
+            view: RwLock::default(),
+            needs_check: Arc::default(),
             woken: Mutex::default(),
-            led: Mutex::new(led),
+            resumable: Mutex::new(led),
         };
         Groups { inner: Arc::new(inner) }
     }
@@ -174,7 +174,7 @@ impl Groups {
             io::ErrorKind::InvalidData => Error::Quarantined { group, reason: error.to_string() },
             _ => Error::Stopped { group, reason: error.to_string() },
         };
-        let verdict = verdict::read(reader, group).map_err(|error| quarantined(failed(&error)))?;
+        let verdict = quarantine::read(reader, group).map_err(|error| quarantined(failed(&error)))?;
         if let Some(reason) = verdict {
             return Err(Error::Quarantined { group, reason });
         }
@@ -187,7 +187,7 @@ impl Groups {
             let reason = format!("applied {:?} is beyond the last entry {last:?}", published.last());
             return Err(Error::Quarantined { group, reason });
         }
-        let uncovered = published.marked(|_, checkpoints| log.purged() > checkpoints.base()).unwrap_or(false);
+        let uncovered = published.with_checkpoints(|_, checkpoints| log.purged() > checkpoints.base()).unwrap_or(false);
         if uncovered {
             let reason = format!("its log is purged to {:?} without a checkpoint", log.purged());
             return Err(Error::Quarantined { group, reason });
@@ -203,8 +203,8 @@ impl Groups {
         let last = last.as_ref().map(Position::from).filter(|last| Some(last.term) == term);
         let resumed = last.map(|last| Resumed { last });
         let config = settings::config(kind, resumed.is_some()).map_err(|error| stopped(&error))?;
-        let rest = Arc::new(Rest::new(group, self.inner.restless.clone(), resumed));
-        let network = self.network((group, replica), &published, &rest);
+        let sleep_state = Arc::new(SleepState::new(group, self.inner.needs_check.clone(), resumed));
+        let network = self.network((group, replica), &published, &sleep_state);
         let raft = Raft::new(replica, config, network, log, machine).await.map_err(|error| stopped(&error))?;
         if waits {
             expect_leader(&raft);
@@ -213,7 +213,7 @@ impl Groups {
             tracing::info!(%group, %error, "the group is founded already");
         }
         let stores = (writer.clone(), reader.clone());
-        let opened = Group::new((group, kind, replica), raft, stores, (published, rest));
+        let opened = Group::new((group, kind, replica), raft, stores, (published, sleep_state));
         if let Some(resumed) = resumed {
             tokio::spawn(self.clone().resume(opened.clone(), resumed));
         }
@@ -221,10 +221,15 @@ impl Groups {
         Ok(opened)
     }
 
-    fn network(&self, (group, replica): (GroupId, ReplicaId), published: &Arc<Published>, rest: &Arc<Rest>) -> Network {
+    fn network(
+        &self,
+        (group, replica): (GroupId, ReplicaId),
+        published: &Arc<Published>,
+        sleep_state: &Arc<SleepState>,
+    ) -> Network {
         let (transport, throttle) = (self.inner.transport.clone(), self.inner.throttle.clone());
-        let (published, rest, windows) = (published.clone(), rest.clone(), self.inner.windows.clone());
-        Network { transport, group, replica, published, rest, throttle, windows }
+        let (published, sleep_state, windows) = (published.clone(), sleep_state.clone(), self.inner.windows.clone());
+        Network { transport, group, replica, published, sleep_state, throttle, windows }
     }
 
     /// The replicas that have data on this disk, open or not. May block on the device.
@@ -273,7 +278,7 @@ impl Groups {
         let _reservation = self.shut_down(group).await?;
         self.settled(group).await?;
         let led = mark.filter(|mark| mark.is_leader && !mark.stopped);
-        self.inner.led().closed.extend(led.map(|mark| (group, mark.term)));
+        self.inner.resumable().closed.extend(led.map(|mark| (group, mark.term)));
         Ok(())
     }
 
@@ -297,7 +302,7 @@ impl Groups {
             other => other?,
         };
         self.settled(group).await?;
-        self.inner.led().forget(group);
+        self.inner.resumable().forget(group);
         owner::destroy(&self.inner.writer, &self.inner.reader, group, replica).await
     }
 
@@ -350,12 +355,12 @@ impl Groups {
             return refuse(Refusal::Stopped);
         }
         if let Call::Append(head) = &request.call
-            && let Some(difference) = open.published().compare(head.seal)
+            && let Some(difference) = open.published().compare(head.digest)
         {
             open.quarantine(&difference);
             return refuse(Refusal::Stopped);
         }
-        if let Err(refusal) = self.disturb(&open, request.from, &request.call) {
+        if let Err(refusal) = self.wake_on_request(&open, request.from, &request.call) {
             return refuse(refusal);
         }
         let raft = open.raft().clone();
@@ -380,9 +385,9 @@ impl Groups {
                 started(async move { answer(raft.vote(VoteRequest::from(candidacy)).await.map(Answer::from)) })
             }
             Call::PreVote(candidacy) => {
-                let around = self.around();
+                let view = self.view();
                 started(async move {
-                    open.forget_leases(&around.ended).await?;
+                    open.forget_leases(&view.ended).await?;
                     answer(raft.pre_vote(VoteRequest::from(candidacy)).await.map(Answer::from))
                 })
             }
@@ -401,7 +406,7 @@ impl Groups {
                 }),
                 Err(error) => bad(error.to_string()),
             },
-            Call::Sleep(pact) => answered(self.lie_down(&open, request.from, pact)),
+            Call::Sleep(agreement) => answered(self.accept_sleep(&open, request.from, agreement)),
             Call::Wake => answered(Answer::Awake(String::new())),
         }
     }
@@ -414,8 +419,8 @@ impl Groups {
         &*self.inner.transport
     }
 
-    pub(crate) fn restless(&self) -> &Restless {
-        &self.inner.restless
+    pub(crate) fn needs_check(&self) -> &NeedsCheck {
+        &self.inner.needs_check
     }
 
     /// The partitions that a change of the cluster view woke recently, and when.
@@ -424,9 +429,9 @@ impl Groups {
     }
 
     /// The terms that the next process may resume. `None` unless all groups are closed and the store has not failed.
-    pub fn left(&self) -> Option<Terms> {
+    pub fn resumable_terms(&self) -> Option<Terms> {
         let at_rest = self.inner.open().is_empty() && self.inner.writer.closed().borrow().is_none();
-        at_rest.then(|| self.inner.led().closed.clone())
+        at_rest.then(|| self.inner.resumable().closed.clone())
     }
 
     /// The open partitions.
@@ -446,18 +451,18 @@ impl Groups {
     }
 
     /// The view that `check_idle` received last.
-    pub(crate) fn around(&self) -> Arc<Around> {
-        self.inner.around.read().unwrap_or_else(PoisonError::into_inner).clone()
+    pub(crate) fn view(&self) -> Arc<ClusterView> {
+        self.inner.view.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Stores the view. Returns it, and whether it has changed.
-    pub(crate) fn look_around(&self, now: Around) -> (Arc<Around>, bool) {
-        let mut around = self.inner.around.write().unwrap_or_else(PoisonError::into_inner);
-        let changed = **around != now;
+    pub(crate) fn update_view(&self, now: ClusterView) -> (Arc<ClusterView>, bool) {
+        let mut view = self.inner.view.write().unwrap_or_else(PoisonError::into_inner);
+        let changed = **view != now;
         if changed {
-            *around = Arc::new(now);
+            *view = Arc::new(now);
         }
-        (around.clone(), changed)
+        (view.clone(), changed)
     }
 }
 
@@ -466,7 +471,7 @@ fn expect_leader(raft: &Raft) {
     raft.runtime_config().elect(false);
     let raft = raft.clone();
     tokio::spawn(async move {
-        sleep(PATIENCE).await;
+        sleep(RESUME_WAIT).await;
         raft.runtime_config().elect(true);
     });
 }

@@ -248,7 +248,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     /// therefore never ahead of the log.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         if let Some(id) = &committed {
-            self.writer.put_along(vec![self.row(RowKind::Committed, codec::encode(&Position::from(id)))]);
+            self.writer.put_deferred(vec![self.row(RowKind::Committed, codec::encode(&Position::from(id)))]);
         }
         self.set_marks(|marks| marks.committed = committed);
         Ok(())

@@ -21,8 +21,8 @@ use openraft::raft::{
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::published::Published;
-use crate::rest::Rest;
 use crate::settings::{APPEND_DEADLINE, FRAMES_IN_FLIGHT, SNAPSHOT_BYTES_PER_SECOND_MIN, SNAPSHOT_DEADLINE};
+use crate::sleep_state::SleepState;
 use crate::throttle::Throttle;
 use crate::types::{Ballot, LogId, Position, SetMembers, Snapshot, TypeConfig, Vote};
 use crate::window::{Window, Windows};
@@ -34,9 +34,9 @@ use crate::{Lane, Transport, TransportError};
 const NOT_OPEN_PAUSE: Duration = Duration::from_millis(25);
 /// How long a new commit index may wait for a request with entries. The controller's does not wait, because every node
 /// serves metadata from its own replica.
-const NEWS_WAIT: Duration = Duration::from_millis(10);
+const COMMIT_INDEX_WAIT: Duration = Duration::from_millis(10);
 /// Smaller requests bypass the catch-up window: their follower has nearly caught up.
-const TURN_BYTES_MIN: usize = 16 << 10;
+const WINDOWED_BYTES_MIN: usize = 16 << 10;
 
 type RpcError = RPCError<TypeConfig>;
 type AppendResult = Result<StreamAppendResult<TypeConfig>, RpcError>;
@@ -47,7 +47,7 @@ pub(crate) struct Network {
     pub(crate) group: GroupId,
     pub(crate) replica: ReplicaId,
     pub(crate) published: Arc<Published>,
-    pub(crate) rest: Arc<Rest>,
+    pub(crate) sleep_state: Arc<SleepState>,
     pub(crate) throttle: Arc<Throttle>,
     pub(crate) windows: Arc<Windows>,
 }
@@ -61,7 +61,7 @@ pub(crate) struct Peer {
     to: ReplicaId,
     appends: Lane,
     published: Arc<Published>,
-    rest: Arc<Rest>,
+    sleep_state: Arc<SleepState>,
     throttle: Arc<Throttle>,
     window: Window,
 }
@@ -75,7 +75,7 @@ impl Network {
             to,
             appends,
             published: self.published.clone(),
-            rest: self.rest.clone(),
+            sleep_state: self.sleep_state.clone(),
             throttle: self.throttle.clone(),
             window: self.windows.of(to.node()),
         }
@@ -122,7 +122,7 @@ impl Peer {
     fn append(&self, request: AppendEntriesRequest<TypeConfig>) -> impl Future<Output = AppendResult> + Send + 'static {
         let previous = request.prev_log_id;
         let last = request.entries.last().map(|entry| entry.log_id).or(previous);
-        let (head, body) = wire::append(request, self.published.seal(), !self.rest.is_awake());
+        let (head, body) = wire::append(request, self.published.digest(), !self.sleep_state.is_awake());
         let sent = self.send((self.appends, RPCTypes::AppendEntries), APPEND_DEADLINE, Call::Append(head), body);
         async move {
             match sent.await {
@@ -148,9 +148,9 @@ impl Peer {
 
     /// Waits for room in the node's catch-up window if the request begins with committed entries, which no client waits
     /// for. The controller bypasses the window, because every node waits for its entries.
-    async fn turn(&self, request: &AppendEntriesRequest<TypeConfig>) -> Option<OwnedSemaphorePermit> {
+    async fn enter_window(&self, request: &AppendEntriesRequest<TypeConfig>) -> Option<OwnedSemaphorePermit> {
         let bytes = wire::entry_bytes(request);
-        let is_late = request.prev_log_id < request.leader_commit && bytes >= TURN_BYTES_MIN;
+        let is_late = request.prev_log_id < request.leader_commit && bytes >= WINDOWED_BYTES_MIN;
         if is_late && self.group != GroupId::CONTROLLER { self.window.enter(bytes).await } else { None }
     }
 
@@ -225,14 +225,14 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
-        let wait = if self.group == GroupId::CONTROLLER { Duration::ZERO } else { NEWS_WAIT };
+        let wait = if self.group == GroupId::CONTROLLER { Duration::ZERO } else { COMMIT_INDEX_WAIT };
         let input = with_entries(input, wait).enumerate();
         let steps = input.flat_map(|(nth, request)| futures::stream::iter(self.steps(nth, request)));
         let paced = steps.then(|request| async {
             if self.step_bytes().is_some() {
                 self.throttle.pass(wire::entry_bytes(&request)).await;
             }
-            (self.turn(&request).await, request)
+            (self.enter_window(&request).await, request)
         });
         let sent = paced.map(|(room, request)| self.append(request).inspect(move |_answer| drop(room)));
         let answers = sent.buffered(FRAMES_IN_FLIGHT).flat_map(|answer| {
@@ -362,7 +362,7 @@ mod tests {
 
     impl Slow {
         /// The groups whose requests wait for an answer.
-        fn on_their_way(&self) -> Vec<u32> {
+        fn in_flight(&self) -> Vec<u32> {
             self.0.lock().unwrap().iter().map(|(group, _)| group.0).collect()
         }
 
@@ -375,10 +375,10 @@ mod tests {
     /// The client of `group` for node 2.
     fn peer((transport, windows): &(Arc<Slow>, Arc<Windows>), group: GroupId) -> Peer {
         let published = Arc::new(Published::new(State::new(Machine::Partition(Box::default())), watch::channel(()).1));
-        let rest = Arc::new(Rest::new(group, Arc::default(), None));
+        let sleep_state = Arc::new(SleepState::new(group, Arc::default(), None));
         let (transport, windows, throttle) = (transport.clone(), windows.clone(), Arc::new(Throttle::new(0)));
         let replica = |node| ReplicaId::new(NodeId(node), 1);
-        let network = Network { transport, group, replica: replica(1), published, rest, throttle, windows };
+        let network = Network { transport, group, replica: replica(1), published, sleep_state, throttle, windows };
         network.peer(replica(2), Lane::Append)
     }
 
@@ -413,24 +413,28 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn news_of_a_commit_go_with_the_next_entries_or_a_moment_later() {
+    async fn a_commit_index_goes_with_the_next_entries_or_a_moment_later() {
         let (sender, mut receiver) = mpsc::unbounded_channel();
         let input = stream::poll_fn(move |context| receiver.poll_recv(context));
-        let mut sent = Box::pin(with_entries(input, NEWS_WAIT));
+        let mut sent = Box::pin(with_entries(input, COMMIT_INDEX_WAIT));
         let start = Instant::now();
         let send = |request| sender.send(request).unwrap();
         send(request(4, true, 4));
         assert_eq!((seen(sent.next().await), start.elapsed()), (Some((1, 4)), Duration::ZERO));
         send(request(5, false, 5));
         assert!(sent.next().now_or_never().is_none(), "nothing to go with yet");
-        advance(NEWS_WAIT / 2).await;
+        advance(COMMIT_INDEX_WAIT / 2).await;
         send(request(5, true, 5));
-        assert_eq!((seen(sent.next().await), start.elapsed()), (Some((1, 5)), NEWS_WAIT / 2));
+        assert_eq!((seen(sent.next().await), start.elapsed()), (Some((1, 5)), COMMIT_INDEX_WAIT / 2));
         send(request(6, false, 6));
         assert!(sent.next().now_or_never().is_none());
-        advance(NEWS_WAIT / 2).await;
+        advance(COMMIT_INDEX_WAIT / 2).await;
         send(request(6, false, 7));
-        assert_eq!((seen(sent.next().await), start.elapsed()), (Some((0, 7)), NEWS_WAIT * 3 / 2), "not put off anew");
+        assert_eq!(
+            (seen(sent.next().await), start.elapsed()),
+            (Some((0, 7)), COMMIT_INDEX_WAIT * 3 / 2),
+            "not put off anew"
+        );
         send(request(7, false, 8));
         drop(sender);
         assert_eq!(seen(sent.next().await), Some((0, 8)), "the last is sent at once");
@@ -438,7 +442,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_a_quorum_has_takes_turns_and_what_somebody_waits_for_does_not() {
+    async fn committed_entries_wait_for_the_window_and_new_entries_do_not() {
         let node = (Arc::<Slow>::default(), Arc::default());
         let mut peers =
             [GroupId::CONTROLLER, GroupId(1), GroupId(2), GroupId(3), GroupId(4)].map(|group| peer(&node, group));
@@ -449,14 +453,14 @@ mod tests {
             for _once_answered_once_sent in 0..2 {
                 let _ = (one.next().now_or_never(), other.next().now_or_never());
             }
-            assert_eq!(node.0.on_their_way(), [turn]);
+            assert_eq!(node.0.in_flight(), [turn]);
             node.0.answer_first();
         }
         let mut live = send(live, WINDOW_BYTES, 1, 2).await;
         let mut even = send(even, 1_000, 9, 1).await;
         let mut controller = send(controller, WINDOW_BYTES, 9, 1).await;
         let _ = (live.next().now_or_never(), even.next().now_or_never(), controller.next().now_or_never());
-        assert_eq!(node.0.on_their_way(), [3, 3, 4, GroupId::CONTROLLER.0]);
+        assert_eq!(node.0.in_flight(), [3, 3, 4, GroupId::CONTROLLER.0]);
     }
 
     #[tokio::test(start_paused = true)]

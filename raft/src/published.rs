@@ -17,8 +17,8 @@ use crate::checkpoint::Checkpoints;
 use crate::machine::Machine;
 use crate::settings::SNAPSHOT_BYTES;
 use crate::types::{LogId, StoredMembership};
-use crate::wire::Seal;
-use crate::{Kind, verdict};
+use crate::wire::LogDigest;
+use crate::{Kind, quarantine};
 
 /// A machine and what it has applied.
 #[derive(Debug)]
@@ -56,11 +56,11 @@ impl State {
         }
     }
 
-    pub(crate) fn seal(&self) -> Option<Seal> {
+    pub(crate) fn digest(&self) -> Option<LogDigest> {
         match &self.machine {
             Machine::Partition(machine) => {
                 let state = machine.state();
-                Some(Seal { index: state.applied_index, digest: state.digest })
+                Some(LogDigest { index: state.applied_index, digest: state.digest })
             }
             _ => None,
         }
@@ -71,13 +71,13 @@ impl State {
 pub(crate) struct Published {
     state: RwLock<State>,
     index: watch::Sender<u64>,
-    seals: Mutex<Seals>,
+    digests: Mutex<Digests>,
     /// Describes the entry that stopped the replica, if this build does not understand one.
     unknown: OnceLock<String>,
     bytes_since_snapshot: AtomicU64,
     /// The purge index last given to openraft, and its value at the previous `ask_purge`.
-    told: AtomicU64,
-    told_before: AtomicU64,
+    purge_requested: AtomicU64,
+    purge_requested_before: AtomicU64,
     /// Followers below this index get a checkpoint instead of entries: they held up a purge for a whole round of
     /// `ask_purge`.
     overdue: AtomicU64,
@@ -92,39 +92,40 @@ pub(crate) struct Published {
 
 /// This replica's log digest, and a digest from the leader that waits until its entry is applied here.
 #[derive(Debug, Default)]
-pub(crate) struct Seals {
-    pub(crate) here: Option<Seal>,
-    told: Option<Seal>,
-    verdict: Option<String>,
+pub(crate) struct Digests {
+    pub(crate) here: Option<LogDigest>,
+    leader: Option<LogDigest>,
+    quarantine_reason: Option<String>,
 }
 
-impl Seals {
+impl Digests {
     /// Compares the two digests if they have the same index, and describes a mismatch. Drops a leader's digest that
     /// this replica has passed; the next append brings a newer one.
     pub(crate) fn check(&mut self) -> Option<String> {
-        let (here, told) = self.here.zip(self.told)?;
-        if here.index >= told.index {
-            self.told = None;
+        let (here, leader) = self.here.zip(self.leader)?;
+        if here.index >= leader.index {
+            self.leader = None;
         }
-        let differs = here.index == told.index && here.digest != told.digest && !planted::is(Bug::DigestIgnored);
-        differs.then(|| verdict::words(here, told))
+        let differs = here.index == leader.index && here.digest != leader.digest && !planted::is(Bug::DigestIgnored);
+        differs.then(|| quarantine::describe_mismatch(here, leader))
     }
 }
 
 impl Published {
     pub(crate) fn new(state: State, ended: watch::Receiver<()>) -> Self {
         let (index, _) = watch::channel(state.last.map_or(0, |id| id.index));
-        let seals = Mutex::new(Seals { here: state.seal(), ..Seals::default() });
-        let [bytes_since_snapshot, told, told_before, overdue, outgrown] = [0; 5].map(AtomicU64::new);
+        let digests = Mutex::new(Digests { here: state.digest(), ..Digests::default() });
+        let [bytes_since_snapshot, purge_requested, purge_requested_before, overdue, outgrown] =
+            [0; 5].map(AtomicU64::new);
         let (state, snapshot_due, unknown) = (RwLock::new(state), Notify::new(), OnceLock::new());
         Published {
             state,
             index,
-            seals,
+            digests,
             unknown,
             bytes_since_snapshot,
-            told,
-            told_before,
+            purge_requested,
+            purge_requested_before,
             overdue,
             outgrown,
             snapshot_due,
@@ -164,7 +165,7 @@ impl Published {
     }
 
     /// Reads the partition machine and its checkpoints; `None` in a group of another kind.
-    pub(crate) fn marked<R>(&self, read: impl FnOnce(&PartitionMachine, &Checkpoints) -> R) -> Option<R> {
+    pub(crate) fn with_checkpoints<R>(&self, read: impl FnOnce(&PartitionMachine, &Checkpoints) -> R) -> Option<R> {
         let state = self.read();
         match &state.machine {
             Machine::Partition(machine) => Some(read(machine, &state.checkpoints)),
@@ -186,13 +187,13 @@ impl Published {
 
     /// Records that openraft was asked to purge up to `target`.
     pub(crate) fn purges_to(&self, target: u64) {
-        self.told.store(target, Ordering::Relaxed);
+        self.purge_requested.store(target, Ordering::Relaxed);
     }
 
     /// Retries an outstanding purge. A purge that was already requested at the previous call becomes overdue: a slow
     /// follower is holding it up.
     pub(crate) fn ask_purge(&self, purged: Option<u64>) {
-        let before = self.told_before.swap(self.told.load(Ordering::Relaxed), Ordering::Relaxed);
+        let before = self.purge_requested_before.swap(self.purge_requested.load(Ordering::Relaxed), Ordering::Relaxed);
         if purged < Some(before) {
             self.overdue.store(before, Ordering::Relaxed);
         }
@@ -222,33 +223,33 @@ impl Published {
         }
     }
 
-    pub(crate) fn seals(&self) -> MutexGuard<'_, Seals> {
-        self.seals.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn digests(&self) -> MutexGuard<'_, Digests> {
+        self.digests.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The digest of a partition's log up to the last applied entry.
-    pub(crate) fn seal(&self) -> Option<Seal> {
-        self.seals().here
+    pub(crate) fn digest(&self) -> Option<LogDigest> {
+        self.digests().here
     }
 
     /// Compares the leader's digest, at once or when its entry is applied here. Describes a mismatch: the logs have
     /// different bytes under equal log ids, and this replica must stop.
-    pub(crate) fn compare(&self, told: Option<Seal>) -> Option<String> {
-        let mut seals = self.seals();
-        seals.told = seals.told.or(told);
-        seals.check()
+    pub(crate) fn compare(&self, leader: Option<LogDigest>) -> Option<String> {
+        let mut digests = self.digests();
+        digests.leader = digests.leader.or(leader);
+        digests.check()
     }
 
     /// Records why this replica is quarantined. Returns false, and keeps the first reason, if it already was.
-    pub(crate) fn condemn(&self, words: &str) -> bool {
-        let mut seals = self.seals();
-        let is_first = seals.verdict.is_none();
-        seals.verdict.get_or_insert_with(|| words.to_owned());
+    pub(crate) fn set_quarantined(&self, words: &str) -> bool {
+        let mut digests = self.digests();
+        let is_first = digests.quarantine_reason.is_none();
+        digests.quarantine_reason.get_or_insert_with(|| words.to_owned());
         is_first
     }
 
-    pub(crate) fn verdict(&self) -> Option<String> {
-        self.seals().verdict.clone()
+    pub(crate) fn quarantine_reason(&self) -> Option<String> {
+        self.digests().quarantine_reason.clone()
     }
 
     /// Notes that nothing is applied any more, since an entry is not understood.
@@ -266,8 +267,8 @@ impl Published {
     pub(crate) fn is_voter(&self, replica: ReplicaId) -> bool {
         let state = self.read();
         let members = state.members.membership();
-        let is_stranger = members.nodes().all(|(id, ())| *id != replica);
-        members.voter_ids().any(|voter| voter == replica) || (is_stranger && replica.revision() == 1)
+        let is_unknown = members.nodes().all(|(id, ())| *id != replica);
+        members.voter_ids().any(|voter| voter == replica) || (is_unknown && replica.revision() == 1)
     }
 
     pub(crate) fn last(&self) -> Option<LogId> {
@@ -298,7 +299,7 @@ impl Published {
     }
 
     /// Publishes the applied index to its watchers.
-    pub(crate) fn tell(&self, last: Option<LogId>) {
+    pub(crate) fn publish_applied(&self, last: Option<LogId>) {
         self.index.send_replace(last.map_or(0, |id| id.index));
     }
 

@@ -84,7 +84,7 @@ impl Group {
     /// needs.
     pub fn expired(&self, rules: &Rules, now_ms: i64) -> Option<i64> {
         self.published()
-            .marked(|machine, checkpoints| {
+            .with_checkpoints(|machine, checkpoints| {
                 let marks = machine.retention_marks(checkpoints.marks());
                 let expired = rules.log_start(now_ms, machine.state(), marks.iter())?;
                 let start = machine.needed_from().map_or(expired, |needed| needed.min(expired));
@@ -95,7 +95,9 @@ impl Group {
 
     /// The part of a partition's log that may be compacted at `now_ms`, if any.
     pub fn compactable(&self, rules: &compaction::Rules, now_ms: i64) -> Option<Work> {
-        self.published().marked(|machine, checkpoints| rules.work(now_ms, machine, checkpoints.marks())).flatten()
+        self.published()
+            .with_checkpoints(|machine, checkpoints| rules.work(now_ms, machine, checkpoints.marks()))
+            .flatten()
     }
 
     /// The expired part of the log that stays only because a cursor still needs some of its messages. `None` unless
@@ -103,7 +105,7 @@ impl Group {
     pub fn held_back(&self, rules: &Rules, now_ms: i64) -> Option<Work> {
         let (mark, left) = self
             .published()
-            .marked(|machine, checkpoints| {
+            .with_checkpoints(|machine, checkpoints| {
                 let marks = machine.retention_marks(checkpoints.marks());
                 let expired = rules.log_start(now_ms, machine.state(), marks.iter())?;
                 compaction::held_back(expired, machine, checkpoints.marks())
@@ -130,7 +132,7 @@ impl Group {
     pub fn space(&self) -> Option<Space> {
         let (metrics, reader, id) = (self.metrics(), self.reader(), self.id());
         let purged = metrics.purged;
-        let (space, first) = self.published().marked(|machine, checkpoints| {
+        let (space, first) = self.published().with_checkpoints(|machine, checkpoints| {
             let first = machine.first_index();
             let space = Space {
                 log_start: machine.log_start(),

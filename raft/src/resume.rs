@@ -14,7 +14,7 @@ use tokio::time::sleep;
 
 use crate::Group;
 use crate::groups::Groups;
-use crate::rest::Resumed;
+use crate::sleep_state::Resumed;
 use crate::status::{self, Status};
 use crate::types::{Ballot, Position};
 use crate::wire::{Answer, Call, Candidacy};
@@ -33,13 +33,13 @@ impl Groups {
                 "this leader lacks entries of its own term that another replica holds: the data folder is an older copy of itself; \
                  another leader is elected"
             );
-            group.give_way(replica).await;
+            group.step_down_for(replica).await;
             let mut status = group.status();
             let over = |now: &Status| now.term > resumed.last.term || now.stopped.is_some();
             // An error means that the group has stopped.
             drop(status.wait_for(over).await);
         }
-        group.rest().trust();
+        group.sleep_state().end_doubt();
     }
 
     /// Finds a voter whose log goes beyond `last` in the same term, and returns it with its last entry. `None` once a
@@ -49,31 +49,31 @@ impl Groups {
             return None;
         }
         let ballot = Ballot { term: last.term, replica: group.replica(), committed: false };
-        let question = Call::PreVote(Candidacy { candidate: ballot, last: Some(last), transfer: false });
+        let pre_vote = Call::PreVote(Candidacy { candidate: ballot, last: Some(last), transfer: false });
         let (mut status, mut pause) = (group.status(), PAUSE);
         let begun = |now: &Status| now.is_leader || now.term > last.term || now.stopped.is_some();
         status.wait_for(begun).await.ok()?;
-        let mut content = BTreeSet::from([group.replica()]);
+        let mut confirmed = BTreeSet::from([group.replica()]);
         loop {
             let voter_sets = status::voter_sets(group.raft());
-            let is_quorum = |content: &BTreeSet<ReplicaId>| {
-                let has_majority = |voters: &BTreeSet<_>| voters.intersection(content).count() * 2 > voters.len();
+            let is_quorum = |confirmed: &BTreeSet<ReplicaId>| {
+                let has_majority = |voters: &BTreeSet<_>| voters.intersection(confirmed).count() * 2 > voters.len();
                 !voter_sets.is_empty() && voter_sets.iter().all(has_majority)
             };
-            let others = voter_sets.iter().flatten().copied().filter(|voter| !content.contains(voter));
+            let others = voter_sets.iter().flatten().copied().filter(|voter| !confirmed.contains(voter));
             let others: BTreeSet<ReplicaId> = others.collect();
             let asked = others.into_iter().map(|voter| {
-                let answer = self.tell(group, voter, question.clone());
+                let answer = self.send(group, voter, pre_vote.clone());
                 async move { (voter, answer.await) }
             });
             let mut answers: FuturesUnordered<_> = asked.collect();
-            while !is_quorum(&content) {
+            while !is_quorum(&confirmed) {
                 match answers.next().await {
                     Some((voter, Some(Answer::Vote { vote, last: held, .. }))) if vote.term <= last.term => {
                         if let Some(held) = held.filter(|held| *held > last) {
                             return Some((voter, held));
                         }
-                        content.insert(voter);
+                        confirmed.insert(voter);
                     }
                     // A voter with a later term deposes this leader through its answers to heartbeats.
                     Some(_) => {}
@@ -81,7 +81,7 @@ impl Groups {
                 }
             }
             let now = group.status_now();
-            if is_quorum(&content) || !now.is_leader || now.term != last.term {
+            if is_quorum(&confirmed) || !now.is_leader || now.term != last.term {
                 return None;
             }
             sleep(pause).await;

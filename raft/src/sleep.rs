@@ -10,9 +10,9 @@ use model::planted::{self, Bug};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::groups::Groups;
-use crate::quiesce::{self, Around, Eyes, Member, Pact};
-use crate::rest::Sleeps;
+use crate::quiesce::{self, ClusterView, Member, SleepAgreement, Watched};
 use crate::settings::RPC_DEADLINE;
+use crate::sleep_state::SleepCheck;
 use crate::wire::{Answer, Append, Call, Refusal, Request};
 use crate::{Group, Kind, Lane};
 
@@ -32,77 +32,81 @@ impl Groups {
     /// Checks which idle partitions can stop their Raft ticks and which must start them again, given the latest
     /// heartbeats. Call it every 50 ms; while the view is unchanged, sleeping partitions cost nothing. Returns the
     /// number of sleeping partitions.
-    pub fn tend(&self, around: Around) -> usize {
-        let (around, changed) = self.look_around(around);
+    pub fn check_idle(&self, view: ClusterView) -> usize {
+        let (view, changed) = self.update_view(view);
         let Some(after) = self.options().quiesce_after else { return 0 };
-        let restless = self.restless().take();
-        let looked_at = if changed { self.partitions() } else { restless };
+        let needs_check = self.needs_check().take();
+        let to_check = if changed { self.partitions() } else { needs_check };
         let (mut asleep, mut woken) = (self.partition_count(), self.woken());
         woken.retain(|_, at| at.elapsed() < WOKEN);
-        for id in looked_at {
+        for id in to_check {
             let Some(group) = self.get(id) else {
                 // The group is opening, closing or gone.
                 if self.is_reserved(id) {
-                    self.restless().insert(id);
+                    self.needs_check().insert(id);
                 }
                 continue;
             };
-            let turn = |leader| quiesce::turn(group.id(), group.replica(), leader, &group.status().borrow().voters);
-            match group.rest().sleeps(group.replica(), &around, turn) {
+            let delay =
+                |leader| quiesce::campaign_delay(group.id(), group.replica(), leader, &group.status().borrow().voters);
+            match group.sleep_state().check(group.replica(), &view, delay) {
                 // Only partitions sleep: timers also write to a coordinator's log.
                 _ if group.kind() != Kind::Partition => {}
-                Sleeps::Well => {
+                SleepCheck::Asleep => {
                     woken.remove(&id);
                     continue;
                 }
-                Sleeps::No => self.look_awake(&group, after, &around),
-                Sleeps::Up if woken.len() < WOKEN_MAX => {
+                SleepCheck::Awake => self.check_awake(&group, after, &view),
+                SleepCheck::WakeNow if woken.len() < WOKEN_MAX => {
                     woken.insert(id, Instant::now());
-                    group.wake();
+                    group.start_ticks();
                 }
-                Sleeps::Up | Sleeps::Badly => {}
+                SleepCheck::WakeNow | SleepCheck::WakeLater => {}
             }
             asleep = asleep.saturating_sub(1);
-            self.restless().insert(group.id());
+            self.needs_check().insert(group.id());
         }
         asleep
     }
 
     /// On a leader: offers sleep if the partition is idle, and wakes the other members if the quorum is lost.
-    fn look_awake(&self, group: &Group, after: Duration, around: &Around) {
-        let (standing, others) = group.standing();
-        if standing.leader != Some(group.replica()) {
+    fn check_awake(&self, group: &Group, after: Duration, view: &ClusterView) {
+        let (log_status, others) = group.log_status();
+        if log_status.leader != Some(group.replica()) {
             return;
         }
-        if !group.status().borrow().quorum_contact && group.rest().alarms() {
-            others.iter().for_each(|other| drop(tokio::spawn(self.tell(group, other.replica, Call::Wake))));
+        if !group.status().borrow().quorum_contact && group.sleep_state().alarm_is_due() {
+            others.iter().for_each(|other| drop(tokio::spawn(self.send(group, other.replica, Call::Wake))));
         }
-        if group.rest().has_handed_over(standing.term) {
+        if group.sleep_state().is_transferring(log_status.term) {
             return;
         }
-        let lives = |node| around.boot(node, true);
-        let Some((pact, eyes)) = quiesce::offer(group.replica(), &standing, &others, lives) else { return };
-        if group.rest().is_idle(pact.last, after) && group.rest().ask(group.raft(), pact) {
-            tokio::spawn(self.clone().fall_asleep(group.clone(), pact, eyes, others));
+        let lives = |node| view.boot(node, true);
+        let Some((agreement, watched)) = quiesce::offer(group.replica(), &log_status, &others, lives) else { return };
+        if group.sleep_state().is_idle(agreement.last, after)
+            && group.sleep_state().begin_offer(group.raft(), agreement)
+        {
+            tokio::spawn(self.clone().fall_asleep(group.clone(), agreement, watched, others));
         }
     }
 
-    async fn fall_asleep(self, group: Group, pact: Pact, eyes: Eyes, others: Vec<Member>) {
+    async fn fall_asleep(self, group: Group, agreement: SleepAgreement, watched: Watched, others: Vec<Member>) {
         sleep(SETTLE).await;
-        let living = others.iter().zip(&eyes).filter(|(_, (_, boot))| boot.is_some()).map(|(other, _)| other.replica);
-        let asking = living.map(|other| self.tell(&group, other, Call::Sleep(pact)));
+        let living =
+            others.iter().zip(&watched).filter(|(_, (_, boot))| boot.is_some()).map(|(other, _)| other.replica);
+        let asking = living.map(|other| self.send(&group, other, Call::Sleep(agreement)));
         let answers = timeout(ASK_DEADLINE, join_all(asking)).await.unwrap_or_default();
-        let agreed = answers.len() == eyes.iter().filter(|(_, boot)| boot.is_some()).count()
+        let agreed = answers.len() == watched.iter().filter(|(_, boot)| boot.is_some()).count()
             && answers.iter().all(|answer| *answer == Some(Answer::Asleep));
-        let stands = quiesce::accept(&pact, &group.standing().0).is_ok();
-        if !(agreed && stands && group.rest().agreed(pact, eyes)) {
+        let stands = quiesce::accept(&agreement, &group.log_status().0).is_ok();
+        if !(agreed && stands && group.sleep_state().sleep_as_leader(agreement, watched)) {
             tracing::debug!(group = %group.id(), ?answers, "the group does not fall asleep");
-            group.wake();
+            group.start_ticks();
         }
     }
 
     /// Sends a request outside openraft. Returns `None` on an error or a timeout.
-    pub(crate) fn tell(
+    pub(crate) fn send(
         &self,
         group: &Group,
         to: ReplicaId,
@@ -117,17 +121,21 @@ impl Groups {
     }
 
     /// Answers the leader's request to sleep.
-    pub(crate) fn lie_down(&self, group: &Group, from: ReplicaId, pact: Pact) -> Answer {
+    pub(crate) fn accept_sleep(&self, group: &Group, from: ReplicaId, agreement: SleepAgreement) -> Answer {
         let agree = || {
             self.options().quiesce_after.ok_or("it never sleeps")?;
-            let around = self.around();
-            let boot = around.boot(from.node(), false).ok_or("it does not hear its leader's node")?;
-            if pact.leader != from || around.leads(from.node(), group.id()) != Some(pact.term) {
+            let view = self.view();
+            let boot = view.boot(from.node(), false).ok_or("it does not hear its leader's node")?;
+            if agreement.leader != from || view.leads(from.node(), group.id()) != Some(agreement.term) {
                 return Err("its leader's node does not say that it leads");
             }
-            quiesce::accept(&pact, &group.standing().0)?;
-            let eyes = vec![(from.node(), Some(boot))];
-            group.rest().follow(group.raft(), pact, eyes).then_some(()).ok_or("an entry is on its way")
+            quiesce::accept(&agreement, &group.log_status().0)?;
+            let watched = vec![(from.node(), Some(boot))];
+            group
+                .sleep_state()
+                .sleep_as_follower(group.raft(), agreement, watched)
+                .then_some(())
+                .ok_or("an entry is on its way")
         };
         match agree() {
             Ok(()) => Answer::Asleep,
@@ -137,29 +145,29 @@ impl Groups {
 
     /// Runs before each peer request. A sleeping replica wakes, stays asleep, or refuses a vote because its leader is
     /// alive.
-    pub(crate) fn disturb(&self, group: &Group, from: ReplicaId, call: &Call) -> Result<(), Refusal> {
+    pub(crate) fn wake_on_request(&self, group: &Group, from: ReplicaId, call: &Call) -> Result<(), Refusal> {
         if let Call::Append(Append { entries, .. }) = call
             && let Some(last) = entries.last()
         {
-            group.rest().saw(last.at);
+            group.sleep_state().note_entry(last.at);
         }
-        let Some(pact) = group.rest().pact() else { return Ok(()) };
-        let leads = pact.leader == group.replica();
+        let Some(agreement) = group.sleep_state().agreement() else { return Ok(()) };
+        let leads = agreement.leader == group.replica();
         match call {
-            Call::Append(head) if head.asleep && head.entries.is_empty() && from == pact.leader => Ok(()),
+            Call::Append(head) if head.asleep && head.entries.is_empty() && from == agreement.leader => Ok(()),
             Call::Append(_) if planted::is(Bug::SleepThroughEntries) => Ok(()),
             Call::Append(_) | Call::Snapshot { .. } | Call::Transfer { .. } | Call::Wake => {
-                group.wake();
+                group.start_ticks();
                 Ok(())
             }
             Call::PreVote(candidacy) | Call::Vote(candidacy) => {
-                let lives = || self.around().leads(pact.leader.node(), group.id()) == Some(pact.term);
-                if !candidacy.transfer && from != pact.leader && (leads || lives()) {
-                    self.call_leader(group, pact);
+                let lives = || self.view().leads(agreement.leader.node(), group.id()) == Some(agreement.term);
+                if !candidacy.transfer && from != agreement.leader && (leads || lives()) {
+                    self.wake_leader(group, agreement);
                     return Err(Refusal::Asleep);
                 }
                 if matches!(call, Call::Vote(_)) {
-                    group.wake();
+                    group.start_ticks();
                 }
                 Ok(())
             }
@@ -168,19 +176,19 @@ impl Groups {
     }
 
     /// Wakes the leader, whether that is this replica or a remote one.
-    fn call_leader(&self, group: &Group, pact: Pact) {
-        if pact.leader == group.replica() {
-            group.wake();
+    fn wake_leader(&self, group: &Group, agreement: SleepAgreement) {
+        if agreement.leader == group.replica() {
+            group.start_ticks();
         } else {
-            tokio::spawn(self.tell(group, pact.leader, Call::Wake));
+            tokio::spawn(self.send(group, agreement.leader, Call::Wake));
         }
     }
 }
 
 impl Group {
     /// Wakes this replica, without waiting for a quorum.
-    pub(crate) fn wake(&self) {
-        if self.rest().wake(self.raft()) {
+    pub(crate) fn start_ticks(&self) {
+        if self.sleep_state().wake(self.raft()) {
             tracing::debug!(group = %self.id(), "awake");
         }
     }

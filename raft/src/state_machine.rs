@@ -30,7 +30,7 @@ use crate::types::{
     EntryPayload, LogId, Position, SMALL_BYTES_MAX, SetMembers, Snapshot, SnapshotMeta, StoredMembership, TypeConfig,
     invalid, to_payload,
 };
-use crate::{Effects, Kind, verdict};
+use crate::{Effects, Kind, quarantine};
 
 /// Entries applied under one lock and stored in one batch.
 const RUN_ENTRIES: usize = 256;
@@ -115,7 +115,7 @@ impl StateMachine {
             state.last = Some(entry.log_id);
             rows.extend(state.checkpoint(self.group, leader_ts, &reply, &mut out));
             replies.push((responder, reply));
-            self.seal(&state)?;
+            self.check_digest(&state)?;
         }
         let last = state.last;
         if let Machine::Partition(_) = state.machine {
@@ -130,7 +130,7 @@ impl StateMachine {
             self.published.snapshot_due.notify_one();
         }
         drop(state);
-        self.published.tell(last);
+        self.published.publish_applied(last);
         for (responder, reply) in replies {
             if let Some(responder) = responder {
                 responder.send(reply);
@@ -141,15 +141,15 @@ impl StateMachine {
     }
 
     /// Records the digest after an entry, and compares it with the leader's digest for that entry.
-    fn seal(&self, state: &State) -> io::Result<()> {
+    fn check_digest(&self, state: &State) -> io::Result<()> {
         let difference = {
-            let mut seals = self.published.seals();
-            seals.here = state.seal();
-            seals.check()
+            let mut digests = self.published.digests();
+            digests.here = state.digest();
+            digests.check()
         };
         let Some(difference) = difference else { return Ok(()) };
-        if self.published.condemn(&difference) {
-            verdict::store(&self.snapshots.writer, self.group, &difference);
+        if self.published.set_quarantined(&difference) {
+            quarantine::store(&self.snapshots.writer, self.group, &difference);
         }
         Err(invalid("log", difference))
     }
@@ -166,7 +166,7 @@ impl StateMachine {
         rows.extend(writes.iter().rev().filter(|write| stored.insert(write.key())).map(|write| self.row(write)));
         let skipped = planted::is(Bug::TablesAheadOfApplied) && last.is_some_and(|last| last.index % 4 != 0);
         rows.extend((!skipped).then(|| self.applied_row(last, members)));
-        self.snapshots.writer.put_along(rows);
+        self.snapshots.writer.put_deferred(rows);
     }
 
     fn row(&self, write: &Write) -> Row {
@@ -228,7 +228,7 @@ impl StateMachine {
             Machine::Coordinator(machine) => codec::encode(machine),
             Machine::Partition(machine) => {
                 let checkpoint = codec::encode(&machine.clone().checkpoint(0, &mut Out::default()));
-                checkpoint::sealed(machine.applied().0, &checkpoint)
+                checkpoint::encode_snapshot(machine.applied().0, &checkpoint)
             }
         };
         self.published.restart_count();
@@ -321,9 +321,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             Kind::Partition => self.install_partition(meta, snapshot).await?,
             Kind::Controller | Kind::Coordinator => self.install_whole(kind, meta, snapshot).await?,
         };
-        self.published.seals().here = state.seal();
+        self.published.digests().here = state.digest();
         *self.published.write() = state;
-        self.published.tell(meta.last_log_id);
+        self.published.publish_applied(meta.last_log_id);
         Ok(())
     }
 
@@ -331,7 +331,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let base = |machine: &PartitionMachine, checkpoints: &Checkpoints| {
             checkpoints.base().map(|index| (index, machine.applied().0))
         };
-        match self.published.marked(base).flatten() {
+        match self.published.with_checkpoints(base).flatten() {
             Some(index) => {
                 // The checkpoint's rows may still be queued.
                 settled(&self.snapshots.writer).await?;
@@ -371,7 +371,7 @@ impl StateMachine {
 
     async fn install_partition(&self, meta: &SnapshotMeta, snapshot: Bytes) -> io::Result<State> {
         let last = meta.last_log_id.ok_or_else(|| invalid("snapshot", "it is of an empty log"))?;
-        let (covered, snapshot) = checkpoint::opened(snapshot)?;
+        let (covered, snapshot) = checkpoint::decode_snapshot(snapshot)?;
         let checkpoint: Checkpoint =
             codec::decode(&snapshot, STATE_BYTES_MAX).map_err(|error| invalid("snapshot", error))?;
         let state = checkpoint.state().copied().unwrap_or_default();

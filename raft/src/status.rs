@@ -15,9 +15,9 @@ use tokio::time::Instant;
 
 use crate::published::Published;
 use crate::purge;
-use crate::quiesce::{Member, Pact, Standing};
-use crate::rest::Rest;
+use crate::quiesce::{LogStatus, Member, SleepAgreement};
 use crate::settings::QUORUM_CONTACT;
+use crate::sleep_state::SleepState;
 use crate::types::{Ballot, LogId, Position, Raft, SMALL_BYTES_MAX, TypeConfig};
 
 /// How often a leader without quorum contact checks whether the quorum is back.
@@ -113,7 +113,7 @@ pub(crate) fn voter_sets(raft: &Raft) -> Vec<BTreeSet<ReplicaId>> {
 
 /// The replica's log status and, on a leader, the progress of the other members. The status names no leader during a
 /// membership change, which keeps the group awake.
-pub(crate) fn standing(raft: &Raft) -> (Standing, Vec<Member>) {
+pub(crate) fn log_status(raft: &Raft) -> (LogStatus, Vec<Member>) {
     let receiver = raft.metrics();
     let metrics = receiver.borrow_watched();
     let membership = metrics.membership_config.membership();
@@ -121,7 +121,7 @@ pub(crate) fn standing(raft: &Raft) -> (Standing, Vec<Member>) {
         && metrics.membership_config.log_id().as_ref() <= metrics.local_committed.as_ref();
     let running = metrics.running_state.is_ok() && settled;
     let position = |id: &Option<LogId>| id.as_ref().map(Position::from);
-    let standing = Standing {
+    let log_status = LogStatus {
         term: metrics.current_term,
         leader: metrics.current_leader.filter(|_| running),
         last: metrics.last_log_index,
@@ -131,7 +131,7 @@ pub(crate) fn standing(raft: &Raft) -> (Standing, Vec<Member>) {
     let others = metrics.replication.iter().flatten().filter(|(id, _)| **id != metrics.id);
     let votes = |id: &ReplicaId| membership.voter_ids().any(|voter| voter == *id);
     let members = others.map(|(id, at)| Member { replica: *id, votes: votes(id), matched: position(at) });
-    (standing, members.collect())
+    (log_status, members.collect())
 }
 
 /// Decodes the term in a [`storage::RowKind::Vote`] row. The simulation inspects disks with it.
@@ -203,16 +203,17 @@ pub(crate) fn metrics(raft: &Raft, known: Status) -> Metrics {
 pub(crate) async fn watch(
     group: GroupId,
     raft: Raft,
-    (published, rest): (Arc<Published>, Arc<Rest>),
+    (published, sleep_state): (Arc<Published>, Arc<SleepState>),
     sender: watch::Sender<Status>,
 ) {
     let mut roles = raft.server_metrics();
     let mut led_since = None;
     loop {
-        let (now, next) = look(&raft, &rest, &mut led_since);
-        let sleeps_well = |pact: Pact| (pact.term, Some(pact.leader.node())) == (now.term, now.leader);
-        if rest.pact().is_some_and(|pact| !sleeps_well(pact)) {
-            rest.wake(&raft);
+        let (now, next) = current_status(&raft, &sleep_state, &mut led_since);
+        let still_holds =
+            |agreement: SleepAgreement| (agreement.term, Some(agreement.leader.node())) == (now.term, now.leader);
+        if sleep_state.agreement().is_some_and(|agreement| !still_holds(agreement)) {
+            sleep_state.wake(&raft);
         }
         sender.send_if_modified(|status| {
             let changed = *status != now;
@@ -228,14 +229,14 @@ pub(crate) async fn watch(
             () = published.snapshot_due.notified() => {
                 tokio::spawn(purge::snapshot(group, raft.clone(), published.clone()));
             }
-            () = rest.changed.notified() => {}
+            () = sleep_state.changed.notified() => {}
             () = sleep_until(next) => {}
         }
     }
-    rest.wake(&raft);
+    sleep_state.wake(&raft);
     let end = raft.metrics().borrow_watched().running_state.clone();
     let ended = || end.err().map_or_else(|| "closed".to_owned(), |fatal| fatal.to_string());
-    let why = published.verdict().map_or_else(ended, |verdict| format!("quarantined: {verdict}"));
+    let why = published.quarantine_reason().map_or_else(ended, |verdict| format!("quarantined: {verdict}"));
     sender.send_modify(|status| {
         status.is_leader = false;
         status.leader = None;
@@ -245,7 +246,11 @@ pub(crate) async fn watch(
 }
 
 /// The current status, and when a leader has to check its quorum contact again.
-fn look(raft: &Raft, rest: &Rest, led_since: &mut Option<(u64, Instant)>) -> (Status, Option<Instant>) {
+fn current_status(
+    raft: &Raft,
+    sleep_state: &SleepState,
+    led_since: &mut Option<(u64, Instant)>,
+) -> (Status, Option<Instant>) {
     let receiver = raft.metrics();
     let metrics = receiver.borrow_watched();
     let mut now = status(&metrics, true);
@@ -258,22 +263,22 @@ fn look(raft: &Raft, rest: &Rest, led_since: &mut Option<(u64, Instant)>) -> (St
     let since = match *led_since {
         Some((term, since)) if term == now.term => since,
         _ => {
-            rest.elected();
+            sleep_state.note_elected();
             Instant::now()
         }
     };
     *led_since = Some((now.term, since));
-    if rest.is_in_doubt() {
+    if sleep_state.is_in_doubt() {
         now.quorum_contact = false;
         return (now, None);
     }
     // While the leader sleeps, the heartbeats between nodes show whether it has a quorum.
-    if now.voters.len() <= 1 || rest.pact().is_some() {
+    if now.voters.len() <= 1 || sleep_state.agreement().is_some() {
         return (now, None);
     }
-    let since = rest.woken().map_or(since, |woken| since.max(woken));
+    let since = sleep_state.woken().map_or(since, |woken| since.max(woken));
     // Winning an election counts as quorum contact. Resuming a term does not.
-    let unheard = if rest.is_resumed(now.term) { QUORUM_CONTACT } else { since.elapsed() };
+    let unheard = if sleep_state.is_resumed(now.term) { QUORUM_CONTACT } else { since.elapsed() };
     let silent = acked_ago(&metrics).map_or(unheard, |ago| ago.min(since.elapsed()));
     let left = QUORUM_CONTACT.saturating_sub(silent);
     now.quorum_contact = left > Duration::ZERO;

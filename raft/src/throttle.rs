@@ -18,9 +18,9 @@ const STEP_BYTES_MIN: u64 = 64 << 10;
 /// A rate that all learners share.
 pub(crate) struct Throttle {
     /// The limit in the node's settings; 0 is no limit.
-    own: u64,
+    node_limit: u64,
     /// The limit in the cluster's configs; 0 is no limit.
-    asked: watch::Sender<u64>,
+    cluster_limit: watch::Sender<u64>,
     /// The time until which earlier requests have used up the rate.
     spent_until: Mutex<Instant>,
 }
@@ -28,16 +28,20 @@ pub(crate) struct Throttle {
 impl Throttle {
     /// A `bytes_per_second` of 0 is no limit.
     pub(crate) fn new(bytes_per_second: u64) -> Self {
-        Throttle { own: bytes_per_second, asked: watch::Sender::new(0), spent_until: Mutex::new(Instant::now()) }
+        Throttle {
+            node_limit: bytes_per_second,
+            cluster_limit: watch::Sender::new(0),
+            spent_until: Mutex::new(Instant::now()),
+        }
     }
 
     /// Sets the cluster's limit; the lower of the two limits applies. A change releases all waiting requests, since
     /// their wait under the old limit could last days.
     pub(crate) fn limit(&self, bytes_per_second: u64) {
-        self.asked.send_if_modified(|asked| {
-            let is_new = *asked != bytes_per_second;
+        self.cluster_limit.send_if_modified(|cluster_limit| {
+            let is_new = *cluster_limit != bytes_per_second;
             if is_new {
-                *asked = bytes_per_second;
+                *cluster_limit = bytes_per_second;
                 *self.spent_until.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
             }
             is_new
@@ -45,7 +49,7 @@ impl Throttle {
     }
 
     fn bytes_per_second(&self) -> Option<u64> {
-        [self.own, *self.asked.borrow()].into_iter().filter(|limit| *limit > 0).min()
+        [self.node_limit, *self.cluster_limit.borrow()].into_iter().filter(|limit| *limit > 0).min()
     }
 
     /// The size limit of one request; `None` without a rate limit.
@@ -56,10 +60,10 @@ impl Throttle {
 
     /// Waits until `bytes` more may be sent.
     pub(crate) async fn pass(&self, bytes: usize) {
-        let mut asked = self.asked.subscribe();
+        let mut cluster_limit = self.cluster_limit.subscribe();
         if let Some(bytes_per_second) = self.bytes_per_second().filter(|_| bytes > 0) {
             let turn = self.reserve(bytes, bytes_per_second);
-            let _ = timeout_at(turn, asked.changed()).await;
+            let _ = timeout_at(turn, cluster_limit.changed()).await;
         }
     }
 

@@ -11,7 +11,7 @@ use openraft::raft::{AppendEntriesRequest, VoteRequest, VoteResponse};
 use serde::{Deserialize, Serialize};
 
 use crate::Frame;
-use crate::quiesce::Pact;
+use crate::quiesce::SleepAgreement;
 use crate::types::{
     Ballot, Entry, EntryPayload, LogId, Position, SetMembers, TypeConfig, from_payload, invalid, log_id, to_payload,
 };
@@ -42,7 +42,7 @@ pub(crate) enum Call {
         members: SetMembers,
     },
     /// The leader asks a follower to sleep.
-    Sleep(Pact),
+    Sleep(SleepAgreement),
     /// Asks a sleeping replica to start its ticks.
     Wake,
 }
@@ -53,14 +53,14 @@ pub(crate) struct Append {
     pub(crate) previous: Option<Position>,
     pub(crate) committed: Option<Position>,
     pub(crate) entries: Vec<EntryHead>,
-    pub(crate) seal: Option<Seal>,
+    pub(crate) digest: Option<LogDigest>,
     /// The leader stays asleep and only confirms its leadership, so the follower need not wake.
     pub(crate) asleep: bool,
 }
 
 /// The digest of a partition's log up to `index`. It is equal on every replica that has applied that entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Seal {
+pub(crate) struct LogDigest {
     pub(crate) index: u64,
     pub(crate) digest: u64,
 }
@@ -169,7 +169,7 @@ pub(crate) fn split(
 /// The head of an append and the slices of its entries.
 pub(crate) fn append(
     request: AppendEntriesRequest<TypeConfig>,
-    seal: Option<Seal>,
+    digest: Option<LogDigest>,
     asleep: bool,
 ) -> (Append, Vec<Bytes>) {
     let mut entries = Vec::with_capacity(request.entries.len());
@@ -184,7 +184,7 @@ pub(crate) fn append(
     let previous = position(&request.prev_log_id);
     let ahead = entries.last().map(|entry: &EntryHead| entry.at).filter(|_| planted::is(Bug::HighWatermarkAhead));
     let committed = ahead.or(position(&request.leader_commit));
-    (Append { leader: Ballot::from(&request.vote), previous, committed, entries, seal, asleep }, body)
+    (Append { leader: Ballot::from(&request.vote), previous, committed, entries, digest, asleep }, body)
 }
 
 impl Append {

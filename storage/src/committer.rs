@@ -23,8 +23,8 @@ use crate::{Error, Stats, keys};
 /// Changes queued with `defer` are written together with the next one that is submitted. Beyond these bounds they are
 /// written anyway: replaying a long log submits nothing else, and the task that would submit the next change may itself
 /// be waiting in `below`.
-const LEFT_MAX: usize = 1_024;
-const LEFT_BYTES: usize = 256 << 10;
+const DEFERRED_MAX: usize = 1_024;
+const DEFERRED_BYTES_MAX: usize = 256 << 10;
 
 /// The committer takes no more writes, or refused this one.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -139,7 +139,7 @@ impl Queue {
     }
 
     /// Like `submit`, but the change waits for the next `submit`, for the bounds on deferred changes, or for shutdown.
-    pub(crate) fn leave(&self, change: Change, done: Done) -> Result<u64, (Done, Closed)> {
+    pub(crate) fn defer(&self, change: Change, done: Done) -> Result<u64, (Done, Closed)> {
         self.push(change, done, false)
     }
 
@@ -153,7 +153,7 @@ impl Queue {
         let number = state.newest;
         let queued = self.queued_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
         state.waiting.push_back(Submission { number, bytes, change, done });
-        if !due && state.waiting.len() < LEFT_MAX && queued < LEFT_BYTES {
+        if !due && state.waiting.len() < DEFERRED_MAX && queued < DEFERRED_BYTES_MAX {
             return Ok(number);
         }
         state.due = number;

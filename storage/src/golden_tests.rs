@@ -91,7 +91,7 @@ fn a_folder_says_whose_it_is() {
     let engine = disk.open();
     let claimed = identity::claim(engine.as_ref(), &owner(), store).unwrap();
     let led = Terms::from([(GroupId::CONTROLLER, 7), (GroupId(1024), 70_000)]);
-    identity::leave(engine.as_ref(), led.clone()).unwrap();
+    identity::note_clean_shutdown(engine.as_ref(), led.clone()).unwrap();
     roster::write(engine.as_ref(), &"the node's own").unwrap();
     let key = |suffix: &[u8]| keys::meta(RowKind::Identity, GroupId(0), suffix);
     let names = [("Identity", key(b"")), ("Left", key(b"left")), ("Roster", key(b"roster"))];
@@ -102,7 +102,7 @@ fn a_folder_says_whose_it_is() {
         old.write(&stored, true).unwrap();
         assert_eq!(identity::claim(old.as_ref(), &owner(), StoreId(1)).unwrap(), claimed);
         assert_eq!(roster::read::<String>(old.as_ref()).unwrap().as_deref(), Some("the node's own"));
-        assert_eq!(identity::take_left(old.as_ref()).unwrap(), Some(led));
+        assert_eq!(identity::take_clean_shutdown(old.as_ref()).unwrap(), Some(led));
     });
 }
 

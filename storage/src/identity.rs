@@ -18,10 +18,10 @@ pub const FORMAT: u32 = model::controller::STORAGE_VERSION.max as u32;
 
 const ROW_BYTES_MAX: usize = 4096;
 /// A generous limit: a group takes at most 16 bytes.
-const LEFT_BYTES_MAX: usize = 64 << 20;
+const SHUTDOWN_BYTES_MAX: usize = 64 << 20;
 
 /// `Engine::place` on a file system that cannot tell a copy from the original.
-const NOWHERE: u64 = 0;
+const UNKNOWN_PLACE: u64 = 0;
 
 /// The term of each group that a node led.
 pub type Terms = BTreeMap<GroupId, u64>;
@@ -123,7 +123,7 @@ pub fn condemn(engine: &dyn Engine, words: &str) -> Result<(), Error> {
 
 /// The note that a node leaves at a clean shutdown.
 #[derive(Serialize, Deserialize)]
-struct Left {
+struct CleanShutdown {
     /// `Engine::place` at the shutdown.
     place: u64,
     led: Terms,
@@ -133,9 +133,9 @@ struct Left {
 ///
 /// # Errors
 /// The engine's error.
-pub fn leave(engine: &dyn Engine, led: Terms) -> Result<(), Error> {
-    let left = codec::encode(&Left { place: engine.place(), led });
-    engine.write(&[Op::Put { table: Table::Meta, key: left_key(), parts: vec![left] }], true)
+pub fn note_clean_shutdown(engine: &dyn Engine, led: Terms) -> Result<(), Error> {
+    let note = codec::encode(&CleanShutdown { place: engine.place(), led });
+    engine.write(&[Op::Put { table: Table::Meta, key: shutdown_key(), parts: vec![note] }], true)
 }
 
 /// Deletes the note of a clean shutdown and returns its terms; the note is valid for one start only. `None` after a
@@ -143,12 +143,12 @@ pub fn leave(engine: &dyn Engine, led: Terms) -> Result<(), Error> {
 ///
 /// # Errors
 /// The engine's error.
-pub fn take_left(engine: &dyn Engine) -> Result<Option<Terms>, Error> {
-    let Some(row) = engine.get(Table::Meta, &left_key())? else { return Ok(None) };
-    engine.write(&[Op::Delete { table: Table::Meta, key: left_key() }], true)?;
-    let left = codec::decode::<Left>(&row, LEFT_BYTES_MAX).ok();
-    let is_here = |left: &Left| left.place != NOWHERE && left.place == engine.place();
-    Ok(left.filter(is_here).map(|left| left.led))
+pub fn take_clean_shutdown(engine: &dyn Engine) -> Result<Option<Terms>, Error> {
+    let Some(row) = engine.get(Table::Meta, &shutdown_key())? else { return Ok(None) };
+    engine.write(&[Op::Delete { table: Table::Meta, key: shutdown_key() }], true)?;
+    let note = codec::decode::<CleanShutdown>(&row, SHUTDOWN_BYTES_MAX).ok();
+    let is_here = |note: &CleanShutdown| note.place != UNKNOWN_PLACE && note.place == engine.place();
+    Ok(note.filter(is_here).map(|note| note.led))
 }
 
 fn describe(node: NodeId, cluster: Option<&str>) -> String {
@@ -162,7 +162,7 @@ fn key() -> Bytes {
     keys::meta(RowKind::Identity, GroupId(0), &[])
 }
 
-fn left_key() -> Bytes {
+fn shutdown_key() -> Bytes {
     keys::meta(RowKind::Identity, GroupId(0), b"left")
 }
 
@@ -196,32 +196,32 @@ mod tests {
     }
 
     #[test]
-    fn that_a_folder_was_left_in_order_is_said_once() {
+    fn a_clean_shutdown_is_reported_once() {
         let (disk, led) = (SimDisk::new(1), Terms::from([(GroupId(1000), 7)]));
-        assert_eq!(take_left(disk.open().as_ref()).unwrap(), None);
-        leave(disk.open().as_ref(), led.clone()).unwrap();
+        assert_eq!(take_clean_shutdown(disk.open().as_ref()).unwrap(), None);
+        note_clean_shutdown(disk.open().as_ref(), led.clone()).unwrap();
         disk.crash(0);
-        assert_eq!(take_left(disk.open().as_ref()).unwrap(), Some(led), "it is durable");
+        assert_eq!(take_clean_shutdown(disk.open().as_ref()).unwrap(), Some(led), "it is durable");
         disk.crash(0);
-        assert_eq!(take_left(disk.open().as_ref()).unwrap(), None, "and so is that it was taken");
+        assert_eq!(take_clean_shutdown(disk.open().as_ref()).unwrap(), None, "and so is that it was taken");
     }
 
     #[test]
-    fn a_copy_of_a_folder_was_not_left_by_anybody() {
+    fn a_copy_of_a_folder_reports_no_clean_shutdown() {
         let disk = SimDisk::new(1);
-        leave(disk.open().as_ref(), Terms::new()).unwrap();
+        note_clean_shutdown(disk.open().as_ref(), Terms::new()).unwrap();
         disk.backup();
         assert!(disk.restore());
-        assert_eq!(take_left(disk.open().as_ref()).unwrap(), None);
-        assert!(disk.open().get(Table::Meta, &left_key()).unwrap().is_none());
+        assert_eq!(take_clean_shutdown(disk.open().as_ref()).unwrap(), None);
+        assert!(disk.open().get(Table::Meta, &shutdown_key()).unwrap().is_none());
     }
 
     #[test]
     fn a_note_is_not_believed_where_every_copy_has_the_same_place() {
         let disk = SimDisk::new(1);
         disk.hide_place();
-        leave(disk.open().as_ref(), Terms::new()).unwrap();
-        assert_eq!(take_left(disk.open().as_ref()).unwrap(), None);
+        note_clean_shutdown(disk.open().as_ref(), Terms::new()).unwrap();
+        assert_eq!(take_clean_shutdown(disk.open().as_ref()).unwrap(), None);
     }
 
     #[test]

@@ -27,7 +27,7 @@ const SLICE_BYTES: usize = size_of::<Bytes>() + 8;
 const SAMPLE: ScanLimit = ScanLimit { bytes: 64 << 10, rows: 16 };
 
 /// A store without a commit for so long is idle.
-const LULL: Duration = Duration::from_millis(100);
+const IDLE_AFTER: Duration = Duration::from_millis(100);
 
 /// All logs of a node.
 pub(crate) struct Tails {
@@ -203,7 +203,7 @@ impl Tails {
                 fits.then(|| slot.entry.clone())
             })
             .collect();
-        let busy = inner.flushed_at.is_some_and(|at| at.elapsed() < LULL);
+        let busy = inner.flushed_at.is_some_and(|at| at.elapsed() < IDLE_AFTER);
         Found { cold, entries, edited: tail.edited, busy }
     }
 

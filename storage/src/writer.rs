@@ -127,11 +127,11 @@ impl Writer {
 
     /// Like `put`, without a `Done`. Rows that need no sync wait for the next change of any group, or for shutdown: a
     /// write of their own would cost as much as an append.
-    pub fn put_along(&self, rows: Vec<Row>) {
+    pub fn put_deferred(&self, rows: Vec<Row>) {
         let (queue, sync) = (&self.inner.queue, must_sync(&rows));
         let ops = rows.into_iter().map(row_op).collect();
         let (change, unwatched) = (Change::Ops { ops, sync, reclaim: None }, Box::new(|_| {}));
-        refuse(if sync { queue.submit(change, unwatched) } else { queue.leave(change, unwatched) }.map(drop));
+        refuse(if sync { queue.submit(change, unwatched) } else { queue.defer(change, unwatched) }.map(drop));
     }
 
     /// Removes a group: its log and all its rows. Durable at `done`.

@@ -256,7 +256,7 @@ impl Partition {
         }
         let (myself, raft) = (myself.clone(), state.local.raft().clone());
         tokio::spawn(async move {
-            let outcome = raft.rouse().await;
+            let outcome = raft.wake().await;
             let _stopping = myself.cast(Message::Roused(outcome));
         });
     }
@@ -297,7 +297,7 @@ impl Partition {
     /// Proposes what waits as soon as it is worth an entry.
     async fn propose(&self, myself: &ActorRef<Message>, state: &mut State) {
         loop {
-            if state.local.role().leads && !state.local.raft().is_roused() {
+            if state.local.role().leads && !state.local.raft().can_propose() {
                 return self.rouse(myself, state);
             }
             if !self.inbox.has(state.linger.wanted(Instant::now())) {

@@ -91,7 +91,7 @@ async fn a_disk_says_whether_its_node_stopped_in_order() {
     join_all(nodes.into_iter().map(node::Node::stop)).await;
     for (node, disk) in &world.disks {
         disk.crash(0);
-        let left = storage::identity::take_left(disk.open().as_ref()).unwrap();
+        let left = storage::identity::take_clean_shutdown(disk.open().as_ref()).unwrap();
         assert_eq!(left.is_some(), *node != 1, "node {node}");
     }
 }

@@ -18,7 +18,7 @@ use crate::log_store::{LogStore, awaited, settled};
 use crate::snapshot::Snapshots;
 use crate::state_machine::StateMachine;
 use crate::types::{Entry, EntryPayload, LogId, Position, SetMembers, Vote, from_payload, log_id};
-use crate::{Kind, checkpoint, owner, snapshot, verdict};
+use crate::{Kind, checkpoint, owner, quarantine, snapshot};
 
 const GROUP: GroupId = GroupId(1024);
 
@@ -59,13 +59,13 @@ async fn marks_of_a_log() {
     log.save_vote(&Vote::from(ballot())).await.unwrap();
     log.save_committed(Some(LogId::from(at(300)))).await.unwrap();
     log.purge(first).await.unwrap();
-    verdict::store(&writer, GROUP, "its log differs");
+    quarantine::store(&writer, GROUP, "its log differs");
     settled(&writer).await.unwrap();
     let mut stored = None;
     check("1/log-marks", |golden| stored = Some(pin_rows(golden, &engine)));
     let (writer, reader) = stored.unwrap();
     assert_eq!(owner::all(&reader).unwrap(), [(GROUP, replica(2))]);
-    assert_eq!(verdict::read(&reader, GROUP).unwrap().as_deref(), Some("its log differs"));
+    assert_eq!(quarantine::read(&reader, GROUP).unwrap().as_deref(), Some("its log differs"));
     let mut log = LogStore::open(GROUP, writer, reader).unwrap();
     assert_eq!(log.read_vote().await.unwrap(), Some(Vote::from(ballot())));
     assert_eq!(log.read_committed().await.unwrap(), Some(LogId::from(at(300))));
@@ -117,7 +117,7 @@ async fn checkpoints() {
     let (_writer, reader) = stored.unwrap();
     let read = checkpoint::read(&reader, GROUP, (300, 70_000)).unwrap();
     assert_eq!(read.meta, snapshot::meta(Some(at(300)), &SetMembers::from(&members)).unwrap());
-    assert_eq!(checkpoint::opened(read.snapshot).unwrap(), (70_000, Bytes::from_static(b"rows")));
+    assert_eq!(checkpoint::decode_snapshot(read.snapshot).unwrap(), (70_000, Bytes::from_static(b"rows")));
 }
 
 #[tokio::test]

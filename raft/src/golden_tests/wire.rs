@@ -5,9 +5,9 @@ use model::command::Payload;
 
 use super::{Golden, at, ballot, check, members, pin, replica, variants};
 use crate::Frame;
-use crate::quiesce::Pact;
+use crate::quiesce::SleepAgreement;
 use crate::types::{Entry, EntryPayload, from_payload, log_id, to_payload};
-use crate::wire::{Answer, Append, Call, Candidacy, EntryHead, Refusal, Request, Seal, append};
+use crate::wire::{Answer, Append, Call, Candidacy, EntryHead, LogDigest, Refusal, Request, append};
 
 fn append_of(entries: Vec<EntryHead>) -> Append {
     Append {
@@ -15,7 +15,7 @@ fn append_of(entries: Vec<EntryHead>) -> Append {
         previous: Some(at(9)),
         committed: Some(at(300)),
         entries,
-        seal: Some(Seal { index: 2, digest: u64::MAX / 3 }),
+        digest: Some(LogDigest { index: 2, digest: u64::MAX / 3 }),
         asleep: true,
     }
 }
@@ -30,7 +30,7 @@ fn calls() {
         let candidacy = Candidacy { candidate: ballot(), last: Some(at(300)), transfer: true };
         let first = Candidacy { last: None, transfer: false, ..candidacy };
         let entries = vec![EntryHead { at: at(10), bytes: 300 }, EntryHead { at: at(11), bytes: 24 }];
-        let bare = Append { previous: None, committed: None, seal: None, asleep: false, ..append_of(Vec::new()) };
+        let bare = Append { previous: None, committed: None, digest: None, asleep: false, ..append_of(Vec::new()) };
         variants!(golden, Call {
             Append: Call::Append(append_of(entries)), Call::Append(bare);
             Vote: Call::Vote(candidacy), Call::Vote(first);
@@ -38,7 +38,7 @@ fn calls() {
             Transfer: Call::Transfer { leader: ballot(), target: replica(1), last: Some(at(300)) },
                 Call::Transfer { leader: ballot(), target: replica(1), last: None };
             Snapshot: Call::Snapshot { leader: ballot(), last: Some(at(300)), members: members() };
-            Sleep: Call::Sleep(Pact { leader: replica(2), term: 7, last: at(9) });
+            Sleep: Call::Sleep(SleepAgreement { leader: replica(2), term: 7, last: at(9) });
             Wake: Call::Wake;
         });
     });

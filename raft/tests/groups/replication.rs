@@ -82,7 +82,7 @@ async fn a_leader_whose_process_has_ended_holds_no_lease() {
         cluster.group(next).status_now().is_leader
     };
     assert!(!succeeds().await, "the other voter has not noticed that it has ended");
-    cluster.tend(Duration::from_millis(50)).await;
+    cluster.check_idle(Duration::from_millis(50)).await;
     assert!(succeeds().await);
 }
 

@@ -27,11 +27,11 @@ mod options;
 mod reclaim;
 mod synced;
 mod value_log;
-mod watch;
+mod watchdog;
 
 use memtables::{Memtables, Size};
 pub use options::RocksOptions;
-use value_log::{HELD, Head, Place, ValueLog};
+use value_log::{EXTENTS, Head, Pointer, ValueLog};
 
 /// A scan that may return more than this reads ahead, bytes.
 const READ_AHEAD_FROM: usize = 256 << 10;
@@ -49,7 +49,7 @@ pub struct RocksEngine {
     options: RocksOptions,
     memtables: Memtables,
     values: Arc<ValueLog>,
-    watch: watch::Watch,
+    watchdog: watchdog::Watchdog,
     /// Declared after `db` and `watchdog`, so that the folder's lock is released only after RocksDB has closed.
     synced: synced::Synced,
     /// `None` only while dropping, so that the threads end.
@@ -72,7 +72,7 @@ impl RocksEngine {
         let largest = Size { bytes: options.memtable_bytes, count: options.memtables };
         let memtables = Memtables::new(largest, Instant::now());
         let families = [
-            ColumnFamilyDescriptor::new(HELD, options.held_family(memtables.size())),
+            ColumnFamilyDescriptor::new(EXTENTS, options.extents_family(memtables.size())),
             ColumnFamilyDescriptor::new(family(Table::Log), options.log_family(memtables.size())),
             ColumnFamilyDescriptor::new(family(Table::Meta), options.meta_family(memtables.size())),
         ];
@@ -84,7 +84,8 @@ impl RocksEngine {
         let values = Arc::new(ValueLog::open(path)?);
         let reclaimer = reclaim::start((db.clone(), values.clone()), ranges, options.reclaim_delay)?;
         let (watched, ended) = (db.clone(), db.clone());
-        let watch = watch::Watch::start(move || is_stuck(&watched), move || ended.cancel_all_background_work(false))?;
+        let watchdog =
+            watchdog::Watchdog::start(move || is_stuck(&watched), move || ended.cancel_all_background_work(false))?;
         Ok(Arc::new(RocksEngine {
             db,
             path: path.to_owned(),
@@ -95,7 +96,7 @@ impl RocksEngine {
             jobs: Some(jobs),
             reclaims: Some(reclaims),
             reclaimer: Some(reclaimer),
-            watch,
+            watchdog,
         }))
     }
 
@@ -127,9 +128,9 @@ impl RocksEngine {
 
     /// Pauses the committer while flushes lag, so that they get the device.
     #[allow(clippy::disallowed_methods, reason = "a thread of its own, in real time")]
-    fn make_room(&self, took: Duration) {
+    fn yield_to_flushes(&self, took: Duration) {
         let bytes = |name| self.db.property_int_value_cf(handle(&self.db, name).ok()?, CUR_SIZE_ALL_MEM_TABLES).ok()?;
-        let unflushed = [HELD, family(Table::Log), family(Table::Meta)].into_iter().filter_map(bytes).sum();
+        let unflushed = [EXTENTS, family(Table::Log), family(Table::Meta)].into_iter().filter_map(bytes).sum();
         let pause = self.memtables.pause(unflushed, took);
         if !pause.is_zero() {
             thread::sleep(pause);
@@ -137,7 +138,7 @@ impl RocksEngine {
     }
 
     /// The error of a write that the watchdog aborted.
-    fn has_failed(&self, failure: &rocksdb::Error) -> Error {
+    fn aborted_error(&self, failure: &rocksdb::Error) -> Error {
         let text =
             format!("RocksDB could not write in the background ({}): {failure}", self.path.join("LOG").display());
         match self.disk_usage() {
@@ -153,7 +154,7 @@ impl RocksEngine {
         let are_many = large >= self.options.value_log_bytes_min;
         let is_apart = |op: &Op| match op {
             Op::Put { table: Table::Log, parts, .. } => {
-                are_many && log_value_bytes(op) >= LARGE_VALUE || Place::looks_like(parts)
+                are_many && log_value_bytes(op) >= LARGE_VALUE || Pointer::looks_like(parts)
             }
             _ => false,
         };
@@ -180,8 +181,8 @@ impl RocksEngine {
                 }
             }
         }
-        for (key, held) in head.finish()? {
-            batch.put_cf(handle(&self.db, HELD)?, key, held);
+        for (key, extent) in head.finish()? {
+            batch.put_cf(handle(&self.db, EXTENTS)?, key, extent);
         }
         Ok(batch)
     }
@@ -189,8 +190,8 @@ impl RocksEngine {
     /// Returns the stored value, following a pointer into the value log. `None` if the sweeper has removed that file
     /// meanwhile.
     fn value(&self, table: Table, stored: &[u8]) -> Result<Option<Bytes>, Error> {
-        match Place::parse(stored).filter(|_| table == Table::Log) {
-            Some(place) => self.values.read(&place),
+        match Pointer::parse(stored).filter(|_| table == Table::Log) {
+            Some(pointer) => self.values.read(&pointer),
             None => Ok(Some(Bytes::copy_from_slice(stored))),
         }
     }
@@ -211,8 +212,8 @@ impl RocksEngine {
         }
         let (mut rows, mut bytes) = (Rows::new(), 0);
         while let Some((key, stored)) = cursor.item() {
-            let place = Place::parse(stored).filter(|_| table == Table::Log);
-            bytes += key.len() + place.map_or(stored.len(), |place| place.value_bytes());
+            let pointer = Pointer::parse(stored).filter(|_| table == Table::Log);
+            bytes += key.len() + pointer.map_or(stored.len(), |pointer| pointer.value_bytes());
             if limit.is_reached(rows.len(), bytes) {
                 return Ok(Some(rows));
             }
@@ -280,8 +281,8 @@ impl Engine for RocksEngine {
         write.set_sync(sync);
         // Each operation takes a sequence number; other writers may only add to them.
         let sequence = self.db.latest_sequence_number() + batch.len() as u64;
-        let (written, was_ended) = self.watch.over(|| self.db.write_opt(batch, &write));
-        written.map_err(|failure| if was_ended { self.has_failed(&failure) } else { error(failure) })?;
+        let (written, was_aborted) = self.watchdog.guard(|| self.db.write_opt(batch, &write));
+        written.map_err(|failure| if was_aborted { self.aborted_error(&failure) } else { error(failure) })?;
         self.resize(bytes);
         if sync { self.synced.note(sequence) } else { Ok(()) }
     }
@@ -297,7 +298,7 @@ impl Engine for RocksEngine {
     }
 
     fn place(&self) -> u64 {
-        self.synced.born()
+        self.synced.created_ns()
     }
 
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Error> {
@@ -346,7 +347,7 @@ impl Engine for RocksEngine {
                 let result = self.write(&batch.ops, batch.sync);
                 let took = began.elapsed();
                 committer.finish(batch, result, took);
-                self.make_room(took);
+                self.yield_to_flushes(took);
             }
             drop(self);
         });

@@ -154,7 +154,7 @@ impl Broker {
         let payload = Payload::command(Tag::CursorBatch, self.clock().wall_ms(), storage::codec::encode(&close));
         let raft = local.raft().clone();
         self.0.queues.work(Box::pin(async move {
-            if raft.rouse().await.is_ok() {
+            if raft.wake().await.is_ok() {
                 let _told_again = raft.propose(vec![payload]).await;
             }
         }));

@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use model::command::Payload;
 use model::{GroupId, NodeId, ReplicaId};
 use raft::{
-    Around, Frame, Group, Groups, Kind, Lane, Neighbour, Options, ProposeError, Proposed, Terms, Transport,
+    ClusterView, Frame, Group, Groups, Kind, Lane, Neighbour, Options, ProposeError, Proposed, Terms, Transport,
     TransportError,
 };
 use storage::engine::sim::SimDisk;
@@ -196,7 +196,7 @@ impl Cluster {
     pub async fn stop(&mut self, node: u32) {
         if let Some(groups) = self.nodes.remove(&node) {
             groups.close(GROUP).await.unwrap();
-            self.left.insert(node, groups.left().expect("nothing is open"));
+            self.left.insert(node, groups.resumable_terms().expect("nothing is open"));
         }
         self.crash(node, 0).await;
     }
@@ -237,7 +237,7 @@ impl Cluster {
     }
 
     /// The cluster view that `node` would get from heartbeats, which do not cross a cut link.
-    fn around(&self, node: u32) -> Around {
+    fn view(&self, node: u32) -> ClusterView {
         let wires = self.net.lock().unwrap();
         let hears = |to, from| !wires.cut.contains(&(from, to)) && wires.homes.contains_key(&from);
         let others = wires.homes.iter().filter(|(other, _)| other.0 != node && hears(NodeId(node), **other));
@@ -247,17 +247,17 @@ impl Cluster {
             (*other, Neighbour { boot: *boot, hears_us: hears(*other, NodeId(node)), leads })
         };
         let ended = self.disks.keys().map(|node| NodeId(*node)).filter(|node| !wires.homes.contains_key(node));
-        Around { living: others.map(neighbour).collect(), ended: ended.collect() }
+        ClusterView { living: others.map(neighbour).collect(), ended: ended.collect() }
     }
 
     /// Lets time pass while every node checks its idle partitions, as a real node does.
-    pub async fn tend(&self, time: Duration) {
+    pub async fn check_idle(&self, time: Duration) {
         let until = tokio::time::Instant::now() + time;
         while tokio::time::Instant::now() < until {
             tokio::time::sleep(Duration::from_millis(50)).await;
-            let around: Vec<_> = self.nodes.keys().map(|node| self.around(*node)).collect();
-            for (groups, around) in self.nodes.values().zip(around) {
-                groups.tend(around);
+            let view: Vec<_> = self.nodes.keys().map(|node| self.view(*node)).collect();
+            for (groups, view) in self.nodes.values().zip(view) {
+                groups.check_idle(view);
             }
         }
     }

@@ -13,7 +13,7 @@ const SMALL: usize = 4 << 20;
 /// A memtable holds the bytes of one second, shifted right by this.
 const SHARE: u32 = 2;
 /// The interval over which the write rate is measured.
-const LOOK: Duration = Duration::from_secs(1);
+const INTERVAL: Duration = Duration::from_secs(1);
 /// Memtables shrink only after this many intervals in a row with a lower rate, since each resize writes an options
 /// file.
 const CALM: u32 = 10;
@@ -67,7 +67,7 @@ impl Memtables {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         state.written += bytes;
         let passed = now - state.since;
-        if passed < LOOK {
+        if passed < INTERVAL {
             return None;
         }
         let fits = self.largest.halvings((state.written as f64 / passed.as_secs_f64()) as usize >> SHARE);
@@ -105,7 +105,7 @@ mod tests {
         assert_eq!(memtables.size(), Size { bytes: 4 * MIB, count: 64 });
         let mut second = |mebibytes: usize| {
             assert_eq!(memtables.note(mebibytes * MIB, now), None, "within a second nobody looks");
-            now += LOOK;
+            now += INTERVAL;
             memtables.note(0, now).map(|size| size.bytes / MIB)
         };
         assert_eq!([20, 20, 80, 80].map(&mut second), [Some(8), None, Some(32), None]);
@@ -128,6 +128,6 @@ mod tests {
     fn small_memtables_stay_as_they_are() {
         let (now, size) = (Instant::now(), Size { bytes: MIB, count: 4 });
         let memtables = Memtables::new(size, now);
-        assert_eq!((memtables.size(), memtables.note(100 * MIB, now + LOOK)), (size, None));
+        assert_eq!((memtables.size(), memtables.note(100 * MIB, now + INTERVAL)), (size, None));
     }
 }

@@ -148,7 +148,7 @@ impl RocksOptions {
     }
 
     /// The extents of the value log: few rows, often overwritten.
-    pub(super) fn held_family(&self, memtables: Size) -> Options {
+    pub(super) fn extents_family(&self, memtables: Size) -> Options {
         let mut options = self.table();
         options.set_write_buffer_size(4 << 20);
         options.set_max_write_buffer_number(memtables.count);

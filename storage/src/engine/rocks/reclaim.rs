@@ -43,7 +43,7 @@ pub(super) fn start(
             if !found.is_empty() {
                 reclaim(&db, &found);
             }
-            found.iter().for_each(|((_, from), to)| sweeper.ask(from, to));
+            found.iter().for_each(|((_, from), to)| sweeper.note_deleted(from, to));
             again = sweeper.sweep();
         }
     };
@@ -130,7 +130,7 @@ mod tests {
     use model::GroupId;
     use rocksdb::ColumnFamilyDescriptor;
 
-    use super::super::value_log::HELD;
+    use super::super::value_log::EXTENTS;
     use super::super::{RocksOptions, Size};
     use super::*;
     use crate::keys;
@@ -141,7 +141,7 @@ mod tests {
         let options = RocksOptions::default();
         let size = Size { bytes: 32 << 20, count: 4 };
         let families = [
-            ColumnFamilyDescriptor::new(HELD, options.held_family(size)),
+            ColumnFamilyDescriptor::new(EXTENTS, options.extents_family(size)),
             ColumnFamilyDescriptor::new(family(Table::Log), options.log_family(size)),
         ];
         let db = DB::open_cf_descriptors(&options.database(false), folder.path(), families).unwrap();

@@ -62,10 +62,10 @@ impl Synced {
     }
 
     /// The file's creation time in ns since 1970, which a copy does not preserve; 0 if the file system has none.
-    pub(super) fn born(&self) -> u64 {
-        let born = self.file.metadata().and_then(|metadata| metadata.created());
-        let born = born.ok().and_then(|born| born.duration_since(std::time::UNIX_EPOCH).ok());
-        born.and_then(|born| u64::try_from(born.as_nanos()).ok()).unwrap_or(0)
+    pub(super) fn created_ns(&self) -> u64 {
+        let created_ns = self.file.metadata().and_then(|metadata| metadata.created());
+        let created_ns = created_ns.ok().and_then(|created_ns| created_ns.duration_since(std::time::UNIX_EPOCH).ok());
+        created_ns.and_then(|created_ns| u64::try_from(created_ns.as_nanos()).ok()).unwrap_or(0)
     }
 
     /// Notes that everything up to this sequence number is durable.

@@ -28,20 +28,20 @@ const BUFFER_BYTES_KEPT: usize = 8 << 20;
 /// Files kept open for readers.
 const OPEN_MAX: usize = 64;
 /// The column family of the [`Extent`] rows.
-pub(super) const HELD: &str = "default";
+pub(super) const EXTENTS: &str = "default";
 /// The length of a key's owner: the group id that the key begins with.
 const OWNER_BYTES: usize = 4;
 
 /// The location of a value. RocksDB stores it as `MARK` followed by the fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct Pointer {
     file: u64,
     offset: u32,
     bytes: u32,
     crc32c: u32,
 }
 
-impl Place {
+impl Pointer {
     const MARK: [u8; 8] = *b"\xffvalue\xff\x01";
     const STORED_BYTES: usize = 28;
 
@@ -50,7 +50,7 @@ impl Place {
         let numbers = stored.strip_prefix(&Self::MARK).filter(|_| stored.len() == Self::STORED_BYTES)?;
         let number = |at: usize| numbers.get(at..at + 4)?.try_into().ok().map(u32::from_be_bytes);
         let file = u64::from(number(0)?) << 32 | u64::from(number(4)?);
-        Some(Place { file, offset: number(8)?, bytes: number(12)?, crc32c: number(16)? })
+        Some(Pointer { file, offset: number(8)?, bytes: number(12)?, crc32c: number(16)? })
     }
 
     fn encode(self) -> Vec<u8> {
@@ -70,7 +70,7 @@ impl Place {
 
 /// The values of one group's log in one file. Their keys lie in `first..=last`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Held {
+struct Extent {
     first: Vec<u8>,
     last: Vec<u8>,
     /// Includes deleted values.
@@ -82,7 +82,7 @@ struct Held {
 struct Tally {
     /// The number of extents: one per group.
     owners: usize,
-    held_bytes: u64,
+    extent_bytes: u64,
     file_bytes: u64,
 }
 
@@ -107,7 +107,7 @@ pub(super) struct Head {
     end: u64,
     /// The values that the next `finish` writes.
     buffer: Vec<u8>,
-    held: BTreeMap<Vec<u8>, Held>,
+    extents: BTreeMap<Vec<u8>, Extent>,
     /// The owners that have values in the buffer.
     touched: BTreeSet<Vec<u8>>,
     /// The tallies of all files, by file number.
@@ -124,18 +124,18 @@ impl Head {
         parts.iter().for_each(|part| self.buffer.extend_from_slice(part));
         let value = self.buffer.get(start..).unwrap_or_default();
         let (offset, bytes) = ((self.end + start as u64) as u32, value.len() as u32);
-        let place = Place { file: self.number, offset, bytes, crc32c: crc32c::crc32c(value) };
-        let new = || Held { first: key.to_vec(), last: key.to_vec(), bytes: 0 };
-        let held = self.held.entry(owner(key).to_vec()).or_insert_with(new);
-        if key < held.first.as_slice() {
-            held.first = key.to_vec();
+        let pointer = Pointer { file: self.number, offset, bytes, crc32c: crc32c::crc32c(value) };
+        let new = || Extent { first: key.to_vec(), last: key.to_vec(), bytes: 0 };
+        let extent = self.extents.entry(owner(key).to_vec()).or_insert_with(new);
+        if key < extent.first.as_slice() {
+            extent.first = key.to_vec();
         }
-        if key > held.last.as_slice() {
-            held.last = key.to_vec();
+        if key > extent.last.as_slice() {
+            extent.last = key.to_vec();
         }
-        held.bytes += u64::from(bytes);
+        extent.bytes += u64::from(bytes);
         self.touched.insert(owner(key).to_vec());
-        place.encode()
+        pointer.encode()
     }
 
     /// Records a range deletion if it removes a whole log.
@@ -163,13 +163,13 @@ impl Head {
             (self.file, self.end) = (Some(file), self.end + buffer.len() as u64);
         }
         if !touched.is_empty() {
-            let held_bytes = self.held.values().map(|held| held.bytes).sum();
-            self.tallies.insert(self.number, Tally { owners: self.held.len(), held_bytes, file_bytes: self.end });
+            let extent_bytes = self.extents.values().map(|extent| extent.bytes).sum();
+            self.tallies.insert(self.number, Tally { owners: self.extents.len(), extent_bytes, file_bytes: self.end });
         }
         self.buffer = buffer;
         self.buffer.clear();
         self.buffer.shrink_to(BUFFER_BYTES_KEPT);
-        let row = |owner: Vec<u8>| Some((row_key(self.number, &owner), codec::encode(self.held.get(&owner)?)));
+        let row = |owner: Vec<u8>| Some((row_key(self.number, &owner), codec::encode(self.extents.get(&owner)?)));
         Ok(touched.into_iter().filter_map(row).collect())
     }
 
@@ -212,7 +212,7 @@ impl ValueLog {
         }
         let number = head.number + 1;
         // A number is never reused: its file may exist even after a failure.
-        (head.number, head.file, head.end, head.held) = (number, None, 0, BTreeMap::new());
+        (head.number, head.file, head.end, head.extents) = (number, None, 0, BTreeMap::new());
         let made = OpenOptions::new().write(true).create_new(true).open(self.path(number));
         // Sync the folder, so that the directory entry is as durable as the values.
         let made = made.and_then(|file| File::open(&self.folder)?.sync_all().map(|()| file));
@@ -224,16 +224,16 @@ impl ValueLog {
     ///
     /// # Errors
     /// `Corrupt`, `Io`.
-    pub(super) fn read(&self, place: &Place) -> Result<Option<Bytes>, Error> {
-        let file = match self.file(place.file) {
+    pub(super) fn read(&self, pointer: &Pointer) -> Result<Option<Bytes>, Error> {
+        let file = match self.file(pointer.file) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-            file => file.map_err(|error| failed(place.file, &error))?,
+            file => file.map_err(|error| failed(pointer.file, &error))?,
         };
-        let mut value = vec![0; place.value_bytes()];
-        match file.read_exact_at(&mut value, u64::from(place.offset)) {
-            Ok(()) if crc32c::crc32c(&value) == place.crc32c => Ok(Some(value.into())),
-            Err(error) if error.kind() != ErrorKind::UnexpectedEof => Err(failed(place.file, &error)),
-            _ => Err(Error::Corrupt(format!("{}: a value is not what was written", self.path(place.file).display()))),
+        let mut value = vec![0; pointer.value_bytes()];
+        match file.read_exact_at(&mut value, u64::from(pointer.offset)) {
+            Ok(()) if crc32c::crc32c(&value) == pointer.crc32c => Ok(Some(value.into())),
+            Err(error) if error.kind() != ErrorKind::UnexpectedEof => Err(failed(pointer.file, &error)),
+            _ => Err(Error::Corrupt(format!("{}: a value is not what was written", self.path(pointer.file).display()))),
         }
     }
 

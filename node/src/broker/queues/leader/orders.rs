@@ -221,8 +221,8 @@ impl Orders {
 }
 
 async fn commit(raft: raft::Group, payload: Payload) -> Result<Vec<Result<Reply, CursorRefusal>>, String> {
-    if !raft.is_roused() {
-        raft.rouse().await.map_err(|error| error.to_string())?;
+    if !raft.can_propose() {
+        raft.wake().await.map_err(|error| error.to_string())?;
     }
     let outcome: Option<Result<Proposed, ProposeError>> = raft.propose(vec![payload]).await.pop();
     match outcome {

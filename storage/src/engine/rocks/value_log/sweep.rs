@@ -12,7 +12,7 @@ use rocksdb::{ColumnFamily, DB, IteratorMode, ReadOptions, WriteBatch, WriteOpti
 use tokio::time::Instant;
 
 use super::super::{error, family, handle};
-use super::{HELD, Held, OWNER_BYTES, Place, Tally, ValueLog, owner, row_key};
+use super::{EXTENTS, Extent, OWNER_BYTES, Pointer, Tally, ValueLog, owner, row_key};
 use crate::{Error, Table, codec};
 
 /// The size limit of an extent row.
@@ -36,7 +36,7 @@ pub(in super::super) struct Sweeper {
     db: Arc<DB>,
     log: Arc<ValueLog>,
     /// Inclusive ranges of owners whose logs had deletions since the last sweep.
-    asked: BTreeSet<(Vec<u8>, Vec<u8>)>,
+    pending: BTreeSet<(Vec<u8>, Vec<u8>)>,
     /// Files that the sweeper has begun to empty. It does not try again after a failure.
     tried: BTreeSet<u64>,
 }
@@ -44,7 +44,7 @@ pub(in super::super) struct Sweeper {
 impl Sweeper {
     /// The first sweep checks all owners, since the previous process may have left work undone.
     pub(in super::super) fn new(db: Arc<DB>, log: Arc<ValueLog>) -> Self {
-        Sweeper { db, log, asked: everybody(), tried: BTreeSet::new() }
+        Sweeper { db, log, pending: all_owners(), tried: BTreeSet::new() }
     }
 
     /// Builds the tallies of the files of earlier processes. `Head::finish` keeps those of new files.
@@ -57,10 +57,10 @@ impl Sweeper {
             let file_bytes = std::fs::metadata(self.log.path(number)).map_or(0, |metadata| metadata.len());
             tallies.insert(number, Tally { file_bytes, ..Tally::default() });
         }
-        for row in rows(&self.db, handle(&self.db, HELD)?, &[], &ABOVE) {
-            let (number, held) = parse(row)?;
+        for row in rows(&self.db, handle(&self.db, EXTENTS)?, &[], &ABOVE) {
+            let (number, extent) = parse(row)?;
             if let Some(tally) = tallies.get_mut(&number) {
-                (tally.owners, tally.held_bytes) = (tally.owners + 1, tally.held_bytes + held.bytes);
+                (tally.owners, tally.extent_bytes) = (tally.owners + 1, tally.extent_bytes + extent.bytes);
             }
         }
         self.log.head().tallies.append(&mut tallies);
@@ -68,15 +68,15 @@ impl Sweeper {
     }
 
     /// Notes that something was deleted in `from..to`.
-    pub(in super::super) fn ask(&mut self, from: &[u8], to: &[u8]) {
-        self.asked.insert((owner(from).into(), owner(to).into()));
+    pub(in super::super) fn note_deleted(&mut self, from: &[u8], to: &[u8]) {
+        self.pending.insert((owner(from).into(), owner(to).into()));
     }
 
     /// Runs one sweep. Returns whether another sweep should follow at once.
     pub(in super::super) fn sweep(&mut self) -> bool {
         self.try_sweep().unwrap_or_else(|error| {
             tracing::warn!(%error, "the space of deleted values is not given back yet");
-            self.asked = everybody();
+            self.pending = all_owners();
             false
         })
     }
@@ -84,13 +84,13 @@ impl Sweeper {
     fn try_sweep(&mut self) -> Result<bool, Error> {
         // Writes during this sweep do not go to files below `complete`.
         let (db, complete) = (self.db.clone(), self.log.head().complete());
-        for (from, to) in std::mem::take(&mut self.asked) {
+        for (from, to) in std::mem::take(&mut self.pending) {
             let mut destroyed = self.log.head().take_destroyed(&from, &to);
             let (mut from, upto) = (from, [&to[..], &ABOVE].concat());
-            while let Some(row) = rows(&db, handle(&db, HELD)?, &from, &upto).next() {
-                let whose = owner(&parse(row)?.1.first).to_vec();
-                self.look(&whose, destroyed.remove(&whose).unwrap_or(0), complete)?;
-                from = [&whose[..], &ABOVE].concat();
+            while let Some(row) = rows(&db, handle(&db, EXTENTS)?, &from, &upto).next() {
+                let group = owner(&parse(row)?.1.first).to_vec();
+                self.drop_dead_extents(&group, destroyed.remove(&group).unwrap_or(0), complete)?;
+                from = [&group[..], &ABOVE].concat();
             }
         }
         let mut files: Vec<_> = {
@@ -100,33 +100,33 @@ impl Sweeper {
         self.remove(files.extract_if(.., |(_, tally)| tally.owners == 0).map(|(number, _)| number).collect())?;
         files.retain(|(number, _)| !self.tried.contains(number));
         let all: u64 = files.iter().map(|(_, tally)| tally.file_bytes).sum();
-        let held: u64 = files.iter().map(|(_, tally)| tally.held_bytes).sum();
-        if all.saturating_sub(held) < GARBAGE_BYTES_MIN.max(all / 2) {
+        let live: u64 = files.iter().map(|(_, tally)| tally.extent_bytes).sum();
+        if all.saturating_sub(live) < GARBAGE_BYTES_MIN.max(all / 2) {
             return Ok(false);
         }
-        files.sort_by_key(|(_, tally)| tally.held_bytes);
+        files.sort_by_key(|(_, tally)| tally.extent_bytes);
         let mut bytes = 0;
         let some = files.into_iter().take_while(|(_, tally)| {
-            bytes += tally.held_bytes;
+            bytes += tally.extent_bytes;
             bytes <= MOVED_BYTES_MAX
         });
         self.empty(&some.map(|(number, _)| number).collect())
     }
 
     /// Deletes the dead extents of one log: those below its first key, and those in files below `destroyed`.
-    fn look(&mut self, whose: &[u8], destroyed: u64, complete: u64) -> Result<(), Error> {
-        let (files, log) = (handle(&self.db, HELD)?, handle(&self.db, family(Table::Log))?);
-        let upto = [whose, &ABOVE].concat();
-        let first = rows(&self.db, log, whose, &upto).next().transpose().map_err(error)?.map(|(key, _)| key);
+    fn drop_dead_extents(&mut self, group: &[u8], destroyed: u64, complete: u64) -> Result<(), Error> {
+        let (files, log) = (handle(&self.db, EXTENTS)?, handle(&self.db, family(Table::Log))?);
+        let upto = [group, &ABOVE].concat();
+        let first = rows(&self.db, log, group, &upto).next().transpose().map_err(error)?.map(|(key, _)| key);
         let mut needed = 0;
-        for row in rows(&self.db, files, whose, &upto) {
-            let (number, held) = parse(row)?;
+        for row in rows(&self.db, files, group, &upto) {
+            let (number, extent) = parse(row)?;
             if number >= complete {
-                self.asked.insert((whose.into(), whose.into()));
+                self.pending.insert((group.into(), group.into()));
                 break;
             }
-            if number < destroyed || first.as_ref().is_none_or(|first| first[..] > held.last[..]) {
-                self.forget(number, &held)?;
+            if number < destroyed || first.as_ref().is_none_or(|first| first[..] > extent.last[..]) {
+                self.forget(number, &extent)?;
                 continue;
             }
             needed += 1;
@@ -138,12 +138,12 @@ impl Sweeper {
     }
 
     /// Deletes the row of a dead extent and updates its file's tally.
-    fn forget(&self, number: u64, held: &Held) -> Result<(), Error> {
-        let key = row_key(number, owner(&held.first));
-        self.db.delete_cf_opt(handle(&self.db, HELD)?, key, &options(false)).map_err(error)?;
+    fn forget(&self, number: u64, extent: &Extent) -> Result<(), Error> {
+        let key = row_key(number, owner(&extent.first));
+        self.db.delete_cf_opt(handle(&self.db, EXTENTS)?, key, &options(false)).map_err(error)?;
         if let Some(tally) = self.log.head().tallies.get_mut(&number) {
             tally.owners = tally.owners.saturating_sub(1);
-            tally.held_bytes = tally.held_bytes.saturating_sub(held.bytes);
+            tally.extent_bytes = tally.extent_bytes.saturating_sub(extent.bytes);
         }
         Ok(())
     }
@@ -164,20 +164,20 @@ impl Sweeper {
     /// closing.
     fn empty(&mut self, files: &BTreeSet<u64>) -> Result<bool, Error> {
         self.tried.extend(files);
-        let all = rows(&self.db, handle(&self.db, HELD)?, &[], &ABOVE).map(parse);
-        let held: Vec<_> = all.filter(|row| row.as_ref().map_or(true, |(file, _)| files.contains(file))).collect();
-        for row in held {
-            let (number, held) = row?;
-            let mut from = Some(held.first.clone());
+        let all = rows(&self.db, handle(&self.db, EXTENTS)?, &[], &ABOVE).map(parse);
+        let extents: Vec<_> = all.filter(|row| row.as_ref().map_or(true, |(file, _)| files.contains(file))).collect();
+        for row in extents {
+            let (number, extent) = row?;
+            let mut from = Some(extent.first.clone());
             while let Some(start) = from {
                 if self.log.ends.load(Ordering::Relaxed) {
                     return Ok(false);
                 }
                 let began = Instant::now();
-                from = self.step(number, &start, &held.last)?;
+                from = self.step(number, &start, &extent.last)?;
                 pause(began.elapsed());
             }
-            self.forget(number, &held)?;
+            self.forget(number, &extent)?;
         }
         self.remove(files.iter().copied().collect())?;
         Ok(!files.is_empty())
@@ -195,8 +195,8 @@ impl Sweeper {
             }
             // Rows that point elsewhere count too, since they were read.
             bytes += stored.len();
-            if let Some(place) = Place::parse(&stored).filter(|place| place.file == number)
-                && let Some(value) = self.log.read(&place)?
+            if let Some(pointer) = Pointer::parse(&stored).filter(|pointer| pointer.file == number)
+                && let Some(value) = self.log.read(&pointer)?
             {
                 bytes += value.len();
                 found.push((key, stored, value));
@@ -214,14 +214,14 @@ impl Sweeper {
             }
         }
         for (key, row) in head.finish()? {
-            batch.put_cf(handle(&self.db, HELD)?, key, row);
+            batch.put_cf(handle(&self.db, EXTENTS)?, key, row);
         }
         self.db.write_opt(batch, &options(true)).map_err(error)?;
         Ok(next)
     }
 }
 
-fn everybody() -> BTreeSet<(Vec<u8>, Vec<u8>)> {
+fn all_owners() -> BTreeSet<(Vec<u8>, Vec<u8>)> {
     [(Vec::new(), vec![0xff; OWNER_BYTES])].into()
 }
 
@@ -250,7 +250,7 @@ fn rows<'a>(db: &'a DB, family: &ColumnFamily, first: &[u8], last: &[u8]) -> imp
 }
 
 /// Decodes an extent row into the file number and the extent.
-fn parse(row: Row) -> Result<(u64, Held), Error> {
+fn parse(row: Row) -> Result<(u64, Extent), Error> {
     let (key, row) = row.map_err(error)?;
     let number = key.last_chunk().ok_or_else(|| Error::Corrupt(format!("a key of {} bytes", key.len())))?;
     Ok((u64::from_be_bytes(*number), codec::decode(&row, ROW_BYTES_MAX)?))
@@ -322,7 +322,7 @@ mod tests {
         sweeper.try_sweep().unwrap();
         assert_eq!(engine.values.numbers().unwrap(), [1, 2, 3], "log 2 is there");
         purge(&engine, 2, 1_500);
-        sweeper.ask(&keys::log_from(GroupId(2), 0), &keys::log_from(GroupId(2), 1_501));
+        sweeper.note_deleted(&keys::log_from(GroupId(2), 0), &keys::log_from(GroupId(2), 1_501));
         sweeper.try_sweep().unwrap();
         assert_eq!(engine.values.numbers().unwrap(), [2, 3]);
         assert_eq!(indexes(&engine, 2), (1_501..3_000).collect::<Vec<_>>());
@@ -339,7 +339,7 @@ mod tests {
         engine.write(&[destroy], true).unwrap();
         engine.write(&puts(2, 0..10), true).unwrap();
         let mut sweeper = Sweeper::new(engine.db.clone(), engine.values.clone());
-        sweeper.ask(&from, &to);
+        sweeper.note_deleted(&from, &to);
         sweeper.try_sweep().unwrap();
         assert_eq!(engine.values.numbers().unwrap(), [3]);
         assert_eq!(indexes(&engine, 2), (0..10).collect::<Vec<_>>());
@@ -355,7 +355,7 @@ mod tests {
         for group in 1_000..2_000 {
             let (from, to) = (keys::log_from(GroupId(group), 0), keys::log_end(GroupId(group)));
             engine.write(&[Op::DeleteRange { table: Table::Log, from: from.clone(), to: to.clone() }], false).unwrap();
-            sweeper.ask(&from, &to);
+            sweeper.note_deleted(&from, &to);
         }
         assert_eq!(engine.values.head().destroyed.len(), 1_000);
         sweeper.try_sweep().unwrap();
@@ -414,11 +414,11 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_looks_like_a_place_is_one_nevertheless() {
+    fn a_value_that_looks_like_a_pointer_is_read_back_unchanged() {
         let (folder, engine) = store();
         let key = keys::log(GroupId(2), 0, 1);
         let stored = engine.db.get_cf(engine.family(Table::Log).unwrap(), &key).unwrap().unwrap();
-        assert!(Place::parse(&stored).is_some());
+        assert!(Pointer::parse(&stored).is_some());
         let stored = Bytes::from(stored);
         let parts = vec![stored.slice(..9), stored.slice(9..)];
         engine.write(&[Op::Put { table: Table::Log, key: key.clone(), parts }], true).unwrap();

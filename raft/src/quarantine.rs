@@ -7,14 +7,14 @@ use model::GroupId;
 use storage::{Reader, Row, RowKind, Writer};
 
 use crate::log_store::unwatched;
-use crate::wire::Seal;
+use crate::wire::LogDigest;
 
 /// Describes a digest mismatch for the operator.
-pub(crate) fn words(here: Seal, told: Seal) -> String {
-    let Seal { index, digest } = here;
+pub(crate) fn describe_mismatch(here: LogDigest, leader: LogDigest) -> String {
+    let LogDigest { index, digest } = here;
     format!(
         "its log differs from its leader's at entry {index} or before (digest {digest:016x}, not {:016x})",
-        told.digest
+        leader.digest
     )
 }
 

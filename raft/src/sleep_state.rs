@@ -9,7 +9,7 @@ use model::{GroupId, ReplicaId};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-use crate::quiesce::{self, Around, Eyes, Pact};
+use crate::quiesce::{self, ClusterView, SleepAgreement, Watched};
 use crate::types::{Position, Raft};
 
 /// A woken leader stays awake at least this long. That allows a round of heartbeats, and prevents a hot loop when a
@@ -22,9 +22,9 @@ const ALARM: Duration = Duration::from_secs(1);
 
 /// The groups that the next `check_idle` has to visit. Undisturbed sleeping replicas are not in the set.
 #[derive(Default)]
-pub(crate) struct Restless(Mutex<BTreeSet<GroupId>>);
+pub(crate) struct NeedsCheck(Mutex<BTreeSet<GroupId>>);
 
-impl Restless {
+impl NeedsCheck {
     fn groups(&self) -> MutexGuard<'_, BTreeSet<GroupId>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -39,9 +39,9 @@ impl Restless {
     }
 }
 
-pub(crate) struct Rest {
+pub(crate) struct SleepState {
     group: GroupId,
-    restless: Arc<Restless>,
+    needs_check: Arc<NeedsCheck>,
     resumed: Option<Resumed>,
     /// True while a resumed leader may lack entries that its followers hold.
     doubt: watch::Sender<bool>,
@@ -65,7 +65,7 @@ struct Inner {
     /// Whether there was a proposal in the term of that entry.
     used: bool,
     /// The time of the last proposal.
-    asked: Option<Instant>,
+    proposed_at: Option<Instant>,
     /// The leader has slept or is new, so it has no lease: it needs a round of heartbeats before it can propose.
     stale: bool,
     woken: Option<Instant>,
@@ -73,7 +73,7 @@ struct Inner {
     seen: Option<Position>,
     alarmed: Option<Instant>,
     /// The term in which this leader began a transfer. It stays silent afterwards, so its followers must stay awake.
-    handed_over: Option<u64>,
+    transfer_term: Option<u64>,
 }
 
 #[derive(Default)]
@@ -81,42 +81,42 @@ enum State {
     #[default]
     Awake,
     /// The leader has stopped its ticks and waits for the followers to agree.
-    Asking(Pact),
+    Offering(SleepAgreement),
     Asleep(Sleep),
 }
 
 /// The result of checking a replica against the cluster view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Sleeps {
-    No,
+pub(crate) enum SleepCheck {
+    Awake,
     /// Asleep, and the watched nodes are unchanged.
-    Well,
+    Asleep,
     /// A watched node has changed, but this follower's campaign delay has not passed.
-    Badly,
-    Up,
+    WakeLater,
+    WakeNow,
 }
 
 struct Sleep {
-    pact: Pact,
-    eyes: Eyes,
+    agreement: SleepAgreement,
+    watched: Watched,
     /// When a change of a watched node was first seen.
-    disturbed: Option<Instant>,
+    changed_at: Option<Instant>,
 }
 
 impl State {
-    fn asleep(pact: Pact, eyes: Eyes) -> Self {
-        State::Asleep(Sleep { pact, eyes, disturbed: None })
+    fn asleep(agreement: SleepAgreement, watched: Watched) -> Self {
+        State::Asleep(Sleep { agreement, watched, changed_at: None })
     }
 }
 
-impl Rest {
+impl SleepState {
     /// Starts awake. A resumed leader may have been deposed meanwhile, so it has to reach a quorum first, as after
     /// sleep.
-    pub(crate) fn new(group: GroupId, restless: Arc<Restless>, resumed: Option<Resumed>) -> Self {
-        restless.insert(group);
+    pub(crate) fn new(group: GroupId, needs_check: Arc<NeedsCheck>, resumed: Option<Resumed>) -> Self {
+        needs_check.insert(group);
         let inner = Mutex::new(Inner { stale: resumed.is_some(), ..Inner::default() });
         let doubt = watch::Sender::new(resumed.is_some());
-        Self { group, restless, resumed, doubt, inner, changed: Notify::new() }
+        Self { group, needs_check, resumed, doubt, inner, changed: Notify::new() }
     }
 
     /// Whether this replica resumed `term` after a restart, without an election.
@@ -130,13 +130,13 @@ impl Rest {
     }
 
     /// Call when the resumed leader is known to lack nothing, or has lost its leadership.
-    pub(crate) fn trust(&self) {
+    pub(crate) fn end_doubt(&self) {
         self.doubt.send_replace(false);
         self.changed.notify_one();
     }
 
     /// Waits for `end_doubt`, if this replica is in doubt.
-    pub(crate) async fn trusted(&self) {
+    pub(crate) async fn doubt_ended(&self) {
         // Cannot fail: `self` owns the sender.
         drop(self.doubt.subscribe().wait_for(|doubt| !doubt).await);
     }
@@ -155,24 +155,24 @@ impl Rest {
     }
 
     /// Whether the replica is awake and can propose without reaching a quorum first.
-    pub(crate) fn is_roused(&self) -> bool {
+    pub(crate) fn can_propose(&self) -> bool {
         let inner = self.inner();
         matches!(inner.state, State::Awake) && !inner.stale
     }
 
     /// The agreement under which the replica sleeps, or which it is offering.
-    pub(crate) fn pact(&self) -> Option<Pact> {
+    pub(crate) fn agreement(&self) -> Option<SleepAgreement> {
         match &self.inner().state {
             State::Awake => None,
-            State::Asking(pact) | State::Asleep(Sleep { pact, .. }) => Some(*pact),
+            State::Offering(agreement) | State::Asleep(Sleep { agreement, .. }) => Some(*agreement),
         }
     }
 
     /// The agreement under which the replica sleeps.
-    pub(crate) fn asleep(&self) -> Option<Pact> {
+    pub(crate) fn asleep(&self) -> Option<SleepAgreement> {
         match &self.inner().state {
-            State::Asleep(sleep) => Some(sleep.pact),
-            State::Awake | State::Asking(_) => None,
+            State::Asleep(sleep) => Some(sleep.agreement),
+            State::Awake | State::Offering(_) => None,
         }
     }
 
@@ -191,36 +191,36 @@ impl Rest {
         inner.woken = Some(Instant::now());
         raft.runtime_config().tick(true);
         drop(inner);
-        self.restless.insert(self.group);
+        self.needs_check.insert(self.group);
         self.changed.notify_one();
         true
     }
 
     /// Records an election win. openraft refuses proposals until a quorum has also answered an append.
-    pub(crate) fn elected(&self) {
+    pub(crate) fn note_elected(&self) {
         self.inner().stale = true;
     }
 
     /// Records that a quorum has answered, unless the leader has fallen asleep again.
-    pub(crate) fn refreshed(&self) {
+    pub(crate) fn note_quorum(&self) {
         let mut inner = self.inner();
         inner.stale &= !matches!(inner.state, State::Awake);
     }
 
     /// Records that the leader of `term` begins a transfer.
-    pub(crate) fn hands_over(&self, term: u64) {
-        self.inner().handed_over = Some(term);
+    pub(crate) fn note_transfer(&self, term: u64) {
+        self.inner().transfer_term = Some(term);
     }
 
-    pub(crate) fn has_handed_over(&self, term: u64) -> bool {
-        self.inner().handed_over == Some(term)
+    pub(crate) fn is_transferring(&self, term: u64) -> bool {
+        self.inner().transfer_term == Some(term)
     }
 
     /// Records a proposal, which keeps the leader awake until openraft has seen it. Returns [`Self::can_propose`].
-    pub(crate) fn proposes(&self) -> bool {
+    pub(crate) fn note_proposal(&self) -> bool {
         let mut inner = self.inner();
         inner.used = true;
-        inner.asked = Some(Instant::now());
+        inner.proposed_at = Some(Instant::now());
         matches!(inner.state, State::Awake) && !inner.stale
     }
 
@@ -244,12 +244,12 @@ impl Rest {
 
     /// Stops the leader's ticks before it offers the agreement. Returns false if the leader is not awake or had a
     /// recent proposal.
-    pub(crate) fn ask(&self, raft: &Raft, pact: Pact) -> bool {
+    pub(crate) fn begin_offer(&self, raft: &Raft, agreement: SleepAgreement) -> bool {
         let mut inner = self.inner();
-        let unasked = inner.asked.is_none_or(|asked| asked.elapsed() >= AWAKE_MIN);
-        let awake = matches!(inner.state, State::Awake) && unasked;
+        let is_quiet = inner.proposed_at.is_none_or(|at| at.elapsed() >= AWAKE_MIN);
+        let awake = matches!(inner.state, State::Awake) && is_quiet;
         if awake {
-            inner.state = State::Asking(pact);
+            inner.state = State::Offering(agreement);
             inner.stale = true;
             raft.runtime_config().tick(false);
         }
@@ -257,11 +257,11 @@ impl Rest {
     }
 
     /// Puts the leader to sleep after the followers have agreed. Returns false if it woke meanwhile.
-    pub(crate) fn agreed(&self, pact: Pact, eyes: Eyes) -> bool {
+    pub(crate) fn sleep_as_leader(&self, agreement: SleepAgreement, watched: Watched) -> bool {
         let mut inner = self.inner();
-        let asking = matches!(inner.state, State::Asking(asked) if asked == pact);
+        let asking = matches!(inner.state, State::Offering(asked) if asked == agreement);
         if asking {
-            inner.state = State::asleep(pact, eyes);
+            inner.state = State::asleep(agreement, watched);
         }
         drop(inner);
         self.changed.notify_one();
@@ -269,40 +269,49 @@ impl Rest {
     }
 
     /// Records the arrival of an entry, which openraft may not have processed yet.
-    pub(crate) fn saw(&self, last: Position) {
+    pub(crate) fn note_entry(&self, last: Position) {
         let mut inner = self.inner();
         inner.seen = inner.seen.max(Some(last));
     }
 
     /// Puts a follower to sleep. Returns false if an entry beyond the agreement has arrived.
-    pub(crate) fn follow(&self, raft: &Raft, pact: Pact, eyes: Eyes) -> bool {
+    pub(crate) fn sleep_as_follower(&self, raft: &Raft, agreement: SleepAgreement, watched: Watched) -> bool {
         let mut inner = self.inner();
-        if inner.seen > Some(pact.last) {
+        if inner.seen > Some(agreement.last) {
             return false;
         }
-        inner.state = State::asleep(pact, eyes);
+        inner.state = State::asleep(agreement, watched);
         inner.stale = true;
         raft.runtime_config().tick(false);
         drop(inner);
-        self.restless.insert(self.group);
+        self.needs_check.insert(self.group);
         self.changed.notify_one();
         true
     }
 
     /// Checks whether the replica has to wake. A follower first waits for the time that `delay` returns for its leader.
-    pub(crate) fn sleeps(&self, me: ReplicaId, around: &Around, turn: impl FnOnce(ReplicaId) -> Duration) -> Sleeps {
+    pub(crate) fn check(
+        &self,
+        me: ReplicaId,
+        view: &ClusterView,
+        delay: impl FnOnce(ReplicaId) -> Duration,
+    ) -> SleepCheck {
         let mut inner = self.inner();
-        let State::Asleep(sleep) = &mut inner.state else { return Sleeps::No };
-        if !quiesce::disturbed(self.group, me, &sleep.pact, &sleep.eyes, around) {
-            sleep.disturbed = None;
-            return Sleeps::Well;
+        let State::Asleep(sleep) = &mut inner.state else { return SleepCheck::Awake };
+        if !quiesce::must_wake(self.group, me, &sleep.agreement, &sleep.watched, view) {
+            sleep.changed_at = None;
+            return SleepCheck::Asleep;
         }
-        let since = *sleep.disturbed.get_or_insert_with(Instant::now);
-        if sleep.pact.leader == me || since.elapsed() >= turn(sleep.pact.leader) { Sleeps::Up } else { Sleeps::Badly }
+        let since = *sleep.changed_at.get_or_insert_with(Instant::now);
+        if sleep.agreement.leader == me || since.elapsed() >= delay(sleep.agreement.leader) {
+            SleepCheck::WakeNow
+        } else {
+            SleepCheck::WakeLater
+        }
     }
 
     /// Whether a leader without a quorum should send `Wake` again. True at most once per `ALARM`.
-    pub(crate) fn alarms(&self) -> bool {
+    pub(crate) fn alarm_is_due(&self) -> bool {
         let mut inner = self.inner();
         let due = inner.alarmed.is_none_or(|at| at.elapsed() >= ALARM);
         if due {

@@ -12,11 +12,11 @@ use tokio::time::Instant;
 use crate::Error;
 
 /// How long a write may wait in a store that is stuck.
-const PATIENCE: Duration = Duration::from_secs(5);
-const LOOK: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(5);
+const INTERVAL: Duration = Duration::from_secs(1);
 
 /// The watching thread, and the state of the current write.
-pub(super) struct Watch {
+pub(super) struct Watchdog {
     write: Arc<Mutex<Write>>,
     /// `None` only while dropping, so that the thread ends.
     stop: Option<Sender<()>>,
@@ -26,50 +26,50 @@ pub(super) struct Watch {
 #[derive(Default)]
 struct Write {
     began: Option<Instant>,
-    was_ended: bool,
+    was_aborted: bool,
 }
 
-impl Watch {
+impl Watchdog {
     /// Starts the thread, which calls `end` when a write is overdue and `is_stuck` returns true.
     pub(super) fn start(
         is_stuck: impl Fn() -> bool + Send + 'static,
         end: impl Fn() + Send + 'static,
     ) -> Result<Self, Error> {
-        Self::begin((PATIENCE, LOOK), is_stuck, end)
+        Self::begin((TIMEOUT, INTERVAL), is_stuck, end)
     }
 
     fn begin(
-        (patience, look): (Duration, Duration),
+        (timeout, interval): (Duration, Duration),
         is_stuck: impl Fn() -> bool + Send + 'static,
         end: impl Fn() + Send + 'static,
     ) -> Result<Self, Error> {
         let (stop, stopped): (_, Receiver<()>) = channel();
         let write: Arc<Mutex<Write>> = Arc::default();
         let seen = write.clone();
-        let is_late = move || lock(&seen, |write| write.began.is_some_and(|began| began.elapsed() >= patience));
+        let is_late = move || lock(&seen, |write| write.began.is_some_and(|began| began.elapsed() >= timeout));
         let ended = write.clone();
         let run = move || {
-            while stopped.recv_timeout(look) == Err(RecvTimeoutError::Timeout) {
+            while stopped.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
                 if is_late() && is_stuck() {
-                    lock(&ended, |write| write.was_ended = true);
+                    lock(&ended, |write| write.was_aborted = true);
                     return end();
                 }
             }
         };
         let thread = Builder::new().name("storage-watch".into()).spawn(run);
         let thread = thread.map_err(|error| Error::Io(format!("cannot start a thread: {error}")))?;
-        Ok(Watch { write, stop: Some(stop), thread: Some(thread) })
+        Ok(Watchdog { write, stop: Some(stop), thread: Some(thread) })
     }
 
     /// Runs `write`. Returns its result, and whether the watchdog aborted it.
-    pub(super) fn over<R>(&self, write: impl FnOnce() -> R) -> (R, bool) {
+    pub(super) fn guard<R>(&self, write: impl FnOnce() -> R) -> (R, bool) {
         lock(&self.write, |write| write.began = Some(Instant::now()));
         let done = write();
         (
             done,
             lock(&self.write, |write| {
                 write.began = None;
-                write.was_ended
+                write.was_aborted
             }),
         )
     }
@@ -79,7 +79,7 @@ fn lock<R>(write: &Mutex<Write>, with: impl FnOnce(&mut Write) -> R) -> R {
     with(&mut write.lock().unwrap_or_else(PoisonError::into_inner))
 }
 
-impl Drop for Watch {
+impl Drop for Watchdog {
     fn drop(&mut self) {
         self.stop = None;
         if let Some(thread) = self.thread.take()
@@ -99,23 +99,23 @@ mod tests {
     /// Longer than a scheduling delay on a busy machine.
     const FAST: (Duration, Duration) = (Duration::from_millis(200), Duration::from_millis(5));
 
-    fn watch(stuck: bool) -> (Watch, Receiver<()>) {
+    fn watchdog(stuck: bool) -> (Watchdog, Receiver<()>) {
         let (ended, end) = mpsc::channel();
-        (Watch::begin(FAST, move || stuck, move || ended.send(()).expect("somebody waits")).expect("a thread"), end)
+        (Watchdog::begin(FAST, move || stuck, move || ended.send(()).expect("somebody waits")).expect("a thread"), end)
     }
 
     #[test]
     fn a_write_that_waits_in_a_store_that_is_stuck_is_ended() {
-        let (watch, end) = watch(true);
-        assert_eq!(watch.over(|| ()), ((), false));
-        let (outcome, was_ended) = watch.over(|| end.recv_timeout(Duration::from_secs(30)));
-        assert_eq!((outcome, was_ended), (Ok(()), true));
+        let (watchdog, end) = watchdog(true);
+        assert_eq!(watchdog.guard(|| ()), ((), false));
+        let (outcome, was_aborted) = watchdog.guard(|| end.recv_timeout(Duration::from_secs(30)));
+        assert_eq!((outcome, was_aborted), (Ok(()), true));
     }
 
     #[test]
     fn a_write_that_is_slow_is_left_alone() {
-        let (watch, end) = watch(false);
-        let (outcome, was_ended) = watch.over(|| end.recv_timeout(4 * FAST.0));
-        assert_eq!((outcome, was_ended), (Err(RecvTimeoutError::Timeout), false));
+        let (watchdog, end) = watchdog(false);
+        let (outcome, was_aborted) = watchdog.guard(|| end.recv_timeout(4 * FAST.0));
+        assert_eq!((outcome, was_aborted), (Err(RecvTimeoutError::Timeout), false));
     }
 }
