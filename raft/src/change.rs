@@ -8,10 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::planted::{self, Bug};
 use model::{NodeId, ReplicaId};
 
+use crate::settings::CAUGHT_UP_BYTES;
 use crate::{Error, Group, Metrics};
-
-/// A replica is caught up when it lacks at most this many bytes of the log.
-pub(crate) const CAUGHT_UP_BYTES: u64 = 1 << 20;
 
 /// The members that a group should have.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

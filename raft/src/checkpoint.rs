@@ -16,8 +16,7 @@ use serde::{Deserialize, Serialize};
 use storage::{Reader, Row, RowKind, codec};
 
 use crate::log_store::failed;
-use crate::snapshot;
-use crate::types::{Position, SMALL_BYTES_MAX, SetMembers, Snapshot, StoredMembership, invalid};
+use crate::types::{Position, SMALL_BYTES_MAX, SetMembers, Snapshot, StoredMembership, invalid, snapshot_meta};
 
 const CHUNK_BYTES: usize = 64 << 10;
 
@@ -167,7 +166,7 @@ pub(crate) fn read(reader: &Reader, group: GroupId, (index, covered): (u64, u64)
         ));
     }
     let last = Position { term: head.mark.term, index: head.mark.index };
-    Ok(Snapshot { meta: snapshot::meta(Some(last), &head.members)?, snapshot: encode_snapshot(covered, &data) })
+    Ok(Snapshot { meta: snapshot_meta(Some(last), &head.members)?, snapshot: encode_snapshot(covered, &data) })
 }
 
 /// The data of a partition's snapshot: `covered`, then the checkpoint.

@@ -21,14 +21,14 @@ use storage::{Reader, Writer};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, unconstrained};
 
-use crate::change::CAUGHT_UP_BYTES;
 use crate::install::Installer;
 use crate::published::Published;
 use crate::quiesce::{LogStatus, Member};
-use crate::settings::{ELECTION_MAX, QUORUM_CONTACT};
+use crate::settings::{CAUGHT_UP_BYTES, ELECTION_MAX, QUORUM_CONTACT};
 use crate::sleep_state::SleepState;
+use crate::state_machine::Raft;
 use crate::status::{self, Mark, Metrics, Status};
-use crate::types::{Ballot, Data, LogId, Raft, TypeConfig};
+use crate::types::{Ballot, Data, LogId, TypeConfig};
 use crate::{Error, Kind, ProposeError, quarantine};
 
 /// How often `caught_up` polls a learner's progress.
@@ -240,12 +240,25 @@ impl Group {
         Ok(())
     }
 
+    /// Wakes this replica, without waiting for a quorum.
+    pub(crate) fn start_ticks(&self) {
+        if self.sleep_state().wake(self.raft()) {
+            tracing::debug!(group = %self.id(), "awake");
+        }
+    }
+
     async fn wake_for_change(&self) -> Result<(), Error> {
         match self.wake().await {
             Err(ProposeError::NotLeader { leader }) => Err(Error::NotLeader { leader }),
             Err(ProposeError::Closed(reason)) => Err(self.stopped(reason)),
             Err(ProposeError::Lost { .. } | ProposeError::Busy) | Ok(()) => Ok(()),
         }
+    }
+
+    /// Describes the entry that stopped this replica, if this build does not understand one. Reopening the replica does
+    /// not help.
+    pub fn unknown_entry(&self) -> Option<String> {
+        self.published().unknown_entry()
     }
 
     /// Why this replica is quarantined: its log differs from its leader's, or cannot be read.

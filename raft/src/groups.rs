@@ -1,20 +1,17 @@
 //! Hosts all Raft groups of one node: opens, closes and destroys their replicas. Owns the `storage::Writer`.
 //! Invariants: a group is open at most once; only replicas of revision 1 found a group, and only on an unused log.
 
+mod requests;
+mod resume;
+mod sleep;
+
 use std::collections::{BTreeMap, BTreeSet};
-use std::future::Future;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
-use std::time::Duration;
 
-use futures::FutureExt;
-use futures::future::BoxFuture;
-use model::planted::{self, Bug};
-use model::{GroupId, NodeId, ReplicaId};
-use openraft::raft::{AppendEntriesResponse, TransferLeaderRequest, VoteRequest};
+use model::{GroupId, ReplicaId};
 use storage::{Reader, Writer};
-use tokio::task::unconstrained;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::log_store::{LogStore, failed, settled};
 use crate::network::Network;
@@ -22,17 +19,11 @@ use crate::published::Published;
 use crate::quiesce::ClusterView;
 use crate::settings;
 use crate::sleep_state::{NeedsCheck, Resumed, SleepState};
-use crate::snapshot;
-use crate::state_machine::StateMachine;
+use crate::state_machine::{Raft, StateMachine};
 use crate::throttle::Throttle;
-use crate::types::{Ballot, LogId, Position, Raft, Snapshot};
+use crate::types::Position;
 use crate::window::Windows;
-use crate::wire::{Answer, Call, Candidacy, Refusal, Request};
-use crate::{Error, Frame, Group, Kind, Options, Terms, Transport, owner, quarantine};
-
-/// How long a restarted follower waits for its leader to resume. Nodes that start together open thousands of groups in
-/// the same order, but not at the same time.
-const RESUME_WAIT: Duration = Duration::from_secs(2);
+use crate::{Error, Group, Kind, Options, Terms, Transport, owner, quarantine};
 
 /// The groups of one node. Clones share them.
 #[derive(Clone)]
@@ -207,7 +198,7 @@ impl Groups {
         let network = self.network((group, replica), &published, &sleep_state);
         let raft = Raft::new(replica, config, network, log, machine).await.map_err(|error| stopped(&error))?;
         if waits {
-            expect_leader(&raft);
+            resume::expect_leader(&raft);
         }
         if campaigns && let Err(error) = raft.initialize(founders.into_iter().collect::<BTreeSet<_>>()).await {
             tracing::info!(%group, %error, "the group is founded already");
@@ -335,176 +326,14 @@ impl Groups {
         self.inner.writer.below(limit).await;
     }
 
-    /// Answers a peer's request. The request is queued for its group during the call, before the future is polled, so
-    /// call this in the order of arrival.
-    ///
-    /// # Errors
-    /// `BadFrame`: close the connection.
-    pub fn handle(&self, from: NodeId, group: GroupId, frame: Frame) -> BoxFuture<'static, Result<Frame, Error>> {
-        let bad = |reason: String| futures::future::ready(Err(Error::BadFrame { from, reason })).boxed();
-        let request = match Request::from_frame(&frame) {
-            Ok(request) if request.from.node() == from => request,
-            Ok(request) => return bad(format!("it speaks for replica {}", request.from)),
-            Err(error) => return bad(error.to_string()),
-        };
-        let Some(open) = self.get(group) else { return refuse(Refusal::NotOpen) };
-        if open.replica() != request.to {
-            return refuse(Refusal::OtherReplica(open.replica()));
-        }
-        if open.quarantined().is_some() {
-            return refuse(Refusal::Stopped);
-        }
-        if let Call::Append(head) = &request.call
-            && let Some(difference) = open.published().compare(head.digest)
-        {
-            open.quarantine(&difference);
-            return refuse(Refusal::Stopped);
-        }
-        if let Err(refusal) = self.wake_on_request(&open, request.from, &request.call) {
-            return refuse(refusal);
-        }
-        let raft = open.raft().clone();
-        match request.call {
-            Call::Append(head) => match head.into_raft(frame.joined()) {
-                Ok(append) => started(async move {
-                    answer(raft.append_entries(append).await.map(|response| match response {
-                        AppendEntriesResponse::Success => Answer::Appended,
-                        AppendEntriesResponse::Conflict => Answer::Conflict,
-                        AppendEntriesResponse::HigherVote(vote) => Answer::HigherVote(Ballot::from(&vote)),
-                        AppendEntriesResponse::PartialSuccess(_) => {
-                            Answer::Refused(Refusal::Malformed("partly appended".to_owned()))
-                        }
-                    }))
-                }),
-                Err(error) => bad(error.to_string()),
-            },
-            Call::Vote(Candidacy { candidate: vote, last, .. }) if planted::is(Bug::VotesUnkept) => {
-                futures::future::ready(Ok(Answer::Vote { vote, granted: true, last }.to_frame())).boxed()
-            }
-            Call::Vote(candidacy) => {
-                started(async move { answer(raft.vote(VoteRequest::from(candidacy)).await.map(Answer::from)) })
-            }
-            Call::PreVote(candidacy) => {
-                let view = self.view();
-                started(async move {
-                    open.forget_leases(&view.ended).await?;
-                    answer(raft.pre_vote(VoteRequest::from(candidacy)).await.map(Answer::from))
-                })
-            }
-            Call::Transfer { leader, target, last } => started(async move {
-                let request = TransferLeaderRequest::new(leader.into(), target, last.map(LogId::from));
-                answer(raft.handle_transfer_leader(request).await.map(|taken| match taken {
-                    Ok(()) => Answer::Transferred,
-                    Err(error) => Answer::NotTransferred(error.to_string()),
-                }))
-            }),
-            Call::Snapshot { leader, last, members } => match snapshot::meta(last, &members) {
-                Ok(meta) => started(async move {
-                    let snapshot = Snapshot { meta, snapshot: frame.joined() };
-                    let installed = open.installer().install(raft, leader.into(), snapshot).await;
-                    answer(installed.map(|vote| Answer::Snapshot(Ballot::from(&vote))))
-                }),
-                Err(error) => bad(error.to_string()),
-            },
-            Call::Sleep(agreement) => answered(self.accept_sleep(&open, request.from, agreement)),
-            Call::Wake => answered(Answer::Awake(String::new())),
-        }
-    }
-
-    pub(crate) fn options(&self) -> &Options {
-        &self.inner.options
-    }
-
-    pub(crate) fn transport(&self) -> &dyn Transport {
-        &*self.inner.transport
-    }
-
-    pub(crate) fn needs_check(&self) -> &NeedsCheck {
-        &self.inner.needs_check
-    }
-
-    /// The partitions that a change of the cluster view woke recently, and when.
-    pub(crate) fn woken(&self) -> MutexGuard<'_, BTreeMap<GroupId, Instant>> {
-        self.inner.woken.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The terms that the next process may resume. `None` unless all groups are closed and the store has not failed.
     pub fn resumable_terms(&self) -> Option<Terms> {
         let at_rest = self.inner.open().is_empty() && self.inner.writer.closed().borrow().is_none();
         at_rest.then(|| self.inner.resumable().closed.clone())
     }
-
-    /// The open partitions.
-    pub(crate) fn partitions(&self) -> BTreeSet<GroupId> {
-        self.inner.open().keys().copied().filter(|group| group.is_partition()).collect()
-    }
-
-    pub(crate) fn partition_count(&self) -> usize {
-        // This runs often, so count the few groups that are not partitions.
-        let open = self.inner.open();
-        open.len() - open.range(..GroupId::FIRST_PARTITION).count()
-    }
-
-    /// Whether a group is open, or opens or closes.
-    pub(crate) fn is_reserved(&self, group: GroupId) -> bool {
-        self.inner.open().contains_key(&group)
-    }
-
-    /// The view that `check_idle` received last.
-    pub(crate) fn view(&self) -> Arc<ClusterView> {
-        self.inner.view.read().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-
-    /// Stores the view. Returns it, and whether it has changed.
-    pub(crate) fn update_view(&self, now: ClusterView) -> (Arc<ClusterView>, bool) {
-        let mut view = self.inner.view.write().unwrap_or_else(PoisonError::into_inner);
-        let changed = **view != now;
-        if changed {
-            *view = Arc::new(now);
-        }
-        (view.clone(), changed)
-    }
-}
-
-/// Suspends timed elections for `RESUME_WAIT`, so that the leader can resume its term. [`Group::elect`] still works.
-fn expect_leader(raft: &Raft) {
-    raft.runtime_config().elect(false);
-    let raft = raft.clone();
-    tokio::spawn(async move {
-        sleep(RESUME_WAIT).await;
-        raft.runtime_config().elect(true);
-    });
 }
 
 /// Only the very first replicas of a group may found it.
 fn may_found(replica: ReplicaId, founders: &[ReplicaId]) -> bool {
     founders.contains(&replica) && founders.iter().all(|founder| founder.revision() == 1)
-}
-
-fn refuse(refusal: Refusal) -> BoxFuture<'static, Result<Frame, Error>> {
-    answered(Answer::Refused(refusal))
-}
-
-fn answered(answer: Answer) -> BoxFuture<'static, Result<Frame, Error>> {
-    futures::future::ready(Ok(answer.to_frame())).boxed()
-}
-
-fn answer<E: std::fmt::Display>(result: Result<Answer, E>) -> Result<Frame, Error> {
-    let answer = result.unwrap_or_else(|error| {
-        tracing::debug!(%error, "a group that has stopped was asked");
-        Answer::Refused(Refusal::Stopped)
-    });
-    Ok(answer.to_frame())
-}
-
-/// Polls the future once at once, because openraft queues a request on the first poll.
-fn started<F>(future: F) -> BoxFuture<'static, Result<Frame, Error>>
-where
-    F: Future<Output = Result<Frame, Error>> + Send + 'static,
-{
-    let mut future = Box::pin(unconstrained(future));
-    match (&mut future).now_or_never() {
-        Some(ready) => futures::future::ready(ready).boxed(),
-        None => future,
-    }
 }

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use openraft::errors::Fatal;
 use tokio::sync::Mutex;
 
-use crate::types::{Raft, Snapshot, TypeConfig, Vote};
+use crate::state_machine::Raft;
+use crate::types::{Snapshot, TypeConfig, Vote};
 
 /// Installs the snapshots of one replica.
 #[derive(Default)]

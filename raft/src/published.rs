@@ -1,6 +1,7 @@
 //! The applied state of a group, shared between the state machine that writes it and the tasks that read it.
 //! Must never hold the lock across an await.
 
+use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
@@ -17,6 +18,7 @@ use crate::checkpoint::Checkpoints;
 use crate::machine::Machine;
 use crate::settings::SNAPSHOT_BYTES;
 use crate::types::{LogId, StoredMembership};
+use crate::unknown::Unknown;
 use crate::wire::LogDigest;
 use crate::{Kind, quarantine};
 
@@ -252,9 +254,21 @@ impl Published {
         self.digests().quarantine_reason.clone()
     }
 
-    /// Notes that nothing is applied any more, since an entry is not understood.
-    pub(crate) fn stop_at_unknown(&self, words: &str) {
-        self.unknown.get_or_init(|| words.to_owned());
+    /// Passes the reply on, or records and logs the unknown entry.
+    ///
+    /// # Errors
+    /// `InvalidData`, which stops the replica: no later entry may be applied.
+    pub(crate) fn understood(&self, group: GroupId, reply: Result<Reply, Unknown>) -> io::Result<Reply> {
+        reply.map_err(|Unknown { index, what }| {
+            let words = format!(
+                "flotilla {} does not understand entry {index} of group {group} ({what}): another build wrote it. Start that build or \
+                 a newer one; nothing was deleted",
+                env!("CARGO_PKG_VERSION")
+            );
+            tracing::error!(%group, index, words, "a replica stops");
+            self.unknown.get_or_init(|| words.clone());
+            io::Error::new(io::ErrorKind::InvalidData, words)
+        })
     }
 
     /// Describes the entry that stopped the replica, if this build does not understand one.

@@ -1,20 +1,12 @@
 //! Retention of a partition's log: what may be deleted or compacted, how much space the log takes, and what pins it.
 //! Each replica purges its own log, up to the newest checkpoint below which it needs no entry.
 
-use std::sync::Arc;
-use std::time::Duration;
-
+use model::NodeId;
 use model::compaction::{self, Work};
 use model::limits::SPARSE_BYTES;
 use model::retention::{Rules, Segment};
-use model::{GroupId, NodeId};
 
 use crate::Group;
-use crate::published::Published;
-use crate::types::Raft;
-
-/// How long a purge waits for openraft to adopt the checkpoint as its snapshot.
-const SNAPSHOT_WAIT: Duration = Duration::from_secs(5);
 
 /// The disk usage of one replica's log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -52,25 +44,6 @@ impl Space {
             (None, _) => "nothing",
         };
         words.to_owned()
-    }
-}
-
-/// Takes the snapshot that is due. A partition's log is then purged up to it, never before.
-pub(crate) async fn snapshot(group: GroupId, raft: Raft, published: Arc<Published>) {
-    let target = published.purge_target(None);
-    // The group has stopped; its checkpoint and its log stay.
-    if raft.trigger().snapshot().await.is_err() {
-        return;
-    }
-    let Some(target) = target else { return };
-    let has = |metrics: &openraft::RaftMetrics<_>| metrics.snapshot.as_ref().is_some_and(|last| last.index >= target);
-    match raft.wait(Some(SNAPSHOT_WAIT)).metrics(has, "the checkpoint is the snapshot").await {
-        Ok(_) => {
-            if raft.trigger().purge_log(target).await.is_ok() {
-                published.purges_to(target);
-            }
-        }
-        Err(error) => tracing::info!(%group, %error, "the log is not purged yet"),
     }
 }
 

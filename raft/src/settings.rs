@@ -27,6 +27,8 @@ pub(crate) const SNAPSHOT_DEADLINE: Duration = Duration::from_secs(30);
 pub(crate) const SNAPSHOT_BYTES_PER_SECOND_MIN: u64 = 256 << 10;
 /// A leader reports lost contact after this long without an answer from a quorum: two election timeouts.
 pub(crate) const QUORUM_CONTACT: Duration = Duration::from_millis(1_200);
+/// A replica is caught up when it lacks at most this many bytes of the log.
+pub(crate) const CAUGHT_UP_BYTES: u64 = 1 << 20;
 /// Bytes of entries in one append frame, unless one entry is larger.
 pub(crate) const FRAME_BYTES: usize = 1 << 20;
 /// Append frames in flight to one follower of one group.

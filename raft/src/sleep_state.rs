@@ -10,7 +10,8 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use crate::quiesce::{self, ClusterView, SleepAgreement, Watched};
-use crate::types::{Position, Raft};
+use crate::state_machine::Raft;
+use crate::types::Position;
 
 /// A woken leader stays awake at least this long. That allows a round of heartbeats, and prevents a hot loop when a
 /// follower refuses to sleep.

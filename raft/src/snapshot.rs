@@ -13,7 +13,7 @@ use tokio::sync::watch;
 
 use crate::checkpoint;
 use crate::log_store::{awaited, failed};
-use crate::types::{LogId, Position, SMALL_BYTES_MAX, SetMembers, Snapshot, SnapshotMeta, TypeConfig, invalid};
+use crate::types::{Position, SMALL_BYTES_MAX, SetMembers, Snapshot, SnapshotMeta, TypeConfig, invalid, snapshot_meta};
 
 /// Suffixes of the two rows; the head sorts first.
 const HEAD: Bytes = Bytes::new();
@@ -59,14 +59,9 @@ impl Snapshots {
             }
         };
         let head: Head = codec::decode(&head, SMALL_BYTES_MAX).map_err(|error| invalid("snapshot head", error))?;
-        let meta = meta(head.last, &head.members)?;
+        let meta = snapshot_meta(head.last, &head.members)?;
         Ok(Some(Snapshot { meta, snapshot: data }))
     }
-}
-
-/// A snapshot's metadata in openraft's form.
-pub(crate) fn meta(last: Option<Position>, members: &SetMembers) -> io::Result<SnapshotMeta> {
-    Ok(SnapshotMeta { last_log_id: last.map(LogId::from), last_membership: members.to_raft()? })
 }
 
 /// What a snapshot is made of.

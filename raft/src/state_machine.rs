@@ -52,6 +52,8 @@ const PARTITION_ROWS: [RowKind; 10] = [
     RowKind::Recent,
 ];
 
+pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
+
 /// The last applied entry and the membership, written together with the machine's rows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct AppliedRow {

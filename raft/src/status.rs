@@ -1,7 +1,7 @@
 //! Reports the state of a replica: `Status` is published when the role changes, `Metrics` and `Mark` are read on
 //! demand.
 //! Invariant: a leader reports lost quorum contact within a tick after two election timeouts.
-//! The watching task must never wake for every entry.
+//! The watching task also starts the snapshots that are due. It must never wake for every entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,12 +14,14 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::published::Published;
-use crate::purge;
 use crate::quiesce::{LogStatus, Member, SleepAgreement};
 use crate::settings::QUORUM_CONTACT;
 use crate::sleep_state::SleepState;
-use crate::types::{Ballot, LogId, Position, Raft, SMALL_BYTES_MAX, TypeConfig};
+use crate::state_machine::Raft;
+use crate::types::{Ballot, LogId, Position, SMALL_BYTES_MAX, TypeConfig};
 
+/// How long a purge waits for openraft to adopt the checkpoint as its snapshot.
+const SNAPSHOT_WAIT: Duration = Duration::from_secs(5);
 /// How often a leader without quorum contact checks whether the quorum is back.
 const CONTACT_TICK: Duration = Duration::from_millis(100);
 
@@ -227,7 +229,7 @@ pub(crate) async fn watch(
             biased;
             changed = roles.changed() => if changed.is_err() { break },
             () = published.snapshot_due.notified() => {
-                tokio::spawn(purge::snapshot(group, raft.clone(), published.clone()));
+                tokio::spawn(snapshot_and_purge(group, raft.clone(), published.clone()));
             }
             () = sleep_state.changed.notified() => {}
             () = sleep_until(next) => {}
@@ -243,6 +245,25 @@ pub(crate) async fn watch(
         status.quorum_contact = false;
         status.stopped = Some(why);
     });
+}
+
+/// Takes the snapshot that is due. A partition's log is then purged up to it, never before.
+async fn snapshot_and_purge(group: GroupId, raft: Raft, published: Arc<Published>) {
+    let target = published.purge_target(None);
+    // The group has stopped; its checkpoint and its log stay.
+    if raft.trigger().snapshot().await.is_err() {
+        return;
+    }
+    let Some(target) = target else { return };
+    let has = |metrics: &openraft::RaftMetrics<_>| metrics.snapshot.as_ref().is_some_and(|last| last.index >= target);
+    match raft.wait(Some(SNAPSHOT_WAIT)).metrics(has, "the checkpoint is the snapshot").await {
+        Ok(_) => {
+            if raft.trigger().purge_log(target).await.is_ok() {
+                published.purges_to(target);
+            }
+        }
+        Err(error) => tracing::info!(%group, %error, "the log is not purged yet"),
+    }
 }
 
 /// The current status, and when a leader has to check its quorum contact again.

@@ -33,7 +33,6 @@ openraft::declare_raft_types!(
         AsyncRuntime = runtime::Runtime,
 );
 
-pub(crate) type Raft = openraft::Raft<TypeConfig, crate::state_machine::StateMachine>;
 pub(crate) type CommittedLeaderId = leader_id_std::CommittedLeaderId<u64>;
 pub(crate) type LogId = openraft::LogId<CommittedLeaderId>;
 pub(crate) type Vote = openraft::Vote<leader_id_std::LeaderId<u64, ReplicaId>>;
@@ -148,6 +147,11 @@ impl SetMembers {
     pub(crate) fn to_raft(&self) -> io::Result<StoredMembership> {
         Ok(StoredMembership::new(self.at.map(LogId::from), self.members.to_raft()?))
     }
+}
+
+/// A snapshot's metadata in openraft's form.
+pub(crate) fn snapshot_meta(last: Option<Position>, members: &SetMembers) -> io::Result<SnapshotMeta> {
+    Ok(SnapshotMeta { last_log_id: last.map(LogId::from), last_membership: members.to_raft()? })
 }
 
 /// An `InvalidData` error about stored or received bytes.

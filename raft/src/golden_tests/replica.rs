@@ -17,8 +17,8 @@ use super::{Golden, at, ballot, check, members, replica};
 use crate::log_store::{LogStore, awaited, settled};
 use crate::snapshot::Snapshots;
 use crate::state_machine::StateMachine;
-use crate::types::{Entry, EntryPayload, LogId, Position, SetMembers, Vote, from_payload, log_id};
-use crate::{Kind, checkpoint, owner, quarantine, snapshot};
+use crate::types::{Entry, EntryPayload, LogId, Position, SetMembers, Vote, from_payload, log_id, snapshot_meta};
+use crate::{Kind, checkpoint, owner, quarantine};
 
 const GROUP: GroupId = GroupId(1024);
 
@@ -116,7 +116,7 @@ async fn checkpoints() {
     });
     let (_writer, reader) = stored.unwrap();
     let read = checkpoint::read(&reader, GROUP, (300, 70_000)).unwrap();
-    assert_eq!(read.meta, snapshot::meta(Some(at(300)), &SetMembers::from(&members)).unwrap());
+    assert_eq!(read.meta, snapshot_meta(Some(at(300)), &SetMembers::from(&members)).unwrap());
     assert_eq!(checkpoint::decode_snapshot(read.snapshot).unwrap(), (70_000, Bytes::from_static(b"rows")));
 }
 
@@ -128,7 +128,7 @@ async fn snapshots() {
         Snapshots { group: GROUP, writer, reader, _writes }
     };
     let snapshots = of(stores(engine.clone()));
-    let meta = snapshot::meta(Some(at(300)), &members()).unwrap();
+    let meta = snapshot_meta(Some(at(300)), &members()).unwrap();
     put(&snapshots.writer, snapshots.rows(&meta, Bytes::from_static(b"image"))).await;
     let mut stored = None;
     check("1/snapshots", |golden| stored = Some(pin_rows(golden, &engine)));

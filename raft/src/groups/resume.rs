@@ -12,13 +12,17 @@ use model::ReplicaId;
 use model::planted::{self, Bug};
 use tokio::time::sleep;
 
+use super::Groups;
 use crate::Group;
-use crate::groups::Groups;
 use crate::sleep_state::Resumed;
+use crate::state_machine::Raft;
 use crate::status::{self, Status};
 use crate::types::{Ballot, Position};
 use crate::wire::{Answer, Call, Candidacy};
 
+/// How long a restarted follower waits for its leader to resume. Nodes that start together open thousands of groups in
+/// the same order, but not at the same time.
+const RESUME_WAIT: Duration = Duration::from_secs(2);
 /// The first pause before a voter is asked again, since it may not have opened the group yet. Doubles up to
 /// `PAUSE_MAX`.
 const PAUSE: Duration = Duration::from_millis(25);
@@ -26,7 +30,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(400);
 
 impl Groups {
     /// Ends the doubt about a resumed leader. A leader that lacks entries steps down first.
-    pub(crate) async fn resume(self, group: Group, resumed: Resumed) {
+    pub(super) async fn resume(self, group: Group, resumed: Resumed) {
         if let Some((replica, held)) = self.find_longer(&group, resumed.last).await {
             tracing::warn!(
                 group = %group.id(), %replica, ours = resumed.last.index, theirs = held.index,
@@ -88,4 +92,14 @@ impl Groups {
             pause = (pause * 2).min(PAUSE_MAX);
         }
     }
+}
+
+/// Suspends timed elections for `RESUME_WAIT`, so that the leader can resume its term. [`Group::elect`] still works.
+pub(super) fn expect_leader(raft: &Raft) {
+    raft.runtime_config().elect(false);
+    let raft = raft.clone();
+    tokio::spawn(async move {
+        sleep(RESUME_WAIT).await;
+        raft.runtime_config().elect(true);
+    });
 }

@@ -2,14 +2,16 @@
 //! A sleeping replica wakes on an entry, a request of an awake leader, or a vote request after its leader is gone.
 //! Invariant: a sleeping replica that refuses a vote wakes its leader, whose heartbeats end the campaign.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::join_all;
-use model::ReplicaId;
 use model::planted::{self, Bug};
+use model::{GroupId, ReplicaId};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::groups::Groups;
+use super::Groups;
 use crate::quiesce::{self, ClusterView, Member, SleepAgreement, Watched};
 use crate::settings::RPC_DEADLINE;
 use crate::sleep_state::SleepCheck;
@@ -34,8 +36,8 @@ impl Groups {
     /// number of sleeping partitions.
     pub fn check_idle(&self, view: ClusterView) -> usize {
         let (view, changed) = self.update_view(view);
-        let Some(after) = self.options().quiesce_after else { return 0 };
-        let needs_check = self.needs_check().take();
+        let Some(after) = self.inner.options.quiesce_after else { return 0 };
+        let needs_check = self.inner.needs_check.take();
         let to_check = if changed { self.partitions() } else { needs_check };
         let (mut asleep, mut woken) = (self.partition_count(), self.woken());
         woken.retain(|_, at| at.elapsed() < WOKEN);
@@ -43,7 +45,7 @@ impl Groups {
             let Some(group) = self.get(id) else {
                 // The group is opening, closing or gone.
                 if self.is_reserved(id) {
-                    self.needs_check().insert(id);
+                    self.inner.needs_check.insert(id);
                 }
                 continue;
             };
@@ -64,7 +66,7 @@ impl Groups {
                 SleepCheck::WakeNow | SleepCheck::WakeLater => {}
             }
             asleep = asleep.saturating_sub(1);
-            self.needs_check().insert(group.id());
+            self.inner.needs_check.insert(group.id());
         }
         asleep
     }
@@ -106,14 +108,14 @@ impl Groups {
     }
 
     /// Sends a request outside openraft. Returns `None` on an error or a timeout.
-    pub(crate) fn send(
+    pub(super) fn send(
         &self,
         group: &Group,
         to: ReplicaId,
         call: Call,
     ) -> impl Future<Output = Option<Answer>> + Send + use<> {
         let frame = Request { from: group.replica(), to, call }.to_frame(Vec::new());
-        let sent = self.transport().call(to.node(), Lane::Control, group.id(), frame);
+        let sent = self.inner.transport.call(to.node(), Lane::Control, group.id(), frame);
         async move {
             let frame = timeout(RPC_DEADLINE, sent).await.ok()?.ok()?;
             Answer::from_frame(&frame).ok()
@@ -121,9 +123,9 @@ impl Groups {
     }
 
     /// Answers the leader's request to sleep.
-    pub(crate) fn accept_sleep(&self, group: &Group, from: ReplicaId, agreement: SleepAgreement) -> Answer {
+    pub(super) fn accept_sleep(&self, group: &Group, from: ReplicaId, agreement: SleepAgreement) -> Answer {
         let agree = || {
-            self.options().quiesce_after.ok_or("it never sleeps")?;
+            self.inner.options.quiesce_after.ok_or("it never sleeps")?;
             let view = self.view();
             let boot = view.boot(from.node(), false).ok_or("it does not hear its leader's node")?;
             if agreement.leader != from || view.leads(from.node(), group.id()) != Some(agreement.term) {
@@ -145,7 +147,7 @@ impl Groups {
 
     /// Runs before each peer request. A sleeping replica wakes, stays asleep, or refuses a vote because its leader is
     /// alive.
-    pub(crate) fn wake_on_request(&self, group: &Group, from: ReplicaId, call: &Call) -> Result<(), Refusal> {
+    pub(super) fn wake_on_request(&self, group: &Group, from: ReplicaId, call: &Call) -> Result<(), Refusal> {
         if let Call::Append(Append { entries, .. }) = call
             && let Some(last) = entries.last()
         {
@@ -183,13 +185,40 @@ impl Groups {
             tokio::spawn(self.send(group, agreement.leader, Call::Wake));
         }
     }
-}
 
-impl Group {
-    /// Wakes this replica, without waiting for a quorum.
-    pub(crate) fn start_ticks(&self) {
-        if self.sleep_state().wake(self.raft()) {
-            tracing::debug!(group = %self.id(), "awake");
+    /// The partitions that a change of the cluster view woke recently, and when.
+    fn woken(&self) -> MutexGuard<'_, BTreeMap<GroupId, Instant>> {
+        self.inner.woken.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The open partitions.
+    fn partitions(&self) -> BTreeSet<GroupId> {
+        self.inner.open().keys().copied().filter(|group| group.is_partition()).collect()
+    }
+
+    fn partition_count(&self) -> usize {
+        // This runs often, so count the few groups that are not partitions.
+        let open = self.inner.open();
+        open.len() - open.range(..GroupId::FIRST_PARTITION).count()
+    }
+
+    /// Whether a group is open, or opens or closes.
+    fn is_reserved(&self, group: GroupId) -> bool {
+        self.inner.open().contains_key(&group)
+    }
+
+    /// The view that `check_idle` received last.
+    pub(super) fn view(&self) -> Arc<ClusterView> {
+        self.inner.view.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Stores the view. Returns it, and whether it has changed.
+    fn update_view(&self, now: ClusterView) -> (Arc<ClusterView>, bool) {
+        let mut view = self.inner.view.write().unwrap_or_else(PoisonError::into_inner);
+        let changed = **view != now;
+        if changed {
+            *view = Arc::new(now);
         }
+        (view.clone(), changed)
     }
 }

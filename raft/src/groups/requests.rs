@@ -1,0 +1,120 @@
+//! Answers the Raft requests of other nodes: checks each request and hands it to the replica that it names.
+//! Invariant: requests reach a group in the order of the calls of `handle`.
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use model::planted::{self, Bug};
+use model::{GroupId, NodeId};
+use openraft::raft::{AppendEntriesResponse, TransferLeaderRequest, VoteRequest};
+use tokio::task::unconstrained;
+
+use super::Groups;
+use crate::types::{Ballot, LogId, Snapshot, snapshot_meta};
+use crate::wire::{Answer, Call, Candidacy, Refusal, Request};
+use crate::{Error, Frame};
+
+impl Groups {
+    /// Answers a peer's request. The request is queued for its group during the call, before the future is polled, so
+    /// call this in the order of arrival.
+    ///
+    /// # Errors
+    /// `BadFrame`: close the connection.
+    pub fn handle(&self, from: NodeId, group: GroupId, frame: Frame) -> BoxFuture<'static, Result<Frame, Error>> {
+        let bad = |reason: String| futures::future::ready(Err(Error::BadFrame { from, reason })).boxed();
+        let request = match Request::from_frame(&frame) {
+            Ok(request) if request.from.node() == from => request,
+            Ok(request) => return bad(format!("it speaks for replica {}", request.from)),
+            Err(error) => return bad(error.to_string()),
+        };
+        let Some(open) = self.get(group) else { return refuse(Refusal::NotOpen) };
+        if open.replica() != request.to {
+            return refuse(Refusal::OtherReplica(open.replica()));
+        }
+        if open.quarantined().is_some() {
+            return refuse(Refusal::Stopped);
+        }
+        if let Call::Append(head) = &request.call
+            && let Some(difference) = open.published().compare(head.digest)
+        {
+            open.quarantine(&difference);
+            return refuse(Refusal::Stopped);
+        }
+        if let Err(refusal) = self.wake_on_request(&open, request.from, &request.call) {
+            return refuse(refusal);
+        }
+        let raft = open.raft().clone();
+        match request.call {
+            Call::Append(head) => match head.into_raft(frame.joined()) {
+                Ok(append) => started(async move {
+                    answer(raft.append_entries(append).await.map(|response| match response {
+                        AppendEntriesResponse::Success => Answer::Appended,
+                        AppendEntriesResponse::Conflict => Answer::Conflict,
+                        AppendEntriesResponse::HigherVote(vote) => Answer::HigherVote(Ballot::from(&vote)),
+                        AppendEntriesResponse::PartialSuccess(_) => {
+                            Answer::Refused(Refusal::Malformed("partly appended".to_owned()))
+                        }
+                    }))
+                }),
+                Err(error) => bad(error.to_string()),
+            },
+            Call::Vote(Candidacy { candidate: vote, last, .. }) if planted::is(Bug::VotesUnkept) => {
+                futures::future::ready(Ok(Answer::Vote { vote, granted: true, last }.to_frame())).boxed()
+            }
+            Call::Vote(candidacy) => {
+                started(async move { answer(raft.vote(VoteRequest::from(candidacy)).await.map(Answer::from)) })
+            }
+            Call::PreVote(candidacy) => {
+                let view = self.view();
+                started(async move {
+                    open.forget_leases(&view.ended).await?;
+                    answer(raft.pre_vote(VoteRequest::from(candidacy)).await.map(Answer::from))
+                })
+            }
+            Call::Transfer { leader, target, last } => started(async move {
+                let request = TransferLeaderRequest::new(leader.into(), target, last.map(LogId::from));
+                answer(raft.handle_transfer_leader(request).await.map(|taken| match taken {
+                    Ok(()) => Answer::Transferred,
+                    Err(error) => Answer::NotTransferred(error.to_string()),
+                }))
+            }),
+            Call::Snapshot { leader, last, members } => match snapshot_meta(last, &members) {
+                Ok(meta) => started(async move {
+                    let snapshot = Snapshot { meta, snapshot: frame.joined() };
+                    let installed = open.installer().install(raft, leader.into(), snapshot).await;
+                    answer(installed.map(|vote| Answer::Snapshot(Ballot::from(&vote))))
+                }),
+                Err(error) => bad(error.to_string()),
+            },
+            Call::Sleep(agreement) => answered(self.accept_sleep(&open, request.from, agreement)),
+            Call::Wake => answered(Answer::Awake(String::new())),
+        }
+    }
+}
+
+fn refuse(refusal: Refusal) -> BoxFuture<'static, Result<Frame, Error>> {
+    answered(Answer::Refused(refusal))
+}
+
+fn answered(answer: Answer) -> BoxFuture<'static, Result<Frame, Error>> {
+    futures::future::ready(Ok(answer.to_frame())).boxed()
+}
+
+fn answer<E: std::fmt::Display>(result: Result<Answer, E>) -> Result<Frame, Error> {
+    let answer = result.unwrap_or_else(|error| {
+        tracing::debug!(%error, "a group that has stopped was asked");
+        Answer::Refused(Refusal::Stopped)
+    });
+    Ok(answer.to_frame())
+}
+
+/// Polls the future immediately, because openraft queues a request on the first poll.
+fn started<F>(future: F) -> BoxFuture<'static, Result<Frame, Error>>
+where
+    F: Future<Output = Result<Frame, Error>> + Send + 'static,
+{
+    let mut future = Box::pin(unconstrained(future));
+    match (&mut future).now_or_never() {
+        Some(ready) => futures::future::ready(ready).boxed(),
+        None => future,
+    }
+}
