@@ -18,27 +18,13 @@ use tokio::sync::{Notify, watch};
 use crate::engine::{Engine, Op, Table};
 use crate::tail::Tails;
 use crate::writer::LogEntry;
-use crate::{Error, Stats, keys};
+use crate::{Closed, Error, Stats, keys};
 
 /// Changes queued with `defer` are written together with the next one that is submitted. Beyond these bounds they are
 /// written anyway: replaying a long log submits nothing else, and the task that would submit the next change may itself
 /// be waiting in `below`.
 const DEFERRED_MAX: usize = 1_024;
 const DEFERRED_BYTES_MAX: usize = 256 << 10;
-
-/// The committer takes no more writes, or refused this one.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the store takes no more writes: {why}")]
-pub struct Closed {
-    /// The first error, or the reason for the refusal.
-    pub why: Arc<str>,
-}
-
-impl Closed {
-    pub(crate) fn new(why: impl Into<Arc<str>>) -> Self {
-        Closed { why: why.into() }
-    }
-}
 
 /// Called once when the submission is durable (or written, for rows that need no sync), in submission order, on the
 /// committer's thread: it must be short and must not block.

@@ -1,8 +1,8 @@
-//! The one error type of this crate.
+//! The errors of this crate.
+
+use std::sync::Arc;
 
 use model::GroupId;
-
-use crate::committer::Closed;
 
 /// A failure of the store. Each variant needs a different reaction from the caller.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -43,4 +43,18 @@ pub enum Error {
     Decode(String),
     #[error(transparent)]
     Closed(#[from] Closed),
+}
+
+/// The committer takes no more writes, or refused this one.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the store takes no more writes: {why}")]
+pub struct Closed {
+    /// The first error, or the reason for the refusal.
+    pub why: Arc<str>,
+}
+
+impl Closed {
+    pub(crate) fn new(why: impl Into<Arc<str>>) -> Self {
+        Closed { why: why.into() }
+    }
 }

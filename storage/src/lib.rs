@@ -19,9 +19,9 @@ pub mod stats;
 mod tail;
 mod writer;
 
-pub use committer::{Closed, Committer, Done};
+pub use committer::{Committer, Done};
 pub use engine::{Engine, Op, ScanLimit, Table};
-pub use error::Error;
+pub use error::{Closed, Error};
 pub use identity::{Identity, Owner};
 pub use keys::RowKind;
 pub use reader::Reader;

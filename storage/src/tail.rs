@@ -13,11 +13,11 @@ use bytes::Bytes;
 use model::GroupId;
 use tokio::time::Instant;
 
-use crate::committer::{Change, Closed, Done, Queue};
+use crate::committer::{Change, Done, Queue};
 use crate::engine::{Engine, Op, ScanLimit, Table};
 use crate::size::{Point, SizeLine};
 use crate::writer::LogEntry;
-use crate::{Error, RowKind, Stats, keys};
+use crate::{Closed, Error, RowKind, Stats, keys};
 
 /// The memory overhead of one cached entry: slot, head and reference counts.
 const SLOT_BYTES: usize = 160;

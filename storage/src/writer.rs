@@ -11,10 +11,10 @@ use model::command::Payload;
 use model::planted::{self, Bug};
 use tokio::sync::watch;
 
-use crate::committer::{Change, Closed, Done, Queue};
+use crate::committer::{Change, Done, Queue};
 use crate::engine::{Op, Table};
 use crate::tail::{Edit, Tails};
-use crate::{RowKind, Stats, keys};
+use crate::{Closed, RowKind, Stats, keys};
 
 /// One entry of one log. Cloning shares the bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]

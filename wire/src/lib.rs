@@ -5,7 +5,7 @@
 //! # The life of a Kafka request
 //! ```
 //! use bytes::BytesMut;
-//! use wire::kafka::{ApiKey, ErrorCode, frame, messages, versions};
+//! use wire::kafka::{ApiKey, ErrorCode, frame, messages};
 //!
 //! # fn serve(input: &mut BytesMut) -> Result<Vec<bytes::Bytes>, wire::Error> {
 //! let Some(frame) = frame::next_request(input, frame::MAX_FRAME_BYTES)? else { return Ok(vec![]) };
@@ -13,7 +13,7 @@
 //!     Ok(request) => request,
 //!     // KIP-511: a too new ApiVersions is answered by a v0 body that says which versions we speak.
 //!     Err(wire::Error::UnsupportedVersion { api: ApiKey::ApiVersions, correlation_id, .. }) => {
-//!         let body = versions::api_versions_response(ErrorCode::UnsupportedVersion);
+//!         let body = messages::api_versions_response(ErrorCode::UnsupportedVersion);
 //!         return Ok(vec![messages::encode_response(correlation_id, 0, &body)?]);
 //!     }
 //!     Err(close_the_connection) => return Err(close_the_connection),

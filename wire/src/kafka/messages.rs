@@ -5,7 +5,8 @@
 use bytes::{Bytes, BytesMut};
 use kacrab_protocol::generated as codec;
 
-use super::{ApiKey, frame, schema};
+use super::versions::APIS;
+use super::{Api, ApiKey, ErrorCode, frame, schema};
 use crate::{Error, Result, bound};
 
 mod sealed {
@@ -93,6 +94,19 @@ pub fn decode_response<T: ResponseBody>(version: i16, mut frame: Bytes) -> Resul
     } else {
         Err(frame::malformed("message", "ended early", &frame))
     }
+}
+
+/// The ApiVersions answer with every row of [`APIS`]; the node adds the finalized features. With an error it still
+/// lists all keys: an empty list makes clients fail to bootstrap.
+#[must_use]
+pub fn api_versions_response(error: ErrorCode) -> ApiVersionsResponse {
+    let row = |api: &Api| api_versions::ApiVersion {
+        api_key: api.key as i16,
+        min_version: api.advertised_min,
+        max_version: api.max,
+        ..Default::default()
+    };
+    ApiVersionsResponse { error_code: error.code(), api_keys: APIS.iter().map(row).collect(), ..Default::default() }
 }
 
 fn decode<T: sealed::Codec>(version: i16, body: &mut Bytes) -> Result<T> {
@@ -242,4 +256,17 @@ messages! {
     ConsumerGroupDescribe, consumer_group_describe, consumer_group_describe_request::ConsumerGroupDescribeRequestData as ConsumerGroupDescribeRequest, consumer_group_describe_response::ConsumerGroupDescribeResponseData as ConsumerGroupDescribeResponse;
     ListConfigResources, list_config_resources, list_config_resources_request::ListConfigResourcesRequestData as ListConfigResourcesRequest, list_config_resources_response::ListConfigResourcesResponseData as ListConfigResourcesResponse;
     DescribeTopicPartitions, describe_topic_partitions, describe_topic_partitions_request::DescribeTopicPartitionsRequestData as DescribeTopicPartitionsRequest, describe_topic_partitions_response::DescribeTopicPartitionsResponseData as DescribeTopicPartitionsResponse;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_answer_offers_produce_from_zero() {
+        let answer = api_versions_response(ErrorCode::UnsupportedVersion);
+        assert_eq!(answer.error_code, 35);
+        assert_eq!(answer.api_keys.len(), APIS.len());
+        assert_eq!((answer.api_keys[0].min_version, answer.api_keys[0].max_version), (0, 13));
+    }
 }

@@ -3,9 +3,6 @@
 //! Never: a version here that the codec cannot decode (ApiVersions ends at 4: the codec's schema is Kafka 4.3, and a
 //! 4.4 client that sends 5 falls back to 4 by itself, KIP-511).
 
-use super::ErrorCode;
-use super::messages::{ApiVersionsResponse, api_versions::ApiVersion};
-
 /// Most bytes of a request that carries no records. A Metadata request for 10,000 names of full length is 2.5 MB.
 pub const MAX_SMALL_REQUEST_BYTES: usize = 4 << 20;
 
@@ -153,19 +150,6 @@ apis! {
     DescribeTopicPartitions = 75, 0..=0,  flexible 0,  advertised 0, false;
 }
 
-/// The ApiVersions answer with every row of the table; the node adds the finalized features. With an error it still
-/// lists all keys: an empty list makes clients fail to bootstrap.
-#[must_use]
-pub fn api_versions_response(error: ErrorCode) -> ApiVersionsResponse {
-    let row = |api: &Api| ApiVersion {
-        api_key: api.key as i16,
-        min_version: api.advertised_min,
-        max_version: api.max,
-        ..Default::default()
-    };
-    ApiVersionsResponse { error_code: error.code(), api_keys: APIS.iter().map(row).collect(), ..Default::default() }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -187,13 +171,5 @@ mod tests {
         assert_eq!((api.response_header_version(0), api.response_header_version(4)), (0, 0));
         let metadata = ApiKey::Metadata.api();
         assert_eq!((metadata.response_header_version(8), metadata.response_header_version(9)), (0, 1));
-    }
-
-    #[test]
-    fn the_answer_offers_produce_from_zero() {
-        let answer = api_versions_response(ErrorCode::UnsupportedVersion);
-        assert_eq!(answer.error_code, 35);
-        assert_eq!(answer.api_keys.len(), APIS.len());
-        assert_eq!((answer.api_keys[0].min_version, answer.api_keys[0].max_version), (0, 13));
     }
 }

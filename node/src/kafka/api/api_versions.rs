@@ -4,7 +4,7 @@ use bytes::Bytes;
 use model::controller::FEATURES;
 use wire::kafka::messages::api_versions::{FinalizedFeatureKey, SupportedFeatureKey};
 use wire::kafka::messages::{self, ApiVersionsRequest, ApiVersionsResponse};
-use wire::kafka::{ErrorCode, Str, versions};
+use wire::kafka::{ErrorCode, Str};
 
 use crate::kafka::Call;
 
@@ -17,9 +17,9 @@ const SOFTWARE_BYTES_MAX: usize = 256;
 pub(in crate::kafka) async fn answer(call: Call, request: ApiVersionsRequest) -> ApiVersionsResponse {
     let names = [&request.client_software_name, &request.client_software_version];
     if call.version >= 3 && !names.iter().all(|name| is_software_name(name.as_str())) {
-        return versions::api_versions_response(ErrorCode::InvalidRequest);
+        return messages::api_versions_response(ErrorCode::InvalidRequest);
     }
-    let mut answer = versions::api_versions_response(ErrorCode::None);
+    let mut answer = messages::api_versions_response(ErrorCode::None);
     let image = call.broker().image();
     for feature in FEATURES {
         let name = Str::from_static(feature.name);
@@ -44,7 +44,7 @@ pub(in crate::kafka) async fn answer(call: Call, request: ApiVersionsRequest) ->
 
 /// Answers a version that is too new, in version 0, so that the client can fall back to one we speak.
 pub(in crate::kafka) fn unsupported(correlation_id: i32) -> wire::Result<Bytes> {
-    let body = versions::api_versions_response(ErrorCode::UnsupportedVersion);
+    let body = messages::api_versions_response(ErrorCode::UnsupportedVersion);
     messages::encode_response(correlation_id, 0, &body)
 }
 
