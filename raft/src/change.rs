@@ -158,7 +158,8 @@ impl Group {
         if !metrics.status.is_leader {
             return Err(Error::NotLeader { leader: metrics.status.leader });
         }
-        let (term, committed) = (metrics.status.term, metrics.committed.unwrap_or(0));
+        let term = metrics.status.term;
+        let committed = metrics.committed.unwrap_or(0);
         let mut last_plan = self.last_plan();
         let before = last_plan.filter(|(then, _)| *then == term).map(|(_, committed)| committed);
         let step = next(&self.view(&metrics, goal, before, is_alive), goal);

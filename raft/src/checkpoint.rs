@@ -148,7 +148,7 @@ fn chunk_suffix(index: u64, number: usize) -> Bytes {
 ///
 /// # Errors
 /// `InvalidData` when the checkpoint is missing or incomplete.
-pub(crate) fn read(reader: &Reader, group: GroupId, (index, covered): (u64, u64)) -> io::Result<Snapshot> {
+pub(crate) fn read(reader: &Reader, group: GroupId, index: u64, covered: u64) -> io::Result<Snapshot> {
     let row = |kind, suffix: Bytes| {
         let row = reader.row_at(group, kind, &suffix).map_err(|error| failed(&error))?;
         row.ok_or_else(|| invalid("checkpoint", format_args!("a part of the one at {index} is missing")))

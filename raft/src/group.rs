@@ -102,14 +102,18 @@ fn proposed(result: Result<WriteResult<TypeConfig>, Fatal<TypeConfig>>) -> Resul
 
 impl Group {
     pub(crate) fn new(
-        (group, kind, replica): (GroupId, Kind, ReplicaId),
+        group: GroupId,
+        replica: ReplicaId,
         raft: Raft,
-        (writer, reader): (Writer, Reader),
-        (published, sleep_state): (Arc<Published>, Arc<SleepState>),
+        writer: Writer,
+        reader: Reader,
+        published: Arc<Published>,
+        sleep_state: Arc<SleepState>,
     ) -> Self {
         let (sender, status) = watch::channel(Status::default());
-        let watched = (published.clone(), sleep_state.clone());
-        let watcher = tokio::spawn(status::watch(group, raft.clone(), watched, sender)).abort_handle();
+        let kind = published.kind();
+        let watcher = tokio::spawn(status::watch(group, raft.clone(), published.clone(), sleep_state.clone(), sender))
+            .abort_handle();
         let last_plan = Mutex::default();
         let inner = Inner {
             group,
@@ -180,7 +184,8 @@ impl Group {
         {
             return self.propose_now(payloads);
         }
-        let (group, count) = (self.clone(), payloads.len());
+        let group = self.clone();
+        let count = payloads.len();
         async move {
             match group.wake().await {
                 Ok(()) => group.propose_now(payloads).await,
@@ -191,7 +196,8 @@ impl Group {
     }
 
     fn propose_now(&self, payloads: Vec<Payload>) -> BoxFuture<'static, Vec<Result<Proposed, ProposeError>>> {
-        let (count, bytes) = (payloads.len(), payloads.iter().map(Payload::len).sum());
+        let count = payloads.len();
+        let bytes = payloads.iter().map(Payload::len).sum();
         let sending = self.inner.raft.client_write_many(payloads.into_iter().map(Data));
         let results = match unconstrained(sending).now_or_never() {
             Some(Ok(results)) => results,

@@ -102,7 +102,8 @@ impl Inner {
     /// Returns the term to resume, and whether to wait for another node that may resume.
     fn resumes(&self, group: GroupId, kind: Kind, me: ReplicaId, log: &LogStore) -> (Option<u64>, bool) {
         let mut led = self.resumable();
-        let (is_first, closed) = (led.begun.insert(group), led.closed.remove(&group));
+        let is_first = led.begun.insert(group);
+        let closed = led.closed.remove(&group);
         drop(led);
         if !is_first || self.options.resumes.is_none() || kind != Kind::Partition {
             return (None, false);
@@ -170,8 +171,8 @@ impl Groups {
             return Err(Error::Quarantined { group, reason });
         }
         let log = LogStore::open(group, writer.clone(), reader.clone()).map_err(quarantined)?;
-        let stores = (writer.clone(), reader.clone());
-        let machine = StateMachine::open(group, kind, stores, options.effects.clone()).map_err(quarantined)?;
+        let machine = StateMachine::open(group, kind, writer.clone(), reader.clone(), options.effects.clone())
+            .map_err(quarantined)?;
         let published = machine.published();
         let last = log.last().map_err(quarantined)?;
         if published.last() > last {
@@ -195,7 +196,7 @@ impl Groups {
         let resumed = last.map(|last| Resumed { last });
         let config = settings::config(kind, resumed.is_some()).map_err(|error| stopped(&error))?;
         let sleep_state = Arc::new(SleepState::new(group, self.inner.needs_check.clone(), resumed));
-        let network = self.network((group, replica), &published, &sleep_state);
+        let network = self.network(group, replica, &published, &sleep_state);
         let raft = Raft::new(replica, config, network, log, machine).await.map_err(|error| stopped(&error))?;
         if waits {
             resume::expect_leader(&raft);
@@ -203,8 +204,7 @@ impl Groups {
         if campaigns && let Err(error) = raft.initialize(founders.into_iter().collect::<BTreeSet<_>>()).await {
             tracing::info!(%group, %error, "the group is founded already");
         }
-        let stores = (writer.clone(), reader.clone());
-        let opened = Group::new((group, kind, replica), raft, stores, (published, sleep_state));
+        let opened = Group::new(group, replica, raft, writer.clone(), reader.clone(), published, sleep_state);
         if let Some(resumed) = resumed {
             tokio::spawn(self.clone().resume(opened.clone(), resumed));
         }
@@ -214,13 +214,20 @@ impl Groups {
 
     fn network(
         &self,
-        (group, replica): (GroupId, ReplicaId),
+        group: GroupId,
+        replica: ReplicaId,
         published: &Arc<Published>,
         sleep_state: &Arc<SleepState>,
     ) -> Network {
-        let (transport, throttle) = (self.inner.transport.clone(), self.inner.throttle.clone());
-        let (published, sleep_state, windows) = (published.clone(), sleep_state.clone(), self.inner.windows.clone());
-        Network { transport, group, replica, published, sleep_state, throttle, windows }
+        Network {
+            transport: self.inner.transport.clone(),
+            group,
+            replica,
+            published: published.clone(),
+            sleep_state: sleep_state.clone(),
+            throttle: self.inner.throttle.clone(),
+            windows: self.inner.windows.clone(),
+        }
     }
 
     /// The replicas that have data on this disk, open or not. May block on the device.

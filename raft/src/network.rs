@@ -99,12 +99,14 @@ impl Peer {
     /// Hands the request to the transport during the call. The future waits for the answer, which may be a refusal.
     fn send(
         &self,
-        (lane, action): (Lane, RPCTypes),
+        lane: Lane,
+        action: RPCTypes,
         deadline: Duration,
         call: Call,
         body: Vec<Bytes>,
     ) -> impl Future<Output = Result<Answer, RpcError>> + Send + 'static {
-        let (from, to) = (self.from, self.to);
+        let from = self.from;
+        let to = self.to;
         let frame = Request { from, to, call }.to_frame(body);
         let answer = self.transport.call(to.node(), lane, self.group, frame);
         async move {
@@ -123,7 +125,7 @@ impl Peer {
         let previous = request.prev_log_id;
         let last = request.entries.last().map(|entry| entry.log_id).or(previous);
         let (head, body) = wire::append(request, self.published.digest(), !self.sleep_state.is_awake());
-        let sent = self.send((self.appends, RPCTypes::AppendEntries), APPEND_DEADLINE, Call::Append(head), body);
+        let sent = self.send(self.appends, RPCTypes::AppendEntries, APPEND_DEADLINE, Call::Append(head), body);
         async move {
             match sent.await {
                 Err(_) if planted::is(Bug::CommitWithoutQuorum) => Ok(Ok(last)),
@@ -158,7 +160,7 @@ impl Peer {
         let until = tokio::time::Instant::now() + option.soft_ttl();
         loop {
             let left = until.saturating_duration_since(tokio::time::Instant::now());
-            match self.send((Lane::Control, RPCTypes::Vote), left, call.clone(), Vec::new()).await? {
+            match self.send(Lane::Control, RPCTypes::Vote, left, call.clone(), Vec::new()).await? {
                 Answer::Vote { vote, granted, last } => {
                     return Ok(VoteResponse::new(Vote::from(vote), last.map(LogId::from), granted));
                 }
@@ -282,7 +284,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         };
         let seconds = snapshot.snapshot.len() as u64 / SNAPSHOT_BYTES_PER_SECOND_MIN;
         let deadline = SNAPSHOT_DEADLINE + Duration::from_secs(seconds);
-        let answer = self.send((Lane::Snapshot, RPCTypes::InstallSnapshot), deadline, call, vec![snapshot.snapshot]);
+        let answer = self.send(Lane::Snapshot, RPCTypes::InstallSnapshot, deadline, call, vec![snapshot.snapshot]);
         tokio::select! {
             biased;
             closed = cancel => Err(StreamingError::Closed(closed)),
@@ -304,7 +306,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             target: *request.to_node_id(),
             last: request.last_log_id().map(Position::from),
         };
-        match self.send((Lane::Control, RPCTypes::TransferLeader), option.soft_ttl(), call, Vec::new()).await? {
+        match self.send(Lane::Control, RPCTypes::TransferLeader, option.soft_ttl(), call, Vec::new()).await? {
             Answer::Transferred => Ok(Ok(())),
             Answer::NotTransferred(reason) => {
                 tracing::info!(group = %self.group, to = %self.to, reason, "leadership was not taken over");
@@ -373,10 +375,12 @@ mod tests {
     }
 
     /// The client of `group` for node 2.
-    fn peer((transport, windows): &(Arc<Slow>, Arc<Windows>), group: GroupId) -> Peer {
+    fn peer(transport: &Arc<Slow>, windows: &Arc<Windows>, group: GroupId) -> Peer {
         let published = Arc::new(Published::new(State::new(Machine::Partition(Box::default())), watch::channel(()).1));
         let sleep_state = Arc::new(SleepState::new(group, Arc::default(), None));
-        let (transport, windows, throttle) = (transport.clone(), windows.clone(), Arc::new(Throttle::new(0)));
+        let transport = transport.clone();
+        let windows = windows.clone();
+        let throttle = Arc::new(Throttle::new(0));
         let replica = |node| ReplicaId::new(NodeId(node), 1);
         let network = Network { transport, group, replica: replica(1), published, sleep_state, throttle, windows };
         network.peer(replica(2), Lane::Append)
@@ -443,9 +447,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn committed_entries_wait_for_the_window_and_new_entries_do_not() {
-        let node = (Arc::<Slow>::default(), Arc::default());
-        let mut peers =
-            [GroupId::CONTROLLER, GroupId(1), GroupId(2), GroupId(3), GroupId(4)].map(|group| peer(&node, group));
+        let transport = Arc::<Slow>::default();
+        let windows = Arc::default();
+        let mut peers = [GroupId::CONTROLLER, GroupId(1), GroupId(2), GroupId(3), GroupId(4)]
+            .map(|group| peer(&transport, &windows, group));
         let [controller, one, other, live, even] = &mut peers;
         let mut one = send(one, WINDOW_BYTES, 9, 3).await;
         let mut other = send(other, WINDOW_BYTES, 9, 1).await;
@@ -453,25 +458,26 @@ mod tests {
             for _once_answered_once_sent in 0..2 {
                 let _ = (one.next().now_or_never(), other.next().now_or_never());
             }
-            assert_eq!(node.0.in_flight(), [turn]);
-            node.0.answer_first();
+            assert_eq!(transport.in_flight(), [turn]);
+            transport.answer_first();
         }
         let mut live = send(live, WINDOW_BYTES, 1, 2).await;
         let mut even = send(even, 1_000, 9, 1).await;
         let mut controller = send(controller, WINDOW_BYTES, 9, 1).await;
         let _ = (live.next().now_or_never(), even.next().now_or_never(), controller.next().now_or_never());
-        assert_eq!(node.0.in_flight(), [3, 3, 4, GroupId::CONTROLLER.0]);
+        assert_eq!(transport.in_flight(), [3, 3, 4, GroupId::CONTROLLER.0]);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_node_is_not_sent_the_same_again() {
-        let node = (Arc::<Slow>::default(), Arc::default());
-        let mut peer = peer(&node, GroupId(1));
+        let transport = Arc::<Slow>::default();
+        let windows = Arc::default();
+        let mut peer = peer(&transport, &windows, GroupId(1));
         let mut answers = send(&mut peer, 1, 1, 1).await;
         assert!(answers.next().now_or_never().is_none());
         advance(Duration::from_secs(6)).await;
         assert!(answers.next().now_or_never().is_none(), "its connection would have ended if it were dead");
-        node.0.answer_first();
+        transport.answer_first();
         assert!(matches!(answers.next().await, Some(Ok(Ok(Some(last)))) if last == at(2)));
     }
 }

@@ -35,8 +35,7 @@ pub(crate) struct State {
 impl State {
     /// The state before the first entry.
     pub(crate) fn new(machine: Machine) -> Self {
-        let (members, checkpoints) = (StoredMembership::default(), Checkpoints::default());
-        State { machine, last: None, members, checkpoints }
+        State { machine, last: None, members: StoredMembership::default(), checkpoints: Checkpoints::default() }
     }
 
     /// Takes a checkpoint if one is due after the entry just applied, and returns its rows.
@@ -117,20 +116,17 @@ impl Published {
     pub(crate) fn new(state: State, ended: watch::Receiver<()>) -> Self {
         let (index, _) = watch::channel(state.last.map_or(0, |id| id.index));
         let digests = Mutex::new(Digests { here: state.digest(), ..Digests::default() });
-        let [bytes_since_snapshot, purge_requested, purge_requested_before, overdue, outgrown] =
-            [0; 5].map(AtomicU64::new);
-        let (state, snapshot_due, unknown) = (RwLock::new(state), Notify::new(), OnceLock::new());
         Published {
-            state,
+            state: RwLock::new(state),
             index,
             digests,
-            unknown,
-            bytes_since_snapshot,
-            purge_requested,
-            purge_requested_before,
-            overdue,
-            outgrown,
-            snapshot_due,
+            unknown: OnceLock::new(),
+            bytes_since_snapshot: AtomicU64::new(0),
+            purge_requested: AtomicU64::new(0),
+            purge_requested_before: AtomicU64::new(0),
+            overdue: AtomicU64::new(0),
+            outgrown: AtomicU64::new(0),
+            snapshot_due: Notify::new(),
             ended,
         }
     }

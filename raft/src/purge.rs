@@ -103,7 +103,9 @@ impl Group {
 
     /// The disk usage of a partition's log; `None` in a group of another kind.
     pub fn space(&self) -> Option<Space> {
-        let (metrics, reader, id) = (self.metrics(), self.reader(), self.id());
+        let metrics = self.metrics();
+        let reader = self.reader();
+        let id = self.id();
         let purged = metrics.purged;
         let (space, first) = self.published().with_checkpoints(|machine, checkpoints| {
             let first = machine.first_index();

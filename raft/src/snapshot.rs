@@ -69,7 +69,7 @@ pub(crate) enum Source {
     /// A machine's encoded state, not yet written.
     New(SnapshotMeta, Bytes),
     /// The partition's checkpoint at `index`. `covered` is the applied index when the checkpoint was chosen.
-    Checkpoint((u64, u64)),
+    Checkpoint { index: u64, covered: u64 },
 }
 
 /// Makes a snapshot durable.
@@ -88,13 +88,13 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         let rows = match &self.source {
             Source::New(meta, data) => self.snapshots.rows(meta, data.clone()),
             // The checkpoint's rows were submitted earlier, with a sync. An empty put waits for them.
-            Source::Checkpoint(_) => Vec::new(),
+            Source::Checkpoint { .. } => Vec::new(),
         };
         writer.put(rows, done);
         wait.await?;
         match &self.source {
             Source::New(meta, data) => Ok(Snapshot { meta: meta.clone(), snapshot: data.clone() }),
-            Source::Checkpoint(place) => checkpoint::read(reader, *group, *place),
+            Source::Checkpoint { index, covered } => checkpoint::read(reader, *group, *index, *covered),
         }
     }
 }

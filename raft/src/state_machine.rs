@@ -77,7 +77,8 @@ impl StateMachine {
     pub(crate) fn open(
         group: GroupId,
         kind: Kind,
-        (writer, reader): (Writer, Reader),
+        writer: Writer,
+        reader: Reader,
         effects: Option<Effects>,
     ) -> io::Result<Self> {
         let state = match kind {
@@ -104,7 +105,8 @@ impl StateMachine {
         let mut out = Out::default();
         let mut replies = Vec::with_capacity(run.len());
         let mut state = self.published.write();
-        let (mut bytes, mut rows) = (0, Vec::new());
+        let mut bytes = 0;
+        let mut rows = Vec::new();
         for (entry, responder) in run {
             if let EntryPayload::Membership(membership) = &entry.payload {
                 state.members = StoredMembership::new(Some(entry.log_id), membership.clone());
@@ -167,7 +169,9 @@ impl StateMachine {
         let mut stored = BTreeSet::new();
         rows.extend(writes.iter().rev().filter(|write| stored.insert(write.key())).map(|write| self.row(write)));
         let skipped = planted::is(Bug::TablesAheadOfApplied) && last.is_some_and(|last| last.index % 4 != 0);
-        rows.extend((!skipped).then(|| self.applied_row(last, members)));
+        if !skipped {
+            rows.push(self.applied_row(last, members));
+        }
         self.snapshots.writer.put_deferred(rows);
     }
 
@@ -204,14 +208,14 @@ impl StateMachine {
         }
         let index = state.purge_target(None)?;
         state.checkpoints.choose(index);
-        Some(Source::Checkpoint((index, state.last.map_or(0, |last| last.index))))
+        Some(Source::Checkpoint { index, covered: state.last.map_or(0, |last| last.index) })
     }
 
     /// Whether the snapshot is small enough to be sent to other nodes. If not, reports that the log cannot be purged.
     fn can_be_read(&self, source: &Source) -> bool {
         let bytes = match source {
             Source::New(_, data) => data.len(),
-            Source::Checkpoint(_) => 0,
+            Source::Checkpoint { .. } => 0,
         };
         let fits = bytes <= SNAPSHOT_BYTES_MAX;
         self.published.set_outgrown(if fits { 0 } else { bytes as u64 });
@@ -255,7 +259,9 @@ fn recover_partition(group: GroupId, reader: &Reader) -> io::Result<State> {
         for (_, value) in reader.rows(group, kind).map_err(|error| failed(&error))? {
             let write: Write = codec::decode(&value, STATE_BYTES_MAX).map_err(|error| invalid("row", error))?;
             let forgotten = matches!(write, Write::Producer(_)) && planted::is(Bug::ProducersNotRestored);
-            writes.extend((!forgotten).then_some(write));
+            if !forgotten {
+                writes.push(write);
+            }
         }
     }
     let machine = PartitionMachine::restore(writes.into_iter());
@@ -267,7 +273,8 @@ fn recover_partition(group: GroupId, reader: &Reader) -> io::Result<State> {
         .map(|bytes| codec::decode(&bytes, SMALL_BYTES_MAX).map_err(|error| invalid("applied row", error)))
         .transpose()?;
     let (last, members) = row.map_or((None, SetMembers::default()), |row| (row.last, row.members));
-    let (said, is) = (last.map_or(0, |last| last.index), machine.applied().0);
+    let said = last.map_or(0, |last| last.index);
+    let is = machine.applied().0;
     if said != is && !planted::is(Bug::TablesAheadOfApplied) {
         return Err(invalid("applied row", format_args!("it says {said}, the machine's rows say {is}")));
     }
@@ -334,10 +341,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             checkpoints.base().map(|index| (index, machine.applied().0))
         };
         match self.published.with_checkpoints(base).flatten() {
-            Some(index) => {
+            Some((index, covered)) => {
                 // The checkpoint's rows may still be queued.
                 settled(&self.snapshots.writer).await?;
-                checkpoint::read(&self.snapshots.reader, self.group, index).map(Some)
+                checkpoint::read(&self.snapshots.reader, self.group, index, covered).map(Some)
             }
             None => {
                 let snapshot = self.snapshots.read()?;
@@ -367,8 +374,7 @@ impl StateMachine {
         let (done, wait) = awaited();
         self.snapshots.writer.put(rows, done);
         wait.await?;
-        let (last, members) = (meta.last_log_id, meta.last_membership.clone());
-        Ok(State { last, members, ..State::new(machine) })
+        Ok(State { last: meta.last_log_id, members: meta.last_membership.clone(), ..State::new(machine) })
     }
 
     async fn install_partition(&self, meta: &SnapshotMeta, snapshot: Bytes) -> io::Result<State> {

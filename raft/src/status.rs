@@ -205,7 +205,8 @@ pub(crate) fn metrics(raft: &Raft, known: Status) -> Metrics {
 pub(crate) async fn watch(
     group: GroupId,
     raft: Raft,
-    (published, sleep_state): (Arc<Published>, Arc<SleepState>),
+    published: Arc<Published>,
+    sleep_state: Arc<SleepState>,
     sender: watch::Sender<Status>,
 ) {
     let mut roles = raft.server_metrics();

@@ -17,7 +17,7 @@ const GROUP: GroupId = GroupId(1024);
 fn stores(engine: Arc<dyn storage::Engine>, kind: Kind) -> (LogStore, StateMachine) {
     let (writer, reader) = storage::open(engine, storage::Options::default()).unwrap();
     let log = LogStore::open(GROUP, writer.clone(), reader.clone()).unwrap();
-    let machine = StateMachine::open(GROUP, kind, (writer, reader), None).unwrap();
+    let machine = StateMachine::open(GROUP, kind, writer, reader, None).unwrap();
     (log, machine)
 }
 

@@ -67,7 +67,8 @@ impl Settings {
             differing: String::new(),
         };
         for word in words {
-            let (key, values) = (word.split('=').next().expect("key"), values(word));
+            let key = word.split('=').next().expect("key");
+            let values = values(word);
             let value = values[variant.min(values.len() - 1)];
             if values.len() > 1 {
                 settings.differing += &format!("{key}={value} ");
@@ -128,7 +129,8 @@ fn plain_files(folder: &Path, settings: &Settings) -> f64 {
     let started = Instant::now();
     let writers: Vec<_> = (0..3)
         .map(|number| {
-            let (block, path) = (block.clone(), folder.join(format!("plain-{number}")));
+            let block = block.clone();
+            let path = folder.join(format!("plain-{number}"));
             std::thread::spawn(move || {
                 let mut file = File::create(&path).expect("file");
                 let mut bytes = 0;
@@ -209,7 +211,8 @@ fn committer(folder: &Path, settings: &Settings) -> Measured {
 
 /// Reads one log after the other from its start, 1 MiB at a time, for at most two seconds.
 async fn cold_read(reader: &Reader, settings: &Settings) -> f64 {
-    let (started, mut bytes) = (Instant::now(), 0);
+    let started = Instant::now();
+    let mut bytes = 0;
     for group in (0..settings.groups).map(|group| GroupId(1024 + group)) {
         let mut from = 0;
         while started.elapsed() < Duration::from_secs(2) {
@@ -229,7 +232,8 @@ async fn append_for(writer: &Writer, settings: &Settings) -> (Vec<u64>, u64, Dur
     let payload = Payload::append(0, vec![noise(settings.entry_bytes)]);
     let started = Instant::now();
     let time = Duration::from_secs_f64(settings.seconds);
-    let (mut index, mut offered) = (0, 0);
+    let mut index = 0;
+    let mut offered = 0;
     while started.elapsed() < time {
         for group in 0..settings.groups {
             let first = index * settings.entries_per_append as u64 + 1;
@@ -237,7 +241,9 @@ async fn append_for(writer: &Writer, settings: &Settings) -> (Vec<u64>, u64, Dur
                 .map(|index| LogEntry { index, term: 1, payload: payload.clone() })
                 .collect();
             let bytes = (settings.entry_bytes * settings.entries_per_append) as u64;
-            let (sent, latencies, confirmed) = (Instant::now(), latencies.clone(), confirmed.clone());
+            let sent = Instant::now();
+            let latencies = latencies.clone();
+            let confirmed = confirmed.clone();
             let done = move |result: Result<(), storage::Closed>| {
                 result.expect("the store works");
                 confirmed.fetch_add(bytes, Relaxed);

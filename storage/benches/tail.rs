@@ -12,7 +12,14 @@ use tokio::sync::oneshot;
 
 const GROUP: GroupId = GroupId(1024);
 /// Entries at once, and bytes of each.
-const FORMS: [(u64, usize); 3] = [(1, 100), (1, 16 << 10), (64, 16 << 10)];
+const FORMS: [Form; 3] =
+    [Form { count: 1, bytes: 100 }, Form { count: 1, bytes: 16 << 10 }, Form { count: 64, bytes: 16 << 10 }];
+
+#[derive(Clone, Copy, Debug)]
+struct Form {
+    count: u64,
+    bytes: usize,
+}
 
 fn main() {
     divan::main();
@@ -27,7 +34,7 @@ fn store() -> (Runtime, Writer, Reader) {
     (runtime, writer, reader)
 }
 
-fn append(runtime: &Runtime, writer: &Writer, first: u64, (count, bytes): (u64, usize)) {
+fn append(runtime: &Runtime, writer: &Writer, first: u64, Form { count, bytes }: Form) {
     let payload = Payload::append(0, vec![Bytes::from(vec![7; bytes])]);
     let entries = (first..first + count).map(|index| LogEntry { index, term: 1, payload: payload.clone() });
     let (told, done) = oneshot::channel();
@@ -36,21 +43,21 @@ fn append(runtime: &Runtime, writer: &Writer, first: u64, (count, bytes): (u64, 
 }
 
 #[divan::bench(args = FORMS)]
-fn read_cached(bencher: Bencher, form: (u64, usize)) {
+fn read_cached(bencher: Bencher, form: Form) {
     let (runtime, writer, reader) = store();
     append(&runtime, &writer, 1, form);
-    let read = || runtime.block_on(reader.entries(GROUP, 1, form.0 + 1, usize::MAX)).expect("entries");
-    bencher.counter(BytesCount::new(form.0 as usize * form.1)).bench(read);
+    let read = || runtime.block_on(reader.entries(GROUP, 1, form.count + 1, usize::MAX)).expect("entries");
+    bencher.counter(BytesCount::new(form.count as usize * form.bytes)).bench(read);
 }
 
 /// With a purge behind it, so that the simulated disk does not grow.
 #[divan::bench(args = FORMS)]
-fn append_and_purge(bencher: Bencher, form: (u64, usize)) {
+fn append_and_purge(bencher: Bencher, form: Form) {
     let (runtime, writer, _reader) = store();
     let mut next = 1;
-    bencher.counter(BytesCount::new(form.0 as usize * form.1)).bench_local(|| {
+    bencher.counter(BytesCount::new(form.count as usize * form.bytes)).bench_local(|| {
         append(&runtime, &writer, next, form);
-        next += form.0;
+        next += form.count;
         writer.purge(GROUP, next - 1, Vec::new(), Box::new(drop));
     });
 }

@@ -63,7 +63,8 @@ fn wrong_bytes_are_refused() {
 
 #[test]
 fn a_value_says_its_version() {
-    let (first, second) = (encode(&7u32), encode_version(2, &"seven"));
+    let first = encode(&7u32);
+    let second = encode_version(2, &"seven");
     assert_eq!([version(&first), version(&second), version(&[])], [Some(FIRST), Some(2), None]);
     assert_eq!(decode_version::<String>(2, &second, 100).unwrap(), "seven");
     let refused = decode::<String>(&second, 100).unwrap_err().to_string();

@@ -87,7 +87,8 @@ fn owner() -> Owner {
 
 #[test]
 fn a_folder_says_whose_it_is() {
-    let (disk, store) = (SimDisk::new(1), StoreId(0x0123_4567_89ab_cdef));
+    let disk = SimDisk::new(1);
+    let store = StoreId(0x0123_4567_89ab_cdef);
     let engine = disk.open();
     let claimed = identity::claim(engine.as_ref(), &owner(), store).unwrap();
     let led = Terms::from([(GroupId::CONTROLLER, 7), (GroupId(1024), 70_000)]);

@@ -197,7 +197,8 @@ mod tests {
 
     #[test]
     fn a_clean_shutdown_is_reported_once() {
-        let (disk, led) = (SimDisk::new(1), Terms::from([(GroupId(1000), 7)]));
+        let disk = SimDisk::new(1);
+        let led = Terms::from([(GroupId(1000), 7)]);
         assert_eq!(take_clean_shutdown(disk.open().as_ref()).unwrap(), None);
         note_clean_shutdown(disk.open().as_ref(), led.clone()).unwrap();
         disk.crash(0);

@@ -81,7 +81,8 @@ impl Reader {
             }
             let aside = aside && found.busy && self.aside_pauses > 0;
             let bytes = if aside { max_bytes.min(ASIDE_BYTES) } else { max_bytes };
-            let (range, since) = (found.cold.clone(), Instant::now());
+            let range = found.cold.clone();
+            let since = Instant::now();
             let cold = self.blocking(move |engine| read_log(engine, group, range, bytes)).await?;
             if self.tails.edited(group) == found.edited {
                 let cold = cold?;
@@ -102,7 +103,8 @@ impl Reader {
             return;
         }
         let proposed = || stats.proposed_bytes.load(Relaxed);
-        let (mut now, before) = (Instant::now(), proposed());
+        let mut now = Instant::now();
+        let before = proposed();
         let end = now + took.saturating_mul(self.aside_pauses).min(ASIDE_PAUSE_MAX);
         loop {
             now += ASIDE_PAUSE_STEP;
@@ -264,7 +266,8 @@ fn bytes_of(entries: &[LogEntry]) -> usize {
 
 /// Reads entries of `range` from the engine, and checks that their indexes are consecutive from its start.
 fn read_log(engine: &dyn Engine, group: GroupId, range: Range<u64>, bytes: usize) -> Result<Vec<LogEntry>, Error> {
-    let (from, to) = (keys::log_from(group, range.start), keys::log_from(group, range.end));
+    let from = keys::log_from(group, range.start);
+    let to = keys::log_from(group, range.end);
     let rows = engine.scan(Table::Log, &from, &to, ScanLimit { bytes, rows: usize::MAX }, false)?;
     let mut entries = Vec::with_capacity(rows.len());
     for (expected, (key, value)) in (range.start..).zip(rows) {

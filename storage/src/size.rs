@@ -104,7 +104,8 @@ impl SizeLine {
         let right = self.points.get(above);
         match (above.checked_sub(1).and_then(|left| self.points.get(left)), right) {
             (Some(left), Some(right)) => {
-                let (bytes, entries) = (right.total - left.total, right.index - left.index);
+                let bytes = right.total - left.total;
+                let entries = right.index - left.index;
                 left.total + (u128::from(bytes) * u128::from(index - left.index) / u128::from(entries)) as u64
             }
             (Some(end), None) | (None, Some(end)) => end.total,

@@ -187,7 +187,8 @@ impl Tails {
         let Some((bounds, tail)) = inner.groups.get(&group).and_then(|tail| Some((tail.bounds?, tail))) else {
             return Found { cold: 0..0, entries: Vec::new(), edited: inner.edited(group), busy: false };
         };
-        let (from, to) = (from.max(bounds.first), to.min(bounds.last.saturating_add(1)));
+        let from = from.max(bounds.first);
+        let to = to.min(bounds.last.saturating_add(1));
         let cached = tail.cached_from();
         let cold = from..to.min(cached).max(from);
         let mut left = max_bytes;
@@ -333,14 +334,16 @@ impl Inner {
 
 impl Tail {
     fn load(engine: &dyn Engine, group: GroupId, first: u64) -> Result<Self, Error> {
-        let (from, to) = (keys::log_from(group, 0), keys::log_end(group));
+        let from = keys::log_from(group, 0);
+        let to = keys::log_end(group);
         let newest = engine.scan(Table::Log, &from, &to, SAMPLE, true)?;
         let Some((key, _)) = newest.first() else {
             return Err(Error::Corrupt(format!("the log of group {group} ends before it starts")));
         };
         let (_, last, term) = keys::parse_log(key)?;
         let mean = newest.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>() / newest.len();
-        let (from, to) = (keys::meta(RowKind::Size, group, &[]), keys::meta_end(RowKind::Size, group));
+        let from = keys::meta(RowKind::Size, group, &[]);
+        let to = keys::meta_end(RowKind::Size, group);
         let all = ScanLimit { bytes: usize::MAX, rows: usize::MAX };
         let marks = engine.scan(Table::Meta, &from, &to, all, false)?;
         let marks = marks.iter().map(|(key, value)| parse_mark(key, value)).collect::<Result<_, _>>()?;

@@ -128,15 +128,18 @@ impl Writer {
     /// Like `put`, without a `Done`. Rows that need no sync wait for the next change of any group, or for shutdown: a
     /// write of their own would cost as much as an append.
     pub fn put_deferred(&self, rows: Vec<Row>) {
-        let (queue, sync) = (&self.inner.queue, must_sync(&rows));
+        let queue = &self.inner.queue;
+        let sync = must_sync(&rows);
         let ops = rows.into_iter().map(row_op).collect();
-        let (change, unwatched) = (Change::Ops { ops, sync, reclaim: None }, Box::new(|_| {}));
+        let change = Change::Ops { ops, sync, reclaim: None };
+        let unwatched = Box::new(|_| {});
         refuse(if sync { queue.submit(change, unwatched) } else { queue.defer(change, unwatched) }.map(drop));
     }
 
     /// Removes a group: its log and all its rows. Durable at `done`.
     pub fn destroy(&self, group: GroupId, done: Done) {
-        let (from, to) = (keys::log_from(group, 0), keys::log_end(group));
+        let from = keys::log_from(group, 0);
+        let to = keys::log_end(group);
         let mut ops = vec![delete_range(Table::Log, from.clone(), to.clone())];
         ops.extend(
             RowKind::OF_GROUP

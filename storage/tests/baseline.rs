@@ -38,7 +38,8 @@ impl Found {
         let scan = |table| engine.scan(table, &[], &[0xff; 32], ALL, false).expect("it can be read");
         self.rows.extend(scan(Table::Meta).iter().map(|(key, _)| key[0]));
         for (_, entry) in scan(Table::Log) {
-            let (tag, parts) = (entry[1], usize::from(u16::from_le_bytes([entry[6], entry[7]])));
+            let tag = entry[1];
+            let parts = usize::from(u16::from_le_bytes([entry[6], entry[7]]));
             // Behind the header and the lengths of its parts: the version of the command, and which one it is.
             let command = entry.get(20 + 4 * parts + 4 + 1).copied();
             self.tags.insert(tag);

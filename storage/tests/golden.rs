@@ -52,7 +52,8 @@ fn values_and_their_places() {
     let (place, held) = written(folder.path());
     assert_eq!(std::fs::read(folder.path().join(VALUES)).unwrap(), value(), "a file has nothing but values");
     golden::check(env!("CARGO_MANIFEST_DIR"), "1/value-log", |golden| {
-        let (place, held_key) = (golden.bytes("Place", &place), golden.bytes("Held, key", &held.0));
+        let place = golden.bytes("Place", &place);
+        let held_key = golden.bytes("Held, key", &held.0);
         assert_eq!(held_key, [&key()[..4], &1_u64.to_be_bytes()].concat());
         let fields = (key().to_vec(), key().to_vec(), 5_000_u64);
         golden.value("Held", &fields, |_| held.1.clone(), |bytes| codec::decode(bytes, 1_000));

@@ -144,11 +144,14 @@ fn run_and_kill(folder: &Path, seed: u64, after: Duration) -> Vec<u64> {
 
 #[tokio::test]
 async fn nothing_confirmed_is_lost_by_a_killed_process() {
-    let (mut disk, mut logs, mut total) = (RocksDisk::new(), vec![Log::new(); GROUPS.len()], 0);
+    let mut disk = RocksDisk::new();
+    let mut logs = vec![Log::new(); GROUPS.len()];
+    let mut total = 0;
     for seed in 0..rounds(4, 100) {
         if seed % 10 == 9 {
             // Every round reads all that is there.
-            (disk, logs) = (RocksDisk::new(), vec![Log::new(); GROUPS.len()]);
+            disk = RocksDisk::new();
+            logs = vec![Log::new(); GROUPS.len()];
         }
         let after = Duration::from_millis(StdRng::seed_from_u64(seed).random_range(150..900));
         let confirmed = run_and_kill(disk.folder.path(), seed, after);
@@ -199,13 +202,15 @@ fn listing(folder: &Path) -> BTreeMap<OsString, u64> {
 #[allow(clippy::disallowed_methods, reason = "waits for threads in real time")]
 fn await_stillness(folder: &Path) {
     let started = Instant::now();
-    let (mut seen, mut since) = (listing(folder), started);
+    let mut seen = listing(folder);
+    let mut since = started;
     while since.elapsed() < Duration::from_secs(1) {
         assert!(started.elapsed() < Duration::from_secs(60), "the folder never stands still");
         std::thread::sleep(Duration::from_millis(50));
         let now = listing(folder);
         if now != seen {
-            (seen, since) = (now, Instant::now());
+            seen = now;
+            since = Instant::now();
         }
     }
 }
@@ -220,7 +225,8 @@ async fn a_torn_tail_over_a_recycled_file_loses_only_what_was_not_synced() {
     // Enough for several memtables of 1 MiB, so that old write-ahead logs are overwritten.
     let mut next = 1;
     let mut wal = newest_wal(disk.folder.path());
-    let (mut rotated, mut recycled) = (0, false);
+    let mut rotated = 0;
+    let mut recycled = false;
     while rotated < 12 || !recycled {
         support::append(&writer, group, support::entries(next..=next + 9, 1, 10_000)).await.expect("append");
         next += 10;
@@ -251,7 +257,8 @@ async fn a_torn_tail_over_a_recycled_file_loses_only_what_was_not_synced() {
         .map(|pair| pair[0].iter().zip(&pair[1]).rposition(|(old, new)| old != new).expect("a batch was written") + 1)
         .collect();
     assert!(ends.is_sorted());
-    let (old, new) = (&images[0], &images[images.len() - 1]);
+    let old = &images[0];
+    let new = &images[images.len() - 1];
     let start = old.iter().zip(new).position(|(old, new)| old != new).expect("a batch was written");
     for round in 0..rounds(14, 600) {
         let cut = random.random_range(start..=ends[ends.len() - 1]);

@@ -96,7 +96,8 @@ impl Run {
     /// Reads a random range and the bounds, which must be those of all that was submitted.
     async fn check(&mut self) {
         let log = self.log().clone();
-        let (first, last) = (log.first().map(|first| first.0), log.last().copied());
+        let first = log.first().map(|first| first.0);
+        let last = log.last().copied();
         assert_eq!(self.reader.first(GROUP), first);
         assert_eq!(self.reader.last(GROUP).expect("last"), last);
         let from = self.random.random_range(0..1_100);
@@ -115,7 +116,8 @@ impl Run {
         let keep = self.random.random_range(0..=self.disk.unsynced());
         self.disk.crash(keep);
         let confirmed = self.confirmed.load(Ordering::Relaxed);
-        let (states, term) = (self.states, self.term);
+        let states = self.states;
+        let term = self.term;
         drop((self.writer, self.reader));
         let run = Run::start(seed, self.random, self.disk, Vec::new(), term + 1);
         let found = run.reader.entries(GROUP, 0, u64::MAX, usize::MAX).await.expect("entries after the crash");
@@ -157,7 +159,8 @@ async fn racing_reads_see_one_moment() {
         let mut run = Run::start(0, StdRng::seed_from_u64(seed), disk, Vec::new(), 1);
         // Every state ever submitted, in order.
         let states: Arc<Mutex<Vec<Log>>> = Arc::new(Mutex::new(vec![Vec::new()]));
-        let (reader, seen) = (run.reader.clone(), states.clone());
+        let reader = run.reader.clone();
+        let seen = states.clone();
         let reads = tokio::spawn(async move {
             for _ in 0..200 {
                 let before = seen.lock().unwrap().len() - 1;
@@ -197,7 +200,8 @@ fn random_ops(random: &mut StdRng) -> Vec<Op> {
     let count = random.random_range(1..12);
     let op = |random: &mut StdRng| match random.random_range(0..12) {
         0 => {
-            let (from, to) = (key(random), key(random));
+            let from = key(random);
+            let to = key(random);
             Op::DeleteRange { table: table(random), from, to }
         }
         1 | 2 => Op::Delete { table: table(random), key: key(random) },
@@ -244,7 +248,8 @@ fn a_crash_of_the_simulated_disk_keeps_a_prefix_of_the_writes() {
         let disk = SimDisk::new(seed);
         let mut engine = disk.open();
         // The state after each batch; `synced` is the number of batches that no crash may take.
-        let (mut states, mut synced) = (vec![Model::new()], 0);
+        let mut states = vec![Model::new()];
+        let mut synced = 0;
         for _ in 0..200 {
             let ops = random_ops(&mut random);
             let sync = random.random_bool(0.2);
@@ -264,7 +269,8 @@ fn a_crash_of_the_simulated_disk_keeps_a_prefix_of_the_writes() {
                 assert!(engine.write(&[], false).is_err(), "the crashed process still writes");
                 engine = disk.open();
                 assert_eq!(contents(engine.as_ref()), states[synced + keep]);
-                (states, synced) = (vec![states[synced + keep].clone()], 0);
+                states = vec![states[synced + keep].clone()];
+                synced = 0;
             }
         }
     }
@@ -276,8 +282,10 @@ fn both_engines_do_the_same() {
     use support::rocks::RocksDisk;
     for seed in seeds(4, 60) {
         let mut random = StdRng::seed_from_u64(seed);
-        let (sim_disk, rocks_disk) = (SimDisk::new(seed), RocksDisk::new());
-        let (mut sim, mut rocks) = (sim_disk.open(), rocks_disk.engine());
+        let sim_disk = SimDisk::new(seed);
+        let rocks_disk = RocksDisk::new();
+        let mut sim = sim_disk.open();
+        let mut rocks = rocks_disk.engine();
         for round in 0..400 {
             let ops = random_ops(&mut random);
             let sync = random.random_bool(0.05);
@@ -287,7 +295,8 @@ fn both_engines_do_the_same() {
             match random.random_range(0..60) {
                 0 => {
                     drop(rocks);
-                    (sim, rocks) = (sim_disk.open(), rocks_disk.engine());
+                    sim = sim_disk.open();
+                    rocks = rocks_disk.engine();
                 }
                 1 => rocks.flush().unwrap(),
                 2 => rocks.reclaim(Table::Log, Bytes::from("000"), Bytes::from("299")),
@@ -305,7 +314,8 @@ fn same_reads(random: &mut StdRng, one: &dyn Engine, other: &dyn Engine) {
     let key = |random: &mut StdRng| format!("{:03}", random.random_range(0..300));
     for _ in 0..4 {
         let table = if random.random_bool(0.5) { Table::Log } else { Table::Meta };
-        let (from, to) = (key(random), key(random));
+        let from = key(random);
+        let to = key(random);
         let limit = ScanLimit { bytes: random.random_range(0..30_000), rows: random.random_range(0..50) };
         let reverse = random.random_bool(0.5);
         assert_eq!(one.get(table, from.as_bytes()).unwrap(), other.get(table, from.as_bytes()).unwrap());
@@ -318,7 +328,8 @@ fn same_reads(random: &mut StdRng, one: &dyn Engine, other: &dyn Engine) {
 fn groups_do_not_touch_each_other() {
     // Every range that one group's keys span excludes its neighbours, also at the ends of the number space.
     for group in [0, 1, 1_023, 1_024, u32::MAX - 1] {
-        let (this, next) = (GroupId(group), GroupId(group + 1));
+        let this = GroupId(group);
+        let next = GroupId(group + 1);
         assert!(storage::keys::log_end(this) <= storage::keys::log_from(next, 0));
         assert!(storage::keys::log(this, u64::MAX, u64::MAX) < storage::keys::log_end(this));
     }

@@ -358,7 +358,8 @@ async fn a_reader_at_the_end_of_a_quiet_log_never_reads_the_engine_beside_busy_o
     let disk = SimDisk::new(1);
     // The cache fits twenty rounds of the busy logs. Younger entries of every log must be cached.
     let (writer, reader) = start(&disk, 50_000);
-    let (quiet, busy) = (GROUP, [GroupId(2000), GroupId(2001)]);
+    let quiet = GROUP;
+    let busy = [GroupId(2000), GroupId(2001)];
     for turn in 1..=200u64 {
         if turn % 10 == 0 {
             let index = turn / 10;
@@ -383,12 +384,14 @@ async fn old_reads_step_aside_while_the_store_commits() {
     let (writer, reader) = start(&SimDisk::new(1), 0);
     append(&writer, GROUP, entries(1..=100, 1, 10_000)).await.unwrap();
     let since = Instant::now();
-    let (mut next, mut steps) = (1, 0);
+    let mut next = 1;
+    let mut steps = 0;
     while next <= 100 {
         let step = reader.entries_aside(GROUP, next, 101, usize::MAX).await.unwrap();
         assert_eq!(step[0].index, next);
         assert!(step.len() <= 13, "{} entries at once", step.len());
-        (next, steps) = (next + step.len() as u64, steps + 1);
+        next += step.len() as u64;
+        steps += 1;
     }
     assert_eq!((steps, since.elapsed()), (8, Duration::from_millis(7)), "one pause for each 128 KiB");
     // Scattered small reads do not pause more often.

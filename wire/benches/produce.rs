@@ -11,20 +11,31 @@ use wire::kafka::{Str, frame};
 
 const VERSION: i16 = 12;
 /// Records of a batch, and bytes of each: one small record, one of 1 KiB, a batch of 16 KiB, one of small records.
-const FORMS: [(usize, usize); 4] = [(1, 100), (1, 1 << 10), (16, 1 << 10), (160, 100)];
+const FORMS: [Form; 4] = [
+    Form { records: 1, bytes: 100 },
+    Form { records: 1, bytes: 1 << 10 },
+    Form { records: 16, bytes: 1 << 10 },
+    Form { records: 160, bytes: 100 },
+];
+
+#[derive(Clone, Copy, Debug)]
+struct Form {
+    records: usize,
+    bytes: usize,
+}
 
 fn main() {
     divan::main();
 }
 
-fn batch((records, bytes): (usize, usize)) -> Bytes {
+fn batch(Form { records, bytes }: Form) -> Bytes {
     let value: Vec<u8> = (0..bytes).map(|at| at as u8).collect();
     let mut batch = BatchBuilder::new(Compression::None);
     (0..records).for_each(|_| batch.push(1, None, Some(&value)));
     batch.build().expect("a batch")
 }
 
-fn request(form: (usize, usize)) -> Bytes {
+fn request(form: Form) -> Bytes {
     let data = PartitionProduceData { records: Some(batch(form)), ..Default::default() };
     let topic_data = vec![TopicProduceData {
         name: Str::from("topic".to_owned()),
@@ -36,12 +47,12 @@ fn request(form: (usize, usize)) -> Bytes {
 }
 
 #[divan::bench(args = FORMS)]
-fn build_batch(bencher: Bencher, form: (usize, usize)) {
-    bencher.counter(BytesCount::new(form.0 * form.1)).bench(|| batch(form));
+fn build_batch(bencher: Bencher, form: Form) {
+    bencher.counter(BytesCount::new(form.records * form.bytes)).bench(|| batch(form));
 }
 
 #[divan::bench(args = FORMS)]
-fn check_batch(bencher: Bencher, form: (usize, usize)) {
+fn check_batch(bencher: Bencher, form: Form) {
     let bytes = batch(form);
     bencher.counter(BytesCount::new(bytes.len())).bench(|| {
         let batches = split_batches(bytes.clone()).expect("batches");
@@ -52,7 +63,7 @@ fn check_batch(bencher: Bencher, form: (usize, usize)) {
 
 /// What the look at each record adds to `check_batch`.
 #[divan::bench(args = FORMS)]
-fn check_records(bencher: Bencher, form: (usize, usize)) {
+fn check_records(bencher: Bencher, form: Form) {
     let batch = split_batches(batch(form)).expect("batches").remove(0);
     bencher.counter(BytesCount::new(batch.bytes().len())).bench(|| newest(&batch));
 }
@@ -87,13 +98,13 @@ fn text(codec: Compression) -> Bytes {
 }
 
 #[divan::bench(args = FORMS)]
-fn patch_header(bencher: Bencher, form: (usize, usize)) {
+fn patch_header(bencher: Bencher, form: Form) {
     let batch = split_batches(batch(form)).expect("batches").remove(0);
     bencher.bench(|| batch.patch_header(divan::black_box(7), 3));
 }
 
 #[divan::bench(args = FORMS)]
-fn decode_request(bencher: Bencher, form: (usize, usize)) {
+fn decode_request(bencher: Bencher, form: Form) {
     let bytes = request(form);
     bencher.counter(BytesCount::new(bytes.len())).bench(|| {
         let mut buffer = bytes::BytesMut::from(&bytes[..]);

@@ -55,9 +55,12 @@ pub fn batches(bytes: &[u8]) {
 
 /// What passes the check is read whole, at the offsets 0 to n-1.
 fn read_records(batch: &batch::Batch) {
-    let (mut count, mut keys, mut newest) = (0, 0, i64::MIN);
+    let mut count = 0;
+    let mut keys = 0;
+    let mut newest = i64::MIN;
     let checked = batch.check_records(&mut DECOMPRESSED_BYTES_MAX.clone(), |record| {
-        (count, keys) = (count + 1, keys + usize::from(record.has_key));
+        count += 1;
+        keys += usize::from(record.has_key);
         newest = newest.max(record.timestamp_ms);
     });
     if checked.is_ok() {
@@ -71,7 +74,8 @@ fn read_records(batch: &batch::Batch) {
         for (place, record) in (0..).zip(records) {
             assert_eq!(record.offset, base.wrapping_add(place));
             assert!(record.timestamp_ms <= newest);
-            (count, keys) = (count - 1, keys - usize::from(record.key.is_some()));
+            count -= 1;
+            keys -= usize::from(record.key.is_some());
         }
         assert_eq!((count, keys), (0, 0));
     }

@@ -172,7 +172,8 @@ fn snappy_xerial(input: &[u8]) -> Result<Vec<u8>> {
 }
 
 fn unsnappy(input: &[u8], max: usize) -> Result<Vec<u8>> {
-    let (mut rest, mut output) = (SnappyBlocks::new(input)?, Vec::new());
+    let mut rest = SnappyBlocks::new(input)?;
+    let mut output = Vec::new();
     while let Some(block) = rest.next()? {
         unsnappy_block(block, max, &mut output)?;
     }
@@ -235,7 +236,8 @@ mod tests {
     }
 
     fn in_pieces(codec: Compression, packed: &[u8], max: usize) -> Result<Vec<u8>> {
-        let (mut unpacked, mut output) = (codec.unpack(packed, max)?, Vec::new());
+        let mut unpacked = codec.unpack(packed, max)?;
+        let mut output = Vec::new();
         while unpacked.fill()? {
             output.extend_from_slice(unpacked.piece());
             unpacked.consume(unpacked.piece().len());
@@ -251,7 +253,8 @@ mod tests {
                 assert_eq!(codec.decompress(&packed, input.len()).unwrap(), input, "{}", codec.name());
                 assert_eq!(in_pieces(codec, &packed, input.len()).unwrap(), input, "{}", codec.name());
                 if !input.is_empty() {
-                    let (error, max) = (Err(CompressionError::TooLarge { max: input.len() - 1 }), input.len() - 1);
+                    let error = Err(CompressionError::TooLarge { max: input.len() - 1 });
+                    let max = input.len() - 1;
                     assert_eq!(codec.decompress(&packed, max), error, "{}", codec.name());
                     assert_eq!(in_pieces(codec, &packed, max), error, "{}", codec.name());
                 }
@@ -296,7 +299,8 @@ mod tests {
     fn truncated_data_is_an_error() {
         for codec in [Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd] {
             let packed = codec.compress(&sample()).unwrap();
-            let (half, corrupt) = (&packed[..packed.len() / 2], Err(CompressionError::Corrupt { codec }));
+            let half = &packed[..packed.len() / 2];
+            let corrupt = Err(CompressionError::Corrupt { codec });
             assert_eq!(codec.decompress(half, 1 << 20), corrupt, "{}", codec.name());
             assert_eq!(in_pieces(codec, half, 1 << 20), corrupt, "{}", codec.name());
         }

@@ -76,7 +76,7 @@ async fn marks_of_a_log() {
 async fn what_is_applied() {
     let engine = SimDisk::new(1).open();
     let (writer, reader) = stores(engine.clone());
-    let mut machine = StateMachine::open(GROUP, Kind::Partition, (writer.clone(), reader), None).unwrap();
+    let mut machine = StateMachine::open(GROUP, Kind::Partition, writer.clone(), reader, None).unwrap();
     let membership = EntryPayload::Membership(members().members.to_raft().unwrap());
     let junk = from_payload(Payload::append(5, vec![Bytes::from_static(b"no batch")])).unwrap();
     let entries = [EntryPayload::Blank, membership, junk];
@@ -87,7 +87,8 @@ async fn what_is_applied() {
     let applied = machine.applied_state().await.unwrap();
     let mut stored = None;
     check("1/applied", |golden| stored = Some(pin_rows(golden, &engine)));
-    let mut machine = StateMachine::open(GROUP, Kind::Partition, stored.unwrap(), None).unwrap();
+    let (writer, reader) = stored.unwrap();
+    let mut machine = StateMachine::open(GROUP, Kind::Partition, writer, reader, None).unwrap();
     assert_eq!(machine.applied_state().await.unwrap(), applied);
     assert_eq!(applied.0, Some(log_id(7, 2)));
 }
@@ -115,7 +116,7 @@ async fn checkpoints() {
         golden.bytes("suffix of the second chunk", &suffixes[2].1);
     });
     let (_writer, reader) = stored.unwrap();
-    let read = checkpoint::read(&reader, GROUP, (300, 70_000)).unwrap();
+    let read = checkpoint::read(&reader, GROUP, 300, 70_000).unwrap();
     assert_eq!(read.meta, snapshot_meta(Some(at(300)), &SetMembers::from(&members)).unwrap());
     assert_eq!(checkpoint::decode_snapshot(read.snapshot).unwrap(), (70_000, Bytes::from_static(b"rows")));
 }

@@ -54,7 +54,8 @@ impl Groups {
         }
         let ballot = Ballot { term: last.term, replica: group.replica(), committed: false };
         let pre_vote = Call::PreVote(Candidacy { candidate: ballot, last: Some(last), transfer: false });
-        let (mut status, mut pause) = (group.status(), PAUSE);
+        let mut status = group.status();
+        let mut pause = PAUSE;
         let begun = |now: &Status| now.is_leader || now.term > last.term || now.stopped.is_some();
         status.wait_for(begun).await.ok()?;
         let mut confirmed = BTreeSet::from([group.replica()]);

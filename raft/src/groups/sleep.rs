@@ -39,7 +39,8 @@ impl Groups {
         let Some(after) = self.inner.options.quiesce_after else { return 0 };
         let needs_check = self.inner.needs_check.take();
         let to_check = if changed { self.partitions() } else { needs_check };
-        let (mut asleep, mut woken) = (self.partition_count(), self.woken());
+        let mut asleep = self.partition_count();
+        let mut woken = self.woken();
         woken.retain(|_, at| at.elapsed() < WOKEN);
         for id in to_check {
             let Some(group) = self.get(id) else {

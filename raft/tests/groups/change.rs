@@ -36,7 +36,8 @@ async fn step(cluster: &Cluster, goal: &Goal) -> Option<Step> {
 
 /// Steps until the goal is reached; `between` happens after each step.
 async fn drive(cluster: &mut Cluster, goal: &Goal, mut between: impl AsyncFnMut(&mut Cluster, usize)) -> Vec<Step> {
-    let (until, mut steps) = (Instant::now() + PATIENCE, Vec::new());
+    let until = Instant::now() + PATIENCE;
+    let mut steps = Vec::new();
     loop {
         assert!(Instant::now() < until, "not there: {steps:?}");
         match step(cluster, goal).await {

@@ -91,7 +91,8 @@ fn commits(count: usize) -> Vec<Command> {
     let commit = |number: usize| {
         let who = Who { group: format!("{number:032700}"), generation: -1, ..Who::default() };
         let spot = Spot { topic: TopicId([1; 16]), partition: PartitionIndex(0) };
-        let (metadata, name) = (String::new(), "t".to_owned());
+        let metadata = String::new();
+        let name = "t".to_owned();
         let offset = Offset { offset: 1, leader_epoch: -1, metadata, retention_ms: None, committed_ms: 0, name };
         Command::Commit(Commit { who, offsets: vec![(spot, offset)] })
     };
@@ -134,6 +135,7 @@ async fn a_shard_takes_no_more_bytes_than_its_leader_counts() {
     ask(&group, (0..50).map(|number| joins(&format!("m{number}"))).chain([Command::EndJoin(turn)]).collect()).await;
     ask(&group, commits(3)).await;
     let shard = group.coordinator(CoordinatorMachine::clone).unwrap();
-    let (bytes, counted) = (codec::encode(&shard).len(), shard.stored_bytes());
+    let bytes = codec::encode(&shard).len();
+    let counted = shard.stored_bytes();
     assert!(bytes <= counted && counted < bytes + bytes / 2, "{bytes} bytes, {counted} counted");
 }

@@ -248,7 +248,8 @@ fn what_a_cursor_remembers_is_encoded_half_as_large_again_at_most() {
             cursor.apply(at, first, &mut Vec::new()).unwrap();
         }
         let rows: Vec<Write> = cursor.rows().into_iter().map(|row| Write::Cursor { cursor: 0, row }).collect();
-        let (encoded, held) = (codec::encode(&rows).len(), cursor.bytes());
+        let encoded = codec::encode(&rows).len();
+        let held = cursor.bytes();
         assert!(2 * (encoded - 64) <= 3 * held, "{encoded} bytes for {held} of {:.60}", format!("{command:?}"));
     }
 }

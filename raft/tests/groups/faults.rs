@@ -92,7 +92,8 @@ async fn strike(cluster: &mut Cluster, dice: &mut Dice) {
 async fn storm(seed: u64) {
     let mut dice = Dice(seed);
     let mut cluster = Cluster::new(3, 3, Kind::Partition).await;
-    let (handles, ledger) = (Handles::default(), Ledger::default());
+    let handles = Handles::default();
+    let ledger = Ledger::default();
     publish(&cluster, &handles);
     let writers: Vec<_> = (0..4).map(|name| tokio::spawn(writer(name, handles.clone(), ledger.clone()))).collect();
     for _ in 0..25 {

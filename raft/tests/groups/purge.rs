@@ -141,7 +141,8 @@ async fn a_follower_that_was_down_across_a_purge_gets_a_checkpoint_and_refuses_t
 #[tokio::test(start_paused = true)]
 async fn a_replica_that_is_slow_for_long_does_not_keep_the_logs_of_the_others() {
     let (cluster, leader) = cluster().await;
-    let (group, slow) = (cluster.group(leader), leader % 3 + 1);
+    let group = cluster.group(leader);
+    let slow = leader % 3 + 1;
     cluster.disks[&slow].set_fsync(Duration::from_secs(1), Duration::from_secs(2));
     for round in 1..=40 {
         fill(&group, 20 * (round - 1)..20 * round).await;

@@ -28,7 +28,8 @@ async fn wake_and_write(cluster: &Cluster, node: u32, text: &str) -> Result<u64,
 #[tokio::test(start_paused = true)]
 async fn who_sleeps_says_nothing_and_leads_on() {
     let (cluster, leader) = sleeping().await;
-    let (term, before) = (cluster.group(leader).status_now().term, cluster.net.lock().unwrap().bytes);
+    let term = cluster.group(leader).status_now().term;
+    let before = cluster.net.lock().unwrap().bytes;
     cluster.check_idle(60 * SECOND).await;
     assert_eq!(cluster.net.lock().unwrap().bytes, before, "not a byte in a minute");
     let status = cluster.group(leader).status_now();
@@ -54,7 +55,8 @@ async fn a_write_wakes_and_a_linearizable_read_does_not() {
 async fn nobody_sleeps_on_an_entry_that_is_missing_somewhere() {
     let cluster = Cluster::new(3, 3, Kind::Partition).await;
     let leader = cluster.leader().await;
-    let (one, other) = (1 + leader % 3, 1 + (leader + 1) % 3);
+    let one = 1 + leader % 3;
+    let other = 1 + (leader + 1) % 3;
     cluster.isolate(one);
     cluster.isolate(other);
     let lost = tokio::spawn({

@@ -82,8 +82,9 @@ impl RocksEngine {
         let jobs = start_readers(options.read_threads)?;
         let (reclaims, ranges) = channel();
         let values = Arc::new(ValueLog::open(path)?);
-        let reclaimer = reclaim::start((db.clone(), values.clone()), ranges, options.reclaim_delay)?;
-        let (watched, ended) = (db.clone(), db.clone());
+        let reclaimer = reclaim::start(db.clone(), values.clone(), ranges, options.reclaim_delay)?;
+        let watched = db.clone();
+        let ended = db.clone();
         let watchdog =
             watchdog::Watchdog::start(move || is_stuck(&watched), move || ended.cancel_all_background_work(false))?;
         Ok(Arc::new(RocksEngine {
@@ -161,7 +162,8 @@ impl RocksEngine {
         if ops.iter().any(is_apart) {
             self.values.prepare(head)?;
         }
-        let (log, meta) = (self.family(Table::Log)?, self.family(Table::Meta)?);
+        let log = self.family(Table::Log)?;
+        let meta = self.family(Table::Meta)?;
         let family = |table: &Table| if *table == Table::Log { log } else { meta };
         let mut batch = WriteBatch::with_capacity_bytes(batch_bytes(ops) - if are_many { large } else { 0 });
         for op in ops {
@@ -210,7 +212,8 @@ impl RocksEngine {
         } else {
             cursor.seek_to_first()
         }
-        let (mut rows, mut bytes) = (Rows::new(), 0);
+        let mut rows = Rows::new();
+        let mut bytes = 0;
         while let Some((key, stored)) = cursor.item() {
             let pointer = Pointer::parse(stored).filter(|_| table == Table::Log);
             bytes += key.len() + pointer.map_or(stored.len(), |pointer| pointer.value_bytes());

@@ -101,7 +101,9 @@ impl SimDisk {
     pub fn crash(&self, keep: usize) -> usize {
         let mut state = self.lock();
         state.generation += 1;
-        (state.faults.fail_write, state.faults.fail_sync, state.faults.forgot) = (false, false, false);
+        state.faults.fail_write = false;
+        state.faults.fail_sync = false;
+        state.faults.forgot = false;
         let lost = state.journal.len().saturating_sub(keep);
         state.journal.truncate(keep);
         state.settle();
@@ -227,7 +229,8 @@ impl SimDisk {
     /// Flips one bit of a log entry, in the live and the durable table. Returns false if there is no such entry.
     pub fn corrupt(&self, group: GroupId, index: u64, byte: usize) -> bool {
         let mut state = self.lock();
-        let (from, to) = (keys::log_from(group, index), keys::log_from(group, index + 1));
+        let from = keys::log_from(group, index);
+        let to = keys::log_from(group, index + 1);
         let State { live, durable, .. } = &mut *state;
         let mut found = false;
         for (_, value) in live.log.range_mut(from.clone()..to.clone()).chain(durable.log.range_mut(from..to)) {
@@ -312,7 +315,8 @@ impl State {
         self.place += 1;
         self.journal.clear();
         self.faults = Faults { sync_min: self.faults.sync_min, ..Faults::default() };
-        (self.live, self.durable) = (tables.copy(), tables);
+        self.live = tables.copy();
+        self.durable = tables;
         self.used = self.live.bytes();
     }
 

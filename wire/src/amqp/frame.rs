@@ -73,7 +73,8 @@ pub fn take_protocol_header(buf: &mut BytesMut) -> Result<bool> {
 pub fn next_frame(buf: &mut BytesMut, max_frame_bytes: usize) -> Result<Option<Frame>> {
     let Some(kind) = buf.first().map(|kind| kind_of(*kind)).transpose()? else { return Ok(None) };
     let Some(&[_, c1, c0, s3, s2, s1, s0]) = buf.first_chunk::<HEAD_BYTES>() else { return Ok(None) };
-    let (channel, size) = (u16::from_be_bytes([c1, c0]), u32::from_be_bytes([s3, s2, s1, s0]) as usize);
+    let channel = u16::from_be_bytes([c1, c0]);
+    let size = u32::from_be_bytes([s3, s2, s1, s0]) as usize;
     let bytes = size as u64 + OVERHEAD_BYTES as u64;
     if bytes > max_frame_bytes as u64 + EXCESS_BYTES {
         return Err(Error::FrameTooLarge { bytes, max: max_frame_bytes });
@@ -144,7 +145,8 @@ pub fn body_part_bytes(max_frame_bytes: usize) -> usize {
 /// Encodes the bytes in front of a payload.
 #[must_use]
 pub fn head(kind: Kind, channel: u16, payload_bytes: usize) -> [u8; HEAD_BYTES] {
-    let ([c1, c0], [s3, s2, s1, s0]) = (channel.to_be_bytes(), (payload_bytes as u32).to_be_bytes());
+    let [c1, c0] = channel.to_be_bytes();
+    let [s3, s2, s1, s0] = (payload_bytes as u32).to_be_bytes();
     [kind as u8, c1, c0, s3, s2, s1, s0]
 }
 

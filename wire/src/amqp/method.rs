@@ -96,7 +96,8 @@ macro_rules! classes {
             /// [`Error::UnknownMethod`], [`Error::Malformed`].
             pub fn decode(payload: Bytes) -> Result<Self> {
                 let mut from = Reader::new(payload);
-                let (class, id) = (u16::read(&mut from, "class id")?, u16::read(&mut from, "method id")?);
+                let class = u16::read(&mut from, "class id")?;
+                let id = u16::read(&mut from, "method id")?;
                 let method = match class {
                     $($class_id => $class::Method::read(id, &mut from).map(Self::$Class),)*
                     _ => Err(Error::UnknownMethod { class, method: id }),

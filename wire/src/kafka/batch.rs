@@ -193,8 +193,8 @@ impl Batch {
     }
 
     fn with_times(&self, attributes: i16, max_timestamp: i64) -> Self {
-        let (mut header, body) =
-            (BatchHeader { attributes, max_timestamp, ..self.header }, &self.bytes[HEADER_BYTES..]);
+        let mut header = BatchHeader { attributes, max_timestamp, ..self.header };
+        let body = &self.bytes[HEADER_BYTES..];
         header.crc = crc32c::crc32c_append(crc32c::crc32c(&header.to_bytes()[CRC_START..]), body);
         let mut bytes = BytesMut::with_capacity(self.bytes.len());
         bytes.extend_from_slice(&header.to_bytes());

@@ -191,7 +191,8 @@ pub(crate) fn put_response_head(
 /// Writes length and header of a request whose body takes `body_bytes`.
 pub(crate) fn put_request_head(
     buf: &mut BytesMut,
-    (api, version): (&Api, i16),
+    api: &Api,
+    version: i16,
     correlation_id: i32,
     client_id: Option<&str>,
     body_bytes: usize,

@@ -75,7 +75,7 @@ pub fn encode_request<T: RequestBody>(
 ) -> Result<Bytes> {
     let body_bytes = body.encoded_len(version).map_err(encoding)?;
     let mut buf = BytesMut::with_capacity(32 + client_id.map_or(0, str::len) + body_bytes);
-    frame::put_request_head(&mut buf, (T::API.api(), version), correlation_id, client_id, body_bytes)?;
+    frame::put_request_head(&mut buf, T::API.api(), version, correlation_id, client_id, body_bytes)?;
     body.write(&mut buf, version).map_err(encoding)?;
     Ok(buf.freeze())
 }

@@ -298,9 +298,8 @@ impl<'a> Pass<'a> {
     /// dropped on doubt.
     fn thin(&self, batch: &LiveBatch, now_ms: i64) -> Result<Option<MovedBatch>, String> {
         let (view, _) = view(batch).ok_or_else(|| format!("what is at offset {} is no batch", batch.base_offset))?;
-        let place = (batch.base_offset, batch.leader_epoch);
         let mut tombstones = false;
-        let thinned = view.thin(place, RECORDS_BYTES_MAX, |record| {
+        let thinned = view.thin(batch.base_offset, batch.leader_epoch, RECORDS_BYTES_MAX, |record| {
             let keeps = self.keeps(record, batch.horizon_ms, now_ms);
             tombstones |= keeps && record.value.is_none();
             keeps
@@ -311,7 +310,7 @@ impl<'a> Pass<'a> {
             Err(error) => {
                 let (group, offset) = (self.local.group().0, batch.base_offset);
                 tracing::warn!(group, partition = self.local.name(), offset, %error, "a batch is kept that cannot be read");
-                view.placed(place)
+                view.placed(batch.base_offset, batch.leader_epoch)
             }
         };
         let horizon_ms = match batch.horizon_ms {

@@ -149,8 +149,10 @@ impl Cluster {
 
     /// The same, hosted with these options.
     pub async fn with_options(nodes: u32, founders: u32, kind: Kind, options: Options) -> Self {
-        let (disks, nodes_up) = (BTreeMap::new(), BTreeMap::new());
-        let (left, copied) = (BTreeMap::new(), BTreeMap::new());
+        let disks = BTreeMap::new();
+        let nodes_up = BTreeMap::new();
+        let left = BTreeMap::new();
+        let copied = BTreeMap::new();
         let mut cluster = Cluster { net: Net::default(), disks, nodes: nodes_up, kind, options, left, copied };
         for node in 1..=nodes {
             let disk = SimDisk::new(u64::from(node));

@@ -73,9 +73,11 @@ impl Memtables {
         let fits = self.largest.halvings((state.written as f64 / passed.as_secs_f64()) as usize >> SHARE);
         state.calm = if fits > state.halved { state.calm + 1 } else { 0 };
         let changes = fits < state.halved || state.calm >= CALM;
-        (state.since, state.written) = (now, 0);
+        state.since = now;
+        state.written = 0;
         changes.then(|| {
-            (state.halved, state.calm) = (fits, 0);
+            state.halved = fits;
+            state.calm = 0;
             self.largest.halved(fits)
         })
     }
@@ -126,7 +128,8 @@ mod tests {
 
     #[test]
     fn small_memtables_stay_as_they_are() {
-        let (now, size) = (Instant::now(), Size { bytes: MIB, count: 4 });
+        let now = Instant::now();
+        let size = Size { bytes: MIB, count: 4 };
         let memtables = Memtables::new(size, now);
         assert_eq!((memtables.size(), memtables.note(100 * MIB, now + INTERVAL)), (size, None));
     }

@@ -29,7 +29,8 @@ pub(super) struct Range {
 }
 
 pub(super) fn start(
-    (db, values): (Arc<DB>, Arc<ValueLog>),
+    db: Arc<DB>,
+    values: Arc<ValueLog>,
     ranges: Receiver<Range>,
     delay: Duration,
 ) -> Result<JoinHandle<()>, Error> {
@@ -79,7 +80,7 @@ fn gather(ranges: &Receiver<Range>, delay: Duration, now: bool) -> Option<Gather
 fn reclaim(db: &DB, ranges: &Gathered) {
     for ((table, from), to) in ranges {
         if let Some(family) = db.cf_handle(family(*table)) {
-            compact(db, family, (Some(from), Some(to)), BottommostLevelCompaction::Skip);
+            compact(db, family, Some(from), Some(to), BottommostLevelCompaction::Skip);
         }
     }
     if let Some(log) = db.cf_handle(family(Table::Log))
@@ -92,7 +93,8 @@ fn reclaim(db: &DB, ranges: &Gathered) {
 fn compact(
     db: &DB,
     family: &ColumnFamily,
-    (from, to): (Option<&Bytes>, Option<&Bytes>),
+    from: Option<&Bytes>,
+    to: Option<&Bytes>,
     bottom: BottommostLevelCompaction,
 ) {
     let mut options = CompactOptions::default();
@@ -117,7 +119,7 @@ fn rewrite(db: &DB, family: &ColumnFamily) {
     };
     match switch("true") {
         // Compacted keys are in the bottom level, which RocksDB rewrites only when forced.
-        Ok(()) => compact(db, family, (None, None), BottommostLevelCompaction::Force),
+        Ok(()) => compact(db, family, None, None, BottommostLevelCompaction::Force),
         Err(error) => tracing::warn!(%error, "cannot switch the rewriting of blob files on"),
     }
     if let Err(error) = switch("false") {
@@ -154,7 +156,8 @@ mod tests {
             }
         }
         db.flush_cf(log).unwrap();
-        let (from, to) = (keys::log_from(gone, 0), keys::log_end(gone));
+        let from = keys::log_from(gone, 0);
+        let to = keys::log_end(gone);
         db.delete_range_cf(log, &from, &to).unwrap();
         reclaim(&db, &[((Table::Log, from), to)].into());
         let garbage = || db.property_int_value_cf(log, "rocksdb.live-blob-file-garbage-size").unwrap().unwrap();

@@ -123,7 +123,8 @@ impl Head {
         let start = self.buffer.len();
         parts.iter().for_each(|part| self.buffer.extend_from_slice(part));
         let value = self.buffer.get(start..).unwrap_or_default();
-        let (offset, bytes) = ((self.end + start as u64) as u32, value.len() as u32);
+        let offset = (self.end + start as u64) as u32;
+        let bytes = value.len() as u32;
         let pointer = Pointer { file: self.number, offset, bytes, crc32c: crc32c::crc32c(value) };
         let new = || Extent { first: key.to_vec(), last: key.to_vec(), bytes: 0 };
         let extent = self.extents.entry(owner(key).to_vec()).or_insert_with(new);
@@ -156,11 +157,13 @@ impl Head {
     /// # Errors
     /// `Io`, `Full`. The file then takes no more values, since a later sync does not restore what a failed sync lost.
     pub(super) fn finish(&mut self) -> Result<Vec<(Vec<u8>, Bytes)>, Error> {
-        let (buffer, touched) = (std::mem::take(&mut self.buffer), std::mem::take(&mut self.touched));
+        let buffer = std::mem::take(&mut self.buffer);
+        let touched = std::mem::take(&mut self.touched);
         if let Some(file) = self.file.take_if(|_| !buffer.is_empty()) {
             let written = file.write_all_at(&buffer, self.end).and_then(|()| file.sync_data());
             written.map_err(|error| failed(self.number, &error))?;
-            (self.file, self.end) = (Some(file), self.end + buffer.len() as u64);
+            self.file = Some(file);
+            self.end += buffer.len() as u64;
         }
         if !touched.is_empty() {
             let extent_bytes = self.extents.values().map(|extent| extent.bytes).sum();
@@ -185,8 +188,13 @@ impl ValueLog {
     /// # Errors
     /// `Io`.
     pub(super) fn open(folder: &Path) -> Result<Self, Error> {
-        let (folder, head, open, ends) = (folder.to_owned(), Mutex::default(), Mutex::default(), AtomicBool::default());
-        let mut log = ValueLog { folder, newest_before: 0, head, open, ends };
+        let mut log = ValueLog {
+            folder: folder.to_owned(),
+            newest_before: 0,
+            head: Mutex::default(),
+            open: Mutex::default(),
+            ends: AtomicBool::default(),
+        };
         log.newest_before = log.numbers()?.last().copied().unwrap_or(0);
         log.head().number = log.newest_before;
         Ok(log)
@@ -212,7 +220,10 @@ impl ValueLog {
         }
         let number = head.number + 1;
         // A number is never reused: its file may exist even after a failure.
-        (head.number, head.file, head.end, head.extents) = (number, None, 0, BTreeMap::new());
+        head.number = number;
+        head.file = None;
+        head.end = 0;
+        head.extents = BTreeMap::new();
         let made = OpenOptions::new().write(true).create_new(true).open(self.path(number));
         // Sync the folder, so that the directory entry is as durable as the values.
         let made = made.and_then(|file| File::open(&self.folder)?.sync_all().map(|()| file));

@@ -35,11 +35,12 @@ impl Watchdog {
         is_stuck: impl Fn() -> bool + Send + 'static,
         end: impl Fn() + Send + 'static,
     ) -> Result<Self, Error> {
-        Self::begin((TIMEOUT, INTERVAL), is_stuck, end)
+        Self::begin(TIMEOUT, INTERVAL, is_stuck, end)
     }
 
     fn begin(
-        (timeout, interval): (Duration, Duration),
+        timeout: Duration,
+        interval: Duration,
         is_stuck: impl Fn() -> bool + Send + 'static,
         end: impl Fn() + Send + 'static,
     ) -> Result<Self, Error> {
@@ -97,11 +98,21 @@ mod tests {
     use super::*;
 
     /// Longer than a scheduling delay on a busy machine.
-    const FAST: (Duration, Duration) = (Duration::from_millis(200), Duration::from_millis(5));
+    const SHORT_TIMEOUT: Duration = Duration::from_millis(200);
+    const SHORT_INTERVAL: Duration = Duration::from_millis(5);
 
     fn watchdog(stuck: bool) -> (Watchdog, Receiver<()>) {
         let (ended, end) = mpsc::channel();
-        (Watchdog::begin(FAST, move || stuck, move || ended.send(()).expect("somebody waits")).expect("a thread"), end)
+        (
+            Watchdog::begin(
+                SHORT_TIMEOUT,
+                SHORT_INTERVAL,
+                move || stuck,
+                move || ended.send(()).expect("somebody waits"),
+            )
+            .expect("a thread"),
+            end,
+        )
     }
 
     #[test]
@@ -115,7 +126,7 @@ mod tests {
     #[test]
     fn a_write_that_is_slow_is_left_alone() {
         let (watchdog, end) = watchdog(false);
-        let (outcome, was_aborted) = watchdog.guard(|| end.recv_timeout(4 * FAST.0));
+        let (outcome, was_aborted) = watchdog.guard(|| end.recv_timeout(4 * SHORT_TIMEOUT));
         assert_eq!((outcome, was_aborted), (Err(RecvTimeoutError::Timeout), false));
     }
 }

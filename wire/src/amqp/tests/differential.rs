@@ -67,7 +67,8 @@ fn every_method_says_the_same_to_both() {
 fn every_field_has_the_name_that_the_specification_gives_it() {
     for method in samples(&mut Random(2)) {
         let AMQPFrame::Method(7, class) = they_read(&written(&method)) else { panic!("{method:?}: no method") };
-        let (mut ours, theirs) = (fields(&format!("{method:#?}")), fields(&format!("{class:#?}")));
+        let mut ours = fields(&format!("{method:#?}"));
+        let theirs = fields(&format!("{class:#?}"));
         ours.retain(|field| !["prefetchsize", "ticket"].contains(&field.as_str()));
         assert_eq!(ours, theirs, "{}", method.name());
         assert_eq!(method.id(), (class.get_amqp_class_id(), class.get_amqp_method_id()), "{}", method.name());

@@ -94,7 +94,8 @@ fn a_body_is_split_by_frame_max() {
         let body: Vec<u8> = (0..length).map(|index| index as u8).collect();
         let mut stream = BytesMut::new();
         frame::put_body(&mut stream, 9, &body, max);
-        let (mut count, mut whole) = (0, Vec::new());
+        let mut count = 0;
+        let mut whole = Vec::new();
         while let Some(frame) = frame::next_frame(&mut stream, max).unwrap() {
             assert_eq!((frame.kind, frame.channel), (Kind::Body, 9));
             whole.extend_from_slice(&frame.payload);

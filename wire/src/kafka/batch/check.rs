@@ -201,7 +201,8 @@ impl<I: Input> Fields<'_, I> {
 
     #[inline(always)]
     fn varlong(&mut self) -> Read<i64> {
-        let (mut value, mut shift) = (0u64, 0);
+        let mut value = 0u64;
+        let mut shift = 0;
         while shift < 7 * NUMBER_BYTES_MAX {
             let byte = self.byte()?;
             value |= u64::from(byte & 0x7f) << shift;
@@ -241,7 +242,8 @@ mod tests {
     #[test]
     fn facts_are_those_of_the_records_whatever_the_codec() {
         for codec in Compression::ALL {
-            let (batch, mut seen) = (batch(codec), Vec::new());
+            let batch = batch(codec);
+            let mut seen = Vec::new();
             let mut room = MAX;
             batch.check_records(&mut room, |facts| seen.push(facts)).unwrap();
             let plain = if codec == Compression::None { 0 } else { self::batch(Compression::None).body().len() };

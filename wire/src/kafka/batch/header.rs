@@ -116,12 +116,14 @@ impl BatchHeader {
     pub(super) fn check(&self) -> Result<()> {
         self.compression()?;
         if self.record_count <= 0 || self.last_offset_delta != self.record_count - 1 {
-            let (records, last_offset_delta) = (self.record_count, self.last_offset_delta);
-            return Err(BatchError::Count { records, last_offset_delta });
+            return Err(BatchError::Count { records: self.record_count, last_offset_delta: self.last_offset_delta });
         }
         if self.is_idempotent() && !self.is_control() && (self.producer_epoch < 0 || self.base_sequence < 0) {
-            let (producer_id, epoch, sequence) = (self.producer_id, self.producer_epoch, self.base_sequence);
-            return Err(BatchError::Producer { producer_id, epoch, sequence });
+            return Err(BatchError::Producer {
+                producer_id: self.producer_id,
+                epoch: self.producer_epoch,
+                sequence: self.base_sequence,
+            });
         }
         Ok(())
     }

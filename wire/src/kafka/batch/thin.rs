@@ -14,7 +14,8 @@ impl Batch {
     /// As [`Batch::records`]: a batch that cannot be read whole.
     pub fn thin(
         &self,
-        (base_offset, leader_epoch): (i64, i32),
+        base_offset: i64,
+        leader_epoch: i32,
         max_bytes: usize,
         mut keep: impl FnMut(&Record) -> bool,
     ) -> Result<Option<Bytes>> {
@@ -25,7 +26,9 @@ impl Batch {
             codec => codec.decompress(&self.bytes()[HEADER_BYTES..], max_bytes)?.into(),
         };
         let mut records = Records::new(&placed, body);
-        let (mut kept, mut count, mut newest) = (BytesMut::new(), 0, i64::MIN);
+        let mut kept = BytesMut::new();
+        let mut count = 0;
+        let mut newest = i64::MIN;
         let mut before = records.rest().clone();
         while let Some(record) = records.next() {
             let record = record?;
@@ -52,7 +55,7 @@ impl Batch {
 
     /// A copy with the given base offset and leader epoch. Does not read the records.
     #[must_use]
-    pub fn placed(&self, (base_offset, leader_epoch): (i64, i32)) -> Bytes {
+    pub fn placed(&self, base_offset: i64, leader_epoch: i32) -> Bytes {
         joined(&BatchHeader { base_offset, leader_epoch, ..*self.header() }, &self.bytes()[HEADER_BYTES..])
     }
 }
@@ -74,7 +77,8 @@ mod tests {
     fn batch(codec: Compression) -> Batch {
         let mut builder = BatchBuilder::new(codec).producer(7, 1, 40);
         for number in 0..10i64 {
-            let (key, value) = (format!("key-{number}"), "v".repeat(number as usize));
+            let key = format!("key-{number}");
+            let value = "v".repeat(number as usize);
             let headers: &[(&[u8], Option<&[u8]>)] = &[(b"trace", Some(b"parent")), (b"none", None)];
             let value = (number != 4).then_some(value.as_bytes());
             builder.push_with_headers(1_000 - number, Some(key.as_bytes()), value, headers);
@@ -87,7 +91,7 @@ mod tests {
         for codec in Compression::ALL {
             let whole = batch(codec);
             let all: Vec<_> = whole.records(MAX).unwrap().map(Result::unwrap).collect();
-            let left = whole.thin((500, 3), MAX, |record| record.offset % 3 == 0).unwrap().unwrap();
+            let left = whole.thin(500, 3, MAX, |record| record.offset % 3 == 0).unwrap().unwrap();
             let mut read = read_batches(left);
             let thin = read.next().unwrap().unwrap();
             assert!(read.next().is_none());
@@ -105,20 +109,20 @@ mod tests {
     #[test]
     fn all_or_nothing_is_left_as_it_was() {
         let whole = batch(Compression::Zstd);
-        let placed = whole.thin((9, 2), MAX, |_| true).unwrap().unwrap();
-        assert_eq!(placed, whole.placed((9, 2)));
+        let placed = whole.thin(9, 2, MAX, |_| true).unwrap().unwrap();
+        assert_eq!(placed, whole.placed(9, 2));
         let read = Batch::take(&mut placed.clone()).unwrap();
         assert!(read.check_crc().is_ok());
         assert_eq!(read.body(), whole.body());
-        assert_eq!(whole.thin((9, 2), MAX, |_| false), Ok(None));
+        assert_eq!(whole.thin(9, 2, MAX, |_| false), Ok(None));
     }
 
     #[test]
     fn a_batch_that_cannot_be_read_is_an_error() {
         let whole = batch(Compression::Gzip);
-        assert!(matches!(whole.thin((0, 0), 10, |_| true), Err(BatchError::Compression(_))));
+        assert!(matches!(whole.thin(0, 0, 10, |_| true), Err(BatchError::Compression(_))));
         let short = BatchHeader { record_count: 11, ..*whole.header() };
         let short = Batch { header: short, bytes: whole.bytes().clone() };
-        assert!(matches!(short.thin((0, 0), MAX, |_| true), Err(BatchError::Record { .. })));
+        assert!(matches!(short.thin(0, 0, MAX, |_| true), Err(BatchError::Record { .. })));
     }
 }

@@ -30,7 +30,8 @@ fn mutate(random: &mut Random, mut bytes: Vec<u8>) -> Vec<u8> {
 
 #[test]
 fn what_the_guard_passes_the_codec_reads() {
-    let (mut passed, mut refused) = (0, 0);
+    let mut passed = 0;
+    let mut refused = 0;
     for api in APIS {
         for version in api.min..=api.max {
             let mut random = Random(3 ^ ((api.key as u64) << 32) ^ version as u64);
@@ -114,7 +115,8 @@ fn the_head_of_a_request_tells_its_length_or_that_it_is_too_long() {
         head[4..].copy_from_slice(&key.to_be_bytes());
         frame::request_bytes(head, MAX)
     };
-    let (max, small) = (MAX as i32, MAX_SMALL_REQUEST_BYTES as i32);
+    let max = MAX as i32;
+    let small = MAX_SMALL_REQUEST_BYTES as i32;
     for (key, most) in [(ApiKey::Produce as i16, max), (ApiKey::Metadata as i16, small), (i16::MAX, small)] {
         assert_eq!((head(0, key), head(most, key)), (Ok(0), Ok(most as usize)));
         for refused in [most + 1, i32::MAX, -1, i32::MIN] {

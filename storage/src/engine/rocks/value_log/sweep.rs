@@ -60,7 +60,8 @@ impl Sweeper {
         for row in rows(&self.db, handle(&self.db, EXTENTS)?, &[], &ABOVE) {
             let (number, extent) = parse(row)?;
             if let Some(tally) = tallies.get_mut(&number) {
-                (tally.owners, tally.extent_bytes) = (tally.owners + 1, tally.extent_bytes + extent.bytes);
+                tally.owners += 1;
+                tally.extent_bytes += extent.bytes;
             }
         }
         self.log.head().tallies.append(&mut tallies);
@@ -83,10 +84,11 @@ impl Sweeper {
 
     fn try_sweep(&mut self) -> Result<bool, Error> {
         // Writes during this sweep do not go to files below `complete`.
-        let (db, complete) = (self.db.clone(), self.log.head().complete());
-        for (from, to) in std::mem::take(&mut self.pending) {
+        let db = self.db.clone();
+        let complete = self.log.head().complete();
+        for (mut from, to) in std::mem::take(&mut self.pending) {
             let mut destroyed = self.log.head().take_destroyed(&from, &to);
-            let (mut from, upto) = (from, [&to[..], &ABOVE].concat());
+            let upto = [&to[..], &ABOVE].concat();
             while let Some(row) = rows(&db, handle(&db, EXTENTS)?, &from, &upto).next() {
                 let group = owner(&parse(row)?.1.first).to_vec();
                 self.drop_dead_extents(&group, destroyed.remove(&group).unwrap_or(0), complete)?;
@@ -115,7 +117,8 @@ impl Sweeper {
 
     /// Deletes the dead extents of one log: those below its first key, and those in files below `destroyed`.
     fn drop_dead_extents(&mut self, group: &[u8], destroyed: u64, complete: u64) -> Result<(), Error> {
-        let (files, log) = (handle(&self.db, EXTENTS)?, handle(&self.db, family(Table::Log))?);
+        let files = handle(&self.db, EXTENTS)?;
+        let log = handle(&self.db, family(Table::Log))?;
         let upto = [group, &ABOVE].concat();
         let first = rows(&self.db, log, group, &upto).next().transpose().map_err(error)?.map(|(key, _)| key);
         let mut needed = 0;
@@ -186,7 +189,9 @@ impl Sweeper {
     /// Moves about `STEP_BYTES` of values from a file to the head. Returns the key to continue with.
     fn step(&self, number: u64, from: &[u8], last: &[u8]) -> Result<Option<Vec<u8>>, Error> {
         let log = handle(&self.db, family(Table::Log))?;
-        let (mut found, mut bytes, mut next) = (Vec::new(), 0, None);
+        let mut found = Vec::new();
+        let mut bytes = 0;
+        let mut next = None;
         for row in rows(&self.db, log, from, last) {
             let (key, stored) = row.map_err(error)?;
             if bytes >= STEP_BYTES {
@@ -205,7 +210,8 @@ impl Sweeper {
         if found.is_empty() {
             return Ok(next);
         }
-        let (mut head, mut batch) = (self.log.head(), WriteBatch::default());
+        let mut head = self.log.head();
+        let mut batch = WriteBatch::default();
         self.log.prepare(&mut head)?;
         for (key, stored, value) in found {
             // The entry may have been deleted or overwritten meanwhile.
@@ -278,7 +284,8 @@ mod tests {
     }
 
     fn indexes(engine: &RocksEngine, group: u32) -> Vec<u64> {
-        let (from, to) = (keys::log_from(GroupId(group), 0), keys::log_end(GroupId(group)));
+        let from = keys::log_from(GroupId(group), 0);
+        let to = keys::log_end(GroupId(group));
         let index = |(key, value): (Bytes, Bytes)| {
             let (_, index, _) = keys::parse_log(&key).unwrap();
             assert_eq!(value, index.to_be_bytes().repeat(1_000));
@@ -288,7 +295,8 @@ mod tests {
     }
 
     fn purge(engine: &RocksEngine, group: u32, upto: u64) {
-        let (from, to) = (keys::log_from(GroupId(group), 0), keys::log_from(GroupId(group), upto + 1));
+        let from = keys::log_from(GroupId(group), 0);
+        let to = keys::log_from(GroupId(group), upto + 1);
         engine.write(&[Op::DeleteRange { table: Table::Log, from, to }], false).unwrap();
     }
 
@@ -309,7 +317,7 @@ mod tests {
         (folder, engine)
     }
 
-    fn close((folder, engine): (tempfile::TempDir, Arc<RocksEngine>)) {
+    fn close(folder: tempfile::TempDir, engine: Arc<RocksEngine>) {
         drop(engine);
         assert!(wait_closed(folder.path(), std::time::Duration::from_secs(30)));
     }
@@ -326,14 +334,15 @@ mod tests {
         sweeper.try_sweep().unwrap();
         assert_eq!(engine.values.numbers().unwrap(), [2, 3]);
         assert_eq!(indexes(&engine, 2), (1_501..3_000).collect::<Vec<_>>());
-        close((folder, engine));
+        close(folder, engine);
     }
 
     /// The recreated log has low indexes again, and its values are in the newest file.
     #[test]
     fn files_of_a_log_that_is_founded_anew_go() {
         let (folder, engine) = store();
-        let (from, to) = (keys::log_from(GroupId(1), 0), keys::log_end(GroupId(2)));
+        let from = keys::log_from(GroupId(1), 0);
+        let to = keys::log_end(GroupId(2));
         purge(&engine, 1, 2_999);
         let destroy = Op::DeleteRange { table: Table::Log, from: keys::log_from(GroupId(2), 0), to: to.clone() };
         engine.write(&[destroy], true).unwrap();
@@ -343,7 +352,7 @@ mod tests {
         sweeper.try_sweep().unwrap();
         assert_eq!(engine.values.numbers().unwrap(), [3]);
         assert_eq!(indexes(&engine, 2), (0..10).collect::<Vec<_>>());
-        close((folder, engine));
+        close(folder, engine);
     }
 
     /// Exclusive queues come and go, hundreds a second.
@@ -353,14 +362,15 @@ mod tests {
         let mut sweeper = Sweeper::new(engine.db.clone(), engine.values.clone());
         sweeper.try_sweep().unwrap();
         for group in 1_000..2_000 {
-            let (from, to) = (keys::log_from(GroupId(group), 0), keys::log_end(GroupId(group)));
+            let from = keys::log_from(GroupId(group), 0);
+            let to = keys::log_end(GroupId(group));
             engine.write(&[Op::DeleteRange { table: Table::Log, from: from.clone(), to: to.clone() }], false).unwrap();
             sweeper.note_deleted(&from, &to);
         }
         assert_eq!(engine.values.head().destroyed.len(), 1_000);
         sweeper.try_sweep().unwrap();
         assert_eq!(engine.values.head().destroyed.len(), 0);
-        close((folder, engine));
+        close(folder, engine);
     }
 
     #[test]
@@ -369,7 +379,7 @@ mod tests {
         let parts = vec![Bytes::from(vec![7; 64 << 20])];
         engine.write(&[Op::Put { table: Table::Log, key: keys::log(GroupId(3), 1, 1), parts }], true).unwrap();
         assert!(engine.values.head().buffer.capacity() <= 8 << 20);
-        close((folder, engine));
+        close(folder, engine);
     }
 
     /// Reads and purges run while the sweeper moves values.
@@ -391,7 +401,7 @@ mod tests {
             assert!(upto > 3, "nobody read meanwhile");
         });
         assert_eq!(engine.values.numbers().unwrap(), [3, 4]);
-        close((folder, engine));
+        close(folder, engine);
     }
 
     /// The previous process ended before it swept.
@@ -410,7 +420,7 @@ mod tests {
             pause(Duration::from_millis(1));
         }
         assert_eq!(indexes(&engine, 2), (1_501..3_000).collect::<Vec<_>>());
-        close((folder, engine));
+        close(folder, engine);
     }
 
     #[test]
@@ -423,6 +433,6 @@ mod tests {
         let parts = vec![stored.slice(..9), stored.slice(9..)];
         engine.write(&[Op::Put { table: Table::Log, key: key.clone(), parts }], true).unwrap();
         assert_eq!(engine.get(Table::Log, &key).unwrap(), Some(stored));
-        close((folder, engine));
+        close(folder, engine);
     }
 }
