@@ -52,16 +52,8 @@ impl Change {
     fn bytes(&self) -> usize {
         match self {
             Change::Append { entries, .. } => entries.iter().map(LogEntry::stored_bytes).sum(),
-            Change::Ops { ops, .. } => ops.iter().map(op_bytes).sum(),
+            Change::Ops { ops, .. } => ops.iter().map(Op::bytes).sum(),
         }
-    }
-}
-
-fn op_bytes(op: &Op) -> usize {
-    match op {
-        Op::Put { key, parts, .. } => key.len() + parts.iter().map(Bytes::len).sum::<usize>(),
-        Op::Delete { key, .. } => key.len(),
-        Op::DeleteRange { from, to, .. } => from.len() + to.len(),
     }
 }
 

@@ -48,6 +48,17 @@ pub enum Op {
     },
 }
 
+impl Op {
+    /// Bytes of the keys and the value.
+    pub(crate) fn bytes(&self) -> usize {
+        match self {
+            Op::Put { key, parts, .. } => key.len() + parts.iter().map(Bytes::len).sum::<usize>(),
+            Op::Delete { key, .. } => key.len(),
+            Op::DeleteRange { from, to, .. } => from.len() + to.len(),
+        }
+    }
+}
+
 /// A scan ends once it holds this much, but never before one row.
 #[derive(Clone, Copy, Debug)]
 pub struct ScanLimit {

@@ -410,12 +410,7 @@ fn log_value_bytes(op: &Op) -> usize {
 /// An upper bound of the encoded size, so that the batch never reallocates.
 fn batch_bytes(ops: &[Op]) -> usize {
     const PER_OP: usize = 16;
-    let bytes = |op: &Op| match op {
-        Op::Put { key, parts, .. } => key.len() + parts.iter().map(Bytes::len).sum::<usize>(),
-        Op::Delete { key, .. } => key.len(),
-        Op::DeleteRange { from, to, .. } => from.len() + to.len(),
-    };
-    PER_OP + ops.iter().map(|op| PER_OP + bytes(op)).sum::<usize>()
+    PER_OP + ops.iter().map(|op| PER_OP + op.bytes()).sum::<usize>()
 }
 
 fn error(error: rocksdb::Error) -> Error {

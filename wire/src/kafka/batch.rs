@@ -195,11 +195,8 @@ impl Batch {
     fn with_times(&self, attributes: i16, max_timestamp: i64) -> Self {
         let mut header = BatchHeader { attributes, max_timestamp, ..self.header };
         let body = &self.bytes[HEADER_BYTES..];
-        header.crc = crc32c::crc32c_append(crc32c::crc32c(&header.to_bytes()[CRC_START..]), body);
-        let mut bytes = BytesMut::with_capacity(self.bytes.len());
-        bytes.extend_from_slice(&header.to_bytes());
-        bytes.extend_from_slice(body);
-        Self { header, bytes: bytes.freeze() }
+        header.crc = header.crc_with(body);
+        Self { header, bytes: joined(&header, body) }
     }
 
     /// The records inside, decompressed into at most `max_bytes`. Slices of the batch if it is not compressed.
@@ -213,6 +210,13 @@ impl Batch {
         };
         Ok(Records::new(&self.header, body))
     }
+}
+
+fn joined(header: &BatchHeader, body: &[u8]) -> Bytes {
+    let mut bytes = BytesMut::with_capacity(HEADER_BYTES + body.len());
+    bytes.extend_from_slice(&header.to_bytes());
+    bytes.extend_from_slice(body);
+    bytes.freeze()
 }
 
 #[cfg(test)]

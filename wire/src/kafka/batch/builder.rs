@@ -3,7 +3,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::{BatchError, BatchHeader, CRC_START, HEADER_BYTES, LENGTH_PREFIX_BYTES, NO_PRODUCER, Result};
+use super::{BatchError, BatchHeader, HEADER_BYTES, LENGTH_PREFIX_BYTES, NO_PRODUCER, Result, joined};
 use crate::compression::Compression;
 
 /// Collects records; [`BatchBuilder::build`] makes the batch.
@@ -120,11 +120,8 @@ impl BatchBuilder {
             base_sequence: self.producer.2,
             record_count: self.count,
         };
-        header.crc = crc32c::crc32c_append(crc32c::crc32c(&header.to_bytes()[CRC_START..]), &body);
-        let mut batch = BytesMut::with_capacity(bytes);
-        batch.put_slice(&header.to_bytes());
-        batch.put_slice(&body);
-        Ok(batch.freeze())
+        header.crc = header.crc_with(&body);
+        Ok(joined(&header, &body))
     }
 }
 

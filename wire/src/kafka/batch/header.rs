@@ -1,6 +1,6 @@
 //! The 61 bytes in front of every record batch, as numbers (Kafka's message format, magic 2).
 
-use super::{BatchError, LENGTH_PREFIX_BYTES, Result};
+use super::{BatchError, CRC_START, LENGTH_PREFIX_BYTES, Result};
 use crate::compression::Compression;
 
 /// Size of the header.
@@ -110,6 +110,11 @@ impl BatchHeader {
         head[53..57].copy_from_slice(&self.base_sequence.to_be_bytes());
         head[57..61].copy_from_slice(&self.record_count.to_be_bytes());
         head
+    }
+
+    /// The CRC of a batch with this header and `body`.
+    pub(super) fn crc_with(&self, body: &[u8]) -> u32 {
+        crc32c::crc32c_append(crc32c::crc32c(&self.to_bytes()[CRC_START..]), body)
     }
 
     /// What a broker requires of every appended batch.

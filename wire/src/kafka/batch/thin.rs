@@ -3,7 +3,7 @@
 
 use bytes::{Bytes, BytesMut};
 
-use super::{Batch, BatchHeader, CRC_START, HEADER_BYTES, LENGTH_PREFIX_BYTES, Record, Records, Result};
+use super::{Batch, BatchHeader, HEADER_BYTES, LENGTH_PREFIX_BYTES, Record, Records, Result, joined};
 use crate::compression::Compression;
 
 impl Batch {
@@ -49,7 +49,7 @@ impl Batch {
         let body = if codec == Compression::None { kept.freeze() } else { codec.compress(&kept)?.into() };
         let length = (HEADER_BYTES - LENGTH_PREFIX_BYTES + body.len()) as i32;
         let mut header = BatchHeader { length, record_count: count, max_timestamp: newest, ..placed };
-        header.crc = crc32c::crc32c_append(crc32c::crc32c(&header.to_bytes()[CRC_START..]), &body);
+        header.crc = header.crc_with(&body);
         Ok(Some(joined(&header, &body)))
     }
 
@@ -58,13 +58,6 @@ impl Batch {
     pub fn placed(&self, base_offset: i64, leader_epoch: i32) -> Bytes {
         joined(&BatchHeader { base_offset, leader_epoch, ..*self.header() }, &self.bytes()[HEADER_BYTES..])
     }
-}
-
-fn joined(header: &BatchHeader, body: &[u8]) -> Bytes {
-    let mut bytes = BytesMut::with_capacity(HEADER_BYTES + body.len());
-    bytes.extend_from_slice(&header.to_bytes());
-    bytes.extend_from_slice(body);
-    bytes.freeze()
 }
 
 #[cfg(test)]
