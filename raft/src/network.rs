@@ -386,7 +386,7 @@ mod tests {
         network.peer(replica(2), Lane::Append)
     }
 
-    /// Sends requests, each with an entry of so many bytes.
+    /// Sends requests, each with an entry of `bytes` bytes.
     async fn send(peer: &mut Peer, bytes: usize, committed: u64, requests: u64) -> BoxStream<'_, AppendResult> {
         let requests = (1..=requests).map(move |previous| {
             let mut request = request(previous, true, committed);

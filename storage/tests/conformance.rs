@@ -267,7 +267,7 @@ mod rocks {
         }
     }
 
-    /// Deleted ranges give their files back: 40 MB written, so many values at once, all but the end deleted.
+    /// Deleted ranges give their files back: 40 MB written, `at_once` values per write, all but the end deleted.
     #[allow(clippy::disallowed_methods, reason = "waits for a thread in real time")]
     fn space_is_given_back(at_once: usize) {
         let disk = RocksDisk::new();

@@ -18,7 +18,7 @@ const MAX_STRING_BYTES: usize = i16::MAX as usize;
 /// How a value lies on the wire.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Kind {
-    /// A number, bool or uuid of so many bytes.
+    /// A number, bool or uuid of this many bytes.
     Fixed(usize),
     /// UTF-8; its validity is the codec's business.
     Str,

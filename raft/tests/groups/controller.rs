@@ -136,7 +136,7 @@ async fn a_disk_that_contradicts_itself_is_quarantined() {
     assert!(cluster.disks[&1].durable(GROUP, last - 5).is_some(), "nothing is purged on doubt");
 }
 
-/// So many bindings with nearly 16 KiB of arguments each, most of it names, 100 in a virtual host.
+/// `count` bindings with nearly 16 KiB of arguments each, most of it names, 100 in a virtual host.
 fn bindings(count: usize) -> Vec<Command> {
     let change =
         |vhost: usize, change| Command::Topology(Box::new(TopologyCommand { vhost: format!("v{vhost}"), change }));

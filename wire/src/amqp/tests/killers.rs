@@ -16,7 +16,7 @@ fn start_ok(table: &[u8]) -> Vec<u8> {
     framed(Kind::Method, &[&[0, 10, 0, 11][..], &length, table, b"\x05PLAIN\0\0\0\0\0"].concat())
 }
 
-/// So many arrays, one in the other, as the value of one entry.
+/// `levels` nested arrays, as the value of one entry.
 fn nested(levels: u32) -> Vec<u8> {
     let inner = (0..levels).flat_map(|level| [&b"A"[..], &(5 * (levels - 1 - level)).to_be_bytes()].concat());
     [&b"\x01n"[..], &inner.collect::<Vec<_>>()].concat()
