@@ -110,8 +110,9 @@ impl Rules {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::apply::At;
     use crate::command::Payload;
-    use crate::machine::{At, Out};
+    use crate::partition::Out;
     use crate::record::{sample_batch, sample_facts};
 
     const RULES: Rules = Rules { dirty_ratio_min: 0.5, lag_ms_min: 0, lag_ms_max: i64::MAX, tombstone_ms: 0 };

@@ -25,8 +25,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::apply::{At, Effect};
 use crate::check;
-use crate::machine::{At, Effect, Out};
+use crate::partition::Out;
 pub use configs::{
     AlterConfigs, ConfigChange, ConfigOp, ConfigResource, IncrementalAlterConfigs, IncrementalChange, OpKind,
 };

@@ -26,9 +26,9 @@ pub use join::Join;
 pub use migration::{ClassicSide, Embedded, Migration};
 pub use offsets::{Commit, Offset, Retention};
 
+use crate::apply::At;
 use crate::assign::Spot;
 use crate::ids::TopicId;
-use crate::machine::At;
 
 /// What may be asked of a shard. Variants are only ever added at the end: their order is on disk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

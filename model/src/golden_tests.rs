@@ -6,12 +6,12 @@ mod golden;
 
 use bytes::Bytes;
 
+use crate::apply::At;
 use crate::command::{Flags, Payload, Tag};
 use crate::cursor::ackset::{Config, Place};
 use crate::cursor::{Batch, CursorCommand, LetterNote, Note, Once};
 use crate::ids::GroupId;
-use crate::machine::{At, Out};
-use crate::partition::{MovedBatch, PartitionMachine, Relocation};
+use crate::partition::{MovedBatch, Out, PartitionMachine, Relocation};
 use crate::record::{NO_HORIZON, sample_batch, sample_facts, thinned_batch};
 use golden::{Golden, variants};
 

@@ -3,6 +3,8 @@
 //! sockets, logging.
 #![forbid(unsafe_code)]
 
+mod append;
+mod apply;
 pub mod assign;
 pub mod balance;
 pub mod command;

@@ -6,6 +6,8 @@ mod checkpoint;
 mod cursors;
 mod moved;
 mod read;
+mod reply;
+mod rows;
 mod verify;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -13,83 +15,20 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 pub use checkpoint::{Checkpoint, Mark};
 use cursors::{Cursors, Extent};
 use moved::MovedTable;
-pub use moved::{Clean, Moved, MovedBatch, Relocation, moved_batches};
+pub use moved::{MovedBatch, Relocation, moved_batches};
 pub use read::{Place, Walk};
-use serde::{Deserialize, Serialize};
+pub use reply::{DeadReason, Reply};
+pub use rows::{Clean, DeadBatch, Epoch, Moved, NO_TIMESTAMP, Out, Sparse, State, Write, WriteKind};
 
-use crate::check;
+use crate::append::{AppendError, AppendReply};
+use crate::apply::{At, Effect};
 use crate::command::{Header, Payload, Tag};
 use crate::cursor::{Batch, Note};
 use crate::invariants::{self, InvariantId};
-use crate::limits;
-use crate::machine::{AppendError, AppendReply, At, DeadBatch, DeadReason, Effect, Out, Reply, Write};
 use crate::planted::{self, Bug};
 use crate::producer::{Producers, Verdict};
 use crate::record::{BATCH_HEADER_BYTES, BatchFacts};
-
-/// Kafka's "no timestamp".
-pub const NO_TIMESTAMP: i64 = -1;
-
-/// The counters of a log: one row.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct State {
-    /// Raft index of the last applied entry, 0 before the first.
-    pub applied_index: u64,
-    /// Raft term of the last applied entry.
-    pub applied_term: u64,
-    /// Offset of the next record, which is the high watermark.
-    pub next_offset: i64,
-    /// Offset of the first record that may still be read.
-    pub log_start: i64,
-    /// Largest timestamp of any live batch ever, -1 before the first.
-    pub max_timestamp: i64,
-    /// Base offset of the first batch that has it, -1 before the first.
-    pub max_timestamp_offset: i64,
-    /// Bytes of all append and cursor entries ever, headers and dead batches included: what the log costs, moved records apart.
-    pub log_bytes: u64,
-    /// Batches ever that took no offset.
-    pub dead_batches: u64,
-    /// Chained over every applied entry: equal on all replicas at the same applied index.
-    pub digest: u64,
-}
-
-impl Default for State {
-    fn default() -> Self {
-        State {
-            applied_index: 0,
-            applied_term: 0,
-            next_offset: 0,
-            log_start: 0,
-            max_timestamp: NO_TIMESTAMP,
-            max_timestamp_offset: -1,
-            log_bytes: 0,
-            dead_batches: 0,
-            digest: 0,
-        }
-    }
-}
-
-/// A point of the sparse index: the state just before the entry at `index`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Sparse {
-    /// Offset of the entry's first live record.
-    pub base_offset: i64,
-    /// Raft index of the entry.
-    pub index: u64,
-    /// Largest timestamp of all records before the entry.
-    pub max_timestamp: i64,
-    /// Bytes of append entries before this one, counted from the first entry ever.
-    pub position: u64,
-}
-
-/// A leader epoch (Raft term) and its first offset.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Epoch {
-    /// Raft term.
-    pub term: u64,
-    /// Offset of the first record that a leader of this term could write.
-    pub start_offset: i64,
-}
+use crate::{check, limits};
 
 /// The replicated machine of one topic partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -6,10 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::check;
-use crate::limits;
-use crate::machine::AppendError;
+use crate::append::AppendError;
 use crate::record::BatchFacts;
+use crate::{check, limits};
 
 /// What a partition remembers of one producer. One row of the partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -78,9 +78,9 @@ impl Rules {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::apply::At;
     use crate::command::Payload;
-    use crate::machine::{At, Out};
-    use crate::partition::{MovedBatch, PartitionMachine, Relocation};
+    use crate::partition::{MovedBatch, Out, PartitionMachine, Relocation};
     use crate::record::{NO_HORIZON, sample_batch, sample_facts, thinned_batch};
 
     fn marks() -> Vec<Mark> {

@@ -6,13 +6,13 @@ use std::path::Path;
 
 use bytes::Bytes;
 
+use crate::apply::At;
 use crate::command::{Flags, Payload, Tag};
 use crate::controller::*;
 use crate::cursor::ackset::tests::{command, config, place};
 use crate::cursor::{Batch, CursorCommand, LetterNote, Note, Once};
 use crate::ids::{GroupId, NodeId, PartitionIndex, ReplicaId, StoreId, TopicId};
-use crate::machine::{At, Out, Write};
-use crate::partition::{Checkpoint, Mark, MovedBatch, PartitionMachine, Place, Relocation, moved_batches};
+use crate::partition::{Checkpoint, Mark, MovedBatch, Out, PartitionMachine, Place, Relocation, Write, moved_batches};
 use crate::producer::{Producer, ProducerBatch};
 use crate::record::{BatchFacts, LiveBatch, NO_HORIZON, sample_batch, sample_facts, thinned_batch};
 

@@ -43,7 +43,7 @@ impl Machine {
                     Ok(header) if header.tag == Tag::CursorBatch => decode(&header, payload).ok(),
                     _ => None,
                 };
-                machine.apply_decoded(at, payload, batch, out)
+                machine.apply_decoded(at, payload, batch, out).into()
             }
             Machine::Controller(machine) => {
                 command(payload, Tag::Controller, |command| Reply::Controller(machine.apply(at, command, out)))

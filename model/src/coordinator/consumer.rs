@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::{ClassicSide, Code, Migration, Who};
+use crate::apply::At;
 use crate::assign::{Assignment, Assignor, Case, Spot};
 use crate::check;
 use crate::ids::TopicId;
 use crate::limits::GROUP_METADATA_BYTES_MAX;
-use crate::machine::At;
 use crate::planted::{self, Bug};
 
 /// Epoch of a request that joins.

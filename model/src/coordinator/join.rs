@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::{Classic, Code, CoordinatorMachine, Embedded, Group, Kind, Member, Migration, Phase, Who};
+use crate::apply::At;
 use crate::limits::GROUP_METADATA_BYTES_MAX;
-use crate::machine::At;
 
 /// Kafka's JoinGroup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

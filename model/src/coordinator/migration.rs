@@ -11,9 +11,9 @@ use super::{
     Beat, Beaten, Classic, Code, Consumer, ConsumerMember, Join, Joined, Kind, Member, Phase, Protocol, Share,
     Subscription, Sync, Who,
 };
+use crate::apply::At;
 use crate::assign::Spot;
 use crate::ids::TopicId;
-use crate::machine::At;
 
 /// The type of protocol whose metadata the coordinator understands.
 pub const CONSUMER: &str = "consumer";

@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::{Classic, Code, CoordinatorMachine, Group, Kind, Phase, Who};
+use crate::apply::At;
 use crate::assign::Spot;
 use crate::ids::TopicId;
 use crate::limits::BYTES_PER_OFFSET;
-use crate::machine::At;
 use crate::planted::{self, Bug};
 
 /// A committed offset.

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Classic, Code, Phase, Sync};
+use crate::apply::At;
 use crate::check;
 use crate::limits::GROUP_METADATA_BYTES_MAX;
-use crate::machine::At;
 use crate::planted::{self, Bug};
 
 impl Classic {

@@ -21,9 +21,8 @@ pub use set::{Chunk, OffsetSet};
 pub use times::{Block, Times};
 pub use view::{Counts, Exception};
 
-use crate::check;
-use crate::limits;
-use crate::machine::At;
+use crate::apply::At;
+use crate::{check, limits};
 
 /// An offset, a count, and their share of a tree's node.
 const FAILURE_BYTES: usize = 32;

@@ -5,10 +5,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Clean, NO_TIMESTAMP, PartitionMachine, Sparse, State};
+use super::{Clean, NO_TIMESTAMP, Out, PartitionMachine, Sparse, State, Write};
 use crate::check;
 use crate::invariants::InvariantId;
-use crate::machine::{Out, Write};
 use crate::planted::{self, Bug};
 
 /// The state of a partition just after the entry that its counters name.

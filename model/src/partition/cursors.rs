@@ -4,17 +4,17 @@
 
 use std::collections::BTreeMap;
 
-use super::PartitionMachine;
-use crate::check;
+use super::{Out, PartitionMachine, Write};
+use crate::append::AppendError;
+use crate::apply::At;
 use crate::cursor::ackset::{
     AckSet, Command, Config, Fact, Inbox, Key, Place, Ranges, Reason, Refusal, Reply, Row, Settlement, Taking, Value,
     Verdict,
 };
 use crate::cursor::{Batch, CursorCommand, CursorRefusal, LetterNote, Note, Once, Recent};
 use crate::invariants::InvariantId;
-use crate::limits;
-use crate::machine::{AppendError, At, Out, Write};
 use crate::planted::{self, Bug};
+use crate::{check, limits};
 
 /// What became of one command.
 pub(super) type Outcome = Result<Reply, CursorRefusal>;

@@ -6,43 +6,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{BufMut, Bytes, BytesMut};
-use serde::{Deserialize, Serialize};
 
-use super::PartitionMachine;
+use super::{Clean, DeadReason, Moved, Out, PartitionMachine, Reply, Write};
+use crate::apply::At;
 use crate::check;
 use crate::command::{Flags, Payload, Tag};
-use crate::machine::{At, DeadReason, Out, Reply, Write};
 use crate::record::{BatchFacts, LiveBatch, NO_HORIZON};
 
 /// Bytes in front of the horizons in the first part of the entry.
 const FIXED_BYTES: usize = 24;
 const HORIZON_BYTES: usize = 8;
-
-/// Records of a range of offsets are in the entry at `index`, whatever was there before: one row.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Moved {
-    /// First offset of the range.
-    pub from: i64,
-    /// Offset after the range. A batch of the entry belongs to the range that holds its base offset.
-    pub to: i64,
-    /// Raft index of the entry.
-    pub index: u64,
-    /// Largest timestamp in the entry, -1 without any.
-    pub max_timestamp: i64,
-    /// Bytes of the entry.
-    pub bytes: u64,
-}
-
-/// How far compaction has come: one row.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Clean {
-    /// Records below this offset are where they were moved to; those from here on are in their first place.
-    pub end: i64,
-    /// Moves that were accepted; each names how many came before it, so that one that was long on its way does no harm.
-    pub moves: u64,
-    /// Of a replica that began with a checkpoint: some of what was written before it is in entries still to come, up to this one.
-    pub missing: Option<u64>,
-}
 
 /// A batch to move, its base offset and leader epoch in its header.
 #[derive(Clone, Debug, PartialEq, Eq)]

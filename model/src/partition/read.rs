@@ -3,9 +3,8 @@
 
 use bytes::Bytes;
 
-use super::{Clean, Epoch, Mark, Moved, NO_TIMESTAMP, PartitionMachine, Sparse, State};
+use super::{Clean, DeadBatch, Epoch, Mark, Moved, NO_TIMESTAMP, PartitionMachine, Sparse, State};
 use crate::command::Payload;
-use crate::machine::DeadBatch;
 use crate::planted::{self, Bug};
 use crate::producer::Producers;
 use crate::record::{BatchFacts, LiveBatch, NO_HORIZON};

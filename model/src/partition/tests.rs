@@ -6,7 +6,6 @@ use bytes::Bytes;
 use proptest::prelude::*;
 
 use super::*;
-use crate::machine::WriteKind;
 use crate::record::{LiveBatch, sample_batch, sample_facts};
 
 /// A log as storage keeps it: entries by index, and the surviving rows.

@@ -4,9 +4,8 @@
 use super::AckSet;
 use super::command::{Fact, Place, Ranges, Reason, Refusal, Settlement, Verdict};
 use super::rows::Key;
-use crate::check;
-use crate::limits;
-use crate::machine::At;
+use crate::apply::At;
+use crate::{check, limits};
 
 impl AckSet {
     pub(super) fn publish(&mut self, at: At, next: i64, facts: &[Fact]) -> Result<u64, Refusal> {

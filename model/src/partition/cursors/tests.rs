@@ -4,12 +4,12 @@ use bytes::Bytes;
 use proptest::prelude::*;
 
 use super::*;
+use crate::append::AppendReply;
 use crate::command::{Flags, Payload, Tag};
 use crate::cursor::ackset::{Backoff, Chunk, Ranges, Reason, Settlement, State, Verdict};
 use crate::ids::GroupId;
-use crate::machine::{AppendReply, DeadReason, Reply as Replied};
 use crate::partition::tests::{Log, successor};
-use crate::partition::{self, MovedBatch, Relocation};
+use crate::partition::{self, DeadReason, MovedBatch, Relocation, Reply as Replied};
 use crate::record::{BatchFacts, NO_HORIZON, sample_batch, sample_facts, thinned_batch};
 
 const SOURCE: Place = Place { group: GroupId(2_000), queue: 0 };

@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use super::super::{Command, Fact, Settlement, Verdict};
 use super::*;
-use crate::machine::At;
+use crate::apply::At;
 
 const ONE: ConsumerId = ConsumerId(1);
 const TWO: ConsumerId = ConsumerId(2);

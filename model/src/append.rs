@@ -1,0 +1,64 @@
+//! The outcome of appending one record batch: its offset, or the reason why it got none.
+
+use serde::{Deserialize, Serialize};
+
+use crate::record::BadBatch;
+
+/// What became of one batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AppendReply {
+    /// Live, at this offset.
+    Ok {
+        /// Offset of the first record.
+        base_offset: i64,
+    },
+    /// A retry of a batch that is live at this offset: to the client a success.
+    Duplicate {
+        /// Offset of the first record of the original; -1 of a letter, which is known by its number only.
+        base_offset: i64,
+    },
+    /// Refused; the batch took no offset.
+    Err(AppendError),
+}
+
+/// Why a batch took no offset. The first five map one to one to Kafka error codes; the others are of messages of a queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum AppendError {
+    /// OUT_OF_ORDER_SEQUENCE_NUMBER: a batch of this producer before this one is missing.
+    #[error("sequence {first} does not follow {last} of the same producer")]
+    OutOfOrderSequence {
+        /// Sequence of the refused batch.
+        first: i32,
+        /// Last sequence known; -1 when the epoch is new, which must begin with 0.
+        last: i32,
+    },
+    /// INVALID_PRODUCER_EPOCH: a newer instance of this producer has written.
+    #[error("producer epoch {epoch} is fenced by {current}")]
+    InvalidProducerEpoch {
+        /// Epoch of the refused batch.
+        epoch: i16,
+        /// Epoch of the newer instance.
+        current: i16,
+    },
+    /// INVALID_RECORD: header fields that contradict each other; admission lets no such batch through.
+    #[error("batch header is not valid")]
+    InvalidRecord,
+    /// INVALID_TXN_STATE: transactional and control batches are refused until transactions exist.
+    #[error("transactional and control batches are not supported yet")]
+    Transactional,
+    /// The partition is out of offsets (2^63 records).
+    #[error("the log has no offsets left")]
+    OffsetsExhausted,
+    /// A cursor remembers as much as it may, and this message says something of itself: settle what is delivered first.
+    #[error("the queue remembers as much as it may of single messages")]
+    QueueFull,
+    /// A letter whose predecessor is missing, or of a source too many: send again later.
+    #[error("a letter before this one is missing")]
+    EarlyLetter,
+}
+
+impl From<BadBatch> for AppendError {
+    fn from(_: BadBatch) -> Self {
+        AppendError::InvalidRecord
+    }
+}

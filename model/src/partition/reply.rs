@@ -1,0 +1,76 @@
+//! A partition's reply to the proposer of an entry, and the reasons why a whole entry may have no effect.
+
+use serde::{Deserialize, Serialize};
+
+use crate::append::AppendReply;
+use crate::command;
+use crate::cursor::{CursorRefusal, ackset};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Reply {
+    /// One reply per batch, in order.
+    Append(Vec<AppendReply>),
+    /// The log start offset after the command.
+    LogStart(i64),
+    /// The entry is blank or changes the membership.
+    None,
+    /// The entry is not understood ([`DeadReason::is_unknown`]) or is invalid, and changes no record.
+    Dead(DeadReason),
+    /// Whether the relocation took effect. It does not if another relocation or a deletion came first.
+    Relocated(bool),
+    /// One reply per command of a cursor batch, in order.
+    Cursors(Vec<Result<ackset::Reply, CursorRefusal>>),
+}
+
+/// Why a whole entry means nothing. None of these is expected of a healthy cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum DeadReason {
+    /// The entry's header is damaged or of another version.
+    #[error("unintelligible entry: {0}")]
+    Header(String),
+    /// The tag belongs to another kind of machine.
+    #[error("an entry with tag {0} does not belong in this group")]
+    Foreign(u8),
+    /// The body of a command cannot be decoded.
+    #[error("unintelligible command")]
+    Body,
+    /// The entry holds more than an entry may.
+    #[error("the entry holds too many batches or bytes")]
+    TooLarge,
+    /// DeleteRecords beyond the high watermark: OFFSET_OUT_OF_RANGE.
+    #[error("log start {asked} is beyond the high watermark {high_watermark}")]
+    LogStartOutOfRange {
+        /// The offset asked for.
+        asked: i64,
+        /// Where records end.
+        high_watermark: i64,
+    },
+    /// The entry was applied before, or the applied index went back: a bug of the host.
+    #[error("entry {index} offered after {applied} was applied")]
+    AlreadyApplied {
+        /// Index offered.
+        index: u64,
+        /// Index already applied.
+        applied: u64,
+    },
+    /// A move of records to where they do not belong.
+    #[error("the records do not belong where the entry has them")]
+    Misplaced,
+}
+
+impl DeadReason {
+    /// Whether another build may understand the entry: who skips it would have another state than that one.
+    pub fn is_unknown(&self) -> bool {
+        match self {
+            DeadReason::Header(_) | DeadReason::Foreign(_) | DeadReason::Body => true,
+            DeadReason::TooLarge | DeadReason::Misplaced => false,
+            DeadReason::LogStartOutOfRange { .. } | DeadReason::AlreadyApplied { .. } => false,
+        }
+    }
+}
+
+impl From<command::Error> for DeadReason {
+    fn from(error: command::Error) -> Self {
+        DeadReason::Header(error.to_string())
+    }
+}
