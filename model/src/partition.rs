@@ -2,6 +2,7 @@
 //! Owns counters, sparse index, epochs, dead table and producers; the batches themselves stay in the Raft log.
 //! Invariant: `restore` of the rows written so far equals this machine. Must never panic on replicated bytes.
 
+mod batches;
 mod checkpoint;
 mod cursors;
 mod moved;
@@ -20,14 +21,13 @@ pub use read::{Place, Walk};
 pub use reply::{DeadReason, Reply};
 pub use rows::{Clean, DeadBatch, Epoch, Moved, NO_TIMESTAMP, Out, Sparse, State, Write, WriteKind};
 
-use crate::append::{AppendError, AppendReply};
 use crate::apply::{At, Effect};
 use crate::command::{Header, Payload, Tag};
-use crate::cursor::{Batch, Note};
+use crate::cursor::Batch;
 use crate::invariants::{self, InvariantId};
 use crate::planted::{self, Bug};
-use crate::producer::{Producers, Verdict};
-use crate::record::{BATCH_HEADER_BYTES, BatchFacts};
+use crate::producer::Producers;
+use crate::record::BATCH_HEADER_BYTES;
 use crate::{check, limits};
 
 /// The replicated machine of one topic partition.
@@ -113,57 +113,6 @@ impl PartitionMachine {
         }
     }
 
-    fn append(&mut self, at: At, header: Header, payload: &Payload, out: &mut Out) -> Reply {
-        let Some(appended) = payload.appended(&header) else { return Reply::Dead(DeadReason::Body) };
-        let before = self.state.next_offset;
-        let gone = self.producers.forget_old(at.leader_ts);
-        out.writes.extend(gone.into_iter().map(Write::ProducerGone));
-        let position = self.state.log_bytes;
-        self.state.log_bytes = position.saturating_add(payload.len() as u64);
-        let mut touched = BTreeSet::new();
-        let mut lives = false;
-        let mut notes = appended.notes.iter().peekable();
-        let mut told = Vec::new();
-        let mut surplus = Vec::new();
-        let mut replies = Vec::with_capacity(appended.batches.len());
-        for (ordinal, batch) in appended.batches.iter().enumerate() {
-            let note = notes.next_if(|note| note.ordinal as usize == ordinal);
-            let reply = match self.judge(at, batch, note, told.len() + surplus.len()) {
-                Ok((facts, Verdict::New)) => {
-                    // A point stands before a whole entry: what comes after its first live batch is too late.
-                    if !std::mem::replace(&mut lives, true) {
-                        self.index_entry(at.index, position, out);
-                    }
-                    touched.extend(facts.has_producer().then_some(facts.producer_id));
-                    let base_offset = self.take_offsets(&facts, at.leader_ts);
-                    if let Some(note) = note {
-                        self.cursors.take(at, note, out);
-                        told.extend(note.fact(base_offset));
-                        surplus.extend(note.surplus.then_some((base_offset, base_offset + 1)));
-                    }
-                    AppendReply::Ok { base_offset }
-                }
-                Ok((_, Verdict::Duplicate { .. })) if planted::is(Bug::DuplicateWrongOffset) => {
-                    AppendReply::Duplicate { base_offset: self.state.next_offset }
-                }
-                Ok((_, Verdict::Duplicate { base_offset })) => AppendReply::Duplicate { base_offset },
-                Err(error) => AppendReply::Err(error),
-            };
-            if !matches!(reply, AppendReply::Ok { .. }) {
-                self.bury(DeadBatch { index: at.index, ordinal: ordinal as u16 }, out);
-            }
-            replies.push(reply);
-        }
-        let gone = self.producers.forget_old(at.leader_ts);
-        out.writes.extend(touched.iter().filter_map(|id| self.producers.get(*id)).cloned().map(Write::Producer));
-        out.writes.extend(gone.into_iter().map(Write::ProducerGone));
-        if self.state.next_offset > before {
-            self.cursors.publish(at, self.state.next_offset, &told, out);
-            self.cursors.refuse(at, surplus, out);
-        }
-        Reply::Append(replies)
-    }
-
     fn run_cursors(&mut self, at: At, payload: &Payload, batch: Option<Batch>, out: &mut Out) -> Reply {
         let Some(batch) = batch else { return Reply::Dead(DeadReason::Body) };
         self.state.log_bytes = self.state.log_bytes.saturating_add(payload.len() as u64);
@@ -172,67 +121,6 @@ impl PartitionMachine {
 
     fn extent(&self) -> Extent {
         Extent { start: self.state.log_start, next: self.state.next_offset }
-    }
-
-    /// Whether a batch may have offsets, where `told` messages before it in its entry say something of themselves.
-    fn judge(
-        &self,
-        at: At,
-        batch: &[u8],
-        note: Option<&Note>,
-        told: usize,
-    ) -> Result<(BatchFacts, Verdict), AppendError> {
-        let facts = BatchFacts::read(batch).inspect_err(|_| invariants::count(InvariantId::DeadEntry))?;
-        if facts.is_transactional() || facts.is_control() {
-            return Err(AppendError::Transactional);
-        }
-        if self.state.next_offset.checked_add(facts.record_count as i64).is_none() {
-            return Err(AppendError::OffsetsExhausted);
-        }
-        let verdict = if facts.has_producer() { self.producers.judge(&facts)? } else { Verdict::New };
-        match note.filter(|_| matches!(verdict, Verdict::New)) {
-            Some(note) if self.cursors.is_known(at, note, told)? => Ok((facts, Verdict::Duplicate { base_offset: -1 })),
-            _ => Ok((facts, verdict)),
-        }
-    }
-
-    /// Gives a live batch its offsets.
-    fn take_offsets(&mut self, facts: &BatchFacts, leader_ts: i64) -> i64 {
-        let base_offset = self.state.next_offset;
-        if facts.has_producer() {
-            self.producers.record(facts, base_offset, leader_ts);
-        }
-        if facts.max_timestamp > self.state.max_timestamp || self.state.max_timestamp_offset < 0 {
-            self.state.max_timestamp = facts.max_timestamp.max(NO_TIMESTAMP);
-            self.state.max_timestamp_offset = base_offset;
-        }
-        self.state.next_offset += facts.record_count as i64;
-        let (after, count) = (self.state.next_offset, facts.record_count);
-        check!(after > base_offset, OffsetNeverReassigned, "{count} records from {base_offset} end at {after}");
-        base_offset
-    }
-
-    /// Adds a point for an entry about to get its first live batch, if the last point is far enough behind.
-    fn index_entry(&mut self, index: u64, position: u64, out: &mut Out) {
-        let State { next_offset: base_offset, max_timestamp, .. } = self.state;
-        let far = |last: &Sparse| last.base_offset < base_offset && position - last.position >= limits::SPARSE_BYTES;
-        if !self.sparse.back().is_none_or(far) {
-            return;
-        }
-        let point = Sparse { base_offset, index, max_timestamp, position };
-        if let Some(last) = self.sparse.back() {
-            let rises = last.index < index && last.base_offset < base_offset;
-            check!(rises, SparseOrdered, "{last:?} then {point:?}");
-        }
-        self.sparse.push_back(point);
-        out.writes.push(Write::Sparse(point));
-    }
-
-    fn bury(&mut self, dead: DeadBatch, out: &mut Out) {
-        let new = self.dead.insert(dead);
-        check!(new, AppliedMonotonic, "{dead:?} was dead already");
-        self.state.dead_batches += 1;
-        out.writes.push(Write::Dead(dead));
     }
 
     /// The first entry of a term starts its leader epoch, as a new Kafka leader does; an epoch that got no record is

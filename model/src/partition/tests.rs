@@ -6,7 +6,8 @@ use bytes::Bytes;
 use proptest::prelude::*;
 
 use super::*;
-use crate::record::{LiveBatch, sample_batch, sample_facts};
+use crate::append::{AppendError, AppendReply};
+use crate::record::{BatchFacts, LiveBatch, sample_batch, sample_facts};
 
 /// A log as storage keeps it: entries by index, and the surviving rows.
 #[derive(Clone, Default)]

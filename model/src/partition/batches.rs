@@ -1,0 +1,173 @@
+//! Applies an append entry. Each batch is judged new, duplicate or refused; only a new batch gets offsets.
+//! Invariant: every other batch is recorded as dead, so that readers skip it.
+
+use std::collections::BTreeSet;
+
+use super::{DeadBatch, DeadReason, NO_TIMESTAMP, Out, PartitionMachine, Reply, Sparse, State, Write};
+use crate::append::{AppendError, AppendReply};
+use crate::apply::At;
+use crate::command::{Header, Payload};
+use crate::cursor::Note;
+use crate::cursor::ackset::Fact;
+use crate::invariants::{self, InvariantId};
+use crate::planted::{self, Bug};
+use crate::producer::Verdict;
+use crate::record::BatchFacts;
+use crate::{check, limits};
+
+enum Judgement {
+    New(BatchFacts),
+    Duplicate { base_offset: i64 },
+}
+
+/// An entry while it is applied, with what its accepted batches leave to do at its end.
+#[derive(Default)]
+struct Appending {
+    /// The log's next offset before the entry.
+    base_offset: i64,
+    /// The log's size in bytes before the entry.
+    position: u64,
+    /// The producers whose rows have changed.
+    producer_ids: BTreeSet<i64>,
+    /// Priorities and times of messages, for the cursors.
+    facts: Vec<Fact>,
+    /// Offset ranges of the messages that overflow their queue.
+    surplus: Vec<(i64, i64)>,
+}
+
+impl PartitionMachine {
+    pub(super) fn append(&mut self, at: At, header: Header, payload: &Payload, out: &mut Out) -> Reply {
+        let Some(appended) = payload.appended(&header) else { return Reply::Dead(DeadReason::Body) };
+        let mut entry = self.begin_append(at, payload, out);
+        let mut notes = appended.notes.iter().peekable();
+        let mut replies = Vec::with_capacity(appended.batches.len());
+        for (ordinal, batch) in appended.batches.iter().enumerate() {
+            let note = notes.next_if(|note| note.ordinal as usize == ordinal);
+            let reply = match self.judge(at, batch, note, &entry) {
+                Ok(Judgement::New(facts)) => self.accept(at, &facts, note, &mut entry, out),
+                Ok(Judgement::Duplicate { base_offset }) => self.duplicate_of(base_offset),
+                Err(error) => AppendReply::Err(error),
+            };
+            if !matches!(reply, AppendReply::Ok { .. }) {
+                self.bury(DeadBatch { index: at.index, ordinal: ordinal as u16 }, out);
+            }
+            replies.push(reply);
+        }
+        self.finish_append(at, entry, out);
+        Reply::Append(replies)
+    }
+
+    fn begin_append(&mut self, at: At, payload: &Payload, out: &mut Out) -> Appending {
+        let expired = self.producers.forget_old(at.leader_ts);
+        out.writes.extend(expired.into_iter().map(Write::ProducerGone));
+        let position = self.state.log_bytes;
+        self.state.log_bytes = position.saturating_add(payload.len() as u64);
+        Appending { base_offset: self.state.next_offset, position, ..Appending::default() }
+    }
+
+    fn judge(&self, at: At, batch: &[u8], note: Option<&Note>, entry: &Appending) -> Result<Judgement, AppendError> {
+        let facts = BatchFacts::read(batch).inspect_err(|_| invariants::count(InvariantId::DeadEntry))?;
+        if facts.is_transactional() || facts.is_control() {
+            return Err(AppendError::Transactional);
+        }
+        if self.state.next_offset.checked_add(facts.record_count as i64).is_none() {
+            return Err(AppendError::OffsetsExhausted);
+        }
+        if facts.has_producer()
+            && let Verdict::Duplicate { base_offset } = self.producers.judge(&facts)?
+        {
+            return Ok(Judgement::Duplicate { base_offset });
+        }
+        let pending = entry.facts.len() + entry.surplus.len();
+        if let Some(note) = note
+            && self.cursors.is_known(at, note, pending)?
+        {
+            return Ok(Judgement::Duplicate { base_offset: -1 });
+        }
+        Ok(Judgement::New(facts))
+    }
+
+    /// Gives a new batch its offsets, updates the index and the producer, and collects in `entry` what the cursors must learn.
+    fn accept(
+        &mut self,
+        at: At,
+        facts: &BatchFacts,
+        note: Option<&Note>,
+        entry: &mut Appending,
+        out: &mut Out,
+    ) -> AppendReply {
+        // An index point describes the log before a whole entry, so only the entry's first accepted batch can add one.
+        let is_first = self.state.next_offset == entry.base_offset;
+        if is_first {
+            self.index_entry(at.index, entry.position, out);
+        }
+        if facts.has_producer() {
+            entry.producer_ids.insert(facts.producer_id);
+        }
+        let base_offset = self.take_offsets(facts, at.leader_ts);
+        if let Some(note) = note {
+            self.cursors.take(at, note, out);
+            entry.facts.extend(note.fact(base_offset));
+            if note.surplus {
+                entry.surplus.push((base_offset, base_offset + 1));
+            }
+        }
+        AppendReply::Ok { base_offset }
+    }
+
+    fn duplicate_of(&self, original: i64) -> AppendReply {
+        let base_offset = if planted::is(Bug::DuplicateWrongOffset) { self.state.next_offset } else { original };
+        AppendReply::Duplicate { base_offset }
+    }
+
+    /// Writes the rows of the producers, and hands the new messages to the cursors.
+    fn finish_append(&mut self, at: At, entry: Appending, out: &mut Out) {
+        let evicted = self.producers.forget_old(at.leader_ts);
+        let changed = entry.producer_ids.iter().filter_map(|id| self.producers.get(*id));
+        out.writes.extend(changed.cloned().map(Write::Producer));
+        out.writes.extend(evicted.into_iter().map(Write::ProducerGone));
+        if self.state.next_offset > entry.base_offset {
+            self.cursors.publish(at, self.state.next_offset, &entry.facts, out);
+            self.cursors.refuse(at, entry.surplus, out);
+        }
+    }
+
+    /// Gives a live batch its offsets.
+    fn take_offsets(&mut self, facts: &BatchFacts, leader_ts: i64) -> i64 {
+        let base_offset = self.state.next_offset;
+        if facts.has_producer() {
+            self.producers.record(facts, base_offset, leader_ts);
+        }
+        if facts.max_timestamp > self.state.max_timestamp || self.state.max_timestamp_offset < 0 {
+            self.state.max_timestamp = facts.max_timestamp.max(NO_TIMESTAMP);
+            self.state.max_timestamp_offset = base_offset;
+        }
+        self.state.next_offset += facts.record_count as i64;
+        let (after, count) = (self.state.next_offset, facts.record_count);
+        check!(after > base_offset, OffsetNeverReassigned, "{count} records from {base_offset} end at {after}");
+        base_offset
+    }
+
+    /// Adds a point for an entry about to get its first live batch, if the last point is far enough behind.
+    fn index_entry(&mut self, index: u64, position: u64, out: &mut Out) {
+        let State { next_offset: base_offset, max_timestamp, .. } = self.state;
+        let far = |last: &Sparse| last.base_offset < base_offset && position - last.position >= limits::SPARSE_BYTES;
+        if !self.sparse.back().is_none_or(far) {
+            return;
+        }
+        let point = Sparse { base_offset, index, max_timestamp, position };
+        if let Some(last) = self.sparse.back() {
+            let rises = last.index < index && last.base_offset < base_offset;
+            check!(rises, SparseOrdered, "{last:?} then {point:?}");
+        }
+        self.sparse.push_back(point);
+        out.writes.push(Write::Sparse(point));
+    }
+
+    fn bury(&mut self, dead: DeadBatch, out: &mut Out) {
+        let new = self.dead.insert(dead);
+        check!(new, AppliedMonotonic, "{dead:?} was dead already");
+        self.state.dead_batches += 1;
+        out.writes.push(Write::Dead(dead));
+    }
+}
