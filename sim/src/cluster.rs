@@ -19,10 +19,8 @@ use crate::clock::SimClock;
 use crate::disk::Disks;
 use crate::kernel::{self, Call, SimNet};
 use crate::net::Network;
+use crate::plan::{KAFKA_PORT, NODES, PORT, USER, host};
 use crate::process::{Order, Process};
-use crate::workload::queues::client::{PORT, USER};
-use crate::workload::{KAFKA_PORT, host};
-use crate::world::NODES;
 
 const PEER_PORT: u16 = 9740;
 const ADMIN_PORT: u16 = 9640;

@@ -4,6 +4,7 @@
 pub mod groups;
 pub mod operation;
 pub mod queues;
+pub mod table;
 pub mod troubles;
 
 use std::collections::BTreeMap;
@@ -16,10 +17,11 @@ use serde::Serialize;
 
 use crate::coverage::Coverage;
 use crate::fault::Fault;
-use crate::workload::table::Table;
+use crate::plan::TOPICS;
 use groups::{Groups, Outcome};
 use operation::{Action, Kind, Operation};
 use queues::{Queues, Settled, Verdict};
+use table::Table;
 
 /// A record as a producer wrote it: which producer, and its how-manieth record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -65,6 +67,11 @@ pub struct Partition {
     pub topic: &'static str,
     /// Partition index.
     pub index: i32,
+}
+
+/// Every partition that records are written to.
+pub fn partitions() -> impl Iterator<Item = Partition> {
+    TOPICS.into_iter().flat_map(|topic| (0..topic.partitions).map(move |index| Partition { topic: topic.name, index }))
 }
 
 /// A place in the log.

@@ -11,8 +11,7 @@ use crate::checker::ready::EveryNodeReady;
 use crate::cluster::{State, View};
 use crate::fault::Fault;
 use crate::history::History;
-use crate::nemesis::HEAL;
-use crate::world::NODES;
+use crate::plan::{HEAL, NODES};
 
 /// How often it looks.
 const LOOK: Duration = Duration::from_millis(10);

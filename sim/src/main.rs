@@ -20,6 +20,7 @@ mod nemesis;
 mod net;
 mod operator;
 mod panics;
+mod plan;
 mod probe;
 mod process;
 mod report;

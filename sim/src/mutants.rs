@@ -8,8 +8,7 @@ use futures::{StreamExt, stream};
 use model::planted::Bug;
 use tokio::time::Instant;
 
-use crate::sweep;
-use crate::trial::{Outcome, Trial};
+use crate::trial::{Outcome, Trial, cores};
 
 /// Which bugs, and how long to look for each.
 #[derive(clap::Args)]
@@ -21,7 +20,7 @@ pub struct Options {
     #[arg(long, value_parser = parse_bug)]
     only: Vec<Bug>,
     /// Processes at a time; as many as there are cores by default.
-    #[arg(long, default_value_t = sweep::cores())]
+    #[arg(long, default_value_t = cores())]
     jobs: usize,
 }
 

@@ -7,24 +7,20 @@ mod operating;
 mod scenarios;
 mod upgrading;
 
-use std::time::Duration;
-
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
+use crate::fault::Fault;
+use crate::plan::{BEGIN_MS, HEAL_MS, JOINER};
 use crate::schedule::{Act, Schedule};
 use crate::workload::queues;
 
 use law::UNDISTURBED_MS;
 use scenarios::ALL;
 
-/// When the faults begin: the cluster has formed and the topics exist.
-pub const BEGIN_MS: u64 = 6_000;
-/// When the last one is healed.
-pub const HEAL_MS: u64 = 26_000;
-/// The same moment.
-pub const HEAL: Duration = Duration::from_millis(HEAL_MS);
+/// Partitions that may be moved: the coordinator shards, and those that records are written to.
+const MOVED: u32 = 8;
 /// Longest pause between two scenarios of a lane.
 const PAUSE_MS_MAX: u64 = 3_000;
 /// Longest scenario.
@@ -67,16 +63,35 @@ struct Stage<'a> {
 
 impl Stage<'_> {
     /// Adds what begins now and ends then, at [`HEAL_MS`] at the latest.
-    fn during(&mut self, at_ms: u64, until_ms: u64, fault: crate::fault::Fault) {
+    fn during(&mut self, at_ms: u64, until_ms: u64, fault: Fault) {
         let at_ms = at_ms.min(HEAL_MS - 1);
         let until_ms = Some(until_ms.clamp(at_ms + 1, HEAL_MS));
         self.acts.push(Act { scenario: self.name.to_owned(), at_ms, until_ms, fault });
     }
 
     /// Adds what ends by itself.
-    fn once(&mut self, at_ms: u64, fault: crate::fault::Fault) {
+    fn once(&mut self, at_ms: u64, fault: Fault) {
         let at_ms = at_ms.min(HEAL_MS - 1);
         self.acts.push(Act { scenario: self.name.to_owned(), at_ms, until_ms: None, fault });
+    }
+
+    fn cut_pair(&mut self, one: u32, other: u32, from_ms: u64, until_ms: u64) {
+        self.during(from_ms, until_ms, Fault::Cut { from: one, to: other });
+        self.during(from_ms, until_ms, Fault::Cut { from: other, to: one });
+    }
+
+    /// One of the four nodes is in trouble soon, for a while.
+    fn disturb(&mut self, at: u64) {
+        let (from, node) = (at + self.rng.random_range(0..1_200), self.rng.random_range(1..=JOINER));
+        let until = from + self.rng.random_range(100..2_000);
+        let other = node % JOINER + 1;
+        match self.rng.random_range(0..5) {
+            0 => self.during(from, until, Fault::PowerLoss { node }),
+            1 => self.during(from, until, Fault::Pause { node }),
+            2 => self.cut_pair(node, other, from, until),
+            3 => self.during(from, until, Fault::DiskSlow { node, sync_ms: 200 }),
+            _ => self.during(from, until, Fault::Kill { node }),
+        }
     }
 
     /// One of the nodes.

@@ -13,24 +13,23 @@ use node::broker::Broker;
 use raft::{Group, Mark};
 use tokio::sync::watch;
 
-use crate::checker::committed_durable;
 use crate::checker::committed_stays::CommittedStays;
 use crate::checker::leader_per_term::{self, LeaderPerTerm};
-use crate::checker::log_start_allowed;
 use crate::checker::members_intersect::MembersIntersect;
 use crate::checker::operations_finish::OperationsFinish;
 use crate::checker::orphans_wake::OrphansWake;
 use crate::checker::replicas_as_wanted::{self, Led, ReplicasAsWanted};
 use crate::checker::sleepers_agree::{Sleeper, SleepersAgree};
 use crate::checker::works_after_healing::{Replicas, WorksAfterHealing};
-use crate::checker::{metadata_linearizable, minority_bounded, replicas_identical};
+use crate::checker::{
+    committed_durable, log_start_allowed, metadata_linearizable, minority_bounded, replicas_identical,
+};
 use crate::cluster::{State, View};
 use crate::disk::Disks;
 use crate::fault::Fault;
 use crate::history::History;
 use crate::history::operation::{Action, Kind};
-use crate::nemesis::HEAL;
-use crate::workload::{LEDGER, LEDGER_BYTES};
+use crate::plan::{GRACE, HEAL, LEDGER, LEDGER_BYTES};
 
 /// How often replicas are compared that have nothing new to tell.
 const ROUND: Duration = Duration::from_millis(10);
@@ -40,8 +39,6 @@ const REPLICAS: Duration = Duration::from_millis(100);
 const SURVEY: Duration = Duration::from_secs(1);
 /// What was committed so many surveys ago is applied and synced everywhere, unless something is broken.
 const SETTLED: usize = 3;
-/// How long after healing everything must be well, and how old a group must be to be asked.
-pub const GRACE: Duration = Duration::from_secs(5);
 /// The process that describes topics when all is over.
 const OBSERVER: u32 = 299;
 /// More broken promises than this tell nothing new.

@@ -9,6 +9,7 @@ use anyhow::Context;
 use model::planted::Bug;
 
 use crate::history::{History, operation};
+use crate::plan::NODES;
 use crate::report::Report;
 use crate::schedule::Schedule;
 use crate::{entropy, mutants, nemesis, world};
@@ -48,7 +49,7 @@ pub struct Options {
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     options.planted.into_iter().for_each(mutants::plant);
     let seed = options.seed;
-    let own = || Ok(nemesis::schedule(seed, world::NODES));
+    let own = || Ok(nemesis::schedule(seed, NODES));
     let schedule = options.schedule.as_deref().map_or_else(own, Schedule::read)?;
     if let Some(path) = &options.write_schedule {
         schedule.write(path)?;

@@ -8,9 +8,9 @@ use std::process::ExitCode;
 use futures::future::join_all;
 
 use crate::nemesis;
+use crate::plan::NODES;
 use crate::schedule::{Act, Schedule};
-use crate::trial::{Outcome, Trial};
-use crate::world::NODES;
+use crate::trial::{Outcome, Trial, cores};
 
 /// What is not shortened any more.
 const LENGTH_MS_MIN: u64 = 10;
@@ -27,7 +27,7 @@ pub struct Options {
     #[arg(long)]
     into: Option<PathBuf>,
     /// Trials at a time.
-    #[arg(long, default_value_t = crate::sweep::cores())]
+    #[arg(long, default_value_t = cores())]
     jobs: usize,
     /// Further arguments of `sim seed`, such as a planted bug.
     #[arg(last = true)]

@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::report::Report;
-use crate::trial::{Outcome, Trial};
+use crate::trial::{Outcome, Trial, cores};
 use crate::{coverage, mutants};
 
 /// Between two lines of progress.
@@ -45,11 +45,6 @@ pub struct Options {
     /// Plants this bug in every run. Needs the feature `planted`.
     #[arg(long, value_parser = mutants::parse_bug)]
     planted: Option<Bug>,
-}
-
-/// How many processes run well at a time here.
-pub fn cores() -> usize {
-    std::thread::available_parallelism().map_or(1, usize::from)
 }
 
 struct Sweep {

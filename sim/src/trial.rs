@@ -84,3 +84,8 @@ fn first_panic(stderr: &[u8]) -> String {
     let from = text.find("panicked at").unwrap_or_default();
     text[from..].lines().take(4).collect::<Vec<_>>().join(" | ")
 }
+
+/// How many processes run well at a time here.
+pub fn cores() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
+}

@@ -22,22 +22,9 @@ use std::time::Duration;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
-use crate::history::{History, Partition};
+use crate::history::History;
+use crate::plan::{JOBS, LEDGER, LEDGER_BYTES, TABLE, TOPICS, UNTIL};
 
-/// The topic of the idempotent producers.
-pub const LEDGER: &str = "ledger";
-/// The topic of the producers that do not retry.
-pub const AUDIT: &str = "audit";
-/// The compacted topic, which has clients of its own.
-pub const TABLE: (&str, i32) = ("table", 2);
-/// The topic that consumer groups read, which has clients of its own too.
-pub const JOBS: (&str, i32) = ("jobs", 3);
-/// The other two, with their numbers of partitions.
-pub const TOPICS: [(&str, i32); 2] = [(LEDGER, 4), (AUDIT, 2)];
-/// Bytes that retention leaves of each partition of the ledger; of the audit nothing goes but what is deleted.
-pub const LEDGER_BYTES: u64 = 32 << 10;
-/// The Kafka port of every node.
-pub const KAFKA_PORT: u16 = 9092;
 /// Pause between two requests of one client, and before a retry.
 pub const PAUSE: Duration = Duration::from_millis(40);
 
@@ -51,8 +38,6 @@ const WRITERS: u32 = 2;
 const FOLLOW_FROM: Duration = Duration::from_secs(9);
 /// Clients that change topics.
 const ADMINS: u32 = 3;
-/// Nobody begins anything after this; by then everything has been healed for a while.
-pub const UNTIL: Duration = Duration::from_secs(34);
 /// Admins stop earlier: what timed out may still happen for a while.
 const ADMINS_UNTIL: Duration = Duration::from_secs(28);
 /// When the reader that replays begins.
@@ -61,24 +46,14 @@ const REPLAY_FROM: Duration = Duration::from_secs(12);
 /// The history that all clients of a run share; the simulation has one thread.
 pub type Ledger = Rc<RefCell<History>>;
 
-/// Name of node `id` as a turmoil host.
-pub fn host(id: u32) -> String {
-    format!("node{id}")
-}
-
 /// Simulated time.
 pub fn now() -> Duration {
     turmoil::sim_elapsed().unwrap_or_default()
 }
 
-/// Every partition that records are written to.
-pub fn partitions() -> impl Iterator<Item = Partition> {
-    TOPICS.into_iter().flat_map(|(topic, count)| (0..count).map(move |index| Partition { topic, index }))
-}
-
 /// Records here have no time that means anything, and logs are short: parts to be deleted must be small.
 fn configs(topic: &str) -> Vec<(&'static str, String)> {
-    if topic == TABLE.0 {
+    if topic == TABLE.name {
         return table::configs();
     }
     let mut configs = vec![("retention.ms", "-1".to_owned()), ("segment.bytes", "4096".to_owned())];
@@ -92,8 +67,8 @@ pub async fn run(seed: u64, nodes: u32, ledger: Ledger) -> turmoil::Result {
     if with_groups {
         groups::prepare(nodes).await;
     }
-    for (topic, partitions) in TOPICS.into_iter().chain([TABLE]).chain(with_groups.then_some(JOBS)) {
-        admin::create(nodes, topic, partitions, &configs(topic)).await;
+    for topic in TOPICS.into_iter().chain([TABLE]).chain(with_groups.then_some(JOBS)) {
+        admin::create(nodes, topic.name, topic.partitions, &configs(topic.name)).await;
     }
     let with_queues = queues::plays(seed);
     if with_queues {
@@ -114,9 +89,9 @@ pub async fn run(seed: u64, nodes: u32, ledger: Ledger) -> turmoil::Result {
         let rng = SmallRng::seed_from_u64(rng.random());
         tasks.spawn_local(admin::Admin::new(number, nodes, ledger.clone(), shared.clone(), rng).run(ADMINS_UNTIL));
     }
-    for topic in (0..).zip([TOPICS[1], TABLE]) {
+    for (nth, topic) in (0..).zip([TOPICS[1], TABLE]) {
         let rng = SmallRng::seed_from_u64(rng.random());
-        tasks.spawn_local(trim::run(nodes, topic, ledger.clone(), rng, ADMINS_UNTIL));
+        tasks.spawn_local(trim::run(nodes, nth, topic, ledger.clone(), rng, ADMINS_UNTIL));
     }
     for node in 1..=nodes {
         for question in [monitor::Question::Ends, monitor::Question::Epochs] {

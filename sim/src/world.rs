@@ -14,7 +14,6 @@ use node::seams::formats::Formats;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
-use crate::checker;
 use crate::checker::ready::EveryNodeReady;
 use crate::checker::stored_read::StoredIsRead;
 use crate::clock::EPOCH_MS;
@@ -24,19 +23,14 @@ use crate::excuse::Excuses;
 use crate::fault::Fault;
 use crate::history::History;
 use crate::lookout::Lookout;
-use crate::nemesis::HEAL;
 use crate::net::{CLIENTS, Network};
-use crate::operator;
-use crate::panics;
+use crate::plan::{HEAL, MACHINES, NODES};
 use crate::probe::Probe;
 use crate::process::Order;
 use crate::schedule::Schedule;
 use crate::workload::{self, Ledger};
+use crate::{checker, operator, panics};
 
-/// Founders of the cluster.
-pub const NODES: u32 = 3;
-/// Machines there are: node 4 joins when told.
-pub const MACHINES: u32 = 4;
 /// L1 and L2: by now every batch is acknowledged and everything has been read.
 const END: Duration = Duration::from_secs(60);
 /// How long the world stands still for those who live in it.

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::history::{History, Partition};
-use crate::workload::table::TOMBSTONE_MS;
+use crate::plan::TOMBSTONE_MS;
 
 /// Every acknowledged record is there, or replaced by a newer one.
 pub fn check(history: &History) -> Vec<String> {
@@ -51,8 +51,8 @@ pub fn check(history: &History) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::history::table::Entry;
     use crate::history::{Deleted, Place};
-    use crate::workload::table::Entry;
 
     const PARTITION: Partition = Partition { topic: "table", index: 0 };
 

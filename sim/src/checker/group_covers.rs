@@ -2,7 +2,7 @@
 //! over goes on where the commit says, and nobody committed what nobody processed.
 
 use crate::history::History;
-use crate::workload::groups::GROUPS;
+use crate::plan::GROUPS;
 
 /// Acknowledged records that no member of a group processed.
 pub fn check(history: &History) -> Vec<String> {

@@ -7,9 +7,7 @@ use std::time::Duration;
 
 use crate::history::History;
 use crate::history::groups::Share;
-use crate::nemesis::HEAL;
-use crate::workload::groups::{GROUPS, Group, Members};
-use crate::workload::{JOBS, UNTIL};
+use crate::plan::{GROUPS, Group, HEAL, JOBS, Members, UNTIL};
 
 /// How long a group may take to come to rest.
 const REST: Duration = Duration::from_secs(10);
@@ -51,7 +49,7 @@ fn unheld(history: &History, group: &'static str, settled: Option<Duration>) -> 
     let last = settled.or_else(|| holds().map(|hold| hold.until).max()).unwrap_or_default();
     let kept = holds().filter(|hold| hold.until + HEARD >= last);
     let owned: BTreeSet<i32> = kept.map(|hold| hold.cursor.1).collect();
-    if owned != (0..JOBS.1).collect() {
+    if owned != (0..JOBS.partitions).collect() {
         violations.push(format!("at {last:?}, the end of group {group}, only {owned:?} have an owner"));
     }
     violations
@@ -73,7 +71,7 @@ fn unshared(history: &History, group: &'static str, settled: Option<Duration>) -
         violations.push(format!("group {group} was still rebalancing at {formed:?}, generation {last}"));
     }
     let owned: BTreeSet<i32> = of_last().flat_map(|share| share.partitions.iter().copied()).collect();
-    if owned != (0..JOBS.1).collect() {
+    if owned != (0..JOBS.partitions).collect() {
         violations.push(format!("in generation {last}, the last one of group {group}, only {owned:?} have an owner"));
     }
     violations
@@ -102,7 +100,7 @@ mod tests {
 
     #[test]
     fn who_does_not_come_to_rest_is_seen() {
-        let all: Vec<i32> = (0..JOBS.1).collect();
+        let all: Vec<i32> = (0..JOBS.partitions).collect();
         assert_eq!(violations(HEAL, &all, Some(UNTIL)), 0);
         assert_eq!(violations(HEAL + 2 * REST, &all, None), 2, "never settled, and late");
         assert_eq!(violations(HEAL, &all[1..], Some(UNTIL)), 1);

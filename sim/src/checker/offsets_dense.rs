@@ -3,7 +3,7 @@
 //! it reads (high watermark and log start never go back) is watched by `workload::read`.
 
 use crate::history::History;
-use crate::workload::LEDGER;
+use crate::plan::LEDGER;
 
 /// Reads in order must meet the offsets start, start + 1, ... of each partition.
 pub fn check(history: &History) -> Vec<String> {
@@ -37,7 +37,7 @@ mod tests {
     use super::*;
     use crate::checker::sample;
     use crate::history::{Deleted, Partition};
-    use crate::workload::AUDIT;
+    use crate::plan::AUDIT;
 
     #[test]
     fn a_gap_and_a_repetition_are_seen() {

@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use crate::history::History;
 use crate::history::operation::{Action, Kind, Operation};
-use crate::nemesis::HEAL;
-use crate::probe::GRACE;
+use crate::plan::{GRACE, HEAL};
 
 /// A client gives up after three seconds; connecting and waiting for its turn come on top.
 const PATIENCE: Duration = Duration::from_millis(3_500);

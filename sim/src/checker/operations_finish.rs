@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use model::controller::{Image, Operation, OperationState};
 
-use crate::nemesis::HEAL;
+use crate::plan::HEAL;
 
 /// When operations must have ended; until then operators leave things as they are.
 pub const OVER: Duration = HEAL.saturating_add(Duration::from_secs(8));

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::history::History;
 use crate::history::queues::{Delivery, Logged, Queues, Verdict};
-use crate::workload::queues::GRAVES;
+use crate::plan::GRAVES;
 
 /// Dead letters that are missing, doubled or without a reason.
 pub fn check(history: &History) -> Vec<String> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::history::History;
 use crate::history::queues::{Delivery, Queues, Verdict};
-use crate::workload::queues::GRAVES;
+use crate::plan::GRAVES;
 
 /// By how much a node's time may run faster than the world's, as a part of it.
 const FASTER_PART: u32 = 5;

@@ -5,9 +5,7 @@ use std::time::Duration;
 
 use crate::history::History;
 use crate::history::queues::Queues;
-use crate::nemesis::HEAL;
-use crate::probe::GRACE;
-use crate::workload::UNTIL;
+use crate::plan::{GRACE, HEAL, UNTIL};
 
 /// How long queues may take to be empty behind the last publish.
 const DRAIN: Duration = Duration::from_secs(6);

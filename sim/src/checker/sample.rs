@@ -6,7 +6,7 @@ use crate::history::groups::{Fetch, Join, Outcome, Share, Who};
 use crate::history::operation::Kind;
 use crate::history::queues::{self, Consumer, Delivery, Logged, Publication, Settled, Verdict};
 use crate::history::{History, Partition, Place, Serial};
-use crate::workload::LEDGER;
+use crate::plan::LEDGER;
 use crate::workload::produce::sending;
 use crate::workload::queues::KINDS;
 

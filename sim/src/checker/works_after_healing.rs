@@ -9,10 +9,8 @@ use model::GroupId;
 use raft::Mark;
 
 use crate::history::operation::{Action, Kind};
-use crate::history::{History, Partition};
-use crate::nemesis::HEAL;
-use crate::probe::GRACE;
-use crate::workload::partitions;
+use crate::history::{History, Partition, partitions};
+use crate::plan::{GRACE, HEAL};
 
 /// The replicas of one group on the nodes that should be well.
 #[derive(Default)]

@@ -6,7 +6,29 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::troubles::Troubles;
-use crate::workload::queues::Kind;
+
+/// What the rules of a queue are.
+#[derive(Clone, Copy, Debug)]
+pub struct Kind {
+    /// Its name.
+    pub name: &'static str,
+    /// Whether publishers publish to it.
+    pub is_published: bool,
+    /// Whether its dead messages go to [`GRAVES`].
+    pub buries: bool,
+    /// How often a message may fail.
+    pub failures_max: Option<u32>,
+    /// How long messages live, ms.
+    pub ttl_ms: Option<u64>,
+    /// The highest priority of its messages.
+    pub priority_max: u8,
+    /// How long a message waits after its first failure and at most, ms.
+    pub retry_ms: Option<(u64, u64)>,
+    /// Whether a message that is published again is the same one.
+    pub is_once: bool,
+    /// Its consumers at a time.
+    pub consumers: u32,
+}
 
 /// What a publisher was told.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

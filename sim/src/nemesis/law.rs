@@ -10,8 +10,8 @@
 use std::collections::BTreeSet;
 
 use crate::fault::Fault;
+use crate::plan::NODES;
 use crate::schedule::{Act, Schedule};
-use crate::world::NODES;
 
 /// How long the others are left in peace before the blow: restart, election and catching up, several times over.
 pub const UNDISTURBED_MS: u64 = 4_000;

@@ -4,9 +4,9 @@
 use rand::Rng;
 use rand::seq::SliceRandom;
 
-use super::Stage;
-use super::scenarios::{JOINER, MOVED, disturb};
+use super::{MOVED, Stage};
 use crate::fault::Fault;
+use crate::plan::JOINER;
 
 /// Nothing is begun any more so long before the end.
 const LAST_MS: u64 = 3_000;
@@ -23,7 +23,7 @@ pub(super) fn play(stage: &mut Stage<'_>) {
     while at + LAST_MS < stage.until_ms {
         let until = begin(stage, at);
         if stage.rng.random_bool(0.4) {
-            disturb(stage, at);
+            stage.disturb(at);
         }
         at = until + stage.rng.random_range(300..2_000);
     }

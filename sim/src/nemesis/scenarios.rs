@@ -4,15 +4,12 @@
 use rand::Rng;
 use rand::seq::SliceRandom;
 
-use super::{BEGIN_MS, Scenario, Stage, operating, upgrading};
+use super::{MOVED, Scenario, Stage, operating, upgrading};
 use crate::fault::Fault;
+use crate::plan::{BEGIN_MS, JOINER};
 
-/// The node that was no founder.
-pub(super) const JOINER: u32 = 4;
 /// Partitions that a fault may name, counted from 1 in the order in which they were made: the coordinator shards, and those of the ledger.
 const PARTITIONS: u32 = 6;
-/// Partitions that may be moved: the coordinator shards, and those that records are written to.
-pub(super) const MOVED: u32 = 8;
 /// Partitions behind those, among them all queues.
 const QUEUES_AMONG: std::ops::RangeInclusive<u32> = 9..=16;
 /// A copy of a disk is so old at least when its node falls: until then its peers heard of later writes.
@@ -117,21 +114,16 @@ fn cut(stage: &mut Stage<'_>, node: u32, outwards: bool, inwards: bool) {
     }
 }
 
-fn cut_pair(stage: &mut Stage<'_>, (one, other): (u32, u32), from_ms: u64, until_ms: u64) {
-    stage.during(from_ms, until_ms, Fault::Cut { from: one, to: other });
-    stage.during(from_ms, until_ms, Fault::Cut { from: other, to: one });
-}
-
 fn bridge(stage: &mut Stage<'_>) {
-    let pair = stage.pair();
-    cut_pair(stage, pair, stage.from_ms, stage.until_ms);
+    let (one, other) = stage.pair();
+    stage.cut_pair(one, other, stage.from_ms, stage.until_ms);
 }
 
 fn flap(stage: &mut Stage<'_>) {
-    let pair = stage.pair();
+    let (one, other) = stage.pair();
     let mut at = stage.from_ms;
     while at < stage.until_ms {
-        cut_pair(stage, pair, at, at + 100);
+        stage.cut_pair(one, other, at, at + 100);
         at += 200;
     }
 }
@@ -241,7 +233,7 @@ fn join_cut(stage: &mut Stage<'_>) {
     let until = stage.until_ms.max(at + 1_000);
     for node in 1..=stage.nodes {
         if stage.rng.random_bool(0.7) {
-            cut_pair(stage, (JOINER, node), at, until);
+            stage.cut_pair(JOINER, node, at, until);
         }
     }
 }
@@ -263,23 +255,9 @@ fn moving(stage: &mut Stage<'_>) {
         let nth = moved[stage.rng.random_range(0..moved.len())];
         stage.once(at, Fault::Move { nth, to });
         if stage.rng.random_bool(0.4) {
-            disturb(stage, at);
+            stage.disturb(at);
         }
         at += stage.rng.random_range(300..3_000);
-    }
-}
-
-/// One of the four nodes is in trouble soon, for a while.
-pub(super) fn disturb(stage: &mut Stage<'_>, at: u64) {
-    let (from, node) = (at + stage.rng.random_range(0..1_200), stage.rng.random_range(1..=JOINER));
-    let until = from + stage.rng.random_range(100..2_000);
-    let other = node % JOINER + 1;
-    match stage.rng.random_range(0..5) {
-        0 => stage.during(from, until, Fault::PowerLoss { node }),
-        1 => stage.during(from, until, Fault::Pause { node }),
-        2 => cut_pair(stage, (node, other), from, until),
-        3 => stage.during(from, until, Fault::DiskSlow { node, sync_ms: 200 }),
-        _ => stage.during(from, until, Fault::Kill { node }),
     }
 }
 

@@ -12,8 +12,8 @@ use wire::kafka::frame;
 use wire::kafka::messages::metadata::MetadataRequestTopic;
 use wire::kafka::messages::{self, MetadataRequest, RequestBody};
 
-use super::{JOBS, KAFKA_PORT, TABLE, TOPICS, host};
 use crate::history::Partition;
+use crate::plan::{JOBS, KAFKA_PORT, TABLE, TOPICS, host};
 
 /// A request that takes longer is given up, and its connection with it.
 const DEADLINE: Duration = Duration::from_secs(3);
@@ -190,7 +190,7 @@ impl Client {
     /// Asks about the topics that many use, and about `wanted`.
     async fn learn_leaders(&mut self, wanted: &'static str) -> anyhow::Result<()> {
         let named = |name: &str| MetadataRequestTopic::default().with_name(Some(name.to_owned().into()));
-        let mut known: Vec<&'static str> = TOPICS.into_iter().chain([TABLE, JOBS]).map(|(name, _)| name).collect();
+        let mut known: Vec<&'static str> = TOPICS.into_iter().chain([TABLE, JOBS]).map(|topic| topic.name).collect();
         if !known.contains(&wanted) {
             known.push(wanted);
         }

@@ -18,36 +18,9 @@ use wire::kafka::messages::incremental_alter_configs::{AlterConfigsResource, Alt
 use wire::kafka::messages::{FindCoordinatorRequest, IncrementalAlterConfigsRequest};
 
 use super::client::Client;
-use super::{JOBS, Ledger, PAUSE, UNTIL, now};
-use crate::nemesis::HEAL;
+use super::{Ledger, PAUSE, now};
+use crate::plan::{GROUPS, HEAL, JOBS, UNTIL};
 use seat::FIND_VERSION;
-
-/// A group of the workload.
-#[derive(Clone, Copy)]
-pub struct Group {
-    /// Its id. The first two live in different shards.
-    pub name: &'static str,
-    /// What its members are.
-    pub members: Members,
-}
-
-/// What the members of a group are.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Members {
-    /// Of the classic protocol, under a new id in each life.
-    Roaming,
-    /// Of the classic protocol, under one instance id in all lives.
-    Resident,
-    /// Of the consumer protocol (KIP-848).
-    Modern,
-}
-
-/// Every group.
-pub const GROUPS: [Group; 3] = [
-    Group { name: "roaming", members: Members::Roaming },
-    Group { name: "resident", members: Members::Resident },
-    Group { name: "modern", members: Members::Modern },
-];
 
 /// Coordinator shards of the cluster.
 const SHARDS: u32 = 2;
@@ -121,7 +94,7 @@ pub fn spawn(nodes: u32, ledger: &Ledger, rng: &mut SmallRng, tasks: &mut JoinSe
 pub async fn everything(nodes: u32, ledger: Ledger) {
     for group in GROUPS {
         let mut seat = seat::Seat::new(group.name, nodes, ledger.clone());
-        while now() < GIVE_UP && seat.offsets(&(0..JOBS.1).collect::<Vec<_>>()).await.is_err() {
+        while now() < GIVE_UP && seat.offsets(&(0..JOBS.partitions).collect::<Vec<_>>()).await.is_err() {
             tokio::time::sleep(PAUSE).await;
         }
     }

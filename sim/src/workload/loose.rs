@@ -9,8 +9,9 @@ use wire::kafka::batch::BatchBuilder;
 use super::client::Client;
 use super::process::Process;
 use super::produce::{PRODUCE_VERSION, encode, outcome, request, sending};
-use super::{AUDIT, Ledger, PAUSE, TOPICS, now};
+use super::{Ledger, PAUSE, now};
 use crate::history::{Partition, Serial};
+use crate::plan::{AUDIT, TOPICS};
 
 /// Records in a batch: 1 to this.
 const BATCH_RECORDS_MAX: u64 = 4;
@@ -36,7 +37,7 @@ impl Producer {
     /// Produces until `until` of simulated time.
     pub async fn run(mut self, until: Duration) {
         while now() < until {
-            let index = (self.begun % TOPICS[1].1 as u64) as i32;
+            let index = (self.begun % TOPICS[1].partitions as u64) as i32;
             self.batch(Partition { topic: AUDIT, index }).await;
             tokio::time::sleep(PAUSES * PAUSE).await;
         }

@@ -9,9 +9,9 @@ use wire::kafka::ErrorCode;
 
 use super::client::Client;
 use super::read::{EPOCH_END_VERSION, LATEST, LIST_OFFSETS_VERSION, epoch_request, offsets_request};
-use super::{Ledger, now, partitions};
+use super::{Ledger, now};
 use crate::checker::end_linearizable::Known;
-use crate::history::{History, Partition};
+use crate::history::{History, Partition, partitions};
 
 /// Pause between two rounds of questions to a node, milliseconds.
 const PAUSE_MS: std::ops::Range<u64> = 20..100;

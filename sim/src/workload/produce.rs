@@ -13,9 +13,10 @@ use wire::kafka::messages::{InitProducerIdRequest, ProduceRequest, ProduceRespon
 
 use super::client::Client;
 use super::process::Process;
-use super::{LEDGER, Ledger, PAUSE, TOPICS, now};
+use super::{Ledger, PAUSE, now};
 use crate::history::operation::Action;
 use crate::history::{Partition, Serial};
+use crate::plan::{LEDGER, TOPICS};
 
 /// The version that all producers here speak.
 pub const PRODUCE_VERSION: i16 = 9;
@@ -63,7 +64,7 @@ impl Producer {
             match client.call_any(INIT_PRODUCER_ID_VERSION, &request).await {
                 Ok(answer) if answer.error_code == 0 => {
                     let (id, epoch) = (answer.producer_id, answer.producer_epoch);
-                    let sequences = vec![0; TOPICS[0].1 as usize];
+                    let sequences = vec![0; TOPICS[0].partitions as usize];
                     return Self { number, client, ledger, processes, id, epoch, sequences, begun: 0, windows: 0 };
                 }
                 _ => tokio::time::sleep(PAUSE).await,

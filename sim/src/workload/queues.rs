@@ -16,12 +16,11 @@ use tokio::task::JoinSet;
 use wire::amqp::method::{Method, exchange, queue};
 use wire::amqp::{Table, TableBuilder, Value};
 
-use super::{Ledger, UNTIL, now};
-use crate::nemesis::HEAL;
+use super::{Ledger, now};
+use crate::history::queues::Kind;
+use crate::plan::{GRAVES, HEAL, UNTIL};
 use client::{Connection, short};
 
-/// Where dead messages go.
-pub const GRAVES: &str = "graves";
 /// An exchange that leads to [`INDOORS`] with the key [`INWARD`], and nowhere else.
 const ENTRANCE: &str = "entrance";
 const INWARD: &str = "inward";
@@ -37,29 +36,6 @@ const PUBLISHERS: u32 = 2;
 const DEDUP_MS: u64 = 24 * 60 * 60 * 1_000;
 /// Kinds of queue of one run, beside that of the dead letters.
 const PLAYED: usize = 2;
-
-/// What the rules of a queue are.
-#[derive(Clone, Copy, Debug)]
-pub struct Kind {
-    /// Its name.
-    pub name: &'static str,
-    /// Whether publishers publish to it.
-    pub is_published: bool,
-    /// Whether its dead messages go to [`GRAVES`].
-    pub buries: bool,
-    /// How often a message may fail.
-    pub failures_max: Option<u32>,
-    /// How long messages live, ms.
-    pub ttl_ms: Option<u64>,
-    /// The highest priority of its messages.
-    pub priority_max: u8,
-    /// How long a message waits after its first failure and at most, ms.
-    pub retry_ms: Option<(u64, u64)>,
-    /// Whether a message that is published again is the same one.
-    pub is_once: bool,
-    /// Its consumers at a time.
-    consumers: u32,
-}
 
 const PLAIN: Kind = Kind {
     name: "plain",
@@ -119,8 +95,34 @@ pub async fn prepare(seed: u64, nodes: u32, ledger: &Ledger) {
 
 async fn declare(kind: Kind, node: u32) -> anyhow::Result<()> {
     let declare =
-        queue::Declare { queue: short(kind.name), durable: true, arguments: kind.arguments()?, ..Default::default() };
+        queue::Declare { queue: short(kind.name), durable: true, arguments: arguments(&kind)?, ..Default::default() };
     Connection::open(node).await?.ask(declare).await.map(drop)
+}
+
+/// The arguments that say so to a server.
+fn arguments(kind: &Kind) -> wire::amqp::Result<Table> {
+    let number = |value: u64| Value::I64(i64::try_from(value).unwrap_or(i64::MAX));
+    let mut table = TableBuilder::default();
+    if let Some(max) = kind.failures_max {
+        table = table.put("x-delivery-limit", &number(max.into()));
+    }
+    if kind.buries {
+        table = table.put("x-dead-letter-exchange", &Value::text(""));
+        table = table.put("x-dead-letter-routing-key", &Value::text(GRAVES));
+    }
+    if let Some(ttl) = kind.ttl_ms {
+        table = table.put("x-message-ttl", &number(ttl));
+    }
+    if kind.priority_max > 0 {
+        table = table.put("x-max-priority", &Value::I32(kind.priority_max.into()));
+    }
+    if kind.is_once {
+        table = table.put("x-dedup-window", &number(DEDUP_MS));
+    }
+    if let Some((first, most)) = kind.retry_ms {
+        table = table.put("x-delayed-retry-min", &number(first)).put("x-delayed-retry-max", &number(most));
+    }
+    table.build()
 }
 
 /// Makes the exchanges and their bindings.
@@ -137,34 +139,6 @@ async fn connect(kinds: &[Kind], node: u32) -> anyhow::Result<()> {
         connection.ask(queue::Bind { exchange: short(INDOORS), queue, routing_key, ..Default::default() }).await?;
     }
     Ok(())
-}
-
-impl Kind {
-    /// The arguments that say so to a server.
-    fn arguments(&self) -> wire::amqp::Result<Table> {
-        let number = |value: u64| Value::I64(i64::try_from(value).unwrap_or(i64::MAX));
-        let mut table = TableBuilder::default();
-        if let Some(max) = self.failures_max {
-            table = table.put("x-delivery-limit", &number(max.into()));
-        }
-        if self.buries {
-            table = table.put("x-dead-letter-exchange", &Value::text(""));
-            table = table.put("x-dead-letter-routing-key", &Value::text(GRAVES));
-        }
-        if let Some(ttl) = self.ttl_ms {
-            table = table.put("x-message-ttl", &number(ttl));
-        }
-        if self.priority_max > 0 {
-            table = table.put("x-max-priority", &Value::I32(self.priority_max.into()));
-        }
-        if self.is_once {
-            table = table.put("x-dedup-window", &number(DEDUP_MS));
-        }
-        if let Some((first, most)) = self.retry_ms {
-            table = table.put("x-delayed-retry-min", &number(first)).put("x-delayed-retry-max", &number(most));
-        }
-        table.build()
-    }
 }
 
 /// Begins all clients of the queues.

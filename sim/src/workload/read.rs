@@ -14,12 +14,11 @@ use wire::kafka::messages::{FetchRequest, ListOffsetsRequest, OffsetForLeaderEpo
 
 use super::client::Client;
 use super::process::Process;
-use super::{LEDGER, Ledger, PAUSE, now, partitions};
+use super::{Ledger, PAUSE, now};
 use crate::checker::end_linearizable::Known;
 use crate::history::operation::Action;
-use crate::history::{Partition, Place, Serial};
-use crate::nemesis::HEAL;
-use crate::probe::GRACE;
+use crate::history::{Partition, Place, Serial, partitions};
+use crate::plan::{GRACE, HEAL, LEDGER};
 
 pub mod follow;
 

@@ -13,11 +13,11 @@ use wire::kafka::batch::{BatchBuilder, Record, read_batches};
 use super::client::Client;
 use super::produce::{PRODUCE_VERSION, outcome, request};
 use super::read::{EARLIEST, FETCH_VERSION, LIST_OFFSETS_VERSION, fetch_request, offsets_request};
-use super::{Ledger, PAUSE, TABLE, now};
+use super::{Ledger, PAUSE, now};
+use crate::history::table::{Entry, Table};
 use crate::history::{Partition, Place};
+use crate::plan::{TABLE, TOMBSTONE_MS};
 
-/// How long tombstones are kept, ms: short, so that some go in a run.
-pub const TOMBSTONE_MS: u64 = 4_000;
 /// Keys that are written again and again; others are written once.
 const KEYS: u32 = 9;
 /// One record in so many has a key of its own.
@@ -28,34 +28,6 @@ const TOMBSTONE_EVERY: u32 = 6;
 const BATCH_RECORDS_MAX: u64 = 4;
 /// Bytes of a value, about.
 const VALUE_BYTES: usize = 300;
-
-/// What a producer wrote: a value, known by its number, or a tombstone.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Entry {
-    /// The key.
-    pub key: String,
-    /// The number in the value; none of a tombstone.
-    pub number: Option<u64>,
-}
-
-/// What became of the records of the compacted topic.
-#[derive(Default)]
-pub struct Table {
-    /// What was acknowledged, and when.
-    pub acknowledged: BTreeMap<Place, (Entry, Duration)>,
-    /// Tombstones that may be in the log or not.
-    pub unknown: Vec<(Partition, String)>,
-    /// What anybody read.
-    pub seen: BTreeMap<Place, Entry>,
-    /// What a full read finds at the end.
-    pub found: BTreeMap<Place, Entry>,
-    /// Where the reader that followed has the newest record of each key.
-    pub followed: BTreeMap<(Partition, String), (i64, Option<u64>)>,
-    /// Records ever written.
-    written: u64,
-    /// Producers that are not done.
-    writers: u32,
-}
 
 /// Parts small enough that there is something to do every second or two.
 pub fn configs() -> Vec<(&'static str, String)> {
@@ -72,7 +44,7 @@ pub fn configs() -> Vec<(&'static str, String)> {
 
 /// The partitions of the topic.
 pub fn partitions() -> impl Iterator<Item = Partition> {
-    (0..TABLE.1).map(|index| Partition { topic: TABLE.0, index })
+    (0..TABLE.partitions).map(|index| Partition { topic: TABLE.name, index })
 }
 
 /// Writes until `until`, each batch once.
@@ -81,10 +53,10 @@ pub async fn write(nodes: u32, ledger: Ledger, mut rng: SmallRng, until: Duratio
     ledger.borrow_mut().table.writers += 1;
     while now() < until {
         tokio::time::sleep(PAUSE * rng.random_range(1..4)).await;
-        let partition = Partition { topic: TABLE.0, index: rng.random_range(0..TABLE.1) };
+        let partition = Partition { topic: TABLE.name, index: rng.random_range(0..TABLE.partitions) };
         let Ok(leader) = client.leader(partition).await else { continue };
         let count = rng.random_range(1..=BATCH_RECORDS_MAX);
-        let entries: Vec<Entry> = (0..count).map(|_| ledger.borrow_mut().table.entry(&mut rng)).collect();
+        let entries: Vec<Entry> = (0..count).map(|_| next_entry(&mut ledger.borrow_mut().table, &mut rng)).collect();
         let mut builder = BatchBuilder::new(Compression::ALL[rng.random_range(0..Compression::ALL.len())]);
         for entry in &entries {
             let value = entry.number.map(|number| format!("{number}:{}", ".".repeat(VALUE_BYTES)));
@@ -107,15 +79,13 @@ pub async fn write(nodes: u32, ledger: Ledger, mut rng: SmallRng, until: Duratio
     ledger.borrow_mut().table.writers -= 1;
 }
 
-impl Table {
-    fn entry(&mut self, rng: &mut SmallRng) -> Entry {
-        self.written += 1;
-        if self.written.is_multiple_of(LONELY_EVERY) {
-            return Entry { key: format!("lonely-{}", self.written), number: Some(self.written) };
-        }
-        let deletes = rng.random_range(0..TOMBSTONE_EVERY) == 0;
-        Entry { key: format!("key-{}", rng.random_range(0..KEYS)), number: (!deletes).then_some(self.written) }
+fn next_entry(table: &mut Table, rng: &mut SmallRng) -> Entry {
+    table.written += 1;
+    if table.written.is_multiple_of(LONELY_EVERY) {
+        return Entry { key: format!("lonely-{}", table.written), number: Some(table.written) };
     }
+    let deletes = rng.random_range(0..TOMBSTONE_EVERY) == 0;
+    Entry { key: format!("key-{}", rng.random_range(0..KEYS)), number: (!deletes).then_some(table.written) }
 }
 
 fn entry_of(record: &Record) -> Option<Entry> {

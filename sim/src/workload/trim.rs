@@ -12,6 +12,7 @@ use super::process::Process;
 use super::{Ledger, now};
 use crate::history::operation::Action;
 use crate::history::{Deleted, Partition};
+use crate::plan::Topic;
 
 const DELETE_RECORDS_VERSION: i16 = 2;
 
@@ -21,7 +22,8 @@ const PROCESS: u32 = 290;
 /// Deletes until `until`, every second or two, some of what is acknowledged of the `nth` topic that this is done to.
 pub async fn run(
     nodes: u32,
-    (nth, (topic, partitions)): (u32, (&'static str, i32)),
+    nth: u32,
+    Topic { name: topic, partitions }: Topic,
     ledger: Ledger,
     mut rng: SmallRng,
     until: Duration,

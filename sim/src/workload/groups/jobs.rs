@@ -9,10 +9,11 @@ use wire::kafka::batch::{BatchBuilder, read_batches};
 
 use super::seat::Seat;
 use crate::history::Partition;
+use crate::plan::JOBS;
 use crate::workload::client::Client;
 use crate::workload::produce::{PRODUCE_VERSION, outcome, request};
 use crate::workload::read::{FETCH_VERSION, fetch_request};
-use crate::workload::{JOBS, Ledger, PAUSE, now};
+use crate::workload::{Ledger, PAUSE, now};
 
 /// Records in a batch: 1 to this.
 const BATCH_RECORDS_MAX: i64 = 3;
@@ -25,7 +26,7 @@ pub async fn produce(nodes: u32, ledger: Ledger, mut rng: SmallRng, until: Durat
     ledger.borrow_mut().groups.producers += 1;
     while now() < until {
         tokio::time::sleep(PAUSE * rng.random_range(1..4)).await;
-        let partition = Partition { topic: JOBS.0, index: rng.random_range(0..JOBS.1) };
+        let partition = Partition { topic: JOBS.name, index: rng.random_range(0..JOBS.partitions) };
         let Ok(leader) = client.leader(partition).await else { continue };
         let records = rng.random_range(1..=BATCH_RECORDS_MAX);
         let mut builder = BatchBuilder::new(Compression::None);
@@ -56,7 +57,7 @@ pub async fn go_on(seat: &mut Seat, index: i32, next: &mut i64) {
 
 /// Offsets of a partition from `from` on, as its leader serves them.
 async fn read(client: &mut Client, index: i32, from: i64) -> anyhow::Result<Vec<i64>> {
-    let partition = Partition { topic: JOBS.0, index };
+    let partition = Partition { topic: JOBS.name, index };
     let leader = client.leader(partition).await?;
     let request = fetch_request(partition, from, leader.epoch).with_max_wait_ms(WAIT_MS);
     let answer = client.call_leader(leader, FETCH_VERSION, &request).await?;

@@ -13,9 +13,10 @@ use wire::kafka::messages::{
 use wire::kafka::{ErrorCode, Str};
 
 use super::seat::{Seat, Trouble};
-use super::{Group, REBALANCE, SESSION, jobs};
+use super::{REBALANCE, SESSION, jobs};
 use crate::history::groups::{Join, Share, Who};
-use crate::workload::{JOBS, Ledger, now};
+use crate::plan::{Group, JOBS};
+use crate::workload::{Ledger, now};
 
 const JOIN_VERSION: i16 = 7;
 const SYNC_VERSION: i16 = 5;
@@ -136,7 +137,7 @@ impl Member {
         };
         let of = |place: usize| -> BTreeSet<i32> {
             let turn = |index: &i32| (index + self.who.generation) as usize % members.len() == place;
-            (0..JOBS.1).filter(turn).collect()
+            (0..JOBS.partitions).filter(turn).collect()
         };
         let assigned = members.iter().enumerate().map(|(place, member)| (label(member), of(place))).collect();
         let groups = &mut self.seat.ledger.borrow_mut().groups;

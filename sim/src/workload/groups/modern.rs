@@ -8,9 +8,10 @@ use wire::kafka::messages::consumer_group_heartbeat::{request, response};
 use wire::kafka::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 
 use super::seat::{Seat, Trouble};
-use super::{Group, REBALANCE, jobs};
+use super::{REBALANCE, jobs};
 use crate::history::groups::{Hold, Who};
-use crate::workload::{JOBS, Ledger, now};
+use crate::plan::{Group, JOBS};
+use crate::workload::{Ledger, now};
 
 const HEARTBEAT_VERSION: i16 = 1;
 /// Epoch of one that joins, and of one that leaves.
@@ -92,7 +93,7 @@ impl Member {
         let request = match self.says_all || self.who.generation == JOINS {
             true => request
                 .with_rebalance_timeout_ms(REBALANCE.as_millis() as i32)
-                .with_subscribed_topic_names(Some(vec![JOBS.0.to_owned().into()]))
+                .with_subscribed_topic_names(Some(vec![JOBS.name.to_owned().into()]))
                 .with_topic_partitions(Some(self.owned())),
             false => request.with_rebalance_timeout_ms(-1).with_topic_partitions(None),
         };

@@ -12,10 +12,10 @@ use wire::kafka::messages::offset_fetch::{
 use wire::kafka::messages::{FindCoordinatorRequest, OffsetCommitRequest, OffsetFetchRequest, RequestBody};
 use wire::kafka::{ErrorCode, Str};
 
-use super::GROUPS;
 use crate::history::groups::{Fetch, Outcome, Who};
+use crate::plan::{GROUPS, JOBS};
 use crate::workload::client::Client;
-use crate::workload::{JOBS, Ledger, now};
+use crate::workload::{Ledger, now};
 
 /// FindCoordinator, OffsetCommit and OffsetFetch as they are spoken here.
 pub const FIND_VERSION: i16 = 4;
@@ -144,7 +144,7 @@ impl Seat {
 }
 
 fn asked(group: &'static str, partitions: &[i32]) -> OffsetFetchRequestGroup {
-    let name = JOBS.0.to_owned().into();
+    let name = JOBS.name.to_owned().into();
     let topic = OffsetFetchRequestTopics::default().with_name(name).with_partition_indexes(partitions.to_vec());
     let asked = OffsetFetchRequestGroup::default().with_group_id(group.to_owned().into()).with_member_epoch(-1);
     asked.with_topics(Some(vec![topic]))
@@ -172,7 +172,7 @@ fn commit_request(who: &Who, offsets: &[(i32, i64)], number: usize) -> OffsetCom
         let partition = partition.with_committed_offset(*offset).with_committed_leader_epoch(-1);
         partition.with_committed_metadata(Some(number.to_string().into()))
     };
-    let topic = OffsetCommitRequestTopic::default().with_name(JOBS.0.to_owned().into());
+    let topic = OffsetCommitRequestTopic::default().with_name(JOBS.name.to_owned().into());
     let topic = topic.with_partitions(offsets.iter().map(partition).collect());
     OffsetCommitRequest::default()
         .with_group_id(who.group.to_owned().into())
@@ -185,7 +185,7 @@ fn commit_request(who: &Who, offsets: &[(i32, i64)], number: usize) -> OffsetCom
 /// Asks one node again and again for what all groups have committed, whether it coordinates them or not.
 pub async fn watch(node: u32, nodes: u32, ledger: Ledger, mut rng: SmallRng, until: Duration) {
     let mut client = Client::impatient(nodes, node);
-    let all: Vec<i32> = (0..JOBS.1).collect();
+    let all: Vec<i32> = (0..JOBS.partitions).collect();
     let request = OffsetFetchRequest::default();
     let request = request.with_groups(GROUPS.iter().map(|group| asked(group.name, &all)).collect());
     while now() < until {

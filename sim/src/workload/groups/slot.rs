@@ -7,8 +7,9 @@ use rand::Rng;
 use rand::rngs::SmallRng;
 
 use super::member::{Fallen, Member};
-use super::{CALM, GIVE_UP, Group, Members, SESSION, modern};
-use crate::workload::{JOBS, Ledger, PAUSE, now};
+use super::{CALM, GIVE_UP, SESSION, modern};
+use crate::plan::{Group, JOBS, Members};
+use crate::workload::{Ledger, PAUSE, now};
 
 /// Pause between two moments of a member.
 const PAUSES: u32 = 2;
@@ -157,7 +158,7 @@ impl Slot {
     async fn last(&mut self, mut member: Life) {
         loop {
             self.live(&mut member, now() + PAUSE).await;
-            let settled = self.ledger.borrow_mut().groups.settle(now(), self.group.name, JOBS.1);
+            let settled = self.ledger.borrow_mut().groups.settle(now(), self.group.name, JOBS.partitions);
             if settled || now() >= GIVE_UP {
                 return;
             }

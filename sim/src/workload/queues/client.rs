@@ -12,11 +12,9 @@ use turmoil::net::TcpStream;
 use wire::amqp::method::{Method, basic, channel, connection, exchange};
 use wire::amqp::{ContentHeader, Kind, Properties, ShortStr, Table, frame};
 
-use crate::workload::{host, now};
+use crate::plan::{PORT, USER, host};
+use crate::workload::now;
 
-/// The AMQP port of every node, and who may log in.
-pub const PORT: u16 = 5672;
-pub const USER: &str = "sim:sim";
 /// An answer that takes longer is given up, and the connection with it.
 const DEADLINE: Duration = Duration::from_secs(3);
 /// Both sides are to be heard within this: seconds.

@@ -9,8 +9,8 @@ use wire::amqp::Value;
 use wire::amqp::method::basic;
 
 use super::client::{BEAT, Connection, Event, Message, short};
-use super::{CALM, Kind, publish};
-use crate::history::queues::{Consumer, Delivery, Verdict};
+use super::{CALM, publish};
+use crate::history::queues::{Consumer, Delivery, Kind, Verdict};
 use crate::workload::{Ledger, now};
 
 /// What a consumer may hold.

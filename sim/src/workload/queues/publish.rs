@@ -12,8 +12,8 @@ use wire::amqp::method::{Method, basic, confirm};
 use wire::amqp::{Array, Properties, TableBuilder, Value};
 
 use super::client::{BEAT, Connection, Event, short};
-use super::{ENTRANCE, GIVE_UP, INWARD, Kind};
-use crate::history::queues::{Outcome, Publication};
+use super::{ENTRANCE, GIVE_UP, INWARD};
+use crate::history::queues::{Kind, Outcome, Publication};
 use crate::workload::{Ledger, PAUSE, now};
 
 /// A confirm that takes longer is given up.

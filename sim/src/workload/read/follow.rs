@@ -10,11 +10,10 @@ use wire::kafka::messages::fetch::{FetchPartition, FetchTopic, ForgottenTopic, P
 use wire::kafka::messages::{FetchRequest, FetchResponse};
 
 use super::{FETCH_VERSION, Fetched, NEWS_LATE, NEWS_WAIT_MS, Reader, WAIT_MS};
-use crate::history::{Deleted, Partition, Place};
-use crate::nemesis::HEAL;
-use crate::probe::GRACE;
+use crate::history::{Deleted, Partition, Place, partitions};
+use crate::plan::{GRACE, HEAL, TOPICS};
 use crate::workload::client::Leader;
-use crate::workload::{Ledger, PAUSE, TOPICS, now, partitions};
+use crate::workload::{Ledger, PAUSE, now};
 
 /// Small answers, so that partitions must take turns ...
 const ANSWER_BYTES: i32 = 12 << 10;
@@ -44,7 +43,7 @@ impl Session {
     /// The request for `wanted`, of which the node knows some already; afterwards it knows all of it.
     fn request(&mut self, wanted: &Wanted, wait_ms: i32, bytes: i32) -> FetchRequest {
         let (mut topics, mut forgotten) = (Vec::new(), Vec::new());
-        for (name, _) in TOPICS {
+        for name in TOPICS.map(|topic| topic.name) {
             let of = |map: &Wanted| map.clone().into_iter().filter(move |(partition, _)| partition.topic == name);
             let changed = of(wanted).filter(|(partition, place)| self.told.get(partition) != Some(place));
             let changed: Vec<_> = changed.map(|(partition, place)| asked(partition, place, bytes)).collect();
