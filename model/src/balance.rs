@@ -232,12 +232,14 @@ impl<'a> Draft<'a> {
         let held = self.held.entry(node).or_default();
         match sign {
             1 => {
-                (load.replicas, load.bytes) = (load.replicas + 1, load.bytes + bytes);
+                load.replicas += 1;
+                load.bytes += bytes;
                 load.leaders += usize::from(is_leader);
                 held.insert(place);
             }
             _ => {
-                (load.replicas, load.bytes) = (load.replicas - 1, load.bytes - bytes);
+                load.replicas -= 1;
+                load.bytes -= bytes;
                 load.leaders -= usize::from(is_leader);
                 held.remove(&place);
             }

@@ -37,7 +37,7 @@ fn note() -> Note {
 
 /// The first two offsets, moved; of the second record nothing is left.
 fn relocation() -> Relocation {
-    let bytes = thinned_batch(&sample_facts(1, NOW), (0, 7), 3);
+    let bytes = thinned_batch(&sample_facts(1, NOW), 0, 7, 3);
     Relocation { after: 0, from: 0, to: 2, batches: vec![MovedBatch { bytes, horizon_ms: NO_HORIZON }] }
 }
 

@@ -139,7 +139,9 @@ impl PartitionMachine {
             }
         }
         self.epochs.insert(term, start_offset);
-        out.writes.extend((!planted::is(Bug::EpochsNotStored)).then_some(Write::Epoch(Epoch { term, start_offset })));
+        if !planted::is(Bug::EpochsNotStored) {
+            out.writes.push(Write::Epoch(Epoch { term, start_offset }));
+        }
     }
 
     fn move_log_start(&mut self, at: At, payload: &Payload, out: &mut Out) -> Reply {

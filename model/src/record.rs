@@ -188,7 +188,7 @@ pub fn sample_batch(facts: &BatchFacts, body_bytes: usize) -> Bytes {
 }
 
 /// The same of a batch that was moved: its place in the log, base offset and leader epoch, is in its header.
-pub fn thinned_batch(facts: &BatchFacts, (base_offset, leader_epoch): (i64, i32), body_bytes: usize) -> Bytes {
+pub fn thinned_batch(facts: &BatchFacts, base_offset: i64, leader_epoch: i32, body_bytes: usize) -> Bytes {
     let mut batch = sample_batch(facts, body_bytes).to_vec();
     batch[..8].copy_from_slice(&base_offset.to_be_bytes());
     batch[12..16].copy_from_slice(&leader_epoch.to_be_bytes());

@@ -198,7 +198,7 @@ mod tests {
     fn moved_records_without_a_time_are_as_old_as_the_checkpoint_behind_them() {
         let mut log = Log::of(&[NO_TIMESTAMP; 4]);
         let moved = |base| MovedBatch {
-            bytes: thinned_batch(&sample_facts(1, NO_TIMESTAMP), (base, 1), 0),
+            bytes: thinned_batch(&sample_facts(1, NO_TIMESTAMP), base, 1, 0),
             horizon_ms: NO_HORIZON,
         };
         log.apply(Relocation { after: 0, from: 0, to: 2, batches: vec![moved(0), moved(1)] }.payload(0));

@@ -24,7 +24,9 @@ impl Tally {
         }
         let fits = |tally: &Self| tally.bytes().is_some_and(|bytes| bytes.saturating_add(growth) <= max);
         if !fits(self) && !self.is_exact {
-            (self.measured, self.since, self.is_exact) = (Some(measure()), self.in_flight, true);
+            self.measured = Some(measure());
+            self.since = self.in_flight;
+            self.is_exact = true;
         }
         let is_admitted = fits(self);
         if is_admitted {

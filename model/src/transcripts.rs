@@ -188,7 +188,7 @@ impl PartitionRun {
         while let Some((term, payload)) = self.entries.get(place.index as usize - 1) {
             place = match place.end {
                 Some(end) => {
-                    let batches = moved_batches(payload, (place.offset, end));
+                    let batches = moved_batches(payload, place.offset..end);
                     trace.extend(batches.into_iter().map(|batch| format!("moved {}", line(batch))));
                     self.machine.place(end).unwrap()
                 }
@@ -210,8 +210,8 @@ impl PartitionRun {
             let words = Words::of(text);
             let facts = sample_facts(words.number("n", 1), words.number("time", 0));
             let facts = BatchFacts { last_offset_delta: words.number("last", facts.last_offset_delta), ..facts };
-            let place = (words.number("base", 0), words.number("epoch", 1));
-            let bytes = thinned_batch(&facts, place, words.number("body", 0));
+            let bytes =
+                thinned_batch(&facts, words.number("base", 0), words.number("epoch", 1), words.number("body", 0));
             MovedBatch { bytes, horizon_ms: words.number("horizon", NO_HORIZON) }
         });
         let after = words.number("after", self.machine.clean().moves);

@@ -3,6 +3,7 @@
 
 use std::fs::File;
 use std::io::{BufRead, BufReader};
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -12,9 +13,9 @@ use crate::trial::{Outcome, Trial};
 const BEFORE: usize = 5;
 
 /// Runs each seed twice; fails if two runs differ.
-pub async fn run((first, last): (u64, u64)) -> ExitCode {
+pub async fn run(seeds: RangeInclusive<u64>) -> ExitCode {
     let mut equal = true;
-    for seed in first..=last {
+    for seed in seeds {
         let logs = ["a", "b"].map(|run| log_path(seed, run));
         let (one, other) = tokio::join!(trial(seed, &logs[0]), trial(seed, &logs[1]));
         let difference = one.and_then(|one| Ok((one, other?))).and_then(|(one, other)| {

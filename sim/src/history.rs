@@ -237,7 +237,9 @@ impl History {
     pub fn end_publication(&mut self, at: Duration, number: usize, sent: Duration, outcome: queues::Outcome) {
         self.mix(at, &format!("{} publish {number} {outcome:?}", at.as_nanos()));
         self.queues.publications[number].ended = Some((at, outcome));
-        self.queues.unconfirmed.extend((outcome == queues::Outcome::Unknown).then_some((number, sent)));
+        if outcome == queues::Outcome::Unknown {
+            self.queues.unconfirmed.push((number, sent));
+        }
         self.count(match outcome {
             queues::Outcome::Confirmed => "messages confirmed",
             queues::Outcome::Unknown => "messages published again",
@@ -308,10 +310,10 @@ impl History {
     }
 
     /// `by` a node, and at a time, somebody was told that `epoch` goes up to `end` at least.
-    pub fn tell_epoch_end(&mut self, epoch: (Partition, i32), end: i64, by: (u32, Duration)) {
-        let told = self.epoch_ends.entry(epoch).or_insert((end, by.0, by.1));
+    pub fn tell_epoch_end(&mut self, partition: Partition, epoch: i32, end: i64, node: u32, at: Duration) {
+        let told = self.epoch_ends.entry((partition, epoch)).or_insert((end, node, at));
         if end > told.0 {
-            *told = (end, by.0, by.1);
+            *told = (end, node, at);
         }
     }
 

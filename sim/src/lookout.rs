@@ -248,7 +248,9 @@ impl Lookout {
     /// The states of the cluster that hold now, by the names of [`crate::coverage::STATES`].
     pub fn states(&self, views: &[View]) -> Vec<&'static str> {
         let mut replicas: BTreeMap<GroupId, Vec<Mark>> = BTreeMap::new();
-        let (mut learner, mut joint, mut unready) = (false, false, false);
+        let mut learner = false;
+        let mut joint = false;
+        let mut unready = false;
         let mut kept: BTreeMap<GroupId, (u64, u64)> = BTreeMap::new();
         for broker in views.iter().filter_map(|view| view.broker.as_ref()) {
             unready |= !broker.readiness().ready;

@@ -74,7 +74,7 @@ fn main() -> anyhow::Result<ExitCode> {
             nemesis::every().for_each(|scenario| println!("{:<40} {:?}", scenario.name, scenario.cases));
             Ok(ExitCode::SUCCESS)
         }
-        Command::Determinism { seeds } => many(async { Ok(determinism::run(seeds).await) }),
+        Command::Determinism { seeds: (first, last) } => many(async { Ok(determinism::run(first..=last).await) }),
     }
 }
 

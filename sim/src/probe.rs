@@ -104,7 +104,7 @@ impl Probe {
         }
         for view in views {
             for group in view.broker.iter().flat_map(|broker| broker.rafts()) {
-                for violation in self.see((at, round && view.state == State::Up), (view.node, &group), disks, views) {
+                for violation in self.see(at, round && view.state == State::Up, view.node, &group, disks, views) {
                     history.violate(at, violation);
                 }
             }
@@ -274,8 +274,10 @@ impl Probe {
 
     fn see(
         &mut self,
-        (at, round): (Duration, bool),
-        (node, group): (u32, &Group),
+        at: Duration,
+        round: bool,
+        node: u32,
+        group: &Group,
         disks: &Disks,
         views: &[View],
     ) -> Vec<String> {
@@ -289,7 +291,7 @@ impl Probe {
             self.sights.insert((node, id), sight);
         }
         if fresh || mark != before {
-            self.changed((node, group), (before, mark), disks, &mut violations);
+            self.changed(node, group, before, mark, disks, &mut violations);
         }
         // Of a deleted topic others may have destroyed their copies already.
         if !violations.is_empty() && !placed(views).contains_key(&id) {
@@ -305,8 +307,10 @@ impl Probe {
 
     fn changed(
         &mut self,
-        (node, group): (u32, &Group),
-        (before, mark): (Mark, Mark),
+        node: u32,
+        group: &Group,
+        before: Mark,
+        mark: Mark,
         disks: &Disks,
         violations: &mut Vec<String>,
     ) {
@@ -327,7 +331,7 @@ impl Probe {
         if mark.is_leader {
             let votes = |voter| disks.durable_term(voter, id);
             let damaged = |voter| if self.damaged.contains(&voter) { Some(u64::MAX) } else { votes(voter) };
-            let words = self.leaders.lead((id, mark.term), node, &voter_sets, damaged);
+            let words = self.leaders.lead(id, mark.term, node, &voter_sets, damaged);
             violations.extend(words.map(|words| format!("S1 LeaderPerTerm: {words}")));
             let words = self.members.see(id, mark.term, group.replica(), &voter_sets);
             violations.extend(words.map(|words| format!("S13 MembersIntersect: {words}")));

@@ -57,7 +57,9 @@ fn configs(topic: &str) -> Vec<(&'static str, String)> {
         return table::configs();
     }
     let mut configs = vec![("retention.ms", "-1".to_owned()), ("segment.bytes", "4096".to_owned())];
-    configs.extend((topic == LEDGER).then(|| ("retention.bytes", LEDGER_BYTES.to_string())));
+    if topic == LEDGER {
+        configs.push(("retention.bytes", LEDGER_BYTES.to_string()));
+    }
     configs
 }
 
@@ -96,7 +98,7 @@ pub async fn run(seed: u64, nodes: u32, ledger: Ledger) -> turmoil::Result {
     for node in 1..=nodes {
         for question in [monitor::Question::Ends, monitor::Question::Epochs] {
             let rng = SmallRng::seed_from_u64(rng.random());
-            tasks.spawn_local(monitor::run(question, (node, nodes), ledger.clone(), rng, UNTIL));
+            tasks.spawn_local(monitor::run(question, node, nodes, ledger.clone(), rng, UNTIL));
         }
     }
     for _ in 0..WRITERS {

@@ -83,8 +83,17 @@ impl World {
         let network = Network::new(&mut rng);
         let mut sim = build(seed, &mut rng);
         let machines = (1..=MACHINES).map(|node| Machine::new(&mut sim, node, &network, &disks)).collect();
-        let (restarts, excuses, next_order) = (BTreeMap::new(), Excuses::default(), HEAL);
-        let mut world = Self { sim, machines, network, disks, ledger, rng, restarts, excuses, next_order };
+        let mut world = Self {
+            sim,
+            machines,
+            network,
+            disks,
+            ledger,
+            rng,
+            restarts: BTreeMap::new(),
+            excuses: Excuses::default(),
+            next_order: HEAL,
+        };
         let upgraded = schedule.acts.iter().any(|act| matches!(act.fault, Fault::Exchange { .. }));
         for node in 1..=NODES {
             let machine = world.machine(node);

@@ -144,7 +144,9 @@ impl Cursors {
             CursorCommand::Run { cursor, command } => self.apply(at, cursor, within(extent, command)?, out),
             CursorCommand::ForgetSource(source) => {
                 let known = self.inbox.forget(source);
-                out.writes.extend(known.then_some(Write::InboxGone(source)));
+                if known {
+                    out.writes.push(Write::InboxGone(source));
+                }
                 Ok(Reply::Changed(known.into()))
             }
         }

@@ -4,6 +4,7 @@
 //! record in its first place is read. Cursors hear which records are gone. A later move of a range replaces the earlier one; a move that is behind is refused.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -95,9 +96,9 @@ impl Relocation {
 }
 
 /// The batches that the entry of `payload` holds for offsets from..to.
-pub fn moved_batches(payload: &Payload, (from, to): (i64, i64)) -> Vec<LiveBatch> {
+pub fn moved_batches(payload: &Payload, offsets: Range<i64>) -> Vec<LiveBatch> {
     let live = Relocation::read(payload).and_then(|relocation| relocation.live()).unwrap_or_default();
-    live.into_iter().map(|(_, batch)| batch).filter(|batch| (from..to).contains(&batch.base_offset)).collect()
+    live.into_iter().map(|(_, batch)| batch).filter(|batch| offsets.contains(&batch.base_offset)).collect()
 }
 
 /// The rows, by the first offset of each. A log has tens of thousands, and each entry that is applied asks for their bytes:

@@ -85,7 +85,7 @@ impl Log {
                 break;
             };
             let (_, _, payload) = self.entries.iter().find(|(index, ..)| *index == place.index).unwrap();
-            found.extend(moved_batches(payload, (place.offset, end)));
+            found.extend(moved_batches(payload, place.offset..end));
             want = end;
         }
         found.retain(|batch| batch.next_offset > offset);
@@ -445,7 +445,9 @@ impl Reference {
 
     /// The producer's answer, unless the batch is new.
     fn refuse(&self, facts: &BatchFacts) -> Option<AppendReply> {
-        let (id, epoch, first) = (facts.producer_id, facts.producer_epoch, facts.base_sequence);
+        let id = facts.producer_id;
+        let epoch = facts.producer_epoch;
+        let first = facts.base_sequence;
         if epoch < 0 || first < 0 {
             return Some(AppendReply::Err(AppendError::InvalidRecord));
         }
@@ -466,7 +468,9 @@ impl Reference {
         if facts.is_control() {
             return AppendReply::Err(AppendError::Transactional);
         }
-        let (id, base, count) = (facts.producer_id, self.next, facts.record_count as i64);
+        let id = facts.producer_id;
+        let base = self.next;
+        let count = facts.record_count as i64;
         if id >= 0 {
             let silent = |last: &Wrote| now - last.time > limits::PRODUCER_EXPIRATION_MS;
             if self.history.get(&id).and_then(|all| all.last()).is_some_and(silent) {

@@ -141,7 +141,7 @@ impl Scan {
     }
 
     fn moved(&mut self, payload: &Payload, end: i64, visit: &mut impl FnMut(LiveBatch) -> Step) -> bool {
-        for batch in moved_batches(payload, (self.place.offset, end)) {
+        for batch in moved_batches(payload, self.place.offset..end) {
             let next = batch.next_offset;
             if next <= self.want {
                 continue;

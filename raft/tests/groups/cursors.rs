@@ -152,7 +152,7 @@ async fn moved(disk: &storage::engine::sim::SimDisk, group: &Group) -> Vec<i64> 
     let mut found = Vec::new();
     for row in rows {
         let (_, stored) = disk.durable(GROUP, row.index).unwrap_or_else(|| panic!("{row:?} {:?}", group.space()));
-        let batches = moved_batches(&Payload::from_bytes(stored).unwrap(), (row.from, row.to));
+        let batches = moved_batches(&Payload::from_bytes(stored).unwrap(), row.from..row.to);
         found.extend(batches.iter().map(|batch| batch.base_offset));
     }
     found

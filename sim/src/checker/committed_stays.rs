@@ -56,7 +56,8 @@ impl CommittedStays {
     }
 }
 
-fn words((term, bytes): &Copy) -> String {
+fn words(entry: &Copy) -> String {
+    let (term, bytes) = entry;
     format!("in term {term} with {} bytes of crc {:08x}", bytes.len(), crc32c::crc32c(bytes))
 }
 

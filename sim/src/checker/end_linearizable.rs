@@ -44,7 +44,7 @@ impl Known {
 
     /// `who` says that the epoch `found` ends at `end`. Of an older epoch than the newest that says nothing: then it is the answer of
     /// a leader which was deposed before.
-    pub fn epoch_end(&self, history: &History, who: &str, (found, end): (i32, i64)) -> Option<String> {
+    pub fn epoch_end(&self, history: &History, who: &str, found: i32, end: i64) -> Option<String> {
         let Self { asked, partition, .. } = *self;
         let (_, told) = self.epoch.filter(|(epoch, told)| *epoch == found && end < *told)?;
         let (_, node, at) = history.epoch_ends.get(&(partition, found))?;
@@ -73,12 +73,12 @@ mod tests {
         let mut history = sample::ledger();
         let partition = sample::place(0).partition;
         let known = Known::of(&history, partition, ASKED);
-        assert_eq!(known.epoch_end(&history, "node 2", (7, 0)), None);
+        assert_eq!(known.epoch_end(&history, "node 2", 7, 0), None);
         history.epoch_ends.insert((partition, 6), (3, 1, ASKED));
         history.epoch_ends.insert((partition, 7), (10, 1, ASKED));
         let known = Known::of(&history, partition, ASKED);
-        assert_eq!(known.epoch_end(&history, "node 2", (7, 10)), None);
-        assert_eq!(known.epoch_end(&history, "node 2", (6, 2)), None, "of a leader that was deposed");
-        assert!(known.epoch_end(&history, "node 2", (7, 9)).is_some());
+        assert_eq!(known.epoch_end(&history, "node 2", 7, 10), None);
+        assert_eq!(known.epoch_end(&history, "node 2", 6, 2), None, "of a leader that was deposed");
+        assert!(known.epoch_end(&history, "node 2", 7, 9).is_some());
     }
 }

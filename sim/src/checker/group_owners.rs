@@ -36,7 +36,9 @@ pub fn check(history: &History) -> Vec<String> {
     }
     let mut leaders: BTreeMap<(&str, i32), &str> = BTreeMap::new();
     for join in groups.joins.iter().filter(|join| join.leads) {
-        let (group, generation, label) = (join.who.group, join.who.generation, join.who.label());
+        let group = join.who.group;
+        let generation = join.who.generation;
+        let label = join.who.label();
         let first = *leaders.entry((group, generation)).or_insert(label);
         if first != label {
             violations

@@ -89,7 +89,9 @@ mod tests {
             let who = Who { group: group.name, generation: 4, ..Who::default() };
             history.groups.shares.push(Share { at: shared, who, partitions: partitions.iter().copied().collect() });
             let hold = |index: &i32| {
-                let (cursor, member, until) = ((group.name, *index), "m".to_owned(), settled.unwrap_or(shared));
+                let cursor = (group.name, *index);
+                let member = "m".to_owned();
+                let until = settled.unwrap_or(shared);
                 Hold { cursor, member, from: shared, until }
             };
             history.groups.holds.extend(partitions.iter().map(hold));

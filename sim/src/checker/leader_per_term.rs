@@ -19,7 +19,8 @@ impl LeaderPerTerm {
     /// must not be.
     pub fn lead(
         &mut self,
-        (group, term): (GroupId, u64),
+        group: GroupId,
+        term: u64,
         node: u32,
         voter_sets: &[BTreeSet<ReplicaId>],
         durable_term: impl Fn(u32) -> Option<u64>,
@@ -55,7 +56,7 @@ mod tests {
     #[test]
     fn two_leaders_of_a_term_are_seen() {
         let mut checker = LeaderPerTerm::default();
-        let mut lead = |term, node| checker.lead((GroupId(1), term), node, &voters(), |_| Some(9));
+        let mut lead = |term, node| checker.lead(GroupId(1), term, node, &voters(), |_| Some(9));
         assert_eq!(lead(3, 1), None);
         assert_eq!(lead(3, 1), None);
         assert_eq!(lead(4, 2), None);
@@ -66,8 +67,8 @@ mod tests {
     fn a_leader_without_votes_on_disks_is_seen() {
         let mut checker = LeaderPerTerm::default();
         let synced = |node: u32| if node == 1 { Some(7) } else { Some(6) };
-        assert!(checker.lead((GroupId(1), 7), 1, &voters(), synced).is_some());
-        assert_eq!(checker.lead((GroupId(1), 6), 1, &voters(), synced), None);
+        assert!(checker.lead(GroupId(1), 7, 1, &voters(), synced).is_some());
+        assert_eq!(checker.lead(GroupId(1), 6, 1, &voters(), synced), None);
     }
 
     #[test]

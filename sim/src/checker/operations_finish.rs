@@ -87,7 +87,9 @@ impl OperationsFinish {
             match state {
                 OperationState::Finished => {
                     news.push(News::Finished);
-                    news.extend((term > seen.term).then_some(News::FinishedByAnother));
+                    if term > seen.term {
+                        news.push(News::FinishedByAnother);
+                    }
                 }
                 OperationState::Cancelled => news.push(News::Cancelled),
                 _ => {}

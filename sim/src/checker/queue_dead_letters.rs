@@ -41,7 +41,9 @@ fn groundless(queues: &Queues, letter: &Logged, told: &[&Delivery]) -> Option<St
         Some("expired") => kind.ttl_ms.is_some() || publication.ttl_ms.is_some(),
         _ => false,
     };
-    let (number, queue, death) = (letter.number, publication.queue, &letter.death);
+    let number = letter.number;
+    let queue = publication.queue;
+    let death = &letter.death;
     let words: Vec<String> = told.iter().map(|delivery| queues.words(delivery)).collect();
     (!grounds).then(|| format!("message {number} of {queue} is dead by {death:?}, but {}", words.join(", ")))
 }

@@ -20,7 +20,7 @@ pub fn check(history: &History) -> Vec<String> {
     }
     for ((queue, _), deliveries) in &messages {
         let Some((first, most)) = queues.kind(queue).and_then(|kind| kind.retry_ms) else { continue };
-        let early = deliveries.iter().filter(|delivery| came_back_early(queues, deliveries, delivery, (first, most)));
+        let early = deliveries.iter().filter(|delivery| came_back_early(queues, deliveries, delivery, first, most));
         violations.extend(early.map(|delivery| format!("{}, too early", queues.words(delivery))));
     }
     violations
@@ -40,12 +40,7 @@ fn died_young(queues: &Queues, number: usize, delivery: &Delivery) -> Option<Str
 }
 
 /// Whether a message came again before it had waited for so long after its last failure.
-fn came_back_early(
-    queues: &Queues,
-    deliveries: &[&Delivery],
-    delivery: &Delivery,
-    (first_ms, max_ms): (u64, u64),
-) -> bool {
+fn came_back_early(queues: &Queues, deliveries: &[&Delivery], delivery: &Delivery, first_ms: u64, max_ms: u64) -> bool {
     let (mut failed, mut all_known) = (Vec::new(), true);
     for one in deliveries {
         let Some(settled) = one.settled.filter(|_| !std::ptr::eq(*one, delivery)) else { continue };

@@ -103,7 +103,9 @@ impl Seen {
             (Some(asked), false) => {
                 self.asked_in = None;
                 news.push(News::Finished);
-                news.extend(term.is_some_and(|term| term > asked).then_some(News::FinishedByAnother));
+                if term.is_some_and(|term| term > asked) {
+                    news.push(News::FinishedByAnother);
+                }
             }
             _ => {}
         }

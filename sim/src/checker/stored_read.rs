@@ -23,12 +23,12 @@ impl StoredIsRead {
     pub fn look(&mut self, at: Duration, views: &[View], history: &mut History) {
         for view in views {
             let Some(broker) = &view.broker else { continue };
-            self.node(at, (view.node, view.reads), broker.image().feature(STORAGE_VERSION), history);
+            self.node(at, view.node, view.reads, broker.image().feature(STORAGE_VERSION), history);
         }
     }
 
     /// A node whose build reads levels up to `reads` has applied that the cluster stores at `stored`.
-    fn node(&mut self, at: Duration, (node, reads): (u32, i16), stored: i16, history: &mut History) {
+    fn node(&mut self, at: Duration, node: u32, reads: i16, stored: i16, history: &mut History) {
         if stored > reads {
             history.violate(
                 at,
@@ -54,9 +54,9 @@ mod tests {
     #[test]
     fn a_level_that_a_node_does_not_read_is_seen() {
         let (mut checker, mut history) = (StoredIsRead::default(), History::default());
-        for (builds, stored, violations) in [((1, 1), 1, 0), ((1, 2), 2, 0), ((2, 1), 2, 1)] {
-            checker.node(Duration::ZERO, builds, stored, &mut history);
-            assert_eq!(history.violations.len(), violations, "{builds:?} at {stored}");
+        for ((node, reads), stored, violations) in [((1, 1), 1, 0), ((1, 2), 2, 0), ((2, 1), 2, 1)] {
+            checker.node(Duration::ZERO, node, reads, stored, &mut history);
+            assert_eq!(history.violations.len(), violations, "node {node} reads {reads} at {stored}");
         }
     }
 }

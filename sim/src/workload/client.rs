@@ -79,8 +79,14 @@ pub struct Client {
 impl Client {
     /// A client that has not connected yet; `turn` says which node it asks first.
     pub fn new(nodes: u32, turn: u32) -> Self {
-        let (connections, leaders, epochs) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        Self { nodes, deadline: DEADLINE, connections, leaders, epochs, turn }
+        Self {
+            nodes,
+            deadline: DEADLINE,
+            connections: BTreeMap::new(),
+            leaders: BTreeMap::new(),
+            epochs: BTreeMap::new(),
+            turn,
+        }
     }
 
     /// One that gives up sooner.

@@ -26,7 +26,7 @@ pub enum Question {
 }
 
 /// Asks `node` of `nodes` until `until`. It gives up soon, so that a question begun late waits for a node that stood still.
-pub async fn run(question: Question, (node, nodes): (u32, u32), ledger: Ledger, mut rng: SmallRng, until: Duration) {
+pub async fn run(question: Question, node: u32, nodes: u32, ledger: Ledger, mut rng: SmallRng, until: Duration) {
     let mut monitor = Monitor { node, client: Client::impatient(nodes, node), ledger };
     while now() < until {
         // An error is that of a node which is down or cut off, and the next round's matter.
@@ -67,7 +67,7 @@ impl Monitor {
             let words = known.end(history, &format!("node {}", self.node), found.offset);
             violate(history, words);
             // Confirmed by a quorum; what is said of epochs is not, and a deposed leader may not know how its own one ended.
-            history.tell_epoch_end((partition, found.leader_epoch), found.offset, (self.node, now()));
+            history.tell_epoch_end(partition, found.leader_epoch, found.offset, self.node, now());
         }
         Ok(())
     }
@@ -81,9 +81,8 @@ impl Monitor {
             let found =
                 topics.find_map(|topic| topic.partitions.iter().find(|found| found.partition == partition.index));
             let Some(found) = found.filter(|found| found.error_code == 0) else { continue };
-            let (epoch, end) = (found.leader_epoch, found.end_offset);
             let history = &mut *self.ledger.borrow_mut();
-            let words = known.epoch_end(history, &format!("node {}", self.node), (epoch, end));
+            let words = known.epoch_end(history, &format!("node {}", self.node), found.leader_epoch, found.end_offset);
             violate(history, words);
         }
         Ok(())

@@ -132,7 +132,9 @@ async fn connect(kinds: &[Kind], node: u32) -> anyhow::Result<()> {
         let kind = short("direct");
         connection.ask(exchange::Declare { exchange: short(name), kind, durable: true, ..Default::default() }).await?;
     }
-    let (source, destination, routing_key) = (short(ENTRANCE), short(INDOORS), short(INWARD));
+    let source = short(ENTRANCE);
+    let destination = short(INDOORS);
+    let routing_key = short(INWARD);
     connection.ask(exchange::Bind { source, destination, routing_key, ..Default::default() }).await?;
     for kind in kinds {
         let (queue, routing_key) = (short(kind.name), short(kind.name));

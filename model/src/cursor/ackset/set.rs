@@ -187,7 +187,7 @@ impl OffsetSet {
         }
         let before = self.count(from, to);
         for chunk in from >> CHUNK_BITS..=(to - 1) >> CHUNK_BITS {
-            self.edit(chunk, part(chunk, from, to), true);
+            self.edit(chunk, from, to, true);
         }
         (to - from) as u64 - before
     }
@@ -198,13 +198,14 @@ impl OffsetSet {
         if gone > 0 {
             let held = self.chunks.range(from >> CHUNK_BITS..=(to - 1) >> CHUNK_BITS).map(|(chunk, _)| *chunk);
             for chunk in held.collect::<Vec<_>>() {
-                self.edit(chunk, part(chunk, from, to), false);
+                self.edit(chunk, from, to, false);
             }
         }
         gone
     }
 
-    fn edit(&mut self, key: i64, (first, last): (u16, u16), on: bool) {
+    fn edit(&mut self, key: i64, from: i64, to: i64, on: bool) {
+        let (first, last) = part(key, from, to);
         let chunk = self.chunks.entry(key).or_insert_with(|| Chunk::Runs(Vec::new()));
         self.bytes -= if chunk.is_empty() { 0 } else { chunk.bytes() };
         chunk.change(first, last, on);

@@ -356,7 +356,10 @@ impl World {
     }
 
     fn publish(&mut self, messages: &[(Say, bool)]) {
-        let (mut notes, mut expected, mut facts, mut surplus) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        let mut notes = Vec::new();
+        let mut expected = Vec::new();
+        let mut facts = Vec::new();
+        let mut surplus = Vec::new();
         let at = self.at();
         let before = self.log.machine.next_offset();
         let mut next = before;
@@ -367,7 +370,9 @@ impl World {
                 LetterNote { source: place(source), number: last.saturating_add_signed(step.into()), lowest: 1 }
             });
             let once = say.once.map(|(key, time)| Once { key, until: time + at.leader_ts });
-            let (ordinal, priority, surplus_one) = (ordinal as u16, say.priority, say.surplus);
+            let ordinal = ordinal as u16;
+            let priority = say.priority;
+            let surplus_one = say.surplus;
             let note = Note { ordinal, priority, not_before, expires_at, letter, once, surplus: surplus_one };
             notes.push(note);
             if !sound {
@@ -386,7 +391,9 @@ impl World {
                 letter.map(|one| self.inbox.take(one.source, one.number, one.lowest));
                 self.recent.extend(once.filter(|_| !say.surplus).map(|once| (once.key, once.until)));
                 facts.extend(note.fact(next));
-                surplus.extend(surplus_one.then_some((next, next + 1)));
+                if surplus_one {
+                    surplus.push((next, next + 1));
+                }
                 self.live.push(next);
                 next += 1;
             }
@@ -432,7 +439,7 @@ impl World {
         let left = self.log.read(from).into_iter().filter(|batch| batch.base_offset < to && stays(batch.base_offset));
         let facts = sample_facts(1, 0);
         let moved = left.map(|batch| MovedBatch {
-            bytes: thinned_batch(&facts, (batch.base_offset, batch.leader_epoch), 9),
+            bytes: thinned_batch(&facts, batch.base_offset, batch.leader_epoch, 9),
             horizon_ms: NO_HORIZON,
         });
         let moves = Relocation { after: machine.clean().moves, from, to, batches: moved.collect() };

@@ -228,8 +228,8 @@ fn thin(batch: &LiveBatch, newest: &BTreeMap<u32, i64>) -> Option<MovedBatch> {
     let left: Vec<_> = records(batch).into_iter().filter(is_newest).collect();
     let facts = BatchFacts::read_thinned(&batch.bytes).unwrap();
     let facts = BatchFacts { record_count: left.len() as i32, ..facts };
-    let place = (batch.base_offset, batch.leader_epoch);
-    let bytes = with_records(&thinned_batch(&facts, place, left.len() * RECORD_BYTES), &left);
+    let bytes =
+        with_records(&thinned_batch(&facts, batch.base_offset, batch.leader_epoch, left.len() * RECORD_BYTES), &left);
     (!left.is_empty()).then_some(MovedBatch { bytes, horizon_ms: NO_HORIZON })
 }
 
@@ -255,7 +255,7 @@ proptest! {
         log.apply(Payload::append(0, vec![sample_batch(&sample_facts(10, 0), 0)]));
         for (from, to, batches) in ranges {
             let batch = |(base, last_offset_delta): (i64, i32)| MovedBatch {
-                bytes: thinned_batch(&BatchFacts { last_offset_delta, ..sample_facts(1, 0) }, (base, 1), 0),
+                bytes: thinned_batch(&BatchFacts { last_offset_delta, ..sample_facts(1, 0) }, base, 1, 0),
                 horizon_ms: NO_HORIZON,
             };
             let after = log.machine.clean().moves;
@@ -274,7 +274,7 @@ fn a_checkpoint_within_a_pass_covers_what_its_replica_gets() {
         let mut log = Log { term: 1, ..Log::default() };
         log.apply(Payload::append(0, vec![sample_batch(&sample_facts(1, 0), 0); 10]));
         let thinned =
-            |base| MovedBatch { bytes: thinned_batch(&sample_facts(1, 0), (base, 1), 0), horizon_ms: NO_HORIZON };
+            |base| MovedBatch { bytes: thinned_batch(&sample_facts(1, 0), base, 1, 0), horizon_ms: NO_HORIZON };
         let moved = |after, from, to, bases: Vec<i64>| {
             Relocation { after, from, to, batches: bases.into_iter().map(thinned).collect() }.payload(0)
         };
@@ -302,7 +302,7 @@ fn totals_are_of_the_last_row_of_each_range() {
 
 #[test]
 fn an_entry_is_read_as_it_was_written() {
-    let batch = |base, horizon_ms| MovedBatch { bytes: thinned_batch(&sample_facts(2, 50), (base, 3), 5), horizon_ms };
+    let batch = |base, horizon_ms| MovedBatch { bytes: thinned_batch(&sample_facts(2, 50), base, 3, 5), horizon_ms };
     let moved = Relocation { after: 9, from: 4, to: 20, batches: vec![batch(4, NO_HORIZON), batch(10, 77)] };
     let payload = moved.clone().payload(5);
     assert_eq!(Relocation::read(&payload), Some(moved));
@@ -310,8 +310,8 @@ fn an_entry_is_read_as_it_was_written() {
         let batches = moved_batches(&payload, range);
         batches.iter().map(|b| (b.base_offset, b.next_offset, b.leader_epoch, b.horizon_ms)).collect::<Vec<_>>()
     };
-    assert_eq!(places((4, 20)), [(4, 6, 3, NO_HORIZON), (10, 12, 3, 77)]);
-    assert_eq!(places((5, 11)), [(10, 12, 3, 77)]);
+    assert_eq!(places(4..20), [(4, 6, 3, NO_HORIZON), (10, 12, 3, 77)]);
+    assert_eq!(places(5..11), [(10, 12, 3, 77)]);
     assert_eq!(Relocation::read(&Payload::append(0, payload.body.clone())), None, "another tag");
     let short = Payload::encode(Tag::Relocate, Flags::RELOCATED, 0, vec![payload.body[0].slice(..31)]);
     assert_eq!(Relocation::read(&short), None);

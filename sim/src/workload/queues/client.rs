@@ -70,8 +70,14 @@ impl Connection {
 
     async fn begin(node: u32) -> anyhow::Result<Self> {
         let stream = TcpStream::connect((host(node).as_str(), PORT)).await?;
-        let (received, events, partial) = (BytesMut::new(), VecDeque::new(), None);
-        let mut this = Self { stream, received, partial, events, heard: now(), sent: now() };
+        let mut this = Self {
+            stream,
+            received: BytesMut::new(),
+            partial: None,
+            events: VecDeque::new(),
+            heard: now(),
+            sent: now(),
+        };
         this.write(&frame::PROTOCOL_HEADER).await?;
         this.answer().await?;
         let response = format!("\0{}", USER.replace(':', "\0")).into();
@@ -125,7 +131,8 @@ impl Connection {
     /// Publishes to an exchange with a routing key. The exchange without a name knows every queue by its name.
     pub async fn publish(
         &mut self,
-        (exchange, key): (&str, &str),
+        exchange: &str,
+        key: &str,
         properties: &Properties,
         body: &[u8],
     ) -> anyhow::Result<()> {

@@ -41,6 +41,11 @@ struct Message {
     ttl_ms: Option<u64>,
 }
 
+struct Attempt {
+    number: usize,
+    sent: Duration,
+}
+
 /// A publisher.
 pub struct Publisher {
     number: u32,
@@ -52,7 +57,7 @@ pub struct Publisher {
     /// Delivery tag of the last message of this connection.
     tag: u64,
     /// By delivery tag: what is not confirmed, and the number and the time of the attempt.
-    open: BTreeMap<u64, (Message, (usize, Duration))>,
+    open: BTreeMap<u64, (Message, Attempt)>,
     /// What is to be published again.
     again: Vec<Message>,
     messages: u32,
@@ -63,8 +68,18 @@ impl Publisher {
     pub fn new(number: u32, nodes: u32, kinds: &[Kind], ledger: Ledger, rng: SmallRng) -> Self {
         ledger.borrow_mut().queues.publishers += 1;
         let kinds = kinds.iter().filter(|kind| kind.is_published).copied().collect();
-        let (connection, open, again) = (None, BTreeMap::new(), Vec::new());
-        Self { number, nodes, kinds, ledger, rng, connection, tag: 0, open, again, messages: 0 }
+        Self {
+            number,
+            nodes,
+            kinds,
+            ledger,
+            rng,
+            connection: None,
+            tag: 0,
+            open: BTreeMap::new(),
+            again: Vec::new(),
+            messages: 0,
+        }
     }
 
     /// Publishes new messages until `until`, and goes on until all of them are confirmed.
@@ -140,7 +155,7 @@ impl Publisher {
         let attempt = before.unwrap_or_else(|| self.ledger.borrow_mut().publish(publication));
         message.attempt = Some(attempt);
         self.tag += 1;
-        self.open.insert(self.tag, (message, (attempt, now())));
+        self.open.insert(self.tag, (message, Attempt { number: attempt, sent: now() }));
         let goes_long = attempt % LONG_WAY_EVERY == LONG_WAY_EVERY - 1;
         let copies = Array::new(&[Value::text(queue)])?;
         let headers =
@@ -154,8 +169,8 @@ impl Publisher {
         };
         let large = attempt % LARGE_EVERY == LARGE_EVERY - 1;
         let body = format!("{attempt}:{}", ".".repeat(if large { LARGE_BYTES } else { 0 }));
-        let to = if goes_long { (ENTRANCE, INWARD) } else { ("", queue) };
-        connection.publish(to, &properties, body.as_bytes()).await
+        let (exchange, key) = if goes_long { (ENTRANCE, INWARD) } else { ("", queue) };
+        connection.publish(exchange, key, &properties, body.as_bytes()).await
     }
 
     fn told(&mut self, method: &Method) {
@@ -172,12 +187,14 @@ impl Publisher {
         }
         for (message, attempt) in told.into_values() {
             self.end(attempt, if confirmed { Outcome::Confirmed } else { Outcome::Unknown });
-            self.again.extend((!confirmed).then_some(message));
+            if !confirmed {
+                self.again.push(message);
+            }
         }
     }
 
-    fn end(&self, (attempt, sent): (usize, Duration), outcome: Outcome) {
-        self.ledger.borrow_mut().end_publication(now(), attempt, sent, outcome);
+    fn end(&self, attempt: Attempt, outcome: Outcome) {
+        self.ledger.borrow_mut().end_publication(now(), attempt.number, attempt.sent, outcome);
     }
 }
 

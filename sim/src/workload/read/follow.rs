@@ -46,7 +46,8 @@ impl Session {
         for name in TOPICS.map(|topic| topic.name) {
             let of = |map: &Wanted| map.clone().into_iter().filter(move |(partition, _)| partition.topic == name);
             let changed = of(wanted).filter(|(partition, place)| self.told.get(partition) != Some(place));
-            let changed: Vec<_> = changed.map(|(partition, place)| asked(partition, place, bytes)).collect();
+            let changed: Vec<_> =
+                changed.map(|(partition, (offset, epoch))| asked(partition, offset, epoch, bytes)).collect();
             let gone = of(&self.told).filter(|(partition, _)| !wanted.contains_key(partition));
             let gone: Vec<_> = gone.map(|(partition, _)| partition.index).collect();
             if !changed.is_empty() {
@@ -73,7 +74,7 @@ impl Session {
     }
 }
 
-fn asked(partition: Partition, (offset, leader_epoch): (i64, i32), bytes: i32) -> FetchPartition {
+fn asked(partition: Partition, offset: i64, leader_epoch: i32, bytes: i32) -> FetchPartition {
     FetchPartition::default()
         .with_partition(partition.index)
         .with_fetch_offset(offset)

@@ -341,7 +341,7 @@ proptest! {
         let (source, target) = (place("9.1"), place("2.0"));
         let mut run = published(40, []);
         run.apply(0, command("configure letters")).0.unwrap();
-        let (mut wire, mut taken, mut resolved) = (Vec::new(), Vec::new(), Vec::new());
+        let mut wire = Vec::new();let mut taken = Vec::new();let mut resolved = Vec::new();
         for (kind, number) in steps {
             let offset = i64::from(number % 40);
             match kind {
