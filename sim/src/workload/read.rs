@@ -10,7 +10,7 @@ use wire::kafka::batch::split_batches;
 use wire::kafka::messages::fetch::{FetchPartition, FetchTopic, PartitionData};
 use wire::kafka::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use wire::kafka::messages::offset_for_leader_epoch::{OffsetForLeaderPartition, OffsetForLeaderTopic};
-use wire::kafka::messages::{FetchRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest};
+use wire::kafka::messages::{FetchRequest, FetchResponse, ListOffsetsRequest, OffsetForLeaderEpochRequest};
 
 use super::client::Client;
 use super::process::Process;
@@ -119,8 +119,7 @@ impl Reader {
         let request = fetch_request(partition, from, leader.epoch).with_max_wait_ms(wait_ms);
         let deleted = self.ledger.borrow().deleted.get(&partition).copied().unwrap_or_default();
         let answer = self.client.call_leader(leader, FETCH_VERSION, &request).await?;
-        let answer = answer.responses.into_iter().next().and_then(|topic| topic.partitions.into_iter().next());
-        let answer = answer.ok_or_else(|| anyhow::anyhow!("fetch answer without the partition"))?;
+        let answer = fetched_partition(answer)?;
         self.fetched(partition, from, deleted.known_to(leader.epoch), answer)
     }
 
@@ -374,6 +373,12 @@ pub fn fetch_request(partition: Partition, from: i64, leader_epoch: i32) -> Fetc
         .with_max_bytes(FETCH_BYTES)
         .with_session_epoch(-1)
         .with_topics(vec![topic])
+}
+
+/// The only partition in the response to a [`fetch_request`].
+pub fn fetched_partition(response: FetchResponse) -> anyhow::Result<PartitionData> {
+    let partition = response.responses.into_iter().next().and_then(|topic| topic.partitions.into_iter().next());
+    partition.ok_or_else(|| anyhow::anyhow!("fetch answer without the partition"))
 }
 
 /// Asks for the offset at a position of each of `partitions`, whatever epoch its leader has.

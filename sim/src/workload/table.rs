@@ -12,7 +12,7 @@ use wire::kafka::batch::{BatchBuilder, Record, read_batches};
 
 use super::client::Client;
 use super::produce::{PRODUCE_VERSION, outcome, request};
-use super::read::{EARLIEST, FETCH_VERSION, LIST_OFFSETS_VERSION, fetch_request, offsets_request};
+use super::read::{EARLIEST, FETCH_VERSION, LIST_OFFSETS_VERSION, fetch_request, fetched_partition, offsets_request};
 use super::{Ledger, PAUSE, now};
 use crate::history::table::{Entry, Table};
 use crate::history::{Partition, Place};
@@ -108,8 +108,7 @@ impl Reader {
         let leader = self.client.leader(partition).await?;
         let answer =
             self.client.call_leader(leader, FETCH_VERSION, &fetch_request(partition, from, leader.epoch)).await?;
-        let answer = answer.responses.into_iter().next().and_then(|topic| topic.partitions.into_iter().next());
-        let answer = answer.ok_or_else(|| anyhow::anyhow!("fetch answer without the partition"))?;
+        let answer = fetched_partition(answer)?;
         if answer.error_code != 0 {
             self.client.forget_leaders();
             anyhow::bail!("fetch error {}", answer.error_code);

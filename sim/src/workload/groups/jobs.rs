@@ -12,7 +12,7 @@ use crate::history::Partition;
 use crate::plan::JOBS;
 use crate::workload::client::Client;
 use crate::workload::produce::{PRODUCE_VERSION, outcome, request};
-use crate::workload::read::{FETCH_VERSION, fetch_request};
+use crate::workload::read::{FETCH_VERSION, fetch_request, fetched_partition};
 use crate::workload::{Ledger, PAUSE, now};
 
 /// Records in a batch: 1 to this.
@@ -61,8 +61,7 @@ async fn read(client: &mut Client, index: i32, from: i64) -> anyhow::Result<Vec<
     let leader = client.leader(partition).await?;
     let request = fetch_request(partition, from, leader.epoch).with_max_wait_ms(WAIT_MS);
     let answer = client.call_leader(leader, FETCH_VERSION, &request).await?;
-    let answer = answer.responses.into_iter().next().and_then(|topic| topic.partitions.into_iter().next());
-    let answer = answer.ok_or_else(|| anyhow::anyhow!("fetch answer without the partition"))?;
+    let answer = fetched_partition(answer)?;
     if answer.error_code != 0 {
         client.forget_leaders();
         anyhow::bail!("fetch error {}", answer.error_code);

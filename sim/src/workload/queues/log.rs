@@ -8,7 +8,7 @@ use super::publish;
 use crate::history::Partition;
 use crate::history::queues::Logged;
 use crate::workload::client::Client;
-use crate::workload::read::{FETCH_VERSION, fetch_request};
+use crate::workload::read::{FETCH_VERSION, fetch_request, fetched_partition};
 use crate::workload::{Ledger, now};
 
 /// Reads each queue's topic from its beginning to its end. Retries until it could.
@@ -37,8 +37,7 @@ async fn read_on(client: &mut Client, topic: &'static str, from: i64) -> anyhow:
     let partition = Partition { topic, index: 0 };
     let leader = client.leader(partition).await?;
     let answer = client.call_leader(leader, FETCH_VERSION, &fetch_request(partition, from, leader.epoch)).await?;
-    let answer = answer.responses.into_iter().next().and_then(|topic| topic.partitions.into_iter().next());
-    let answer = answer.ok_or_else(|| anyhow::anyhow!("fetch answer without the partition"))?;
+    let answer = fetched_partition(answer)?;
     anyhow::ensure!(answer.error_code == 0, "fetch error {}", answer.error_code);
     let mut found = Vec::new();
     for batch in split_batches(answer.records.unwrap_or_default())? {
