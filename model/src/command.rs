@@ -23,7 +23,7 @@ pub enum Tag {
     Blank = 0,
     /// A change of the Raft group's members.
     Membership = 1,
-    /// Record batches; in version 1 behind them, as the last part, what messages of a queue say of themselves (`cursor::Note`).
+    /// Record batches; in version 1 behind them, as the last part, what messages of a queue say of themselves (`cursor::MessageMeta`).
     Append = 2,
     /// Moves the log start offset (Kafka's DeleteRecords).
     LogStart = 3,

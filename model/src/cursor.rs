@@ -3,10 +3,10 @@
 //! asked of those of one log, and what records of a queue say of themselves.
 
 pub mod ackset;
-mod note;
+mod meta;
 mod recent;
 
-pub use note::{LetterNote, Note};
+pub use meta::{DeadLetterMeta, MessageMeta};
 pub use recent::Once;
 pub(crate) use recent::Recent;
 use serde::{Deserialize, Serialize};

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use crate::apply::At;
 use crate::command::{Flags, Payload, Tag};
 use crate::cursor::ackset::{Config, Place};
-use crate::cursor::{Batch, CursorCommand, LetterNote, Note, Once};
+use crate::cursor::{Batch, CursorCommand, DeadLetterMeta, MessageMeta, Once};
 use crate::ids::GroupId;
 use crate::partition::{MovedBatch, Out, PartitionMachine, Relocation};
 use crate::record::{NO_HORIZON, sample_batch, sample_facts, thinned_batch};
@@ -22,14 +22,14 @@ fn batch(records: i32) -> Bytes {
 }
 
 /// The message of a queue that says all that one may say.
-fn note() -> Note {
+fn meta() -> MessageMeta {
     let source = Place { group: GroupId(1030), queue: 7 };
-    Note {
+    MessageMeta {
         ordinal: 1,
         priority: Some(9),
         not_before: Some(NOW),
         expires_at: Some(-1),
-        letter: Some(LetterNote { source, number: 9, lowest: 8 }),
+        letter: Some(DeadLetterMeta { source, number: 9, lowest: 8 }),
         once: Some(Once { until: NOW, key: 1 << 127 | 2 }),
         surplus: true,
     }
@@ -53,7 +53,7 @@ fn entry(tag: Tag) -> Payload {
 }
 
 fn queue_entry() -> Payload {
-    Payload::append_queue(NOW, Flags::AMQP, vec![batch(1), batch(1)], &[note()])
+    Payload::append_queue(NOW, Flags::AMQP, vec![batch(1), batch(1)], &[meta()])
 }
 
 fn pin_payload(golden: &mut Golden, name: &str, payload: &Payload) -> Payload {
@@ -82,7 +82,7 @@ fn entries() {
         });
         let queue = pin_payload(golden, "Append with notes", &queue_entry());
         let appended = queue.appended(&queue.header().unwrap()).unwrap();
-        assert_eq!((appended.batches, appended.notes), (&[batch(1), batch(1)][..], vec![note()]));
+        assert_eq!((appended.batches, appended.metas), (&[batch(1), batch(1)][..], vec![meta()]));
         let moved = pin_payload(golden, "Relocate of a compacted range", &relocation().payload(NOW));
         assert_eq!(Relocation::read(&moved), Some(relocation()));
     });

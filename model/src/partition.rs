@@ -81,7 +81,7 @@ impl PartitionMachine {
             invariants::count(InvariantId::DeadEntry);
         }
         self.forget_unread(out);
-        self.moved.find(at.index, out);
+        self.moved.caught_up_to(at.index, out);
         self.state.applied_index = at.index;
         self.state.applied_term = at.term;
         out.writes.push(Write::State(self.state));

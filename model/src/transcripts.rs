@@ -10,7 +10,7 @@ use crate::apply::At;
 use crate::command::{Flags, Payload, Tag};
 use crate::controller::*;
 use crate::cursor::ackset::tests::{command, config, place};
-use crate::cursor::{Batch, CursorCommand, LetterNote, Note, Once};
+use crate::cursor::{Batch, CursorCommand, DeadLetterMeta, MessageMeta, Once};
 use crate::ids::{GroupId, NodeId, PartitionIndex, ReplicaId, StoreId, TopicId};
 use crate::partition::{Checkpoint, Mark, MovedBatch, Out, PartitionMachine, Place, Relocation, Write, moved_batches};
 use crate::producer::{Producer, ProducerBatch};
@@ -90,14 +90,14 @@ fn batch(text: &str) -> Bytes {
 
 /// What a message of a queue says of itself: `priority=`, `due=`, `expires=`, `letter=GROUP.QUEUE number= lowest=`, `once=KEY until=`,
 /// `surplus`.
-fn note((ordinal, text): (usize, &str)) -> Option<Note> {
+fn meta((ordinal, text): (usize, &str)) -> Option<MessageMeta> {
     let words = Words::of(text);
     let time = |key| words.get(key).map(|time| time.parse().unwrap());
     let letter = |source| {
         let number = words.number("number", 1);
-        LetterNote { source: place(source), number, lowest: words.number("lowest", number) }
+        DeadLetterMeta { source: place(source), number, lowest: words.number("lowest", number) }
     };
-    let note = Note {
+    let meta = MessageMeta {
         ordinal: ordinal as u16,
         priority: words.get("priority").map(|priority| priority.parse().unwrap()),
         not_before: time("due"),
@@ -106,7 +106,7 @@ fn note((ordinal, text): (usize, &str)) -> Option<Note> {
         once: words.get("once").map(|key| Once { key: key.parse().unwrap(), until: words.number("until", 0) }),
         surplus: words.plain().contains(&"surplus"),
     };
-    (note != Note { ordinal: ordinal as u16, ..Note::default() }).then_some(note)
+    (meta != MessageMeta { ordinal: ordinal as u16, ..MessageMeta::default() }).then_some(meta)
 }
 
 /// `first-last@offset` for each batch remembered.
@@ -234,9 +234,9 @@ impl PartitionRun {
             }
             "publish" => {
                 let texts: Vec<&str> = rest.split('|').skip(1).collect();
-                let notes: Vec<Note> = texts.iter().copied().enumerate().filter_map(note).collect();
+                let metas: Vec<MessageMeta> = texts.iter().copied().enumerate().filter_map(meta).collect();
                 let batches = texts.into_iter().map(batch).collect();
-                self.apply(ts, Payload::append_queue(ts, Flags::AMQP, batches, &notes))
+                self.apply(ts, Payload::append_queue(ts, Flags::AMQP, batches, &metas))
             }
             "cursor" => {
                 let (number, rest) = rest.split_once(' ').unwrap();

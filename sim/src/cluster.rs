@@ -19,7 +19,7 @@ use crate::clock::SimClock;
 use crate::disk::Disks;
 use crate::kernel::{self, Call, SimNet};
 use crate::net::Network;
-use crate::plan::{KAFKA_PORT, NODES, PORT, USER, host};
+use crate::plan::{AMQP_PORT, AMQP_USER, KAFKA_PORT, NODES, host};
 use crate::process::{Order, Process};
 
 const PEER_PORT: u16 = 9740;
@@ -202,7 +202,7 @@ impl Machine {
 const RETENTION_CHECK: Duration = Duration::from_secs(1);
 
 fn users() -> Users {
-    Users::read(&Raw::Text(USER.to_owned())).expect("a name and a password")
+    Users::read(&Raw::Text(AMQP_USER.to_owned())).expect("a name and a password")
 }
 
 fn config(id: u32) -> Config {
@@ -215,7 +215,11 @@ fn config(id: u32) -> Config {
             kafka: listener(KAFKA_PORT, None),
             peer: listener(PEER_PORT, Some(format!("{}:{PEER_PORT}", host(id)))),
             admin: listener(ADMIN_PORT, None),
-            amqp: Amqp { bind: Some(SocketAddr::from((Ipv4Addr::UNSPECIFIED, PORT))), advertise: None, users: users() },
+            amqp: Amqp {
+                bind: Some(SocketAddr::from((Ipv4Addr::UNSPECIFIED, AMQP_PORT))),
+                advertise: None,
+                users: users(),
+            },
         },
         seeds: (1..=NODES).map(|node| format!("{}:{PEER_PORT}", host(node))).collect(),
         bootstrap_expect: if id <= NODES { NODES } else { 1 },

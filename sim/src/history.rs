@@ -310,7 +310,7 @@ impl History {
     }
 
     /// `by` a node, and at a time, somebody was told that `epoch` goes up to `end` at least.
-    pub fn tell_epoch_end(&mut self, partition: Partition, epoch: i32, end: i64, node: u32, at: Duration) {
+    pub fn record_epoch_end(&mut self, partition: Partition, epoch: i32, end: i64, node: u32, at: Duration) {
         let told = self.epoch_ends.entry((partition, epoch)).or_insert((end, node, at));
         if end > told.0 {
             *told = (end, node, at);

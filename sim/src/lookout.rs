@@ -37,12 +37,12 @@ pub struct Lookout {
     /// The last entry of each group whose leader sleeps, and the leader.
     asleep: BTreeMap<GroupId, (u32, Option<u64>)>,
     /// Groups that slept when the process of their leader ended, and that node.
-    bereft: BTreeMap<GroupId, u32>,
-    darkened: BTreeSet<GroupId>,
+    asleep_without_leader: BTreeMap<GroupId, u32>,
+    after_power_loss: BTreeSet<GroupId>,
     /// Groups whose leader's node began anew since it led them.
     begun: BTreeSet<GroupId>,
     /// Founders without power.
-    dark: BTreeSet<u32>,
+    unpowered: BTreeSet<u32>,
     /// Since when nodes are down.
     down: BTreeMap<u32, Duration>,
     /// Replicas that were quarantined, and whether a node that was no founder got ready.
@@ -63,10 +63,10 @@ impl Lookout {
             last: BTreeMap::new(),
             orphaned: BTreeSet::new(),
             asleep: BTreeMap::new(),
-            bereft: BTreeMap::new(),
-            darkened: BTreeSet::new(),
+            asleep_without_leader: BTreeMap::new(),
+            after_power_loss: BTreeSet::new(),
             begun: BTreeSet::new(),
-            dark: BTreeSet::new(),
+            unpowered: BTreeSet::new(),
             down: BTreeMap::new(),
             stopped: BTreeSet::new(),
             joined: false,
@@ -83,16 +83,16 @@ impl Lookout {
     pub fn note(&mut self, fault: &Fault) {
         match *fault {
             Fault::PowerLoss { node } => {
-                self.dark.insert(node);
+                self.unpowered.insert(node);
             }
             Fault::Start { node } => {
-                self.dark.remove(&node);
+                self.unpowered.remove(&node);
                 self.begun.extend(self.leaders.iter().filter(|(_, (_, led))| *led == node).map(|(group, _)| *group));
             }
             _ => {}
         }
-        if (1..=NODES).all(|node| self.dark.contains(&node)) {
-            self.darkened = self.leaders.keys().copied().collect();
+        if (1..=NODES).all(|node| self.unpowered.contains(&node)) {
+            self.after_power_loss = self.leaders.keys().copied().collect();
         }
     }
 
@@ -169,7 +169,7 @@ impl Lookout {
             history.count("a group fell asleep");
         }
         match under {
-            Some(leader) if leader != node && down(leader) => drop(self.bereft.insert(id, leader)),
+            Some(leader) if leader != node && down(leader) => drop(self.asleep_without_leader.insert(id, leader)),
             Some(_) => {}
             None if mark.is_leader && self.asleep.get(&id).is_some_and(|(leader, _)| *leader == node) => {
                 let slept_at = self.asleep.get(&id).and_then(|(_, last)| *last);
@@ -199,10 +199,10 @@ impl Lookout {
         if self.orphaned.remove(&group) {
             history.count("leader after all nodes were down");
         }
-        if self.darkened.remove(&group) {
+        if self.after_power_loss.remove(&group) {
             history.count("leader after all nodes lost power");
         }
-        if self.bereft.remove(&group).is_some_and(|gone| gone != node) {
+        if self.asleep_without_leader.remove(&group).is_some_and(|gone| gone != node) {
             history.count("a sleeping group's leader died and another was elected");
         }
         self.asleep.remove(&group);

@@ -152,7 +152,7 @@ pub fn schedule(seed: u64, nodes: u32) -> Schedule {
     }
     let mut rng = SmallRng::seed_from_u64(seed ^ SALT ^ QUEUEING_SALT);
     let damaged = acts.iter().any(|act| act.fault.damages().is_some());
-    if queues::plays(seed) && !damaged && rng.random_bool(QUEUEING) {
+    if queues::is_enabled(seed) && !damaged && rng.random_bool(QUEUEING) {
         play(&scenarios::QUEUES, BEGIN_MS, HEAL_MS, nodes, &mut rng, &mut acts);
     }
     let mut rng = SmallRng::seed_from_u64(seed ^ SALT ^ UPGRADING_SALT);

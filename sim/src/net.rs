@@ -30,7 +30,7 @@ struct State {
     names: BTreeMap<IpAddr, End>,
     links: BTreeMap<(End, End), Link>,
     /// Nodes without power: what is sent to them vanishes, for all that the sender knows.
-    dark: BTreeSet<End>,
+    unpowered: BTreeSet<End>,
     connections: BTreeMap<u64, Connection>,
     opened: u64,
     rng: SmallRng,
@@ -69,7 +69,7 @@ impl Network {
         let state = State {
             names: BTreeMap::new(),
             links: BTreeMap::new(),
-            dark: BTreeSet::new(),
+            unpowered: BTreeSet::new(),
             connections: BTreeMap::new(),
             opened: 0,
             rng: SmallRng::seed_from_u64(rng.random()),
@@ -124,7 +124,7 @@ impl Network {
     /// A node loses power: its connections fall silent. With its power back they are reset. False if it was so already.
     pub fn power(&self, node: End, on: bool) -> bool {
         self.change(|state| {
-            let changed = if on { state.dark.remove(&node) } else { state.dark.insert(node) };
+            let changed = if on { state.unpowered.remove(&node) } else { state.unpowered.insert(node) };
             if on && changed {
                 state.of(|ends| ends.0 == node || ends.1 == node).for_each(|connection| connection.reset = true);
             }
@@ -145,7 +145,7 @@ impl Network {
 
     /// Waits until `node` has power.
     pub async fn powered(&self, node: End) {
-        self.until(|state| !state.dark.contains(&node)).await;
+        self.until(|state| !state.unpowered.contains(&node)).await;
     }
 
     /// A new connection between this kernel's end and another.
@@ -189,7 +189,7 @@ impl State {
 
     fn open(&self, from: End, to: End) -> bool {
         let cut = from != to && self.links.get(&(from, to)).is_some_and(|link| link.cut);
-        !cut && !self.dark.contains(&from) && !self.dark.contains(&to)
+        !cut && !self.unpowered.contains(&from) && !self.unpowered.contains(&to)
     }
 }
 

@@ -12,7 +12,7 @@ pub const HEAL: Duration = Duration::from_millis(HEAL_MS);
 /// How long after healing everything must be well, and how old a group must be to be asked.
 pub const GRACE: Duration = Duration::from_secs(5);
 /// Nobody begins anything after this; by then everything has been healed for a while.
-pub const UNTIL: Duration = Duration::from_secs(34);
+pub const WORKLOAD_END: Duration = Duration::from_secs(34);
 
 /// Founders of the cluster.
 pub const NODES: u32 = 3;
@@ -23,8 +23,8 @@ pub const JOINER: u32 = 4;
 /// The Kafka port of every node.
 pub const KAFKA_PORT: u16 = 9092;
 /// The AMQP port of every node, and who may log in.
-pub const PORT: u16 = 5672;
-pub const USER: &str = "sim:sim";
+pub const AMQP_PORT: u16 = 5672;
+pub const AMQP_USER: &str = "sim:sim";
 
 /// Name of node `id` as a turmoil host.
 pub fn host(id: u32) -> String {
@@ -52,7 +52,7 @@ pub const LEDGER_BYTES: u64 = 32 << 10;
 /// How long tombstones are kept, ms: short, so that some go in a run.
 pub const TOMBSTONE_MS: u64 = 4_000;
 /// Where dead messages go.
-pub const GRAVES: &str = "graves";
+pub const DEAD_LETTERS: &str = "graves";
 
 /// A group of the workload.
 #[derive(Clone, Copy)]
@@ -67,16 +67,16 @@ pub struct Group {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Members {
     /// Of the classic protocol, under a new id in each life.
-    Roaming,
+    Dynamic,
     /// Of the classic protocol, under one instance id in all lives.
-    Resident,
+    Static,
     /// Of the consumer protocol (KIP-848).
     Modern,
 }
 
 /// Every group.
 pub const GROUPS: [Group; 3] = [
-    Group { name: "roaming", members: Members::Roaming },
-    Group { name: "resident", members: Members::Resident },
+    Group { name: "roaming", members: Members::Dynamic },
+    Group { name: "resident", members: Members::Static },
     Group { name: "modern", members: Members::Modern },
 ];

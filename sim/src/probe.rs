@@ -45,7 +45,7 @@ const OBSERVER: u32 = 299;
 const VIOLATIONS_MAX: usize = 20;
 
 /// A replica as it was seen last.
-struct Sight {
+struct Observation {
     /// Identifies the running replica: a restarted one has another channel.
     applied: watch::Receiver<u64>,
     mark: Mark,
@@ -59,7 +59,7 @@ struct Sight {
 /// What was seen so far.
 #[derive(Default)]
 pub struct Probe {
-    sights: BTreeMap<(u32, GroupId), Sight>,
+    observations: BTreeMap<(u32, GroupId), Observation>,
     leaders: LeaderPerTerm,
     members: MembersIntersect,
     replicas: ReplicasAsWanted,
@@ -229,9 +229,9 @@ impl Probe {
     /// Writes down what must be settled a few seconds from now.
     fn survey(&mut self, at: Duration, views: &[View]) {
         let mut committed: BTreeMap<GroupId, u64> = BTreeMap::new();
-        for ((_, group), sight) in &self.sights {
+        for ((_, group), observation) in &self.observations {
             let last = committed.entry(*group).or_default();
-            *last = (*last).max(sight.mark.committed.unwrap_or(0));
+            *last = (*last).max(observation.mark.committed.unwrap_or(0));
         }
         if self.surveys.len() == SETTLED {
             self.surveys.pop_front();
@@ -283,12 +283,14 @@ impl Probe {
     ) -> Vec<String> {
         let (id, mark) = (group.id(), group.mark());
         let mut violations = Vec::new();
-        let known = self.sights.get(&(node, id)).filter(|sight| sight.applied.same_channel(&group.applied()));
-        let (before, fresh) = (known.map_or(Mark::default(), |sight| sight.mark), known.is_none());
+        let known =
+            self.observations.get(&(node, id)).filter(|observation| observation.applied.same_channel(&group.applied()));
+        let (before, fresh) = (known.map_or(Mark::default(), |observation| observation.mark), known.is_none());
         if fresh {
             let (mark, voter_sets) = (Mark::default(), Vec::new());
-            let sight = Sight { applied: group.applied(), mark, voter_sets, compared: 0, differs_since: None };
-            self.sights.insert((node, id), sight);
+            let observation =
+                Observation { applied: group.applied(), mark, voter_sets, compared: 0, differs_since: None };
+            self.observations.insert((node, id), observation);
         }
         if fresh || mark != before {
             self.changed(node, group, before, mark, disks, &mut violations);
@@ -321,13 +323,13 @@ impl Probe {
                 "S1 LeaderPerTerm: group {id} on node {node} went back in (term, commit) from {was:?} to {is:?}"
             ));
         }
-        let Some(sight) = self.sights.get_mut(&(node, id)) else { return };
-        sight.mark = mark;
-        let former = sight.voter_sets.clone();
+        let Some(observation) = self.observations.get_mut(&(node, id)) else { return };
+        observation.mark = mark;
+        let former = observation.voter_sets.clone();
         if former.is_empty() || mark.members != before.members {
-            sight.voter_sets = group.metrics().voter_sets;
+            observation.voter_sets = group.metrics().voter_sets;
         }
-        let voter_sets = sight.voter_sets.clone();
+        let voter_sets = observation.voter_sets.clone();
         if mark.is_leader {
             let votes = |voter| disks.durable_term(voter, id);
             let damaged = |voter| if self.damaged.contains(&voter) { Some(u64::MAX) } else { votes(voter) };
@@ -365,22 +367,23 @@ impl Probe {
     /// Compares what the replica wrote with what was committed, from where the last comparison ended. A replica may take an
     /// entry for committed while the one it replaces still waits for the disk's turn: only what stays different is wrong.
     fn compare_entries(&mut self, at: Duration, node: u32, group: GroupId, disks: &Disks) -> Option<String> {
-        let sight = self.sights.get_mut(&(node, group)).filter(|_| !self.damaged.contains(&node))?;
-        while sight.mark.committed.is_some_and(|committed| sight.compared <= committed) {
+        let observation = self.observations.get_mut(&(node, group)).filter(|_| !self.damaged.contains(&node))?;
+        while observation.mark.committed.is_some_and(|committed| observation.compared <= committed) {
             // What is purged was compared by then, or the replica never had it; that it may be gone is checked at the end.
-            sight.compared = sight.compared.max(disks.purged_last(node, group).map_or(0, |purged| purged + 1));
-            let held = disks.written(node, group, sight.compared)?;
-            if let Some(differs) = self.committed.compare(group, sight.compared, node, &held) {
-                let since = *sight.differs_since.get_or_insert(at);
+            observation.compared =
+                observation.compared.max(disks.purged_last(node, group).map_or(0, |purged| purged + 1));
+            let held = disks.written(node, group, observation.compared)?;
+            if let Some(differs) = self.committed.compare(group, observation.compared, node, &held) {
+                let since = *observation.differs_since.get_or_insert(at);
                 let late = at >= since + GRACE;
                 if late {
-                    sight.compared += 1;
-                    sight.differs_since = None;
+                    observation.compared += 1;
+                    observation.differs_since = None;
                 }
                 return late.then_some(differs);
             }
-            sight.compared += 1;
-            sight.differs_since = None;
+            observation.compared += 1;
+            observation.differs_since = None;
         }
         None
     }

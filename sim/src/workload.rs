@@ -23,7 +23,7 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
 use crate::history::History;
-use crate::plan::{JOBS, LEDGER, LEDGER_BYTES, TABLE, TOPICS, UNTIL};
+use crate::plan::{JOBS, LEDGER, LEDGER_BYTES, TABLE, TOPICS, WORKLOAD_END};
 
 /// Pause between two requests of one client, and before a retry.
 pub const PAUSE: Duration = Duration::from_millis(40);
@@ -44,7 +44,7 @@ const ADMINS_UNTIL: Duration = Duration::from_secs(28);
 const REPLAY_FROM: Duration = Duration::from_secs(12);
 
 /// The history that all clients of a run share; the simulation has one thread.
-pub type Ledger = Rc<RefCell<History>>;
+pub type SharedHistory = Rc<RefCell<History>>;
 
 /// Simulated time.
 pub fn now() -> Duration {
@@ -64,70 +64,71 @@ fn configs(topic: &str) -> Vec<(&'static str, String)> {
 }
 
 /// All clients of a run, from the first topic to the last read.
-pub async fn run(seed: u64, nodes: u32, ledger: Ledger) -> turmoil::Result {
-    let with_groups = groups::plays(seed);
+pub async fn run(seed: u64, nodes: u32, history: SharedHistory) -> turmoil::Result {
+    let with_groups = groups::is_enabled(seed);
     if with_groups {
         groups::prepare(nodes).await;
     }
     for topic in TOPICS.into_iter().chain([TABLE]).chain(with_groups.then_some(JOBS)) {
         admin::create(nodes, topic.name, topic.partitions, &configs(topic.name)).await;
     }
-    let with_queues = queues::plays(seed);
+    let with_queues = queues::is_enabled(seed);
     if with_queues {
-        queues::prepare(seed, nodes, &ledger).await;
+        queues::prepare(seed, nodes, &history).await;
     }
-    ledger.borrow_mut().tell(now(), "the topics exist");
+    history.borrow_mut().tell(now(), "the topics exist");
     let mut rng = SmallRng::seed_from_u64(seed ^ 0xC11E);
     let mut tasks = tokio::task::JoinSet::new();
     for number in 0..PRODUCERS {
-        let ledger = ledger.clone();
-        tasks.spawn_local(async move { produce::Producer::start(number, nodes, ledger).await.run(UNTIL).await });
+        let history = history.clone();
+        tasks
+            .spawn_local(async move { produce::Producer::start(number, nodes, history).await.run(WORKLOAD_END).await });
     }
     for number in LOOSE {
-        tasks.spawn_local(loose::Producer::new(number, nodes, ledger.clone()).run(UNTIL));
+        tasks.spawn_local(loose::Producer::new(number, nodes, history.clone()).run(WORKLOAD_END));
     }
     let shared = admin::Shared::default();
     for number in 0..ADMINS {
         let rng = SmallRng::seed_from_u64(rng.random());
-        tasks.spawn_local(admin::Admin::new(number, nodes, ledger.clone(), shared.clone(), rng).run(ADMINS_UNTIL));
+        tasks.spawn_local(admin::Admin::new(number, nodes, history.clone(), shared.clone(), rng).run(ADMINS_UNTIL));
     }
     for (nth, topic) in (0..).zip([TOPICS[1], TABLE]) {
         let rng = SmallRng::seed_from_u64(rng.random());
-        tasks.spawn_local(trim::run(nodes, nth, topic, ledger.clone(), rng, ADMINS_UNTIL));
+        tasks.spawn_local(trim::run(nodes, nth, topic, history.clone(), rng, ADMINS_UNTIL));
     }
     for node in 1..=nodes {
         for question in [monitor::Question::Ends, monitor::Question::Epochs] {
             let rng = SmallRng::seed_from_u64(rng.random());
-            tasks.spawn_local(monitor::run(question, node, nodes, ledger.clone(), rng, UNTIL));
+            tasks.spawn_local(monitor::run(question, node, nodes, history.clone(), rng, WORKLOAD_END));
         }
     }
     for _ in 0..WRITERS {
         let rng = SmallRng::seed_from_u64(rng.random());
-        tasks.spawn_local(table::write(nodes, ledger.clone(), rng, UNTIL));
+        tasks.spawn_local(table::write(nodes, history.clone(), rng, WORKLOAD_END));
     }
     if with_groups {
-        groups::spawn(nodes, &ledger, &mut rng, &mut tasks);
+        groups::spawn(nodes, &history, &mut rng, &mut tasks);
     }
     if with_queues {
-        queues::spawn(nodes, &ledger, &mut rng, &mut tasks);
+        queues::spawn(nodes, &history, &mut rng, &mut tasks);
     }
-    tasks.spawn_local(table::follow(nodes, ledger.clone(), FOLLOW_FROM, UNTIL));
-    tasks.spawn_local(table::everything(nodes, ledger.clone(), UNTIL));
-    tasks.spawn_local(read::follow::tail(nodes, ledger.clone(), UNTIL));
-    tasks.spawn_local(read::tail(nodes, ledger.clone(), UNTIL));
-    tasks.spawn_local(read::replay(nodes, ledger.clone(), REPLAY_FROM, UNTIL));
+    tasks.spawn_local(table::follow(nodes, history.clone(), FOLLOW_FROM, WORKLOAD_END));
+    tasks.spawn_local(table::everything(nodes, history.clone(), WORKLOAD_END));
+    tasks.spawn_local(read::follow::tail(nodes, history.clone(), WORKLOAD_END));
+    tasks.spawn_local(read::tail(nodes, history.clone(), WORKLOAD_END));
+    tasks.spawn_local(read::replay(nodes, history.clone(), REPLAY_FROM, WORKLOAD_END));
     while let Some(ended) = tasks.join_next().await {
         ended?;
     }
-    ledger.borrow_mut().tell(now(), "every batch is acknowledged; reading everything");
+    history.borrow_mut().tell(now(), "every batch is acknowledged; reading everything");
     if with_groups {
-        groups::everything(nodes, ledger.clone()).await;
+        groups::everything(nodes, history.clone()).await;
     }
     if with_queues {
-        queues::everything(nodes, ledger.clone()).await;
+        queues::everything(nodes, history.clone()).await;
     }
-    table::everything(nodes, ledger.clone(), Duration::ZERO).await;
-    read::everything(nodes, ledger.clone()).await;
-    read::follow::everything(nodes, ledger).await;
+    table::everything(nodes, history.clone(), Duration::ZERO).await;
+    read::everything(nodes, history.clone()).await;
+    read::follow::everything(nodes, history).await;
     Ok(())
 }

@@ -28,7 +28,7 @@ use crate::plan::{HEAL, MACHINES, NODES};
 use crate::probe::Probe;
 use crate::process::Order;
 use crate::schedule::Schedule;
-use crate::workload::{self, Ledger};
+use crate::workload::{self, SharedHistory};
 use crate::{checker, operator, panics};
 
 /// L1 and L2: by now every batch is acknowledged and everything has been read.
@@ -52,7 +52,7 @@ pub struct World {
     machines: Vec<Machine>,
     network: Network,
     disks: Disks,
-    ledger: Ledger,
+    history: SharedHistory,
     rng: SmallRng,
     /// When nodes that stopped by themselves start again.
     restarts: BTreeMap<u32, Duration>,
@@ -64,20 +64,20 @@ pub struct World {
 
 /// Runs the world of `seed` with the faults of `schedule`, writes it into `history` and checks it.
 pub fn run(seed: u64, schedule: &Schedule, history: History) -> History {
-    let ledger: Ledger = Rc::new(RefCell::new(history));
+    let history: SharedHistory = Rc::new(RefCell::new(history));
     panics::watch();
-    let mut world = World::new(seed, schedule, ledger.clone());
-    world.sim.client("clients", workload::run(seed, NODES, ledger.clone()));
+    let mut world = World::new(seed, schedule, history.clone());
+    world.sim.client("clients", workload::run(seed, NODES, history.clone()));
     world.go(schedule);
     drop(world);
-    let mut history = ledger.take();
+    let mut history = history.take();
     check(&mut history);
     history
 }
 
 impl World {
     /// The world of `seed` with its founders running: on the first release, if binaries are to be exchanged.
-    fn new(seed: u64, schedule: &Schedule, ledger: Ledger) -> Self {
+    fn new(seed: u64, schedule: &Schedule, history: SharedHistory) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed);
         let disks = Disks::new(MACHINES, &mut rng);
         let network = Network::new(&mut rng);
@@ -88,7 +88,7 @@ impl World {
             machines,
             network,
             disks,
-            ledger,
+            history,
             rng,
             restarts: BTreeMap::new(),
             excuses: Excuses::default(),
@@ -123,7 +123,7 @@ impl World {
             while let Some((_, fault)) = faults.next_if(|(at, _)| *at <= self.now()) {
                 let states = lookout.states(&self.views());
                 let effect = self.inflict(&fault);
-                self.ledger.borrow_mut().fault(self.now(), &fault, effect, &states);
+                self.history.borrow_mut().fault(self.now(), &fault, effect, &states);
                 if effect {
                     self.excuses.note(self.now(), &fault);
                     lookout.note(&fault);
@@ -133,13 +133,13 @@ impl World {
             self.put_in_order();
             let stepped = self.step();
             let views = self.views();
-            probe.look(self.now(), &views, &self.disks, &mut self.ledger.borrow_mut());
-            lookout.look(self.now(), &views, &mut self.ledger.borrow_mut());
-            stored.look(self.now(), &views, &mut self.ledger.borrow_mut());
+            probe.look(self.now(), &views, &self.disks, &mut self.history.borrow_mut());
+            lookout.look(self.now(), &views, &mut self.history.borrow_mut());
+            stored.look(self.now(), &views, &mut self.history.borrow_mut());
             match stepped {
                 Ok(true) if lookout.waits(self.now()) => {}
                 Ok(true) => {
-                    probe.finish(self.now(), &views, &self.disks, &mut self.ledger.borrow_mut());
+                    probe.finish(self.now(), &views, &self.disks, &mut self.history.borrow_mut());
                     break;
                 }
                 Ok(false) if self.now() < END => {}
@@ -173,7 +173,7 @@ impl World {
         for node in self.restarts.iter().filter_map(due).collect::<Vec<_>>() {
             if self.begin(node) {
                 self.restarts.remove(&node);
-                self.ledger.borrow_mut().queues.troubles.started(now, node);
+                self.history.borrow_mut().queues.troubles.started(now, node);
                 self.tell(format!("node {node} is started again"));
             }
         }
@@ -185,11 +185,11 @@ impl World {
         let Err(error) = ended else { return self.tell(format!("node {node} has stopped in order")) };
         if self.excuses.explain(self.now(), node) {
             self.tell(format!("node {node} stopped by itself: {error}"));
-            self.ledger.borrow_mut().count("nodes stopped by themselves");
+            self.history.borrow_mut().count("nodes stopped by themselves");
         } else {
             self.violate(format!("node {node} stopped by itself, and no fault explains it: {error}"));
         }
-        self.ledger.borrow_mut().queues.troubles.stopped(self.now(), node);
+        self.history.borrow_mut().queues.troubles.stopped(self.now(), node);
         let after = Duration::from_millis(self.rng.random_range(RESTART_MS));
         self.restarts.insert(node, self.now() + after);
     }
@@ -197,9 +197,9 @@ impl World {
     /// A task of a node panicked, which only one that was told to may do.
     fn panicked(&self, node: u32, words: &str) {
         if words.starts_with(TOLD_TO_PANIC) {
-            self.ledger.borrow_mut().count("actors that panicked as told");
+            self.history.borrow_mut().count("actors that panicked as told");
         } else if words.starts_with(OVERRULED) {
-            self.ledger.borrow_mut().count("snapshots that overruled a later term");
+            self.history.borrow_mut().count("snapshots that overruled a later term");
         } else {
             self.violate(format!("L1 NothingPanics: node {node} panicked: {words}"));
         }
@@ -398,11 +398,11 @@ impl World {
     }
 
     fn tell(&self, line: impl AsRef<str>) {
-        self.ledger.borrow_mut().tell(self.now(), line);
+        self.history.borrow_mut().tell(self.now(), line);
     }
 
     fn violate(&self, violation: String) {
-        self.ledger.borrow_mut().violate(self.now(), violation);
+        self.history.borrow_mut().violate(self.now(), violation);
     }
 }
 

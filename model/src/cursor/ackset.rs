@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub use command::{Backoff, Command, Config, Fact, Place, Ranges, Reason, Refusal, Reply, Settlement, Verdict};
 pub use dispatch::{ConsumerId, Delivery, Dispatch};
-pub use outbox::{Dead, Inbox, Letter, Sending, Taking};
+pub use outbox::{Dead, DeadLetter, Inbox, Sending, Taking};
 pub use rows::{Key, Row, State, Value};
 pub use set::{Chunk, OffsetSet};
 pub use times::{Block, Times};
@@ -77,7 +77,7 @@ impl AckSet {
 
     /// Forgets times that have come: what was due then is ready like any other. Not needed for delivery, which asks the clock.
     fn wake(&mut self, leader_ts: i64) {
-        for offset in self.due.come(leader_ts, limits::CURSOR_WAKE_PER_APPLY_MAX) {
+        for offset in self.due.reached(leader_ts, limits::CURSOR_WAKE_PER_APPLY_MAX) {
             self.due.remove(offset, offset + 1);
         }
     }

@@ -7,7 +7,7 @@ use super::{DeadBatch, DeadReason, NO_TIMESTAMP, Out, PartitionMachine, Reply, S
 use crate::append::{AppendError, AppendReply};
 use crate::apply::At;
 use crate::command::{Header, Payload};
-use crate::cursor::Note;
+use crate::cursor::MessageMeta;
 use crate::cursor::ackset::Fact;
 use crate::invariants::{self, InvariantId};
 use crate::planted::{self, Bug};
@@ -39,17 +39,17 @@ impl PartitionMachine {
     pub(super) fn append(&mut self, at: At, header: Header, payload: &Payload, out: &mut Out) -> Reply {
         let Some(appended) = payload.appended(&header) else { return Reply::Dead(DeadReason::Body) };
         let mut entry = self.begin_append(at, payload, out);
-        let mut notes = appended.notes.iter().peekable();
+        let mut metas = appended.metas.iter().peekable();
         let mut replies = Vec::with_capacity(appended.batches.len());
         for (ordinal, batch) in appended.batches.iter().enumerate() {
-            let note = notes.next_if(|note| note.ordinal as usize == ordinal);
-            let reply = match self.judge(at, batch, note, &entry) {
-                Ok(Judgement::New(facts)) => self.accept(at, &facts, note, &mut entry, out),
+            let meta = metas.next_if(|meta| meta.ordinal as usize == ordinal);
+            let reply = match self.judge(at, batch, meta, &entry) {
+                Ok(Judgement::New(facts)) => self.accept(at, &facts, meta, &mut entry, out),
                 Ok(Judgement::Duplicate { base_offset }) => self.duplicate_of(base_offset),
                 Err(error) => AppendReply::Err(error),
             };
             if !matches!(reply, AppendReply::Ok { .. }) {
-                self.bury(DeadBatch { index: at.index, ordinal: ordinal as u16 }, out);
+                self.record_dead(DeadBatch { index: at.index, ordinal: ordinal as u16 }, out);
             }
             replies.push(reply);
         }
@@ -65,7 +65,13 @@ impl PartitionMachine {
         Appending { base_offset: self.state.next_offset, position, ..Appending::default() }
     }
 
-    fn judge(&self, at: At, batch: &[u8], note: Option<&Note>, entry: &Appending) -> Result<Judgement, AppendError> {
+    fn judge(
+        &self,
+        at: At,
+        batch: &[u8],
+        meta: Option<&MessageMeta>,
+        entry: &Appending,
+    ) -> Result<Judgement, AppendError> {
         let facts = BatchFacts::read(batch).inspect_err(|_| invariants::count(InvariantId::DeadEntry))?;
         if facts.is_transactional() || facts.is_control() {
             return Err(AppendError::Transactional);
@@ -79,8 +85,8 @@ impl PartitionMachine {
             return Ok(Judgement::Duplicate { base_offset });
         }
         let pending = entry.facts.len() + entry.surplus.len();
-        if let Some(note) = note
-            && self.cursors.is_known(at, note, pending)?
+        if let Some(meta) = meta
+            && self.cursors.is_known(at, meta, pending)?
         {
             return Ok(Judgement::Duplicate { base_offset: -1 });
         }
@@ -92,7 +98,7 @@ impl PartitionMachine {
         &mut self,
         at: At,
         facts: &BatchFacts,
-        note: Option<&Note>,
+        meta: Option<&MessageMeta>,
         entry: &mut Appending,
         out: &mut Out,
     ) -> AppendReply {
@@ -105,10 +111,10 @@ impl PartitionMachine {
             entry.producer_ids.insert(facts.producer_id);
         }
         let base_offset = self.take_offsets(facts, at.leader_ts);
-        if let Some(note) = note {
-            self.cursors.take(at, note, out);
-            entry.facts.extend(note.fact(base_offset));
-            if note.surplus {
+        if let Some(meta) = meta {
+            self.cursors.take(at, meta, out);
+            entry.facts.extend(meta.fact(base_offset));
+            if meta.surplus {
                 entry.surplus.push((base_offset, base_offset + 1));
             }
         }
@@ -128,7 +134,7 @@ impl PartitionMachine {
         out.writes.extend(evicted.into_iter().map(Write::ProducerGone));
         if self.state.next_offset > entry.base_offset {
             self.cursors.publish(at, self.state.next_offset, &entry.facts, out);
-            self.cursors.refuse(at, entry.surplus, out);
+            self.cursors.reject_surplus(at, entry.surplus, out);
         }
     }
 
@@ -164,7 +170,7 @@ impl PartitionMachine {
         out.writes.push(Write::Sparse(point));
     }
 
-    fn bury(&mut self, dead: DeadBatch, out: &mut Out) {
+    fn record_dead(&mut self, dead: DeadBatch, out: &mut Out) {
         let new = self.dead.insert(dead);
         check!(new, AppliedMonotonic, "{dead:?} was dead already");
         self.state.dead_batches += 1;

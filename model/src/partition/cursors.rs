@@ -11,7 +11,7 @@ use crate::cursor::ackset::{
     AckSet, Command, Config, Fact, Inbox, Key, Place, Ranges, Reason, Refusal, Reply, Row, Settlement, Taking, Value,
     Verdict,
 };
-use crate::cursor::{Batch, CursorCommand, CursorRefusal, LetterNote, Note, Once, Recent};
+use crate::cursor::{Batch, CursorCommand, CursorRefusal, DeadLetterMeta, MessageMeta, Once, Recent};
 use crate::invariants::InvariantId;
 use crate::planted::{self, Bug};
 use crate::{check, limits};
@@ -45,32 +45,32 @@ impl Cursors {
     ///
     /// # Errors
     /// Why it may not be there yet.
-    pub(super) fn is_known(&self, at: At, note: &Note, told: usize) -> Result<bool, AppendError> {
-        let taking = note.letter.map(|letter| self.inbox.judge(letter.source, letter.number, letter.lowest));
+    pub(super) fn is_known(&self, at: At, meta: &MessageMeta, pending: usize) -> Result<bool, AppendError> {
+        let taking = meta.letter.map(|letter| self.inbox.judge(letter.source, letter.number, letter.lowest));
         match taking {
             Some(Taking::Duplicate) => return Ok(!planted::is(Bug::DeadLetterAgain)),
             Some(Taking::Early) => return Err(AppendError::EarlyLetter),
             Some(Taking::New) | None => {}
         }
-        if note.once.is_some_and(|once| self.recent.knows(once.key, at.leader_ts)) {
+        if meta.once.is_some_and(|once| self.recent.knows(once.key, at.leader_ts)) {
             return Ok(true);
         }
-        let says = note.surplus || note.fact(0).is_some();
-        let full = says && self.open.values().any(|cursor| cursor.has_room(told + 1).is_err());
+        let needs_room = meta.surplus || meta.fact(0).is_some();
+        let full = needs_room && self.open.values().any(|cursor| cursor.has_room(pending + 1).is_err());
         if full { Err(AppendError::QueueFull) } else { Ok(false) }
     }
 
     /// The message that says this of itself has an offset.
-    pub(super) fn take(&mut self, at: At, note: &Note, out: &mut Out) {
-        if let Some(letter) = note.letter {
-            let LetterNote { source, number, lowest } = letter;
+    pub(super) fn take(&mut self, at: At, meta: &MessageMeta, out: &mut Out) {
+        if let Some(letter) = meta.letter {
+            let DeadLetterMeta { source, number, lowest } = letter;
             let taking = self.inbox.take(source, number, lowest);
             let taking = if planted::is(Bug::DeadLetterAgain) { Taking::New } else { taking };
             check!(taking == Taking::New, DeadLetterOnce, "{letter:?} was judged new and is {taking:?}");
             out.writes.push(Write::Inbox { source, number });
         }
         // What is refused may come again.
-        if let Some(once) = note.once.filter(|_| !note.surplus) {
+        if let Some(once) = meta.once.filter(|_| !meta.surplus) {
             let gone = self.recent.take(once, at.leader_ts);
             out.writes.push(Write::Recent(once));
             out.writes.extend(gone.into_iter().map(Write::RecentGone));
@@ -84,14 +84,14 @@ impl Cursors {
             let done = cursor.apply(at, Command::Publish { next, facts: facts.to_vec() }, &mut rows);
             if !check!(done.is_ok(), CursorIndexes, "{} facts up to {next}: {done:?}", facts.len()) {
                 rows.clear();
-                let _nothing_said = cursor.apply(at, Command::Publish { next, facts: Vec::new() }, &mut rows);
+                let _without_facts = cursor.apply(at, Command::Publish { next, facts: Vec::new() }, &mut rows);
             }
             written(*number, rows, out);
         }
     }
 
     /// These are too many: dead, in the entry that appended them. There is room for them, as above.
-    pub(super) fn refuse(&mut self, at: At, surplus: Vec<(i64, i64)>, out: &mut Out) {
+    pub(super) fn reject_surplus(&mut self, at: At, surplus: Vec<(i64, i64)>, out: &mut Out) {
         if !surplus.is_empty() {
             self.settle_all(at, Verdict::Reject(Reason::Overflow), surplus, out);
         }
@@ -108,7 +108,7 @@ impl Cursors {
     }
 
     /// There are no records in these ranges any more: what nobody needed was left out of a move, or what a newer one replaced.
-    pub(super) fn lose(&mut self, at: At, gaps: &[(i64, i64)], out: &mut Out) {
+    pub(super) fn settle_gaps(&mut self, at: At, gaps: &[(i64, i64)], out: &mut Out) {
         self.settle_all(at, Verdict::Accept, gaps.iter().copied(), out);
     }
 

@@ -185,7 +185,7 @@ impl MovedTable {
     }
 
     /// The entry at `index` has come.
-    pub(super) fn find(&mut self, index: u64, out: &mut Out) {
+    pub(super) fn caught_up_to(&mut self, index: u64, out: &mut Out) {
         if self.clean.missing.take_if(|last| *last <= index).is_some() {
             out.writes.push(Write::Clean(self.clean));
         }
@@ -228,7 +228,7 @@ impl PartitionMachine {
         }
         self.moved.clean = Clean { end: end.max(to), moves: moves + 1, ..self.moved.clean };
         out.writes.push(Write::Clean(self.moved.clean));
-        self.cursors.lose(at, &gaps(&live, from.max(self.state.log_start), to), out);
+        self.cursors.settle_gaps(at, &gaps(&live, from.max(self.state.log_start), to), out);
         let last = self.moved.rows.last_key_value().map_or(0, |(_, row)| row.to);
         check!(last <= self.moved.clean.end, MovedInOrder, "a row ends at {last}, the clean part at {end}");
         Reply::Relocated(true)

@@ -28,7 +28,7 @@ impl Log {
         let mut out = Out::default();
         let batch = self.batches.get(&at.index).cloned();
         let reply = self.machine.apply_decoded(at, &payload, batch, &mut out);
-        self.note(&out.writes);
+        self.meta(&out.writes);
         self.entries.push((at.index, at.term, payload));
         (reply, out)
     }
@@ -49,11 +49,11 @@ impl Log {
     pub(super) fn checkpoint(&mut self) -> Checkpoint {
         let mut out = Out::default();
         let checkpoint = self.machine.checkpoint(self.now, &mut out);
-        self.note(&out.writes);
+        self.meta(&out.writes);
         checkpoint
     }
 
-    fn note(&mut self, writes: &[Write]) {
+    fn meta(&mut self, writes: &[Write]) {
         for write in writes {
             match write.is_gone() {
                 true => drop(self.rows.remove(&write.key())),

@@ -2,7 +2,7 @@
 //! Pure. Invariant: jobs keep their order, and a job is never split over two entries.
 use bytes::Bytes;
 use model::command::{Flags, Payload};
-use model::cursor::Note;
+use model::cursor::MessageMeta;
 use model::machine::{AppendReply, Reply};
 use raft::{ProposeError, Proposed};
 
@@ -22,7 +22,7 @@ pub struct Packed(Vec<PackedJob>);
 struct Open {
     packed: Packed,
     batches: Vec<Bytes>,
-    notes: Vec<Note>,
+    notes: Vec<MessageMeta>,
     bytes: usize,
 }
 
@@ -48,7 +48,7 @@ impl Open {
     fn add(&mut self, mut job: AppendJob, now_ms: i64) {
         let stamped_ms = stamp(&mut job, now_ms);
         let ordinal = u16::try_from(self.batches.len()).unwrap_or(u16::MAX);
-        self.notes.extend(job.note.map(|note| Note { ordinal, ..note }));
+        self.notes.extend(job.note.map(|note| MessageMeta { ordinal, ..note }));
         self.bytes += job.bytes;
         let own = std::mem::take(&mut job.batches);
         self.packed.0.push(PackedJob { job, batches: own.len(), stamped_ms });
@@ -159,10 +159,10 @@ mod tests {
 
     #[test]
     fn notes_are_of_their_batches() {
-        let note = |priority| Some(Note { priority: Some(priority), ..Note::default() });
+        let note = |priority| Some(MessageMeta { priority: Some(priority), ..MessageMeta::default() });
         let said = |note, batches| AppendJob { note, ..job(batches, 10).0 };
         let (payload, _) = pack(vec![said(None, 2), said(note(7), 1), said(note(9), 1)], 5).remove(0);
-        let at = |ordinal, note: Option<Note>| Note { ordinal, ..note.unwrap() };
+        let at = |ordinal, note: Option<MessageMeta>| MessageMeta { ordinal, ..note.unwrap() };
         let expected =
             Payload::append_queue(5, Flags::AMQP, vec![Bytes::from(vec![7; 10]); 4], &[at(2, note(7)), at(3, note(9))]);
         assert_eq!(payload, expected);

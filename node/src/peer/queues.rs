@@ -88,7 +88,7 @@ pub struct Saying {
     pub is_kept: bool,
 }
 
-/// A dead letter, as `model::cursor::LetterNote`.
+/// A dead letter, as `model::cursor::DeadLetterMeta`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeadLetter {
     /// Of which cursor.

@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
 use model::NodeId;
-use model::cursor::Note;
+use model::cursor::MessageMeta;
 use model::machine::AppendError;
 use tokio::sync::oneshot;
 
@@ -17,7 +17,7 @@ pub struct AppendJob {
     /// Verified batches.
     pub batches: Vec<Bytes>,
     /// What the first of them says of itself, as a message of a queue.
-    pub note: Option<Note>,
+    pub note: Option<MessageMeta>,
     /// Stamp the leader's time on each batch (`message.timestamp.type=LogAppendTime`).
     pub stamp: bool,
     /// Bytes of the batches, counted against the node's budget.

@@ -1,7 +1,7 @@
 //! The rows of a partition: what its machine writes, one type for all tables, and a checkpoint of them.
 
 use model::cursor::Once;
-use model::cursor::ackset::{self, Block, Chunk, Dead, Key, Letter, Reason, Value};
+use model::cursor::ackset::{self, Block, Chunk, Dead, DeadLetter, Key, Reason, Value};
 use model::machine::{DeadBatch, Write};
 use model::partition::{Checkpoint, Clean, Epoch, Moved, Sparse, State};
 use model::producer::{Producer, ProducerBatch};
@@ -109,7 +109,7 @@ fn values_of_cursors() {
         let times = (vec![1_u16, 300], vec![NOW, NOW + 1]);
         let block: Block = codec::decode(&codec::encode(&times), codec::LIMIT_MAX).unwrap();
         let dead =
-            Dead { reason: Reason::Failed, failures: 20, letters: Some(vec![Letter { target: PLACE, number: 9 }]) };
+            Dead { reason: Reason::Failed, failures: 20, letters: Some(vec![DeadLetter { target: PLACE, number: 9 }]) };
         variants!(golden, Value {
             State: Value::State(state, config());
             Chunk: Value::Chunk(Chunk::Runs(vec![(0, 5), (300, 65_535)]));

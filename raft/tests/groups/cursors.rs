@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use model::command::{Flags, Payload, Tag};
 use model::cursor::ackset::{AckSet, Command, Config, Fact, Place, Ranges, Reply as Answer, Settlement, Verdict};
-use model::cursor::{Batch, CursorCommand, LetterNote, Note};
+use model::cursor::{Batch, CursorCommand, DeadLetterMeta, MessageMeta};
 use model::machine::AppendReply;
 use model::partition::{MovedBatch, Relocation, moved_batches};
 use model::record::NO_HORIZON;
@@ -46,8 +46,8 @@ async fn settle(group: &Group, verdict: Verdict, ranges: &[(i64, i64)]) {
 /// Publishes messages, each with a priority and a dead letter's number.
 async fn publish(group: &Group, numbers: std::ops::RangeInclusive<u64>) {
     for number in numbers {
-        let letter = LetterNote { source: SOURCE, number, lowest: number };
-        let note = Note { priority: Some((number % 3) as u8), letter: Some(letter), ..Note::default() };
+        let letter = DeadLetterMeta { source: SOURCE, number, lowest: number };
+        let note = MessageMeta { priority: Some((number % 3) as u8), letter: Some(letter), ..MessageMeta::default() };
         let message = batch(&format!("{number}{}", ".".repeat(500)));
         let reply = propose(group, Payload::append_queue(1, Flags::AMQP, vec![message], &[note])).await;
         assert!(matches!(&reply, Reply::Append(one) if matches!(one[0], AppendReply::Ok { .. })), "{reply:?}");

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use model::ReplicaId;
 
-use super::committed_stays::Copy;
+use super::committed_stays::StoredEntry;
 use super::majority;
 
 /// The version of an entry that a majority holds durably, given what each node's disk holds; else words. `damaged` nodes may have
@@ -13,14 +13,14 @@ use super::majority;
 /// of the commit is the committed one, another may be left from a leader that was deposed.
 pub fn check(
     voter_sets: &[BTreeSet<ReplicaId>],
-    held: impl Fn(u32) -> Option<Copy>,
+    held: impl Fn(u32) -> Option<StoredEntry>,
     damaged: &BTreeSet<u32>,
     tells: u32,
-) -> Result<Copy, String> {
+) -> Result<StoredEntry, String> {
     let voters: BTreeSet<u32> = voter_sets.iter().flatten().map(|voter| voter.node().0).collect();
-    let mut copies: Vec<(u32, Option<Copy>)> = voters.iter().map(|node| (*node, held(*node))).collect();
+    let mut copies: Vec<(u32, Option<StoredEntry>)> = voters.iter().map(|node| (*node, held(*node))).collect();
     copies.sort_by_key(|(node, _)| *node != tells);
-    let holds = |voter: ReplicaId, wanted: &Copy| {
+    let holds = |voter: ReplicaId, wanted: &StoredEntry| {
         let node = voter.node().0;
         damaged.contains(&node) || copies.iter().any(|(holder, copy)| *holder == node && copy.as_ref() == Some(wanted))
     };
@@ -48,7 +48,7 @@ mod tests {
         nodes.map(|node| ReplicaId::new(NodeId(node), 1)).collect()
     }
 
-    fn copy(term: u64) -> Option<Copy> {
+    fn copy(term: u64) -> Option<StoredEntry> {
         Some((term, Bytes::from_static(b"entry")))
     }
 

@@ -8,12 +8,12 @@ use bytes::Bytes;
 use model::GroupId;
 
 /// An entry as a disk holds it: term and stored bytes.
-pub type Copy = (u64, Bytes);
+pub type StoredEntry = (u64, Bytes);
 
 /// Every entry ever seen committed.
 #[derive(Default)]
 pub struct CommittedStays {
-    entries: BTreeMap<GroupId, BTreeMap<u64, Copy>>,
+    entries: BTreeMap<GroupId, BTreeMap<u64, StoredEntry>>,
     digests: BTreeMap<(GroupId, u64), (u32, u64)>,
 }
 
@@ -24,17 +24,17 @@ impl CommittedStays {
     }
 
     /// The entry is committed, with these bytes.
-    pub fn commit(&mut self, group: GroupId, index: u64, copy: Copy) {
+    pub fn commit(&mut self, group: GroupId, index: u64, copy: StoredEntry) {
         self.entries.entry(group).or_default().insert(index, copy);
     }
 
     /// What is committed in `group`, in order.
-    pub fn entries(&self, group: GroupId) -> impl Iterator<Item = (u64, &Copy)> {
+    pub fn entries(&self, group: GroupId) -> impl Iterator<Item = (u64, &StoredEntry)> {
         self.entries.get(&group).into_iter().flatten().map(|(index, copy)| (*index, copy))
     }
 
     /// Compares what `node` holds at a committed index.
-    pub fn compare(&self, group: GroupId, index: u64, node: u32, held: &Copy) -> Option<String> {
+    pub fn compare(&self, group: GroupId, index: u64, node: u32, held: &StoredEntry) -> Option<String> {
         let committed = self.entries.get(&group)?.get(&index)?;
         (held != committed).then(|| {
             format!(
@@ -56,7 +56,7 @@ impl CommittedStays {
     }
 }
 
-fn words(entry: &Copy) -> String {
+fn words(entry: &StoredEntry) -> String {
     let (term, bytes) = entry;
     format!("in term {term} with {} bytes of crc {:08x}", bytes.len(), crc32c::crc32c(bytes))
 }

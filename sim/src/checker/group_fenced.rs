@@ -22,14 +22,14 @@ pub fn check(history: &History) -> Vec<String> {
                 && (who.generation > commit.who.generation || other)
         };
         if let Some((_, join)) = groups.joins.iter().enumerate().find(overtakes) {
-            violations.push(format!("{}, although {}", words(commit), told(join)));
+            violations.push(format!("{}, although {}", words(commit), describe(join)));
         }
     }
     let mut last: BTreeMap<(&str, &str), &Join> = BTreeMap::new();
     for join in &groups.joins {
         let before = last.insert((join.who.group, join.who.member.as_str()), join);
         if let Some(before) = before.filter(|before| before.who.generation > join.who.generation) {
-            violations.push(format!("{}, but before {}", told(join), told(before)));
+            violations.push(format!("{}, but before {}", describe(join), describe(before)));
         }
     }
     violations
@@ -44,7 +44,7 @@ pub fn words(commit: &Commit) -> String {
     )
 }
 
-fn told(join: &Join) -> String {
+fn describe(join: &Join) -> String {
     let (who, at) = (&join.who, join.at.as_secs_f64());
     format!("{} was told of generation {} of group {} at {at:.3}s", who.member, who.generation, who.group)
 }

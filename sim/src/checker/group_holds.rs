@@ -21,15 +21,16 @@ pub fn check(history: &History) -> Vec<String> {
             let overlaps =
                 |other: &&&Hold| other.member != one.member && other.from < one.until && one.from < other.until;
             violations.extend(
-                holds[place..].iter().find(overlaps).map(|other| format!("{}, and {}", told(one), told(other))),
+                holds[place..].iter().find(overlaps).map(|other| format!("{}, and {}", describe(one), describe(other))),
             );
         }
     }
     for commit in groups.commits.iter().filter(|commit| commit.is_done()) {
         for (partition, _) in &commit.offsets {
             let holds = cursors.get(&(commit.who.group, *partition)).map_or(&[][..], Vec::as_slice);
-            violations
-                .extend(lost_before(commit, holds).map(|other| format!("{}, although {}", words(commit), told(other))));
+            violations.extend(
+                lost_before(commit, holds).map(|other| format!("{}, although {}", words(commit), describe(other))),
+            );
         }
     }
     violations
@@ -41,7 +42,7 @@ fn lost_before<'a>(commit: &Commit, holds: &[&'a Hold]) -> Option<&'a Hold> {
     (last.member != commit.who.member).then_some(last)
 }
 
-fn told(hold: &Hold) -> String {
+fn describe(hold: &Hold) -> String {
     let Hold { cursor: (group, partition), member, from, until } = hold;
     let (from, until) = (from.as_secs_f64(), until.as_secs_f64());
     format!("partition {partition} of group {group} is {member}'s from {from:.3}s to {until:.3}s")

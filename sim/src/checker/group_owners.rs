@@ -4,13 +4,13 @@
 use std::collections::BTreeMap;
 
 use crate::history::History;
-use crate::history::groups::{Parts, Share};
+use crate::history::groups::{Assignment, Parts};
 
 /// Partitions with two owners, parts that nobody assigned, and generations that two members lead.
 pub fn check(history: &History) -> Vec<String> {
     let groups = &history.groups;
     let mut violations = Vec::new();
-    let mut owners: BTreeMap<(&str, i32, i32), &Share> = BTreeMap::new();
+    let mut owners: BTreeMap<(&str, i32, i32), &Assignment> = BTreeMap::new();
     for share in &groups.shares {
         let (who, at) = (&share.who, share.at.as_secs_f64());
         let (group, generation) = (who.group, who.generation);

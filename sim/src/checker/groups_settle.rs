@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::history::History;
-use crate::history::groups::Share;
-use crate::plan::{GROUPS, Group, HEAL, JOBS, Members, UNTIL};
+use crate::history::groups::Assignment;
+use crate::plan::{GROUPS, Group, HEAL, JOBS, Members, WORKLOAD_END};
 
 /// How long a group may take to come to rest.
 const REST: Duration = Duration::from_secs(10);
@@ -19,20 +19,22 @@ const HEARD: Duration = Duration::from_millis(1_500);
 
 /// Groups that did not come to rest.
 pub fn check(history: &History) -> Vec<String> {
-    let played = GROUPS.iter().filter(|_| history.groups.plays);
-    played.flat_map(|group| restless(history, *group)).collect()
+    let played = GROUPS.iter().filter(|_| history.groups.is_enabled);
+    played.flat_map(|group| unsettled(history, *group)).collect()
 }
 
-fn restless(history: &History, group: Group) -> Vec<String> {
+fn unsettled(history: &History, group: Group) -> Vec<String> {
     let settled = history.groups.settled.get(group.name).copied();
     let mut violations = match group.members {
         Members::Modern => unheld(history, group.name, settled),
-        Members::Roaming | Members::Resident => unshared(history, group.name, settled),
+        Members::Dynamic | Members::Static => unshared(history, group.name, settled),
     };
     let group = group.name;
-    if settled.is_none_or(|at| at > UNTIL + CATCH_UP) {
-        violations
-            .push(format!("group {group} had not committed everything by {:?}, but {settled:?}", UNTIL + CATCH_UP));
+    if settled.is_none_or(|at| at > WORKLOAD_END + CATCH_UP) {
+        violations.push(format!(
+            "group {group} had not committed everything by {:?}, but {settled:?}",
+            WORKLOAD_END + CATCH_UP
+        ));
     }
     violations
 }
@@ -59,8 +61,8 @@ fn unheld(history: &History, group: &'static str, settled: Option<Duration>) -> 
 fn unshared(history: &History, group: &'static str, settled: Option<Duration>) -> Vec<String> {
     let groups = &history.groups;
     let mut violations = Vec::new();
-    let before = |share: &&Share| share.who.group == group && settled.is_none_or(|at| share.at <= at);
-    let shares: Vec<&Share> = groups.shares.iter().filter(before).collect();
+    let before = |share: &&Assignment| share.who.group == group && settled.is_none_or(|at| share.at <= at);
+    let shares: Vec<&Assignment> = groups.shares.iter().filter(before).collect();
     let Some(last) = shares.iter().map(|share| share.who.generation).max() else {
         violations.push(format!("group {group} never had a generation"));
         return violations;
@@ -84,10 +86,14 @@ mod tests {
 
     fn violations(shared: Duration, partitions: &[i32], settled: Option<Duration>) -> usize {
         let mut history = History::default();
-        history.groups.plays = true;
+        history.groups.is_enabled = true;
         for group in GROUPS {
             let who = Who { group: group.name, generation: 4, ..Who::default() };
-            history.groups.shares.push(Share { at: shared, who, partitions: partitions.iter().copied().collect() });
+            history.groups.shares.push(Assignment {
+                at: shared,
+                who,
+                partitions: partitions.iter().copied().collect(),
+            });
             let hold = |index: &i32| {
                 let cursor = (group.name, *index);
                 let member = "m".to_owned();
@@ -103,13 +109,13 @@ mod tests {
     #[test]
     fn who_does_not_come_to_rest_is_seen() {
         let all: Vec<i32> = (0..JOBS.partitions).collect();
-        assert_eq!(violations(HEAL, &all, Some(UNTIL)), 0);
+        assert_eq!(violations(HEAL, &all, Some(WORKLOAD_END)), 0);
         assert_eq!(violations(HEAL + 2 * REST, &all, None), 2, "never settled, and late");
-        assert_eq!(violations(HEAL, &all[1..], Some(UNTIL)), 1);
-        assert_eq!(violations(HEAL, &all, Some(UNTIL + 2 * CATCH_UP)), 1);
+        assert_eq!(violations(HEAL, &all[1..], Some(WORKLOAD_END)), 1);
+        assert_eq!(violations(HEAL, &all, Some(WORKLOAD_END + 2 * CATCH_UP)), 1);
         let mut history = History::default();
         assert!(check(&history).is_empty(), "there were none");
-        history.groups.plays = true;
+        history.groups.is_enabled = true;
         assert_eq!(check(&history).len(), 2 * GROUPS.len());
     }
 }

@@ -9,11 +9,11 @@ use model::command::Payload;
 use model::partition::PartitionMachine;
 use model::{At, Out};
 
-use super::committed_stays::Copy;
+use super::committed_stays::StoredEntry;
 
 /// Each time that the log start moved and less than `least` bytes of `committed` were left: those behind the last entry that holds a
 /// record below it. Entries without records of their own, as retries leave them, are bytes of the log too.
-pub fn retained<'a>(committed: impl Iterator<Item = (u64, &'a Copy)>, least: u64) -> Vec<String> {
+pub fn retained<'a>(committed: impl Iterator<Item = (u64, &'a StoredEntry)>, least: u64) -> Vec<String> {
     let mut ends = BTreeMap::from([(0, 0)]);
     let (mut known, mut violations) = (0, Vec::new());
     replay(committed, |index, machine| {
@@ -29,7 +29,7 @@ pub fn retained<'a>(committed: impl Iterator<Item = (u64, &'a Copy)>, least: u64
 
 /// The last entry that the log start has passed, or whose records were moved, once all of `committed` is applied: up to there a
 /// disk may lack entries.
-pub fn passed<'a>(committed: impl Iterator<Item = (u64, &'a Copy)>) -> u64 {
+pub fn passed<'a>(committed: impl Iterator<Item = (u64, &'a StoredEntry)>) -> u64 {
     let mut ends = Vec::new();
     let machine = replay(committed, |index, machine| ends.push((index, machine.next_offset())));
     let first_in_place = machine.log_start().max(machine.clean().end);
@@ -40,7 +40,7 @@ pub fn passed<'a>(committed: impl Iterator<Item = (u64, &'a Copy)>) -> u64 {
 
 /// Applies all of `committed`, and looks at the machine after each entry.
 fn replay<'a>(
-    committed: impl Iterator<Item = (u64, &'a Copy)>,
+    committed: impl Iterator<Item = (u64, &'a StoredEntry)>,
     mut look: impl FnMut(u64, &PartitionMachine),
 ) -> PartitionMachine {
     let mut machine = PartitionMachine::new();
@@ -65,7 +65,7 @@ mod tests {
         Payload::append(1, vec![builder.build().unwrap()])
     }
 
-    fn copies(payloads: &[Payload]) -> Vec<Copy> {
+    fn copies(payloads: &[Payload]) -> Vec<StoredEntry> {
         payloads.iter().map(|payload| (1, payload.parts().flat_map(|part| part.to_vec()).collect())).collect()
     }
 

@@ -15,7 +15,7 @@ struct Topic(Option<(i32, Option<i64>)>);
 
 /// What the machine may tell.
 #[derive(Clone, Debug, PartialEq)]
-enum Told {
+enum Response {
     Done,
     Exists,
     Missing,
@@ -25,29 +25,29 @@ enum Told {
 
 impl SequentialSpec for Topic {
     type Op = Action;
-    type Ret = Told;
+    type Ret = Response;
 
-    fn invoke(&mut self, action: &Action) -> Told {
+    fn invoke(&mut self, action: &Action) -> Response {
         match (action, &mut self.0) {
             (Action::CreateTopic { partitions, .. }, missing @ None) => {
                 *missing = Some((*partitions, None));
-                Told::Done
+                Response::Done
             }
-            (Action::CreateTopic { .. }, Some(_)) => Told::Exists,
-            (Action::DescribeTopic { .. }, topic) => Told::Found(*topic),
-            (_, None) => Told::Missing,
-            (Action::CreatePartitions { partitions, .. }, Some((count, _))) if partitions <= count => Told::NotMore,
+            (Action::CreateTopic { .. }, Some(_)) => Response::Exists,
+            (Action::DescribeTopic { .. }, topic) => Response::Found(*topic),
+            (_, None) => Response::Missing,
+            (Action::CreatePartitions { partitions, .. }, Some((count, _))) if partitions <= count => Response::NotMore,
             (Action::CreatePartitions { partitions, .. }, Some((count, _))) => {
                 *count = *partitions;
-                Told::Done
+                Response::Done
             }
             (Action::AlterConfig { retention_ms, .. }, Some((_, retention))) => {
                 *retention = Some(*retention_ms);
-                Told::Done
+                Response::Done
             }
             (_, topic) => {
                 *topic = None;
-                Told::Done
+                Response::Done
             }
         }
     }
@@ -83,9 +83,9 @@ fn is_linearizable(operations: &[&Operation]) -> bool {
     let mut tester = LinearizabilityTester::new(Topic::default());
     let mut broken = BTreeSet::new();
     for operation in operations {
-        let result = match (operation.kind, told(operation)) {
+        let result = match (operation.kind, response(operation)) {
             (Kind::Invoke, _) => tester.on_invoke(operation.process, operation.action.clone()).map(drop),
-            (_, Some(told)) => tester.on_return(operation.process, told).map(drop),
+            (_, Some(response)) => tester.on_return(operation.process, response).map(drop),
             // Its process never does anything else: for the tester it stays under way for ever.
             (_, None) => Ok(()),
         };
@@ -95,14 +95,14 @@ fn is_linearizable(operations: &[&Operation]) -> bool {
 }
 
 /// What an operation was told; nothing if nobody knows.
-fn told(operation: &Operation) -> Option<Told> {
+fn response(operation: &Operation) -> Option<Response> {
     let code = operation.error.as_deref();
     match (operation.kind, &operation.action) {
-        (Kind::Ok, Action::DescribeTopic { found, .. }) => Some(Told::Found(*found)),
-        (Kind::Ok, _) => Some(Told::Done),
-        (Kind::Fail, Action::CreateTopic { .. }) if code == Some("36") => Some(Told::Exists),
-        (Kind::Fail, Action::CreatePartitions { .. }) if code == Some("37") => Some(Told::NotMore),
-        (Kind::Fail, _) => Some(Told::Missing),
+        (Kind::Ok, Action::DescribeTopic { found, .. }) => Some(Response::Found(*found)),
+        (Kind::Ok, _) => Some(Response::Done),
+        (Kind::Fail, Action::CreateTopic { .. }) if code == Some("36") => Some(Response::Exists),
+        (Kind::Fail, Action::CreatePartitions { .. }) if code == Some("37") => Some(Response::NotMore),
+        (Kind::Fail, _) => Some(Response::Missing),
         (Kind::Invoke | Kind::Info, _) => None,
     }
 }

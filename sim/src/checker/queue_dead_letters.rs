@@ -6,32 +6,32 @@ use std::time::Duration;
 
 use crate::history::History;
 use crate::history::queues::{Delivery, Logged, Queues, Verdict};
-use crate::plan::GRAVES;
+use crate::plan::DEAD_LETTERS;
 
 /// Dead letters that are missing, doubled or without a reason.
 pub fn check(history: &History) -> Vec<String> {
     let queues = &history.queues;
-    let Some(graves) = queues.logs.get(GRAVES) else { return Vec::new() };
+    let Some(dead_letters) = queues.logs.get(DEAD_LETTERS) else { return Vec::new() };
     let (mut violations, mut dead) = (Vec::new(), BTreeSet::new());
     let deliveries = queues.by_message();
-    for letter in graves {
+    for letter in dead_letters {
         let number = letter.number;
         if !dead.insert(number) {
             violations.push(format!("message {number} is among the dead letters twice"));
         }
         let Some(publication) = queues.publications.get(number) else { continue };
-        let told = deliveries.get(&(publication.queue, number)).map_or(&[][..], Vec::as_slice);
-        violations.extend(groundless(queues, letter, told));
+        let of_message = deliveries.get(&(publication.queue, number)).map_or(&[][..], Vec::as_slice);
+        violations.extend(without_cause(queues, letter, of_message));
     }
     violations.extend(missing(queues, &deliveries, &dead));
     violations
 }
 
 /// A letter whose reason was never given.
-fn groundless(queues: &Queues, letter: &Logged, told: &[&Delivery]) -> Option<String> {
+fn without_cause(queues: &Queues, letter: &Logged, of_message: &[&Delivery]) -> Option<String> {
     let publication = &queues.publications[letter.number];
     let kind = queues.kind(publication.queue)?;
-    let said = |verdict| told.iter().filter(|delivery| says(delivery, verdict)).count();
+    let said = |verdict| of_message.iter().filter(|delivery| says(delivery, verdict)).count();
     let grounds = match letter.death.as_deref() {
         Some("rejected") => said(Verdict::Rejected) > 0,
         Some("delivery_limit") => {
@@ -44,7 +44,7 @@ fn groundless(queues: &Queues, letter: &Logged, told: &[&Delivery]) -> Option<St
     let number = letter.number;
     let queue = publication.queue;
     let death = &letter.death;
-    let words: Vec<String> = told.iter().map(|delivery| queues.words(delivery)).collect();
+    let words: Vec<String> = of_message.iter().map(|delivery| queues.words(delivery)).collect();
     (!grounds).then(|| format!("message {number} of {queue} is dead by {death:?}, but {}", words.join(", ")))
 }
 
@@ -55,10 +55,10 @@ fn missing(
     dead: &BTreeSet<usize>,
 ) -> Vec<String> {
     let mut violations = Vec::new();
-    for ((queue, number), told) in deliveries {
-        let rejected = told.iter().find(|one| says(one, Verdict::Rejected) && is_heard(one));
-        let over = dead.contains(number) || told.iter().any(|one| says(one, Verdict::Done));
-        if let Some(rejected) = rejected.filter(|_| *queue != GRAVES && !over) {
+    for ((queue, number), of_message) in deliveries {
+        let rejected = of_message.iter().find(|one| says(one, Verdict::Rejected) && is_heard(one));
+        let over = dead.contains(number) || of_message.iter().any(|one| says(one, Verdict::Done));
+        if let Some(rejected) = rejected.filter(|_| *queue != DEAD_LETTERS && !over) {
             violations.push(format!("{}, and is not among the dead letters", queues.words(rejected)));
         }
     }
@@ -85,16 +85,16 @@ mod tests {
         let number = sample.publish("strict", 1, Outcome::Confirmed);
         let consumer = sample.consume("strict", 1);
         sample.log("strict", number, None);
-        sample.history.queues.logs.entry(GRAVES).or_default();
+        sample.history.queues.logs.entry(DEAD_LETTERS).or_default();
         let delivery = sample.deliver(number, consumer, 2, 0);
         sample.settle(delivery, Verdict::Rejected, Some(3));
         assert_eq!(check(&sample.history).len(), 1, "lost");
-        sample.log(GRAVES, number, Some("delivery_limit"));
+        sample.log(DEAD_LETTERS, number, Some("delivery_limit"));
         assert_eq!(check(&sample.history).len(), 1, "groundless");
-        sample.history.queues.logs.insert(GRAVES, Vec::new());
-        sample.log(GRAVES, number, Some("rejected"));
+        sample.history.queues.logs.insert(DEAD_LETTERS, Vec::new());
+        sample.log(DEAD_LETTERS, number, Some("rejected"));
         assert!(check(&sample.history).is_empty());
-        sample.log(GRAVES, number, Some("rejected"));
+        sample.log(DEAD_LETTERS, number, Some("rejected"));
         assert_eq!(check(&sample.history).len(), 1, "twice");
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::history::History;
 use crate::history::queues::{Delivery, Queues, Verdict};
-use crate::plan::GRAVES;
+use crate::plan::DEAD_LETTERS;
 
 /// By how much a node's time may run faster than the world's, as a part of it.
 const FASTER_PART: u32 = 5;
@@ -15,8 +15,8 @@ pub fn check(history: &History) -> Vec<String> {
     let queues = &history.queues;
     let messages = queues.by_message();
     let mut violations = Vec::new();
-    for ((_, number), deliveries) in messages.iter().filter(|((queue, _), _)| *queue == GRAVES) {
-        violations.extend(deliveries.first().and_then(|first| died_young(queues, *number, first)));
+    for ((_, number), deliveries) in messages.iter().filter(|((queue, _), _)| *queue == DEAD_LETTERS) {
+        violations.extend(deliveries.first().and_then(|first| expired_early(queues, *number, first)));
     }
     for ((queue, _), deliveries) in &messages {
         let Some((first, most)) = queues.kind(queue).and_then(|kind| kind.retry_ms) else { continue };
@@ -27,9 +27,9 @@ pub fn check(history: &History) -> Vec<String> {
 }
 
 /// An expired message that was among the dead before its time.
-fn died_young(queues: &Queues, number: usize, delivery: &Delivery) -> Option<String> {
+fn expired_early(queues: &Queues, number: usize, delivery: &Delivery) -> Option<String> {
     let publication = queues.publications.get(number)?;
-    let mut letters = queues.logs.get(GRAVES)?.iter().filter(|letter| letter.number == number);
+    let mut letters = queues.logs.get(DEAD_LETTERS)?.iter().filter(|letter| letter.number == number);
     letters.find(|letter| letter.death.as_deref() == Some("expired"))?;
     let rule = queues.kind(publication.queue)?.ttl_ms;
     let ttl = Duration::from_millis(rule.into_iter().chain(publication.ttl_ms).min()?);
@@ -71,8 +71,8 @@ mod tests {
     fn those_who_come_too_early_are_seen() {
         let mut sample = QueueSample::default();
         let number = sample.publish("brief", 10, Outcome::Confirmed);
-        let consumer = sample.consume(GRAVES, 1);
-        sample.log(GRAVES, number, Some("expired"));
+        let consumer = sample.consume(DEAD_LETTERS, 1);
+        sample.log(DEAD_LETTERS, number, Some("expired"));
         sample.deliver(number, consumer, 12, 0);
         assert!(check(&sample.history).is_empty());
         sample.history.queues.deliveries[0].at = Duration::from_millis(11_200);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::history::History;
 use crate::history::queues::Queues;
-use crate::plan::{GRACE, HEAL, UNTIL};
+use crate::plan::{GRACE, HEAL, WORKLOAD_END};
 
 /// How long queues may take to be empty behind the last publish.
 const DRAIN: Duration = Duration::from_secs(6);
@@ -17,8 +17,8 @@ pub fn check(history: &History) -> Vec<String> {
         return Vec::new();
     }
     let mut violations: Vec<String> = unconfirmed(queues).collect();
-    if queues.drained.is_none_or(|at| at > UNTIL + DRAIN) {
-        violations.push(format!("the queues were not empty by {:?}, but {:?}", UNTIL + DRAIN, queues.drained));
+    if queues.drained.is_none_or(|at| at > WORKLOAD_END + DRAIN) {
+        violations.push(format!("the queues were not empty by {:?}, but {:?}", WORKLOAD_END + DRAIN, queues.drained));
         let last = |number| queues.deliveries.iter().rev().find(|delivery| delivery.number == number);
         violations.extend(queues.open().take(3).map(|number| match last(number) {
             Some(delivery) => format!("nobody is done with it: {}", queues.words(delivery)),
@@ -49,12 +49,12 @@ mod tests {
         let mut sample = QueueSample::default();
         sample.publish("strict", 1, Outcome::Confirmed);
         assert_eq!(check(&sample.history).len(), 2, "not empty, and why");
-        sample.history.queues.drained = Some(UNTIL);
+        sample.history.queues.drained = Some(WORKLOAD_END);
         assert!(check(&sample.history).is_empty());
         let late = (HEAL + GRACE).as_secs() + 1;
         sample.publish("strict", late, Outcome::Unknown);
         assert_eq!(check(&sample.history).len(), 1);
-        sample.history.queues.drained = Some(UNTIL + 2 * DRAIN + at(0));
+        sample.history.queues.drained = Some(WORKLOAD_END + 2 * DRAIN + at(0));
         assert_eq!(check(&sample.history).len(), 3);
     }
 }

@@ -3,14 +3,14 @@
 
 use model::GroupId;
 
-use super::committed_stays::{CommittedStays, Copy};
+use super::committed_stays::{CommittedStays, StoredEntry};
 
 /// `replicas` are (node, group, last entry that it had time to store); `held` is what a node's disk holds; up to `passed` a
 /// group's entries may be gone, and are from a disk up to its own purge mark.
 pub fn check(
     committed: &CommittedStays,
     replicas: &[(u32, GroupId, u64)],
-    held: impl Fn(u32, GroupId, u64) -> Option<Copy>,
+    held: impl Fn(u32, GroupId, u64) -> Option<StoredEntry>,
     purged: impl Fn(u32, GroupId) -> u64,
     passed: impl Fn(GroupId) -> u64,
 ) -> Vec<String> {
@@ -45,7 +45,7 @@ mod tests {
             let held = |_, _, index| (index > upto).then(|| copy(index));
             super::check(&committed, &[(2, group, 8)], held, |_, _| upto, |_| passed)
         };
-        let check = |held: &dyn Fn(u64) -> Option<Copy>| {
+        let check = |held: &dyn Fn(u64) -> Option<StoredEntry>| {
             super::check(&committed, &[(2, group, 8)], |_, _, index| held(index), |_, _| 0, |_| 0)
         };
         assert!(check(&|index| Some(copy(index))).is_empty());

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::history::groups::{Fetch, Join, Outcome, Share, Who};
+use crate::history::groups::{Assignment, Fetch, Join, Outcome, Who};
 use crate::history::operation::Kind;
 use crate::history::queues::{self, Consumer, Delivery, Logged, Publication, Settled, Verdict};
 use crate::history::{History, Partition, Place, Serial};
@@ -64,7 +64,7 @@ impl GroupSample {
     /// A member is told its part.
     pub fn share(&mut self, member: &str, generation: i32, part: &[i32]) {
         let who = Self::who(member, None, generation);
-        self.history.groups.shares.push(Share { at: at(1), who, partitions: part.iter().copied().collect() });
+        self.history.groups.shares.push(Assignment { at: at(1), who, partitions: part.iter().copied().collect() });
     }
 
     /// A member commits an offset of partition 0.

@@ -43,7 +43,7 @@ pub struct Join {
 
 /// SyncGroup was answered.
 #[derive(Clone, Debug)]
-pub struct Share {
+pub struct Assignment {
     /// When.
     pub at: Duration,
     /// Whom.
@@ -104,11 +104,11 @@ pub struct Fetch {
 #[derive(Default)]
 pub struct Groups {
     /// Whether there are any.
-    pub plays: bool,
+    pub is_enabled: bool,
     /// In the order of their answers.
     pub joins: Vec<Join>,
     /// In the order of their answers.
-    pub shares: Vec<Share>,
+    pub shares: Vec<Assignment>,
     /// In the order in which members were told.
     pub holds: Vec<Hold>,
     /// What those who lead a generation handed in.

@@ -15,7 +15,7 @@ pub struct Kind {
     /// Whether publishers publish to it.
     pub is_published: bool,
     /// Whether its dead messages go to [`GRAVES`].
-    pub buries: bool,
+    pub has_dead_letters: bool,
     /// How often a message may fail.
     pub failures_max: Option<u32>,
     /// How long messages live, ms.
@@ -25,7 +25,7 @@ pub struct Kind {
     /// How long a message waits after its first failure and at most, ms.
     pub retry_ms: Option<(u64, u64)>,
     /// Whether a message that is published again is the same one.
-    pub is_once: bool,
+    pub deduplicates: bool,
     /// Its consumers at a time.
     pub consumers: u32,
 }

@@ -20,7 +20,7 @@ use wire::kafka::messages::{
 
 use super::client::{Client, METADATA_VERSION};
 use super::process::Process;
-use super::{Ledger, PAUSE, now};
+use super::{PAUSE, SharedHistory, now};
 use crate::history::operation::Action;
 
 const CREATE_TOPICS_VERSION: i16 = 7;
@@ -85,16 +85,16 @@ pub struct Admin {
     owned: u32,
     client: Client,
     process: Process,
-    ledger: Ledger,
+    history: SharedHistory,
     shared: Shared,
     rng: SmallRng,
 }
 
 impl Admin {
     /// Admin `number` of a cluster of `nodes`.
-    pub fn new(number: u32, nodes: u32, ledger: Ledger, shared: Shared, rng: SmallRng) -> Self {
-        let process = Process::new(200 + number, ledger.clone());
-        Self { number, owned: 0, client: Client::new(nodes, number), process, ledger, shared, rng }
+    pub fn new(number: u32, nodes: u32, history: SharedHistory, shared: Shared, rng: SmallRng) -> Self {
+        let process = Process::new(200 + number, history.clone());
+        Self { number, owned: 0, client: Client::new(nodes, number), process, history, shared, rng }
     }
 
     /// Works until `until`.
@@ -120,7 +120,7 @@ impl Admin {
         self.process.invoke(action.clone());
         match perform(&mut self.client, &action).await {
             Ok(0) => {
-                self.ledger.borrow_mut().count("changes of topics");
+                self.history.borrow_mut().count("changes of topics");
                 self.process.ok(action);
                 false
             }

@@ -3,10 +3,10 @@
 //! without leaving, die between join and sync, stand still for longer than their session and commit when they wake. At the end one
 //! of each group dies and stays dead.
 
+mod classic;
+mod coordinator;
 mod jobs;
-mod member;
 mod modern;
-mod seat;
 mod slot;
 
 use std::time::Duration;
@@ -18,9 +18,9 @@ use wire::kafka::messages::incremental_alter_configs::{AlterConfigsResource, Alt
 use wire::kafka::messages::{FindCoordinatorRequest, IncrementalAlterConfigsRequest};
 
 use super::client::Client;
-use super::{Ledger, PAUSE, now};
-use crate::plan::{GROUPS, HEAL, JOBS, UNTIL};
-use seat::FIND_VERSION;
+use super::{PAUSE, SharedHistory, now};
+use crate::plan::{GROUPS, HEAL, JOBS, WORKLOAD_END};
+use coordinator::FIND_VERSION;
 
 /// Coordinator shards of the cluster.
 const SHARDS: u32 = 2;
@@ -41,7 +41,7 @@ const ALTER_CONFIGS_VERSION: i16 = 1;
 const BROKER: i8 = 4;
 
 /// Whether there are groups in the run of `seed`: they cost a third of a run, so one in four goes without.
-pub fn plays(seed: u64) -> bool {
+pub fn is_enabled(seed: u64) -> bool {
     !seed.is_multiple_of(4)
 }
 
@@ -76,25 +76,25 @@ pub async fn prepare(nodes: u32) {
 }
 
 /// Begins all clients of the groups.
-pub fn spawn(nodes: u32, ledger: &Ledger, rng: &mut SmallRng, tasks: &mut JoinSet<()>) {
-    ledger.borrow_mut().groups.plays = true;
+pub fn spawn(nodes: u32, history: &SharedHistory, rng: &mut SmallRng, tasks: &mut JoinSet<()>) {
+    history.borrow_mut().groups.is_enabled = true;
     let mut fresh = || SmallRng::seed_from_u64(rng.random());
-    tasks.spawn_local(jobs::produce(nodes, ledger.clone(), fresh(), UNTIL));
+    tasks.spawn_local(jobs::produce(nodes, history.clone(), fresh(), WORKLOAD_END));
     for group in GROUPS {
         for number in 0..SLOTS {
-            tasks.spawn_local(slot::run(group, number, nodes, ledger.clone(), fresh()));
+            tasks.spawn_local(slot::run(group, number, nodes, history.clone(), fresh()));
         }
     }
     for node in 1..=nodes {
-        tasks.spawn_local(seat::watch(node, nodes, ledger.clone(), fresh(), UNTIL));
+        tasks.spawn_local(coordinator::watch(node, nodes, history.clone(), fresh(), WORKLOAD_END));
     }
 }
 
 /// Reads what is committed when all is over.
-pub async fn everything(nodes: u32, ledger: Ledger) {
+pub async fn everything(nodes: u32, history: SharedHistory) {
     for group in GROUPS {
-        let mut seat = seat::Seat::new(group.name, nodes, ledger.clone());
-        while now() < GIVE_UP && seat.offsets(&(0..JOBS.partitions).collect::<Vec<_>>()).await.is_err() {
+        let mut coordinator = coordinator::CoordinatorClient::new(group.name, nodes, history.clone());
+        while now() < GIVE_UP && coordinator.offsets(&(0..JOBS.partitions).collect::<Vec<_>>()).await.is_err() {
             tokio::time::sleep(PAUSE).await;
         }
     }

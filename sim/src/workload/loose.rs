@@ -9,7 +9,7 @@ use wire::kafka::batch::BatchBuilder;
 use super::client::Client;
 use super::process::Process;
 use super::produce::{PRODUCE_VERSION, encode, outcome, request, sending};
-use super::{Ledger, PAUSE, now};
+use super::{PAUSE, SharedHistory, now};
 use crate::history::{Partition, Serial};
 use crate::plan::{AUDIT, TOPICS};
 
@@ -23,15 +23,15 @@ pub struct Producer {
     number: u32,
     client: Client,
     process: Process,
-    ledger: Ledger,
+    history: SharedHistory,
     begun: u64,
 }
 
 impl Producer {
     /// Producer `number` of a cluster of `nodes`.
-    pub fn new(number: u32, nodes: u32, ledger: Ledger) -> Self {
-        let process = Process::new(number * 8, ledger.clone());
-        Self { number, client: Client::impatient(nodes, number), process, ledger, begun: 0 }
+    pub fn new(number: u32, nodes: u32, history: SharedHistory) -> Self {
+        let process = Process::new(number * 8, history.clone());
+        Self { number, client: Client::impatient(nodes, number), process, history, begun: 0 }
     }
 
     /// Produces until `until` of simulated time.
@@ -49,19 +49,19 @@ impl Producer {
         let serials: Vec<Serial> =
             (self.begun..self.begun + records).map(|number| Serial { producer: self.number, number }).collect();
         self.begun += records;
-        self.ledger.borrow_mut().loose.insert(serials[0], records);
+        self.history.borrow_mut().loose.insert(serials[0], records);
         let request = request(partition, encode(BatchBuilder::new(Compression::None), &serials));
         self.process.invoke(sending(partition, &serials, None));
         let error =
             match self.client.call_leader(leader, PRODUCE_VERSION, &request).await.map(|answer| outcome(&answer)) {
                 Ok((0, base)) => {
-                    self.ledger.borrow_mut().acknowledge(now(), partition, base, &serials);
+                    self.history.borrow_mut().acknowledge(now(), partition, base, &serials);
                     return self.process.ok(sending(partition, &serials, Some(base)));
                 }
                 Ok((code, _)) => format!("error {code}"),
                 Err(error) => error.to_string(),
             };
-        self.ledger.borrow_mut().count("produces of unknown outcome");
+        self.history.borrow_mut().count("produces of unknown outcome");
         self.process.info(sending(partition, &serials, None), error);
         self.client.forget_leaders();
     }

@@ -9,7 +9,7 @@ use wire::kafka::ErrorCode;
 
 use super::client::Client;
 use super::read::{EPOCH_END_VERSION, LATEST, LIST_OFFSETS_VERSION, epoch_request, offsets_request};
-use super::{Ledger, now};
+use super::{SharedHistory, now};
 use crate::checker::end_linearizable::Known;
 use crate::history::{History, Partition, partitions};
 
@@ -26,8 +26,15 @@ pub enum Question {
 }
 
 /// Asks `node` of `nodes` until `until`. It gives up soon, so that a question begun late waits for a node that stood still.
-pub async fn run(question: Question, node: u32, nodes: u32, ledger: Ledger, mut rng: SmallRng, until: Duration) {
-    let mut monitor = Monitor { node, client: Client::impatient(nodes, node), ledger };
+pub async fn run(
+    question: Question,
+    node: u32,
+    nodes: u32,
+    history: SharedHistory,
+    mut rng: SmallRng,
+    until: Duration,
+) {
+    let mut monitor = Monitor { node, client: Client::impatient(nodes, node), history };
     while now() < until {
         // An error is that of a node which is down or cut off, and the next round's matter.
         let _unheard = match question {
@@ -41,12 +48,12 @@ pub async fn run(question: Question, node: u32, nodes: u32, ledger: Ledger, mut 
 struct Monitor {
     node: u32,
     client: Client,
-    ledger: Ledger,
+    history: SharedHistory,
 }
 
 impl Monitor {
     fn known(&self) -> Vec<(Partition, Known)> {
-        let history = self.ledger.borrow();
+        let history = self.history.borrow();
         partitions().map(|partition| (partition, Known::of(&history, partition, now()))).collect()
     }
 
@@ -58,7 +65,7 @@ impl Monitor {
             let mut topics = answer.topics.iter().filter(|topic| topic.name.as_str() == partition.topic);
             let found =
                 topics.find_map(|topic| topic.partitions.iter().find(|found| found.partition_index == partition.index));
-            let history = &mut *self.ledger.borrow_mut();
+            let history = &mut *self.history.borrow_mut();
             if found.is_some_and(|found| found.error_code == ErrorCode::OffsetNotAvailable as i16) {
                 history.count("end refused by a leader that does not know it yet");
             }
@@ -67,7 +74,7 @@ impl Monitor {
             let words = known.end(history, &format!("node {}", self.node), found.offset);
             violate(history, words);
             // Confirmed by a quorum; what is said of epochs is not, and a deposed leader may not know how its own one ended.
-            history.tell_epoch_end(partition, found.leader_epoch, found.offset, self.node, now());
+            history.record_epoch_end(partition, found.leader_epoch, found.offset, self.node, now());
         }
         Ok(())
     }
@@ -81,7 +88,7 @@ impl Monitor {
             let found =
                 topics.find_map(|topic| topic.partitions.iter().find(|found| found.partition == partition.index));
             let Some(found) = found.filter(|found| found.error_code == 0) else { continue };
-            let history = &mut *self.ledger.borrow_mut();
+            let history = &mut *self.history.borrow_mut();
             let words = known.epoch_end(history, &format!("node {}", self.node), found.leader_epoch, found.end_offset);
             violate(history, words);
         }

@@ -1,7 +1,7 @@
 //! One line of operations in the history: it has one at a time, and takes a new number when it cannot know how one ended, as
 //! Jepsen's processes do. Numbers: producers 0 to 99, readers from 100, admins from 200, in steps of a thousand.
 
-use super::{Ledger, now};
+use super::{SharedHistory, now};
 use crate::history::operation::{Action, Kind};
 
 /// Distance between the numbers of one process.
@@ -10,13 +10,13 @@ const STEP: u32 = 1_000;
 /// A process.
 pub struct Process {
     number: u32,
-    ledger: Ledger,
+    history: SharedHistory,
 }
 
 impl Process {
     /// The process that begins as `number`.
-    pub fn new(number: u32, ledger: Ledger) -> Self {
-        Self { number, ledger }
+    pub fn new(number: u32, history: SharedHistory) -> Self {
+        Self { number, history }
     }
 
     /// It begins an operation.
@@ -41,6 +41,6 @@ impl Process {
     }
 
     fn record(&self, kind: Kind, action: Action, error: Option<String>) {
-        self.ledger.borrow_mut().record(now(), self.number, kind, action, error);
+        self.history.borrow_mut().record(now(), self.number, kind, action, error);
     }
 }

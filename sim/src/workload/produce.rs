@@ -13,7 +13,7 @@ use wire::kafka::messages::{InitProducerIdRequest, ProduceRequest, ProduceRespon
 
 use super::client::Client;
 use super::process::Process;
-use super::{Ledger, PAUSE, now};
+use super::{PAUSE, SharedHistory, now};
 use crate::history::operation::Action;
 use crate::history::{Partition, Serial};
 use crate::plan::{LEDGER, TOPICS};
@@ -35,7 +35,7 @@ const PAUSES: u32 = 4;
 pub struct Producer {
     number: u32,
     client: Client,
-    ledger: Ledger,
+    history: SharedHistory,
     /// One for each batch on its way.
     processes: Vec<Process>,
     id: i64,
@@ -56,16 +56,16 @@ struct Unacknowledged {
 
 impl Producer {
     /// Producer `number` of a cluster of `nodes`; asks for its producer id until it gets one.
-    pub async fn start(number: u32, nodes: u32, ledger: Ledger) -> Self {
+    pub async fn start(number: u32, nodes: u32, history: SharedHistory) -> Self {
         let mut client = Client::new(nodes, number);
-        let processes = (0..IN_FLIGHT as u32).map(|slot| Process::new(number * 8 + slot, ledger.clone())).collect();
+        let processes = (0..IN_FLIGHT as u32).map(|slot| Process::new(number * 8 + slot, history.clone())).collect();
         let request = InitProducerIdRequest::default().with_producer_id(-1).with_producer_epoch(-1);
         loop {
             match client.call_any(INIT_PRODUCER_ID_VERSION, &request).await {
                 Ok(answer) if answer.error_code == 0 => {
                     let (id, epoch) = (answer.producer_id, answer.producer_epoch);
                     let sequences = vec![0; TOPICS[0].partitions as usize];
-                    return Self { number, client, ledger, processes, id, epoch, sequences, begun: 0, windows: 0 };
+                    return Self { number, client, history, processes, id, epoch, sequences, begun: 0, windows: 0 };
                 }
                 _ => tokio::time::sleep(PAUSE).await,
             }
@@ -90,14 +90,14 @@ impl Producer {
         let batches = if fresh { 1 } else { 1 + (self.windows / 4 + u64::from(self.number)) % IN_FLIGHT };
         let mut waiting: Vec<_> = (0..batches as usize).map(|slot| self.batch(partition, slot)).collect();
         loop {
-            let (asked, end) = (now(), self.ledger.borrow().acknowledged_end(partition));
+            let (asked, end) = (now(), self.history.borrow().acknowledged_end(partition));
             let answers = self.send(partition, &waiting).await;
             let mut left = Vec::new();
             for (place, (batch, answer)) in waiting.into_iter().zip(answers).enumerate() {
                 match answer {
                     Ok((0, base)) => {
                         if base < end {
-                            self.ledger.borrow_mut().count("duplicate answered with its first offset");
+                            self.history.borrow_mut().count("duplicate answered with its first offset");
                         }
                         self.acknowledged(partition, base, &batch);
                     }
@@ -106,7 +106,7 @@ impl Producer {
                         left.push(batch);
                     }
                     Err(_) => {
-                        self.ledger.borrow_mut().count("produce errors");
+                        self.history.borrow_mut().count("produce errors");
                         left.push(batch);
                     }
                 }
@@ -144,23 +144,23 @@ impl Producer {
     }
 
     fn acknowledged(&self, partition: Partition, base: i64, batch: &Unacknowledged) {
-        self.ledger.borrow_mut().acknowledge(now(), partition, base, &batch.serials);
+        self.history.borrow_mut().acknowledge(now(), partition, base, &batch.serials);
         self.processes[batch.slot].ok(sending(partition, &batch.serials, Some(base)));
     }
 
     /// All batches before the first one of a round are acknowledged: a sequence error can only mean that the cluster forgot one.
     fn refused(&self, partition: Partition, code: i16, first: bool, waited: Duration) {
-        let mut ledger = self.ledger.borrow_mut();
-        ledger.count("produces refused");
+        let mut history = self.history.borrow_mut();
+        history.count("produces refused");
         if code == ErrorCode::NotLeaderOrFollower as i16 {
             let waited = waited >= WAITED;
-            ledger.count(if waited { "produce waited in vain for a leader" } else { "not the leader, asked another" });
+            history.count(if waited { "produce waited in vain for a leader" } else { "not the leader, asked another" });
         }
         let forgotten = [ErrorCode::OutOfOrderSequenceNumber as i16, ErrorCode::UnknownProducerId as i16];
         let fenced = code == ErrorCode::InvalidProducerEpoch as i16;
         if fenced || (first && forgotten.contains(&code)) {
             let number = self.number;
-            ledger.violate(now(), format!("S12 ProducedOnce: producer {number} got error {code} for the first unacknowledged batch on {partition}"));
+            history.violate(now(), format!("S12 ProducedOnce: producer {number} got error {code} for the first unacknowledged batch on {partition}"));
         }
     }
 }

@@ -16,16 +16,16 @@ use tokio::task::JoinSet;
 use wire::amqp::method::{Method, exchange, queue};
 use wire::amqp::{Table, TableBuilder, Value};
 
-use super::{Ledger, now};
+use super::{SharedHistory, now};
 use crate::history::queues::Kind;
-use crate::plan::{GRAVES, HEAL, UNTIL};
+use crate::plan::{DEAD_LETTERS, HEAL, WORKLOAD_END};
 use client::{Connection, short};
 
 /// An exchange that leads to [`INDOORS`] with the key [`INWARD`], and nowhere else.
-const ENTRANCE: &str = "entrance";
-const INWARD: &str = "inward";
+const OUTER_EXCHANGE: &str = "entrance";
+const INNER_KEY: &str = "inward";
 /// An exchange that leads to each queue with its name.
-const INDOORS: &str = "indoors";
+const INNER_EXCHANGE: &str = "indoors";
 /// From now on nobody misbehaves any more.
 const CALM: Duration = HEAL;
 /// What is not done by then never will be.
@@ -40,44 +40,44 @@ const PLAYED: usize = 2;
 const PLAIN: Kind = Kind {
     name: "plain",
     is_published: true,
-    buries: false,
+    has_dead_letters: false,
     failures_max: None,
     ttl_ms: None,
     priority_max: 0,
     retry_ms: None,
-    is_once: false,
+    deduplicates: false,
     consumers: 3,
 };
 
 /// What a run can have.
 pub const KINDS: [Kind; 5] = [
     PLAIN,
-    Kind { name: "strict", buries: true, failures_max: Some(2), ..PLAIN },
-    Kind { name: "brief", buries: true, ttl_ms: Some(1_500), consumers: 1, ..PLAIN },
-    Kind { name: "ranked", priority_max: 4, is_once: true, consumers: 2, ..PLAIN },
+    Kind { name: "strict", has_dead_letters: true, failures_max: Some(2), ..PLAIN },
+    Kind { name: "brief", has_dead_letters: true, ttl_ms: Some(1_500), consumers: 1, ..PLAIN },
+    Kind { name: "ranked", priority_max: 4, deduplicates: true, consumers: 2, ..PLAIN },
     Kind {
         name: "patient",
-        buries: true,
+        has_dead_letters: true,
         failures_max: Some(3),
         retry_ms: Some((200, 800)),
-        is_once: true,
+        deduplicates: true,
         consumers: 2,
         ..PLAIN
     },
 ];
 /// The queue of the dead.
-const DEAD: Kind = Kind { name: GRAVES, is_published: false, consumers: 2, ..PLAIN };
+const DEAD: Kind = Kind { name: DEAD_LETTERS, is_published: false, consumers: 2, ..PLAIN };
 
 /// Whether queues play in the run of `seed`: they cost about as much as groups.
-pub fn plays(seed: u64) -> bool {
+pub fn is_enabled(seed: u64) -> bool {
     seed % 3 != 1
 }
 
 /// Makes the queues of this seed, through any node.
-pub async fn prepare(seed: u64, nodes: u32, ledger: &Ledger) {
+pub async fn prepare(seed: u64, nodes: u32, history: &SharedHistory) {
     let mut rng = SmallRng::seed_from_u64(seed ^ 0x9EE5);
     let mut kinds: Vec<Kind> = KINDS.choose_multiple(&mut rng, PLAYED).copied().collect();
-    if kinds.iter().any(|kind| kind.buries) {
+    if kinds.iter().any(|kind| kind.has_dead_letters) {
         kinds.push(DEAD);
     }
     for kind in &kinds {
@@ -89,8 +89,8 @@ pub async fn prepare(seed: u64, nodes: u32, ledger: &Ledger) {
         publish::pause().await;
     }
     let names: Vec<&str> = kinds.iter().map(|kind| kind.name).collect();
-    ledger.borrow_mut().tell(now(), format!("the queues are {}", names.join(", ")));
-    ledger.borrow_mut().queues.kinds = kinds;
+    history.borrow_mut().tell(now(), format!("the queues are {}", names.join(", ")));
+    history.borrow_mut().queues.kinds = kinds;
 }
 
 async fn declare(kind: Kind, node: u32) -> anyhow::Result<()> {
@@ -106,9 +106,9 @@ fn arguments(kind: &Kind) -> wire::amqp::Result<Table> {
     if let Some(max) = kind.failures_max {
         table = table.put("x-delivery-limit", &number(max.into()));
     }
-    if kind.buries {
+    if kind.has_dead_letters {
         table = table.put("x-dead-letter-exchange", &Value::text(""));
-        table = table.put("x-dead-letter-routing-key", &Value::text(GRAVES));
+        table = table.put("x-dead-letter-routing-key", &Value::text(DEAD_LETTERS));
     }
     if let Some(ttl) = kind.ttl_ms {
         table = table.put("x-message-ttl", &number(ttl));
@@ -116,7 +116,7 @@ fn arguments(kind: &Kind) -> wire::amqp::Result<Table> {
     if kind.priority_max > 0 {
         table = table.put("x-max-priority", &Value::I32(kind.priority_max.into()));
     }
-    if kind.is_once {
+    if kind.deduplicates {
         table = table.put("x-dedup-window", &number(DEDUP_MS));
     }
     if let Some((first, most)) = kind.retry_ms {
@@ -128,57 +128,59 @@ fn arguments(kind: &Kind) -> wire::amqp::Result<Table> {
 /// Makes the exchanges and their bindings.
 async fn connect(kinds: &[Kind], node: u32) -> anyhow::Result<()> {
     let mut connection = Connection::open(node).await?;
-    for name in [ENTRANCE, INDOORS] {
+    for name in [OUTER_EXCHANGE, INNER_EXCHANGE] {
         let kind = short("direct");
         connection.ask(exchange::Declare { exchange: short(name), kind, durable: true, ..Default::default() }).await?;
     }
-    let source = short(ENTRANCE);
-    let destination = short(INDOORS);
-    let routing_key = short(INWARD);
+    let source = short(OUTER_EXCHANGE);
+    let destination = short(INNER_EXCHANGE);
+    let routing_key = short(INNER_KEY);
     connection.ask(exchange::Bind { source, destination, routing_key, ..Default::default() }).await?;
     for kind in kinds {
         let (queue, routing_key) = (short(kind.name), short(kind.name));
-        connection.ask(queue::Bind { exchange: short(INDOORS), queue, routing_key, ..Default::default() }).await?;
+        connection
+            .ask(queue::Bind { exchange: short(INNER_EXCHANGE), queue, routing_key, ..Default::default() })
+            .await?;
     }
     Ok(())
 }
 
 /// Begins all clients of the queues.
-pub fn spawn(nodes: u32, ledger: &Ledger, rng: &mut SmallRng, tasks: &mut JoinSet<()>) {
+pub fn spawn(nodes: u32, history: &SharedHistory, rng: &mut SmallRng, tasks: &mut JoinSet<()>) {
     let mut fresh = || SmallRng::seed_from_u64(rng.random());
-    let kinds = ledger.borrow().queues.kinds.clone();
+    let kinds = history.borrow().queues.kinds.clone();
     for number in 0..PUBLISHERS {
-        tasks.spawn_local(publish::Publisher::new(number, nodes, &kinds, ledger.clone(), fresh()).run(UNTIL));
+        tasks.spawn_local(publish::Publisher::new(number, nodes, &kinds, history.clone(), fresh()).run(WORKLOAD_END));
     }
     for kind in kinds {
         for _ in 0..kind.consumers {
-            tasks.spawn_local(consume::run(kind, nodes, ledger.clone(), fresh()));
+            tasks.spawn_local(consume::run(kind, nodes, history.clone(), fresh()));
         }
     }
-    tasks.spawn_local(drain(nodes, ledger.clone(), fresh()));
+    tasks.spawn_local(drain(nodes, history.clone(), fresh()));
 }
 
 /// Waits until everything is published and done, and the queues say that they are empty.
-async fn drain(nodes: u32, ledger: Ledger, mut rng: SmallRng) {
+async fn drain(nodes: u32, history: SharedHistory, mut rng: SmallRng) {
     let is_over = || {
-        let queues = &ledger.borrow().queues;
-        now() >= UNTIL && queues.publishers == 0 && queues.open().next().is_none()
+        let queues = &history.borrow().queues;
+        now() >= WORKLOAD_END && queues.publishers == 0 && queues.open().next().is_none()
     };
     while now() < GIVE_UP {
         publish::pause().await;
-        if is_over() && are_empty(&ledger, rng.random_range(1..=nodes)).await.unwrap_or(false) {
+        if is_over() && are_empty(&history, rng.random_range(1..=nodes)).await.unwrap_or(false) {
             break;
         }
     }
     let is_drained = now() < GIVE_UP;
-    let mut ledger = ledger.borrow_mut();
-    ledger.queues.drained = is_drained.then(now);
-    ledger.queues.is_over = true;
-    ledger.tell(now(), if is_drained { "every queue is empty" } else { "the queues are given up" });
+    let mut history = history.borrow_mut();
+    history.queues.drained = is_drained.then(now);
+    history.queues.is_over = true;
+    history.tell(now(), if is_drained { "every queue is empty" } else { "the queues are given up" });
 }
 
-async fn are_empty(ledger: &Ledger, node: u32) -> anyhow::Result<bool> {
-    let names: Vec<&str> = ledger.borrow().queues.kinds.iter().map(|kind| kind.name).collect();
+async fn are_empty(history: &SharedHistory, node: u32) -> anyhow::Result<bool> {
+    let names: Vec<&str> = history.borrow().queues.kinds.iter().map(|kind| kind.name).collect();
     let mut connection = Connection::open(node).await?;
     for name in names {
         let declare = queue::Declare { queue: short(name), passive: true, ..Default::default() };
@@ -191,6 +193,6 @@ async fn are_empty(ledger: &Ledger, node: u32) -> anyhow::Result<bool> {
 }
 
 /// Reads what is in the logs of the queues when all is over, as Kafka clients do.
-pub async fn everything(nodes: u32, ledger: Ledger) {
-    log::read(nodes, ledger).await;
+pub async fn everything(nodes: u32, history: SharedHistory) {
+    log::read(nodes, history).await;
 }

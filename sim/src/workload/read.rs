@@ -14,7 +14,7 @@ use wire::kafka::messages::{FetchRequest, FetchResponse, ListOffsetsRequest, Off
 
 use super::client::Client;
 use super::process::Process;
-use super::{Ledger, PAUSE, now};
+use super::{PAUSE, SharedHistory, now};
 use crate::checker::end_linearizable::Known;
 use crate::history::operation::Action;
 use crate::history::{Partition, Place, Serial, partitions};
@@ -49,7 +49,7 @@ enum Fetched {
 
 /// What a reader was last told of a partition.
 #[derive(Clone, Copy, Default)]
-struct Told {
+struct Bounds {
     high_watermark: i64,
     log_start: i64,
 }
@@ -57,8 +57,8 @@ struct Told {
 struct Reader {
     client: Client,
     process: Process,
-    ledger: Ledger,
-    told: BTreeMap<Partition, Told>,
+    history: SharedHistory,
+    bounds: BTreeMap<Partition, Bounds>,
     /// The next offset of each partition.
     next: BTreeMap<Partition, i64>,
     /// First and last offset of each leader epoch that was read.
@@ -66,15 +66,15 @@ struct Reader {
 }
 
 impl Reader {
-    fn new(number: u32, nodes: u32, ledger: Ledger) -> Self {
-        let process = Process::new(100 + number, ledger.clone());
-        let (told, next) = (BTreeMap::new(), BTreeMap::new());
+    fn new(number: u32, nodes: u32, history: SharedHistory) -> Self {
+        let process = Process::new(100 + number, history.clone());
+        let (bounds, next) = (BTreeMap::new(), BTreeMap::new());
         let epochs = BTreeMap::new();
-        Self { client: Client::new(nodes, number), process, ledger, told, next, epochs }
+        Self { client: Client::new(nodes, number), process, history, bounds, next, epochs }
     }
 
     fn violate(&self, violation: String) {
-        self.ledger.borrow_mut().violate(now(), violation);
+        self.history.borrow_mut().violate(now(), violation);
     }
 
     /// Reads on in `partition`; how many records came.
@@ -88,7 +88,7 @@ impl Reader {
     async fn go_on(&mut self, partition: Partition, from: i64, fetched: Fetched) -> anyhow::Result<usize> {
         match fetched {
             Fetched::OutOfRange => {
-                self.ledger.borrow_mut().count("reader fell behind the log start");
+                self.history.borrow_mut().count("reader fell behind the log start");
                 let start = self.offset(partition, EARLIEST).await?;
                 if start <= from {
                     self.violate(format!(
@@ -99,9 +99,9 @@ impl Reader {
                 Ok(0)
             }
             Fetched::Records { records, .. } => {
-                let mut ledger = self.ledger.borrow_mut();
+                let mut history = self.history.borrow_mut();
                 for (offset, serial) in &records {
-                    ledger.see(now(), Place { partition, offset: *offset }, *serial);
+                    history.see(now(), Place { partition, offset: *offset }, *serial);
                 }
                 let next = records.last().map_or(from, |(offset, _)| offset + 1);
                 self.next.insert(partition, next);
@@ -117,7 +117,7 @@ impl Reader {
     async fn fetch_within(&mut self, partition: Partition, from: i64, wait_ms: i32) -> anyhow::Result<Fetched> {
         let leader = self.client.leader(partition).await?;
         let request = fetch_request(partition, from, leader.epoch).with_max_wait_ms(wait_ms);
-        let deleted = self.ledger.borrow().deleted.get(&partition).copied().unwrap_or_default();
+        let deleted = self.history.borrow().deleted.get(&partition).copied().unwrap_or_default();
         let answer = self.client.call_leader(leader, FETCH_VERSION, &request).await?;
         let answer = fetched_partition(answer)?;
         self.fetched(partition, from, deleted.known_to(leader.epoch), answer)
@@ -137,14 +137,14 @@ impl Reader {
             self.client.forget_leaders();
             anyhow::bail!("fetch error {}", answer.error_code);
         }
-        let told = Told { high_watermark: answer.high_watermark, log_start: answer.log_start_offset };
-        let before = self.told.insert(partition, told).unwrap_or_default();
-        if told.high_watermark < before.high_watermark {
-            let (before, now) = (before.high_watermark, told.high_watermark);
+        let bounds = Bounds { high_watermark: answer.high_watermark, log_start: answer.log_start_offset };
+        let before = self.bounds.insert(partition, bounds).unwrap_or_default();
+        if bounds.high_watermark < before.high_watermark {
+            let (before, now) = (before.high_watermark, bounds.high_watermark);
             self.violate(format!("S5 OffsetsDense: the high watermark of {partition} went from {before} to {now}"));
         }
-        if told.log_start < before.log_start.max(deleted) {
-            let (before, now) = (before.log_start.max(deleted), told.log_start);
+        if bounds.log_start < before.log_start.max(deleted) {
+            let (before, now) = (before.log_start.max(deleted), bounds.log_start);
             self.violate(format!("S5 OffsetsDense: the log start of {partition} went from {before} to {now}"));
         }
         let (mut records, mut due) = (Vec::new(), from);
@@ -184,7 +184,7 @@ impl Reader {
             self.process.invoke(action(Vec::new()));
             self.process.ok(action(records.clone()));
         }
-        Ok(Fetched::Records { high_watermark: told.high_watermark, records })
+        Ok(Fetched::Records { high_watermark: bounds.high_watermark, records })
     }
 
     /// The offset at a position of `partition`.
@@ -203,9 +203,9 @@ impl Reader {
 
     /// Asks for the end, which is linearizable: behind all that was acknowledged before.
     async fn ask_end(&mut self, partition: Partition) -> anyhow::Result<()> {
-        let known = Known::of(&self.ledger.borrow(), partition, now());
+        let known = Known::of(&self.history.borrow(), partition, now());
         let end = self.offset(partition, LATEST).await?;
-        let words = known.end(&self.ledger.borrow(), "its leader", end);
+        let words = known.end(&self.history.borrow(), "its leader", end);
         words.into_iter().for_each(|words| self.violate(format!("S5 EndLinearizable: {words}")));
         Ok(())
     }
@@ -246,7 +246,7 @@ impl Reader {
             return Ok(());
         };
         let Some((offset, _)) = records.first() else { return Ok(()) };
-        let acknowledged = self.ledger.borrow().times.get(&Place { partition, offset: *offset }).copied();
+        let acknowledged = self.history.borrow().times.get(&Place { partition, offset: *offset }).copied();
         let late = acknowledged.map_or(Duration::ZERO, |at| now().saturating_sub(at.max(begun)));
         if late > NEWS_LATE {
             self.violate(format!(
@@ -261,9 +261,9 @@ impl Reader {
         loop {
             match self.offset(partition, EARLIEST).await {
                 Ok(start) if start > next => {
-                    let mut ledger = self.ledger.borrow_mut();
-                    ledger.read.found.retain(|(place, _)| place.partition != partition);
-                    ledger.read.starts.insert(partition, start);
+                    let mut history = self.history.borrow_mut();
+                    history.read.found.retain(|(place, _)| place.partition != partition);
+                    history.read.starts.insert(partition, start);
                     return start;
                 }
                 Ok(start) => {
@@ -277,13 +277,13 @@ impl Reader {
     }
 
     fn failed(&self) {
-        self.ledger.borrow_mut().count("fetch errors");
+        self.history.borrow_mut().count("fetch errors");
     }
 }
 
 /// Follows all partitions until `until`.
-pub async fn tail(nodes: u32, ledger: Ledger, until: Duration) {
-    let mut reader = Reader::new(0, nodes, ledger);
+pub async fn tail(nodes: u32, history: SharedHistory, until: Duration) {
+    let mut reader = Reader::new(0, nodes, history);
     while now() < until {
         for partition in partitions() {
             if reader.read(partition).await.is_err() || reader.ask_end(partition).await.is_err() {
@@ -299,9 +299,9 @@ pub async fn tail(nodes: u32, ledger: Ledger, until: Duration) {
 }
 
 /// From `from` to `until` reads all partitions from their beginnings to where nothing new comes, and begins anew.
-pub async fn replay(nodes: u32, ledger: Ledger, from: Duration, until: Duration) {
+pub async fn replay(nodes: u32, history: SharedHistory, from: Duration, until: Duration) {
     tokio::time::sleep(from.saturating_sub(now())).await;
-    let mut reader = Reader::new(1, nodes, ledger);
+    let mut reader = Reader::new(1, nodes, history);
     while now() < until {
         let mut read = 0;
         for partition in partitions() {
@@ -321,16 +321,16 @@ pub async fn replay(nodes: u32, ledger: Ledger, from: Duration, until: Duration)
 }
 
 /// Reads every partition from its log start to its high watermark. Retries until it could.
-pub async fn everything(nodes: u32, ledger: Ledger) {
+pub async fn everything(nodes: u32, history: SharedHistory) {
     for partition in partitions() {
-        let mut reader = Reader::new(2, nodes, ledger.clone());
+        let mut reader = Reader::new(2, nodes, history.clone());
         let start = loop {
             match reader.offset(partition, EARLIEST).await {
                 Ok(start) => break start,
                 Err(_) => tokio::time::sleep(PAUSE).await,
             }
         };
-        ledger.borrow_mut().read.starts.insert(partition, start);
+        history.borrow_mut().read.starts.insert(partition, start);
         let mut next = start;
         loop {
             let (high_watermark, records) = match reader.fetch(partition, next).await {
@@ -348,7 +348,7 @@ pub async fn everything(nodes: u32, ledger: Ledger) {
             next = records.last().map_or(next, |(offset, _)| offset + 1);
             let ended = records.is_empty();
             let found = records.into_iter().map(|(offset, serial)| (Place { partition, offset }, serial));
-            ledger.borrow_mut().read.found.extend(found);
+            history.borrow_mut().read.found.extend(found);
             if ended && next >= high_watermark {
                 break;
             }

@@ -13,7 +13,7 @@ use wire::kafka::batch::{BatchBuilder, Record, read_batches};
 use super::client::Client;
 use super::produce::{PRODUCE_VERSION, outcome, request};
 use super::read::{EARLIEST, FETCH_VERSION, LIST_OFFSETS_VERSION, fetch_request, fetched_partition, offsets_request};
-use super::{Ledger, PAUSE, now};
+use super::{PAUSE, SharedHistory, now};
 use crate::history::table::{Entry, Table};
 use crate::history::{Partition, Place};
 use crate::plan::{TABLE, TOMBSTONE_MS};
@@ -48,15 +48,15 @@ pub fn partitions() -> impl Iterator<Item = Partition> {
 }
 
 /// Writes until `until`, each batch once.
-pub async fn write(nodes: u32, ledger: Ledger, mut rng: SmallRng, until: Duration) {
+pub async fn write(nodes: u32, history: SharedHistory, mut rng: SmallRng, until: Duration) {
     let mut client = Client::new(nodes, 2);
-    ledger.borrow_mut().table.writers += 1;
+    history.borrow_mut().table.writers += 1;
     while now() < until {
         tokio::time::sleep(PAUSE * rng.random_range(1..4)).await;
         let partition = Partition { topic: TABLE.name, index: rng.random_range(0..TABLE.partitions) };
         let Ok(leader) = client.leader(partition).await else { continue };
         let count = rng.random_range(1..=BATCH_RECORDS_MAX);
-        let entries: Vec<Entry> = (0..count).map(|_| next_entry(&mut ledger.borrow_mut().table, &mut rng)).collect();
+        let entries: Vec<Entry> = (0..count).map(|_| next_entry(&mut history.borrow_mut().table, &mut rng)).collect();
         let mut builder = BatchBuilder::new(Compression::ALL[rng.random_range(0..Compression::ALL.len())]);
         for entry in &entries {
             let value = entry.number.map(|number| format!("{number}:{}", ".".repeat(VALUE_BYTES)));
@@ -67,16 +67,16 @@ pub async fn write(nodes: u32, ledger: Ledger, mut rng: SmallRng, until: Duratio
         match answer.map(|answer| outcome(&answer)) {
             Ok((0, base)) => {
                 let placed = (base..).zip(entries).map(|(offset, entry)| (Place { partition, offset }, (entry, now())));
-                ledger.borrow_mut().table.acknowledged.extend(placed);
+                history.borrow_mut().table.acknowledged.extend(placed);
             }
             _ => {
                 client.forget_leaders();
                 let gone = entries.into_iter().filter(|entry| entry.number.is_none());
-                ledger.borrow_mut().table.unknown.extend(gone.map(|entry| (partition, entry.key)));
+                history.borrow_mut().table.unknown.extend(gone.map(|entry| (partition, entry.key)));
             }
         }
     }
-    ledger.borrow_mut().table.writers -= 1;
+    history.borrow_mut().table.writers -= 1;
 }
 
 fn next_entry(table: &mut Table, rng: &mut SmallRng) -> Entry {
@@ -99,7 +99,7 @@ fn entry_of(record: &Record) -> Option<Entry> {
 
 struct Reader {
     client: Client,
-    ledger: Ledger,
+    history: SharedHistory,
 }
 
 impl Reader {
@@ -121,7 +121,7 @@ impl Reader {
                 self.violate(format!("{} of {partition} was served again, {next} was due", header.base_offset));
             }
             if header.base_offset > next || header.record_count <= header.last_offset_delta {
-                self.ledger.borrow_mut().count("reader crossed moved records");
+                self.history.borrow_mut().count("reader crossed moved records");
             }
             for record in batch.records(1 << 20)? {
                 let record = record?;
@@ -143,16 +143,16 @@ impl Reader {
     }
 
     fn see(&self, place: Place, entry: &Entry) {
-        let mut ledger = self.ledger.borrow_mut();
-        let acknowledged = ledger.table.acknowledged.get(&place).map(|(entry, _)| entry.clone());
-        let before = ledger.table.seen.insert(place, entry.clone());
+        let mut history = self.history.borrow_mut();
+        let acknowledged = history.table.acknowledged.get(&place).map(|(entry, _)| entry.clone());
+        let before = history.table.seen.insert(place, entry.clone());
         for other in [acknowledged, before].into_iter().flatten().filter(|other| other != entry) {
-            ledger.violate(now(), format!("S4 CompactedNewest: at {place} is {entry:?}, where {other:?} was"));
+            history.violate(now(), format!("S4 CompactedNewest: at {place} is {entry:?}, where {other:?} was"));
         }
     }
 
     fn violate(&self, words: String) {
-        self.ledger.borrow_mut().violate(now(), format!("S4 CompactedNewest: {words}"));
+        self.history.borrow_mut().violate(now(), format!("S4 CompactedNewest: {words}"));
     }
 
     async fn start(&mut self, partition: Partition) -> anyhow::Result<i64> {
@@ -167,20 +167,20 @@ impl Reader {
 }
 
 /// Follows the topic until nobody writes any more, then to its end; begins behind, so that it reads what was moved.
-pub async fn follow(nodes: u32, ledger: Ledger, from: Duration, until: Duration) {
+pub async fn follow(nodes: u32, history: SharedHistory, from: Duration, until: Duration) {
     tokio::time::sleep(from.saturating_sub(now())).await;
-    let mut reader = Reader { client: Client::new(nodes, 3), ledger: ledger.clone() };
+    let mut reader = Reader { client: Client::new(nodes, 3), history: history.clone() };
     let mut next: BTreeMap<Partition, i64> = partitions().map(|partition| (partition, 0)).collect();
     let mut at_the_end = false;
     while !at_the_end {
-        at_the_end = now() >= until && ledger.borrow().table.writers == 0;
+        at_the_end = now() >= until && history.borrow().table.writers == 0;
         for partition in partitions() {
             match reader.read(partition, next[&partition]).await {
                 Ok((entries, after, end)) => {
                     at_the_end &= after >= end;
                     next.insert(partition, after);
                     let places = entries.into_iter().map(|(at, entry)| ((partition, entry.key), (at, entry.number)));
-                    ledger.borrow_mut().table.followed.extend(places);
+                    history.borrow_mut().table.followed.extend(places);
                 }
                 Err(_) => {
                     at_the_end = false;
@@ -194,8 +194,8 @@ pub async fn follow(nodes: u32, ledger: Ledger, from: Duration, until: Duration)
 }
 
 /// Reads every partition from its beginning again and again until `until`, and once more when all is over.
-pub async fn everything(nodes: u32, ledger: Ledger, until: Duration) {
-    let mut reader = Reader { client: Client::new(nodes, 4), ledger: ledger.clone() };
+pub async fn everything(nodes: u32, history: SharedHistory, until: Duration) {
+    let mut reader = Reader { client: Client::new(nodes, 4), history: history.clone() };
     loop {
         let last = now() >= until;
         for partition in partitions() {
@@ -206,7 +206,7 @@ pub async fn everything(nodes: u32, ledger: Ledger, until: Duration) {
                         next = after;
                         if last {
                             let found = entries.into_iter().map(|(at, entry)| (Place { partition, offset: at }, entry));
-                            ledger.borrow_mut().table.found.extend(found);
+                            history.borrow_mut().table.found.extend(found);
                         }
                         if after >= end {
                             break;

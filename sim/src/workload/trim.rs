@@ -9,7 +9,7 @@ use wire::kafka::messages::delete_records::{DeleteRecordsPartition, DeleteRecord
 
 use super::client::Client;
 use super::process::Process;
-use super::{Ledger, now};
+use super::{SharedHistory, now};
 use crate::history::operation::Action;
 use crate::history::{Deleted, Partition};
 use crate::plan::Topic;
@@ -24,23 +24,23 @@ pub async fn run(
     nodes: u32,
     nth: u32,
     Topic { name: topic, partitions }: Topic,
-    ledger: Ledger,
+    history: SharedHistory,
     mut rng: SmallRng,
     until: Duration,
 ) {
-    let (mut client, mut process) = (Client::new(nodes, 1), Process::new(PROCESS + nth, ledger.clone()));
+    let (mut client, mut process) = (Client::new(nodes, 1), Process::new(PROCESS + nth, history.clone()));
     while now() < until {
         tokio::time::sleep(Duration::from_millis(rng.random_range(800..2_500))).await;
         let partition = Partition { topic, index: rng.random_range(0..partitions) };
-        let end = ledger.borrow().acknowledged_end(partition);
-        let start = ledger.borrow().deleted.get(&partition).map_or(0, |deleted| deleted.asked);
+        let end = history.borrow().acknowledged_end(partition);
+        let start = history.borrow().deleted.get(&partition).map_or(0, |deleted| deleted.asked);
         if start >= end {
             continue;
         }
         let offset = rng.random_range(start..=start + (end - start) / 2);
         let action = Action::DeleteRecords { topic, partition: partition.index, offset };
         let Ok(leader) = client.leader(partition).await else { continue };
-        ledger.borrow_mut().deleted.entry(partition).or_default().asked = offset;
+        history.borrow_mut().deleted.entry(partition).or_default().asked = offset;
         process.invoke(action.clone());
         let wanted = DeleteRecordsPartition::default().with_partition_index(partition.index).with_offset(offset);
         let name = topic.to_owned().into();
@@ -54,12 +54,12 @@ pub async fn run(
         match answer {
             Ok((0, low_watermark)) if low_watermark < offset => {
                 let words = format!("S5 OffsetsDense: {partition} was cut at {offset} and begins at {low_watermark}");
-                ledger.borrow_mut().violate(now(), words);
+                history.borrow_mut().violate(now(), words);
             }
             Ok((0, _)) => {
                 let deleted = Deleted { asked: offset, acknowledged: offset, epoch: leader.epoch };
-                ledger.borrow_mut().deleted.insert(partition, deleted);
-                ledger.borrow_mut().count("deletions of records");
+                history.borrow_mut().deleted.insert(partition, deleted);
+                history.borrow_mut().count("deletions of records");
                 process.ok(action);
             }
             Ok((code, _)) => process.info(action, format!("error {code}")),

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::outbox::Letter;
+use super::outbox::DeadLetter;
 use crate::ids::GroupId;
 
 /// A command. Variants are only ever added at the end: their order is on disk.
@@ -205,7 +205,7 @@ pub enum Reply {
     /// Of Settle: the same for each settlement.
     Settled(Vec<Result<u64, Refusal>>),
     /// Of Resolve: what is decided.
-    Resolved(Vec<Letter>),
+    Resolved(Vec<DeadLetter>),
 }
 
 /// Why a command, or one settlement, changed nothing.

@@ -17,7 +17,7 @@ const LETTER_BYTES: usize = 96;
 
 /// One copy of a dead message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Letter {
+pub struct DeadLetter {
     /// Who gets it.
     pub target: Place,
     /// Upwards for each target.
@@ -32,7 +32,7 @@ pub struct Dead {
     /// How often it had failed.
     pub failures: u32,
     /// What is still to be sent; none while nobody has decided where it goes.
-    pub letters: Option<Vec<Letter>>,
+    pub letters: Option<Vec<DeadLetter>>,
 }
 
 /// What the entry at this index of the log counts from for a target that it has no letter for yet: above all that entries before it have
@@ -76,7 +76,7 @@ impl Outbox {
     }
 
     /// Numbers a letter for each target in the entry at `index`, unless that was done before.
-    pub(super) fn resolve(&mut self, index: u64, offset: i64, targets: &[Place]) -> Result<Vec<Letter>, Refusal> {
+    pub(super) fn resolve(&mut self, index: u64, offset: i64, targets: &[Place]) -> Result<Vec<DeadLetter>, Refusal> {
         let dead = self.dead.get_mut(&offset).ok_or(Refusal::NotDead)?;
         if let Some(letters) = &dead.letters {
             return Ok(letters.clone());
@@ -93,9 +93,9 @@ impl Outbox {
             sequence.last += 1;
             let before = sequence.pending.insert(sequence.last, offset);
             check!(before.is_none(), DeadLetterOnce, "two letters {} to {target:?}", sequence.last);
-            Letter { target: *target, number: sequence.last }
+            DeadLetter { target: *target, number: sequence.last }
         };
-        let letters: Vec<Letter> = targets.iter().map(number).collect();
+        let letters: Vec<DeadLetter> = targets.iter().map(number).collect();
         dead.letters = Some(letters.clone());
         self.letters += letters.len();
         self.unresolved.remove(&offset);
@@ -129,7 +129,8 @@ impl Outbox {
     /// Takes the message out, with what was still to be sent of it.
     pub(super) fn drop_dead(&mut self, offset: i64) {
         self.unresolved.remove(&offset);
-        for Letter { target, number } in self.dead.remove(&offset).and_then(|dead| dead.letters).unwrap_or_default() {
+        for DeadLetter { target, number } in self.dead.remove(&offset).and_then(|dead| dead.letters).unwrap_or_default()
+        {
             let held = self.sequences.get_mut(&target).and_then(|sequence| sequence.pending.remove(&number));
             check!(held == Some(offset), DeadLetterOnce, "letter {number} to {target:?} is of {held:?}, not {offset}");
             self.letters -= 1;
@@ -178,7 +179,7 @@ impl Outbox {
             None => drop(self.unresolved.insert(offset)),
             Some(letters) => {
                 self.letters += letters.len();
-                for Letter { target, number } in letters {
+                for DeadLetter { target, number } in letters {
                     let sequence = self.sequences.entry(*target).or_default();
                     if sequence.pending.insert(*number, offset).is_some() {
                         return false;

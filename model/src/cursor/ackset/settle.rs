@@ -60,7 +60,7 @@ impl AckSet {
                 Ok(live.len() as u64)
             }
             Verdict::Expire => {
-                let over = self.over_of(at, &ranges);
+                let over = self.expired_in(at, &ranges);
                 self.has_room(if self.config.dead_letters { over.len() } else { 0 })?;
                 over.iter().for_each(|offset| self.kill(*offset, Reason::Expired));
                 Ok(over.len() as u64)
@@ -144,7 +144,12 @@ impl AckSet {
         self.expiry.remove(from, to);
     }
 
-    pub(super) fn resolve(&mut self, at: At, offset: i64, targets: &[Place]) -> Result<Vec<super::Letter>, Refusal> {
+    pub(super) fn resolve(
+        &mut self,
+        at: At,
+        offset: i64,
+        targets: &[Place],
+    ) -> Result<Vec<super::DeadLetter>, Refusal> {
         // With nothing to send, only this can make room.
         let room = self.bytes() < limits::CURSOR_BYTES_MAX || self.outbox.letters() == 0;
         if !room {
@@ -153,7 +158,7 @@ impl AckSet {
         let letters = self.outbox.resolve(at.index, offset, targets)?;
         self.touched.insert(Key::Dead(offset));
         self.touched.extend(letters.iter().map(|letter| Key::Last(letter.target)));
-        self.bury([offset]);
+        self.settle_sent([offset]);
         Ok(letters)
     }
 
@@ -162,17 +167,17 @@ impl AckSet {
             return Err(Refusal::Number);
         }
         let sent = self.outbox.sent(target, through);
-        Ok(self.bury(sent))
+        Ok(self.settle_sent(sent))
     }
 
     pub(super) fn forget_target(&mut self, target: Place) -> u64 {
         let sent = self.outbox.forget(target);
         self.touched.insert(Key::Last(target));
-        self.bury(sent)
+        self.settle_sent(sent)
     }
 
     /// Settles those dead messages that have nothing left to be sent; how many messages had a letter less.
-    fn bury(&mut self, offsets: impl IntoIterator<Item = i64>) -> u64 {
+    fn settle_sent(&mut self, offsets: impl IntoIterator<Item = i64>) -> u64 {
         let mut changed = 0;
         for offset in offsets {
             changed += 1;
@@ -237,7 +242,7 @@ impl AckSet {
     }
 
     /// The offsets of `ranges` whose own time is over. So many are looked at that no apply stalls; the rest is named again.
-    fn over_of(&self, at: At, ranges: &[(i64, i64)]) -> Vec<i64> {
+    fn expired_in(&self, at: At, ranges: &[(i64, i64)]) -> Vec<i64> {
         let timed = |(from, to): &(i64, i64)| {
             let (first, to) = (self.expiry.next(*from), *to);
             std::iter::successors(first, |offset| self.expiry.next(offset + 1)).take_while(move |offset| *offset < to)

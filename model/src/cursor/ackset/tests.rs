@@ -296,7 +296,7 @@ fn rows_that_no_cursor_wrote_are_refused() {
     }
     let chunk = |list: &[(u16, u16)]| Value::Chunk(Chunk::Runs(list.to_vec()));
     let dead = |number: u64| {
-        let letters = Some(vec![Letter { target: place("2.0"), number }]);
+        let letters = Some(vec![DeadLetter { target: place("2.0"), number }]);
         Value::Dead(Dead { reason: Reason::Rejected, failures: 0, letters })
     };
     let none = Dead { reason: Reason::Rejected, failures: 0, letters: Some(vec![]) };

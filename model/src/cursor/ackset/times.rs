@@ -117,11 +117,11 @@ impl Times {
     }
 
     /// Up to `count_max` offsets whose time has come at `now`; those of the block with the earliest time first.
-    pub fn come(&self, now: i64, count_max: usize) -> Vec<i64> {
-        self.all_come(now).take(count_max).collect()
+    pub fn reached(&self, now: i64, count_max: usize) -> Vec<i64> {
+        self.all_reached(now).take(count_max).collect()
     }
 
-    fn all_come(&self, now: i64) -> impl Iterator<Item = i64> + '_ {
+    fn all_reached(&self, now: i64) -> impl Iterator<Item = i64> + '_ {
         let blocks = self.order.iter().take_while(move |(earliest, _)| *earliest <= now);
         let blocks = blocks.filter_map(|(_, key)| Some((key << BLOCK_BITS, self.blocks.get(key)?)));
         blocks.flat_map(move |(base, block)| {
@@ -155,7 +155,7 @@ impl Times {
 
     /// How many have one after `now`.
     pub fn count_after(&self, now: i64) -> usize {
-        self.count - self.all_come(now).count()
+        self.count - self.all_reached(now).count()
     }
 
     /// What it holds, bytes.
@@ -252,10 +252,10 @@ mod tests {
             }
             prop_assert_eq!(times.iter().collect::<BTreeMap<_, _>>(), plain.clone());
             prop_assert_eq!((times.count(), times.earliest()), (plain.len(), plain.values().min().copied()));
-            let mut come = times.come(now, usize::MAX);
-            come.sort_unstable();
-            prop_assert_eq!(times.count_after(now), plain.len() - come.len());
-            prop_assert_eq!(come, plain.iter().filter(|(_, time)| **time <= now).map(|(held, _)| *held).collect::<Vec<_>>());
+            let mut reached = times.reached(now, usize::MAX);
+            reached.sort_unstable();
+            prop_assert_eq!(times.count_after(now), plain.len() - reached.len());
+            prop_assert_eq!(reached, plain.iter().filter(|(_, time)| **time <= now).map(|(held, _)| *held).collect::<Vec<_>>());
             let mut again = Times::default();
             times.blocks().iter().for_each(|(key, block)| assert!(again.put(*key, block.clone())));
             times.take_dirty();

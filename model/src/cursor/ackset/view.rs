@@ -143,7 +143,7 @@ impl AckSet {
 
     /// Up to `count_max` messages whose own time is over: for `Verdict::Expire`, without those in flight.
     pub fn expired(&self, now: i64, count_max: usize) -> Vec<i64> {
-        self.expiry.come(now, count_max)
+        self.expiry.reached(now, count_max)
     }
 
     /// Dead messages that nobody has decided where to send.

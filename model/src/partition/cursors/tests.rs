@@ -22,8 +22,8 @@ fn message() -> Bytes {
     sample_batch(&sample_facts(1, 0), 9)
 }
 
-fn publish(log: &mut Log, notes: &[Note], count: usize) -> Vec<AppendReply> {
-    match log.apply(Payload::append_queue(log.now, Flags::AMQP, vec![message(); count], notes)).0 {
+fn publish(log: &mut Log, metas: &[MessageMeta], count: usize) -> Vec<AppendReply> {
+    match log.apply(Payload::append_queue(log.now, Flags::AMQP, vec![message(); count], metas)).0 {
         Replied::Append(replies) => replies,
         other => panic!("{other:?}"),
     }
@@ -48,8 +48,8 @@ fn run(cursor: u32, command: Command) -> CursorCommand {
     CursorCommand::Run { cursor, command }
 }
 
-fn letter(number: u64, lowest: u64) -> Option<LetterNote> {
-    Some(LetterNote { source: SOURCE, number, lowest })
+fn letter(number: u64, lowest: u64) -> Option<DeadLetterMeta> {
+    Some(DeadLetterMeta { source: SOURCE, number, lowest })
 }
 
 fn ok(base_offset: i64) -> AppendReply {
@@ -63,7 +63,7 @@ fn a_cursor_begins_at_the_log_start_and_hears_of_every_append() {
     log.apply(Payload::log_start(0, 2));
     let config = Config { priority: 4, ..Config::default() };
     assert_eq!(open(&mut log, 0, config), Ok(Reply::Changed(3)), "what is there is ready");
-    let told = Note { ordinal: 1, priority: Some(9), not_before: Some(5_000), ..Note::default() };
+    let told = MessageMeta { ordinal: 1, priority: Some(9), not_before: Some(5_000), ..MessageMeta::default() };
     assert_eq!(publish(&mut log, &[told], 2), [ok(5), ok(6)]);
     log.apply(Payload::append(0, vec![sample_batch(&sample_facts(3, 0), 0)]));
     let cursor = log.machine.cursor(0).unwrap();
@@ -130,18 +130,19 @@ fn each_command_of_a_batch_is_answered_and_none_reaches_beyond_the_log() {
 #[test]
 fn a_letter_arrives_once_and_in_its_turn() {
     let mut log = log();
-    let note = |ordinal, number, lowest| Note { ordinal, letter: letter(number, lowest), ..Note::default() };
+    let meta =
+        |ordinal, number, lowest| MessageMeta { ordinal, letter: letter(number, lowest), ..MessageMeta::default() };
     let early = AppendReply::Err(AppendError::EarlyLetter);
     let known = AppendReply::Duplicate { base_offset: -1 };
-    assert_eq!(publish(&mut log, &[note(0, 2, 1)], 1), [early]);
-    let some = [note(0, 1, 1), note(1, 1, 1), note(2, 3, 1), note(3, 2, 1)];
+    assert_eq!(publish(&mut log, &[meta(0, 2, 1)], 1), [early]);
+    let some = [meta(0, 1, 1), meta(1, 1, 1), meta(2, 3, 1), meta(3, 2, 1)];
     assert_eq!(publish(&mut log, &some, 5), [ok(0), known, early, ok(1), ok(2)]);
-    assert_eq!(publish(&mut log, &[note(0, 2, 2), note(1, 9, 9)], 2), [known, ok(3)], "3 to 8 are never sent");
+    assert_eq!(publish(&mut log, &[meta(0, 2, 2), meta(1, 9, 9)], 2), [known, ok(3)], "3 to 8 are never sent");
     assert_eq!(log.machine.inbox().sources().collect::<Vec<_>>(), [(SOURCE, 9)]);
     assert_eq!(log.machine.state().dead_batches, 4);
     assert_eq!(log.read(0).len(), 4, "what was refused is not read");
     let fresh = BatchFacts { producer_id: 4, producer_epoch: 0, base_sequence: 0, ..sample_facts(1, 0) };
-    let again = |number| vec![Note { letter: letter(number, number), ..Note::default() }];
+    let again = |number| vec![MessageMeta { letter: letter(number, number), ..MessageMeta::default() }];
     let retry = |log: &mut Log, number| {
         let batches = vec![sample_batch(&fresh, 0)];
         log.apply(Payload::append_queue(0, Flags::AMQP, batches, &again(number))).0
@@ -158,7 +159,7 @@ fn a_letter_arrives_once_and_in_its_turn() {
 #[test]
 fn what_shall_come_once_comes_once_for_its_time() {
     let mut log = log();
-    let once = |ordinal, key, until| Note { ordinal, once: Some(Once { key, until }), ..Note::default() };
+    let once = |ordinal, key, until| MessageMeta { ordinal, once: Some(Once { key, until }), ..MessageMeta::default() };
     let known = AppendReply::Duplicate { base_offset: -1 };
     let some = [once(0, 7, 1_100), once(1, 7, 1_100), once(2, 8, 1_100)];
     assert_eq!(publish(&mut log, &some, 4), [ok(0), known, ok(1), ok(2)]);
@@ -178,7 +179,7 @@ fn one_too_many_is_dead_where_it_is_appended() {
     let mut log = log();
     open(&mut log, 0, Config { dead_letters: true, ..Config::default() }).unwrap();
     let once = Some(Once { key: 7, until: 9_000 });
-    let surplus = |ordinal| Note { ordinal, surplus: true, once, ..Note::default() };
+    let surplus = |ordinal| MessageMeta { ordinal, surplus: true, once, ..MessageMeta::default() };
     assert_eq!(publish(&mut log, &[surplus(1)], 3), [ok(0), ok(1), ok(2)]);
     let cursor = log.machine.cursor(0).unwrap();
     assert_eq!(cursor.unresolved().collect::<Vec<_>>(), [1]);
@@ -188,7 +189,7 @@ fn one_too_many_is_dead_where_it_is_appended() {
     let cursor = log.machine.cursor(0).unwrap();
     assert_eq!((cursor.counts(0).ready, cursor.state().dead), (2, [0, 0, 0, 2]), "without dead letters it is dropped");
     assert!(!log.machine.knows(7, 1_000), "what was refused may come again");
-    assert_eq!(publish(&mut log, &[Note { once, ..Note::default() }], 1), [ok(4)]);
+    assert_eq!(publish(&mut log, &[MessageMeta { once, ..MessageMeta::default() }], 1), [ok(4)]);
     assert_eq!(publish(&mut log, &[surplus(0)], 1), [AppendReply::Duplicate { base_offset: -1 }]);
     assert!(log.machine.knows(7, 8_999) && !log.machine.knows(7, 9_000));
     assert_eq!((log.restored(), log.machine.breach()), (log.machine.clone(), None));
@@ -211,8 +212,12 @@ fn a_full_cursor_takes_what_says_nothing_of_itself() {
     let machine = PartitionMachine::restore(rows.chain([Write::State(log_state)]));
     assert_eq!(machine.cursors.broken, None);
     let mut log = Log { machine, ..log() };
-    let says = |ordinal| Note { ordinal, priority: Some(1), ..Note::default() };
-    let replies = publish(&mut log, &[says(0), says(1), Note { ordinal: 2, ..Note::default() }, says(4), says(5)], 6);
+    let says = |ordinal| MessageMeta { ordinal, priority: Some(1), ..MessageMeta::default() };
+    let replies = publish(
+        &mut log,
+        &[says(0), says(1), MessageMeta { ordinal: 2, ..MessageMeta::default() }, says(4), says(5)],
+        6,
+    );
     let full = AppendReply::Err(AppendError::QueueFull);
     assert_eq!(replies, [ok(next), ok(next + 1), ok(next + 2), ok(next + 3), ok(next + 4), full]);
     assert!(log.machine.cursor(0).unwrap().bytes() <= limits::CURSOR_BYTES_MAX);
@@ -223,8 +228,8 @@ fn what_is_not_to_be_understood_changes_nothing() {
     let mut log = log();
     open(&mut log, 0, Config::default()).unwrap();
     let before = log.machine.cursor(0).cloned();
-    let hostile = |notes: &[u8], version| {
-        let body = vec![message(), Bytes::copy_from_slice(notes)];
+    let hostile = |metas: &[u8], version| {
+        let body = vec![message(), Bytes::copy_from_slice(metas)];
         Payload::encode_version(Tag::Append, version, Flags::AMQP, 0, body)
     };
     assert_eq!(log.apply(hostile(&[0, 0], 1)).0, Replied::Dead(DeadReason::Body));
@@ -356,7 +361,7 @@ impl World {
     }
 
     fn publish(&mut self, messages: &[(Say, bool)]) {
-        let mut notes = Vec::new();
+        let mut metas = Vec::new();
         let mut expected = Vec::new();
         let mut facts = Vec::new();
         let mut surplus = Vec::new();
@@ -367,14 +372,14 @@ impl World {
             let [not_before, expires_at] = [say.due, say.over].map(|time| time.map(|time| time + at.leader_ts));
             let letter = say.letter.map(|(source, step)| {
                 let last = self.inbox.sources().find(|(of, _)| *of == place(source)).map_or(0, |(_, last)| last);
-                LetterNote { source: place(source), number: last.saturating_add_signed(step.into()), lowest: 1 }
+                DeadLetterMeta { source: place(source), number: last.saturating_add_signed(step.into()), lowest: 1 }
             });
             let once = say.once.map(|(key, time)| Once { key, until: time + at.leader_ts });
             let ordinal = ordinal as u16;
             let priority = say.priority;
             let surplus_one = say.surplus;
-            let note = Note { ordinal, priority, not_before, expires_at, letter, once, surplus: surplus_one };
-            notes.push(note);
+            let meta = MessageMeta { ordinal, priority, not_before, expires_at, letter, once, surplus: surplus_one };
+            metas.push(meta);
             if !sound {
                 expected.push(AppendReply::Err(AppendError::InvalidRecord));
                 continue;
@@ -390,7 +395,7 @@ impl World {
             if taking == Taking::New {
                 letter.map(|one| self.inbox.take(one.source, one.number, one.lowest));
                 self.recent.extend(once.filter(|_| !say.surplus).map(|once| (once.key, once.until)));
-                facts.extend(note.fact(next));
+                facts.extend(meta.fact(next));
                 if surplus_one {
                     surplus.push((next, next + 1));
                 }
@@ -399,7 +404,7 @@ impl World {
             }
         }
         let batch = |(_, sound): &(Say, bool)| if *sound { message() } else { Bytes::from_static(b"junk") };
-        let payload = Payload::append_queue(self.log.now, Flags::AMQP, messages.iter().map(batch).collect(), &notes);
+        let payload = Payload::append_queue(self.log.now, Flags::AMQP, messages.iter().map(batch).collect(), &metas);
         assert_eq!(self.log.apply(payload).0, Replied::Append(expected));
         if next > before {
             self.each(at, &Command::Publish { next, facts });

@@ -7,13 +7,13 @@ use rand::rngs::SmallRng;
 use wire::compression::Compression;
 use wire::kafka::batch::{BatchBuilder, read_batches};
 
-use super::seat::Seat;
+use super::coordinator::CoordinatorClient;
 use crate::history::Partition;
 use crate::plan::JOBS;
 use crate::workload::client::Client;
 use crate::workload::produce::{PRODUCE_VERSION, outcome, request};
 use crate::workload::read::{FETCH_VERSION, fetch_request, fetched_partition};
-use crate::workload::{Ledger, PAUSE, now};
+use crate::workload::{PAUSE, SharedHistory, now};
 
 /// Records in a batch: 1 to this.
 const BATCH_RECORDS_MAX: i64 = 3;
@@ -21,9 +21,9 @@ const BATCH_RECORDS_MAX: i64 = 3;
 const WAIT_MS: i32 = 10;
 
 /// Produces until `until`.
-pub async fn produce(nodes: u32, ledger: Ledger, mut rng: SmallRng, until: Duration) {
+pub async fn produce(nodes: u32, history: SharedHistory, mut rng: SmallRng, until: Duration) {
     let mut client = Client::new(nodes, 1);
-    ledger.borrow_mut().groups.producers += 1;
+    history.borrow_mut().groups.producers += 1;
     while now() < until {
         tokio::time::sleep(PAUSE * rng.random_range(1..4)).await;
         let partition = Partition { topic: JOBS.name, index: rng.random_range(0..JOBS.partitions) };
@@ -38,21 +38,21 @@ pub async fn produce(nodes: u32, ledger: Ledger, mut rng: SmallRng, until: Durat
             .map(|answer| outcome(&answer))
         {
             Ok((0, base)) => {
-                let groups = &mut ledger.borrow_mut().groups;
+                let groups = &mut history.borrow_mut().groups;
                 groups.produced.entry(partition.index).or_default().extend(base..base + records);
             }
             _ => client.forget_leaders(),
         }
     }
-    ledger.borrow_mut().groups.producers -= 1;
+    history.borrow_mut().groups.producers -= 1;
 }
 
 /// A member processes what there is of a partition from `next` on.
-pub async fn go_on(seat: &mut Seat, index: i32, next: &mut i64) {
-    let Ok(offsets) = read(&mut seat.client, index, *next).await else { return };
+pub async fn go_on(coordinator: &mut CoordinatorClient, index: i32, next: &mut i64) {
+    let Ok(offsets) = read(&mut coordinator.client, index, *next).await else { return };
     *next = offsets.last().map_or(*next, |last| last + 1);
-    let groups = &mut seat.ledger.borrow_mut().groups;
-    groups.consumed.entry((seat.group, index)).or_default().extend(offsets);
+    let groups = &mut coordinator.history.borrow_mut().groups;
+    groups.consumed.entry((coordinator.group, index)).or_default().extend(offsets);
 }
 
 /// Offsets of a partition from `from` on, as its leader serves them.

@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use wire::kafka::messages::consumer_group_heartbeat::{request, response};
 use wire::kafka::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 
-use super::seat::{Seat, Trouble};
+use super::coordinator::{CoordinatorClient, MemberError};
 use super::{REBALANCE, jobs};
 use crate::history::groups::{Hold, Who};
 use crate::plan::{Group, JOBS};
-use crate::workload::{Ledger, now};
+use crate::workload::{SharedHistory, now};
 
 const HEARTBEAT_VERSION: i16 = 1;
 /// Epoch of one that joins, and of one that leaves.
@@ -20,7 +20,7 @@ const LEAVES: i32 = -1;
 
 /// One member.
 pub struct Member {
-    seat: Seat,
+    coordinator: CoordinatorClient,
     /// Its generation is the member epoch.
     who: Who,
     /// What it has, each with the number of its row in the history.
@@ -30,48 +30,56 @@ pub struct Member {
     /// The topic as the group names it.
     topic: Vec<request::TopicPartitions>,
     /// Whether it has something to say, or may not have been heard.
-    says_all: bool,
+    must_send_all: bool,
     /// Whether it is as librdkafka's is.
     repeats: bool,
 }
 
 impl Member {
     /// One that has not joined yet.
-    pub fn new(group: Group, id: String, repeats: bool, nodes: u32, ledger: Ledger) -> Self {
+    pub fn new(group: Group, id: String, repeats: bool, nodes: u32, history: SharedHistory) -> Self {
         let who = Who { group: group.name, member: id, instance: None, generation: JOINS };
-        let seat = Seat::new(group.name, nodes, ledger);
-        Self { seat, who, held: BTreeMap::new(), next: BTreeMap::new(), topic: Vec::new(), says_all: true, repeats }
+        let coordinator = CoordinatorClient::new(group.name, nodes, history);
+        Self {
+            coordinator,
+            who,
+            held: BTreeMap::new(),
+            next: BTreeMap::new(),
+            topic: Vec::new(),
+            must_send_all: true,
+            repeats,
+        }
     }
 
     /// Lives for a moment: reads, may commit, and beats.
     pub async fn live(&mut self, commits: bool) {
-        let lived = self.work(commits).await;
-        self.suffer(lived);
+        let result = self.work(commits).await;
+        self.recover(result);
     }
 
-    async fn work(&mut self, commits: bool) -> Result<(), Trouble> {
+    async fn work(&mut self, commits: bool) -> Result<(), MemberError> {
         self.find_offsets().await?;
         self.read().await;
         if commits {
             self.commit().await?;
         }
         let begun = now();
-        let beaten = self.beat().await?;
+        let response = self.beat().await?;
         for hold in self.held.values() {
-            self.seat.ledger.borrow_mut().groups.holds[*hold].until = begun;
+            self.coordinator.history.borrow_mut().groups.holds[*hold].until = begun;
         }
-        self.says_all = false;
-        self.note_epoch(beaten.member_epoch);
-        match beaten.assignment {
+        self.must_send_all = false;
+        self.note_epoch(response.member_epoch);
+        match response.assignment {
             Some(assignment) => self.reconcile(*assignment).await,
             None => Ok(()),
         }
     }
 
-    fn suffer(&mut self, lived: Result<(), Trouble>) {
-        let Err(trouble) = lived else { return };
-        self.says_all |= !self.repeats;
-        if matches!(trouble, Trouble::Expelled | Trouble::Fenced) {
+    fn recover(&mut self, result: Result<(), MemberError>) {
+        let Err(error) = result else { return };
+        self.must_send_all |= !self.repeats;
+        if matches!(error, MemberError::UnknownMember | MemberError::Fenced) {
             self.who.generation = JOINS;
             self.held.clear();
             self.next.clear();
@@ -80,26 +88,26 @@ impl Member {
 
     fn note_epoch(&mut self, epoch: i32) {
         if epoch != self.who.generation {
-            self.seat.ledger.borrow_mut().count("epochs of members");
+            self.coordinator.history.borrow_mut().count("epochs of members");
         }
         self.who.generation = epoch;
     }
 
-    async fn beat(&mut self) -> Result<ConsumerGroupHeartbeatResponse, Trouble> {
+    async fn beat(&mut self) -> Result<ConsumerGroupHeartbeatResponse, MemberError> {
         let request = ConsumerGroupHeartbeatRequest::default()
             .with_group_id(self.who.group.to_owned().into())
             .with_member_id(self.who.member.clone().into())
             .with_member_epoch(self.who.generation);
-        let request = match self.says_all || self.who.generation == JOINS {
+        let request = match self.must_send_all || self.who.generation == JOINS {
             true => request
                 .with_rebalance_timeout_ms(REBALANCE.as_millis() as i32)
                 .with_subscribed_topic_names(Some(vec![JOBS.name.to_owned().into()]))
                 .with_topic_partitions(Some(self.owned())),
             false => request.with_rebalance_timeout_ms(-1).with_topic_partitions(None),
         };
-        let beaten = self.seat.call(HEARTBEAT_VERSION, &request).await?;
-        self.seat.judge(beaten.error_code)?;
-        Ok(beaten)
+        let response = self.coordinator.call(HEARTBEAT_VERSION, &request).await?;
+        self.coordinator.judge(response.error_code)?;
+        Ok(response)
     }
 
     fn owned(&self) -> Vec<request::TopicPartitions> {
@@ -109,25 +117,25 @@ impl Member {
     }
 
     /// Gives up what it should not have any more, having committed it, and takes what it should.
-    async fn reconcile(&mut self, assignment: response::Assignment) -> Result<(), Trouble> {
+    async fn reconcile(&mut self, assignment: response::Assignment) -> Result<(), MemberError> {
         if let Some(topic) = assignment.topic_partitions.first() {
             self.topic = vec![request::TopicPartitions::default().with_topic_id(topic.topic_id)];
         }
         let target: BTreeSet<i32> =
             assignment.topic_partitions.into_iter().flat_map(|topic| topic.partitions).collect();
         if self.held.keys().any(|index| !target.contains(index)) {
-            self.says_all = true;
+            self.must_send_all = true;
             let committed = self.commit().await;
             self.held.retain(|index, _| target.contains(index));
             self.next.retain(|index, _| target.contains(index));
-            self.seat.ledger.borrow_mut().count("partition given up to be reassigned");
+            self.coordinator.history.borrow_mut().count("partition given up to be reassigned");
             committed?;
         }
         for index in target {
             self.held.entry(index).or_insert_with(|| {
-                self.says_all = true;
+                self.must_send_all = true;
                 let (cursor, member) = ((self.who.group, index), self.who.member.clone());
-                let holds = &mut self.seat.ledger.borrow_mut().groups.holds;
+                let holds = &mut self.coordinator.history.borrow_mut().groups.holds;
                 holds.push(Hold { cursor, member, from: now(), until: now() });
                 holds.len() - 1
             });
@@ -136,31 +144,31 @@ impl Member {
     }
 
     /// Where to go on in what is new to it.
-    async fn find_offsets(&mut self) -> Result<(), Trouble> {
+    async fn find_offsets(&mut self) -> Result<(), MemberError> {
         let new: Vec<i32> = self.held.keys().filter(|index| !self.next.contains_key(index)).copied().collect();
         if !new.is_empty() {
-            self.next.extend(self.seat.offsets(&new).await?);
+            self.next.extend(self.coordinator.offsets(&new).await?);
         }
         Ok(())
     }
 
     async fn read(&mut self) {
         for (index, next) in &mut self.next {
-            jobs::go_on(&mut self.seat, *index, next).await;
+            jobs::go_on(&mut self.coordinator, *index, next).await;
         }
     }
 
-    async fn commit(&mut self) -> Result<(), Trouble> {
-        if self.next.is_empty() { Ok(()) } else { self.seat.commit(&self.who, &self.next).await }
+    async fn commit(&mut self) -> Result<(), MemberError> {
+        if self.next.is_empty() { Ok(()) } else { self.coordinator.commit(&self.who, &self.next).await }
     }
 
     /// Wakes after its session, and commits what it has read long ago.
     pub async fn wake(&mut self) {
-        let lived = self.commit().await;
-        if matches!(lived, Err(Trouble::Behind | Trouble::Expelled)) {
-            self.seat.ledger.borrow_mut().count("zombie commit of the consumer protocol refused");
+        let result = self.commit().await;
+        if matches!(result, Err(MemberError::MustRejoin | MemberError::UnknownMember)) {
+            self.coordinator.history.borrow_mut().count("zombie commit of the consumer protocol refused");
         }
-        self.suffer(lived);
+        self.recover(result);
     }
 
     /// Commits and leaves; whether that is heard does not matter to it.
@@ -168,6 +176,6 @@ impl Member {
         let _too_late = self.commit().await;
         self.who.generation = LEAVES;
         let _unheard = self.beat().await;
-        self.suffer(Err(Trouble::Expelled));
+        self.recover(Err(MemberError::UnknownMember));
     }
 }

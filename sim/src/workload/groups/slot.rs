@@ -6,27 +6,27 @@ use std::time::Duration;
 use rand::Rng;
 use rand::rngs::SmallRng;
 
-use super::member::{Fallen, Member};
+use super::classic::{Crashed, Member};
 use super::{CALM, GIVE_UP, SESSION, modern};
 use crate::plan::{Group, JOBS, Members};
-use crate::workload::{Ledger, PAUSE, now};
+use crate::workload::{PAUSE, SharedHistory, now};
 
 /// Pause between two moments of a member.
 const PAUSES: u32 = 2;
 /// Lives of the last place are this short every other time, so that rebalances come in a storm.
 const SHORT: Duration = Duration::from_millis(200);
 /// One life in so many dies when it is told to assign.
-const FALLS_EVERY: u32 = 5;
+const CRASHES_EVERY: u32 = 5;
 /// One moment in so many commits.
 const COMMITS_EVERY: u32 = 3;
 /// How long the one that dies for good lives on when all is calm.
-const LAST_GASP: Duration = Duration::from_millis(800);
+const LAST_LIFE: Duration = Duration::from_millis(800);
 
 /// How a life ends.
 enum End {
     Leaves,
     Dies,
-    StandsStill,
+    Stalls,
     IsReplaced,
 }
 
@@ -37,9 +37,9 @@ enum Life {
 }
 
 impl Life {
-    async fn live(&mut self, falls: bool, commits: bool) -> Result<(), Fallen> {
+    async fn live(&mut self, crashes: bool, commits: bool) -> Result<(), Crashed> {
         match self {
-            Life::Classic(member) => member.live(falls, commits).await,
+            Life::Classic(member) => member.live(crashes, commits).await,
             Life::Modern(member) => {
                 member.live(commits).await;
                 Ok(())
@@ -66,15 +66,15 @@ struct Slot {
     group: Group,
     number: u32,
     nodes: u32,
-    ledger: Ledger,
+    history: SharedHistory,
     rng: SmallRng,
     /// Lives so far.
     lives: u32,
 }
 
 /// Place `number` of `group`, until the group is done.
-pub async fn run(group: Group, number: u32, nodes: u32, ledger: Ledger, rng: SmallRng) {
-    let mut slot = Slot { group, number, nodes, ledger, rng, lives: 0 };
+pub async fn run(group: Group, number: u32, nodes: u32, history: SharedHistory, rng: SmallRng) {
+    let mut slot = Slot { group, number, nodes, history, rng, lives: 0 };
     let mut member = slot.fresh();
     while now() < CALM {
         let (until, end) = (now() + slot.length(), slot.end());
@@ -84,7 +84,7 @@ pub async fn run(group: Group, number: u32, nodes: u32, ledger: Ledger, rng: Sma
     }
     match number {
         0 | 1 => slot.last(member).await,
-        2 => slot.live(&mut member, now() + LAST_GASP).await,
+        2 => slot.live(&mut member, now() + LAST_LIFE).await,
         _ => member.leave().await,
     }
 }
@@ -92,13 +92,13 @@ pub async fn run(group: Group, number: u32, nodes: u32, ledger: Ledger, rng: Sma
 impl Slot {
     fn fresh(&mut self) -> Life {
         self.lives += 1;
-        let (name, ledger) = (format!("{}-{}", self.group.name, self.number), self.ledger.clone());
+        let (name, history) = (format!("{}-{}", self.group.name, self.number), self.history.clone());
         match self.group.members {
-            Members::Roaming => Life::Classic(Member::new(self.group, None, self.nodes, ledger)),
-            Members::Resident => Life::Classic(Member::new(self.group, Some(name), self.nodes, ledger)),
+            Members::Dynamic => Life::Classic(Member::new(self.group, None, self.nodes, history)),
+            Members::Static => Life::Classic(Member::new(self.group, Some(name), self.nodes, history)),
             Members::Modern => {
                 let (id, repeats) = (format!("{name}-{}", self.lives), self.lives.is_multiple_of(2));
-                Life::Modern(modern::Member::new(self.group, id, repeats, self.nodes, ledger))
+                Life::Modern(modern::Member::new(self.group, id, repeats, self.nodes, history))
             }
         }
     }
@@ -112,18 +112,18 @@ impl Slot {
         match self.rng.random_range(0..10) {
             0..3 => End::Leaves,
             3..5 => End::Dies,
-            5..8 => End::StandsStill,
-            _ if self.group.members == Members::Resident => End::IsReplaced,
-            _ => End::StandsStill,
+            5..8 => End::Stalls,
+            _ if self.group.members == Members::Static => End::IsReplaced,
+            _ => End::Stalls,
         }
     }
 
     /// One life of a member, which may be the first of several.
     async fn live(&mut self, member: &mut Life, until: Duration) {
-        let falls = self.rng.random_range(0..FALLS_EVERY) == 0 && now() < CALM;
+        let crashes = self.rng.random_range(0..CRASHES_EVERY) == 0 && now() < CALM;
         while now() < until {
             let commits = self.rng.random_range(0..COMMITS_EVERY) == 0;
-            if let Err(Fallen) = member.live(falls, commits).await {
+            if let Err(Crashed) = member.live(crashes, commits).await {
                 *member = self.fresh();
                 return;
             }
@@ -139,7 +139,7 @@ impl Slot {
                 self.fresh()
             }
             End::Dies => self.fresh(),
-            End::StandsStill => {
+            End::Stalls => {
                 tokio::time::sleep(SESSION.mul_f64(self.rng.random_range(0.5..2.0))).await;
                 member.wake().await;
                 member
@@ -158,7 +158,7 @@ impl Slot {
     async fn last(&mut self, mut member: Life) {
         loop {
             self.live(&mut member, now() + PAUSE).await;
-            let settled = self.ledger.borrow_mut().groups.settle(now(), self.group.name, JOBS.partitions);
+            let settled = self.history.borrow_mut().groups.settle(now(), self.group.name, JOBS.partitions);
             if settled || now() >= GIVE_UP {
                 return;
             }

@@ -12,7 +12,7 @@ use turmoil::net::TcpStream;
 use wire::amqp::method::{Method, basic, channel, connection, exchange};
 use wire::amqp::{ContentHeader, Kind, Properties, ShortStr, Table, frame};
 
-use crate::plan::{PORT, USER, host};
+use crate::plan::{AMQP_PORT, AMQP_USER, host};
 use crate::workload::now;
 
 /// An answer that takes longer is given up, and the connection with it.
@@ -69,7 +69,7 @@ impl Connection {
     }
 
     async fn begin(node: u32) -> anyhow::Result<Self> {
-        let stream = TcpStream::connect((host(node).as_str(), PORT)).await?;
+        let stream = TcpStream::connect((host(node).as_str(), AMQP_PORT)).await?;
         let mut this = Self {
             stream,
             received: BytesMut::new(),
@@ -80,7 +80,7 @@ impl Connection {
         };
         this.write(&frame::PROTOCOL_HEADER).await?;
         this.answer().await?;
-        let response = format!("\0{}", USER.replace(':', "\0")).into();
+        let response = format!("\0{}", AMQP_USER.replace(':', "\0")).into();
         let start_ok = connection::StartOk {
             client_properties: Table::default(),
             mechanism: short("PLAIN"),

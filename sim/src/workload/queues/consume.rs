@@ -11,7 +11,7 @@ use wire::amqp::method::basic;
 use super::client::{BEAT, Connection, Event, Message, short};
 use super::{CALM, publish};
 use crate::history::queues::{Consumer, Delivery, Kind, Verdict};
-use crate::workload::{Ledger, now};
+use crate::workload::{SharedHistory, now};
 
 /// What a consumer may hold.
 const PREFETCH: std::ops::RangeInclusive<u16> = 1..=8;
@@ -21,7 +21,7 @@ const ABSENCE_MS: std::ops::Range<u64> = 20..1_500;
 /// How long a consumer works on a message, ms.
 const WORK_MS: std::ops::Range<u64> = 1..60;
 /// How long one stands still: its node takes it for dead after two seconds.
-const STILL_MS: std::ops::Range<u64> = 500..3_500;
+const STALL_MS: std::ops::Range<u64> = 500..3_500;
 /// A requeue storm: one message in so many is given back at once by every consumer, until it has failed so often.
 const STORM_EVERY: usize = 50;
 const STORM_FAILURES: u32 = 24;
@@ -34,7 +34,7 @@ enum End {
     /// Its process is gone, with what it holds.
     Dies,
     /// It hears and says nothing for a while, then settles what it held.
-    StandsStill,
+    Stalls,
 }
 
 /// A consumer that lives.
@@ -45,18 +45,18 @@ struct Life<'a> {
     /// What it holds: delivery tag and place in the history.
     held: Vec<(u64, usize)>,
     kind: Kind,
-    ledger: &'a Ledger,
+    history: &'a SharedHistory,
     rng: &'a mut SmallRng,
 }
 
 /// One place at a queue until all is over.
-pub async fn run(kind: Kind, nodes: u32, ledger: Ledger, mut rng: SmallRng) {
-    while !ledger.borrow().queues.is_over {
+pub async fn run(kind: Kind, nodes: u32, history: SharedHistory, mut rng: SmallRng) {
+    while !history.borrow().queues.is_over {
         let node = rng.random_range(1..=nodes);
-        if let Ok(mut life) = Life::begin(kind, node, &ledger, &mut rng).await
+        if let Ok(mut life) = Life::begin(kind, node, &history, &mut rng).await
             && life.live().await.is_err()
         {
-            ledger.borrow_mut().count("consumers lost their node");
+            history.borrow_mut().count("consumers lost their node");
         }
         let absence = if now() < CALM { rng.random_range(ABSENCE_MS) } else { ABSENCE_MS.start };
         tokio::time::sleep(Duration::from_millis(absence)).await;
@@ -64,23 +64,23 @@ pub async fn run(kind: Kind, nodes: u32, ledger: Ledger, mut rng: SmallRng) {
 }
 
 impl<'a> Life<'a> {
-    async fn begin(kind: Kind, node: u32, ledger: &'a Ledger, rng: &'a mut SmallRng) -> anyhow::Result<Self> {
+    async fn begin(kind: Kind, node: u32, history: &'a SharedHistory, rng: &'a mut SmallRng) -> anyhow::Result<Self> {
         let mut connection = Connection::open(node).await?;
         let prefetch = rng.random_range(PREFETCH);
         connection.ask(basic::Qos { prefetch_count: prefetch, ..Default::default() }).await?;
         let begun = now();
         let consumer = Consumer { queue: kind.name, node, prefetch, begun, heard: begun };
-        let consumer = ledger.borrow_mut().consume(consumer);
+        let consumer = history.borrow_mut().consume(consumer);
         let consume = basic::Consume { queue: short(kind.name), consumer_tag: short("c"), ..Default::default() };
         connection.ask(consume).await?;
-        Ok(Self { connection, consumer, held: Vec::new(), kind, ledger, rng })
+        Ok(Self { connection, consumer, held: Vec::new(), kind, history, rng })
     }
 
     /// Lives until its end, or until it loses its node.
     async fn live(&mut self) -> anyhow::Result<()> {
         let until = now() + Duration::from_millis(self.rng.random_range(LIFE_MS));
         while now() < until || now() >= CALM {
-            if self.ledger.borrow().queues.is_over {
+            if self.history.borrow().queues.is_over {
                 return Ok(());
             }
             self.moment(BEAT).await?;
@@ -88,7 +88,7 @@ impl<'a> Life<'a> {
         let end = match self.rng.random_range(0..10) {
             0..3 => End::Leaves,
             3..8 => End::Dies,
-            _ => End::StandsStill,
+            _ => End::Stalls,
         };
         self.end(end).await
     }
@@ -100,7 +100,7 @@ impl<'a> Life<'a> {
             Some(Event::Method(_)) => {}
             None => self.connection.beat().await?,
         }
-        self.ledger.borrow_mut().queues.consumers[self.consumer].heard = self.connection.heard;
+        self.history.borrow_mut().queues.consumers[self.consumer].heard = self.connection.heard;
         if self.held.iter().any(|(_, place)| self.is_in_storm(*place)) {
             return self.settle().await;
         }
@@ -115,7 +115,9 @@ impl<'a> Life<'a> {
         let headers = message.properties.headers.as_ref();
         let failures = headers.and_then(|headers| headers.get("x-delivery-count")).as_ref().and_then(Value::as_integer);
         let Some(number) = publish::number(&message.body) else {
-            self.ledger.borrow_mut().violate(now(), format!("S9 NothingVanishes: nobody published {:?}", message.body));
+            self.history
+                .borrow_mut()
+                .violate(now(), format!("S9 NothingVanishes: nobody published {:?}", message.body));
             return;
         };
         let delivery = Delivery {
@@ -127,9 +129,9 @@ impl<'a> Life<'a> {
             settled: None,
         };
         if delivery.failures == STORM_FAILURES {
-            self.ledger.borrow_mut().count("message outlived a requeue storm");
+            self.history.borrow_mut().count("message outlived a requeue storm");
         }
-        let place = self.ledger.borrow_mut().deliver(delivery);
+        let place = self.history.borrow_mut().deliver(delivery);
         self.held.push((message.deliver.delivery_tag, place));
     }
 
@@ -140,7 +142,7 @@ impl<'a> Life<'a> {
         let places: Vec<usize> = held.iter().map(|(_, place)| *place).collect();
         for (delivery_tag, place) in held {
             let verdict = if self.is_in_storm(place) { Verdict::Failed } else { self.verdict() };
-            self.ledger.borrow_mut().settle(now(), place, verdict);
+            self.history.borrow_mut().settle(now(), place, verdict);
             match verdict {
                 Verdict::Done => self.connection.tell(basic::Ack { delivery_tag, multiple: false }).await?,
                 Verdict::Failed => {
@@ -152,23 +154,23 @@ impl<'a> Life<'a> {
         }
         if !places.is_empty() {
             self.connection.sync().await?;
-            let mut ledger = self.ledger.borrow_mut();
-            ledger.heard(now(), &places);
-            ledger.queues.consumers[self.consumer].heard = now();
+            let mut history = self.history.borrow_mut();
+            history.heard(now(), &places);
+            history.queues.consumers[self.consumer].heard = now();
         }
         Ok(())
     }
 
     /// Whether the delivery at this place of the history has to fail.
     fn is_in_storm(&self, place: usize) -> bool {
-        let delivery = &self.ledger.borrow().queues.deliveries[place];
+        let delivery = &self.history.borrow().queues.deliveries[place];
         now() < CALM && delivery.number.is_multiple_of(STORM_EVERY) && delivery.failures < STORM_FAILURES
     }
 
     fn verdict(&mut self) -> Verdict {
         let draw = if now() < CALM { self.rng.random_range(0..100) } else { 100 };
         match draw {
-            0..5 if self.kind.buries => Verdict::Rejected,
+            0..5 if self.kind.has_dead_letters => Verdict::Rejected,
             5..20 => Verdict::Failed,
             20..30 if self.kind.failures_max.is_some() => Verdict::Failed,
             _ => Verdict::Done,
@@ -185,13 +187,13 @@ impl<'a> Life<'a> {
             }
             End::Dies => {
                 if !self.held.is_empty() {
-                    self.ledger.borrow_mut().count("consumers died with what they held");
+                    self.history.borrow_mut().count("consumers died with what they held");
                 }
                 Ok(())
             }
-            End::StandsStill => {
-                tokio::time::sleep(Duration::from_millis(self.rng.random_range(STILL_MS))).await;
-                self.ledger.borrow_mut().count("consumers stood still");
+            End::Stalls => {
+                tokio::time::sleep(Duration::from_millis(self.rng.random_range(STALL_MS))).await;
+                self.history.borrow_mut().count("consumers stood still");
                 self.settle().await
             }
         }

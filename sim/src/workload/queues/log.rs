@@ -9,11 +9,11 @@ use crate::history::Partition;
 use crate::history::queues::Logged;
 use crate::workload::client::Client;
 use crate::workload::read::{FETCH_VERSION, fetch_request, fetched_partition};
-use crate::workload::{Ledger, now};
+use crate::workload::{SharedHistory, now};
 
 /// Reads each queue's topic from its beginning to its end. Retries until it could.
-pub async fn read(nodes: u32, ledger: Ledger) {
-    let names: Vec<&'static str> = ledger.borrow().queues.kinds.iter().map(|kind| kind.name).collect();
+pub async fn read(nodes: u32, history: SharedHistory) {
+    let names: Vec<&'static str> = history.borrow().queues.kinds.iter().map(|kind| kind.name).collect();
     let mut client = Client::new(nodes, 1);
     for name in names {
         let mut found: Vec<Logged> = Vec::new();
@@ -28,8 +28,8 @@ pub async fn read(nodes: u32, ledger: Ledger) {
                 }
             }
         }
-        ledger.borrow_mut().tell(now(), format!("{} messages in the log of {name}", found.len()));
-        ledger.borrow_mut().queues.logs.insert(name, found);
+        history.borrow_mut().tell(now(), format!("{} messages in the log of {name}", found.len()));
+        history.borrow_mut().queues.logs.insert(name, found);
     }
 }
 

@@ -12,9 +12,9 @@ use wire::amqp::method::{Method, basic, confirm};
 use wire::amqp::{Array, Properties, TableBuilder, Value};
 
 use super::client::{BEAT, Connection, Event, short};
-use super::{ENTRANCE, GIVE_UP, INWARD};
+use super::{GIVE_UP, INNER_KEY, OUTER_EXCHANGE};
 use crate::history::queues::{Kind, Outcome, Publication};
-use crate::workload::{Ledger, PAUSE, now};
+use crate::workload::{PAUSE, SharedHistory, now};
 
 /// A confirm that takes longer is given up.
 const DEADLINE: Duration = Duration::from_secs(3);
@@ -34,7 +34,7 @@ struct Message {
     /// The application's name of it.
     id: u32,
     queue: &'static str,
-    is_once: bool,
+    deduplicates: bool,
     /// The number of the last attempt.
     attempt: Option<usize>,
     priority: u8,
@@ -51,7 +51,7 @@ pub struct Publisher {
     number: u32,
     nodes: u32,
     kinds: Vec<Kind>,
-    ledger: Ledger,
+    history: SharedHistory,
     rng: SmallRng,
     connection: Option<Connection>,
     /// Delivery tag of the last message of this connection.
@@ -65,14 +65,14 @@ pub struct Publisher {
 
 impl Publisher {
     /// Publisher `number` to the queues of `kinds`.
-    pub fn new(number: u32, nodes: u32, kinds: &[Kind], ledger: Ledger, rng: SmallRng) -> Self {
-        ledger.borrow_mut().queues.publishers += 1;
+    pub fn new(number: u32, nodes: u32, kinds: &[Kind], history: SharedHistory, rng: SmallRng) -> Self {
+        history.borrow_mut().queues.publishers += 1;
         let kinds = kinds.iter().filter(|kind| kind.is_published).copied().collect();
         Self {
             number,
             nodes,
             kinds,
-            ledger,
+            history,
             rng,
             connection: None,
             tag: 0,
@@ -91,7 +91,7 @@ impl Publisher {
             }
             if self.publish(burst).await.is_err() {
                 self.connection = None;
-                self.ledger.borrow_mut().count("publishers lost their node");
+                self.history.borrow_mut().count("publishers lost their node");
             }
             for (message, attempt) in std::mem::take(&mut self.open).into_values() {
                 self.end(attempt, Outcome::Unknown);
@@ -99,7 +99,7 @@ impl Publisher {
             }
             tokio::time::sleep(Duration::from_millis(self.rng.random_range(PAUSE_MS))).await;
         }
-        self.ledger.borrow_mut().queues.publishers -= 1;
+        self.history.borrow_mut().queues.publishers -= 1;
     }
 
     fn message(&mut self) -> Message {
@@ -108,7 +108,14 @@ impl Publisher {
         let priority = self.rng.random_range(0..=kind.priority_max);
         let own = kind.ttl_ms.filter(|_| self.rng.random_bool(0.3));
         let ttl_ms = own.map(|ttl| self.rng.random_range(ttl / 4..ttl));
-        Message { id: self.messages, queue: kind.name, is_once: kind.is_once, attempt: None, priority, ttl_ms }
+        Message {
+            id: self.messages,
+            queue: kind.name,
+            deduplicates: kind.deduplicates,
+            attempt: None,
+            priority,
+            ttl_ms,
+        }
     }
 
     /// Publishes all of `burst` and waits until each is confirmed or refused.
@@ -150,9 +157,9 @@ impl Publisher {
         let Message { id, queue, priority, ttl_ms, .. } = message;
         let Some(connection) = &mut self.connection else { return Ok(()) };
         let publication = Publication { queue, priority, ttl_ms, sent: now(), ended: None };
-        let before = message.attempt.filter(|_| message.is_once);
-        before.into_iter().for_each(|number| self.ledger.borrow_mut().publish_again(now(), number));
-        let attempt = before.unwrap_or_else(|| self.ledger.borrow_mut().publish(publication));
+        let before = message.attempt.filter(|_| message.deduplicates);
+        before.into_iter().for_each(|number| self.history.borrow_mut().publish_again(now(), number));
+        let attempt = before.unwrap_or_else(|| self.history.borrow_mut().publish(publication));
         message.attempt = Some(attempt);
         self.tag += 1;
         self.open.insert(self.tag, (message, Attempt { number: attempt, sent: now() }));
@@ -169,7 +176,7 @@ impl Publisher {
         };
         let large = attempt % LARGE_EVERY == LARGE_EVERY - 1;
         let body = format!("{attempt}:{}", ".".repeat(if large { LARGE_BYTES } else { 0 }));
-        let (exchange, key) = if goes_long { (ENTRANCE, INWARD) } else { ("", queue) };
+        let (exchange, key) = if goes_long { (OUTER_EXCHANGE, INNER_KEY) } else { ("", queue) };
         connection.publish(exchange, key, &properties, body.as_bytes()).await
     }
 
@@ -194,7 +201,7 @@ impl Publisher {
     }
 
     fn end(&self, attempt: Attempt, outcome: Outcome) {
-        self.ledger.borrow_mut().end_publication(now(), attempt.number, attempt.sent, outcome);
+        self.history.borrow_mut().end_publication(now(), attempt.number, attempt.sent, outcome);
     }
 }
 

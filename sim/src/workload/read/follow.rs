@@ -13,7 +13,7 @@ use super::{FETCH_VERSION, Fetched, NEWS_LATE, NEWS_WAIT_MS, Reader, WAIT_MS};
 use crate::history::{Deleted, Partition, Place, partitions};
 use crate::plan::{GRACE, HEAL, TOPICS};
 use crate::workload::client::Leader;
-use crate::workload::{Ledger, PAUSE, now};
+use crate::workload::{PAUSE, SharedHistory, now};
 
 /// Small answers, so that partitions must take turns ...
 const ANSWER_BYTES: i32 = 12 << 10;
@@ -128,9 +128,9 @@ impl Follower {
     async fn ask(&mut self, leader: Leader, wanted: &Wanted, wait_ms: i32) -> anyhow::Result<()> {
         let request = self.sessions.entry(leader.node).or_default().request(wanted, wait_ms, self.bytes);
         let sent = {
-            let ledger = self.reader.ledger.borrow();
-            let end = |partition: &Partition| (*partition, ledger.acknowledged_end(*partition));
-            Sent { wanted, at: now(), ends: wanted.keys().map(end).collect(), deleted: ledger.deleted.clone() }
+            let history = self.reader.history.borrow();
+            let end = |partition: &Partition| (*partition, history.acknowledged_end(*partition));
+            Sent { wanted, at: now(), ends: wanted.keys().map(end).collect(), deleted: history.deleted.clone() }
         };
         let answer = self.reader.client.call_leader(leader, FETCH_VERSION, &request).await?;
         let answer = self.admit(leader.node, &request, answer)?;
@@ -166,9 +166,9 @@ impl Follower {
     /// Looks at what the answer says of the session itself.
     fn admit(&mut self, node: u32, request: &FetchRequest, answer: FetchResponse) -> anyhow::Result<FetchResponse> {
         let session = self.sessions.entry(node).or_default();
-        let mut ledger = self.reader.ledger.borrow_mut();
+        let mut history = self.reader.history.borrow_mut();
         if answer.error_code == ErrorCode::FetchSessionIdNotFound as i16 {
-            ledger.count("fetch sessions gone");
+            history.count("fetch sessions gone");
             anyhow::bail!("the session is gone");
         }
         // Its requests come in order, and always by name: nothing else can be wrong with one.
@@ -176,10 +176,10 @@ impl Follower {
         if answer.error_code != 0 || answer.session_id == 0 || !same {
             let (code, id) = (answer.error_code, answer.session_id);
             let asked = (request.session_id, request.session_epoch);
-            ledger.violate(now(), format!("L2 OperationsEnd: session {asked:?} is answered {code}, session {id}"));
+            history.violate(now(), format!("L2 OperationsEnd: session {asked:?} is answered {code}, session {id}"));
             anyhow::bail!("no session");
         }
-        ledger.count(if request.session_epoch == 0 { "fetch sessions" } else { "incremental fetches" });
+        history.count(if request.session_epoch == 0 { "fetch sessions" } else { "incremental fetches" });
         (session.id, session.epoch) = (answer.session_id, session.epoch + 1);
         Ok(answer)
     }
@@ -188,7 +188,7 @@ impl Follower {
     fn look_at_news(&self, partition: Partition, begun: Duration, fetched: &Fetched) {
         let Fetched::Records { records, .. } = fetched else { return };
         let Some((offset, _)) = records.first() else { return };
-        let acknowledged = self.reader.ledger.borrow().times.get(&Place { partition, offset: *offset }).copied();
+        let acknowledged = self.reader.history.borrow().times.get(&Place { partition, offset: *offset }).copied();
         let late = acknowledged.map_or(Duration::ZERO, |at| now().saturating_sub(at.max(begun)));
         if late > NEWS_LATE && begun >= HEAL + GRACE {
             self.reader.violate(format!(
@@ -211,14 +211,14 @@ impl Follower {
 
     /// Whether all is read that was acknowledged.
     fn is_at_the_end(&self) -> bool {
-        let ledger = self.reader.ledger.borrow();
-        partitions().all(|partition| self.from(partition) >= ledger.acknowledged_end(partition))
+        let history = self.reader.history.borrow();
+        partitions().all(|partition| self.from(partition) >= history.acknowledged_end(partition))
     }
 }
 
 /// Follows all partitions until `until`.
-pub async fn tail(nodes: u32, ledger: Ledger, until: Duration) {
-    let mut follower = Follower::new(Reader::new(NUMBER, nodes, ledger), ANSWER_BYTES);
+pub async fn tail(nodes: u32, history: SharedHistory, until: Duration) {
+    let mut follower = Follower::new(Reader::new(NUMBER, nodes, history), ANSWER_BYTES);
     while now() < until {
         let wait_ms = if now() < HEAL + GRACE { WAIT_MS } else { NEWS_WAIT_MS };
         follower.round(wait_ms).await;
@@ -227,8 +227,8 @@ pub async fn tail(nodes: u32, ledger: Ledger, until: Duration) {
 }
 
 /// Reads everything once more, through sessions, when nothing new comes: ends when it is read, or was kept back too often.
-pub async fn everything(nodes: u32, ledger: Ledger) {
-    let mut follower = Follower::new(Reader::new(NUMBER + 1, nodes, ledger), LAST_ANSWER_BYTES);
+pub async fn everything(nodes: u32, history: SharedHistory) {
+    let mut follower = Follower::new(Reader::new(NUMBER + 1, nodes, history), LAST_ANSWER_BYTES);
     while !follower.is_at_the_end() && follower.starved.values().all(|answers| *answers < TURNS) {
         follower.round(WAIT_MS).await;
     }

@@ -15,7 +15,7 @@ struct Message {
     due: Option<i64>,
     expiry: Option<i64>,
     failures: u32,
-    dead: Option<(Reason, Option<Vec<Letter>>)>,
+    dead: Option<(Reason, Option<Vec<DeadLetter>>)>,
 }
 
 impl Message {
@@ -109,7 +109,7 @@ impl Plain {
         let letter = |target: &Place| {
             let number = last.entry(*target).or_default();
             *number += 1;
-            Letter { target: *target, number: *number }
+            DeadLetter { target: *target, number: *number }
         };
         let letters = letters.get_or_insert_with(|| targets.iter().map(letter).collect()).clone();
         if letters.is_empty() {

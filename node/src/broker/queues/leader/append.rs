@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use model::controller::topology::Overflow;
-use model::cursor::{LetterNote, Note, Once};
+use model::cursor::{DeadLetterMeta, MessageMeta, Once};
 use model::machine::AppendError;
 use model::planted::{self, Bug};
 use tokio::sync::oneshot;
@@ -62,7 +62,7 @@ impl Handle {
 
     /// What a message says of itself, by the rules of this queue at this time. Only what publishers send comes once: a dead letter that
     /// comes back is no repetition.
-    fn note(&self, saying: &Saying, now_ms: i64, letter: Option<LetterNote>) -> Note {
+    fn note(&self, saying: &Saying, now_ms: i64, letter: Option<DeadLetterMeta>) -> MessageMeta {
         let arguments = self.rules();
         let priority = self.queue.spec.priority_max().and_then(|max| Some(saying.priority?.min(max)));
         let delay = saying.delay_ms.filter(|delay| *delay > 0);
@@ -73,7 +73,7 @@ impl Handle {
         let expires_at = ttl.map(|ttl| not_before.unwrap_or(now_ms).saturating_add(ttl.max(0)));
         let window = arguments.dedup_ms.filter(|_| letter.is_none());
         let once = window.zip(saying.key).map(|(window, key)| Once { until: now_ms.saturating_add(window), key });
-        Note { ordinal: 0, priority, not_before, expires_at, letter, once, surplus: false }
+        MessageMeta { ordinal: 0, priority, not_before, expires_at, letter, once, surplus: false }
     }
 }
 
@@ -109,7 +109,7 @@ impl Broker {
                 return Err(Unpublished::NotHere);
             }
             let note = handle.note(saying, now_ms, None);
-            let note = if surplus { Note { once: note.once, surplus, ..Note::default() } } else { note };
+            let note = if surplus { MessageMeta { once: note.once, surplus, ..MessageMeta::default() } } else { note };
             let queued = self.queue_up(handle, batch, note);
             comes_again = matches!(queued, Err(Unpublished::NotHere));
             queued
@@ -126,13 +126,13 @@ impl Broker {
     ) -> BoxFuture<'static, Heard> {
         let outcomes = letters.iter().zip(batches).map(|(letter, batch)| {
             let DeadLetter { source, number, lowest, saying } = *letter;
-            let note = handle.note(&saying, self.0.clock.wall_ms(), Some(LetterNote { source, number, lowest }));
+            let note = handle.note(&saying, self.0.clock.wall_ms(), Some(DeadLetterMeta { source, number, lowest }));
             self.queue_up(handle, batch, note)
         });
         published(handle, outcomes.collect())
     }
 
-    fn queue_up(&self, handle: &Arc<Handle>, batch: Bytes, note: Note) -> Result<Taken, Unpublished> {
+    fn queue_up(&self, handle: &Arc<Handle>, batch: Bytes, note: MessageMeta) -> Result<Taken, Unpublished> {
         if !handle.is_open() {
             return Err(Unpublished::NotHere);
         }
@@ -146,7 +146,7 @@ impl Broker {
         let admission = self.0.budget.admit(bytes).ok_or(Unpublished::NotHere)?;
         let (reply, outcome) = oneshot::channel();
         let (surplus, marked) = (note.surplus, recent::is_marked(&batch));
-        let note = (note != Note::default()).then_some(note);
+        let note = (note != MessageMeta::default()).then_some(note);
         handle.local.inbox().push(AppendJob { batches: vec![batch], note, stamp, bytes, admission, reply });
         Ok(Taken::Queued { outcome, bytes, surplus, marked })
     }

@@ -12,11 +12,11 @@ use wire::kafka::messages::{
 };
 use wire::kafka::{ErrorCode, Str};
 
-use super::seat::{Seat, Trouble};
+use super::coordinator::{CoordinatorClient, MemberError};
 use super::{REBALANCE, SESSION, jobs};
-use crate::history::groups::{Join, Share, Who};
+use crate::history::groups::{Assignment, Join, Who};
 use crate::plan::{Group, JOBS};
-use crate::workload::{Ledger, now};
+use crate::workload::{SharedHistory, now};
 
 const JOIN_VERSION: i16 = 7;
 const SYNC_VERSION: i16 = 5;
@@ -30,7 +30,7 @@ const SUBSCRIPTION: &[u8] = b"\0\x01\0\0\0\x01\0\x04jobs\xff\xff\xff\xff";
 
 /// One member.
 pub struct Member {
-    seat: Seat,
+    coordinator: CoordinatorClient,
     who: Who,
     /// The next offset of each partition that it has, in this generation.
     next: BTreeMap<i32, i64>,
@@ -42,38 +42,38 @@ pub struct Member {
 
 impl Member {
     /// One that has not joined yet.
-    pub fn new(group: Group, instance: Option<String>, nodes: u32, ledger: Ledger) -> Self {
+    pub fn new(group: Group, instance: Option<String>, nodes: u32, history: SharedHistory) -> Self {
         let who = Who { group: group.name, member: String::new(), instance, generation: -1 };
-        let seat = Seat::new(group.name, nodes, ledger);
-        Self { seat, who, next: BTreeMap::new(), joined: false, asked: None }
+        let coordinator = CoordinatorClient::new(group.name, nodes, history);
+        Self { coordinator, who, next: BTreeMap::new(), joined: false, asked: None }
     }
 
     /// Lives for a moment: joins, or reads and beats. `falls` dies if it is told to assign, and says so by its error.
-    pub async fn live(&mut self, falls: bool, commits: bool) -> Result<(), Fallen> {
-        let lived = match self.joined {
+    pub async fn live(&mut self, crashes: bool, commits: bool) -> Result<(), Crashed> {
+        let result = match self.joined {
             true => self.work(commits).await,
             false => match self.join().await {
-                Ok(joined) => self.enter(joined, falls).await?,
-                Err(trouble) => Err(trouble),
+                Ok(joined) => self.enter(joined, crashes).await?,
+                Err(error) => Err(error),
             },
         };
-        self.suffer(lived);
+        self.recover(result);
         Ok(())
     }
 
-    fn suffer(&mut self, lived: Result<(), Trouble>) {
-        match lived {
-            Ok(()) | Err(Trouble::Lost) => {}
-            Err(Trouble::Behind) => self.joined = false,
-            Err(Trouble::Named(id)) => self.who.member = id.to_string(),
-            Err(Trouble::Expelled | Trouble::Fenced) => {
+    fn recover(&mut self, result: Result<(), MemberError>) {
+        match result {
+            Ok(()) | Err(MemberError::NoCoordinator) => {}
+            Err(MemberError::MustRejoin) => self.joined = false,
+            Err(MemberError::IdRequired(id)) => self.who.member = id.to_string(),
+            Err(MemberError::UnknownMember | MemberError::Fenced) => {
                 self.joined = false;
                 self.who.member.clear();
             }
         }
     }
 
-    async fn join(&mut self) -> Result<JoinGroupResponse, Trouble> {
+    async fn join(&mut self) -> Result<JoinGroupResponse, MemberError> {
         let protocol = JoinGroupRequestProtocol::default().with_name(PROTOCOL);
         let request = JoinGroupRequest::default()
             .with_group_id(self.who.group.to_owned().into())
@@ -83,23 +83,23 @@ impl Member {
             .with_group_instance_id(self.instance())
             .with_protocol_type(TYPE)
             .with_protocols(vec![protocol.with_metadata(Bytes::from_static(SUBSCRIPTION))]);
-        let answer = self.seat.call(JOIN_VERSION, &request).await;
-        self.asked = self.asked.or(self.seat.coordinator());
+        let answer = self.coordinator.call(JOIN_VERSION, &request).await;
+        self.asked = self.asked.or(self.coordinator.node());
         let joined = answer?;
         if joined.error_code == ErrorCode::MemberIdRequired.code() {
-            return Err(Trouble::Named(joined.member_id));
+            return Err(MemberError::IdRequired(joined.member_id));
         }
-        self.seat.judge(joined.error_code)?;
+        self.coordinator.judge(joined.error_code)?;
         Ok(joined)
     }
 
     /// It is in a generation: assigns if it leads, asks for its part, and where to go on.
-    async fn enter(&mut self, joined: JoinGroupResponse, falls: bool) -> Result<Result<(), Trouble>, Fallen> {
+    async fn enter(&mut self, joined: JoinGroupResponse, crashes: bool) -> Result<Result<(), MemberError>, Crashed> {
         let leads = joined.leader == joined.member_id;
         self.note_join(&joined, leads);
-        if leads && falls {
-            self.seat.ledger.borrow_mut().count("group leader died between join and sync");
-            return Err(Fallen);
+        if leads && crashes {
+            self.coordinator.history.borrow_mut().count("group leader died between join and sync");
+            return Err(Crashed);
         }
         let assignments = if leads { self.assign(&joined.members) } else { Vec::new() };
         Ok(self.sync(assignments).await)
@@ -108,26 +108,26 @@ impl Member {
     fn note_join(&mut self, joined: &JoinGroupResponse, leads: bool) {
         let (member, generation) = (joined.member_id.to_string(), joined.generation_id);
         self.who = Who { member, generation, ..self.who.clone() };
-        let mut ledger = self.seat.ledger.borrow_mut();
+        let mut history = self.coordinator.history.borrow_mut();
         let group = self.who.group;
         let replaced = |join: &Join| {
             let other = join.who.member != self.who.member && join.who.instance == self.who.instance;
             join.who.group == group && other && join.who.generation == generation
         };
-        if self.who.instance.is_some() && ledger.groups.joins.iter().any(replaced) {
-            ledger.count("static member replaced without a rebalance");
+        if self.who.instance.is_some() && history.groups.joins.iter().any(replaced) {
+            history.count("static member replaced without a rebalance");
         }
         let asked = self.asked.take();
-        if asked.is_some() && asked != self.seat.coordinator() {
-            ledger.count("rebalance went on at another coordinator");
+        if asked.is_some() && asked != self.coordinator.node() {
+            history.count("rebalance went on at another coordinator");
         }
         if leads {
-            ledger.count("generations of groups");
+            history.count("generations of groups");
             let (members, label) = (joined.members.len(), self.who.label());
             let words = format!("GROUP {group} is in generation {generation}, {members} members, {label} assigns");
-            ledger.tell(now(), words);
+            history.tell(now(), words);
         }
-        ledger.groups.joins.push(Join { at: now(), who: self.who.clone(), leads });
+        history.groups.joins.push(Join { at: now(), who: self.who.clone(), leads });
     }
 
     /// Every partition to one member, by turns, and in each generation to another one.
@@ -140,7 +140,7 @@ impl Member {
             (0..JOBS.partitions).filter(turn).collect()
         };
         let assigned = members.iter().enumerate().map(|(place, member)| (label(member), of(place))).collect();
-        let groups = &mut self.seat.ledger.borrow_mut().groups;
+        let groups = &mut self.coordinator.history.borrow_mut().groups;
         groups.assigned.entry((self.who.group, self.who.generation)).or_default().push(assigned);
         let assignment = |(place, member): (usize, &JoinGroupResponseMember)| {
             let partitions: Vec<u8> = of(place).into_iter().map(|index| index as u8).collect();
@@ -151,7 +151,7 @@ impl Member {
         members.iter().enumerate().map(assignment).collect()
     }
 
-    async fn sync(&mut self, assignments: Vec<SyncGroupRequestAssignment>) -> Result<(), Trouble> {
+    async fn sync(&mut self, assignments: Vec<SyncGroupRequestAssignment>) -> Result<(), MemberError> {
         let request = SyncGroupRequest::default()
             .with_group_id(self.who.group.to_owned().into())
             .with_generation_id(self.who.generation)
@@ -160,47 +160,47 @@ impl Member {
             .with_protocol_type(Some(TYPE))
             .with_protocol_name(Some(PROTOCOL))
             .with_assignments(assignments);
-        let synced = self.seat.call(SYNC_VERSION, &request).await?;
-        self.seat.judge(synced.error_code)?;
+        let synced = self.coordinator.call(SYNC_VERSION, &request).await?;
+        self.coordinator.judge(synced.error_code)?;
         let partitions: Vec<i32> = synced.assignment.iter().map(|index| i32::from(*index)).collect();
-        let share = Share { at: now(), who: self.who.clone(), partitions: partitions.iter().copied().collect() };
-        self.seat.ledger.borrow_mut().groups.shares.push(share);
-        self.next = self.seat.offsets(&partitions).await?;
+        let share = Assignment { at: now(), who: self.who.clone(), partitions: partitions.iter().copied().collect() };
+        self.coordinator.history.borrow_mut().groups.shares.push(share);
+        self.next = self.coordinator.offsets(&partitions).await?;
         self.joined = true;
         Ok(())
     }
 
     /// Reads a little of everything it has, commits and beats. Whoever hears of a rebalance commits before it joins again.
-    async fn work(&mut self, commits: bool) -> Result<(), Trouble> {
+    async fn work(&mut self, commits: bool) -> Result<(), MemberError> {
         self.read().await;
-        let beaten = self.heartbeat().await;
-        if commits || matches!(beaten, Err(Trouble::Behind)) {
+        let response = self.heartbeat().await;
+        if commits || matches!(response, Err(MemberError::MustRejoin)) {
             self.commit().await?;
         }
-        beaten
+        response
     }
 
     async fn read(&mut self) {
         for (index, next) in &mut self.next {
-            jobs::go_on(&mut self.seat, *index, next).await;
+            jobs::go_on(&mut self.coordinator, *index, next).await;
         }
     }
 
-    async fn heartbeat(&mut self) -> Result<(), Trouble> {
+    async fn heartbeat(&mut self) -> Result<(), MemberError> {
         let request = HeartbeatRequest::default()
             .with_group_id(self.who.group.to_owned().into())
             .with_generation_id(self.who.generation)
             .with_member_id(self.who.member.clone().into())
             .with_group_instance_id(self.instance());
-        let beaten = self.seat.call(HEARTBEAT_VERSION, &request).await?;
-        self.seat.judge(beaten.error_code)
+        let response = self.coordinator.call(HEARTBEAT_VERSION, &request).await?;
+        self.coordinator.judge(response.error_code)
     }
 
-    async fn commit(&mut self) -> Result<(), Trouble> {
+    async fn commit(&mut self) -> Result<(), MemberError> {
         if self.next.is_empty() {
             return Ok(());
         }
-        self.seat.commit(&self.who, &self.next).await
+        self.coordinator.commit(&self.who, &self.next).await
     }
 
     /// Wakes after its session, and commits what it has read long ago.
@@ -208,15 +208,15 @@ impl Member {
         if !self.joined || self.next.is_empty() {
             return;
         }
-        let lived = self.commit().await;
-        let mut ledger = self.seat.ledger.borrow_mut();
-        match &lived {
-            Err(Trouble::Fenced) => ledger.count("old life of a static member refused"),
-            Err(Trouble::Behind | Trouble::Expelled) => ledger.count("zombie commit refused"),
+        let result = self.commit().await;
+        let mut history = self.coordinator.history.borrow_mut();
+        match &result {
+            Err(MemberError::Fenced) => history.count("old life of a static member refused"),
+            Err(MemberError::MustRejoin | MemberError::UnknownMember) => history.count("zombie commit refused"),
             _ => {}
         }
-        drop(ledger);
-        self.suffer(lived);
+        drop(history);
+        self.recover(result);
     }
 
     /// Commits and leaves; whether that is heard does not matter to it.
@@ -227,7 +227,7 @@ impl Member {
         let member = MemberIdentity::default().with_member_id(self.who.member.clone().into());
         let request = LeaveGroupRequest::default().with_group_id(self.who.group.to_owned().into());
         let request = request.with_members(vec![member.with_group_instance_id(self.instance())]);
-        let _unheard = self.seat.call(LEAVE_VERSION, &request).await;
+        let _unheard = self.coordinator.call(LEAVE_VERSION, &request).await;
         self.joined = false;
     }
 
@@ -237,4 +237,4 @@ impl Member {
 }
 
 /// It has died as it was told to.
-pub struct Fallen;
+pub struct Crashed;

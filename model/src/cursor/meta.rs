@@ -11,7 +11,7 @@ use crate::command::{Flags, Header, Payload, Tag};
 use crate::ids::GroupId;
 
 /// The version of an append entry whose last part is notes.
-const WITH_NOTES: u16 = 1;
+const WITH_META: u16 = 1;
 const PRIORITY: u8 = 1;
 const NOT_BEFORE: u8 = 2;
 const EXPIRES_AT: u8 = 4;
@@ -22,7 +22,7 @@ const ALL: u8 = PRIORITY | NOT_BEFORE | EXPIRES_AT | LETTER | ONCE | SURPLUS;
 
 /// What the first record of a batch says of itself. A message of a queue is a batch of its own.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Note {
+pub struct MessageMeta {
     /// Which batch of the entry, from 0.
     pub ordinal: u16,
     /// The higher, the sooner.
@@ -32,7 +32,7 @@ pub struct Note {
     /// Not to be delivered from then on, ms since 1970.
     pub expires_at: Option<i64>,
     /// It is a dead letter of another queue.
-    pub letter: Option<LetterNote>,
+    pub letter: Option<DeadLetterMeta>,
     /// It is not appended if it came before.
     pub once: Option<Once>,
     /// It is one too many: dead from the beginning.
@@ -41,7 +41,7 @@ pub struct Note {
 
 /// Which letter it is: `ackset::Sending`, and whose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LetterNote {
+pub struct DeadLetterMeta {
     /// Whose outbox it comes from.
     pub source: Place,
     /// Its number there.
@@ -54,15 +54,15 @@ pub struct LetterNote {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Appended<'a> {
     pub(crate) batches: &'a [Bytes],
-    pub(crate) notes: Vec<Note>,
+    pub(crate) metas: Vec<MessageMeta>,
 }
 
-impl Note {
+impl MessageMeta {
     /// What cursors are to know, where the record got this offset; none if it says nothing of the kind.
     pub(crate) fn fact(&self, offset: i64) -> Option<Fact> {
-        let Note { priority, not_before, expires_at, .. } = *self;
-        let told = priority.is_some() || not_before.is_some() || expires_at.is_some();
-        told.then_some(Fact { offset, priority, not_before, expires_at })
+        let MessageMeta { priority, not_before, expires_at, .. } = *self;
+        let has_fact = priority.is_some() || not_before.is_some() || expires_at.is_some();
+        has_fact.then_some(Fact { offset, priority, not_before, expires_at })
     }
 
     fn write(&self, out: &mut BytesMut) {
@@ -78,7 +78,7 @@ impl Note {
         self.priority.into_iter().for_each(|priority| out.put_u8(priority));
         self.not_before.into_iter().for_each(|time| out.put_i64_le(time));
         self.expires_at.into_iter().for_each(|time| out.put_i64_le(time));
-        if let Some(LetterNote { source, number, lowest }) = self.letter {
+        if let Some(DeadLetterMeta { source, number, lowest }) = self.letter {
             out.put_u32_le(source.group.0);
             out.put_u32_le(source.queue);
             out.put_u64_le(number);
@@ -96,28 +96,28 @@ impl Note {
         if fields & !ALL != 0 {
             return None;
         }
-        let mut note = Note { ordinal, surplus: fields & SURPLUS != 0, ..Note::default() };
+        let mut meta = MessageMeta { ordinal, surplus: fields & SURPLUS != 0, ..MessageMeta::default() };
         if fields & PRIORITY != 0 {
             let [priority] = take(bytes)?;
-            note.priority = Some(priority);
+            meta.priority = Some(priority);
         }
         if fields & NOT_BEFORE != 0 {
-            note.not_before = Some(i64::from_le_bytes(take(bytes)?));
+            meta.not_before = Some(i64::from_le_bytes(take(bytes)?));
         }
         if fields & EXPIRES_AT != 0 {
-            note.expires_at = Some(i64::from_le_bytes(take(bytes)?));
+            meta.expires_at = Some(i64::from_le_bytes(take(bytes)?));
         }
         if fields & LETTER != 0 {
             let group = GroupId(u32::from_le_bytes(take(bytes)?));
             let source = Place { group, queue: u32::from_le_bytes(take(bytes)?) };
             let (number, lowest) = (u64::from_le_bytes(take(bytes)?), u64::from_le_bytes(take(bytes)?));
-            note.letter = Some(LetterNote { source, number, lowest });
+            meta.letter = Some(DeadLetterMeta { source, number, lowest });
         }
         if fields & ONCE != 0 {
             let until = i64::from_le_bytes(take(bytes)?);
-            note.once = Some(Once { until, key: u128::from_le_bytes(take(bytes)?) });
+            meta.once = Some(Once { until, key: u128::from_le_bytes(take(bytes)?) });
         }
-        Some(note)
+        Some(meta)
     }
 }
 
@@ -128,37 +128,37 @@ fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
 }
 
 /// The notes of `batches` batches, if the bytes are that and nothing else.
-fn read_all(mut bytes: &[u8], batches: usize) -> Option<Vec<Note>> {
-    let mut notes: Vec<Note> = Vec::new();
+fn read_all(mut bytes: &[u8], batches: usize) -> Option<Vec<MessageMeta>> {
+    let mut metas: Vec<MessageMeta> = Vec::new();
     while !bytes.is_empty() {
-        let note = Note::read(&mut bytes)?;
-        let in_order = notes.last().is_none_or(|last| last.ordinal < note.ordinal);
-        if !in_order || note.ordinal as usize >= batches {
+        let meta = MessageMeta::read(&mut bytes)?;
+        let in_order = metas.last().is_none_or(|last| last.ordinal < meta.ordinal);
+        if !in_order || meta.ordinal as usize >= batches {
             return None;
         }
-        notes.push(note);
+        metas.push(meta);
     }
-    Some(notes)
+    Some(metas)
 }
 
 impl Payload {
     /// An entry of messages for a queue, each a batch of its own, and what they say of themselves, in the order of batches and at most
     /// one note for each. At most one batch less than [`crate::limits::BATCHES_PER_ENTRY_MAX`].
-    pub fn append_queue(leader_ts: i64, flags: Flags, mut batches: Vec<Bytes>, notes: &[Note]) -> Self {
-        debug_assert!(notes.is_sorted_by(|a, b| a.ordinal < b.ordinal), "{notes:?}");
+    pub fn append_queue(leader_ts: i64, flags: Flags, mut batches: Vec<Bytes>, metas: &[MessageMeta]) -> Self {
+        debug_assert!(metas.is_sorted_by(|a, b| a.ordinal < b.ordinal), "{metas:?}");
         let mut part = BytesMut::new();
-        notes.iter().for_each(|note| note.write(&mut part));
+        metas.iter().for_each(|meta| meta.write(&mut part));
         batches.push(part.freeze());
-        Self::encode_version(Tag::Append, WITH_NOTES, flags, leader_ts, batches)
+        Self::encode_version(Tag::Append, WITH_META, flags, leader_ts, batches)
     }
 
     /// What an append entry with this header, which is the payload's own, holds; none if that is not to be understood.
     pub(crate) fn appended(&self, header: &Header) -> Option<Appended<'_>> {
         match (header.tag, header.version) {
-            (Tag::Append, 0) => Some(Appended { batches: &self.body, notes: Vec::new() }),
-            (Tag::Append, WITH_NOTES) => {
-                let (notes, batches) = self.body.split_last()?;
-                Some(Appended { batches, notes: read_all(notes, batches.len())? })
+            (Tag::Append, 0) => Some(Appended { batches: &self.body, metas: Vec::new() }),
+            (Tag::Append, WITH_META) => {
+                let (metas, batches) = self.body.split_last()?;
+                Some(Appended { batches, metas: read_all(metas, batches.len())? })
             }
             _ => None,
         }
@@ -171,21 +171,21 @@ mod tests {
 
     use super::*;
 
-    fn letter() -> LetterNote {
-        LetterNote { source: Place { group: GroupId(1030), queue: 7 }, number: 9, lowest: 8 }
+    fn letter() -> DeadLetterMeta {
+        DeadLetterMeta { source: Place { group: GroupId(1030), queue: 7 }, number: 9, lowest: 8 }
     }
 
-    fn payload(batches: usize, notes: &[Note]) -> Payload {
-        Payload::append_queue(5, Flags::AMQP, vec![Bytes::from_static(b"batch"); batches], notes)
+    fn payload(batches: usize, metas: &[MessageMeta]) -> Payload {
+        Payload::append_queue(5, Flags::AMQP, vec![Bytes::from_static(b"batch"); batches], metas)
     }
 
-    fn notes_of(payload: &Payload) -> Option<Vec<Note>> {
-        payload.appended(&payload.header().unwrap()).map(|appended| appended.notes)
+    fn notes_of(payload: &Payload) -> Option<Vec<MessageMeta>> {
+        payload.appended(&payload.header().unwrap()).map(|appended| appended.metas)
     }
 
     #[test]
     fn golden_notes() {
-        let all = Note {
+        let all = MessageMeta {
             ordinal: 1,
             priority: Some(3),
             not_before: Some(258),
@@ -207,9 +207,9 @@ mod tests {
     fn an_append_without_notes_is_all_batches() {
         let plain = Payload::append(5, vec![Bytes::from_static(b"batch"); 2]);
         let appended = plain.appended(&plain.header().unwrap()).unwrap();
-        assert_eq!((appended.batches.len(), appended.notes.len()), (2, 0));
+        assert_eq!((appended.batches.len(), appended.metas.len()), (2, 0));
         assert_eq!(payload(0, &[]).appended(&payload(0, &[]).header().unwrap()).map(|a| a.batches.len()), Some(0));
-        assert_eq!(notes_of(&Payload::encode_version(Tag::Append, WITH_NOTES, Flags::AMQP, 0, vec![])), None);
+        assert_eq!(notes_of(&Payload::encode_version(Tag::Append, WITH_META, Flags::AMQP, 0, vec![])), None);
         assert_eq!(notes_of(&Payload::blank(0)), None);
     }
 
@@ -217,9 +217,9 @@ mod tests {
     fn notes_that_are_none_are_refused() {
         let with = |bytes: &[u8]| {
             let body = vec![Bytes::from_static(b"batch"), Bytes::copy_from_slice(bytes)];
-            notes_of(&Payload::encode_version(Tag::Append, WITH_NOTES, Flags::AMQP, 0, body))
+            notes_of(&Payload::encode_version(Tag::Append, WITH_META, Flags::AMQP, 0, body))
         };
-        assert_eq!(with(&[0, 0, PRIORITY, 4]).map(|notes| notes[0].priority), Some(Some(4)));
+        assert_eq!(with(&[0, 0, PRIORITY, 4]).map(|metas| metas[0].priority), Some(Some(4)));
         assert_eq!(with(&[0, 0, PRIORITY]), None, "cut");
         assert_eq!(with(&[0, 0, PRIORITY, 4, 0]), None, "longer");
         assert_eq!(with(&[0, 0, 64]), None, "an unknown field");
@@ -232,9 +232,9 @@ mod tests {
 
         #[test]
         fn noise_is_refused_or_comes_back_the_same(bytes in proptest::collection::vec(any::<u8>(), 0..60)) {
-            if let Some(notes) = read_all(&bytes, 1 << 16) {
+            if let Some(metas) = read_all(&bytes, 1 << 16) {
                 let mut again = BytesMut::new();
-                notes.iter().for_each(|note| note.write(&mut again));
+                metas.iter().for_each(|meta| meta.write(&mut again));
                 prop_assert_eq!(&again[..], &bytes[..]);
             }
         }

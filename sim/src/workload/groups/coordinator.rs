@@ -15,7 +15,7 @@ use wire::kafka::{ErrorCode, Str};
 use crate::history::groups::{Fetch, Outcome, Who};
 use crate::plan::{GROUPS, JOBS};
 use crate::workload::client::Client;
-use crate::workload::{Ledger, now};
+use crate::workload::{SharedHistory, now};
 
 /// FindCoordinator, OffsetCommit and OffsetFetch as they are spoken here.
 pub const FIND_VERSION: i16 = 4;
@@ -28,117 +28,118 @@ const WAITED: Duration = Duration::from_millis(300);
 
 /// Why a member does not get what it asks for.
 #[derive(Debug)]
-pub enum Trouble {
+pub enum MemberError {
     /// No answer, or none from the coordinator.
-    Lost,
+    NoCoordinator,
     /// The group has gone on: the member should join again.
-    Behind,
+    MustRejoin,
     /// The group does not know the member any more.
-    Expelled,
+    UnknownMember,
     /// Another one has its instance id.
     Fenced,
     /// It is to come again under this id.
-    Named(Str),
+    IdRequired(Str),
 }
 
 /// What an error code means to a member.
-pub fn judge(code: i16) -> Result<(), Trouble> {
+pub fn judge(code: i16) -> Result<(), MemberError> {
     match ErrorCode::from_i16(code) {
         Some(ErrorCode::None) => Ok(()),
         Some(ErrorCode::IllegalGeneration | ErrorCode::RebalanceInProgress | ErrorCode::StaleMemberEpoch) => {
-            Err(Trouble::Behind)
+            Err(MemberError::MustRejoin)
         }
-        Some(ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch) => Err(Trouble::Expelled),
-        Some(ErrorCode::FencedInstanceId) => Err(Trouble::Fenced),
-        _ => Err(Trouble::Lost),
+        Some(ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch) => Err(MemberError::UnknownMember),
+        Some(ErrorCode::FencedInstanceId) => Err(MemberError::Fenced),
+        _ => Err(MemberError::NoCoordinator),
     }
 }
 
 /// A seat at a group's coordinator.
-pub struct Seat {
+pub struct CoordinatorClient {
     /// The group.
     pub group: &'static str,
     /// For the partitions too.
     pub client: Client,
     /// The history.
-    pub ledger: Ledger,
-    coordinator: Option<u32>,
+    pub history: SharedHistory,
+    node: Option<u32>,
 }
 
-impl Seat {
+impl CoordinatorClient {
     /// One that has not found its coordinator yet.
-    pub fn new(group: &'static str, nodes: u32, ledger: Ledger) -> Self {
-        Self { group, client: Client::new(nodes, 2), ledger, coordinator: None }
+    pub fn new(group: &'static str, nodes: u32, history: SharedHistory) -> Self {
+        Self { group, client: Client::new(nodes, 2), history, node: None }
     }
 
     /// Which node coordinates, as far as is known.
-    pub fn coordinator(&self) -> Option<u32> {
-        self.coordinator
+    pub fn node(&self) -> Option<u32> {
+        self.node
     }
 
     /// The coordinator is another one, or nobody knows.
-    pub fn lost(&mut self) -> Trouble {
-        self.coordinator = None;
-        Trouble::Lost
+    pub fn lost(&mut self) -> MemberError {
+        self.node = None;
+        MemberError::NoCoordinator
     }
 
     /// What an error code of the coordinator means; one that is none any more is forgotten.
-    pub fn judge(&mut self, code: i16) -> Result<(), Trouble> {
-        judge(code).map_err(|trouble| if matches!(trouble, Trouble::Lost) { self.lost() } else { trouble })
+    pub fn judge(&mut self, code: i16) -> Result<(), MemberError> {
+        judge(code).map_err(|error| if matches!(error, MemberError::NoCoordinator) { self.lost() } else { error })
     }
 
     /// Calls the coordinator.
-    pub async fn call<T: RequestBody>(&mut self, version: i16, request: &T) -> Result<T::Response, Trouble> {
-        let node = match self.coordinator {
+    pub async fn call<T: RequestBody>(&mut self, version: i16, request: &T) -> Result<T::Response, MemberError> {
+        let node = match self.node {
             Some(node) => node,
             None => self.find().await?,
         };
-        self.coordinator = Some(node);
+        self.node = Some(node);
         let answer = self.client.call_node(node, version, request).await;
         answer.map_err(|_| self.lost())
     }
 
-    async fn find(&mut self) -> Result<u32, Trouble> {
+    async fn find(&mut self) -> Result<u32, MemberError> {
         let key = self.group.to_owned().into();
         let find = FindCoordinatorRequest::default().with_coordinator_keys(vec![key]);
-        let answer = self.client.call_any(FIND_VERSION, &find).await.map_err(|_| Trouble::Lost)?;
-        let found = answer.coordinators.first().filter(|found| found.error_code == 0).ok_or(Trouble::Lost)?;
-        u32::try_from(found.node_id).map_err(|_| Trouble::Lost)
+        let answer = self.client.call_any(FIND_VERSION, &find).await.map_err(|_| MemberError::NoCoordinator)?;
+        let found =
+            answer.coordinators.first().filter(|found| found.error_code == 0).ok_or(MemberError::NoCoordinator)?;
+        u32::try_from(found.node_id).map_err(|_| MemberError::NoCoordinator)
     }
 
     /// What is committed of these partitions; 0 where nothing is.
-    pub async fn offsets(&mut self, partitions: &[i32]) -> Result<BTreeMap<i32, i64>, Trouble> {
+    pub async fn offsets(&mut self, partitions: &[i32]) -> Result<BTreeMap<i32, i64>, MemberError> {
         let begun = now();
         let request = OffsetFetchRequest::default().with_groups(vec![asked(self.group, partitions)]);
         let answer = self.call(FETCH_VERSION, &request).await?;
-        let answer = answer.groups.into_iter().next().ok_or(Trouble::Lost)?;
+        let answer = answer.groups.into_iter().next().ok_or(MemberError::NoCoordinator)?;
         self.judge(answer.error_code)?;
-        let found = note(&self.ledger, self.group, begun, answer);
-        if found.len() == partitions.len() { Ok(found) } else { Err(Trouble::Lost) }
+        let found = note(&self.history, self.group, begun, answer);
+        if found.len() == partitions.len() { Ok(found) } else { Err(MemberError::NoCoordinator) }
     }
 
     /// Commits where `who` is; the number of the commit goes with it as metadata.
-    pub async fn commit(&mut self, who: &Who, offsets: &BTreeMap<i32, i64>) -> Result<(), Trouble> {
+    pub async fn commit(&mut self, who: &Who, offsets: &BTreeMap<i32, i64>) -> Result<(), MemberError> {
         let offsets: Vec<_> = offsets.iter().map(|(index, offset)| (*index, *offset)).collect();
         let begun = now();
-        let number = self.ledger.borrow_mut().groups.commit(begun, who.clone(), offsets.clone());
+        let number = self.history.borrow_mut().groups.commit(begun, who.clone(), offsets.clone());
         let answer = self.call(COMMIT_VERSION, &commit_request(who, &offsets, number)).await;
         let codes = answer.map(|answer| answer.topics.into_iter().flat_map(|topic| topic.partitions));
         let code = codes.map(|codes| codes.map(|partition| partition.error_code).max().unwrap_or(-1));
         let judged = code.and_then(|code| self.judge(code));
         let outcome = match &judged {
             Ok(()) => Outcome::Done,
-            Err(Trouble::Lost) => Outcome::Unknown,
+            Err(MemberError::NoCoordinator) => Outcome::Unknown,
             Err(_) => Outcome::Refused,
         };
-        let mut ledger = self.ledger.borrow_mut();
-        ledger.count(match outcome {
+        let mut history = self.history.borrow_mut();
+        history.count(match outcome {
             Outcome::Done => "commits acknowledged",
             Outcome::Refused => "commits refused",
             Outcome::Unknown if now() - begun >= WAITED => "commit lost its coordinator",
             Outcome::Unknown => "commits of unknown outcome",
         });
-        ledger.end_commit(now(), number, outcome);
+        history.end_commit(now(), number, outcome);
         judged
     }
 }
@@ -151,7 +152,12 @@ fn asked(group: &'static str, partitions: &[i32]) -> OffsetFetchRequestGroup {
 }
 
 /// Writes down what a coordinator said is committed, and returns the offsets.
-fn note(ledger: &Ledger, group: &'static str, begun: Duration, answer: OffsetFetchResponseGroup) -> BTreeMap<i32, i64> {
+fn note(
+    history: &SharedHistory,
+    group: &'static str,
+    begun: Duration,
+    answer: OffsetFetchResponseGroup,
+) -> BTreeMap<i32, i64> {
     let whole = |partition: &OffsetFetchResponsePartitions| partition.error_code == 0;
     let mut offsets = BTreeMap::new();
     for partition in answer.topics.into_iter().flat_map(|topic| topic.partitions).filter(whole) {
@@ -160,7 +166,7 @@ fn note(ledger: &Ledger, group: &'static str, begun: Duration, answer: OffsetFet
         // A commit that nobody made has a number that nobody gave.
         let found = (offset >= 0).then(|| (offset, number.unwrap_or(usize::MAX)));
         let cursor = (group, partition.partition_index);
-        ledger.borrow_mut().groups.fetches.push(Fetch { cursor, during: (begun, now()), found });
+        history.borrow_mut().groups.fetches.push(Fetch { cursor, during: (begun, now()), found });
         offsets.insert(partition.partition_index, offset.max(0));
     }
     offsets
@@ -183,7 +189,7 @@ fn commit_request(who: &Who, offsets: &[(i32, i64)], number: usize) -> OffsetCom
 }
 
 /// Asks one node again and again for what all groups have committed, whether it coordinates them or not.
-pub async fn watch(node: u32, nodes: u32, ledger: Ledger, mut rng: SmallRng, until: Duration) {
+pub async fn watch(node: u32, nodes: u32, history: SharedHistory, mut rng: SmallRng, until: Duration) {
     let mut client = Client::impatient(nodes, node);
     let all: Vec<i32> = (0..JOBS.partitions).collect();
     let request = OffsetFetchRequest::default();
@@ -194,8 +200,8 @@ pub async fn watch(node: u32, nodes: u32, ledger: Ledger, mut rng: SmallRng, unt
         let Ok(answer) = client.call_node(node, FETCH_VERSION, &request).await else { continue };
         for (group, answer) in GROUPS.iter().zip(answer.groups) {
             if answer.error_code == 0 {
-                note(&ledger, group.name, begun, answer);
-                ledger.borrow_mut().count("offsets told to watchers");
+                note(&history, group.name, begun, answer);
+                history.borrow_mut().count("offsets told to watchers");
             }
         }
     }
