@@ -4,7 +4,7 @@ use std::process::Command;
 
 use crate::tree::Tree;
 
-/// crate -> the crates of ours that it may name (DESIGN.md section 2).
+/// crate -> the crates of ours that it may name.
 const CRATES: &[(&str, &[&str])] = &[
     ("model", &[]),
     ("wire", &[]),
@@ -34,7 +34,7 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("cli", &["seams", "config", "telemetry", "bench", "broker"]),
 ];
 
-/// A dependency, the folder that owns it, and why nobody else may name it.
+/// A dependency, and the only places that may name it.
 const OWNERS: &[(&str, &[&str])] = &[
     // The filter of the log names a module of it in a string.
     ("openraft", &["raft/", "node/src/config/log_filter.rs"]),

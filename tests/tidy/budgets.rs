@@ -1,11 +1,11 @@
-//! The budgets of STYLE.md: lengths, counts, leftovers, unsafe code.
+//! The budgets of the code: lengths, counts, leftovers, unsafe code.
 
 use syn::spanned::Spanned;
 use syn::visit::{self, Visit};
 
 use crate::tree::{Source, Tree};
 
-const FILE_LINES_MAX: usize = 800;
+const FILE_LINES_MAX: usize = 600;
 const FILE_LINES_MEDIAN: usize = 150;
 const FUNCTION_LINES_MAX: usize = 70;
 const STRUCT_FIELDS_MAX: usize = 15;

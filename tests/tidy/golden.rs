@@ -1,4 +1,4 @@
-//! Golden files (`tests/golden.rs`) say what builds have written to disks and connections that are still there: none ever changes, none
+//! Golden files (`tests/golden.rs`) hold bytes that older builds wrote to disks or send to peers, so none ever changes and none
 //! is ever removed. `golden.sums` lists all of them, so that the law needs no history. `REWRITE=1` adds new files to the list.
 
 use std::collections::BTreeMap;
@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use crate::tree::Tree;
 
 const LIST: &str = "tests/tidy/golden.sums";
-/// The list begins with this.
+/// The first line of the list.
 const HEAD: &str = "# Checksums (FNV-1a) of all golden files. Lines are only ever added: REWRITE=1 cargo test -p tests --test tidy golden\n";
 
 /// Checksums by path.

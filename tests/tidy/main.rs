@@ -1,9 +1,12 @@
-//! The laws of STYLE.md and DESIGN.md as tests: budgets, the arrows between crates and rooms, the names in the root folder.
+//! The laws of the repository as tests: budgets, imports between crates, rooms and files, the names in the root folder.
 //! Reads the tree only. A rule that is not checked here is not a rule.
 
 mod arrows;
 mod budgets;
+mod circles;
 mod golden;
+mod imports;
+mod parameters;
 mod tree;
 
 use tree::Tree;
@@ -30,6 +33,11 @@ fn functions_fit_in_the_head() {
 }
 
 #[test]
+fn parameters_are_not_tuples() {
+    law(parameters::tuples);
+}
+
+#[test]
 fn nothing_is_left_for_later() {
     law(budgets::leftovers);
 }
@@ -47,6 +55,11 @@ fn crates_depend_along_the_arrows() {
 #[test]
 fn rooms_of_node_import_along_the_arrows() {
     law(arrows::rooms);
+}
+
+#[test]
+fn no_files_import_each_other_in_a_circle() {
+    law(circles::files);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Names allowed at the top of the repository (DESIGN.md section 10, plus what git and cargo need).
+/// Names allowed at the top of the repository.
 const ROOT: &[&str] = &[
     ".cargo",
     ".ci",
@@ -39,7 +39,18 @@ pub struct Source {
 }
 
 impl Source {
-    /// Test code has no line budget for functions and may say what it likes of a type's size.
+    pub fn parse(path: &str, text: &str) -> Self {
+        let syntax = syn::parse_file(text).unwrap_or_else(|error| panic!("{path}: {error}"));
+        Source { path: path.to_owned(), text: text.to_owned(), syntax }
+    }
+
+    /// The crate and the modules that lead to this file: `model/src/cursor/meta.rs` is `model`, `cursor`, `meta`.
+    pub fn module(&self) -> Vec<String> {
+        let names = self.path.trim_end_matches(".rs").split('/');
+        names.filter(|name| !["src", "lib", "mod"].contains(name)).map(str::to_owned).collect()
+    }
+
+    /// Test code has no line budget for functions.
     pub fn is_test(&self) -> bool {
         self.path.starts_with("tests/") || self.path.contains("/tests/") || self.path.ends_with("/tests.rs")
     }
@@ -70,6 +81,27 @@ impl Tree {
         Self { root, tracked, sources }
     }
 
+    /// The sources of the crates, without the files that only tests compile.
+    pub fn product(&self) -> Vec<&Source> {
+        let mut test_modules = Vec::new();
+        for source in &self.sources {
+            for item in &source.syntax.items {
+                if let syn::Item::Mod(child) = item
+                    && is_test_item(item)
+                {
+                    test_modules.push([source.module(), vec![child.ident.to_string()]].concat());
+                }
+            }
+        }
+        let is_test = |source: &Source| {
+            let module = source.module();
+            source.is_test()
+                || source.path.ends_with("_tests.rs")
+                || test_modules.iter().any(|test| module.starts_with(test))
+        };
+        self.sources.iter().filter(|source| source.path.contains("/src/") && !is_test(source)).collect()
+    }
+
     pub fn text(&self, path: &str) -> String {
         std::fs::read_to_string(self.root.join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
     }
@@ -77,13 +109,28 @@ impl Tree {
 
 fn read(root: &Path, path: &str) -> Source {
     let text = std::fs::read_to_string(root.join(path)).unwrap_or_else(|error| panic!("{path}: {error}"));
-    let syntax = syn::parse_file(&text).unwrap_or_else(|error| panic!("{path}: {error}"));
-    Source { path: path.to_owned(), text, syntax }
+    Source::parse(path, &text)
+}
+
+/// Whether `item` is marked `#[cfg(test)]`.
+pub fn is_test_item(item: &syn::Item) -> bool {
+    let attributes = match item {
+        syn::Item::Fn(item) => &item.attrs,
+        syn::Item::Impl(item) => &item.attrs,
+        syn::Item::Mod(item) => &item.attrs,
+        syn::Item::Use(item) => &item.attrs,
+        _ => return false,
+    };
+    let mut conditions = attributes.iter().filter(|attribute| attribute.path().is_ident("cfg"));
+    conditions.any(|condition| condition.parse_args::<syn::Ident>().is_ok_and(|name| name == "test"))
 }
 
 pub fn root_names(tree: &Tree) -> Vec<String> {
     let mut names: Vec<&str> = tree.tracked.iter().filter_map(|path| path.split('/').next()).collect();
     names.dedup();
     names.retain(|name| !ROOT.contains(name));
-    names.into_iter().map(|name| format!("{name}: not a name of the root folder (DESIGN.md section 10)")).collect()
+    names
+        .into_iter()
+        .map(|name| format!("{name}: not a name of the root folder (ROOT in tests/tidy/tree.rs)"))
+        .collect()
 }
