@@ -14,14 +14,14 @@ pub enum AppendReply {
     },
     /// A retry of a batch that is live at this offset: to the client a success.
     Duplicate {
-        /// Offset of the first record of the original; -1 of a letter, which is known by its number only.
+        /// Offset of the original's first record; -1 for a dead letter or a deduplicated message, whose offset is not kept.
         base_offset: i64,
     },
     /// Refused; the batch took no offset.
     Err(AppendError),
 }
 
-/// Why a batch took no offset. The first five map one to one to Kafka error codes; the others are of messages of a queue.
+/// Why a batch got no offset. The first five map to Kafka error codes; the others concern only queues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum AppendError {
     /// OUT_OF_ORDER_SEQUENCE_NUMBER: a batch of this producer before this one is missing.
@@ -49,10 +49,10 @@ pub enum AppendError {
     /// The partition is out of offsets (2^63 records).
     #[error("the log has no offsets left")]
     OffsetsExhausted,
-    /// A cursor remembers as much as it may, and this message says something of itself: settle what is delivered first.
+    /// A cursor has no memory left for this message's metadata. Settling delivered messages makes room.
     #[error("the queue remembers as much as it may of single messages")]
     QueueFull,
-    /// A letter whose predecessor is missing, or of a source too many: send again later.
+    /// An earlier dead letter is missing, or the queue has too many sources. The source must retry.
     #[error("a letter before this one is missing")]
     EarlyLetter,
 }

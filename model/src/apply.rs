@@ -11,7 +11,7 @@ pub struct At {
     pub leader_ts: i64,
 }
 
-/// What the leader tells those who wait.
+/// A change that waiting requests must learn of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// Records up to this offset (exclusive) may be read.
@@ -19,8 +19,5 @@ pub enum Effect {
     /// Records below this offset are gone.
     LogStart(i64),
     /// The image has this version now.
-    Metadata {
-        /// The new version.
-        version: u64,
-    },
+    Metadata { version: u64 },
 }

@@ -17,7 +17,7 @@ use crate::ids::{NodeId, PartitionIndex};
 pub use replication::plan_replication;
 pub use risk::{Risk, quorum_lost};
 
-/// What a replica weighs besides its bytes: its part of memory, of heartbeats and of what will be written to it.
+/// The weight of a replica besides its bytes: it stands for memory, heartbeats and future writes.
 const REPLICA_BYTES: u64 = 1 << 20;
 /// How far from the mean a node's load may be, in percent.
 pub const TOLERANCE_PERCENT: u64 = 10;
@@ -25,22 +25,19 @@ pub const TOLERANCE_PERCENT: u64 = 10;
 /// A node that may carry replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Carrier {
-    /// Its rack.
     pub rack: Option<String>,
-    /// Whether it may be given more: it is alive.
+    /// Whether the node is alive, and so may receive replicas.
     pub takes: bool,
-    /// Whether it must be emptied of replicas.
+    /// Whether all replicas must leave the node.
     pub leaves: bool,
-    /// Whether it may lead: it is not drained.
+    /// False while the node is drained.
     pub leads: bool,
 }
 
-/// A partition and what it weighs.
+/// A partition with its size and placement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Piece {
-    /// Topic name.
     pub topic: String,
-    /// Its number.
     pub index: PartitionIndex,
     /// Bytes of one replica.
     pub bytes: u64,
@@ -48,38 +45,33 @@ pub struct Piece {
     pub replicas: Vec<NodeId>,
     /// The nodes whose replica is alive and in sync.
     pub well: BTreeSet<NodeId>,
-    /// Its replicas are being changed already.
+    /// Whether a reassignment of the partition is in progress.
     pub is_changing: bool,
 }
 
 /// The whole cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Fleet {
-    /// All nodes.
     pub nodes: BTreeMap<NodeId, Carrier>,
-    /// All partitions.
     pub pieces: Vec<Piece>,
 }
 
-/// A partition whose nodes, or their order, shall change.
+/// A planned change of a partition's nodes, or of their order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Move {
-    /// Topic name.
     pub topic: String,
-    /// Partition.
     pub index: PartitionIndex,
     /// Its nodes now, the preferred leader first.
     pub from: Vec<NodeId>,
     /// Its nodes afterwards.
     pub to: Vec<NodeId>,
-    /// Bytes to copy: 0 when only another replica shall lead.
+    /// Bytes to copy: 0 when only the preferred leader changes.
     pub bytes: u64,
 }
 
 /// What a node carries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Load {
-    /// Replicas.
     pub replicas: usize,
     /// Partitions of which it is the preferred leader.
     pub leaders: usize,
@@ -90,37 +82,32 @@ pub struct Load {
 /// A partition that should move and does not, and why.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stay {
-    /// Topic name.
     pub topic: String,
-    /// Partition.
     pub index: PartitionIndex,
-    /// Why.
     pub why: Why,
 }
 
 /// Why a partition does not move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Why {
-    /// Its replicas are being changed already.
+    /// A reassignment of the partition is in progress.
     Changing,
     /// Too few of its replicas are alive and in sync to change anything.
     NoMajority,
-    /// No other node could take the replica on this one without a loss of racks.
+    /// No other node can take the replica from this node without reducing the partition's racks.
     NoPlace(NodeId),
-    /// The replica on this node, which is down, stays: a node that comes back is cheaper than a copy.
+    /// This node is down. Its replica stays, because waiting for the node is cheaper than copying.
     Down(NodeId),
 }
 
-/// What to do, and what it comes to.
+/// The planned moves, and the load of each node before and after them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// In the order in which they should be carried out: those that are needed most, first.
+    /// In the order of execution: fewest bytes first.
     pub moves: Vec<Move>,
-    /// What should move and does not.
+    /// Partitions that should move but cannot.
     pub stays: Vec<Stay>,
-    /// Loads before.
     pub before: BTreeMap<NodeId, Load>,
-    /// Loads after.
     pub after: BTreeMap<NodeId, Load>,
 }
 
@@ -154,7 +141,7 @@ pub fn plan(fleet: &Fleet) -> Plan {
     draft.into_plan(before)
 }
 
-/// Plans only what must leave the nodes that leave.
+/// Plans only the moves that empty the leaving nodes.
 pub fn plan_leaving(fleet: &Fleet) -> Plan {
     let mut draft = Draft::of(fleet);
     let before = draft.loads.clone();
@@ -162,8 +149,8 @@ pub fn plan_leaving(fleet: &Fleet) -> Plan {
     draft.into_plan(before)
 }
 
-/// Other nodes for a move one of whose new nodes is lost; none if no node can take its place. A node that the move leaves gets
-/// the replica back only if no other can have it.
+/// New target nodes for a move that has lost one of its targets, or `None` if no node can step in. A node that the move
+/// vacates is the last choice.
 pub fn replace(fleet: &Fleet, one: &Move, is_lost: impl Fn(NodeId) -> bool) -> Option<Vec<NodeId>> {
     let place = fleet.pieces.iter().position(|piece| piece.topic == one.topic && piece.index == one.index)?;
     let mut draft = Draft::of(fleet);
@@ -177,7 +164,7 @@ pub fn replace(fleet: &Fleet, one: &Move, is_lost: impl Fn(NodeId) -> bool) -> O
     Some(draft.placed[place].clone())
 }
 
-/// Plans only who shall lead, so that no byte is copied.
+/// Plans changes of preferred leaders only, which copy no data.
 pub fn plan_leaders(fleet: &Fleet) -> Plan {
     let mut draft = Draft::of(fleet);
     let before = draft.loads.clone();
@@ -187,12 +174,12 @@ pub fn plan_leaders(fleet: &Fleet) -> Plan {
 
 struct Draft<'a> {
     fleet: &'a Fleet,
-    /// By place in the fleet.
+    /// The planned nodes of each partition, indexed like `fleet.pieces`.
     placed: Vec<Vec<NodeId>>,
     loads: BTreeMap<NodeId, Load>,
-    /// Which pieces each node has.
+    /// The partitions on each node.
     held: BTreeMap<NodeId, BTreeSet<usize>>,
-    /// Pieces that must be left alone.
+    /// Partitions that must not move.
     fixed: BTreeSet<usize>,
     stays: Vec<Stay>,
 }
@@ -225,7 +212,7 @@ impl<'a> Draft<'a> {
         self.stays.push(Stay { topic: piece.topic.clone(), index: piece.index, why });
     }
 
-    /// Counts a replica in (1) or out (-1).
+    /// Adds a replica to a node's load (`sign` 1) or subtracts it (-1).
     fn count(&mut self, place: usize, node: NodeId, is_leader: bool, sign: i8) {
         let bytes = self.fleet.pieces[place].bytes;
         let load = self.loads.entry(node).or_default();
@@ -288,7 +275,7 @@ impl<'a> Draft<'a> {
         self.count(place, to, is_leader, 1);
     }
 
-    /// Moves away what is on nodes that leave and, to `spread`, onto more racks what could be on more, the heaviest first.
+    /// Moves replicas off the leaving nodes, the largest first. With `spread`, also moves a replica if that adds a rack.
     fn relocate_all(&mut self, spread: bool) {
         let mut order: Vec<usize> = (0..self.placed.len()).filter(|place| !self.fixed.contains(place)).collect();
         order.sort_by_key(|place| (std::cmp::Reverse(self.fleet.pieces[*place].bytes), *place));
@@ -309,8 +296,8 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// The node with the least to carry that may take the replica on `from`, and adds at least so many racks; one of `last` only
-    /// if no other does as well.
+    /// The best node for the replica on `from` among those that add at least `racks_more` racks. Prefers more racks,
+    /// then nodes outside `last`, then the lightest load.
     fn lightest(&self, place: usize, from: NodeId, racks_more: usize, last: &[NodeId]) -> Option<NodeId> {
         let racks = self.racks(&self.placed[place]) + racks_more;
         let may = self.fleet.nodes.keys().copied().filter(|to| self.may_go(place, from, *to));
@@ -331,7 +318,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Each move makes the sum of the squares of the loads smaller, so that this ends.
+    /// Each move lowers the sum of the squared loads, so balancing terminates.
     fn next_move(&self, taking: &[NodeId], mean: u64, slack: u64) -> Option<(usize, NodeId, NodeId)> {
         let mut order: Vec<(u64, NodeId)> = taking.iter().map(|node| (self.weight(*node), *node)).collect();
         order.sort_unstable();
@@ -350,7 +337,7 @@ impl<'a> Draft<'a> {
         None
     }
 
-    /// The heaviest piece up to `wish`, else the lightest below `gap`: a heavier one would only turn the difference round.
+    /// The heaviest partition up to `wish`, else the lightest below `gap`: a heavier one would only reverse the imbalance.
     fn best_piece(&self, from: NodeId, to: NodeId, wish: u64, gap: u64) -> Option<usize> {
         let held = self.held.get(&from)?.iter().copied();
         let movable: Vec<(u64, usize)> = held
@@ -375,7 +362,7 @@ impl<'a> Draft<'a> {
             }
         };
         let mut moves: Vec<Move> = moves.map(describe).collect();
-        // Leaders cost nothing and help at once; then the small ones, so that the first results show early.
+        // Leader changes copy nothing and come first. Small partitions follow, so that results show early.
         moves.sort_by_key(|one| one.bytes);
         Plan { moves, stays: self.stays, before, after: self.loads }
     }

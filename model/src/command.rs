@@ -7,7 +7,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::limits;
 
-/// The one entry format so far.
+/// The only entry format.
 pub const FORMAT: u8 = 1;
 /// Bytes of the header before the lengths.
 const FIXED_BYTES: usize = 20;
@@ -23,13 +23,13 @@ pub enum Tag {
     Blank = 0,
     /// A change of the Raft group's members.
     Membership = 1,
-    /// Record batches; in version 1 behind them, as the last part, what messages of a queue say of themselves (`cursor::MessageMeta`).
+    /// Record batches. In version 1 a last part follows with the metadata of queue messages (`cursor::MessageMeta`).
     Append = 2,
     /// Moves the log start offset (Kafka's DeleteRecords).
     LogStart = 3,
     /// A command of the controller machine, encoded by `storage::codec`.
     Controller = 4,
-    /// What became of messages (`cursor::Batch`), encoded by `storage::codec`.
+    /// Commands for the log's cursors (`cursor::Batch`), encoded by `storage::codec`.
     CursorBatch = 5,
     /// Live records of a range of offsets, appended once more (`partition::Relocation`).
     Relocate = 6,
@@ -61,7 +61,7 @@ impl Tag {
     }
 }
 
-/// Where the batches of an entry came from; informs, never decides.
+/// The origin of an entry's batches. It is informational: apply never depends on it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Flags(pub u16);
 
@@ -79,7 +79,6 @@ impl Flags {
 /// The header of an entry, without the lengths of its parts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// What the entry is.
     pub tag: Tag,
     /// Version of the tag's body.
     pub version: u16,
@@ -118,12 +117,7 @@ pub enum Error {
     Format(u8),
     /// The header's checksum is wrong.
     #[error("entry header has crc {has:08x} and claims {claims:08x}")]
-    Crc {
-        /// The sum of the bytes.
-        has: u32,
-        /// The sum in the header.
-        claims: u32,
-    },
+    Crc { has: u32, claims: u32 },
     /// A tag that this version does not know, or one reserved for later.
     #[error("entry has tag {0}, which this version cannot apply")]
     Tag(u8),
@@ -176,8 +170,8 @@ fn length_of_part(head: &[u8], part: usize) -> Result<usize, Error> {
 }
 
 impl Payload {
-    /// An entry of record batches for a partition log, from Kafka. At most [`limits::BATCHES_PER_ENTRY_MAX`] batches
-    /// and [`limits::ENTRY_BYTES_MAX`] bytes: the proposer splits; what is over becomes a dead entry.
+    /// An entry of record batches from Kafka. The proposer must keep to [`limits::BATCHES_PER_ENTRY_MAX`] and
+    /// [`limits::ENTRY_BYTES_MAX`]: a larger entry is applied as dead.
     pub fn append(leader_ts: i64, batches: Vec<Bytes>) -> Self {
         Self::encode(Tag::Append, Flags::KAFKA, leader_ts, batches)
     }
@@ -202,7 +196,7 @@ impl Payload {
         Self::encode_version(tag, 0, flags, leader_ts, body)
     }
 
-    /// The same for another version of the tag's body.
+    /// Like [`Self::encode`], for a given version of the tag's body.
     pub(crate) fn encode_version(tag: Tag, version: u16, flags: Flags, leader_ts: i64, body: Vec<Bytes>) -> Self {
         let parts = u16::try_from(body.len()).unwrap_or(u16::MAX);
         let mut head = BytesMut::with_capacity(FIXED_BYTES + LENGTH_BYTES * parts as usize + CRC_BYTES);
@@ -238,8 +232,8 @@ impl Payload {
         Ok(header)
     }
 
-    /// Splits one stored value into header and parts, all slices of `stored`. Checks the header's crc and every length. The tag may be one
-    /// that only newer builds know: such an entry is kept and sent on like any other, and stops who has to apply it.
+    /// Splits a stored value into header and parts, all slices of `stored`. Checks the header's CRC and every length, but not the tag:
+    /// an entry of a newer build is stored and replicated like any other, and stops a replica only when it is applied.
     pub fn from_bytes(stored: Bytes) -> Result<Self, Error> {
         let (parts, header_bytes) = measure_header(&stored)?;
         let mut body = Vec::with_capacity(parts);

@@ -1,15 +1,15 @@
-//! What a compacted topic asks for: when its log is worth a pass, and up to where. As Kafka's log cleaner chooses, with checkpoints in
-//! the place of segments: what is behind the newest checkpoint stays as it is.
-//! Invariant: no record is chosen that is younger than `min.compaction.lag.ms`.
+//! Decides when the log of a compacted topic is worth a pass, and up to which offset. It follows Kafka's log cleaner,
+//! with checkpoints for segments: records after the newest checkpoint are never compacted.
+//! Invariant: no record younger than `min.compaction.lag.ms` is chosen.
 
 use crate::partition::{Mark, PartitionMachine};
 
-/// Of what a pass reads so much should go, at most: what is left is written once more, on every replica.
+/// A pass that frees this share of the bytes it reads is always worth it. The rest is written again on every replica.
 const FREED_SHARE: f64 = 0.5;
-/// Bytes of a message that nobody has looked at. Of a log that is mostly what became of messages, an average says nothing.
+/// The assumed size of a message. An average would mislead in a log that consists mostly of acknowledgements.
 const MESSAGE_BYTES: u128 = 1_024;
 
-/// What the configs of a topic say.
+/// The compaction configs of a topic.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Rules {
     /// `min.cleanable.dirty.ratio`.
@@ -25,14 +25,13 @@ pub struct Rules {
 /// A part of a log that may be compacted.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Work {
-    /// Offset after the last record that may go. Where the log ends there, its last batch must stay all the same: by it readers know
-    /// where that is.
+    /// The offset after the last record that may be removed. The log's last batch always stays, so that readers reach the end.
     pub end: i64,
-    /// Bytes of what was compacted before, which is moved once more.
+    /// Bytes that were compacted before and must be moved again.
     pub clean_bytes: u64,
-    /// Bytes of what was not.
+    /// Bytes that were never compacted.
     pub dirty_bytes: u64,
-    /// Whether a record waits for longer than it may.
+    /// Whether the pass must start to meet `max.compaction.lag.ms`.
     pub overdue: bool,
 }
 
@@ -48,8 +47,8 @@ impl Work {
     }
 }
 
-/// What retention would delete up to `expired`, but for messages there that a cursor still needs: the checkpoint up to which the log
-/// can go once they are moved, and about how many bytes they have, rather too few: whoever moves them looks first.
+/// For a log that retention would delete up to `expired` if no cursor needed messages there: returns the checkpoint up
+/// to which the log can go once those messages are moved, and a low estimate of their bytes.
 pub fn held_back<'a>(
     expired: i64,
     machine: &PartitionMachine,
@@ -67,7 +66,7 @@ pub fn held_back<'a>(
 }
 
 impl Rules {
-    /// What of the log of `machine` may be compacted at `now_ms`; `marks` are its checkpoints, oldest first.
+    /// The part of the log that may be compacted at `now_ms`. `marks` are its checkpoints, oldest first.
     pub fn work<'a>(
         &self,
         now_ms: i64,
@@ -80,9 +79,9 @@ impl Rules {
         let passed = |mark: &Mark| machine.dated(mark).newest().is_some_and(|newest| newest <= oldest);
         let old = |mark: &&Mark| self.lag_ms_min == 0 || passed(mark);
         let mut dirty = marks.filter(dirty);
-        // What lies before the first checkpoint is as old as that at least; the second half of the time is for the pass.
+        // The records before the first checkpoint are at least as old as it is. Half of the maximum lag is left for the pass.
         let first = dirty.next().filter(old)?;
-        // Before a checkpoint at the end of the log only the last batch may be left to move, and that one stays.
+        // A checkpoint at the end of the log is never overdue: only the last batch may be left before it, and that batch stays.
         let waits = first.next_offset < machine.next_offset();
         let overdue = waits && now_ms.saturating_sub(first.leader_ts) >= self.lag_ms_max / 2;
         let last = dirty.rfind(old).unwrap_or(first);
@@ -90,17 +89,17 @@ impl Rules {
         Some(Work { end: last.next_offset, clean_bytes, dirty_bytes, overdue })
     }
 
-    /// Whether `work` is worth a look.
+    /// Whether `work` is overdue or dirty enough for a pass.
     pub fn is_due(&self, work: &Work) -> bool {
         work.overdue || work.dirty_ratio() >= self.dirty_ratio_min
     }
 
-    /// Which share of a log must go for a pass to be worth it: half, or as little as the dirty ratio asks for.
+    /// The share of a log that a pass must free: half, or the dirty ratio if that is lower.
     pub fn freed_share_min(&self) -> f64 {
         self.dirty_ratio_min.min(FREED_SHARE)
     }
 
-    /// Whether a pass is worth it that leaves `left` of `before` bytes.
+    /// Whether a pass that leaves `left` of `before` bytes frees enough.
     pub fn is_worth_it(&self, before: u64, left: u64) -> bool {
         let freed = before.saturating_sub(left);
         freed as f64 >= before as f64 * self.freed_share_min() && (freed > 0 || before == 0)

@@ -1,6 +1,6 @@
-//! Cursors: what a log's readers together have done with its records, replicated in the log's own raft.
-//! The offset cursor of a consumer group lives in its coordinator shard (`coordinator::offsets`); here is the other kind, what may be
-//! asked of those of one log, and what records of a queue say of themselves.
+//! Cursors record what the consumers of a log have done with its messages. The log's own Raft group replicates them.
+//! This module holds the ack-set cursor of queues, its commands, and the metadata of messages. The offsets of consumer
+//! groups live in `coordinator::offsets`.
 
 pub mod ackset;
 mod meta;
@@ -11,43 +11,28 @@ pub use recent::Once;
 pub(crate) use recent::Recent;
 use serde::{Deserialize, Serialize};
 
-/// The body of a `Tag::CursorBatch` entry: all that waited on one log in one turn, applied in this order.
+/// The body of a `Tag::CursorBatch` entry: commands that are applied in order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Batch(pub Vec<CursorCommand>);
 
-/// What may be asked of the cursors of a log. Variants are only ever added at the end: their order is on disk.
+/// A command for the cursors of a log. Add variants only at the end: their order is on disk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CursorCommand {
-    /// Begins a cursor at the log start, with everything in the log ready; one that is open gets these rules.
-    Open {
-        /// Its number.
-        cursor: u32,
-        /// Its rules.
-        config: ackset::Config,
-    },
+    /// Opens a cursor at the log start, with every message ready. A cursor that is open already only takes the config.
+    Open { cursor: u32, config: ackset::Config },
     /// Forgets a cursor.
-    Close {
-        /// Its number.
-        cursor: u32,
-    },
-    /// A command of one cursor. `Publish` says again what records say of themselves, and never grows the log.
-    Run {
-        /// Its number.
-        cursor: u32,
-        /// The command.
-        command: ackset::Command,
-    },
-    /// Letters of this source will never come again: it does not exist any more, and nothing of it is on the way.
+    Close { cursor: u32 },
+    /// A command for one cursor. Here `Publish` only restates the metadata of records; it never grows the log.
+    Run { cursor: u32, command: ackset::Command },
+    /// Forgets a source of dead letters. The source must be deleted and have no dead letter in flight.
     ForgetSource(ackset::Place),
 }
 
 /// Why a command changed nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum CursorRefusal {
-    /// No cursor of this number is open.
     #[error("no cursor of this number is open")]
     NoCursor,
-    /// The cursor refused.
     #[error(transparent)]
     Refused(#[from] ackset::Refusal),
 }

@@ -21,7 +21,7 @@ fn batch(records: i32) -> Bytes {
     sample_batch(&sample_facts(records, NOW), 3)
 }
 
-/// The message of a queue that says all that one may say.
+/// Metadata with every field set.
 fn meta() -> MessageMeta {
     let source = Place { group: GroupId(1030), queue: 7 };
     MessageMeta {
@@ -88,7 +88,7 @@ fn entries() {
     });
 }
 
-/// Nodes of two builds compare them: another number for the same log condemns healthy replicas.
+/// Nodes of different builds compare digests: a different digest for the same log would quarantine healthy replicas.
 #[test]
 fn digests_of_a_log() {
     let (mut machine, mut out) = (PartitionMachine::default(), Out::default());

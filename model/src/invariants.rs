@@ -61,7 +61,7 @@ invariants! {
 
 static BROKEN: [AtomicU64; InvariantId::ALL.len()] = [const { AtomicU64::new(0) }; InvariantId::ALL.len()];
 
-/// Counts one breach without stopping: for what replicated bytes did, which must never stop a node.
+/// Counts a breach without stopping. Use it for breaches in replicated bytes, which must never stop a node.
 pub fn count(id: InvariantId) {
     BROKEN[id as usize].fetch_add(1, Ordering::Relaxed);
 }

@@ -43,7 +43,6 @@ pub struct PartitionMachine {
 }
 
 impl PartitionMachine {
-    /// The machine of an empty log.
     pub fn new() -> Self {
         Self::default()
     }
@@ -63,7 +62,7 @@ impl PartitionMachine {
         self.apply_decoded(at, payload, None, out)
     }
 
-    /// The same for an entry that may be a cursor batch: `batch` is its body, none where that is not to be understood.
+    /// Like [`Self::apply`], for an entry that may be a cursor batch. `batch` is its decoded body, or `None` if decoding failed.
     pub fn apply_decoded(&mut self, at: At, payload: &Payload, batch: Option<Batch>, out: &mut Out) -> Reply {
         let State { applied_index, applied_term, next_offset, log_start, .. } = self.state;
         let in_order = at.index > applied_index && at.term >= applied_term;
@@ -227,8 +226,8 @@ fn mix(state: u64, word: u64) -> u64 {
     z ^ (z >> 31)
 }
 
-/// Chains one entry to the digest. Of a batch only the header is read: it holds the CRC of the rest, which admission
-/// checked; commands and notes count whole. Blank and membership entries count by log id and tag, since consensus encodes their bodies.
+/// Chains one entry to the digest. A batch counts by its header, which holds the CRC of the rest; commands and metadata
+/// count whole. Blank and membership entries count by log id and tag, since consensus encodes their bodies.
 fn digest(before: u64, at: At, header: Option<&Header>, payload: &Payload) -> u64 {
     let chained = mix(mix(before, at.index), at.term);
     match header.map(|header| (header.tag, header.version)) {

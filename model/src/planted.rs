@@ -1,6 +1,6 @@
-//! Bugs to plant, one at a time, to see whether the simulation finds them. Without the feature `planted` every `is` is a constant
-//! false and nothing is left of it; with it, `sim --planted NAME` chooses one bug for the whole process.
-//! Invariant: a hook is one expression at the place where the bug would really be made, and changes nothing by itself.
+//! Deliberate bugs, planted one at a time to test that the simulation finds them. `sim --planted NAME` picks one for
+//! the whole process. Without the feature `planted`, [`is`] is constant false and the hooks compile to nothing.
+//! Invariant: a hook is one expression at the place where the bug would really be made, and has no side effect.
 
 macro_rules! bugs {
     ($($name:ident = $text:literal,)*) => {
@@ -91,7 +91,6 @@ bugs! {
 }
 
 impl Bug {
-    /// The bug of this name.
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|bug| bug.name() == name)
     }

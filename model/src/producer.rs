@@ -38,12 +38,12 @@ pub struct ProducerBatch {
     pub base_offset: i64,
 }
 
-/// What a batch is to its producer's history.
+/// How a batch relates to its producer's earlier batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It goes on where the producer was.
+    /// The batch continues the producer's sequence.
     New,
-    /// It is one of the batches remembered.
+    /// The batch is a retry of a remembered one.
     Duplicate {
         /// Offset of the original.
         base_offset: i64,
@@ -115,8 +115,8 @@ impl Producer {
 }
 
 impl Producers {
-    /// What `facts`, a batch with a producer, is to that producer's history. A producer that is not known may begin with
-    /// any sequence: its history may have been forgotten (KIP-360).
+    /// Judges a batch of an idempotent producer. An unknown producer may begin with any sequence, because its history
+    /// may have expired (KIP-360).
     pub fn judge(&self, facts: &BatchFacts) -> Result<Verdict, AppendError> {
         if facts.producer_epoch < 0 || facts.base_sequence < 0 {
             return Err(AppendError::InvalidRecord);
@@ -161,7 +161,6 @@ impl Producers {
         gone
     }
 
-    /// The state of one producer.
     pub fn get(&self, id: i64) -> Option<&Producer> {
         self.by_id.get(&id)
     }
@@ -171,12 +170,10 @@ impl Producers {
         self.by_id.values()
     }
 
-    /// How many producers are remembered.
     pub fn len(&self) -> usize {
         self.by_id.len()
     }
 
-    /// Whether no producer is remembered.
     pub fn is_empty(&self) -> bool {
         self.by_id.is_empty()
     }

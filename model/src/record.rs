@@ -36,7 +36,7 @@ pub struct BatchFacts {
     pub base_sequence: i32,
     /// Records in the batch, which is also how many offsets it takes until compaction thins it out.
     pub record_count: i32,
-    /// Offset of the last record, or of the last there was, less the base offset.
+    /// The batch's last offset minus its base offset. Compaction does not change it.
     pub last_offset_delta: i32,
 }
 
@@ -49,22 +49,12 @@ pub enum BadBatch {
     /// Magic 0 and 1 ended with Kafka 4 (KIP-724).
     #[error("batch has magic {0}, only 2 is known")]
     Magic(i8),
-    /// The batch says another length than it has.
+    /// The length field does not match the batch.
     #[error("batch claims {claimed} bytes after its length field and has {has}")]
-    Length {
-        /// What the header says.
-        claimed: i32,
-        /// What there is.
-        has: usize,
-    },
+    Length { claimed: i32, has: usize },
     /// The record count is not positive, or is not the last offset delta plus one.
     #[error("batch claims {count} records and a last offset delta of {last_offset_delta}")]
-    Count {
-        /// What the header says.
-        count: i32,
-        /// What the header says.
-        last_offset_delta: i32,
-    },
+    Count { count: i32, last_offset_delta: i32 },
 }
 
 fn array<const N: usize>(bytes: &[u8; BATCH_HEADER_BYTES], at: usize) -> [u8; N] {
@@ -82,7 +72,7 @@ impl BatchFacts {
         Ok(facts)
     }
 
-    /// The same of a batch that may lack records that it was written with.
+    /// Like [`Self::read`], for a batch from which compaction may have removed records.
     pub fn read_thinned(batch: &[u8]) -> Result<Self, BadBatch> {
         let header = batch.first_chunk::<BATCH_HEADER_BYTES>().ok_or(BadBatch::Short(batch.len()))?;
         let magic = i8::from_be_bytes(array(header, 16));
@@ -160,11 +150,11 @@ pub struct LiveBatch {
     pub leader_epoch: i32,
     /// The batch as the producer sent it, or what compaction left of it.
     pub bytes: Bytes,
-    /// When its tombstones may go, ms since 1970; [`NO_HORIZON`] if that is not said yet.
+    /// When the batch's tombstones may be removed, ms since 1970, or [`NO_HORIZON`].
     pub horizon_ms: i64,
 }
 
-/// No tombstone of a batch may go yet: it has none, or its time has not begun.
+/// The delete horizon of a batch that has no tombstones, or whose horizon is not set yet.
 pub const NO_HORIZON: i64 = -1;
 
 /// Builds batches for tests of this and other crates: a header with the given facts and `body_bytes` opaque bytes.
@@ -187,7 +177,7 @@ pub fn sample_batch(facts: &BatchFacts, body_bytes: usize) -> Bytes {
     Bytes::from(batch)
 }
 
-/// The same of a batch that was moved: its place in the log, base offset and leader epoch, is in its header.
+/// Like [`sample_batch`], for a relocated batch, whose header holds its base offset and leader epoch.
 pub fn thinned_batch(facts: &BatchFacts, base_offset: i64, leader_epoch: i32, body_bytes: usize) -> Bytes {
     let mut batch = sample_batch(facts, body_bytes).to_vec();
     batch[..8].copy_from_slice(&base_offset.to_be_bytes());

@@ -6,7 +6,7 @@ use crate::limits;
 use crate::partition::{Mark, NO_TIMESTAMP, State};
 use crate::planted::{self, Bug};
 
-/// What the configs of a topic say.
+/// The retention configs of a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rules {
     /// `retention.ms`; none is for ever.
@@ -33,8 +33,8 @@ impl Default for Segment {
 }
 
 impl Rules {
-    /// From the four configs, as Kafka writes them: -1 is no limit. `segment.*` are hints: what is kept is never more than
-    /// an eighth over the limits because of them.
+    /// Takes the four configs as Kafka writes them, with -1 for no limit. Segments shrink to an eighth of the retention
+    /// limits, within fixed bounds, so that the log exceeds those limits only a little.
     pub fn new(retention_ms: i64, retention_bytes: i64, segment_ms: i64, segment_bytes: i64) -> Self {
         let ms = Some(retention_ms).filter(|ms| *ms >= 0);
         let bytes = u64::try_from(retention_bytes).ok();
@@ -67,7 +67,7 @@ impl Rules {
             self.bytes.is_some_and(|bytes| kept + slack >= bytes)
         };
         let new = |mark: &&Mark| mark.next_offset > state.log_start;
-        // Of checkpoints with no live record between them the newest counts: up to there the log would be purged.
+        // Among checkpoints at the same offset only the newest counts, because the log would be purged up to it.
         let mut newer = None;
         let whole = |mark: &&Mark| newer.replace(mark.next_offset) != Some(mark.next_offset);
         let mut places = marks.rev().take_while(new).filter(whole);
@@ -163,7 +163,7 @@ mod tests {
     }
 
     impl Log {
-        /// Of records of one time each, written at 100, 200, ...
+        /// One record for each timestamp, written at 100, 200, ...
         fn of(times: &[i64]) -> Self {
             let mut log = Log::default();
             for (now, time) in (100..).step_by(100).zip(times) {

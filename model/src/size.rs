@@ -1,5 +1,5 @@
-//! How long a value is when it is stored, at most: counted, not encoded. A number counts as its longest encoding, so that what is
-//! written over and over, as offsets are, does not grow. Invariant: never less than `storage::codec` writes (`raft/tests`).
+//! An upper bound on the stored size of a value, counted without encoding it. A number counts as its longest encoding, so overwriting
+//! one, such as an offset, never changes the size. Invariant: never less than `storage::codec` writes (`raft/tests`).
 
 use std::fmt;
 
@@ -110,7 +110,7 @@ impl Serializer for &mut Counter {
         value.serialize(self)
     }
 
-    /// A list counts as a long one, so that it grows by its items alone.
+    /// A length counts as five bytes, so that a list grows only by its items.
     fn serialize_seq(self, _: Option<usize>) -> Result<Self, fmt::Error> {
         self.add(5)?;
         Ok(self)

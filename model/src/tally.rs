@@ -1,23 +1,22 @@
-//! How many bytes a replicated machine holds, as its leader counts them beside it: what was measured, and what was let in since. The
-//! machine itself never asks: nodes of all versions have to apply alike.
-//! Invariant: never less than the machine holds once all that was proposed is applied.
+//! The leader's estimate of a replicated machine's size: the last measurement plus the commands admitted since. The
+//! machine itself never reads it, because nodes of all versions must apply alike.
+//! Invariant: never less than the machine's size once all proposed commands are applied.
 
-/// See the file header.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
     /// The last measurement, if anything was ever measured.
     measured: Option<usize>,
-    /// Nothing has been applied since that.
+    /// Whether no command was applied since the measurement.
     is_exact: bool,
-    /// What was let in since, bytes.
+    /// Admitted bytes that the measurement does not include.
     since: usize,
-    /// What was let in and is not applied yet, so that a measurement does not see it.
+    /// Admitted bytes that are not applied yet, which a new measurement would miss.
     in_flight: usize,
 }
 
 impl Tally {
-    /// Lets a command in that adds at most `growth` bytes to a machine that may hold `max`; false if there is no room. Measures the
-    /// machine where what is known of it does not decide.
+    /// Admits a command that adds at most `growth` bytes, or returns false if the machine could exceed `max`. Calls
+    /// `measure` only when the estimate is missing, or is stale and leaves no room.
     pub fn admit(&mut self, growth: usize, max: usize, measure: impl FnOnce() -> usize) -> bool {
         if growth == 0 {
             return true;
@@ -36,7 +35,7 @@ impl Tally {
         is_admitted
     }
 
-    /// A command that was let in for `growth` bytes is applied, or lost.
+    /// Call this when a command admitted for `growth` bytes is applied or lost.
     pub fn landed(&mut self, growth: usize) {
         self.in_flight = self.in_flight.saturating_sub(growth);
         self.is_exact = false;

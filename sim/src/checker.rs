@@ -1,5 +1,5 @@
-//! What must hold in a run, one promise per file, named as in docs and reference. Those that watch are asked by [`crate::probe`]
-//! on the way; the others read the history when it is over. Each says which promise broke, with evidence.
+//! The promises that must hold in a run, one per file, named as in docs/simulation.md. [`crate::probe`] calls some checkers during the
+//! run; the others read the history at the end. Each violation names its promise and gives evidence.
 
 pub mod acknowledged_stays;
 pub mod batches_whole;
@@ -77,7 +77,7 @@ pub const ALL: &[Checker] = &[
     ("L7 QueuesDrain", queues_drain::check),
 ];
 
-/// Whether more than half of `voters` are `with` us.
+/// Whether `with` holds for more than half of `voters`.
 pub fn majority(voters: &BTreeSet<ReplicaId>, with: impl Fn(ReplicaId) -> bool) -> bool {
     voters.iter().filter(|voter| with(**voter)).count() * 2 > voters.len()
 }

@@ -1,6 +1,5 @@
-//! The clocks of a simulated node: one that counts, faster or slower than the world's when it drifts, and a wall clock that is
-//! the same count plus its jumps. They go on while the process is paused or down; every run begins at the same moment of 2025.
-//! Resolution: a tick of the world.
+//! The clocks of a simulated node: a monotonic clock that may drift, and a wall clock that also jumps. Both run on
+//! while the process is paused or down. Every run starts at [`EPOCH_MS`], and the resolution is one tick.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -28,12 +27,12 @@ impl SimClock {
         self.0.jumped_ms.fetch_add(by_ms, Ordering::Relaxed);
     }
 
-    /// From now on the clocks run faster (or slower). False if they did already.
+    /// Sets the drift. Returns whether it changed.
     pub fn drift(&self, per_mille: i32) -> bool {
         self.0.drift_per_mille.swap(per_mille.into(), Ordering::Relaxed) != i64::from(per_mille)
     }
 
-    /// So much time passed in the world; gives what passed on this node.
+    /// Advances by `world` of simulated time. Returns the time that passed on this node.
     pub fn tick(&self, world: Duration) -> Duration {
         let world_ns = i64::try_from(world.as_nanos()).unwrap_or(i64::MAX);
         let drift_ns = world_ns / 1000 * self.0.drift_per_mille.load(Ordering::Relaxed);

@@ -1,5 +1,5 @@
-//! The machines of the cluster: each a kernel (on its turmoil host), a disk, clocks, and a process that comes and goes.
-//! Owns who runs. Never decides what goes wrong: `world` does.
+//! The machines of the cluster. Each has a kernel on its turmoil host, a disk, clocks, and at most one process.
+//! Owns the processes. Never injects a fault: `world` does.
 
 use std::cell::RefCell;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -26,53 +26,47 @@ const PEER_PORT: u16 = 9740;
 const ADMIN_PORT: u16 = 9640;
 /// So short that partitions fall asleep between two batches, and wake for them.
 const QUIESCE_AFTER: Duration = Duration::from_millis(150);
-/// Calls of a process that its kernel has not heard yet; more wait.
+/// The most system calls that queue for a kernel.
 const CALLS: usize = 64;
 
-/// So little that who is a second behind reads the disk.
+/// So small that a reader one second behind reads from disk.
 const TAIL_BYTES: usize = 64 << 10;
 
 /// So slow that leaders change while they compact.
 const COMPACTION_RATE: u64 = 32 << 10;
 
-/// Whether a node's process runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
-    /// It does.
     Up,
-    /// It exists and does not run.
+    /// The process exists but gets no time.
     Paused,
-    /// There is none.
+    /// There is no process.
     Down,
 }
 
 /// A node as an observer sees it.
 pub struct View {
-    /// Its number.
     pub node: u32,
-    /// Whether it runs.
     pub state: State,
-    /// Its facade, once it has started; for looking only.
+    /// Set once the node has started.
     pub broker: Option<Broker>,
     /// The highest level of `storage.version` that its build reads.
     pub reads: i16,
 }
 
-/// One machine.
 pub struct Machine {
-    /// Its node's number.
     pub node: u32,
     seams: Seams,
-    /// What the next process speaks and reads.
+    /// The peer and storage formats of the next process.
     formats: Formats,
     clock: SimClock,
     process: Option<Process>,
     paused: bool,
-    /// What passed on its clock while it was paused.
+    /// The time that passed on the machine's clock during a pause.
     missed: Duration,
-    /// It was told to stop.
+    /// Whether a clean shutdown was requested.
     stopping: bool,
-    /// Whether it ever ran.
+    /// Whether the node ever ran.
     member: bool,
 }
 
@@ -107,7 +101,6 @@ impl Machine {
         self.member
     }
 
-    /// Whether it runs.
     pub fn state(&self) -> State {
         match &self.process {
             None => State::Down,
@@ -116,13 +109,12 @@ impl Machine {
         }
     }
 
-    /// What an observer sees.
     pub fn view(&self) -> View {
         let broker = self.process.as_ref().and_then(Process::broker);
         View { node: self.node, state: self.state(), broker, reads: self.seams.formats.storage }
     }
 
-    /// Its next process is of another build. False if that was so.
+    /// Installs another build for the next start. Returns whether the build changed.
     pub fn exchange(&mut self, formats: Formats) -> bool {
         std::mem::replace(&mut self.formats, formats) != formats
     }
@@ -145,35 +137,34 @@ impl Machine {
         self.process.take().is_some()
     }
 
-    /// The process does not run, or runs again. False if that was so, or there is none.
+    /// Pauses or resumes the process. Returns whether that changed anything.
     pub fn pause(&mut self, paused: bool) -> bool {
         self.process.is_some() && std::mem::replace(&mut self.paused, paused) != paused
     }
 
-    /// Tells the process to stop. False if there is none that hears, or it was told.
+    /// Requests a clean shutdown. Returns false if no process takes the order, or it is stopping already.
     pub fn stop(&mut self) -> bool {
         let told = !self.stopping && self.order(Order::Stop);
         self.stopping |= told;
         told
     }
 
-    /// Whether the process stops.
+    /// Whether a clean shutdown is in progress.
     pub fn is_stopping(&self) -> bool {
         self.stopping
     }
 
-    /// Tells the process something. False if there is none that hears.
+    /// Returns false if there is no process or its queue is full.
     pub fn order(&self, order: Order) -> bool {
         self.process.as_ref().is_some_and(|process| process.order(order))
     }
 
-    /// Does something within the process. False if there is none that runs.
+    /// Spawns a task in the process. Returns false if the process is down or paused.
     pub fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) -> bool {
         let process = self.process.as_ref().filter(|_| !self.paused);
         process.map(|process| process.spawn(work)).is_some()
     }
 
-    /// Its clocks.
     pub fn clock(&self) -> &SimClock {
         &self.clock
     }
@@ -198,7 +189,7 @@ impl Machine {
     }
 }
 
-/// Runs are short: what is too old or too much is looked for often.
+/// Runs are short, so retention checks often.
 const RETENTION_CHECK: Duration = Duration::from_secs(1);
 
 fn users() -> Users {

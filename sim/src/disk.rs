@@ -1,5 +1,5 @@
-//! The disks of the world: one a node, outliving its crashes. A crash keeps what was synced and a prefix, chosen by the seed, of
-//! what was not.
+//! The simulated disks: one per node, outliving its crashes. A power loss keeps all synced writes, and a prefix of the
+//! unsynced ones that the seed chooses.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -14,12 +14,12 @@ use rand::{Rng, SeedableRng};
 use storage::RowKind;
 use storage::engine::sim::SimDisk;
 
-/// Less than the node wants to be free, and enough for what it does not refuse.
+/// Below the node's reserve, but enough for the writes that it still accepts.
 const LITTLE_SPACE: u64 = 128 << 20;
-/// So little that the node runs into the end of it.
+/// So little that writes fail.
 const NO_SPACE: u64 = 16 << 10;
 
-/// A log changes under who reads it.
+/// Reads take time, so that a log can change during one.
 const READ_MAX: Duration = Duration::from_millis(3);
 
 /// All disks of a run. Clones are the same disks.
@@ -53,7 +53,7 @@ impl Disks {
         self.of_node(node).set_sync_min(sync);
     }
 
-    /// The device of `node` is full: mostly so that the node still refuses by itself, else to the last page. Or free again.
+    /// Fills or frees the disk. Three times in four enough space is left for the node to refuse writes by itself.
     pub fn full(&self, node: u32, full: bool) {
         let disk = self.of_node(node);
         match full {
@@ -68,32 +68,32 @@ impl Disks {
         self.of_node(node).fail_next_sync();
     }
 
-    /// A bit of a durable log entry of `node` flips. Says of which; none if it has none.
+    /// Flips a bit in a durable log entry. Returns the entry's group and index, or `None` if the disk has no entry.
     pub fn rot(&self, node: u32) -> Option<(GroupId, u64)> {
         self.of_node(node).rot()
     }
 
-    /// The end of the log of `node` is gone. Returns how many entries.
+    /// Truncates the logs of `node`. Returns the number of entries lost.
     pub fn cut_off(&self, node: u32) -> usize {
         self.of_node(node).cut_off(1 + self.dice(4))
     }
 
-    /// The disk of `node` is an empty one.
+    /// Empties the disk of `node`.
     pub fn wipe(&self, node: u32) {
         self.of_node(node).wipe();
     }
 
-    /// A copy of what is durable on the disk of `node` is put aside.
+    /// Saves a copy of the durable content of the disk.
     pub fn backup(&self, node: u32) {
         self.of_node(node).backup();
     }
 
-    /// The copy is put in its place. False if there is none.
+    /// Restores the backup. Returns false if there is none.
     pub fn restore(&self, node: u32) -> bool {
         self.of_node(node).restore()
     }
 
-    /// As `restore`, of the whole device.
+    /// Like `restore`, for the whole device, so that the node cannot tell that it is a copy.
     pub fn roll_back(&self, node: u32) -> bool {
         self.of_node(node).roll_back()
     }

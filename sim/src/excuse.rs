@@ -1,5 +1,5 @@
-//! When a node may stop by itself: a full disk and a failed sync explain a stop, but not every stop that follows.
-//! Invariant: an excuse is used up, ends in time, or is that of damage which stays until somebody repairs it.
+//! Decides whether a fault explains that a node stopped by itself.
+//! Invariant: a failed sync excuses one stop, a full disk excuses stops for a limited time, and only lasting damage excuses all.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,11 +18,10 @@ struct Excuse {
     full: bool,
     /// When its disk was full last.
     full_until: Option<Duration>,
-    /// A sync that fails and has stopped nobody yet.
+    /// A sync is set to fail and has not stopped the node yet.
     sync: bool,
 }
 
-/// The excuses of all nodes.
 #[derive(Default)]
 pub struct Excuses(BTreeMap<u32, Excuse>);
 
@@ -35,7 +34,7 @@ impl Excuses {
                 self.of(node).full_until = Some(at);
             }
             Fault::SyncError { node } => self.of(node).sync = true,
-            // The plan to fail a sync ends with the power.
+            // A power loss cancels the pending sync failure.
             Fault::PowerLoss { node } => self.of(node).sync = false,
             _ => {}
         }
@@ -44,7 +43,7 @@ impl Excuses {
         }
     }
 
-    /// `node` stopped by itself: whether a fault explains it. Uses the excuse of a failed sync up.
+    /// Whether a fault explains that `node` stopped. A failed sync explains it only once.
     pub fn explain(&mut self, at: Duration, node: u32) -> bool {
         let excuse = self.of(node);
         let full = excuse.full || excuse.full_until.is_some_and(|until| at <= until + LATE);

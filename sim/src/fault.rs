@@ -5,9 +5,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// One thing that happens to the world. Whatever begins has a fault that ends it; ending what never began is harmless.
+/// One event in the world. A lasting fault has a counterpart that ends it; ending a fault that never began is harmless.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "fields are named by their fault")]
 pub enum Fault {
     /// A node's process is killed; what it wrote stays, synced or not (9, 10, 14, 15).
     Kill { node: u32 },
@@ -19,21 +18,21 @@ pub enum Fault {
     Start { node: u32 },
     /// A node's process does not run, its sockets stay open, its clock goes on (12).
     Pause { node: u32 },
-    /// It runs again.
+    /// Ends `Pause`.
     Resume { node: u32 },
     /// Bytes from one node to another wait, in this direction only; TCP loses nothing (1 to 5).
     Cut { from: u32, to: u32 },
-    /// They arrive, late.
+    /// Ends `Cut`: the waiting bytes arrive.
     Heal { from: u32, to: u32 },
-    /// Bytes between two nodes take so much longer, with as much jitter; `loss` percent of the chunks are sent twice (6).
+    /// Adds a delay, and up to as much jitter, to a link; `loss` percent of the chunks wait for a retransmission (6).
     Slow { from: u32, to: u32, delay_ms: u64, loss: u8 },
-    /// At the usual speed again.
+    /// Ends `Slow`.
     Fast { from: u32, to: u32 },
     /// Every connection between two nodes is reset (RST).
     Reset { one: u32, other: u32 },
-    /// A node and all clients do not hear each other (8).
+    /// Cuts the links between a node and all clients (8).
     CutClients { node: u32 },
-    /// They do again.
+    /// Ends `CutClients`.
     HealClients { node: u32 },
     /// The connections of clients to a node die without either side being told (7).
     HalfOpen { node: u32 },
@@ -41,11 +40,11 @@ pub enum Fault {
     ClockJump { node: u32, by_ms: i64 },
     /// All clocks of a node run faster (positive) or slower by parts per thousand; 0 ends it (28).
     ClockDrift { node: u32, per_mille: i32 },
-    /// A node's syncs take so long; 0 ends it (24).
+    /// A node's syncs take at least `sync_ms`; 0 ends the fault (24).
     DiskSlow { node: u32, sync_ms: u64 },
     /// A node's device is full (22).
     DiskFull { node: u32 },
-    /// It has space again.
+    /// Ends `DiskFull`.
     DiskFree { node: u32 },
     /// A node's next sync fails (23).
     SyncError { node: u32 },
@@ -59,7 +58,7 @@ pub enum Fault {
     Backup { node: u32 },
     /// The copy is put back (26). Only while the node is down.
     Restore { node: u32 },
-    /// The copy is put back, and the device does not tell that it is one (26). Only while the node is down.
+    /// Like `Restore`, but the node cannot tell that the disk is a copy (26).
     RollBack { node: u32 },
     /// The actor of the `nth` partition on a node panics (16).
     Panic { node: u32, nth: u32 },
@@ -67,11 +66,11 @@ pub enum Fault {
     RaftEnds { node: u32, nth: u32 },
     /// The leader of a group hands over: 0 is the controller, n the nth partition (33).
     Transfer { group: u32, to: u32 },
-    /// The replicas of the `nth` partition shall be on these nodes; on none: on those of before the change under way (30, 31).
+    /// Reassigns the `nth` partition to these nodes. An empty list cancels the reassignment in progress (30, 31).
     Move { nth: u32, to: Vec<u32> },
     /// A node that was no founder starts and joins (30, 32).
     Join { node: u32 },
-    /// An operator levels what nodes carry.
+    /// An operator rebalances the cluster.
     Rebalance,
     /// An operator moves the replicas of the `nth` partition to these nodes, as an operation.
     Relocate { nth: u32, to: Vec<u32> },
@@ -83,9 +82,9 @@ pub enum Fault {
     Recommission { node: u32 },
     /// An operator pauses all operations.
     Halt,
-    /// They go on.
+    /// An operator resumes all operations.
     GoOn,
-    /// A node's binary is exchanged for the first release's, or for this build's: its next start is of that one.
+    /// Installs the `first` release or this build on a node, for its next start.
     Exchange { node: u32, first: bool },
     /// An operator asks for the newest level of `storage.version`.
     Finalize,
@@ -94,7 +93,7 @@ pub enum Fault {
 }
 
 impl Fault {
-    /// What ends what this begins.
+    /// The fault that ends this one.
     pub fn ending(&self) -> Option<Fault> {
         let ending = match *self {
             Fault::Kill { node } | Fault::PowerLoss { node } | Fault::Stop { node } => Fault::Start { node },
@@ -112,7 +111,7 @@ impl Fault {
         Some(ending)
     }
 
-    /// The node that this damages for good, if it does: its disk lacks or changes what was synced.
+    /// The node whose synced data this fault loses or corrupts, if any.
     pub fn damages(&self) -> Option<u32> {
         match *self {
             Fault::BitFlip { node } | Fault::Truncate { node } | Fault::DiskLoss { node } => Some(node),
@@ -121,13 +120,13 @@ impl Fault {
         }
     }
 
-    /// Whether replicas move by it.
+    /// Whether the fault moves replicas.
     pub fn moves(&self) -> bool {
         use Fault::{Decommission, Move, Rebalance, Relocate};
         matches!(self, Move { .. } | Rebalance | Relocate { .. } | Decommission { .. })
     }
 
-    /// Its name without its details.
+    /// The name of the variant.
     pub fn kind(&self) -> String {
         format!("{self:?}").split(' ').next().unwrap_or_default().to_owned()
     }

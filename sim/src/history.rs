@@ -1,5 +1,6 @@
-//! What happened in a run, in order of simulated time: the story for people, the hash for comparing two runs, the operations and
-//! the ledger for the checkers. Owns nothing of the world; everybody appends, nobody edits.
+//! The record of a run, in simulated time: a story for people, a hash for comparing runs, and the operations and
+//! results that the checkers read. Owns no part of the world.
+//! The `Debug` text of events enters the hash, so renaming their types or fields changes the hash of a seed.
 
 pub mod groups;
 pub mod operation;
@@ -23,10 +24,9 @@ use operation::{Action, Kind, Operation};
 use queues::{Queues, Settled, Verdict};
 use table::Table;
 
-/// A record as a producer wrote it: which producer, and its how-manieth record.
+/// Identifies a record by its producer and its sequence number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct Serial {
-    /// The producer's number.
     pub producer: u32,
     /// Counts its records from 0.
     pub number: u64,
@@ -36,7 +36,7 @@ pub struct Serial {
 const KEYS: u64 = 7;
 /// One record in so many is large.
 const LARGE_EVERY: u64 = 23;
-/// Bytes that a large record has on top.
+/// The padding of a large record.
 const LARGE_BYTES: usize = 9_000;
 
 impl Serial {
@@ -51,7 +51,7 @@ impl Serial {
         format!("{}:{}:{}", self.producer, self.number, ".".repeat(if large { LARGE_BYTES } else { 0 }))
     }
 
-    /// Which record this is, if it is whole.
+    /// Identifies a record; `None` if its key or value is corrupt.
     pub fn of(key: Option<&[u8]>, value: Option<&[u8]>) -> Option<Self> {
         let (producer, rest) = std::str::from_utf8(value?).ok()?.split_once(':')?;
         let (number, _) = rest.split_once(':')?;
@@ -63,13 +63,11 @@ impl Serial {
 /// A partition that clients write to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct Partition {
-    /// Topic name.
     pub topic: &'static str,
-    /// Partition index.
     pub index: i32,
 }
 
-/// Every partition that records are written to.
+/// Every partition of [`TOPICS`].
 pub fn partitions() -> impl Iterator<Item = Partition> {
     TOPICS.into_iter().flat_map(|topic| (0..topic.partitions).map(move |index| Partition { topic: topic.name, index }))
 }
@@ -77,9 +75,7 @@ pub fn partitions() -> impl Iterator<Item = Partition> {
 /// A place in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
-    /// Whose log.
     pub partition: Partition,
-    /// Record offset.
     pub offset: i64,
 }
 
@@ -101,20 +97,20 @@ impl fmt::Display for Place {
     }
 }
 
-/// How far records of a partition were asked to be deleted.
+/// The progress of DeleteRecords on a partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Deleted {
-    /// The first offset that every request leaves alone.
+    /// The highest log start requested.
     pub asked: i64,
-    /// The first offset that may be left, after what was acknowledged.
+    /// The highest log start acknowledged.
     pub acknowledged: i64,
-    /// The leader epoch in which that was acknowledged.
+    /// The leader epoch of that acknowledgement.
     pub epoch: i32,
 }
 
 impl Deleted {
-    /// Where the log of a leader of `epoch` begins at least. A Fetch asks no quorum, in Kafka neither: who was deposed and does not know it
-    /// yet may not know what its successor deleted.
+    /// The lowest log start that a leader of `epoch` may report. As in Kafka, a Fetch asks no quorum, so a deposed
+    /// leader may not know what its successor deleted.
     pub fn known_to(&self, epoch: i32) -> i64 {
         if epoch >= self.epoch { self.acknowledged } else { 0 }
     }
@@ -126,11 +122,11 @@ struct Story {
     lines: Vec<String>,
     elapsed: Duration,
     hash: u64,
-    /// Gets every event that goes into the hash, a line each, if somebody wants them.
+    /// An optional file that gets one line for each event in the hash.
     events: Option<BufWriter<File>>,
 }
 
-/// What is there at the end of a run.
+/// The result of reading all partitions at the end of a run.
 #[derive(Clone, Debug, Default)]
 pub struct FullRead {
     /// Where each partition begins.
@@ -139,31 +135,29 @@ pub struct FullRead {
     pub found: Vec<(Place, Serial)>,
 }
 
-/// The ledger of one run.
+/// The record of one run.
 #[derive(Default)]
 pub struct History {
     story: Story,
-    /// What clients asked and were told.
+    /// The requests of clients and their outcomes.
     pub operations: Vec<Operation>,
-    /// What the cluster acknowledged, and where it said it put it.
+    /// The acknowledged records, by their acknowledged offsets.
     pub acknowledged: BTreeMap<Place, Serial>,
     /// When each place was acknowledged first.
     pub times: BTreeMap<Place, Duration>,
-    /// Batches that were written once and not retried: number of records by the first one.
+    /// The batches of producers that never retry: the record count, by first record.
     pub loose: BTreeMap<Serial, u64>,
     /// How far records were deleted.
     pub deleted: BTreeMap<Partition, Deleted>,
-    /// What readers saw while faults went on, at its first sight.
+    /// The first record that any reader saw at each offset during the run.
     pub seen: BTreeMap<Place, Serial>,
-    /// Furthest end that anybody was told of each leader epoch, by whom and when.
+    /// The highest end reported for each leader epoch, with the reporting node and the time.
     pub epoch_ends: BTreeMap<(Partition, i32), (i64, u32, Duration)>,
     /// What a full read finds at the end.
     pub read: FullRead,
     /// The compacted topic.
     pub table: Table,
-    /// Consumer groups.
     pub groups: Groups,
-    /// Queues.
     pub queues: Queues,
     /// Broken promises noticed on the way.
     pub violations: Vec<String>,
@@ -174,15 +168,12 @@ pub struct History {
 }
 
 impl History {
-    /// One whose events go to `events`, too.
+    /// A history that also writes its events to `events`.
     pub fn with_events(events: BufWriter<File>) -> Self {
         Self { story: Story { events: Some(events), ..Story::default() }, ..Self::default() }
     }
 
-    /// All events are written.
-    ///
-    /// # Errors
-    /// What the file says.
+    /// Flushes the file of events.
     pub fn flush_events(&mut self) -> io::Result<()> {
         self.story.events.as_mut().map_or(Ok(()), Write::flush)
     }
@@ -194,7 +185,7 @@ impl History {
         self.story.lines.push(line);
     }
 
-    /// Tells a fault, and counts the `states` of the cluster that it met, if it had an effect.
+    /// Adds a fault to the story. If it had an effect, counts the cluster `states` that it met.
     pub fn fault(&mut self, at: Duration, fault: &Fault, effect: bool, states: &[&str]) {
         if effect {
             self.tell(at, format!("FAULT {fault}"));
@@ -205,7 +196,7 @@ impl History {
         }
     }
 
-    /// Adds to the hash only: what is too frequent to tell.
+    /// Adds an event to the hash only, because it is too frequent for the story.
     pub fn note(&mut self, at: Duration, what: &str, place: Place, serial: Serial) {
         let line = format!("{} {what} {place:?} {serial:?}", at.as_nanos());
         self.mix(at, &line);
@@ -219,7 +210,7 @@ impl History {
         self.mix(at, &line);
     }
 
-    /// A message leaves a publisher: the number of the attempt.
+    /// Records an attempt to publish, and returns its number.
     pub fn publish(&mut self, publication: queues::Publication) -> usize {
         let number = self.queues.publications.len();
         self.mix(publication.sent, &format!("{} publish {number} {publication:?}", publication.sent.as_nanos()));
@@ -227,13 +218,13 @@ impl History {
         number
     }
 
-    /// The same message leaves it once more.
+    /// Records a retry of a deduplicated message, which keeps its number.
     pub fn publish_again(&mut self, at: Duration, number: usize) {
         self.mix(at, &format!("{} publish {number} again", at.as_nanos()));
         self.queues.publications[number].ended = None;
     }
 
-    /// A publisher knows what became of an attempt that was sent at `sent`, or that it never will.
+    /// Records the outcome of the attempt made at `sent`.
     pub fn end_publication(&mut self, at: Duration, number: usize, sent: Duration, outcome: queues::Outcome) {
         self.mix(at, &format!("{} publish {number} {outcome:?}", at.as_nanos()));
         self.queues.publications[number].ended = Some((at, outcome));
@@ -246,14 +237,14 @@ impl History {
         });
     }
 
-    /// Somebody consumes: its number.
+    /// Records a new consumer, and returns its number.
     pub fn consume(&mut self, consumer: queues::Consumer) -> usize {
         self.mix(consumer.begun, &format!("{} {consumer:?}", consumer.begun.as_nanos()));
         self.queues.consumers.push(consumer);
         self.queues.consumers.len() - 1
     }
 
-    /// A message came: the place of the delivery.
+    /// Records a delivery, and returns its index.
     pub fn deliver(&mut self, delivery: queues::Delivery) -> usize {
         self.mix(delivery.at, &format!("{} {delivery:?}", delivery.at.as_nanos()));
         self.count(if delivery.redelivered { "messages redelivered" } else { "messages delivered" });
@@ -261,7 +252,7 @@ impl History {
         self.queues.deliveries.len() - 1
     }
 
-    /// A consumer says what became of a delivery.
+    /// Records that a consumer sent a verdict on a delivery.
     pub fn settle(&mut self, at: Duration, place: usize, verdict: Verdict) {
         self.mix(at, &format!("{} delivery {place} {verdict:?}", at.as_nanos()));
         let delivery = &mut self.queues.deliveries[place];
@@ -271,7 +262,7 @@ impl History {
         }
     }
 
-    /// Its node has heard it.
+    /// Records that the consumer's node has received the verdicts on these deliveries.
     pub fn heard(&mut self, at: Duration, places: &[usize]) {
         self.mix(at, &format!("{} deliveries {places:?} heard", at.as_nanos()));
         for place in places {
@@ -287,7 +278,7 @@ impl History {
         self.operations.push(Operation { index: self.operations.len(), process, kind, action, time, error });
     }
 
-    /// A batch is acknowledged: its records are at `base` and behind.
+    /// Records an acknowledged batch whose first offset is `base`.
     pub fn acknowledge(&mut self, at: Duration, partition: Partition, base: i64, serials: &[Serial]) {
         for (serial, offset) in serials.iter().zip(base..) {
             let place = Place { partition, offset };
@@ -309,7 +300,7 @@ impl History {
         }
     }
 
-    /// `by` a node, and at a time, somebody was told that `epoch` goes up to `end` at least.
+    /// Records the report of `node` that `epoch` reaches at least `end`.
     pub fn record_epoch_end(&mut self, partition: Partition, epoch: i32, end: i64, node: u32, at: Duration) {
         let told = self.epoch_ends.entry((partition, epoch)).or_insert((end, node, at));
         if end > told.0 {
@@ -317,7 +308,7 @@ impl History {
         }
     }
 
-    /// Where the partition ends at least: behind everything acknowledged.
+    /// The offset after the partition's last acknowledged record.
     pub fn acknowledged_end(&self, partition: Partition) -> i64 {
         let all = || Place { partition, offset: 0 }..=Place { partition, offset: i64::MAX };
         let last = self.acknowledged.range(all()).next_back().map(|(place, _)| place);

@@ -22,7 +22,7 @@ use turmoil::net::{TcpListener, TcpStream};
 
 use crate::net::{End, Handle, Network};
 
-/// Bytes that wait in each direction of a connection before its writer must.
+/// The bytes buffered in each direction of a connection before its writer blocks.
 const WINDOW_BYTES: usize = 64 << 10;
 /// Connections that wait for the process to accept them.
 const BACKLOG: usize = 128;
@@ -44,7 +44,7 @@ pub struct Bound {
     local: SocketAddr,
 }
 
-/// What the process reads of a connection: its end, or that it was reset.
+/// The process's reading half of a connection. It turns the end of the stream into an error after a reset.
 struct Received {
     io: ReadHalf<DuplexStream>,
     reset: Arc<AtomicBool>,
@@ -93,13 +93,13 @@ impl AsyncRead for Received {
     }
 }
 
-/// Serves the calls of `node`'s processes, one after the other, to the end of the world.
+/// Serves the system calls of `node`'s processes in order, for the whole run.
 pub async fn run(node: End, network: Network, mut calls: mpsc::Receiver<Call>) -> turmoil::Result {
     let mut listeners: BTreeMap<u16, JoinHandle<()>> = BTreeMap::new();
     while let Some(call) = calls.recv().await {
         match call {
             Call::Bind(address, reply) => {
-                // Of a process that is gone.
+                // A listener on this port belongs to an earlier process.
                 if let Some(old) = listeners.remove(&address.port()) {
                     old.abort();
                     let _aborted = old.await;
@@ -179,8 +179,8 @@ async fn pump_both(handle: Handle, socket: TcpStream, inside: DuplexStream, rese
     reset.store(broken, Ordering::Relaxed);
 }
 
-/// Moves the bytes of one direction, in order, when the network lets them pass; then the end of the stream. Only the peer's side
-/// can fail: a process that is gone takes no more, but what it wrote still goes out.
+/// Moves the bytes of one direction in order, as the network allows, and then the end of the stream. Only the peer's
+/// side can fail: a dead process receives nothing, but what it wrote is still sent.
 async fn pump(
     handle: &Handle,
     outwards: bool,

@@ -1,5 +1,5 @@
-//! What a run comes through, seen from outside: elections and acknowledgements for the story, the state of the cluster that a fault
-//! meets, and the situations that a sweep must have reached. Also asks whether every node is ready. Reads watches only.
+//! Observes a run from outside: elections and acknowledgements for the story, the cluster state that each fault meets,
+//! and the situations that a sweep must reach. Also runs the readiness checker. Only reads the nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,39 +13,38 @@ use crate::fault::Fault;
 use crate::history::History;
 use crate::plan::{HEAL, NODES};
 
-/// How often it looks.
+/// The interval between observations.
 const LOOK: Duration = Duration::from_millis(10);
-/// How often acknowledgements are told.
+/// The interval between the story's lines on acknowledgements.
 const TELL: Duration = Duration::from_secs(1);
-/// The lease of a leader lasts longer than this after its end: 600 ms from its last heartbeat, of one each 200 ms.
+/// A dead leader's lease outlasts it by more than this: the lease is 600 ms, renewed every 200 ms.
 const LEASE_LEFT: Duration = Duration::from_millis(350);
 /// A replica that lacks more committed entries than this catches up.
 const BEHIND: u64 = 10;
 
-/// The lookout of one run.
 pub struct Lookout {
     ready: EveryNodeReady,
     next_look: Duration,
-    /// When acknowledgements are told next, and how many were.
+    /// The time of the next line on acknowledgements, and their count at the last one.
     told: (Duration, u64),
-    /// Who led each group last, in which term.
+    /// The term and the node of each group's last leader.
     leaders: BTreeMap<GroupId, (u64, u32)>,
     /// The last entry of each replica, to see logs cut off.
     last: BTreeMap<(u32, GroupId), u64>,
-    /// Groups without a leader since all nodes were down, and since all were without power.
+    /// Groups without a leader since all nodes were down.
     orphaned: BTreeSet<GroupId>,
-    /// The last entry of each group whose leader sleeps, and the leader.
+    /// The leader's node and commit index of each sleeping group.
     asleep: BTreeMap<GroupId, (u32, Option<u64>)>,
     /// Groups that slept when the process of their leader ended, and that node.
     asleep_without_leader: BTreeMap<GroupId, u32>,
     after_power_loss: BTreeSet<GroupId>,
-    /// Groups whose leader's node began anew since it led them.
+    /// Groups whose leader's node has restarted.
     begun: BTreeSet<GroupId>,
     /// Founders without power.
     unpowered: BTreeSet<u32>,
     /// Since when nodes are down.
     down: BTreeMap<u32, Duration>,
-    /// Replicas that were quarantined, and whether a node that was no founder got ready.
+    /// Replicas that were quarantined.
     stopped: BTreeSet<(u32, GroupId)>,
     joined: bool,
     /// Compactions of each node that finished, and that were abandoned.
@@ -53,7 +52,6 @@ pub struct Lookout {
 }
 
 impl Lookout {
-    /// For a run that asks `ready`.
     pub fn new(ready: EveryNodeReady) -> Self {
         Self {
             ready,
@@ -135,7 +133,7 @@ impl Lookout {
         let Some(broker) = &view.broker else { return };
         let metrics = &broker.metrics().compaction;
         let now = (metrics.passes(), metrics.abandoned.get());
-        // A process that begins anew counts from zero.
+        // A restarted process counts from zero.
         let (passes, abandoned) = self.compacted.insert(view.node, now).unwrap_or_default();
         (passes..now.0).for_each(|_| history.count("compaction finished"));
         (abandoned..now.1).for_each(|_| history.count("compaction abandoned"));
@@ -151,7 +149,7 @@ impl Lookout {
         }
     }
 
-    /// Tells of a replica that was quarantined.
+    /// Reports a quarantined replica, once.
     fn stops(&mut self, at: Duration, node: u32, group: &Group, history: &mut History) {
         let why = group.status_now().stopped.filter(|why| why.starts_with("quarantined"));
         if let Some(why) = why.filter(|_| self.stopped.insert((node, group.id()))) {
@@ -160,7 +158,7 @@ impl Lookout {
         }
     }
 
-    /// Counts who falls asleep, and how that ends.
+    /// Counts groups that fall asleep, and what wakes them.
     fn sleeps(&mut self, node: u32, group: &Group, mark: &Mark, views: &[View], history: &mut History) {
         let id = group.id();
         let down = |node: u32| views.iter().any(|view| view.node == node && view.state == State::Down);
@@ -182,7 +180,7 @@ impl Lookout {
         }
     }
 
-    /// Tells a new leader, and counts how it came to lead.
+    /// Reports a new leader, and counts the circumstances of its election.
     fn leads(&mut self, at: Duration, node: u32, group: GroupId, mark: &Mark, views: &[View], history: &mut History) {
         let before = self.leaders.get(&group).copied();
         if before.is_some_and(|(term, _)| term >= mark.term) {
@@ -220,7 +218,7 @@ impl Lookout {
         }
     }
 
-    /// Sees the end of a log go back, or leap to a checkpoint.
+    /// Counts truncated logs and installed snapshots.
     fn log(&mut self, node: u32, group: &Group, history: &mut History) {
         let metrics = group.metrics();
         let now = metrics.last.unwrap_or_default();

@@ -1,6 +1,6 @@
-//! The deterministic world: a whole cluster in one process, where every run is a number.
-//! `sim seed N` runs one world and tells its story; the other commands run many, a process each.
-//! The product's node runs in here unchanged; only its seams (network, clock, disk) are ours.
+//! A deterministic simulation of a whole cluster in one process: the seed decides the run.
+//! `sim seed N` runs one seed and prints its story; the other commands run many, each in its own process.
+//! The product's node runs unchanged; only its seams (network, clock, disk) are simulated.
 #![deny(unsafe_code)]
 
 mod checker;

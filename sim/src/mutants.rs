@@ -46,7 +46,7 @@ pub fn plant(bug: Bug) {
     unreachable!("parse_bug lets no bug through, {} neither", bug.name());
 }
 
-/// What came of looking for one bug.
+/// The result of searching for one bug.
 #[derive(Default)]
 struct Hunt {
     /// The lowest seed that found it, and the name of the promise that broke.

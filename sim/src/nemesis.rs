@@ -1,6 +1,6 @@
-//! The one who breaks things: for each seed a schedule of scenarios, drawn from a subset that the seed enables ("swarm testing").
-//! A safety phase with faults, then everything is healed and must work again.
-//! Invariant (`law`): no schedule makes losing an acknowledged record legal, else a run would prove nothing.
+//! Draws the fault schedule of a seed from a random subset of the scenarios ("swarm testing"). Faults run for a while;
+//! then all are healed and the cluster must work again.
+//! Invariant (`law`): no schedule could lose an acknowledged record without a bug, or the run would prove nothing.
 
 mod law;
 mod operating;
@@ -25,20 +25,20 @@ const MOVED: u32 = 8;
 const PAUSE_MS_MAX: u64 = 3_000;
 /// Longest scenario.
 const LENGTH_MS_MAX: u64 = 3_500;
-/// Sets the schedule's dice apart from those of the world, so that a schedule from a file changes nothing else.
+/// Separates the schedule's random numbers from the world's, so that a schedule from a file changes nothing else.
 const SALT: u64 = 0x6e65_6d65_7369_7300;
 
-/// The share of runs in which replicas move, and their dice.
+/// The share of runs without lasting damage in which replicas move.
 const MOVING: f64 = 0.35;
 const MOVING_SALT: u64 = 0x6d6f_7665;
-/// The share of the others in which operators work.
+/// The share of the remaining runs in which operators work.
 const OPERATING: f64 = 0.35;
 
-/// The share of runs with queues in which those suffer in particular, and their dice.
+/// The share of runs with queues that get extra faults for them.
 const QUEUEING: f64 = 0.5;
 const QUEUEING_SALT: u64 = 0x7175_6575;
 
-/// The share of runs without lasting damage that begin with the first release, and their dice.
+/// The share of runs without lasting damage that begin with the first release.
 const UPGRADING: f64 = 0.15;
 const UPGRADING_SALT: u64 = 0x7570_6772;
 
@@ -51,7 +51,7 @@ pub struct Scenario {
     play: fn(&mut Stage<'_>),
 }
 
-/// Where a scenario plays: its time, its dice and the acts that it adds.
+/// The context of a scenario: its time span, its random numbers and the acts that it adds.
 struct Stage<'a> {
     rng: &'a mut SmallRng,
     name: &'static str,
@@ -62,14 +62,14 @@ struct Stage<'a> {
 }
 
 impl Stage<'_> {
-    /// Adds what begins now and ends then, at [`HEAL_MS`] at the latest.
+    /// Adds a lasting fault, which ends at [`HEAL_MS`] at the latest.
     fn during(&mut self, at_ms: u64, until_ms: u64, fault: Fault) {
         let at_ms = at_ms.min(HEAL_MS - 1);
         let until_ms = Some(until_ms.clamp(at_ms + 1, HEAL_MS));
         self.acts.push(Act { scenario: self.name.to_owned(), at_ms, until_ms, fault });
     }
 
-    /// Adds what ends by itself.
+    /// Adds a fault that no later act ends.
     fn once(&mut self, at_ms: u64, fault: Fault) {
         let at_ms = at_ms.min(HEAL_MS - 1);
         self.acts.push(Act { scenario: self.name.to_owned(), at_ms, until_ms: None, fault });
@@ -80,7 +80,7 @@ impl Stage<'_> {
         self.during(from_ms, until_ms, Fault::Cut { from: other, to: one });
     }
 
-    /// One of the four nodes is in trouble soon, for a while.
+    /// Adds a random fault on one of the four nodes, shortly after `at`.
     fn disturb(&mut self, at: u64) {
         let (from, node) = (at + self.rng.random_range(0..1_200), self.rng.random_range(1..=JOINER));
         let until = from + self.rng.random_range(100..2_000);
@@ -94,12 +94,12 @@ impl Stage<'_> {
         }
     }
 
-    /// One of the nodes.
+    /// A random founding node.
     fn node(&mut self) -> u32 {
         self.rng.random_range(1..=self.nodes)
     }
 
-    /// Two of the nodes.
+    /// Two different random founding nodes.
     fn pair(&mut self) -> (u32, u32) {
         let one = self.node();
         let other = (one - 1 + self.rng.random_range(1..self.nodes)) % self.nodes + 1;
@@ -141,7 +141,7 @@ pub fn schedule(seed: u64, nodes: u32) -> Schedule {
             damage(nodes, &mut rng, &mut acts);
         }
     }
-    // With dice of its own, so that all else of a seed is as it would be without.
+    // Each extra scenario has its own random numbers, so it leaves the rest of the schedule unchanged.
     let mut rng = SmallRng::seed_from_u64(seed ^ SALT ^ MOVING_SALT);
     if acts.iter().all(|act| act.fault.damages().is_none()) {
         if rng.random_bool(MOVING) {
@@ -166,7 +166,7 @@ pub fn schedule(seed: u64, nodes: u32) -> Schedule {
     schedule
 }
 
-/// Whether nothing goes wrong in the run but that an old volume comes back: in one of 24.
+/// Whether the run's only fault is a rolled-back volume.
 fn rolls_back(seed: u64) -> bool {
     seed % 24 == 15
 }
@@ -188,7 +188,7 @@ fn play(scenario: &Scenario, from_ms: u64, until_ms: u64, nodes: u32, rng: &mut 
     (scenario.play)(&mut stage);
 }
 
-/// Lets one node suffer lasting damage, in peace: nothing else goes wrong from its fall to the blow.
+/// Adds lasting damage to one node, and removes all other faults from the time the node goes down until the damage.
 fn damage(nodes: u32, rng: &mut SmallRng, acts: &mut Vec<Act>) {
     let from = BEGIN_MS + rng.random_range(1_000..HEAL_MS - BEGIN_MS - UNDISTURBED_MS - 2_000);
     let strike = from + UNDISTURBED_MS + rng.random_range(1..1_000);

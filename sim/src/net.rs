@@ -1,7 +1,6 @@
-//! What the network does to bytes: links between nodes (and the clients) that are open, cut or slow, nodes without power, and
-//! connections that were reset or that nobody hears any more. Kernels ask, the world decides.
-//! Invariant: bytes of a connection arrive in order and are never lost while it lives, as with TCP. Every chunk that a kernel
-//! moves goes into the digest, with its direction and its time.
+//! The state of the network: links that are open, cut or slow, nodes without power, and reset or half-open connections.
+//! The world sets it and the kernels obey it.
+//! Invariant: as with TCP, a live connection delivers all bytes in order. Every chunk enters the digest, with its direction and time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -16,7 +15,7 @@ use tokio::sync::Notify;
 pub type End = u32;
 /// All clients together; no node has this number.
 pub const CLIENTS: End = 0;
-/// What a chunk that got lost costs: TCP's least retransmission time.
+/// The delay of a lost chunk: TCP's minimum retransmission timeout.
 const RETRANSMIT: Duration = Duration::from_millis(200);
 
 /// The network. Clones are the same network.
@@ -29,7 +28,7 @@ pub struct Network {
 struct State {
     names: BTreeMap<IpAddr, End>,
     links: BTreeMap<(End, End), Link>,
-    /// Nodes without power: what is sent to them vanishes, for all that the sender knows.
+    /// Nodes without power. A sender gets no response from them, not even a reset.
     unpowered: BTreeSet<End>,
     connections: BTreeMap<u64, Connection>,
     opened: u64,
@@ -49,9 +48,9 @@ struct Link {
 /// A connection as one kernel sees it.
 struct Connection {
     ends: (End, End),
-    /// Nothing moves any more, and nobody is told.
+    /// The connection is half-open: no bytes pass, and neither side gets an error.
     silent: bool,
-    /// It ends with an error, as soon as that can be heard.
+    /// The connection fails as soon as its link is open.
     reset: bool,
 }
 
@@ -84,18 +83,17 @@ impl Network {
         self.lock().names.insert(ip, node);
     }
 
-    /// Whose address that is.
+    /// The node with this address, or [`CLIENTS`].
     pub fn end_of(&self, ip: IpAddr) -> End {
         self.lock().names.get(&ip).copied().unwrap_or(CLIENTS)
     }
 
-    /// Bytes `from` one `to` another wait until it is cleared again. False if it was so already.
+    /// Cuts or heals one direction of a link; bytes wait while it is cut. Returns whether that changed anything.
     pub fn cut(&self, from: End, to: End, cut: bool) -> bool {
         self.change(|state| std::mem::replace(&mut state.link(from, to).cut, cut) != cut)
     }
 
-    /// Bytes between two ends take `delay` longer, with as much jitter, and `loss` percent of the chunks are late. False if it
-    /// was so already.
+    /// Sets the delay, with up to as much jitter, and the percentage of retransmitted chunks. Returns whether they changed.
     pub fn slow(&self, from: End, to: End, delay: Duration, loss: u8) -> bool {
         self.change(|state| {
             let link = state.link(from, to);
@@ -113,7 +111,7 @@ impl Network {
         })
     }
 
-    /// Nothing moves any more in the connections of clients to `node`, and nobody is told. Returns whether there was one.
+    /// Makes the client connections of `node` half-open. Returns whether it had any.
     pub fn silence(&self, node: End) -> bool {
         self.change(|state| {
             let theirs = state.of(|ends| ends == (node, CLIENTS));
@@ -121,7 +119,7 @@ impl Network {
         })
     }
 
-    /// A node loses power: its connections fall silent. With its power back they are reset. False if it was so already.
+    /// Switches a node's power. Its connections are silent while it is off, and reset when it returns. Returns whether it changed.
     pub fn power(&self, node: End, on: bool) -> bool {
         self.change(|state| {
             let changed = if on { state.unpowered.remove(&node) } else { state.unpowered.insert(node) };
@@ -132,13 +130,13 @@ impl Network {
         })
     }
 
-    /// What was moved so far, as one number, and how many chunks that was.
+    /// The digest of all chunks so far, and their number.
     pub fn digest(&self) -> (u64, u64) {
         let state = self.lock();
         (state.digest, state.chunks)
     }
 
-    /// Waits until `from` and `to` hear each other.
+    /// Waits until the link is open in both directions.
     pub async fn reachable(&self, from: End, to: End) {
         self.until(|state| state.open(from, to) && state.open(to, from)).await;
     }
@@ -194,7 +192,7 @@ impl State {
 }
 
 impl Handle {
-    /// When a chunk that is sent now, outwards or inwards, arrives: now, but for a slow link.
+    /// The extra delay of a chunk sent now: zero unless the link is slow.
     pub fn delay(&self, outwards: bool) -> Duration {
         let mut state = self.network.lock();
         let Link { delay, loss, .. } = *state.link(self.from(outwards), self.to(outwards));
@@ -214,14 +212,14 @@ impl Handle {
         self.network.until(|state| state.open(from, to) && heard(state)).await;
     }
 
-    /// Waits until the connection is reset, and that can be heard here.
+    /// Waits until the connection is reset and the link can deliver the reset.
     pub async fn reset(&self) {
         let (own, other) = self.ends;
         let reset = |state: &State| state.connections.get(&self.id).is_some_and(|connection| connection.reset);
         self.network.until(|state| state.open(other, own) && reset(state)).await;
     }
 
-    /// Writes down that `bytes` moved at `at`.
+    /// Adds a chunk to the digest.
     pub fn note(&self, outwards: bool, at: Duration, bytes: &[u8]) {
         let mut state = self.network.lock();
         let direction = u64::from(self.from(outwards)) << 32 | u64::from(self.to(outwards)) << 1 | u64::from(outwards);
@@ -245,7 +243,7 @@ impl Handle {
         self.from(!outwards)
     }
 
-    /// Links are between machines: what comes in from another node has passed its kernel's side already.
+    /// Whether this kernel applies the link's delay. The sender's kernel does, but clients have none.
     pub fn is_link_end(&self, outwards: bool) -> bool {
         outwards || self.ends.1 == CLIENTS
     }

@@ -1,5 +1,5 @@
-//! Operators of the simulated cluster: what they ask of the node that they happen to be connected to. They wait for no answer; what
-//! is still paused when all is healed they resume, and in the end every node shall serve: that they repeat until it is so.
+//! The requests of simulated operators, which go to any running node and whose responses are ignored. After healing,
+//! operators retry until no operation is paused, the upgrade is finalized and every node is in service.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use node::broker::{Broker, FeatureChange, NotBegun};
 use crate::checker::operations_finish::OVER;
 use crate::fault::Fault;
 
-/// What `fault` has operators ask `broker`, if it is theirs; `nth` tells a partition by its number.
+/// The request for `fault`, or `None` if it is no operator's action. `nth` looks up a partition by its number.
 pub fn work(
     fault: &Fault,
     broker: Broker,
@@ -54,7 +54,7 @@ async fn steer_all(broker: Broker, to: OperationState) -> Result<(), NotBegun> {
     Ok(())
 }
 
-/// All is healed: what is left to put in order, if anything is.
+/// The next request that returns a healed cluster to normal service, if one is needed.
 pub fn put_in_order(at: Duration, broker: Broker) -> Option<BoxFuture<'static, ()>> {
     let image = broker.image();
     if image.open_operations().any(|operation| operation.state == OperationState::Paused) {

@@ -1,5 +1,5 @@
-//! Panics within nodes: tokio and ractor swallow what a task or an actor panics with, so the panic hook notes it for the world, with
-//! the node that ran. Panics of the simulation itself go on to the usual hook.
+//! Collects the panics of nodes. Tokio and ractor swallow the panic of a task or an actor, so a panic hook records it
+//! with the running node. Panics of the simulation itself go to the usual hook.
 
 use std::cell::{Cell, RefCell};
 
@@ -8,7 +8,7 @@ thread_local! {
     static NOTED: RefCell<Vec<(u32, String)>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Begins to note, in this process.
+/// Installs the panic hook.
 pub fn watch() {
     let usual = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| match RUNNING.get() {
@@ -22,7 +22,7 @@ pub fn watch() {
     }));
 }
 
-/// Does what `node` does.
+/// Runs `work`, and attributes its panics to `node`.
 pub fn within<R>(node: u32, work: impl FnOnce() -> R) -> R {
     RUNNING.set(Some(node));
     let result = work();

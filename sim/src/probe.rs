@@ -1,6 +1,6 @@
-//! The eye on the world: after every step it compares what the replicas say of themselves with what the disks have synced.
-//! Owns the state of the checkers that watch (S1, S2, S3, S13) and what it saw of every replica last; says each broken promise once.
-//! Reads watches and disks only: that it looks must change nothing. A replica that has not changed costs a few loads.
+//! After every step, compares what the replicas report with what their disks have synced.
+//! Owns the checkers that run during the simulation, and the last observed state of every replica.
+//! Only reads: observing must not change a run. An unchanged replica costs a few loads.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -31,13 +31,13 @@ use crate::history::History;
 use crate::history::operation::{Action, Kind};
 use crate::plan::{GRACE, HEAL, LEDGER, LEDGER_BYTES};
 
-/// How often replicas are compared that have nothing new to tell.
+/// How often entries, digests and sleeping replicas are checked.
 const ROUND: Duration = Duration::from_millis(10);
-/// How often replicas and disks are compared with what is wanted.
+/// How often replicas and disks are compared with the metadata.
 const REPLICAS: Duration = Duration::from_millis(100);
-/// How often what must be settled later is written down.
+/// How often a [`Survey`] is taken.
 const SURVEY: Duration = Duration::from_secs(1);
-/// What was committed so many surveys ago is applied and synced everywhere, unless something is broken.
+/// An entry committed this many surveys ago must be applied and synced on every healthy replica.
 const SETTLED: usize = 3;
 /// The process that describes topics when all is over.
 const OBSERVER: u32 = 299;
@@ -52,7 +52,7 @@ struct Observation {
     voter_sets: Vec<BTreeSet<ReplicaId>>,
     /// Committed entries below this are known to be on this replica's disk as they were committed.
     compared: u64,
-    /// Since when the next one is different.
+    /// Since when the entry at `compared` has differed from the committed one.
     differs_since: Option<Duration>,
 }
 
@@ -68,16 +68,16 @@ pub struct Probe {
     committed: CommittedStays,
     sleepers: SleepersAgree,
     orphans: OrphansWake,
-    /// Nodes that lost or mistook durable data by a fault that no node survives.
+    /// Nodes whose synced data a fault has lost or corrupted.
     damaged: BTreeSet<u32>,
     next_round: Duration,
     surveys: VecDeque<Survey>,
-    /// Asked once the world has been well for [`GRACE`].
+    /// Runs from [`GRACE`] after healing on.
     healed: WorksAfterHealing,
     faults: Vec<(Duration, Fault)>,
 }
 
-/// What stood at one moment.
+/// The commit indexes and the placement at one moment.
 struct Survey {
     at: Duration,
     /// The last entry of each group that any replica takes for committed.
@@ -202,8 +202,8 @@ impl Probe {
         let (violations, news) = self.operations.look(at, &image, term);
         violations.into_iter().for_each(|words| history.violate(at, format!("L6 OperationsFinish: {words}")));
         news.into_iter().for_each(|news| history.count(news.name()));
-        // What was committed before everybody went down is in no image until somebody leads the controller and has applied it all:
-        // a replica may be gone from a disk by then, and not yet from the newest image that there is.
+        // After all nodes were down, every image may be stale until the controller has a leader that has applied its
+        // log. A stale image may list a replica that was rightly wiped.
         if !views.iter().filter_map(|view| view.broker.as_ref()).any(knows_everything) {
             return;
         }
@@ -226,7 +226,7 @@ impl Probe {
         }
     }
 
-    /// Writes down what must be settled a few seconds from now.
+    /// Records the state that every replica must reach within a few seconds.
     fn survey(&mut self, at: Duration, views: &[View]) {
         let mut committed: BTreeMap<GroupId, u64> = BTreeMap::new();
         for ((_, group), observation) in &self.observations {
@@ -265,7 +265,7 @@ impl Probe {
                 groups.entry(group.id()).or_default().running.insert(view.node, now);
             }
         }
-        // What came or went while we waited has had no time to settle.
+        // A group created or deleted since the survey has had no time to settle.
         groups.retain(|group, replicas| settled.placed.contains_key(group) != replicas.placed.is_empty());
         for words in self.healed.look(at, &groups, last) {
             history.violate(at, format!("L1 WorksAfterHealing: {words}"));
@@ -295,7 +295,7 @@ impl Probe {
         if fresh || mark != before {
             self.changed(node, group, before, mark, disks, &mut violations);
         }
-        // Of a deleted topic others may have destroyed their copies already.
+        // If the topic is deleted, other nodes may have wiped their replicas already.
         if !violations.is_empty() && !placed(views).contains_key(&id) {
             violations.clear();
         }
@@ -346,7 +346,7 @@ impl Probe {
             }
             let held = |voter| disks.durable(voter, id, index);
             let durable = |sets: &[_]| committed_durable::check(sets, held, &self.damaged, node);
-            // One step may commit an entry and then change the members: they were not in force for it.
+            // One step may commit an entry and then change the members. The former members count for that entry.
             let is_before_change = mark.members > Some(index) && !former.is_empty();
             let checked = durable(&voter_sets).or_else(|words| match is_before_change {
                 true => durable(&former),
@@ -364,12 +364,12 @@ impl Probe {
         }
     }
 
-    /// Compares what the replica wrote with what was committed, from where the last comparison ended. A replica may take an
-    /// entry for committed while the one it replaces still waits for the disk's turn: only what stays different is wrong.
+    /// Compares the replica's written entries with the committed ones, from where the last comparison ended. A replica may know that an
+    /// entry is committed before it has overwritten an older one on disk, so only a lasting difference is a violation.
     fn compare_entries(&mut self, at: Duration, node: u32, group: GroupId, disks: &Disks) -> Option<String> {
         let observation = self.observations.get_mut(&(node, group)).filter(|_| !self.damaged.contains(&node))?;
         while observation.mark.committed.is_some_and(|committed| observation.compared <= committed) {
-            // What is purged was compared by then, or the replica never had it; that it may be gone is checked at the end.
+            // Skip purged entries. The end of the run checks that purging them was allowed.
             observation.compared =
                 observation.compared.max(disks.purged_last(node, group).map_or(0, |purged| purged + 1));
             let held = disks.written(node, group, observation.compared)?;
@@ -394,8 +394,8 @@ impl Probe {
     }
 }
 
-/// One number for what must be the same on all replicas at an applied index: the digest of the log, the offsets given, and what is
-/// remembered of each producer, message and letter. A replica that began with a checkpoint has it from there.
+/// A hash of what all replicas must share at an applied index, even those restored from a checkpoint: the log's digest
+/// and counters, the producers, the cursors and the dead-letter inbox.
 fn fingerprint(machine: &PartitionMachine) -> u64 {
     let state = machine.state();
     let mix = |sum: u64, word: u64| (sum ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(23);
@@ -415,7 +415,7 @@ fn fingerprint(machine: &PartitionMachine) -> u64 {
     counters.into_iter().chain(producers).chain(cursors).chain(letters).fold(0, mix)
 }
 
-/// All is quiet: nothing that clients asked for may still be on its way.
+/// Checks that no append is still in flight at the end of the run.
 fn look_bounded(at: Duration, views: &[View], history: &mut History) {
     for (node, broker) in views.iter().filter_map(|view| Some((view.node, view.broker.as_ref()?))) {
         let bytes = broker.admitted_bytes();
@@ -447,7 +447,7 @@ fn describe_topics(at: Duration, views: &[View], history: &mut History) {
     }
 }
 
-/// The groups as those see them that lead in the newest terms.
+/// Each group as its leader with the newest term sees it.
 fn led(views: &[View]) -> BTreeMap<GroupId, Led> {
     let mut led: BTreeMap<GroupId, Led> = BTreeMap::new();
     for group in views.iter().filter_map(|view| view.broker.as_ref()).flat_map(|broker| broker.rafts()) {

@@ -1,6 +1,6 @@
-//! A process of a simulated node: the product's node on a tokio runtime of its own, whose time passes only when the world
-//! says so. Killing it is dropping it: nothing of it runs on, nothing is closed in order.
-//! Never uses turmoil: its sockets are its kernel's.
+//! The process of a simulated node: the product's node on its own tokio runtime, whose time only the world advances.
+//! Dropping it kills it without a clean shutdown.
+//! Never uses turmoil: the kernel owns its sockets.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 /// What the world tells a running node.
 pub enum Order {
-    /// Stop in order, as by SIGTERM.
+    /// Shut down cleanly, as on SIGTERM.
     Stop,
     /// One partition's actor panics.
     Panic(GroupId),
@@ -49,7 +49,7 @@ impl Process {
         Self { runtime, main, broker, orders, started, elapsed: Duration::ZERO }
     }
 
-    /// Lets the process run for so long on its own clock. Timers have a resolution of a millisecond; the rest is kept.
+    /// Runs the process for `passed` on its own clock. Timers count whole milliseconds; the remainder carries over.
     pub fn tick(&mut self, passed: Duration) {
         self.elapsed += passed;
         let whole = Duration::from_millis(u64::try_from(self.elapsed.as_millis()).unwrap_or(u64::MAX));
@@ -57,19 +57,19 @@ impl Process {
         self.runtime.block_on(async { tokio::time::sleep_until(until).await });
     }
 
-    /// So much time passed while the process did not run: its timers notice at once.
+    /// Skips the time `missed` during a pause, so that overdue timers fire at once.
     pub fn wake(&mut self, missed: Duration) {
         self.elapsed += missed;
         let whole = Duration::from_millis(u64::try_from(missed.as_millis()).unwrap_or(u64::MAX));
         self.runtime.block_on(tokio::time::advance(whole));
     }
 
-    /// Tells it something. False if it is too busy to hear.
+    /// Returns false if the queue of orders is full.
     pub fn order(&self, order: Order) -> bool {
         self.orders.try_send(order).is_ok()
     }
 
-    /// Does something within the process, as its code would.
+    /// Spawns a task on the process's runtime.
     pub fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
         self.runtime.spawn(work);
     }

@@ -1,5 +1,5 @@
-//! What one run says of itself: for people as a story, for the commands that run many as one line of JSON.
-//! The last line of a story is the verdict, the seed and the hash of the whole history.
+//! The result of one run: text for people, or one line of JSON for the commands that run many seeds.
+//! The last line of a story holds the verdict, the seed and the hash of the history.
 
 use std::collections::BTreeMap;
 
@@ -14,11 +14,10 @@ const VIOLATIONS_SHOWN: usize = 20;
 /// The outcome of a run.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Report {
-    /// The seed.
     pub seed: u64,
     /// Broken promises, each beginning with its name.
     pub violations: Vec<String>,
-    /// Of the whole history.
+    /// The hash of the whole history.
     pub hash: String,
     /// Simulated milliseconds.
     pub simulated_ms: u64,
@@ -29,7 +28,6 @@ pub struct Report {
 }
 
 impl Report {
-    /// Of a finished run.
     pub fn of(seed: u64, history: &History) -> Self {
         Self {
             seed,

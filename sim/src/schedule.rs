@@ -1,5 +1,5 @@
-//! The faults of one run as acts: what begins, when, and when it ends. Whoever removes or shortens an act keeps the pair whole.
-//! As a file: one JSON object a line, in the order of time. Invariant: an act with an end ends after it began.
+//! The faults of one run. An act pairs a fault with its end, so removing or shortening an act leaves no fault unhealed.
+//! The file format is one JSON object per line, in order of time. Invariant: an act ends after it begins.
 
 use std::fs;
 use std::path::Path;
@@ -10,10 +10,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::fault::Fault;
 
-/// What a fault that ends by itself, or leaves something to recover from, is taken to last.
+/// The assumed duration of a fault without an explicit end.
 const AFTERMATH_MS: u64 = 3_000;
 
-/// One fault and, if something must end it, when.
+/// One fault, with its start and its end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Act {
     /// The scenario it belongs to.
@@ -23,12 +23,11 @@ pub struct Act {
     /// Simulated milliseconds at which it ends; absent if nothing ends it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until_ms: Option<u64>,
-    /// What begins.
     pub fault: Fault,
 }
 
 impl Act {
-    /// When it troubles nobody any more.
+    /// When the fault stops affecting the cluster.
     pub fn over_ms(&self) -> u64 {
         let aftermath_ms = if matches!(self.fault, Fault::Backup { .. }) { 0 } else { AFTERMATH_MS };
         self.until_ms.unwrap_or(self.at_ms + aftermath_ms)
@@ -49,7 +48,7 @@ impl Schedule {
         Self { acts }
     }
 
-    /// Everything that happens, in order of time; of what falls on one moment, what ends comes first.
+    /// The starts and ends of all faults in order of time. At the same moment, ends come first.
     pub fn steps(&self) -> Vec<(Duration, Fault)> {
         let mut steps = Vec::new();
         for act in &self.acts {
@@ -67,7 +66,7 @@ impl Schedule {
         self.acts.iter().find_map(|act| act.fault.damages())
     }
 
-    /// The node that stays damaged: an empty disk is filled again from the peers.
+    /// The node that stays damaged. A lost disk does not count, because the peers refill it.
     pub fn beyond_repair(&self) -> Option<u32> {
         let stays = |act: &&Act| !matches!(act.fault, Fault::DiskLoss { .. });
         self.acts.iter().filter(stays).find_map(|act| act.fault.damages())
@@ -79,7 +78,7 @@ impl Schedule {
         Duration::from_millis(ends.max().unwrap_or_default())
     }
 
-    /// In one line.
+    /// Describes the schedule in one line.
     pub fn summary(&self) -> String {
         let damaged = self.damaged().map_or(String::new(), |node| format!(", node {node} damaged for good"));
         format!("schedule of {} acts, over at {:.3}s{damaged}", self.acts.len(), self.healed().as_secs_f64())

@@ -1,4 +1,4 @@
-//! `sim seed N`: one run, told as a story or as a report, with the files that somebody asked for.
+//! `sim seed N`: runs one seed, prints its story or report, and writes the requested files.
 
 use std::fs::File;
 use std::io::BufWriter;
@@ -14,7 +14,7 @@ use crate::report::Report;
 use crate::schedule::Schedule;
 use crate::{entropy, mutants, nemesis, world};
 
-/// Which run, and what of it is wanted.
+/// The seed to run, and the output to produce.
 #[derive(clap::Args)]
 pub struct Options {
     /// The number that decides everything.
@@ -42,10 +42,10 @@ pub struct Options {
     events: Option<PathBuf>,
 }
 
-/// Runs it.
+/// Runs the seed.
 ///
 /// # Errors
-/// Files that cannot be read or written.
+/// A file cannot be read or written.
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     options.planted.into_iter().for_each(mutants::plant);
     let seed = options.seed;

@@ -1,6 +1,6 @@
-//! Makes the schedule of a failing seed as short as it can be while the same promise still breaks (delta debugging, Zeller 1999):
-//! first halves, quarters and so on of its acts are left out, then what is left is made to last less long.
-//! An act goes with its end, so no schedule on the way leaves the world broken. Every trial is a process of its own.
+//! Shrinks the schedule of a failing seed while the same promise still breaks (delta debugging, Zeller 1999): first
+//! drops halves, quarters and so on of the acts, then shortens the remaining ones.
+//! An act is dropped with its end, so every candidate heals its faults. Each trial runs in its own process.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -12,7 +12,7 @@ use crate::plan::NODES;
 use crate::schedule::{Act, Schedule};
 use crate::trial::{Outcome, Trial, cores};
 
-/// What is not shortened any more.
+/// No act is shortened below this.
 const LENGTH_MS_MIN: u64 = 10;
 
 /// What to shrink.

@@ -39,7 +39,7 @@ pub struct Options {
     /// Stops at the first failing seed.
     #[arg(long)]
     fail_fast: bool,
-    /// Fails unless every situation of the list was reached: for sets of seeds that are large enough.
+    /// Fails unless the seeds reach every listed situation. Use it with a large range of seeds.
     #[arg(long)]
     sometimes: bool,
     /// Plants this bug in every run. Needs the feature `planted`.

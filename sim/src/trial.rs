@@ -13,10 +13,8 @@ use crate::report::Report;
 /// Real time that a run may take, on a machine that is busy with others.
 const DEADLINE: Duration = Duration::from_secs(600);
 
-/// What to run.
 #[derive(Clone, Debug, Default)]
 pub struct Trial {
-    /// The seed.
     pub seed: u64,
     /// A schedule instead of the seed's own.
     pub schedule: Option<PathBuf>,
@@ -26,11 +24,9 @@ pub struct Trial {
     pub options: Vec<String>,
 }
 
-/// How it ended.
 pub enum Outcome {
-    /// With a report.
     Ended(Report),
-    /// Without one: the simulation itself failed. In words.
+    /// The simulation itself failed, for this reason.
     Broken(String),
 }
 
@@ -40,13 +36,12 @@ impl Trial {
         Self { seed, ..Self::default() }
     }
 
-    /// The same with a bug in it.
+    /// Plants `bug` in the run.
     pub fn planted(mut self, bug: Option<Bug>) -> Self {
         self.options.extend(bug.into_iter().flat_map(|bug| ["--planted".to_owned(), bug.name().to_owned()]));
         self
     }
 
-    /// Runs it.
     pub async fn run(&self) -> Outcome {
         let own = std::env::current_exe().expect("a process knows its own path");
         let mut command = Command::new(own);
@@ -69,7 +64,7 @@ impl Trial {
 }
 
 impl Outcome {
-    /// What broke, by name; `None` if nothing did.
+    /// The name of the first broken promise, if any.
     pub fn promise(&self) -> Option<&str> {
         match self {
             Outcome::Ended(report) => report.promise(),
@@ -78,7 +73,7 @@ impl Outcome {
     }
 }
 
-/// The first panic names the cause; later ones are its echo.
+/// The first panic names the cause; later ones follow from it.
 fn first_panic(stderr: &[u8]) -> String {
     let text = String::from_utf8_lossy(stderr);
     let from = text.find("panicked at").unwrap_or_default();

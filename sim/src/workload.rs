@@ -1,7 +1,7 @@
-//! Clients of the simulated world. They speak real Kafka bytes to the real listener and write what they learn to the history.
-//! Idempotent producers fill `ledger`, of which retention keeps a little; producers that never retry fill `audit`, from whose
-//! beginning records are deleted; `table` is compacted; groups read `jobs`; readers follow and replay; monitors ask every node for
-//! the ends; admins make, change and delete topics of their own; publishers and consumers of queues speak AMQP.
+//! The simulated clients. They speak Kafka and AMQP to the real listeners, and record the results in the history.
+//! Idempotent producers fill `ledger`, which retention trims; producers that never retry fill `audit`, which
+//! DeleteRecords trims; `table` is compacted; groups read `jobs`. Readers follow and replay, monitors ask every node
+//! for end offsets, admins create, change and delete topics, and queue clients publish and consume.
 
 pub mod admin;
 pub mod client;
@@ -30,15 +30,15 @@ pub const PAUSE: Duration = Duration::from_millis(40);
 
 /// Idempotent producers.
 const PRODUCERS: u32 = 3;
-/// Producers without idempotence, and their first number.
+/// The numbers of the producers without idempotence.
 const LOOSE: std::ops::Range<u32> = 10..12;
 /// Clients that write the compacted topic.
 const WRITERS: u32 = 2;
-/// When the reader that follows it begins.
+/// When the reader that follows the compacted topic begins.
 const FOLLOW_FROM: Duration = Duration::from_secs(9);
 /// Clients that change topics.
 const ADMINS: u32 = 3;
-/// Admins stop earlier: what timed out may still happen for a while.
+/// Admins stop before the other clients, because a request that timed out may still take effect.
 const ADMINS_UNTIL: Duration = Duration::from_secs(28);
 /// When the reader that replays begins.
 const REPLAY_FROM: Duration = Duration::from_secs(12);
@@ -51,7 +51,7 @@ pub fn now() -> Duration {
     turmoil::sim_elapsed().unwrap_or_default()
 }
 
-/// Records here have no time that means anything, and logs are short: parts to be deleted must be small.
+/// Timestamps mean nothing here, so retention by time is off. Logs are short, so segments are small.
 fn configs(topic: &str) -> Vec<(&'static str, String)> {
     if topic == TABLE.name {
         return table::configs();

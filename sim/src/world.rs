@@ -1,6 +1,6 @@
-//! One run: the machines, their disks and the network between them, the clients and the nemesis, stepped to the end of the
-//! workload. Time goes in ticks: first turmoil's hosts (kernels and clients), then every process, then whoever looks.
-//! Invariant: everything that happens follows from the seed. Never reads a real clock.
+//! One run: steps the machines, disks, network, clients and faults until the workload ends. In each tick turmoil's
+//! hosts (kernels and clients) run first, then every process, then the observers.
+//! Invariant: the seed decides everything. Never reads a real clock.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,20 +33,19 @@ use crate::{checker, operator, panics};
 
 /// L1 and L2: by now every batch is acknowledged and everything has been read.
 const END: Duration = Duration::from_secs(60);
-/// How long the world stands still for those who live in it.
+/// The simulated time of one step.
 const TICK: Duration = Duration::from_millis(1);
-/// What [`Fault::Panic`] makes an actor say.
+/// The panic message that [`Fault::Panic`] causes.
 const TOLD_TO_PANIC: &str = "a partition was told to fail";
-/// A check that openraft has in debug builds only, and that a correct history can break: a replica holds an entry of a later term that was
-/// never committed, and gets a snapshot that ends at a higher index in an earlier one. The release build goes on, and the snapshot wins.
-/// It fails nowhere else: nothing but a snapshot purges beyond the end of a log.
+/// A debug assertion of openraft that a correct run can break: a replica holds an uncommitted entry of a later term,
+/// and gets a snapshot that ends at a higher index in an earlier term. A release build installs the snapshot. Nothing
+/// else triggers the assertion, because only a snapshot purges beyond the end of a log.
 const OVERRULED: &str = "assertion failed: Some(upto) > self.last()";
 /// A node that stopped by itself is started again after a time between these, as by a service manager.
 const RESTART_MS: std::ops::Range<u64> = 300..2_000;
-/// How often operators look for what is out of order.
+/// The interval of [`World::put_in_order`].
 const ORDER: Duration = Duration::from_secs(1);
 
-/// The world of one run.
 pub struct World {
     sim: turmoil::Sim<'static>,
     machines: Vec<Machine>,
@@ -58,7 +57,7 @@ pub struct World {
     restarts: BTreeMap<u32, Duration>,
     /// What explains that a node stops by itself.
     excuses: Excuses,
-    /// When operators next see to what is out of order.
+    /// When [`World::put_in_order`] acts next.
     next_order: Duration,
 }
 
@@ -108,12 +107,12 @@ impl World {
         self.sim.elapsed()
     }
 
-    /// What an observer sees of the nodes, but for those that never ran.
+    /// A view of every node that has ever run.
     pub fn views(&self) -> Vec<View> {
         self.machines.iter().filter(|machine| machine.is_member()).map(Machine::view).collect()
     }
 
-    /// Lets it run, with the faults that are due, until the clients are done or the time is up.
+    /// Steps the world and injects the faults, until the clients are done or the time is up.
     fn go(&mut self, schedule: &Schedule) {
         let mut faults = schedule.steps().into_iter().peekable();
         let mut probe = Probe::default();
@@ -157,7 +156,7 @@ impl World {
         self.tell(format!("{chunks} chunks moved, digest {digest:016x}"));
     }
 
-    /// One tick: whether the clients are done.
+    /// Runs one tick. Returns whether the clients are done.
     fn step(&mut self) -> turmoil::Result<bool> {
         let done = self.sim.step()?;
         for index in 0..self.machines.len() {
@@ -194,7 +193,7 @@ impl World {
         self.restarts.insert(node, self.now() + after);
     }
 
-    /// A task of a node panicked, which only one that was told to may do.
+    /// Reports a panic in a node as a violation, unless it is one of the two expected ones.
     fn panicked(&self, node: u32, words: &str) {
         if words.starts_with(TOLD_TO_PANIC) {
             self.history.borrow_mut().count("actors that panicked as told");
@@ -205,7 +204,7 @@ impl World {
         }
     }
 
-    /// Does it. False if it makes no sense now, and nothing was done.
+    /// Injects a fault. Returns false if it has no effect in the current state.
     pub fn inflict(&mut self, fault: &Fault) -> bool {
         match *fault {
             Fault::Kill { node } => self.restarts.remove(&node).is_some() | self.machine(node).kill(),
@@ -247,7 +246,7 @@ impl World {
         }
     }
 
-    /// Faults of disks. What changes a disk behind the back of a process only happens while there is none.
+    /// Faults of disks. Those that change stored data apply only while the node is down.
     fn damage(&mut self, fault: &Fault) -> bool {
         let down = |world: &mut Self, node| world.machine(node).state() == State::Down;
         match *fault {
@@ -287,14 +286,14 @@ impl World {
     fn start(&mut self, node: u32) -> bool {
         self.network.power(node, true);
         if self.machine(node).is_stopping() {
-            // A service manager waits for the end of the old one.
+            // A service manager waits until the old process has ended.
             return self.restarts.insert(node, self.now()).is_none();
         }
         self.restarts.remove(&node);
         self.machine(node).is_member() && self.begin(node)
     }
 
-    /// Starts the process of a node. An older build refuses a folder that a newer one has raised: its operator takes the newer one.
+    /// Starts a node's process. The first release refuses a folder of a newer format, so such a node gets this build.
     fn begin(&mut self, node: u32) -> bool {
         let format = self.disks.format(node);
         if format > Formats::BASELINE.storage as u32 && self.machine(node).exchange(Formats::OURS) {
@@ -327,7 +326,7 @@ impl World {
         })
     }
 
-    /// Asks for a change of replicas through any node that runs; nobody waits for it.
+    /// Requests a reassignment through any running node, without waiting for the response.
     fn move_replicas(&mut self, nth: u32, to: &[u32]) -> bool {
         let Some(group) = self.nth_group(nth) else { return false };
         let up = self.views().into_iter().filter(|view| view.state == State::Up);
@@ -349,7 +348,7 @@ impl World {
         })
     }
 
-    /// Has an operator ask any node that runs.
+    /// Sends an operator's request to any running node.
     fn operate(&mut self, fault: &Fault) -> bool {
         let Some((node, broker)) = self.running() else { return false };
         let image = broker.image();
@@ -360,7 +359,7 @@ impl World {
         operator::work(fault, broker, nth).is_some_and(|work| self.machine(node).spawn(work))
     }
 
-    /// Has an operator put in order what is left to be, once a second when all is healed.
+    /// After healing, lets an operator take one step per second towards normal service.
     fn put_in_order(&mut self) {
         if self.now() < self.next_order {
             return;
@@ -372,7 +371,7 @@ impl World {
         }
     }
 
-    /// A node that runs: at another time another one.
+    /// A running node, chosen by the current time.
     fn running(&self) -> Option<(u32, Broker)> {
         let up = self.views().into_iter().filter(|view| view.state == State::Up);
         let up: Vec<_> = up.filter_map(|view| Some((view.node, view.broker?))).collect();
@@ -380,7 +379,7 @@ impl World {
         up.into_iter().nth(turn)
     }
 
-    /// The controller's for 0, else that of a partition.
+    /// The controller's group for 0, else the group of the `nth` partition.
     fn group(&self, nth: u32) -> Option<GroupId> {
         if nth == 0 { Some(GroupId::CONTROLLER) } else { self.nth_group(nth) }
     }
@@ -415,7 +414,7 @@ fn build(seed: u64, rng: &mut SmallRng) -> turmoil::Sim<'static> {
         .tick_duration(TICK)
         .min_message_latency(TICK)
         .max_message_latency(Duration::from_millis(rng.random_range(2..40)))
-        // Segments a connection holds before its sender waits; connections to a listener that turmoil refuses to queue.
+        // This bounds both the segments that a connection buffers and the backlog of a listener.
         .tcp_capacity(1 << 16);
     builder.build()
 }

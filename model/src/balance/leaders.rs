@@ -1,17 +1,18 @@
-//! Levels preferred leaders without moving a byte: along chains of swaps, so that no arrangement of the same replicas is more equal.
+//! Balances preferred leaders without moving data. Leadership passes along chains of nodes until no choice among the
+//! same replicas is more even.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::Draft;
 use crate::ids::NodeId;
 
-/// Which pieces the first node leads and the second could.
+/// For each pair of nodes, the partitions that the first leads and the second could lead.
 type Edges = BTreeMap<NodeId, BTreeMap<NodeId, BTreeSet<usize>>>;
 
 impl Draft<'_> {
     fn may_lead(&self, place: usize, node: NodeId) -> bool {
         let carrier = self.carrier(node).is_some_and(|carrier| carrier.takes && carrier.leads && !carrier.leaves);
-        // A replica that comes by this plan is in sync once it is there.
+        // A replica that this plan adds is in sync when its move ends.
         let piece = &self.fleet.pieces[place];
         carrier && (piece.well.contains(&node) || !piece.replicas.contains(&node))
     }
@@ -49,7 +50,7 @@ impl Draft<'_> {
         self.loads.entry(node).or_default().leaders += 1;
     }
 
-    /// Takes leaderships from who may not lead, then levels the others. Each chain makes the sum of squares smaller, so this ends.
+    /// Takes leadership from nodes that may not lead, then balances the rest. Each chain lowers the sum of squares, so this ends.
     pub(super) fn level_leaders(&mut self) {
         let mut edges = Edges::new();
         (0..self.placed.len()).for_each(|place| self.link(&mut edges, place));
@@ -74,7 +75,7 @@ impl Draft<'_> {
         order.iter().find_map(|(leaders, node)| self.chain(edges, *node, *leaders))
     }
 
-    /// A way from `from`, which has `leaders`, to the nearest of the nodes that have least, and at least two fewer.
+    /// The shortest chain from `from` to the reachable node that leads the fewest partitions, at least two fewer than `leaders`.
     fn chain(&self, edges: &Edges, from: NodeId, leaders: usize) -> Option<Vec<NodeId>> {
         let mut came: BTreeMap<NodeId, NodeId> = BTreeMap::from([(from, from)]);
         let mut queue = VecDeque::from([from]);

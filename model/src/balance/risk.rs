@@ -1,4 +1,4 @@
-//! Which partitions would have no majority any more if a node stopped now.
+//! Finds the partitions that would lose their majority if a node stopped.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,13 +8,11 @@ use crate::ids::{NodeId, PartitionIndex};
 /// A partition that would lose its majority.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Risk {
-    /// Topic name.
     pub topic: String,
-    /// Partition.
     pub index: PartitionIndex,
     /// How many of its replicas would be alive and in sync.
     pub left: usize,
-    /// How many it needs.
+    /// The size of a majority.
     pub needed: usize,
 }
 

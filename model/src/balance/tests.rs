@@ -1,4 +1,4 @@
-//! Plans of small fleets told one by one, and of any fleet by what must hold.
+//! Example plans for small clusters, and properties of the plan for any cluster.
 
 use proptest::prelude::*;
 
@@ -142,7 +142,7 @@ fn a_node_can_stop_while_majorities_stay() {
     );
 }
 
-/// Up to seven nodes in up to three racks or none, and up to 60 partitions anywhere; some of both unwell.
+/// Up to seven nodes in up to three racks, and up to 60 partitions. Some nodes and replicas are unhealthy.
 fn any_fleet() -> impl Strategy<Value = Fleet> {
     let node = (0u8..4, 0u8..10).prop_map(|(rack, state)| Carrier {
         rack: (rack > 0).then(|| format!("r{rack}")),

@@ -1,6 +1,6 @@
-//! The ack-set cursor: which messages of a log are settled, one by one, and what the others wait for. Replicated and deterministic.
-//! Owns floor, settled offsets, failures, priorities, due times, expiry and the dead-letter outbox; deliveries are the leader's alone.
-//! `partition/cursors` holds those of a log; asked for room before offsets are given; rows go out as writes.
+//! The ack-set cursor: which messages of a log are settled, and what the others wait for. Replicated and deterministic.
+//! Owns the floor, settled offsets, failures, priorities, due times, expiry and the dead-letter outbox. Only the leader
+//! knows deliveries (`dispatch`). `partition/cursors` holds the cursors of a log and writes their rows.
 
 pub mod command;
 mod dispatch;
@@ -24,7 +24,7 @@ pub use view::{Counts, Exception};
 use crate::apply::At;
 use crate::{check, limits};
 
-/// An offset, a count, and their share of a tree's node.
+/// The memory of one failure count, with its offset and its share of a tree node.
 const FAILURE_BYTES: usize = 32;
 
 /// The replicated machine of one cursor over one log.
@@ -42,10 +42,10 @@ pub struct AckSet {
 }
 
 impl AckSet {
-    /// Applies one command; `rows` gets those that changed. All that is known of time is `at.leader_ts`.
+    /// Applies one command at the time `at.leader_ts`, and adds the changed rows to `rows`.
     ///
     /// # Errors
-    /// Why the command changed nothing. The settlements of one command are refused one by one.
+    /// The command is refused and has no effect. Each settlement of a `Settle` is accepted or refused by itself.
     pub fn apply(&mut self, at: At, command: Command, rows: &mut Vec<Row>) -> Result<Reply, Refusal> {
         self.wake(at.leader_ts);
         let result = self.command(at, command);
@@ -75,14 +75,14 @@ impl AckSet {
         Ok(Reply::Changed(changed))
     }
 
-    /// Forgets times that have come: what was due then is ready like any other. Not needed for delivery, which asks the clock.
+    /// Drops due times that have passed, to free memory. Delivery does not depend on this: it compares due times with the clock.
     fn wake(&mut self, leader_ts: i64) {
         for offset in self.due.reached(leader_ts, limits::CURSOR_WAKE_PER_APPLY_MAX) {
             self.due.remove(offset, offset + 1);
         }
     }
 
-    /// What is settled right behind the floor is below it from now on.
+    /// Raises the floor over the settled offsets that adjoin it.
     fn raise_floor(&mut self) {
         let before = self.state.floor;
         while let Some((_, end)) = self.done.next_run(self.state.floor).filter(|(from, _)| *from == self.state.floor) {

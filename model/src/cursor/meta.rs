@@ -1,7 +1,7 @@
-//! What messages of a queue say of themselves when they are appended: the last part of an append entry of version 1.
-//! Layout: for each note ordinal u16, fields u8, then of priority u8, not_before i64, expires_at i64, letter (group u32, queue u32,
-//! number u64, lowest u64) and once (until i64, key u128) those that `fields` names, all little endian.
-//! Invariant: at most one note for a batch, in the order of batches. Must never trust a byte: what is wrong is no note at all.
+//! The metadata of queue messages: the last part of an append entry of version 1.
+//! Layout of each item, little endian: ordinal u16, fields u8, then those that `fields` names among priority u8, not_before i64,
+//! expires_at i64, letter (group u32, queue u32, number u64, lowest u64) and once (until i64, key u128).
+//! Invariant: at most one item per batch, in batch order. Any malformed item makes the whole part invalid.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -10,7 +10,7 @@ use super::ackset::{Fact, Place};
 use crate::command::{Flags, Header, Payload, Tag};
 use crate::ids::GroupId;
 
-/// The version of an append entry whose last part is notes.
+/// The version of an append entry whose last part is metadata.
 const WITH_META: u16 = 1;
 const PRIORITY: u8 = 1;
 const NOT_BEFORE: u8 = 2;
@@ -20,37 +20,37 @@ const ONCE: u8 = 16;
 const SURPLUS: u8 = 32;
 const ALL: u8 = PRIORITY | NOT_BEFORE | EXPIRES_AT | LETTER | ONCE | SURPLUS;
 
-/// What the first record of a batch says of itself. A message of a queue is a batch of its own.
+/// The metadata of a batch's first record. Each message of a queue is a batch of its own.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MessageMeta {
     /// Which batch of the entry, from 0.
     pub ordinal: u16,
-    /// The higher, the sooner.
+    /// Higher priorities are delivered first.
     pub priority: Option<u8>,
-    /// Not to be delivered before, ms since 1970.
+    /// The earliest time of delivery, ms since 1970.
     pub not_before: Option<i64>,
-    /// Not to be delivered from then on, ms since 1970.
+    /// In ms since 1970.
     pub expires_at: Option<i64>,
-    /// It is a dead letter of another queue.
+    /// Set if the message is a dead letter.
     pub letter: Option<DeadLetterMeta>,
-    /// It is not appended if it came before.
+    /// Set if the message is deduplicated.
     pub once: Option<Once>,
-    /// It is one too many: dead from the beginning.
+    /// The message overflows its queue, and is dead as soon as it is appended.
     pub surplus: bool,
 }
 
-/// Which letter it is: `ackset::Sending`, and whose.
+/// The source of a dead letter, and the numbers of its `ackset::Sending`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DeadLetterMeta {
-    /// Whose outbox it comes from.
+    /// The queue in which the message died.
     pub source: Place,
-    /// Its number there.
+    /// The source's number for this dead letter.
     pub number: u64,
     /// The lowest number that is still to be sent.
     pub lowest: u64,
 }
 
-/// The batches of an append entry, and what their records say of themselves.
+/// The batches of an append entry, and their metadata.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Appended<'a> {
     pub(crate) batches: &'a [Bytes],
@@ -58,7 +58,7 @@ pub(crate) struct Appended<'a> {
 }
 
 impl MessageMeta {
-    /// What cursors are to know, where the record got this offset; none if it says nothing of the kind.
+    /// The priority and times for the cursors, given the record's offset; `None` if the message has none.
     pub(crate) fn fact(&self, offset: i64) -> Option<Fact> {
         let MessageMeta { priority, not_before, expires_at, .. } = *self;
         let has_fact = priority.is_some() || not_before.is_some() || expires_at.is_some();
@@ -127,7 +127,7 @@ fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
     Some(*first)
 }
 
-/// The notes of `batches` batches, if the bytes are that and nothing else.
+/// Decodes the metadata of an entry with `batches` batches; `None` if it is malformed.
 fn read_all(mut bytes: &[u8], batches: usize) -> Option<Vec<MessageMeta>> {
     let mut metas: Vec<MessageMeta> = Vec::new();
     while !bytes.is_empty() {
@@ -142,8 +142,8 @@ fn read_all(mut bytes: &[u8], batches: usize) -> Option<Vec<MessageMeta>> {
 }
 
 impl Payload {
-    /// An entry of messages for a queue, each a batch of its own, and what they say of themselves, in the order of batches and at most
-    /// one note for each. At most one batch less than [`crate::limits::BATCHES_PER_ENTRY_MAX`].
+    /// An entry of queue messages, one batch each. `metas` is in batch order, with at most one item per batch. It takes
+    /// one part of the entry, so there must be fewer batches than [`crate::limits::BATCHES_PER_ENTRY_MAX`].
     pub fn append_queue(leader_ts: i64, flags: Flags, mut batches: Vec<Bytes>, metas: &[MessageMeta]) -> Self {
         debug_assert!(metas.is_sorted_by(|a, b| a.ordinal < b.ordinal), "{metas:?}");
         let mut part = BytesMut::new();
@@ -152,7 +152,7 @@ impl Payload {
         Self::encode_version(Tag::Append, WITH_META, flags, leader_ts, batches)
     }
 
-    /// What an append entry with this header, which is the payload's own, holds; none if that is not to be understood.
+    /// Decodes an append entry, given its own header; `None` if the entry is malformed or of another tag or version.
     pub(crate) fn appended(&self, header: &Header) -> Option<Appended<'_>> {
         match (header.tag, header.version) {
             (Tag::Append, 0) => Some(Appended { batches: &self.body, metas: Vec::new() }),

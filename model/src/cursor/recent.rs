@@ -1,6 +1,6 @@
-//! What was published to a log lately, by keys of its publishers' choice: one that comes again is not appended again.
-//! Invariants: at most [`limits::RECENT_KEYS_MAX`] keys, of which those that end first make room; a key whose time is over is as good as
-//! forgotten, whether or not it still stands here.
+//! The deduplication keys of the messages recently published to a log. A message with a known key is not appended again.
+//! Invariants: at most [`limits::RECENT_KEYS_MAX`] keys, and those that expire first are evicted first; an expired key
+//! counts as unknown even while it is still stored.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,19 +9,18 @@ use serde::{Deserialize, Serialize};
 use crate::limits;
 use crate::planted::{self, Bug};
 
-/// Keys forgotten for each one that is taken: more than come, so that what is over goes in the end.
+/// The most keys dropped for each key added. It exceeds one, so that expired keys drain.
 const FORGET_PER_TAKE: usize = 4;
 
-/// A message that shall be in the log once.
+/// The deduplication key of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Once {
-    /// Until when another one of this key is the same message, ms since 1970.
+    /// Until when a message with the same key is a duplicate, ms since 1970.
     pub until: i64,
     /// A digest of the publisher's key.
     pub key: u128,
 }
 
-/// See the file header.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Recent {
     keys: BTreeMap<u128, i64>,
@@ -29,12 +28,12 @@ pub(crate) struct Recent {
 }
 
 impl Recent {
-    /// Whether a message of this key came, and its time is not over at `now`.
+    /// Whether the key is stored and has not expired at `now`.
     pub(crate) fn knows(&self, key: u128, now: i64) -> bool {
         !planted::is(Bug::PublishedAgain) && self.keys.get(&key).is_some_and(|until| *until > now)
     }
 
-    /// A message came at `now`: the keys that are forgotten.
+    /// Adds a key at `now`. Returns the keys that expired or were evicted.
     pub(crate) fn take(&mut self, once: Once, now: i64) -> Vec<u128> {
         self.put(once);
         let is_over = |this: &Self, first: &Once| first.until <= now || this.ends.len() > limits::RECENT_KEYS_MAX;
@@ -48,21 +47,20 @@ impl Recent {
         gone
     }
 
-    /// A row.
+    /// Adds or replaces a key, and evicts none.
     pub(crate) fn put(&mut self, once: Once) {
         self.forget(once.key);
         self.keys.insert(once.key, once.until);
         self.ends.insert(once);
     }
 
-    /// The row of this key is gone.
+    /// Removes a key.
     pub(crate) fn forget(&mut self, key: u128) {
         if let Some(until) = self.keys.remove(&key) {
             self.ends.remove(&Once { until, key });
         }
     }
 
-    /// All of them.
     pub(crate) fn all(&self) -> impl Iterator<Item = Once> + '_ {
         self.ends.iter().copied()
     }

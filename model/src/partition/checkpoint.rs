@@ -1,7 +1,7 @@
-//! A checkpoint: the complete state of a partition after one entry, so that the log up to it is no longer needed.
-//! Left out is what only readers of that entry and older ones need: the sparse index, the dead table, and where records were
-//! moved to. Invariant: the machine of a checkpoint, given the entries after it, becomes the machine that gave it, once that
-//! needs no older entry ([`PartitionMachine::is_covered_by`]).
+//! A checkpoint is the state of a partition after one entry, so that the log up to that entry can be purged. It omits
+//! what only readers of those entries need: the sparse index, the dead batches and the moved ranges.
+//! Invariant: a checkpoint plus the entries after it restores the machine that took it, once that machine needs no
+//! older entry ([`PartitionMachine::is_covered_by`]).
 
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +19,7 @@ pub struct Checkpoint {
     pub rows: Vec<Write>,
 }
 
-/// Where a checkpoint stands: what retention and purging choose by.
+/// The position of a checkpoint. Retention and purging choose among marks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mark {
     /// Raft index of its entry.
@@ -37,7 +37,7 @@ pub struct Mark {
 }
 
 impl Mark {
-    /// Where the machine with these counters stands.
+    /// The mark of a machine with these counters.
     pub fn of(state: &State, leader_ts: i64) -> Self {
         Mark {
             index: state.applied_index,
@@ -49,7 +49,7 @@ impl Mark {
         }
     }
 
-    /// How young the youngest record up to it may be: by timestamps, without any by the leader's clock; none if nobody knows.
+    /// The time of the newest record up to the mark: by record timestamps, else by the leader's clock, else `None`.
     pub fn newest(&self) -> Option<i64> {
         let known = |time: i64, unknown: i64| Some(time).filter(|time| *time != unknown);
         known(self.max_timestamp, NO_TIMESTAMP).or(known(self.leader_ts, 0))
@@ -67,12 +67,12 @@ impl Checkpoint {
 }
 
 impl PartitionMachine {
-    /// The checkpoint after the last applied entry. A point of the sparse index marks the place behind it, so that readers
-    /// can begin there once the entries before are gone.
+    /// Takes a checkpoint after the last applied entry. Adds an index point there, so that readers can start at it once
+    /// the earlier entries are purged.
     pub fn checkpoint(&mut self, leader_ts: i64, out: &mut Out) -> Checkpoint {
         let State { applied_index, next_offset: base_offset, max_timestamp, log_bytes: position, .. } = self.state;
         let point = Sparse { base_offset, index: applied_index + 1, max_timestamp, position };
-        // Entries without a live record are between the two: readers may as well begin behind them.
+        // No live record lies between the two points, so the new point replaces the old one.
         if let Some(same) = self.sparse.pop_back_if(|last| last.base_offset == base_offset) {
             check!(same.index <= point.index, SparseOrdered, "{same:?} then {point:?}");
             out.writes.push(Write::SparseGone(same.index));
@@ -96,8 +96,8 @@ impl PartitionMachine {
         (clean != Clean::default()).then_some(Write::Clean(clean))
     }
 
-    /// The machine of a checkpoint whose log has no entry before it. Who sent it had applied the entries up to `covered`, and needed none
-    /// before the checkpoint any more ([`Self::is_covered_by`]): until then records are missing that moved, or were deleted.
+    /// Restores a replica that has no entry before the checkpoint. The sender had applied up to `covered` and needed no such entry
+    /// ([`Self::is_covered_by`]). Until this replica applies `covered`, it lacks records that later entries move or delete.
     ///
     /// # Errors
     /// The first invariant that the rows break.

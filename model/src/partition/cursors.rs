@@ -1,6 +1,6 @@
-//! The ack-set cursors on a partition's log, the inbox of the letters that come to it, and what came lately and shall come once.
-//! Owns no record: a cursor hears of each append and of each move of the log start in the entry that does it.
-//! Invariants: every cursor knows as many records as the log has; their rows restore them, or say which invariant is broken.
+//! The ack-set cursors of a partition, its dead-letter inbox and its deduplication keys.
+//! Owns no records. Cursors learn of an append or a new log start while the entry that causes it is applied.
+//! Invariants: every cursor ends where the log ends; the rows restore the cursors, or name a broken invariant.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,7 @@ pub(super) struct Cursors {
     open: BTreeMap<u32, AckSet>,
     inbox: Inbox,
     recent: Recent,
-    /// What the rows broke that this was restored from.
+    /// The invariant that the restored rows broke, if any.
     broken: Option<InvariantId>,
 }
 
@@ -41,10 +41,10 @@ fn written(cursor: u32, rows: Vec<Row>, out: &mut Out) {
 }
 
 impl Cursors {
-    /// Whether a message that says this of itself is in the log already. For `told` before it in its entry the cursor needs room too.
+    /// Whether the message is a duplicate. `pending` earlier messages of its entry also need memory in the cursors.
     ///
     /// # Errors
-    /// Why it may not be there yet.
+    /// The message cannot be appended yet: an earlier dead letter is missing, or a cursor is full.
     pub(super) fn is_known(&self, at: At, meta: &MessageMeta, pending: usize) -> Result<bool, AppendError> {
         let taking = meta.letter.map(|letter| self.inbox.judge(letter.source, letter.number, letter.lowest));
         match taking {
@@ -60,7 +60,7 @@ impl Cursors {
         if full { Err(AppendError::QueueFull) } else { Ok(false) }
     }
 
-    /// The message that says this of itself has an offset.
+    /// Records the dead-letter number and the deduplication key of an appended message.
     pub(super) fn take(&mut self, at: At, meta: &MessageMeta, out: &mut Out) {
         if let Some(letter) = meta.letter {
             let DeadLetterMeta { source, number, lowest } = letter;
@@ -69,7 +69,7 @@ impl Cursors {
             check!(taking == Taking::New, DeadLetterOnce, "{letter:?} was judged new and is {taking:?}");
             out.writes.push(Write::Inbox { source, number });
         }
-        // What is refused may come again.
+        // A message that overflowed may be published again, so its key is not recorded.
         if let Some(once) = meta.once.filter(|_| !meta.surplus) {
             let gone = self.recent.take(once, at.leader_ts);
             out.writes.push(Write::Recent(once));
@@ -77,7 +77,7 @@ impl Cursors {
         }
     }
 
-    /// The log has grown to `next`. What is said of records was judged before: there is room.
+    /// Tells every cursor that the log has grown to `next`. [`Self::is_known`] has checked that `facts` fit.
     pub(super) fn publish(&mut self, at: At, next: i64, facts: &[Fact], out: &mut Out) {
         for (number, cursor) in &mut self.open {
             let mut rows = Vec::new();
@@ -90,7 +90,7 @@ impl Cursors {
         }
     }
 
-    /// These are too many: dead, in the entry that appended them. There is room for them, as above.
+    /// Rejects the messages that overflow the queue. [`Self::is_known`] has checked that they fit the outbox.
     pub(super) fn reject_surplus(&mut self, at: At, surplus: Vec<(i64, i64)>, out: &mut Out) {
         if !surplus.is_empty() {
             self.settle_all(at, Verdict::Reject(Reason::Overflow), surplus, out);
@@ -107,12 +107,12 @@ impl Cursors {
         }
     }
 
-    /// There are no records in these ranges any more: what nobody needed was left out of a move, or what a newer one replaced.
+    /// Settles the offsets whose records a relocation dropped.
     pub(super) fn settle_gaps(&mut self, at: At, gaps: &[(i64, i64)], out: &mut Out) {
         self.settle_all(at, Verdict::Accept, gaps.iter().copied(), out);
     }
 
-    /// Settles these messages of every cursor, which may not refuse it.
+    /// Settles these messages in every cursor. A refusal breaks an invariant.
     fn settle_all(&mut self, at: At, verdict: Verdict, ranges: impl IntoIterator<Item = (i64, i64)>, out: &mut Out) {
         let settlement = Settlement { verdict, ranges: Ranges::of(ranges) };
         for (number, cursor) in &mut self.open {
@@ -124,7 +124,7 @@ impl Cursors {
         }
     }
 
-    /// Does what an entry asks, one command after the other.
+    /// Applies the commands of an entry in order.
     pub(super) fn run(&mut self, at: At, extent: Extent, batch: Batch, out: &mut Out) -> Vec<Outcome> {
         batch.0.into_iter().map(|command| self.command(at, extent, command, out)).collect()
     }
@@ -193,7 +193,7 @@ impl Cursors {
     }
 }
 
-/// Commands come from a leader, and where the log begins and ends is known here.
+/// Bounds a command by the log's real extent, which its proposer may not have known.
 fn within(extent: Extent, command: Command) -> Result<Command, Refusal> {
     match command {
         Command::Publish { facts, .. } => Ok(Command::Publish { next: extent.next, facts }),
@@ -202,7 +202,7 @@ fn within(extent: Extent, command: Command) -> Result<Command, Refusal> {
     }
 }
 
-/// Rows on their way to be cursors: the last of each key counts, whatever the order.
+/// Collects rows to restore the cursors from. The last row of each key counts.
 #[derive(Debug, Default)]
 pub(super) struct Restored {
     rows: BTreeMap<(u32, Key), Option<Value>>,
@@ -211,7 +211,7 @@ pub(super) struct Restored {
 }
 
 impl Restored {
-    /// Takes a row of those in here; any other comes back.
+    /// Takes a row of a cursor, the inbox or a deduplication key. Returns any other row.
     pub(super) fn put(&mut self, row: Write) -> Option<Write> {
         match row {
             Write::Cursor { cursor, row } => drop(self.rows.insert((cursor, row.key), row.value)),
@@ -245,22 +245,20 @@ impl Restored {
 }
 
 impl PartitionMachine {
-    /// The cursor of this number, if it is open.
     pub fn cursor(&self, cursor: u32) -> Option<&AckSet> {
         self.cursors.open.get(&cursor)
     }
 
-    /// The open cursors, by their numbers.
     pub fn cursors(&self) -> impl Iterator<Item = (u32, &AckSet)> {
         self.cursors.open.iter().map(|(cursor, set)| (*cursor, set))
     }
 
-    /// Whether a message of this key, which was to come once, is in the log, by the time `now_ms`.
+    /// Whether a message with this deduplication key would be a duplicate at `now_ms`.
     pub fn knows(&self, key: u128, now_ms: i64) -> bool {
         self.cursors.recent.knows(key, now_ms)
     }
 
-    /// What was taken of the letters of each source.
+    /// The last dead-letter number accepted from each source.
     pub fn inbox(&self) -> &Inbox {
         &self.cursors.inbox
     }

@@ -1,7 +1,7 @@
-//! Records that were moved: compaction appends the live records of a range of offsets once more, in one entry, and from then on
-//! that entry stands for the range. What it replaced may be purged once nothing below a checkpoint is needed any more.
-//! Invariants: ranges do not overlap and end at or below the clean end; below that every key has one record at most, and no
-//! record in its first place is read. Cursors hear which records are gone. A later move of a range replaces the earlier one; a move that is behind is refused.
+//! Relocation: compaction appends the live records of a range of offsets again, in one entry that then stands for the range.
+//! The original entries can be purged once nothing below a checkpoint is needed. Cursors learn which records are gone.
+//! Invariants: ranges do not overlap and end at or below the clean end; below it a key has at most one record, and no
+//! original entry is read. A later relocation replaces an earlier one; a stale one is refused.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -27,7 +27,7 @@ pub struct MovedBatch {
     pub horizon_ms: i64,
 }
 
-/// A command: the records of a range of offsets are these.
+/// The command that replaces the records of a range of offsets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Relocation {
     /// Moves that the proposer knows of ([`Clean::moves`]).
@@ -36,11 +36,11 @@ pub struct Relocation {
     pub from: i64,
     /// Offset after the range.
     pub to: i64,
-    /// What is left of it, in the order of offsets.
+    /// The batches that remain of the range, in offset order.
     pub batches: Vec<MovedBatch>,
 }
 
-/// Where a batch with fewer records stands, by its header.
+/// Reads the largest timestamp and the position of a compacted batch from its header.
 fn place_of(batch: &[u8]) -> Option<(i64, LiveBatch)> {
     let facts = BatchFacts::read_thinned(batch).ok()?;
     let base_offset = i64::from_be_bytes(*batch.first_chunk()?);
@@ -62,7 +62,7 @@ impl Relocation {
         Payload::encode(Tag::Relocate, Flags::RELOCATED, leader_ts, parts.collect())
     }
 
-    /// Reads an entry; none if it is not one of these. The batches are not looked into.
+    /// Decodes an entry; `None` if it is no valid relocation. Does not check the batches.
     pub fn read(payload: &Payload) -> Option<Self> {
         payload.header().ok().filter(|header| header.tag == Tag::Relocate && header.version == 0)?;
         let (head, batches) = payload.body.split_first()?;
@@ -81,7 +81,7 @@ impl Relocation {
         })
     }
 
-    /// Its batches as readers get them, each with its largest timestamp, if their places are in order within the range.
+    /// The batches as readers get them, each with its largest timestamp; `None` unless they ascend within the range.
     fn live(&self) -> Option<Vec<(i64, LiveBatch)>> {
         let mut next = self.from;
         let live = self.batches.iter().map(|batch| {
@@ -95,14 +95,14 @@ impl Relocation {
     }
 }
 
-/// The batches that the entry of `payload` holds for offsets from..to.
+/// The batches of a relocation entry whose base offsets are in `offsets`.
 pub fn moved_batches(payload: &Payload, offsets: Range<i64>) -> Vec<LiveBatch> {
     let live = Relocation::read(payload).and_then(|relocation| relocation.live()).unwrap_or_default();
     live.into_iter().map(|(_, batch)| batch).filter(|batch| offsets.contains(&batch.base_offset)).collect()
 }
 
-/// The rows, by the first offset of each. A log has tens of thousands, and each entry that is applied asks for their bytes:
-/// what is asked of all of them is kept as they come and go.
+/// The moved ranges by first offset. A log has tens of thousands and every apply asks for their total size, so `insert`
+/// and `remove` keep `bytes` and `by_index` up to date. Nothing else may change `rows`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct MovedTable {
     rows: BTreeMap<i64, Moved>,
@@ -113,7 +113,6 @@ pub(super) struct MovedTable {
 }
 
 impl MovedTable {
-    /// The only way in.
     pub(super) fn insert(&mut self, row: Moved) {
         self.remove(row.from);
         self.rows.insert(row.from, row);
@@ -121,7 +120,6 @@ impl MovedTable {
         self.bytes += row.bytes;
     }
 
-    /// The only way out.
     pub(super) fn remove(&mut self, from: i64) {
         if let Some(row) = self.rows.remove(&from) {
             self.by_index.remove(&(row.index, from));
@@ -134,7 +132,7 @@ impl MovedTable {
         self.rows.values()
     }
 
-    /// The row that holds `offset`, or the first one behind it.
+    /// The row that holds `offset`, or else the next row.
     pub(super) fn at(&self, offset: i64) -> Option<&Moved> {
         let holder = self.rows.range(..=offset).next_back().map(|(_, row)| row).filter(|row| row.to > offset);
         holder.or_else(|| self.rows.range(offset..).next().map(|(_, row)| row))
@@ -173,7 +171,7 @@ impl MovedTable {
         out.writes.push(Write::Moved(row));
     }
 
-    /// Drops rows that end at or below `log_start`, at most `budget`; how many that were.
+    /// Drops at most `budget` rows that end at or below `log_start`. Returns their number.
     pub(super) fn forget(&mut self, log_start: i64, budget: usize, out: &mut Out) -> usize {
         let passed = self.rows.values().take_while(|row| row.to <= log_start).take(budget);
         let passed: Vec<i64> = passed.map(|row| row.from).collect();
@@ -184,7 +182,7 @@ impl MovedTable {
         passed.len()
     }
 
-    /// The entry at `index` has come.
+    /// Clears [`Clean::missing`] once the entry that it names is applied.
     pub(super) fn caught_up_to(&mut self, index: u64, out: &mut Out) {
         if self.clean.missing.take_if(|last| *last <= index).is_some() {
             out.writes.push(Write::Clean(self.clean));
@@ -192,7 +190,7 @@ impl MovedTable {
     }
 }
 
-/// The parts of from..to that no batch is of.
+/// The parts of `from..to` that no batch covers.
 fn gaps(live: &[(i64, LiveBatch)], from: i64, to: i64) -> Vec<(i64, i64)> {
     let begins = std::iter::once(from).chain(live.iter().map(|(_, batch)| batch.next_offset.max(from)));
     let ends = live.iter().map(|(_, batch)| batch.base_offset).chain([to]);
@@ -200,7 +198,7 @@ fn gaps(live: &[(i64, LiveBatch)], from: i64, to: i64) -> Vec<(i64, i64)> {
 }
 
 impl PartitionMachine {
-    /// Takes a move, unless it does not fit what is there: then nothing changes.
+    /// Applies a relocation. A stale or misplaced one changes nothing.
     pub(super) fn relocate(&mut self, at: At, payload: &Payload, out: &mut Out) -> Reply {
         let Some(relocation) = Relocation::read(payload) else { return Reply::Dead(DeadReason::Body) };
         let Some(live) = relocation.live() else { return Reply::Dead(DeadReason::Misplaced) };
@@ -214,7 +212,7 @@ impl PartitionMachine {
             return Reply::Relocated(false);
         }
         if !within {
-            // What was to move may have been deleted on the way.
+            // The range may have been deleted since the relocation was proposed.
             return if to <= self.state.log_start {
                 Reply::Relocated(false)
             } else {

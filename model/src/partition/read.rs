@@ -9,19 +9,18 @@ use crate::planted::{self, Bug};
 use crate::producer::Producers;
 use crate::record::{BatchFacts, LiveBatch, NO_HORIZON};
 
-/// Where a reader goes on: at an entry of the log.
+/// The entry at which a reader continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Place {
     /// Raft index of the entry.
     pub index: u64,
-    /// Offset of its first live record; of moved records the first offset of the range they were moved from.
+    /// The offset of the entry's first live record; for relocated records, the start of their range.
     pub offset: i64,
-    /// Of moved records the offset after the range: the entry is read by [`moved_batches`](super::moved_batches), and the
-    /// next place is that of this offset. None where records are in their first place: the next entry comes next.
+    /// For relocated records, the end of their range: read the entry with [`moved_batches`](super::moved_batches), then
+    /// look up this offset. `None` for an original entry, after which the reader takes the next entry.
     pub end: Option<i64>,
 }
 
-/// What readers ask.
 impl PartitionMachine {
     /// Offset after the last committed and applied record.
     pub fn high_watermark(&self) -> i64 {
@@ -43,7 +42,6 @@ impl PartitionMachine {
         (self.state.applied_index, self.state.applied_term)
     }
 
-    /// All counters.
     pub fn state(&self) -> &State {
         &self.state
     }
@@ -59,7 +57,7 @@ impl PartitionMachine {
         self.in_place_bytes(None) + self.moved.bytes()
     }
 
-    /// Whether something is kept that no read can reach: an entry forgets a bounded part of what it deleted.
+    /// Whether rows remain that no read can reach. Each apply drops only a bounded number of them.
     pub fn has_unread(&self) -> bool {
         let is_passed = |moved: &Moved| moved.to <= self.state.log_start;
         self.moved.rows().next().is_some_and(is_passed)
@@ -76,7 +74,7 @@ impl PartitionMachine {
         self.moved.rows()
     }
 
-    /// The first offset whose record, if there is one, may be read in its first place.
+    /// The first offset that is read from its original entry.
     pub(super) fn first_in_place(&self) -> i64 {
         self.state.log_start.max(self.moved.clean.end)
     }
@@ -95,8 +93,8 @@ impl PartitionMachine {
         (passed || hasty) && self.moved.clean.missing.is_none()
     }
 
-    /// The places where the log start may move to for retention's sake: `marks`, and before them the ends of moved ranges, whose
-    /// records are as old as the next mark at least.
+    /// The positions to which retention may move the log start: the ends of moved ranges, then the later `marks`. A
+    /// moved range takes the leader's time from the next mark, since its records are at least that old.
     pub fn retention_marks<'a>(&self, marks: impl Iterator<Item = &'a Mark>) -> Vec<Mark> {
         let mut kept = self.moved.bytes() + self.in_place_bytes(None);
         let mut max_timestamp = NO_TIMESTAMP;
@@ -113,15 +111,15 @@ impl PartitionMachine {
         all.iter().map(|mark| self.dated(mark)).collect()
     }
 
-    /// `mark` with a time for the records that are left. All marks carry the largest timestamp ever: once its record is gone, that says
-    /// nothing of those behind it, and one from a far future would keep them for ever. They are no younger than the leader's clock.
+    /// Caps the timestamp of `mark` at the leader's clock once the record with the largest timestamp is deleted. Marks carry the
+    /// largest timestamp ever, so one record from the far future would otherwise keep all later records for ever.
     pub fn dated(&self, mark: &Mark) -> Mark {
         let gone = self.state.max_timestamp_offset < self.state.log_start && mark.leader_ts != 0;
         let newest = if gone { mark.leader_ts } else { i64::MAX };
         Mark { max_timestamp: mark.max_timestamp.min(newest), ..*mark }
     }
 
-    /// Bytes of append entries whose records are in their first place, up to `mark` or all (to within one sparse point).
+    /// Bytes of the original entries that are still read, up to `mark` or to the end (to within one sparse point).
     pub fn in_place_bytes(&self, mark: Option<&Mark>) -> u64 {
         let begin = self.locate(self.first_in_place()).map_or(self.state.log_bytes, |point| point.position);
         mark.map_or(self.state.log_bytes, |mark| mark.position).saturating_sub(begin)
@@ -132,8 +130,7 @@ impl PartitionMachine {
         self.moved.bytes()
     }
 
-    /// Where the record at `offset` is, or the first one behind it; none outside of log start and high watermark, and of
-    /// records that are still to come to this replica.
+    /// Where to read the record at `offset`, or the next one. `None` outside the log, and for records that this replica still lacks.
     pub fn place(&self, offset: i64) -> Option<Place> {
         if offset < self.state.log_start || offset >= self.state.next_offset {
             return None;
@@ -149,15 +146,13 @@ impl PartitionMachine {
         Some(Place { index: point.index, offset: point.base_offset, end: None })
     }
 
-    /// Whether a reader that has all below `offset` may go on at `place`, which it was given before: what is moved, or below
-    /// the log start, is not found in its first place any more.
+    /// Whether a reader at `offset` may still use `place`. An original entry is invalid once its records are moved or deleted.
     pub fn is_place(&self, place: &Place, offset: i64) -> bool {
         let kept = self.sparse.front().is_some_and(|first| first.index <= place.index);
         place.end.is_some() || (offset >= self.moved.clean.end && kept)
     }
 
-    /// Where to begin a walk that must find `offset` in its first place; none outside of log start and high watermark, and
-    /// none where records were moved.
+    /// The index point from which a walk finds `offset` in its original entry. `None` outside the log and for relocated records.
     pub fn locate(&self, offset: i64) -> Option<Sparse> {
         if offset < self.first_in_place() || offset >= self.state.next_offset {
             return None;

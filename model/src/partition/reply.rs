@@ -22,7 +22,7 @@ pub enum Reply {
     Cursors(Vec<Result<ackset::Reply, CursorRefusal>>),
 }
 
-/// Why a whole entry means nothing. None of these is expected of a healthy cluster.
+/// Why a whole entry has no effect. A healthy cluster should see none of these.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum DeadReason {
     /// The entry's header is damaged or of another version.
@@ -39,27 +39,17 @@ pub enum DeadReason {
     TooLarge,
     /// DeleteRecords beyond the high watermark: OFFSET_OUT_OF_RANGE.
     #[error("log start {asked} is beyond the high watermark {high_watermark}")]
-    LogStartOutOfRange {
-        /// The offset asked for.
-        asked: i64,
-        /// Where records end.
-        high_watermark: i64,
-    },
+    LogStartOutOfRange { asked: i64, high_watermark: i64 },
     /// The entry was applied before, or the applied index went back: a bug of the host.
     #[error("entry {index} offered after {applied} was applied")]
-    AlreadyApplied {
-        /// Index offered.
-        index: u64,
-        /// Index already applied.
-        applied: u64,
-    },
-    /// A move of records to where they do not belong.
+    AlreadyApplied { index: u64, applied: u64 },
+    /// A relocation whose offsets do not fit its range or the log.
     #[error("the records do not belong where the entry has them")]
     Misplaced,
 }
 
 impl DeadReason {
-    /// Whether another build may understand the entry: who skips it would have another state than that one.
+    /// Whether another build may understand the entry. A replica that skipped it would diverge from replicas of that build.
     pub fn is_unknown(&self) -> bool {
         match self {
             DeadReason::Header(_) | DeadReason::Foreign(_) | DeadReason::Body => true,

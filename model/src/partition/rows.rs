@@ -10,12 +10,12 @@ use crate::producer::Producer;
 /// Kafka's "no timestamp".
 pub const NO_TIMESTAMP: i64 = -1;
 
-/// What an apply leaves behind, appended in order.
+/// The output of applying entries, in order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Out {
-    /// Facts to store in one batch with the applied id.
+    /// Rows to store atomically with the applied log id.
     pub writes: Vec<Write>,
-    /// What woke up; acted on by the leader only.
+    /// Changes that waiting requests must learn of.
     pub effects: Vec<Effect>,
 }
 
@@ -41,29 +41,19 @@ pub enum Write {
     Producer(Producer),
     /// The producer of this id is forgotten.
     ProducerGone(i64),
-    /// Records of a range of offsets have another place.
+    /// The records of a range of offsets were relocated.
     Moved(Moved),
     /// The row of the range that begins here is replaced, or not needed any more.
     MovedGone(i64),
     /// How far compaction has come. One row; none if it never ran.
     Clean(Clean),
-    /// A row of a cursor, or that it is gone.
-    Cursor {
-        /// The cursor's number.
-        cursor: u32,
-        /// The row.
-        row: ackset::Row,
-    },
-    /// The last letter that was taken of a source.
-    Inbox {
-        /// Whose outbox it came from.
-        source: ackset::Place,
-        /// Its number there.
-        number: u64,
-    },
+    /// A row of a cursor, or its deletion.
+    Cursor { cursor: u32, row: ackset::Row },
+    /// The last dead-letter number accepted from a source.
+    Inbox { source: ackset::Place, number: u64 },
     /// The source does not exist any more.
     InboxGone(ackset::Place),
-    /// What came lately and shall come once.
+    /// A deduplication key.
     Recent(Once),
     /// This key is forgotten.
     RecentGone(u128),
@@ -90,7 +80,7 @@ pub enum WriteKind {
     Cursor,
     /// Keyed by source.
     Inbox,
-    /// Keyed by the publishers' keys.
+    /// Keyed by deduplication key.
     Recent,
 }
 
@@ -209,7 +199,7 @@ pub struct DeadBatch {
     pub ordinal: u16,
 }
 
-/// Records of a range of offsets are in the entry at `index`, whatever was there before: one row.
+/// A row that maps a range of offsets to the entry that holds its relocated records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Moved {
     /// First offset of the range.
@@ -227,10 +217,10 @@ pub struct Moved {
 /// How far compaction has come: one row.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Clean {
-    /// Records below this offset are where they were moved to; those from here on are in their first place.
+    /// Records below this offset are relocated; the others are in their original entries.
     pub end: i64,
-    /// Moves that were accepted; each names how many came before it, so that one that was long on its way does no harm.
+    /// The number of accepted relocations. Each relocation states the number that it expects, so a stale one is refused.
     pub moves: u64,
-    /// Of a replica that began with a checkpoint: some of what was written before it is in entries still to come, up to this one.
+    /// On a replica that started from a checkpoint: the entry that it must apply before it can read the earlier records.
     pub missing: Option<u64>,
 }

@@ -14,7 +14,7 @@ use crate::record::{BatchFacts, LiveBatch, sample_batch, sample_facts};
 pub(super) struct Log {
     pub(super) machine: PartitionMachine,
     pub(super) entries: Vec<(u64, u64, Payload)>,
-    /// The bodies of cursor batches by index, which only a codec reads from the entries.
+    /// The decoded bodies of cursor batches, by index.
     pub(super) batches: BTreeMap<u64, Batch>,
     pub(super) rows: BTreeMap<(WriteKind, Vec<u8>), Write>,
     pub(super) term: u64,

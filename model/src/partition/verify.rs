@@ -1,4 +1,4 @@
-//! Whether a partition's rows can belong together. Rows come from a disk: what is wrong with them is a value, not a panic.
+//! Checks that a partition's rows are consistent. Rows come from disk, so a breach is returned and never panics.
 
 use super::PartitionMachine;
 use crate::invariants::InvariantId;
@@ -8,7 +8,7 @@ impl PartitionMachine {
     pub fn breach(&self) -> Option<InvariantId> {
         let state = &self.state;
         let log_start = (0..=state.next_offset).contains(&state.log_start);
-        // The point of a checkpoint stands before the record to come, and its entry.
+        // A checkpoint's index point may stand at the very end of the log.
         let within = self.sparse.iter().all(|at| at.base_offset <= state.next_offset && at.position <= state.log_bytes);
         let (first, lacks) = (self.first_in_place(), self.moved.clean.missing.is_some());
         let begins = state.next_offset == 0 || self.sparse.front().is_some_and(|at| at.base_offset <= first || lacks);

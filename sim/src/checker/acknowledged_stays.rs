@@ -1,5 +1,5 @@
-//! S4: an acknowledged record is found at its acknowledged offset, whatever happened in between, unless it was asked to be
-//! deleted; and nothing is found that nobody sent. What Kafka promises of acks=all, and Jepsen's "lost write" and "phantom".
+//! S4: an acknowledged record stays at its offset unless it is deleted on purpose, and the log holds no record that was
+//! never sent. This is Kafka's promise for acks=all; Jepsen calls the violations "lost write" and "phantom".
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! S4, for batches that were sent once and not retried: such a batch is in the log never, once, or (the network's doing) more than
-//! once, but always whole and in one piece. What Kafka promises of a record batch.
+//! S4, for batches that are never retried: such a batch may be in the log any number of times, but always whole and
+//! contiguous, as Kafka promises.
 
 use crate::history::{History, Place, Serial};
 
@@ -33,7 +33,7 @@ pub fn check(history: &History) -> Vec<String> {
     violations
 }
 
-/// The first record and the size of the batch that holds `serial`, if it is one of those.
+/// The first record and the size of the batch that holds `serial`, if its producer does not retry.
 fn batch_of(history: &History, serial: Serial) -> Option<(Serial, u64)> {
     let (first, count) = history.loose.range(..=serial).next_back()?;
     let within = first.producer == serial.producer && serial.number < first.number + count;

@@ -8,9 +8,9 @@ use model::ReplicaId;
 use super::committed_stays::StoredEntry;
 use super::majority;
 
-/// The version of an entry that a majority holds durably, given what each node's disk holds; else words. `damaged` nodes may have
-/// lost what they held: with their voices the majority must be complete. Then two copies can pass: that of the node which `tells`
-/// of the commit is the committed one, another may be left from a leader that was deposed.
+/// The version of an entry that a majority holds durably, or else a description of what each disk holds. A `damaged`
+/// node may have lost its copy, so it counts for every version. If two versions then pass, that of the node which
+/// `tells` of the commit wins: the other may be left over from a deposed leader.
 pub fn check(
     voter_sets: &[BTreeSet<ReplicaId>],
     held: impl Fn(u32) -> Option<StoredEntry>,

@@ -1,6 +1,6 @@
-//! S2: a committed entry never changes: a replica that takes it for committed writes the same term and the same bytes, and
-//! machines that applied the same index have the same digest. From the Raft paper's Leader Completeness and State Machine
-//! Safety; it is what found openraft's leader restore (reference/simulation.md section 2.4). Reads disks, believes no node.
+//! S2: a committed entry never changes. Every replica that considers it committed writes the same term and bytes, and
+//! machines at the same applied index have the same digest. From the Raft paper's Leader Completeness and State Machine
+//! Safety. Reads disks and trusts no node.
 
 use std::collections::BTreeMap;
 

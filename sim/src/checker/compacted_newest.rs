@@ -1,6 +1,6 @@
-//! S4 for a compacted topic: an acknowledged record may be missing only if a newer one of its key is in the log, it was asked to be
-//! deleted, or it is a tombstone older than `delete.retention.ms`; and who followed the topic from its beginning has what a new reader finds. What Kafka promises of
-//! log compaction.
+//! S4 for a compacted topic, as Kafka promises: an acknowledged record may be missing only if the log has a newer one
+//! for its key, it was deleted on request, or it is a tombstone older than `delete.retention.ms`. A reader that
+//! followed the topic ends with the same values as a new reader.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +17,7 @@ pub fn check(history: &History) -> Vec<String> {
         let offset = newest.entry((place.partition, &entry.key)).or_insert(place.offset);
         *offset = place.offset.max(*offset);
     }
-    // A clock that jumps ends the time of tombstones.
+    // A clock jump may expire tombstones early.
     let jumps = history.coverage.faults.contains_key("ClockJump");
     let start = |partition: &Partition| history.deleted.get(partition).map_or(0, |deleted| deleted.asked);
     let mut violations = Vec::new();

@@ -1,36 +1,35 @@
-//! S5: whoever says where a log ends knows of everything that was acknowledged, or read, before it was asked: a leader that was
-//! deposed and has not heard of it, and one that was elected and has not applied all yet, must not answer. From KIP-207 (a new
-//! leader does not answer before its high watermark is known), KIP-279 (ends of leader epochs), and etcd's stale reads.
+//! S5: a reported log end covers everything that was acknowledged or read before the request. So a deposed leader must
+//! not answer, nor a new leader that has not applied its log. From KIP-207 (no answer before the high watermark is
+//! known), KIP-279 (ends of leader epochs), and etcd's stale reads.
 
 use std::time::Duration;
 
 use crate::history::{History, Partition, Place};
 
-/// What is known of a partition when a question begins.
+/// What clients know of a partition when a request begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Known {
     asked: Duration,
     partition: Partition,
-    /// Behind the last record that is acknowledged.
+    /// The offset after the last acknowledged record.
     acknowledged: i64,
-    /// The newest leader epoch that was told of, and the furthest end that was told of it.
+    /// The newest leader epoch reported, and the highest end reported for it.
     epoch: Option<(i32, i64)>,
 }
 
 impl Known {
-    /// Of `partition`, when asked at `asked`.
     pub fn of(history: &History, partition: Partition, asked: Duration) -> Self {
         let told = history.epoch_ends.range((partition, i32::MIN)..=(partition, i32::MAX)).next_back();
         let epoch = told.map(|((_, epoch), (end, ..))| (*epoch, *end));
         Self { asked, partition, acknowledged: history.acknowledged_end(partition), epoch }
     }
 
-    /// The newest epoch that was told of.
+    /// The newest leader epoch reported, or 0.
     pub fn epoch(&self) -> i32 {
         self.epoch.map_or(0, |(epoch, _)| epoch)
     }
 
-    /// `who` says that the partition ends at `end`.
+    /// Checks the answer of `who` that the partition ends at `end`.
     pub fn end(&self, history: &History, who: &str, end: i64) -> Option<String> {
         let Self { asked, partition, acknowledged, .. } = *self;
         let place = Place { partition, offset: acknowledged - 1 };
@@ -42,8 +41,8 @@ impl Known {
         ))
     }
 
-    /// `who` says that the epoch `found` ends at `end`. Of an older epoch than the newest that says nothing: then it is the answer of
-    /// a leader which was deposed before.
+    /// Checks the answer of `who` that epoch `found` ends at `end`. Only the newest known epoch is checked: an older
+    /// one may come from a deposed leader.
     pub fn epoch_end(&self, history: &History, who: &str, found: i32, end: i64) -> Option<String> {
         let Self { asked, partition, .. } = *self;
         let (_, told) = self.epoch.filter(|(epoch, told)| *epoch == found && end < *told)?;

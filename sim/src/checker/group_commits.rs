@@ -1,6 +1,6 @@
-//! S8: committed offsets are a register that only the owner writes. Whoever reads one gets the newest commit that counted before the
-//! question, or one that was under way; never one that was refused, or an older one, or none (Jepsen on Bufstream: spurious zero
-//! offsets). Commits are ordered by generation, then by the lives of a static member, then by time.
+//! S8: a committed offset is a register that only the partition's owner writes. A read returns the newest commit that
+//! took effect before it, or one in flight; never a refused commit, an older one, or none (Jepsen on Bufstream:
+//! spurious zero offsets). Commits are ordered by generation, then by the incarnation of a static member, then by time.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::history::groups::{Commit, Fetch, Groups, Outcome};
 struct Known<'a> {
     commit: &'a Commit,
     era: (i32, usize),
-    /// Since when it is known to count.
+    /// When the commit was first acknowledged or read.
     since: Duration,
 }
 

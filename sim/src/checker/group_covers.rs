@@ -1,5 +1,5 @@
-//! S8: a group processes every acknowledged record of its topic at least once, however often partitions change hands: whoever takes one
-//! over goes on where the commit says, and nobody committed what nobody processed.
+//! S8: a group processes every acknowledged record of its topic at least once, however often it rebalances. A new owner
+//! resumes at the committed offset, and no unprocessed offset is committed.
 
 use crate::history::History;
 use crate::plan::GROUPS;

@@ -1,13 +1,12 @@
-//! S7: no zombie's commit counts. Once a member of a later generation has been told of it, or a static member's next life has
-//! joined, a commit of the older one is refused; and generations only rise (KIP-62, KIP-345; Kafka's ILLEGAL_GENERATION and
-//! FENCED_INSTANCE_ID).
+//! S7: zombies cannot commit. A member's commit is refused once any member has learned of a later generation, or a new incarnation of
+//! the same static member has joined. Generations only rise. (KIP-62, KIP-345; ILLEGAL_GENERATION and FENCED_INSTANCE_ID.)
 
 use std::collections::BTreeMap;
 
 use crate::history::History;
 use crate::history::groups::{Commit, Join};
 
-/// Acknowledged commits of members that had been overtaken when they asked, and generations that went back.
+/// Finds acknowledged commits of fenced members, and generations that went back.
 pub fn check(history: &History) -> Vec<String> {
     let groups = &history.groups;
     let mut violations = Vec::new();
@@ -35,7 +34,7 @@ pub fn check(history: &History) -> Vec<String> {
     violations
 }
 
-/// Whose commit it was, and when.
+/// Describes a commit for a violation.
 pub fn words(commit: &Commit) -> String {
     let (who, begun) = (&commit.who, commit.begun.as_secs_f64());
     format!(

@@ -1,6 +1,5 @@
-//! S7, the consumer protocol (KIP-848): a partition is one member's at a time. From when a member was told of it to the last heartbeat
-//! that it began with it, and that was answered, it is the member's and nobody else's; and once another member has it, no commit of
-//! the one before counts.
+//! S7 for the consumer protocol (KIP-848): one member holds a partition at a time, from its assignment to the start of the member's
+//! last successful heartbeat with it. Once another member holds the partition, commits of the previous one fail.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +7,7 @@ use super::group_fenced::words;
 use crate::history::History;
 use crate::history::groups::{Commit, Cursor, Hold};
 
-/// Partitions that two members have at the same time, and commits of those who have lost one.
+/// Finds partitions that two members hold at once, and commits for a partition that the member had lost.
 pub fn check(history: &History) -> Vec<String> {
     let groups = &history.groups;
     let mut cursors: BTreeMap<Cursor, Vec<&Hold>> = BTreeMap::new();
@@ -36,7 +35,7 @@ pub fn check(history: &History) -> Vec<String> {
     violations
 }
 
-/// Who had the partition when the commit began, if it was another member than the one that committed.
+/// The partition's holder when the commit began, if that was not the committing member.
 fn lost_before<'a>(commit: &Commit, holds: &[&'a Hold]) -> Option<&'a Hold> {
     let last = holds.iter().rev().find(|hold| hold.from <= commit.begun)?;
     (last.member != commit.who.member).then_some(last)

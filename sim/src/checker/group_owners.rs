@@ -1,12 +1,12 @@
-//! S7: in one generation of a group a partition has one owner, one member assigns, and everybody gets what it assigned. A static
-//! member that came back under another id is the same owner.
+//! S7: in one generation of a group, each partition has one owner, one member leads, and every member gets what the
+//! leader assigned. A static member that returns under another id is the same owner.
 
 use std::collections::BTreeMap;
 
 use crate::history::History;
 use crate::history::groups::{Assignment, Parts};
 
-/// Partitions with two owners, parts that nobody assigned, and generations that two members lead.
+/// Finds partitions with two owners, assignments that no leader made, and generations with two leaders.
 pub fn check(history: &History) -> Vec<String> {
     let groups = &history.groups;
     let mut violations = Vec::new();

@@ -1,6 +1,6 @@
-//! L5: once everything is healed and nobody misbehaves a group comes to rest: within ten seconds it has its last generation, in
-//! which every partition has an owner, and a few seconds after the last record everything is committed. The numbers are ours: sessions
-//! and rebalances of the workload take 1.5 s each, a healed cluster has five.
+//! L5: within ten seconds of healing, a group reaches its last generation, in which every partition has an owner. A few
+//! seconds after the last record, all offsets are committed. The bound allows 5 s for the cluster to recover, and 1.5 s
+//! for each session timeout and rebalance.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,7 +14,7 @@ const REST: Duration = Duration::from_secs(10);
 /// How long it may take to commit the last records.
 const CATCH_UP: Duration = Duration::from_secs(6);
 
-/// A member of the consumer protocol that was not heard for so long does not count as an owner.
+/// A member of the consumer protocol does not count as an owner after this long without a heartbeat.
 const HEARD: Duration = Duration::from_millis(1_500);
 
 /// Groups that did not come to rest.
@@ -39,7 +39,7 @@ fn unsettled(history: &History, group: Group) -> Vec<String> {
     violations
 }
 
-/// Of the consumer protocol: who had what when all was committed, and when that changed last.
+/// For the consumer protocol: checks that assignments stopped changing in time and cover every partition.
 fn unheld(history: &History, group: &'static str, settled: Option<Duration>) -> Vec<String> {
     let end = settled.unwrap_or(Duration::MAX);
     let holds = || history.groups.holds.iter().filter(|hold| hold.cursor.0 == group && hold.from <= end);
@@ -57,7 +57,7 @@ fn unheld(history: &History, group: &'static str, settled: Option<Duration>) -> 
     violations
 }
 
-/// Of the classic protocol: the last generation, and what has an owner in it.
+/// For the classic protocol: checks that the last generation formed in time and covers every partition.
 fn unshared(history: &History, group: &'static str, settled: Option<Duration>) -> Vec<String> {
     let groups = &history.groups;
     let mut violations = Vec::new();

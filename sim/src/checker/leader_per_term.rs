@@ -8,15 +8,15 @@ use raft::Mark;
 
 use super::majority;
 
-/// Who was seen leading which term.
+/// The node that was seen leading each term.
 #[derive(Default)]
 pub struct LeaderPerTerm {
     leaders: BTreeMap<(GroupId, u64), u32>,
 }
 
 impl LeaderPerTerm {
-    /// `node` leads `group` in `term`; `durable_term` says what each node has durably voted in. Some words where that
-    /// must not be.
+    /// Records that `node` leads `group` in `term`. Returns a violation if the term has another leader or lacks a
+    /// majority of durable votes. `durable_term` gives the term of each node's synced vote.
     pub fn lead(
         &mut self,
         group: GroupId,
@@ -38,7 +38,7 @@ impl LeaderPerTerm {
     }
 }
 
-/// Whether a replica that ran on from `before` to `now` forgot something.
+/// Whether the term or the commit index of a running replica fell.
 pub fn went_back(before: &Mark, now: &Mark) -> bool {
     now.term < before.term || now.committed < before.committed
 }

@@ -11,8 +11,8 @@ use model::{At, Out};
 
 use super::committed_stays::StoredEntry;
 
-/// Each time that the log start moved and less than `least` bytes of `committed` were left: those behind the last entry that holds a
-/// record below it. Entries without records of their own, as retries leave them, are bytes of the log too.
+/// Finds each move of the log start that left fewer than `least` bytes after the last entry with a deleted record.
+/// Entries without live records, such as retries, count as bytes of the log too.
 pub fn retained<'a>(committed: impl Iterator<Item = (u64, &'a StoredEntry)>, least: u64) -> Vec<String> {
     let mut ends = BTreeMap::from([(0, 0)]);
     let (mut known, mut violations) = (0, Vec::new());
@@ -27,8 +27,7 @@ pub fn retained<'a>(committed: impl Iterator<Item = (u64, &'a StoredEntry)>, lea
     violations
 }
 
-/// The last entry that the log start has passed, or whose records were moved, once all of `committed` is applied: up to there a
-/// disk may lack entries.
+/// The last entry that a disk may lack once all of `committed` is applied: all records up to it are deleted or relocated.
 pub fn passed<'a>(committed: impl Iterator<Item = (u64, &'a StoredEntry)>) -> u64 {
     let mut ends = Vec::new();
     let machine = replay(committed, |index, machine| ends.push((index, machine.next_offset())));

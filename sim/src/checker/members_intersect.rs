@@ -1,6 +1,5 @@
-//! S13: two configurations that follow each other have a common set of voters, so that no two majorities can miss each other;
-//! and only a voter leads: never a learner, never one that was removed. From the Raft paper, section 6. That learners count in
-//! no majority is [`super::committed_durable`]'s to see.
+//! S13: consecutive configurations share a set of voters, so any two majorities intersect; and only a voter leads. From
+//! the Raft paper, section 6. [`super::committed_durable`] checks that learners count in no majority.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,6 @@
-//! S14: what admins are told of creating, growing, changing and deleting a topic is what one machine would tell, doing one thing
-//! after the other at some moment between question and answer (Herlihy and Wing 1990). An operation of unknown outcome may happen
-//! at any time after it began, or never. Each topic is an object of its own; stateright's tester looks for an order.
+//! S14: creating, growing, configuring and deleting a topic is linearizable (Herlihy and Wing 1990). An operation with
+//! an unknown outcome may take effect at any time after it began, or never. Each topic is a separate object, for which
+//! stateright's tester searches a valid order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use crate::history::operation::{Action, Kind, Operation};
 #[derive(Clone, Debug, Default)]
 struct Topic(Option<(i32, Option<i64>)>);
 
-/// What the machine may tell.
+/// A response of the sequential model.
 #[derive(Clone, Debug, PartialEq)]
 enum Response {
     Done,
@@ -86,7 +86,7 @@ fn is_linearizable(operations: &[&Operation]) -> bool {
         let result = match (operation.kind, response(operation)) {
             (Kind::Invoke, _) => tester.on_invoke(operation.process, operation.action.clone()).map(drop),
             (_, Some(response)) => tester.on_return(operation.process, response).map(drop),
-            // Its process never does anything else: for the tester it stays under way for ever.
+            // The process never acts again, so the tester treats the operation as in flight for ever.
             (_, None) => Ok(()),
         };
         broken.extend(result.err());
@@ -94,7 +94,7 @@ fn is_linearizable(operations: &[&Operation]) -> bool {
     broken.is_empty() && tester.is_consistent()
 }
 
-/// What an operation was told; nothing if nobody knows.
+/// The response to an operation; `None` if its outcome is unknown.
 fn response(operation: &Operation) -> Option<Response> {
     let code = operation.error.as_deref();
     match (operation.kind, &operation.action) {

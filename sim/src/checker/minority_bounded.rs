@@ -1,6 +1,5 @@
-//! L3: while at most one node is disturbed the others go on: 99 of 100 acknowledgements come within a bound. The bound has room for
-//! a client that waits in vain for a dead leader and then for a dead node's metadata, and for an election; the promise is that of
-//! any majority system (reference/simulation.md section 4).
+//! L3: while at most one node is disturbed, 99 of 100 acknowledgements arrive within a bound. The bound allows for a
+//! client's timeout on a dead leader, a second timeout on a dead node's metadata, and an election.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,9 +10,9 @@ use crate::history::operation::{Action, Kind};
 
 /// Simulated time within which 99 of 100 sends are acknowledged.
 const BOUND: Duration = Duration::from_millis(8_000);
-/// A fault is felt for as long after its end: elections, catching up.
+/// How long a fault still counts after its end, for elections and catching up.
 const AFTERMATH: Duration = Duration::from_secs(2);
-/// Fewer sends say nothing about one in a hundred.
+/// The fewest sends for which the 99th percentile means anything.
 const SENDS_MIN: usize = 100;
 
 /// A time during which some nodes are disturbed.
@@ -26,10 +25,10 @@ struct Disturbance {
 
 /// What a fault means for the nodes it touches.
 enum Effect {
-    /// It lasts until its key ends.
+    /// The fault lasts until an `End` with the same key.
     Begin(Key),
     End(Key),
-    /// It is over at once.
+    /// The fault is instantaneous.
     Once(Vec<u32>),
 }
 
@@ -63,7 +62,7 @@ pub fn check(faults: &[(Duration, Fault)], history: &History) -> Vec<String> {
     }
 }
 
-/// Whether there is one node whose disturbance explains everything that went on between two moments.
+/// Whether one node is involved in every disturbance between `begin` and `end`.
 fn is_minority(disturbances: &[Disturbance], begin: Duration, end: Duration) -> bool {
     let mut felt = disturbances.iter().filter(|one| one.begin <= end && one.end >= begin).map(|one| &one.nodes);
     let Some(first) = felt.next() else { return true };
@@ -129,7 +128,7 @@ fn effect(fault: &Fault) -> Option<Effect> {
         | Fault::Panic { node, .. }
         | Fault::RaftEnds { node, .. } => Effect::Once(vec![*node]),
         Fault::Backup { .. } | Fault::Transfer { .. } | Fault::Join { .. } => return None,
-        // What operators do disturbs nobody.
+        // The work of operators does not count as a disturbance.
         Fault::Move { .. } | Fault::Relocate { .. } | Fault::Rebalance => return None,
         Fault::Drain { .. } | Fault::Decommission { .. } | Fault::Recommission { .. } => return None,
         Fault::Halt | Fault::GoOn | Fault::Cancel | Fault::Exchange { .. } | Fault::Finalize => return None,

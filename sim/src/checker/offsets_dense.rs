@@ -1,6 +1,5 @@
-//! S5: offsets of a partition have no gap and no repetition from its log start on, which is 0 or where deletion of records was
-//! asked for: at least what was acknowledged, at most what was asked. Kafka's meaning of an offset. What a client may rely on while
-//! it reads (high watermark and log start never go back) is watched by `workload::read`.
+//! S5: from the log start on, a partition's offsets have no gap and no repetition. The log start lies between the last acknowledged
+//! DeleteRecords and the last requested one. `workload::read` checks that the high watermark and the log start never go back.
 
 use crate::history::History;
 use crate::plan::LEDGER;

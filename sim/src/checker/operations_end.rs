@@ -1,5 +1,5 @@
-//! L2: no operation of a client wedges: each ends within its client's patience, and once everything has been healed for a while
-//! soon and with success. The number is ours: a healed cluster answers within two elections.
+//! L2: no client operation hangs. Each ends within the client's timeout; on a healed cluster it ends with a known
+//! outcome, within the time of two elections.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use crate::plan::{GRACE, HEAL};
 
 /// A client gives up after three seconds; connecting and waiting for its turn come on top.
 const PATIENCE: Duration = Duration::from_millis(3_500);
-/// What may be asked of a healed cluster.
+/// The longest that an operation may take on a healed cluster.
 const SOON: Duration = Duration::from_millis(1_500);
 
 /// Every operation must end, in time.
@@ -41,7 +41,7 @@ pub fn check(history: &History) -> Vec<String> {
     violations
 }
 
-/// What somebody asked, and when.
+/// Describes an operation for a violation.
 fn words(operation: &Operation) -> String {
     let begun = Duration::from_nanos(operation.time).as_secs_f64();
     format!("what process {} began at {begun:.3}s, {:?},", operation.process, operation.action)

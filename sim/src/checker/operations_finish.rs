@@ -1,6 +1,5 @@
-//! L6: long work ends. A few seconds after everything was healed all that operators began has ended, whoever led the controller
-//! meanwhile, and what has ended stays as it ended. The number is ours: a move of the small logs here takes about a second, eight go
-//! at a time.
+//! L6: every operation that operators began ends a few seconds after healing, whichever node leads the controller, and
+//! its final state never changes. The bound allows about a second per move, with eight moves at a time.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,16 +11,13 @@ use crate::plan::HEAL;
 /// When operations must have ended; until then operators leave things as they are.
 pub const OVER: Duration = HEAL.saturating_add(Duration::from_secs(8));
 
-/// What became of operations, for the counts of a run.
+/// Events of operations, for the counts of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum News {
-    /// One was begun.
     Begun,
-    /// One is done.
     Finished,
-    /// It was done under another leader of the controller than it was begun under.
+    /// The operation finished in a later term of the controller than it began in.
     FinishedByAnother,
-    /// It was ended on demand.
     Cancelled,
 }
 
@@ -41,16 +37,15 @@ impl News {
 struct Seen {
     token: u64,
     state: OperationState,
-    /// The controller's term when it was seen first.
+    /// The controller's term when the operation was first seen.
     term: u64,
-    /// It was said already that it is late.
+    /// Whether the operation has been reported as late.
     is_late: bool,
 }
 
-/// The checker of one run.
 #[derive(Default)]
 pub struct OperationsFinish {
-    /// The newest image seen: when those who have it are down, others know less.
+    /// The newest image version seen. Older images, which remain when nodes go down, are ignored.
     version: u64,
     seen: BTreeMap<u64, Seen>,
 }

@@ -1,5 +1,5 @@
-//! L4: a replica does not sleep on when its leader's process is gone or stands still: it wakes within [`LATE`], so that the group
-//! gets another leader without being asked for anything.
+//! L4: a sleeping replica wakes within [`LATE`] when its leader's process is down or paused, so that the group elects a
+//! new leader without any client request.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,14 +9,14 @@ use model::GroupId;
 /// When a sleeper must have noticed; see [`super::sleepers_agree::LATE`].
 pub use super::sleepers_agree::LATE;
 
-/// Since when whose leader is gone.
+/// For each sleeping replica whose leader is down: the leader's node, and since when.
 #[derive(Default)]
 pub struct OrphansWake {
     since: BTreeMap<(u32, GroupId), (u32, Duration)>,
 }
 
 impl OrphansWake {
-    /// The replica of `group` on `node`, which runs, sleeps under the leader on the node `gone`, which does not; or all is well.
+    /// Checks the replica of `group` on `node`. `gone` is its leader's node if the replica sleeps and that node does not run.
     pub fn look(&mut self, at: Duration, node: u32, group: GroupId, gone: Option<u32>) -> Option<String> {
         let Some(leader) = gone else {
             self.since.remove(&(node, group));

@@ -1,5 +1,5 @@
-//! S12: a record of an idempotent producer is in the log at most once, however often it was retried, and in its order, with up to
-//! five batches on their way at once (KIP-98). That no retry is told of a missing predecessor is watched by `workload::produce`.
+//! S12: the records of an idempotent producer are in the log at most once and in order, with retries and up to five
+//! batches in flight (KIP-98). `workload::produce` checks that no retry gets a sequence error.
 
 use std::collections::BTreeMap;
 
@@ -22,14 +22,14 @@ pub fn check(history: &History) -> Vec<String> {
     violations
 }
 
-/// What was ever read, in order: retention may have deleted it since.
+/// Every record ever read, in order, including those that retention has deleted since.
 fn all(history: &History) -> impl Iterator<Item = (Place, Serial)> {
     let mut all = history.seen.clone();
     all.extend(history.read.found.iter().copied());
     all.into_iter()
 }
 
-/// Producers that never retry have all their batches in the list of those.
+/// `history.loose` lists every batch of the producers without idempotence.
 fn is_idempotent(history: &History, producer: u32) -> bool {
     let all = Serial { producer, number: 0 }..=Serial { producer, number: u64::MAX };
     history.loose.range(all).next().is_none()

@@ -1,11 +1,11 @@
-//! S10: of all deliveries of a message one at most does not say that it may have been delivered before; the count of failures is never above
-//! those that consumers sent, nor below those that were heard by nodes that nothing was wrong with since. Where failures are limited, a
-//! consumer that ends without a word has failed, too.
+//! S10: at most one delivery of a message lacks the redelivered flag. Its delivery count is at most the failures that
+//! consumers sent, and at least those received by nodes that stayed healthy. With a delivery limit, a consumer that
+//! ends without settling also counts as a failure.
 
 use crate::history::History;
 use crate::history::queues::{Delivery, Queues, Settled, Verdict};
 
-/// Deliveries that say something wrong.
+/// Finds deliveries with a wrong flag or count.
 pub fn check(history: &History) -> Vec<String> {
     let queues = &history.queues;
     let mut violations = Vec::new();

@@ -1,5 +1,5 @@
-//! S9: a message dies once, for a reason that there was, and is then in the log of the dead letters, once. What a consumer rejected, and
-//! was heard, is dead unless somebody else was done with it; what nobody rejected, failed often enough or left for too long is not.
+//! S9: a message is dead-lettered at most once, and only if it was rejected, reached its delivery limit or expired. A
+//! message whose rejection reached a node is dead-lettered, unless another delivery of it was acknowledged.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -27,7 +27,7 @@ pub fn check(history: &History) -> Vec<String> {
     violations
 }
 
-/// A letter whose reason was never given.
+/// Reports a dead letter whose stated reason never occurred.
 fn without_cause(queues: &Queues, letter: &Logged, of_message: &[&Delivery]) -> Option<String> {
     let publication = &queues.publications[letter.number];
     let kind = queues.kind(publication.queue)?;
@@ -48,7 +48,7 @@ fn without_cause(queues: &Queues, letter: &Logged, of_message: &[&Delivery]) -> 
     (!grounds).then(|| format!("message {number} of {queue} is dead by {death:?}, but {}", words.join(", ")))
 }
 
-/// Rejected messages that are not dead, though nobody else was done with them.
+/// Finds rejected messages that were neither dead-lettered nor acknowledged.
 fn missing(
     queues: &Queues,
     deliveries: &BTreeMap<(&'static str, usize), Vec<&Delivery>>,

@@ -1,5 +1,5 @@
-//! S9: what was confirmed is in the queue's log, once; an attempt of unknown outcome at most once; nothing that nobody published is. And
-//! each message comes to one end: with a consumer that acknowledged it, or in the log of the dead letters.
+//! S9: a confirmed message is in its queue's log exactly once, an unconfirmed one at most once, and the log holds
+//! nothing that was never published. `queues_drain` checks that each message is acknowledged in the end.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! S10: a message is with one consumer at a time. Who got it and said nothing has it as long as its connection lives, and nobody else gets
-//! it meanwhile, unless something is wrong with one of their nodes.
+//! S10: one consumer holds a message at a time. It holds the message until it settles it or its connection ends.
+//! Another consumer may get the message earlier only if a fault affects the node of either.
 
 use crate::history::History;
 use crate::history::queues::Delivery;

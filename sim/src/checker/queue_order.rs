@@ -1,5 +1,5 @@
-//! S10: of the messages that one consumer is the first to get, those of a priority come in the order of the log, and none before one of
-//! a higher priority that was confirmed when the consumer had room for it.
+//! S10: a consumer gets first deliveries of one priority in log order. No message overtakes one of higher priority that
+//! was already confirmed when the consumer had prefetch room.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,7 +30,7 @@ fn priority(queues: &Queues, delivery: &Delivery) -> u8 {
     if ranked { queues.publications[delivery.number].priority } else { 0 }
 }
 
-/// First deliveries whose offset is below that of one before of the same priority.
+/// Finds a first delivery with a lower offset than an earlier one of the same priority.
 fn out_of_order(queues: &Queues, offsets: &BTreeMap<(&str, usize), i64>, deliveries: &[&Delivery]) -> Option<String> {
     let mut last: BTreeMap<u8, (i64, &Delivery)> = BTreeMap::new();
     for delivery in deliveries.iter().filter(|delivery| !delivery.redelivered) {
@@ -44,13 +44,13 @@ fn out_of_order(queues: &Queues, offsets: &BTreeMap<(&str, usize), i64>, deliver
     None
 }
 
-/// First deliveries before which one of a higher priority was due.
+/// Finds a first delivery that overtook a message of higher priority.
 fn overtaken(queues: &Queues, deliveries: &[&Delivery]) -> Option<String> {
     let consumer = queues.consumer(deliveries.first()?);
     let mut settled: Vec<Duration> = deliveries.iter().filter_map(|one| Some(one.settled?.sent)).collect();
     settled.sort_unstable();
     for (place, low) in deliveries.iter().enumerate() {
-        // It had room for this one since that many were settled.
+        // The consumer had room for this delivery from the settlement that freed its prefetch slot.
         let room = place.checked_sub(consumer.prefetch.into()).and_then(|nth| settled.get(nth));
         let room = room.copied().unwrap_or(consumer.begun);
         let due = |high: &&&Delivery| {

@@ -1,13 +1,13 @@
-//! S9: what a consumer has settled for good, and was heard by a node that nothing was wrong with since, is not delivered again, whoever led
-//! the queue then and leads it now. Whoever was cut off meanwhile may have it from before. What was settled while all was well is committed
-//! soon: whoever begins to consume later never gets it, whatever goes wrong.
+//! S9: once a node that stays healthy has received an acknowledgement or rejection, the message is not delivered again,
+//! even by a new leader. A consumer that was cut off may still receive an earlier delivery. A settlement made without
+//! faults is soon committed, and no later consumer gets that message, whatever fails then.
 
 use std::time::Duration;
 
 use crate::history::History;
 use crate::history::queues::{Delivery, Verdict};
 
-/// By then everybody knows what was settled while all was well.
+/// The time within which a cluster without faults commits a settlement.
 const KNOWN: Duration = Duration::from_millis(1_500);
 
 /// Messages that were delivered again.

@@ -1,5 +1,5 @@
-//! S10: no message is dead of its age before that has come, and none is delivered again before it has waited as its queue demands after a
-//! failure. Clocks may drift, and be set meanwhile: a node's time then runs a little faster.
+//! S10: no message expires before its time to live, and none is redelivered before its retry delay. The check allows
+//! for a node's time to run a little fast, because clocks drift and jump.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use crate::history::History;
 use crate::history::queues::{Delivery, Queues, Verdict};
 use crate::plan::DEAD_LETTERS;
 
-/// By how much a node's time may run faster than the world's, as a part of it.
+/// A node's time may run faster than the world's by one part in this many.
 const FASTER_PART: u32 = 5;
 
 /// Messages that were too early.
@@ -26,7 +26,7 @@ pub fn check(history: &History) -> Vec<String> {
     violations
 }
 
-/// An expired message that was among the dead before its time.
+/// Reports a message that was dead-lettered as expired before its time to live.
 fn expired_early(queues: &Queues, number: usize, delivery: &Delivery) -> Option<String> {
     let publication = queues.publications.get(number)?;
     let mut letters = queues.logs.get(DEAD_LETTERS)?.iter().filter(|letter| letter.number == number);
@@ -39,7 +39,7 @@ fn expired_early(queues: &Queues, number: usize, delivery: &Delivery) -> Option<
     })
 }
 
-/// Whether a message came again before it had waited for so long after its last failure.
+/// Whether a message was redelivered before the backoff after its last failure had passed.
 fn came_back_early(queues: &Queues, deliveries: &[&Delivery], delivery: &Delivery, first_ms: u64, max_ms: u64) -> bool {
     let (mut failed, mut all_known) = (Vec::new(), true);
     for one in deliveries {
@@ -49,14 +49,14 @@ fn came_back_early(queues: &Queues, deliveries: &[&Delivery], delivery: &Deliver
             all_known &= settled.heard.is_some() && !queues.in_trouble(one, settled.sent, delivery.at);
         }
     }
-    // Only if just these are counted is it known which was the last: who ends without a word fails, too, and that waits for nothing.
+    // The last failure is known only if these failures explain the whole count: a lost consumer also counts, but adds no delay.
     let is_last = all_known && failed.len() == delivery.failures as usize;
     let Some(last) = failed.iter().max().filter(|_| is_last) else { return false };
     let wait = first_ms.saturating_mul(1 << (failed.len() - 1).min(32)).min(max_ms);
     at_most(delivery.at.saturating_sub(*last)) < Duration::from_millis(wait)
 }
 
-/// What this time may be on a node's clock.
+/// The longest that `time` may measure on a node's clock.
 fn at_most(time: Duration) -> Duration {
     time + time / FASTER_PART
 }

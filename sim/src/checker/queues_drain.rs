@@ -1,5 +1,5 @@
-//! L7: once everything is healed publishers are confirmed at once, and all that was confirmed comes to an end: consumers that only
-//! acknowledge empty every queue within seconds. The numbers are ours: retries of the workload wait 0.8 s at most.
+//! L7: after healing, every publish is confirmed, and consumers that only acknowledge empty every queue within seconds.
+//! The bound allows for the workload's retry delays of up to 0.8 s.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use crate::history::History;
 use crate::history::queues::Queues;
 use crate::plan::{GRACE, HEAL, WORKLOAD_END};
 
-/// How long queues may take to be empty behind the last publish.
+/// How long after the last publish the queues must be empty.
 const DRAIN: Duration = Duration::from_secs(6);
 
 /// Queues that did not become empty, and publishers that were not confirmed.

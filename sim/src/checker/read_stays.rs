@@ -1,5 +1,5 @@
-//! S2, as a client sees it: what a reader was served below the high watermark is never another record later. That two readers
-//! were served different records is seen at once, by `history::see`.
+//! S2, as a client sees it: a record that was read never changes. `History::see` catches two readers that get different
+//! records at one offset; this checker compares with the final read.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
-//! L1 EveryNodeReady: when nothing has been wrong for ten seconds, every node serves as `/readyz` says it: a member of the cluster
-//! and caught up on all that is placed on it. A node with lasting damage is excused: it may be refused;
-//! not one with a lost disk, which gets new replicas.
+//! L1 EveryNodeReady: after ten seconds without a fault, every node is ready in the sense of `/readyz`: a member of the
+//! cluster, and caught up on all its replicas. A node with a damaged disk is excused; a node with an empty disk is not,
+//! because it gets new replicas.
 
 use std::time::Duration;
 
@@ -11,7 +11,6 @@ use crate::schedule::Schedule;
 /// How long the nodes may take.
 const READY_WITHIN: Duration = Duration::from_secs(10);
 
-/// The checker of one run.
 pub struct EveryNodeReady {
     /// Spans without a fault, longer than [`READY_WITHIN`], in order.
     calm: Vec<(Duration, Duration)>,
@@ -35,7 +34,7 @@ impl EveryNodeReady {
         Self { calm, damaged: schedule.beyond_repair(), founders }
     }
 
-    /// Looks; says so when all nodes are ready again, and what breaks if they are not in time.
+    /// Adds a line to the story when all nodes are ready again, or a violation if they are late.
     pub fn look(&mut self, at: Duration, views: &[View], history: &mut History) {
         let Some((from, _)) = self.calm.last().copied().filter(|(from, _)| at >= *from) else { return };
         let unready = views.iter().find_map(|view| Some((view.node, self.unready(view)?)));
@@ -55,7 +54,7 @@ impl EveryNodeReady {
         self.calm.pop();
     }
 
-    /// Whether nothing is wrong and not every node is ready yet: a run does not end before.
+    /// Whether the checker still waits for a node to become ready. The run must not end meanwhile.
     pub fn waits(&self, at: Duration) -> bool {
         self.calm.last().is_some_and(|(from, _)| at >= *from)
     }

@@ -1,6 +1,6 @@
-//! S16: changes of replicas keep what they promise. A replica id is never given again; no replica is wiped before its removal is
-//! finished, and none votes that holds nothing; there are never fewer voters than before or after; and when all is quiet, every
-//! change is finished, the members are those wanted, and nobody else holds anything of the group. From Raft, section 6 and 4.2.
+//! S16: reassignments are safe. No replica id is reused; no replica is wiped before its removal ends; no empty replica
+//! votes; there are never fewer voters than both before and after. At the end every reassignment is finished, the
+//! voters are those wanted, and no other node holds data of the group. From Raft, sections 6 and 4.2.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,24 +12,23 @@ use model::{GroupId, ReplicaId};
 struct Seen {
     /// Every replica that there ever was.
     ever: BTreeSet<ReplicaId>,
-    /// Those that there are, by the newest image.
+    /// The replicas in the newest image.
     now: BTreeSet<ReplicaId>,
     /// Replicas whose disk held something of the group.
     held: BTreeSet<ReplicaId>,
     /// The fewest voters that there may be.
     voters_min: usize,
-    /// The term in which it was led when its change was first seen.
+    /// The leader's term when the current reassignment was first seen.
     asked_in: Option<u64>,
 }
 
-/// What became of changes, for the counts of a run.
+/// Events of reassignments, for the counts of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum News {
-    /// A change was finished.
     Finished,
-    /// It was finished by another leader than the one that began.
+    /// The reassignment finished in a later term than it began in.
     FinishedByAnother,
-    /// Another goal took the place of one that was not reached.
+    /// A new reassignment replaced an unfinished one.
     Replaced,
 }
 
@@ -44,27 +43,24 @@ impl News {
     }
 }
 
-/// The checker of one run.
 #[derive(Default)]
 pub struct ReplicasAsWanted {
-    /// The newest image seen: when those who have it are down, others know less.
+    /// The newest image version seen. Older images, which remain when nodes go down, are ignored.
     version: u64,
     partitions: BTreeMap<GroupId, Seen>,
     revisions: BTreeMap<GroupId, u32>,
-    /// The newest term in which each group was led: who stood still meanwhile still believes what was true before.
+    /// The newest term in which each group had a leader. A paused leader of an older term is ignored.
     terms: BTreeMap<GroupId, u64>,
 }
 
 /// A group as its leader sees it.
 pub struct Led {
-    /// The leader's term.
     pub term: u64,
-    /// Who votes.
     pub voters: Vec<BTreeSet<ReplicaId>>,
 }
 
 impl ReplicasAsWanted {
-    /// Looks at the newest image, at the leaders of the groups, and at what disks `hold` (`None`: nobody may ask this one).
+    /// Checks the newest image against the leaders and the disks. `holds` returns `None` for a damaged disk.
     pub fn look(
         &mut self,
         image: &Image,
@@ -92,7 +88,7 @@ impl ReplicasAsWanted {
 }
 
 impl Seen {
-    /// What the image says is new.
+    /// Tracks the partition's reassignment, and returns its new events.
     fn follow(&mut self, partition: &Partition, was: Option<u32>, led: Option<&Led>) -> Vec<News> {
         let term = led.map(|led| led.term);
         let (wanted, before) = (partition.wanted().count(), partition.before().count());
@@ -109,7 +105,7 @@ impl Seen {
             }
             _ => {}
         }
-        // The leader may still be on its way to a goal that came and went between two looks.
+        // The leader may still work on a reassignment that was requested and replaced between two checks.
         let unseen = was.is_some_and(|was| partition.revision > was + 1);
         let fewest = if unseen { 1 } else { wanted.min(before) };
         self.voters_min =
@@ -117,7 +113,7 @@ impl Seen {
         news
     }
 
-    /// Ids come once.
+    /// Checks that no replica id is reused.
     fn ids(&mut self, partition: &Partition) -> Option<String> {
         let now: BTreeSet<ReplicaId> = partition.replicas.iter().copied().collect();
         let again = now.difference(&self.now).find(|replica| self.ever.contains(replica)).copied();
@@ -127,7 +123,7 @@ impl Seen {
         again.map(|replica| format!("the id of replica {replica} is given a second time"))
     }
 
-    /// Whoever votes, or is to stay until the end, keeps what it holds.
+    /// Checks that no replica is wiped early, that there are enough voters, and that no new voter is empty.
     fn disks(
         &mut self,
         partition: &Partition,
@@ -163,7 +159,7 @@ impl Seen {
     }
 }
 
-/// All is quiet: what is still wrong. `holds` says which disks hold something of a group, whoever may.
+/// Checks the placement at the end of a run. `holders` gives the nodes whose disks hold data of a group.
 pub fn settled(image: &Image, led: &BTreeMap<GroupId, Led>, holders: impl Fn(GroupId) -> BTreeSet<u32>) -> Vec<String> {
     let mut violations = Vec::new();
     for partition in image.topics.values().flat_map(|topic| &topic.partitions) {

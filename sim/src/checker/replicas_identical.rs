@@ -1,12 +1,12 @@
-//! S6: when all is healed and quiet, every replica holds every committed entry, byte for byte, durably. From Raft's State Machine
-//! Safety, and from what a data folder promises to whoever restores from it. Reads disks, believes no node.
+//! S6: at the end of a run, every replica durably holds every committed entry, byte for byte. From Raft's State Machine
+//! Safety; restoring from a data folder relies on it. Reads disks and trusts no node.
 
 use model::GroupId;
 
 use super::committed_stays::{CommittedStays, StoredEntry};
 
-/// `replicas` are (node, group, last entry that it had time to store); `held` is what a node's disk holds; up to `passed` a
-/// group's entries may be gone, and are from a disk up to its own purge mark.
+/// `replicas` are (node, group, last entry that the node had time to store), and `held` reads a disk. An entry may be
+/// missing only if the node has `purged` it and the log start has `passed` it.
 pub fn check(
     committed: &CommittedStays,
     replicas: &[(u32, GroupId, u64)],

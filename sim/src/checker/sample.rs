@@ -1,4 +1,4 @@
-//! A small good history for the tests of the checkers, who spoil it.
+//! Small valid histories, which the tests of the checkers then corrupt.
 
 use std::time::Duration;
 
@@ -28,7 +28,6 @@ pub fn ledger() -> History {
     history
 }
 
-/// So many seconds.
 pub fn at(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
@@ -44,24 +43,24 @@ impl GroupSample {
         Who { group: "g", member: member.to_owned(), instance: instance.map(str::to_owned), generation }
     }
 
-    /// A member is told of a generation.
+    /// A member joins a generation.
     pub fn join(&mut self, seconds: u64, member: &str, instance: Option<&str>, generation: i32) {
         let who = Self::who(member, instance, generation);
         self.history.groups.joins.push(Join { at: at(seconds), who, leads: false });
     }
 
-    /// A member is told to assign.
+    /// A member joins as the group's leader.
     pub fn lead(&mut self, member: &str, generation: i32) {
         self.history.groups.joins.push(Join { at: at(1), who: Self::who(member, None, generation), leads: true });
     }
 
-    /// It assigns.
+    /// The leader assigns partitions.
     pub fn assign(&mut self, generation: i32, parts: &[(&str, &[i32])]) {
         let parts = parts.iter().map(|(member, part)| ((*member).to_owned(), part.iter().copied().collect()));
         self.history.groups.assigned.entry(("g", generation)).or_default().push(parts.collect());
     }
 
-    /// A member is told its part.
+    /// A member receives its assignment.
     pub fn share(&mut self, member: &str, generation: i32, part: &[i32]) {
         let who = Self::who(member, None, generation);
         self.history.groups.shares.push(Assignment { at: at(1), who, partitions: part.iter().copied().collect() });
@@ -81,7 +80,7 @@ impl GroupSample {
         self.history.end_commit(at(ended), number, outcome);
     }
 
-    /// Somebody reads what is committed of partition 0.
+    /// A client reads the committed offset of partition 0.
     pub fn fetch(&mut self, (begun, ended): (u64, u64), found: Option<(i64, usize)>) {
         self.history.groups.fetches.push(Fetch { cursor: ("g", 0), during: (at(begun), at(ended)), found });
     }
@@ -109,18 +108,18 @@ impl QueueSample {
         number
     }
 
-    /// Somebody consumes through node 1, and is heard of for long.
+    /// A consumer subscribes through node 1 and stays connected.
     pub fn consume(&mut self, queue: &'static str, seconds: u64) -> usize {
         self.history.consume(Consumer { queue, node: 1, prefetch: 1, begun: at(seconds), heard: at(99) })
     }
 
-    /// A message is delivered; it is marked if it was before.
+    /// Delivers a message, flagged as redelivered if it was delivered before.
     pub fn deliver(&mut self, number: usize, consumer: usize, seconds: u64, failures: u32) -> usize {
         let redelivered = self.history.queues.deliveries.iter().any(|delivery| delivery.number == number);
         self.history.deliver(Delivery { number, consumer, at: at(seconds), redelivered, failures, settled: None })
     }
 
-    /// A consumer settles, and is heard.
+    /// A consumer settles a delivery. Its node is known to have received that only if `seconds` is given.
     pub fn settle(&mut self, place: usize, verdict: Verdict, seconds: Option<u64>) {
         let sent = at(seconds.unwrap_or(50));
         self.history.queues.deliveries[place].settled = Some(Settled { verdict, sent, heard: seconds.map(at) });

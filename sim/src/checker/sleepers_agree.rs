@@ -1,24 +1,21 @@
-//! S15: replicas that sleep agree on what they sleep on. A sleeping leader has nothing uncommitted or unapplied, a sleeping follower
-//! neither, and both stand at the same entry; a group has one sleeping leader. Where the network or the process of a node stood
-//! still it may learn late that the others went on, but not later than [`LATE`].
+//! S15: sleeping replicas agree. None has an uncommitted or unapplied entry, and all have the same leader and last
+//! entry. A replica that was cut off or paused must notice within [`LATE`] that the others went on.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use model::{GroupId, ReplicaId};
 
-/// When a sleeper that was left behind must have noticed: a node is dead after 0.5 s, a follower waits up to 0.5 s for its turn, what
-/// links hold back comes up to a second late.
+/// The time within which a stale sleeper must wake: a node counts as dead after 0.5 s, a follower waits up to 0.5 s for
+/// its turn, and a slow link adds up to a second.
 pub const LATE: Duration = Duration::from_secs(3);
 
 /// A replica that sleeps, on a node that runs.
 #[derive(Clone, Copy, Debug)]
 pub struct Sleeper {
-    /// Its node.
     pub node: u32,
-    /// Whom it follows, which may be itself.
+    /// The replica's leader, which may be itself.
     pub leader: ReplicaId,
-    /// In which term.
     pub term: u64,
     /// The last entry in its log, the last committed and the last applied one.
     pub stands: [Option<u64>; 3],
@@ -30,7 +27,7 @@ impl Sleeper {
     }
 }
 
-/// Since when which sleepers disagree.
+/// Since when each sleeper has disagreed with its group's leader.
 #[derive(Default)]
 pub struct SleepersAgree {
     since: BTreeMap<(GroupId, u32), Duration>,

@@ -1,5 +1,5 @@
-//! S17: a cluster stores at a level of `storage.version` that every node which runs can read. An older build would pass over commands that
-//! it does not know, and lose what they made.
+//! S17: every running node can read the cluster's level of `storage.version`. An older build cannot apply the commands
+//! of a newer level.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,7 +27,7 @@ impl StoredIsRead {
         }
     }
 
-    /// A node whose build reads levels up to `reads` has applied that the cluster stores at `stored`.
+    /// Checks a node whose build reads levels up to `reads` and whose image has the level `stored`.
     fn node(&mut self, at: Duration, node: u32, reads: i16, stored: i16, history: &mut History) {
         if stored > reads {
             history.violate(

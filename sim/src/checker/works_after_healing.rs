@@ -1,6 +1,5 @@
-//! L1: five seconds after everything is healed each group has one leader whom all its replicas follow, every replica that the
-//! metadata places runs and has what was committed seconds ago, and nothing runs that was deleted. Numbers from
-//! reference/simulation.md section 4. Nodes with lasting damage may stay out.
+//! L1: five seconds after healing, each group has one leader that all its replicas follow. Every replica in the metadata runs and has
+//! applied what was committed a few seconds earlier, and no deleted replica runs. Nodes with lasting damage are excused.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,25 +11,24 @@ use crate::history::operation::{Action, Kind};
 use crate::history::{History, Partition, partitions};
 use crate::plan::{GRACE, HEAL};
 
-/// The replicas of one group on the nodes that should be well.
+/// The replicas of one group on the undamaged nodes.
 #[derive(Default)]
 pub struct Replicas {
-    /// Nodes that the metadata places it on.
+    /// The nodes on which the metadata places the group.
     pub placed: BTreeSet<u32>,
-    /// What runs: the mark, and the last entry applied.
+    /// The mark and the applied index of each running replica, by node.
     pub running: BTreeMap<u32, (Mark, u64)>,
     /// Last entry that must be applied by now.
     pub due: u64,
 }
 
-/// How long a group may have no leader: leaderships are handed over as long as the cluster runs.
+/// How long a group may lack a leader: a healthy cluster transfers leadership too.
 const HANDED_OVER: Duration = Duration::from_millis(500);
 
-/// The checker of the groups of one run.
 #[derive(Default)]
 pub struct WorksAfterHealing {
     has_looked: bool,
-    /// When every group was led last.
+    /// The last time at which every group had a leader.
     led_at: Duration,
 }
 
@@ -40,7 +38,7 @@ impl WorksAfterHealing {
         !self.has_looked
     }
 
-    /// Looks at all groups, once that is due. They run and have what is due at the first and at the `last` look, and are led at all of them.
+    /// Checks that every group has a leader. The first and the `last` call also check that its replicas run and have caught up.
     pub fn look(&mut self, at: Duration, groups: &BTreeMap<GroupId, Replicas>, last: bool) -> Vec<String> {
         let of_all = |check: fn(GroupId, &Replicas) -> Vec<String>| -> Vec<String> {
             groups.iter().flat_map(|(group, replicas)| check(*group, replicas)).collect()
@@ -51,7 +49,7 @@ impl WorksAfterHealing {
         if leaderless.is_empty() {
             self.led_at = at;
         } else if at > self.led_at.max(HEAL + GRACE) + HANDED_OVER {
-            // Said again if it lasts as long again.
+            // Report it again only after another such period.
             self.led_at = at;
             violations.extend(leaderless);
         }
@@ -59,7 +57,7 @@ impl WorksAfterHealing {
     }
 }
 
-/// What does not run, or does not have what is due.
+/// Finds replicas that are missing, stopped, behind or misplaced.
 fn running(group: GroupId, replicas: &Replicas) -> Vec<String> {
     let mut violations = Vec::new();
     for node in &replicas.placed {
@@ -122,7 +120,7 @@ mod tests {
         Replicas { placed: (1..=3).collect(), running: (1..=3).map(|node| (node, (mark(node), 10))).collect(), due: 8 }
     }
 
-    /// What is wrong at the first look, and what is new after another half second and more.
+    /// The violations at the first check, and those added more than half a second later.
     fn broken(change: impl FnOnce(&mut Replicas)) -> (usize, usize) {
         let mut replicas = healthy();
         change(&mut replicas);

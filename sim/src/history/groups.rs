@@ -1,30 +1,29 @@
-//! What members of consumer groups, and those who watch their offsets, asked and were told: for the checkers of groups.
-//! Owns the numbers of commits: each carries its own as metadata, so that whoever reads an offset knows whose commit it was.
+//! The requests and responses of group members and offset watchers, for the checkers of groups.
+//! Numbers the commits. Each carries its number as metadata, so a read of an offset identifies its commit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A partition of a group's topic, in a group.
+/// A group's name and a partition of its topic.
 pub type Cursor = (&'static str, i32);
 
-/// Partitions by the label of the member that is to own them.
+/// Assigned partitions, by the label of their member.
 pub type Parts = BTreeMap<String, BTreeSet<i32>>;
 
 /// A member as it stands in one generation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Who {
-    /// The group.
     pub group: &'static str,
     /// The id that the coordinator gave.
     pub member: String,
     /// `group.instance.id` of a static member.
     pub instance: Option<String>,
-    /// The generation it was told.
+    /// The generation that the member last learned.
     pub generation: i32,
 }
 
 impl Who {
-    /// Its name over all its lives, if it has one.
+    /// The instance id of a static member, else the member id.
     pub fn label(&self) -> &str {
         self.instance.as_deref().unwrap_or(&self.member)
     }
@@ -33,68 +32,60 @@ impl Who {
 /// JoinGroup was answered.
 #[derive(Clone, Debug)]
 pub struct Join {
-    /// When.
     pub at: Duration,
-    /// Whom, with its new generation.
     pub who: Who,
-    /// Whether it was told to assign.
+    /// Whether the member is the group's leader.
     pub leads: bool,
 }
 
 /// SyncGroup was answered.
 #[derive(Clone, Debug)]
 pub struct Assignment {
-    /// When.
     pub at: Duration,
-    /// Whom.
     pub who: Who,
     /// Partitions that are the member's in this generation.
     pub partitions: BTreeSet<i32>,
 }
 
-/// A member of the consumer protocol has a partition.
+/// The time for which a member of the consumer protocol holds a partition.
 #[derive(Clone, Debug)]
 pub struct Hold {
-    /// Of what.
     pub cursor: Cursor,
-    /// Who.
     pub member: String,
-    /// When it was told.
+    /// When the member received the assignment.
     pub from: Duration,
-    /// When it asked last, still having it, and was told that it is a member.
+    /// When the member began its last successful heartbeat with the partition.
     pub until: Duration,
 }
 
 /// What became of a commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It was acknowledged.
+    /// The commit was acknowledged.
     Done,
-    /// It was refused by the group: it did not happen and never will.
+    /// The commit was refused and never takes effect.
     Refused,
-    /// It may have happened, or still may.
+    /// The commit may have taken effect, or still may.
     Unknown,
 }
 
 /// A commit of offsets.
 #[derive(Clone, Debug)]
 pub struct Commit {
-    /// By whom.
     pub who: Who,
     /// Partition and offset.
     pub offsets: Vec<(i32, i64)>,
-    /// When it was asked for.
+    /// When the request was sent.
     pub begun: Duration,
-    /// When and how it ended, so far.
+    /// `None` while the commit is in flight.
     pub ended: Option<(Duration, Outcome)>,
 }
 
 /// A committed offset was read.
 #[derive(Clone, Debug)]
 pub struct Fetch {
-    /// Of what.
     pub cursor: Cursor,
-    /// When it was asked for, and answered.
+    /// The times of the request and of the response.
     pub during: (Duration, Duration),
     /// The offset and the number of its commit; `None`: nothing was committed.
     pub found: Option<(i64, usize)>,
@@ -103,15 +94,15 @@ pub struct Fetch {
 /// All groups of a run.
 #[derive(Default)]
 pub struct Groups {
-    /// Whether there are any.
+    /// Whether this run has consumer groups.
     pub is_enabled: bool,
     /// In the order of their answers.
     pub joins: Vec<Join>,
     /// In the order of their answers.
     pub shares: Vec<Assignment>,
-    /// In the order in which members were told.
+    /// In the order of assignment.
     pub holds: Vec<Hold>,
-    /// What those who lead a generation handed in.
+    /// The assignments that leaders submitted, by group and generation.
     pub assigned: BTreeMap<(&'static str, i32), Vec<Parts>>,
     /// By number.
     pub commits: Vec<Commit>,
@@ -128,18 +119,18 @@ pub struct Groups {
 }
 
 impl Groups {
-    /// A commit begins: its number.
+    /// Records the start of a commit, and returns its number.
     pub fn commit(&mut self, at: Duration, who: Who, offsets: Vec<(i32, i64)>) -> usize {
         self.commits.push(Commit { who, offsets, begun: at, ended: None });
         self.commits.len() - 1
     }
 
-    /// Where a partition ends at least: behind everything acknowledged.
+    /// The offset after the partition's last acknowledged record.
     pub fn end(&self, partition: i32) -> i64 {
         self.produced.get(&partition).and_then(|offsets| offsets.last()).map_or(0, |last| last + 1)
     }
 
-    /// Whether all that producers of `partitions` were acknowledged is committed by the group; notes when that was so first.
+    /// Whether the producers are done and the group has committed all their acknowledged records. Records the first such time.
     pub fn settle(&mut self, at: Duration, group: &'static str, partitions: i32) -> bool {
         let committed = |partition| {
             let done = self.commits.iter().filter(|commit| commit.who.group == group && commit.is_done());
@@ -153,7 +144,7 @@ impl Groups {
         settled
     }
 
-    /// How-manieth answer to a join told of this member first: static members that come back have a higher one than before.
+    /// The index of the member's first join. A static member that returns gets a higher one.
     pub fn incarnation(&self, who: &Who) -> usize {
         let same = |join: &Join| join.who.group == who.group && join.who.member == who.member;
         self.joins.iter().position(same).unwrap_or(usize::MAX)
@@ -161,12 +152,12 @@ impl Groups {
 }
 
 impl Commit {
-    /// Whether it was acknowledged.
+    /// Whether the commit was acknowledged.
     pub fn is_done(&self) -> bool {
         matches!(self.ended, Some((_, Outcome::Done)))
     }
 
-    /// What it committed of a partition.
+    /// The offset committed for `partition`.
     pub fn offset(&self, partition: i32) -> Option<i64> {
         self.offsets.iter().find(|(index, _)| *index == partition).map(|(_, offset)| *offset)
     }

@@ -1,5 +1,5 @@
-//! What clients asked and what they were told, an event each, in the shape of Jepsen's histories so that outside checkers can read
-//! them: a process has one operation at a time, which ends `ok`, `fail` (did not happen) or `info` (nobody knows).
+//! The operations of clients, in the format of Jepsen's histories so that outside checkers can read them. A process has
+//! one operation at a time, which ends as `ok`, `fail` (no effect) or `info` (unknown).
 
 use std::io::{self, Write};
 
@@ -7,84 +7,65 @@ use serde::Serialize;
 
 use super::Serial;
 
-/// Where in an operation's life an event stands.
+/// The start of an operation, or its outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Kind {
-    /// It began.
     Invoke,
-    /// It happened.
+    /// The operation took effect.
     Ok,
-    /// It was refused: it did not happen and never will.
+    /// The operation was refused and never takes effect.
     Fail,
-    /// It may have happened, may happen later, or never.
+    /// The operation may have taken effect, or still may.
     Info,
 }
 
-/// What was asked; on `ok` with what was learned.
+/// The request; in an `ok` event, with its result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "f", content = "value", rename_all = "kebab-case")]
 pub enum Action {
     /// One batch to one partition.
     Send {
-        /// Topic.
         topic: &'static str,
-        /// Partition.
         partition: i32,
-        /// What the batch holds.
         records: Vec<Serial>,
         /// Where its first record is, once acknowledged.
         offset: Option<i64>,
     },
     /// A read of one partition.
     Poll {
-        /// Topic.
         topic: &'static str,
-        /// Partition.
         partition: i32,
         /// The offset asked for.
         from: i64,
-        /// What came: offset and record.
+        /// The records read, with their offsets.
         records: Vec<(i64, Serial)>,
     },
-    /// A new topic.
     CreateTopic {
-        /// Its name.
         topic: String,
-        /// How many partitions.
         partitions: i32,
     },
-    /// A topic goes.
     DeleteTopic {
-        /// Its name.
         topic: String,
     },
-    /// A topic grows.
     CreatePartitions {
-        /// Its name.
         topic: String,
-        /// To how many partitions.
         partitions: i32,
     },
     /// `retention.ms` of a topic is set.
     AlterConfig {
-        /// Its name.
         topic: String,
-        /// To this.
         retention_ms: i64,
     },
-    /// What the cluster holds of a topic, looked at when all is quiet.
+    /// A read of a topic's metadata.
     DescribeTopic {
-        /// Its name.
         topic: String,
         /// Its partitions and `retention.ms`, if it exists.
         found: Option<(i32, Option<i64>)>,
     },
     /// Records below an offset are deleted.
     DeleteRecords {
-        /// Topic.
         topic: &'static str,
-        /// Partition.
         partition: i32,
         /// First offset that stays.
         offset: i64,
@@ -96,12 +77,9 @@ pub enum Action {
 pub struct Operation {
     /// Its place in the history.
     pub index: usize,
-    /// Whose.
     pub process: u32,
-    /// What happened to it.
     #[serde(rename = "type")]
     pub kind: Kind,
-    /// What it is.
     #[serde(flatten)]
     pub action: Action,
     /// Nanoseconds of simulated time.
@@ -111,10 +89,7 @@ pub struct Operation {
     pub error: Option<String>,
 }
 
-/// Writes one JSON object a line.
-///
-/// # Errors
-/// What the writer says.
+/// Writes one JSON object per line.
 pub fn write_lines(operations: &[Operation], mut to: impl Write) -> io::Result<()> {
     for operation in operations {
         serde_json::to_writer(&mut to, operation)?;

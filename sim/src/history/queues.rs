@@ -1,20 +1,18 @@
-//! What publishers and consumers of queues asked and were told: for the checkers of queues.
-//! Owns the numbers of publications: each attempt to publish a message has its own, as the message's body, so that whoever gets a message
-//! knows which attempt brought it.
+//! The publishes, deliveries and settlements of queue clients, for the checkers of queues.
+//! Numbers the attempts to publish. The number is the message's body, so a delivery identifies its attempt.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::troubles::Troubles;
 
-/// What the rules of a queue are.
+/// A queue of the workload, with its arguments.
 #[derive(Clone, Copy, Debug)]
 pub struct Kind {
-    /// Its name.
     pub name: &'static str,
     /// Whether publishers publish to it.
     pub is_published: bool,
-    /// Whether its dead messages go to [`GRAVES`].
+    /// Whether dead messages go to [`crate::plan::DEAD_LETTERS`].
     pub has_dead_letters: bool,
     /// How often a message may fail.
     pub failures_max: Option<u32>,
@@ -24,55 +22,51 @@ pub struct Kind {
     pub priority_max: u8,
     /// How long a message waits after its first failure and at most, ms.
     pub retry_ms: Option<(u64, u64)>,
-    /// Whether a message that is published again is the same one.
+    /// Whether the queue has an `x-dedup-window`.
     pub deduplicates: bool,
-    /// Its consumers at a time.
+    /// The number of concurrent consumers.
     pub consumers: u32,
 }
 
-/// What a publisher was told.
+/// The outcome of a publish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It was confirmed.
     Confirmed,
-    /// It was refused, or nothing was said: it may be in the queue.
+    /// The publish was nacked or not answered: the message may be in the queue.
     Unknown,
 }
 
 /// One attempt to publish a message.
 #[derive(Clone, Debug)]
 pub struct Publication {
-    /// The queue's name.
     pub queue: &'static str,
-    /// Its priority.
     pub priority: u8,
-    /// Its own time to live, ms.
+    /// The message's own time to live.
     pub ttl_ms: Option<u64>,
-    /// When it left the publisher.
+    /// When the publisher sent the message.
     pub sent: Duration,
-    /// When and how it ended, so far.
+    /// `None` while the publish is in flight.
     pub ended: Option<(Duration, Outcome)>,
 }
 
-/// What a consumer says of a message.
+/// How a consumer settles a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It is done.
+    /// `basic.ack`.
     Done,
-    /// To be delivered again; counts as a failure.
+    /// `basic.nack` with requeue, which counts as a failure.
     Failed,
-    /// Nobody shall have it.
+    /// `basic.reject` without requeue.
     Rejected,
 }
 
-/// A consumer said what became of a delivery.
+/// A consumer's settlement of a delivery.
 #[derive(Clone, Copy, Debug)]
 pub struct Settled {
-    /// What.
     pub verdict: Verdict,
-    /// When it left the consumer.
+    /// When the consumer sent the verdict.
     pub sent: Duration,
-    /// When the consumer knew that its node had heard it.
+    /// When the consumer learned that its node had received the verdict.
     pub heard: Option<Duration>,
 }
 
@@ -81,68 +75,65 @@ pub struct Settled {
 pub struct Delivery {
     /// Which publication, by number.
     pub number: usize,
-    /// To whom, by number.
+    /// An index into [`Queues::consumers`].
     pub consumer: usize,
-    /// When.
     pub at: Duration,
-    /// Whether it is marked as delivered before.
+    /// AMQP's redelivered flag.
     pub redelivered: bool,
     /// What `x-delivery-count` says.
     pub failures: u32,
-    /// What became of it, as far as the consumer is concerned.
+    /// `None` until the consumer sends a verdict.
     pub settled: Option<Settled>,
 }
 
 /// A consumer, from its subscription to its end.
 #[derive(Clone, Debug)]
 pub struct Consumer {
-    /// Of which queue.
     pub queue: &'static str,
-    /// Connected to which node.
+    /// The node that the consumer is connected to.
     pub node: u32,
     /// How many messages it may hold.
     pub prefetch: u16,
-    /// When it asked to consume.
+    /// When the consumer subscribed.
     pub begun: Duration,
-    /// When it heard from its node last.
+    /// When the consumer last received a frame.
     pub heard: Duration,
 }
 
-/// A message as it is in a queue's log when all is over.
+/// A message in a queue's log at the end of the run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Logged {
-    /// Where.
     pub offset: i64,
     /// Which publication, by number.
     pub number: usize,
-    /// Why it died on its way here, if it did.
+    /// For a dead letter, its `x-first-death-reason`.
     pub death: Option<String>,
 }
 
 /// All queues of a run.
 #[derive(Default)]
 pub struct Queues {
-    /// Those there are, that of the dead letters included; none if no queue plays.
+    /// The queues of this run, including the dead-letter queue; empty in a run without queues.
     pub kinds: Vec<Kind>,
     /// By number.
     pub publications: Vec<Publication>,
-    /// Which of them were sent when and not confirmed. One that shall come once may be, later.
+    /// The number and send time of each unconfirmed attempt. A deduplicated message may be confirmed by a later attempt.
     pub unconfirmed: Vec<(usize, Duration)>,
     /// By number.
     pub consumers: Vec<Consumer>,
     /// In the order in which they came.
     pub deliveries: Vec<Delivery>,
-    /// Publications that some consumer said it is done with: what it said may be lost, then the queue is not empty.
+    /// Publications that a consumer acknowledged. An acknowledgement may be lost, so the queue may still hold them.
     pub done: BTreeSet<usize>,
     /// Publishers that are not done.
     pub publishers: u32,
-    /// When everything that was confirmed was done, and the queues said that they are empty.
+    /// When every confirmed message was acknowledged and all queues reported empty.
     pub drained: Option<Duration>,
-    /// Nobody needs to consume any more.
+    /// Tells the consumers to stop.
     pub is_over: bool,
     /// What is in each queue's log when all is over.
     pub logs: BTreeMap<&'static str, Vec<Logged>>,
-    /// What was wrong with which node when.
+    /// When faults affected each node.
     pub troubles: Troubles,
 }
 
@@ -152,14 +143,14 @@ impl Queues {
         self.kinds.iter().find(|kind| kind.name == name)
     }
 
-    /// Confirmed publications that nobody is done with, though they may be had.
+    /// Confirmed publications that no consumer has acknowledged.
     pub fn open(&self) -> impl Iterator<Item = usize> + '_ {
         let confirmed = |one: &Publication| matches!(one.ended, Some((_, Outcome::Confirmed)));
         let numbered = self.publications.iter().enumerate().filter(move |(_, one)| confirmed(one));
         numbered.map(|(number, _)| number).filter(|number| !self.done.contains(number))
     }
 
-    /// The queue that a delivery came from, and its consumer.
+    /// The consumer that got a delivery.
     pub fn consumer(&self, delivery: &Delivery) -> &Consumer {
         &self.consumers[delivery.consumer]
     }
@@ -173,15 +164,15 @@ impl Queues {
         found
     }
 
-    /// How often messages of a queue may have failed without a word by `at`: where failures are limited a consumer that ends fails in all
-    /// that was sent to it, even in what it never saw. `but` is a consumer that did not end.
+    /// The most failures that lost consumers may have added to a message by `at`. With a delivery limit, a consumer that ends fails
+    /// every message sent to it, even one that it never received. `but` is a consumer known to be alive.
     pub fn losses_max(&self, queue: &str, at: Duration, but: Option<usize>) -> usize {
         let is_limited = self.kind(queue).is_some_and(|kind| kind.failures_max.is_some());
         let others = self.consumers.iter().enumerate().filter(|(number, _)| is_limited && Some(*number) != but);
         others.filter(|(_, consumer)| consumer.queue == queue && consumer.begun <= at).count()
     }
 
-    /// Whether the node that a consumer is connected to was in trouble in this time.
+    /// Whether a fault affected the node of the delivery's consumer during this time.
     pub fn in_trouble(&self, delivery: &Delivery, from: Duration, until: Duration) -> bool {
         self.troubles.of(self.consumer(delivery).node, from, until)
     }

@@ -8,9 +8,8 @@ use super::{Partition, Place};
 /// What a producer wrote: a value, known by its number, or a tombstone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// The key.
     pub key: String,
-    /// The number in the value; none of a tombstone.
+    /// The number in the value; `None` for a tombstone.
     pub number: Option<u64>,
 }
 
@@ -21,11 +20,11 @@ pub struct Table {
     pub acknowledged: BTreeMap<Place, (Entry, Duration)>,
     /// Tombstones that may be in the log or not.
     pub unknown: Vec<(Partition, String)>,
-    /// What anybody read.
+    /// Every record that a reader saw.
     pub seen: BTreeMap<Place, Entry>,
     /// What a full read finds at the end.
     pub found: BTreeMap<Place, Entry>,
-    /// Where the reader that followed has the newest record of each key.
+    /// The offset and value of each key's newest record, as the following reader saw them.
     pub followed: BTreeMap<(Partition, String), (i64, Option<u64>)>,
     /// Records ever written.
     pub written: u64,

@@ -1,23 +1,22 @@
-//! What was wrong with which node when, as far as clients connected to it are concerned: what they hear and say through it may be late or
-//! lost then. Faults of disks and of single partitions are not among it: a node must do its duty in spite of them.
+//! The times at which faults may delay or lose the traffic of each node's clients. Faults of disks and of single
+//! partitions count against no node: it must serve its clients in spite of them.
 
 use std::time::Duration;
 
 use crate::fault::Fault;
 
-/// A node may be missed by others, or not know of them, for so long when what was wrong is over.
+/// How long after a fault the nodes may still consider each other down.
 const AFTERMATH: Duration = Duration::from_secs(3);
 
 struct Trouble {
     nodes: Option<[u32; 2]>,
     from: Duration,
-    /// When it was over; not yet if there is none.
+    /// `None` while the fault lasts.
     until: Option<Duration>,
-    /// What ends it.
+    /// The fault that ends this one.
     ending: Option<Fault>,
 }
 
-/// The troubles of a run.
 #[derive(Default)]
 pub struct Troubles {
     all: Vec<Trouble>,
@@ -62,7 +61,7 @@ impl Trouble {
     }
 }
 
-/// Whom a fault cuts off.
+/// The nodes that a fault cuts off.
 fn nodes(fault: &Fault) -> Option<[u32; 2]> {
     match *fault {
         Fault::Kill { node }

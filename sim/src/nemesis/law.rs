@@ -1,11 +1,11 @@
-//! What no schedule may do, since a cluster of three could then lose acknowledged records without a bug.
-//! 1. At most one node of a run suffers lasting damage (a flipped bit, a cut-off log, a lost disk, an old copy).
-//! 2. It is down when it is struck, and from its fall on nothing else was wrong for [`UNDISTURBED_MS`]. By then whatever was ever
-//!    acknowledged is synced on both others, and both know every term in which the struck node can have voted.
-//!    No replicas move in such a run: what is acknowledged might be on the struck node and one more.
-//! 3. Once it got an old copy of its disk, nobody else restarts: who dies may forget how far that disk was.
-//! 4. Or its volume is an old one after all nodes have stopped in order, in a run where nothing else goes wrong: whatever was ever
-//!    acknowledged is on one of the others at least, and these two elect who has it.
+//! The rules for schedules. Beyond them a cluster of three could lose acknowledged records without a bug.
+//! 1. At most one node per run suffers lasting damage (a flipped bit, a truncated log, a lost disk, an old copy).
+//! 2. That node has been down for [`UNDISTURBED_MS`] without any other fault. By then both other nodes have synced every
+//!    acknowledged record, and know every term in which it may have voted. No replicas move in such a run, because a record
+//!    might then be on the damaged node and only one more.
+//! 3. After a node gets an old copy of its disk, no other node restarts: it could forget how far that disk had come.
+//! 4. A volume is rolled back only after all nodes shut down cleanly, in a run without other faults. Every acknowledged
+//!    record is then on at least one of the other two nodes, and they elect a leader that has it.
 
 use std::collections::BTreeSet;
 
@@ -13,13 +13,13 @@ use crate::fault::Fault;
 use crate::plan::NODES;
 use crate::schedule::{Act, Schedule};
 
-/// How long the others are left in peace before the blow: restart, election and catching up, several times over.
+/// The time without faults before the damage: enough for a restart, an election and catching up, several times over.
 pub const UNDISTURBED_MS: u64 = 4_000;
 
-/// Says which article a schedule breaks.
+/// Checks a schedule against the rules.
 ///
 /// # Errors
-/// The article, with the acts in question.
+/// The broken rule, with the acts that break it.
 pub fn check(schedule: &Schedule) -> Result<(), String> {
     let blows: Vec<_> = schedule.acts.iter().filter_map(|act| Some((act, act.fault.damages()?))).collect();
     let Some((_, damaged)) = blows.first() else { return Ok(()) };
@@ -66,7 +66,7 @@ fn all_stopped(schedule: &Schedule, blow: &Act) -> Result<(), String> {
     if all { Ok(()) } else { Err(format!("{blow:?} while somebody runs")) }
 }
 
-/// Whether another node forgets by `act` how far the one was that `blow` struck.
+/// Whether `act` restarts another node after `blow` restored an old disk (rule 3).
 pub fn forgets(blow: &Act, act: &Act) -> bool {
     let other = match act.fault {
         Fault::Kill { node } | Fault::PowerLoss { node } | Fault::Stop { node } => node,

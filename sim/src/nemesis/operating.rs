@@ -1,5 +1,5 @@
-//! The scenario of operators: they level, move, drain, decommission, restart by turns, pause and cancel, all while nodes fall.
-//! Nothing long is begun shortly before the end, so that it can be over soon after.
+//! The scenario in which operators rebalance, move, drain, decommission, restart, pause and cancel while nodes fail.
+//! No operation begins shortly before healing, so that all can finish soon after it.
 
 use rand::Rng;
 use rand::seq::SliceRandom;
@@ -8,12 +8,12 @@ use super::{MOVED, Stage};
 use crate::fault::Fault;
 use crate::plan::JOINER;
 
-/// Nothing is begun any more so long before the end.
+/// No operation begins this close to the end.
 const LAST_MS: u64 = 3_000;
-/// What a restart by turns takes for each node, at least.
+/// The time between draining a node and stopping it in a rolling restart.
 const TURN_MS: u64 = 1_000;
 
-/// One thing after the other, in a cluster of three nodes or four.
+/// Starts one operation after another, in a cluster of three or four nodes.
 pub(super) fn play(stage: &mut Stage<'_>) {
     let mut at = stage.from_ms + stage.rng.random_range(100..1_500);
     if stage.rng.random_bool(0.7) {
@@ -29,7 +29,7 @@ pub(super) fn play(stage: &mut Stage<'_>) {
     }
 }
 
-/// Begins something; when the next may begin.
+/// Starts a random operation. Returns when the next one may start.
 fn begin(stage: &mut Stage<'_>, at: u64) -> u64 {
     let node = stage.rng.random_range(1..=JOINER);
     let until = at + stage.rng.random_range(500..4_000);
@@ -43,7 +43,7 @@ fn begin(stage: &mut Stage<'_>, at: u64) -> u64 {
             stage.once(at, Fault::Relocate { nth, to });
         }
         5 => stage.during(at, until, Fault::Drain { node }),
-        // Until all is over.
+        // The node stays drained until the end of the run.
         6..=7 => stage.once(at, Fault::Drain { node }),
         8 => stage.during(at, until, Fault::Decommission { node }),
         9 => stage.during(at, until, Fault::Halt),
@@ -53,7 +53,7 @@ fn begin(stage: &mut Stage<'_>, at: u64) -> u64 {
     at
 }
 
-/// As somebody does who is careful: drain, stop, start, and let it serve again.
+/// A careful rolling restart: drain, stop, start and recommission each node.
 fn restart_by_turns(stage: &mut Stage<'_>, mut at: u64) -> u64 {
     for node in 1..=stage.nodes {
         let down = at + TURN_MS;

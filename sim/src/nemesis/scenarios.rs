@@ -1,5 +1,5 @@
-//! The scenarios: what a nemesis can play between two moments. Numbers are the cases of docs/simulation.md.
-//! Owns no time: a scenario that would run past its end is cut off there.
+//! The scenarios of faults. Numbers are the cases of docs/simulation.md.
+//! `Stage` cuts off any fault that would last beyond the time of healing.
 
 use rand::Rng;
 use rand::seq::SliceRandom;
@@ -10,11 +10,11 @@ use crate::plan::{BEGIN_MS, JOINER};
 
 /// Partitions that a fault may name, counted from 1 in the order in which they were made: the coordinator shards, and those of the ledger.
 const PARTITIONS: u32 = 6;
-/// Partitions behind those, among them all queues.
+/// The partitions created after the movable ones, which include all queues.
 const QUEUES_AMONG: std::ops::RangeInclusive<u32> = 9..=16;
-/// A copy of a disk is so old at least when its node falls: until then its peers heard of later writes.
+/// The least age of a backup when its node goes down, so that its peers know of later writes.
 const AGE_MS_MIN: u64 = 500;
-/// So long after they were told to, all nodes have stopped in order.
+/// The time within which all nodes finish a clean shutdown.
 const STOPPED_MS: u64 = 2_500;
 const HOUR_MS: i64 = 3_600_000;
 
@@ -24,7 +24,7 @@ macro_rules! scenarios {
     };
 }
 
-/// What may be mixed at will.
+/// The scenarios that may be combined freely.
 pub const ALL: &[Scenario] = scenarios! {
     "a node is isolated" [1] isolate;
     "a node is not heard" [2] unheard;
@@ -58,7 +58,7 @@ pub const ALL: &[Scenario] = scenarios! {
     "leaders are moved about" [33] transfers;
 };
 
-/// What leaves lasting damage; `until_ms` is the moment of the blow.
+/// The scenarios that leave lasting damage, which happens at `until_ms`.
 pub const DAMAGE: &[Scenario] = scenarios! {
     "a bit flips" [20] bit_flip;
     "a log is cut off" [21] truncate;
@@ -66,7 +66,7 @@ pub const DAMAGE: &[Scenario] = scenarios! {
     "an old copy of a disk comes back" [26] restore;
 };
 
-/// No client is heard, and all nodes stop in order and return, again and again.
+/// Clients are cut off while all nodes shut down cleanly and restart, again and again.
 pub const IDLE: Scenario = Scenario { name: "an idle cluster restarts", cases: &[11], play: idle_restarts };
 
 /// All nodes stop in order, twice, and one comes back with the volume that it had after the first time.
@@ -277,7 +277,7 @@ fn raft_ends(stage: &mut Stage<'_>) {
     }
 }
 
-/// Back before anybody noticed: the node may have led, with a tail that it lost.
+/// The node is back before its peers notice. It may have led, and lost the unsynced end of its log.
 fn power_blink(stage: &mut Stage<'_>) {
     let node = stage.node();
     let back = stage.from_ms + stage.rng.random_range(20..350);
@@ -334,7 +334,7 @@ fn transfers(stage: &mut Stage<'_>) {
     }
 }
 
-/// Takes the node down for the blow, and back up a little later.
+/// Keeps the node down until shortly after the damage.
 fn struck(stage: &mut Stage<'_>, node: u32) {
     let fall = if stage.rng.random_bool(0.5) { Fault::PowerLoss { node } } else { Fault::Kill { node } };
     let up = stage.until_ms + stage.rng.random_range(1..1_000);

@@ -1,5 +1,5 @@
-//! The scenario of a rolling upgrade: each node gets this build in its turn; one may go back to the first release and get it again.
-//! Somebody asks for the newest level of `storage.version` again and again, too early most of the time.
+//! The scenario of a rolling upgrade: each node gets this build in turn, and one may be downgraded and upgraded again.
+//! An operator keeps requesting the newest level of `storage.version`, mostly too early.
 
 use rand::Rng;
 use rand::seq::SliceRandom;
@@ -7,12 +7,12 @@ use rand::seq::SliceRandom;
 use super::Stage;
 use crate::fault::Fault;
 
-/// Between two nodes, at most.
+/// The longest pause between the upgrades of two nodes.
 const PAUSE_MS_MAX: u64 = 3_000;
-/// How long a node is down for it, at most.
+/// The longest time that a node is down for its upgrade.
 const DOWN_MS_MAX: u64 = 1_500;
 
-/// Every node has this build when it is over.
+/// Ends with this build on every node.
 pub(super) fn play(stage: &mut Stage<'_>) {
     let mut turns: Vec<(u32, bool)> = (1..=stage.nodes).map(|node| (node, false)).collect();
     turns.shuffle(stage.rng);

@@ -1,6 +1,5 @@
-//! Clients that create, grow, change and delete topics, several at one topic, and write down what they were told: the operations
-//! that must be linearizable. A topic is left alone once two outcomes on it are unknown, since what is unknown may happen at any
-//! time and makes every order harder to rule out.
+//! Clients that concurrently create, grow, configure and delete topics, and record the responses for the linearizability checker. They
+//! abandon a topic after two unknown outcomes, because each one makes more orders valid and weakens the check.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -29,11 +28,11 @@ const CREATE_PARTITIONS_VERSION: i16 = 3;
 const ALTER_CONFIGS_VERSION: i16 = 1;
 /// A resource of IncrementalAlterConfigs that is a topic.
 const TOPIC: i8 = 2;
-/// One in so many works on a topic of its own.
+/// In one turn of this many, an admin works on a private topic.
 const OWN_EVERY: u32 = 6;
 /// Most partitions of a topic.
 const PARTITIONS_MAX: i32 = 3;
-/// A topic is left alone after so many operations, or so many that nobody knows about.
+/// A topic is abandoned after this many operations, or after `UNKNOWN_MAX` unknown outcomes.
 const OPERATIONS_MAX: u32 = 20;
 const UNKNOWN_MAX: u32 = 2;
 
@@ -64,7 +63,7 @@ impl Shared {
         format!("admin-{}", self.0.get().generation)
     }
 
-    /// Counts an operation on the topic of `generation`. The name of the topic if that was enough of them.
+    /// Counts an operation on the topic of `generation`. Returns the topic's name if the admins abandon it now.
     fn count(&self, generation: u32, unknown: bool) -> Option<String> {
         let (mut topic, name) = (self.0.get(), self.name());
         if topic.generation != generation {
@@ -78,7 +77,6 @@ impl Shared {
     }
 }
 
-/// One admin of the run.
 pub struct Admin {
     number: u32,
     /// Topics of its own so far.
@@ -108,14 +106,14 @@ impl Admin {
             let generation = self.shared.0.get().generation;
             let action = self.choose();
             let unknown = self.perform(action).await;
-            // Whoever was last cleans up, so that the groups of old topics do not slow the world down.
+            // The last admin deletes the topic, so that its Raft groups do not slow the simulation down.
             if let Some(topic) = self.shared.count(generation, unknown) {
                 self.perform(Action::DeleteTopic { topic }).await;
             }
         }
     }
 
-    /// Asks for `action` and writes down what it is told; whether that leaves the outcome unknown.
+    /// Performs and records `action`. Returns whether its outcome is unknown.
     async fn perform(&mut self, action: Action) -> bool {
         self.process.invoke(action.clone());
         match perform(&mut self.client, &action).await {
@@ -139,8 +137,8 @@ impl Admin {
         }
     }
 
-    /// Creates a topic that nobody else touches, looks for it on the node that answered, and deletes it: what one is told there
-    /// is in that node's metadata already.
+    /// Creates a private topic, describes it on the node that answered, and deletes it. That node's metadata must show
+    /// the topic as soon as it has answered.
     async fn own_topic(&mut self) {
         self.owned += 1;
         let topic = format!("own-{}-{}", self.number, self.owned);
@@ -173,7 +171,7 @@ fn is_refusal(code: i16) -> bool {
     refusals.map(|refusal| refusal as i16).contains(&code)
 }
 
-/// Asks for `action`; the error code.
+/// Sends the request for `action`, and returns the error code.
 async fn perform(client: &mut Client, action: &Action) -> anyhow::Result<i16> {
     match action {
         Action::CreateTopic { topic, partitions } => create_topic(client, topic, *partitions, &[]).await,

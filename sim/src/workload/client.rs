@@ -1,5 +1,5 @@
-//! A small Kafka client: one connection a node, a deadline for each call, leaders and their epochs learned from Metadata.
-//! Several requests can be on their way at once; answers come in order. A leader of an older epoch than one known is not believed.
+//! A small Kafka client with one connection per node and a deadline per call. It learns leaders from Metadata and
+//! ignores those of stale epochs. Requests can be pipelined; responses come in order.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::plan::{JOBS, KAFKA_PORT, TABLE, TOPICS, host};
 
 /// A request that takes longer is given up, and its connection with it.
 const DEADLINE: Duration = Duration::from_secs(3);
-/// The same, for clients that look for another leader before the old one can know that there is one.
+/// The deadline of clients that find a new leader before the old one knows that it is deposed.
 const IMPATIENT: Duration = Duration::from_millis(500);
 /// The version of Metadata that is spoken here.
 pub const METADATA_VERSION: i16 = 12;
@@ -55,12 +55,10 @@ impl Connection {
     }
 }
 
-/// Who leads a partition, as last learned.
+/// The last known leader of a partition.
 #[derive(Clone, Copy)]
 pub struct Leader {
-    /// Which node.
     pub node: u32,
-    /// Its leader epoch.
     pub epoch: i32,
 }
 
@@ -72,7 +70,7 @@ pub struct Client {
     leaders: BTreeMap<Partition, Leader>,
     /// The newest epoch ever heard of; an older leader is a stale one.
     epochs: BTreeMap<Partition, i32>,
-    /// The node that is asked next when nobody in particular is meant.
+    /// The node that [`Client::call_any`] called last.
     turn: u32,
 }
 
@@ -89,7 +87,7 @@ impl Client {
         }
     }
 
-    /// One that gives up sooner.
+    /// A client with the deadline [`IMPATIENT`].
     pub fn impatient(nodes: u32, turn: u32) -> Self {
         Self { deadline: IMPATIENT, ..Self::new(nodes, turn) }
     }
@@ -146,7 +144,7 @@ impl Client {
         self.call(leader.node, version, requests).await
     }
 
-    /// Forgets who leads, after an error that says so.
+    /// Clears the cached leaders, so that the next call fetches metadata.
     pub fn forget_leaders(&mut self) {
         self.leaders.clear();
     }
@@ -193,7 +191,7 @@ impl Client {
         Ok(())
     }
 
-    /// Asks about the topics that many use, and about `wanted`.
+    /// Fetches metadata for the workload's topics and for `wanted`.
     async fn learn_leaders(&mut self, wanted: &'static str) -> anyhow::Result<()> {
         let named = |name: &str| MetadataRequestTopic::default().with_name(Some(name.to_owned().into()));
         let mut known: Vec<&'static str> = TOPICS.into_iter().chain([TABLE, JOBS]).map(|topic| topic.name).collect();

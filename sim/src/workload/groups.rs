@@ -1,7 +1,6 @@
-//! Consumer groups: producers of a topic of their own, three groups that read it, one of members that come and go, one of static
-//! members and one of the consumer protocol, and watchers who ask every node for what is committed. Members leave, die with and
-//! without leaving, die between join and sync, stand still for longer than their session and commit when they wake. At the end one
-//! of each group dies and stays dead.
+//! The workload of consumer groups: a producer, three groups (dynamic members, static members, consumer protocol), and
+//! watchers that ask every node for committed offsets. Members leave, crash, crash between join and sync, or stall
+//! beyond their session and then commit. At the end one member of each group crashes for good.
 
 mod classic;
 mod coordinator;
@@ -30,13 +29,13 @@ const SESSION: Duration = Duration::from_millis(1_500);
 const REBALANCE: Duration = Duration::from_millis(1_500);
 /// How long a new group waits for more members.
 const GATHER_MS: u32 = 200;
-/// From now on nobody misbehaves any more.
+/// From this time on, members behave well.
 const CALM: Duration = HEAL;
 /// A group that is not done by then never will be.
 const GIVE_UP: Duration = Duration::from_secs(48);
-/// Members that a group has at a time, at most; the last one is short of breath.
+/// The most members of a group at a time. Members in the last slot are often short-lived.
 const SLOTS: u32 = 4;
-/// IncrementalAlterConfigs as it is spoken here, and its resource that is a broker: unnamed, all of them.
+/// The version of IncrementalAlterConfigs, and its resource type for brokers.
 const ALTER_CONFIGS_VERSION: i16 = 1;
 const BROKER: i8 = 4;
 
@@ -45,7 +44,7 @@ pub fn is_enabled(seed: u64) -> bool {
     !seed.is_multiple_of(4)
 }
 
-/// Sets what groups need and makes the shards, before anything else is made.
+/// Sets the group configs and creates the coordinator shards. Runs before any topic is created.
 pub async fn prepare(nodes: u32) {
     let mut client = Client::new(nodes, 0);
     let configs = [

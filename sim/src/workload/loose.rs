@@ -1,5 +1,5 @@
-//! An impatient producer without idempotence that sends each batch once: what is not acknowledged is unknown, and may be in the log or not,
-//! now or later, but never in part.
+//! A producer without idempotence that has a short timeout and never retries. An unacknowledged batch may reach the log
+//! at any time or never, but never in part.
 
 use std::time::Duration;
 
@@ -18,7 +18,6 @@ const BATCH_RECORDS_MAX: u64 = 4;
 /// These producers are slower than the idempotent ones.
 const PAUSES: u32 = 3;
 
-/// One producer of the run.
 pub struct Producer {
     number: u32,
     client: Client,

@@ -1,5 +1,5 @@
-//! Watches the ends of all partitions as monitors of consumer lag do: asks every node, whether it leads or not, again and again. So
-//! it also hears leaders that do not know yet that they are deposed, and those that have just been elected.
+//! Polls every node for the end offsets of all partitions, as lag monitors do. It asks followers too, so it reaches
+//! deposed leaders that still believe they lead, and leaders that were just elected.
 
 use std::time::Duration;
 
@@ -19,13 +19,13 @@ const PAUSE_MS: std::ops::Range<u64> = 20..100;
 /// What a monitor asks for.
 #[derive(Clone, Copy)]
 pub enum Question {
-    /// Where the logs end: answered when a quorum has been asked.
+    /// ListOffsets, which the leader confirms with a quorum.
     Ends,
-    /// Where the newest leader epochs end: answered at once.
+    /// OffsetForLeaderEpoch, which the leader answers alone.
     Epochs,
 }
 
-/// Asks `node` of `nodes` until `until`. It gives up soon, so that a question begun late waits for a node that stood still.
+/// Polls `node` until `until`. The timeout is short, so that a paused node finds a recent request when it resumes.
 pub async fn run(
     question: Question,
     node: u32,
@@ -36,7 +36,7 @@ pub async fn run(
 ) {
     let mut monitor = Monitor { node, client: Client::impatient(nodes, node), history };
     while now() < until {
-        // An error is that of a node which is down or cut off, and the next round's matter.
+        // An error means that the node is down or cut off; the next round tries again.
         let _unheard = match question {
             Question::Ends => monitor.ask_ends().await,
             Question::Epochs => monitor.ask_epochs().await,
@@ -73,7 +73,7 @@ impl Monitor {
             history.count("ends told to monitors");
             let words = known.end(history, &format!("node {}", self.node), found.offset);
             violate(history, words);
-            // Confirmed by a quorum; what is said of epochs is not, and a deposed leader may not know how its own one ended.
+            // Only this answer is recorded, because a quorum confirmed it. A deposed leader may not know where its epoch ended.
             history.record_epoch_end(partition, found.leader_epoch, found.offset, self.node, now());
         }
         Ok(())

@@ -1,5 +1,5 @@
-//! One line of operations in the history: it has one at a time, and takes a new number when it cannot know how one ended, as
-//! Jepsen's processes do. Numbers: producers 0 to 99, readers from 100, admins from 200, in steps of a thousand.
+//! A process in Jepsen's sense: it has one operation at a time, and takes a new number after an unknown outcome.
+//! Producers start at 0 to 99, readers from 100 and admins from 200; each new number adds a thousand.
 
 use super::{SharedHistory, now};
 use crate::history::operation::{Action, Kind};
@@ -7,7 +7,6 @@ use crate::history::operation::{Action, Kind};
 /// Distance between the numbers of one process.
 const STEP: u32 = 1_000;
 
-/// A process.
 pub struct Process {
     number: u32,
     history: SharedHistory,
@@ -19,22 +18,22 @@ impl Process {
         Self { number, history }
     }
 
-    /// It begins an operation.
+    /// Records the start of an operation.
     pub fn invoke(&self, action: Action) {
         self.record(Kind::Invoke, action, None);
     }
 
-    /// Its operation happened.
+    /// Records that the operation took effect.
     pub fn ok(&self, action: Action) {
         self.record(Kind::Ok, action, None);
     }
 
-    /// Its operation was refused.
+    /// Records that the operation was refused.
     pub fn fail(&self, action: Action, error: impl ToString) {
         self.record(Kind::Fail, action, Some(error.to_string()));
     }
 
-    /// Nobody knows whether its operation happened.
+    /// Records an unknown outcome, and takes a new number.
     pub fn info(&mut self, action: Action, error: impl ToString) {
         self.record(Kind::Info, action, Some(error.to_string()));
         self.number += STEP;

@@ -1,6 +1,5 @@
-//! An idempotent producer that never gives up: up to five batches of a partition on their way at once, each retried with its
-//! sequence until it is acknowledged or the world ends. So each record's fate is known, and a duplicate, a gap or a wrong order is
-//! the cluster's doing (KIP-98; Kafka's limit of five is what the broker's memory of batches is made for).
+//! An idempotent producer with up to five batches of a partition in flight (KIP-98). It retries each batch until it is
+//! acknowledged, so every outcome is known, and any duplicate, gap or reordering is the cluster's fault.
 
 use std::time::Duration;
 
@@ -26,17 +25,16 @@ const BATCH_RECORDS_MAX: u64 = 5;
 /// Kafka's `max.in.flight.requests.per.connection` of an idempotent producer.
 const IN_FLIGHT: u64 = 5;
 
-/// A refusal that comes later is of a leader that was deposed, or lost its quorum, while the batch waited.
+/// A slower refusal means that the leader was deposed or lost its quorum while the batch waited.
 const WAITED: Duration = Duration::from_millis(300);
 /// Pause between two windows of one producer.
 const PAUSES: u32 = 4;
 
-/// One producer of the run.
 pub struct Producer {
     number: u32,
     client: Client,
     history: SharedHistory,
-    /// One for each batch on its way.
+    /// One process for each batch in flight.
     processes: Vec<Process>,
     id: i64,
     epoch: i16,
@@ -80,8 +78,8 @@ impl Producer {
         }
     }
 
-    /// A few batches to one partition, until all are acknowledged. The first that a partition gets of a producer goes alone: Kafka
-    /// lets a producer that it does not know begin anywhere (KIP-360), so only then is the order kept.
+    /// Sends a few batches to one partition until all are acknowledged. A producer's first batch goes alone: an unknown
+    /// producer may begin at any sequence (KIP-360), so a later batch could overtake it.
     async fn window(&mut self) {
         self.windows += 1;
         let index = (self.windows % self.sequences.len() as u64) as i32;

@@ -1,6 +1,6 @@
-//! Queues over AMQP: publishers with confirms and several consumers each. Two kinds of queue a run, drawn by the seed, and one for the
-//! dead letters of both. Consumers acknowledge, fail, reject, are slow, leave, cancel, die with what they hold, or stand still until their
-//! node takes them for dead. When all is healed they only acknowledge, and every queue must become empty.
+//! The workload of queues over AMQP: publishers with confirms, and several consumers. The seed picks two kinds of
+//! queue, which share a dead-letter queue. Consumers acknowledge, requeue, reject, dawdle, cancel, crash, or stall
+//! beyond the heartbeat timeout. After healing they only acknowledge, and every queue must drain.
 
 pub mod client;
 mod consume;
@@ -21,14 +21,14 @@ use crate::history::queues::Kind;
 use crate::plan::{DEAD_LETTERS, HEAL, WORKLOAD_END};
 use client::{Connection, short};
 
-/// An exchange that leads to [`INDOORS`] with the key [`INWARD`], and nowhere else.
+/// An exchange whose only binding leads to [`INNER_EXCHANGE`], with the key [`INNER_KEY`].
 const OUTER_EXCHANGE: &str = "entrance";
 const INNER_KEY: &str = "inward";
-/// An exchange that leads to each queue with its name.
+/// An exchange to which each queue is bound by its name.
 const INNER_EXCHANGE: &str = "indoors";
-/// From now on nobody misbehaves any more.
+/// From this time on, consumers only acknowledge.
 const CALM: Duration = HEAL;
-/// What is not done by then never will be.
+/// The time at which clients stop waiting for the queues to drain.
 const GIVE_UP: Duration = Duration::from_secs(46);
 /// Publishers, each to all queues.
 const PUBLISHERS: u32 = 2;
@@ -49,7 +49,7 @@ const PLAIN: Kind = Kind {
     consumers: 3,
 };
 
-/// What a run can have.
+/// The kinds from which a seed picks.
 pub const KINDS: [Kind; 5] = [
     PLAIN,
     Kind { name: "strict", has_dead_letters: true, failures_max: Some(2), ..PLAIN },
@@ -65,10 +65,10 @@ pub const KINDS: [Kind; 5] = [
         ..PLAIN
     },
 ];
-/// The queue of the dead.
+/// The dead-letter queue.
 const DEAD: Kind = Kind { name: DEAD_LETTERS, is_published: false, consumers: 2, ..PLAIN };
 
-/// Whether queues play in the run of `seed`: they cost about as much as groups.
+/// Whether the run of `seed` has queues. One run in three goes without, because they cost about as much as groups.
 pub fn is_enabled(seed: u64) -> bool {
     seed % 3 != 1
 }
@@ -99,7 +99,7 @@ async fn declare(kind: Kind, node: u32) -> anyhow::Result<()> {
     Connection::open(node).await?.ask(declare).await.map(drop)
 }
 
-/// The arguments that say so to a server.
+/// The arguments of `queue.declare` for this kind.
 fn arguments(kind: &Kind) -> wire::amqp::Result<Table> {
     let number = |value: u64| Value::I64(i64::try_from(value).unwrap_or(i64::MAX));
     let mut table = TableBuilder::default();

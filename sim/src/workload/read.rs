@@ -1,6 +1,6 @@
-//! Readers: one follows the topics while faults go on, one replays them from their beginnings again and again, one reads everything
-//! when all is over. Each watches what one client may rely on: high watermark and log start never go back, a place once read
-//! never is another record, the end is at least what was acknowledged before it was asked for.
+//! Three readers: one follows the topics during the faults, one replays them repeatedly, and one reads everything at the end.
+//! They check what a client may rely on: the high watermark and the log start never go back, a record once read never
+//! changes, and the end offset covers everything acknowledged before the request.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,10 +27,10 @@ pub const FETCH_VERSION: i16 = 11;
 /// ListOffsets and OffsetForLeaderEpoch as they are spoken here.
 pub const LIST_OFFSETS_VERSION: i16 = 5;
 pub const EPOCH_END_VERSION: i16 = 4;
-/// How long a fetch may wait for records, usually and for news.
+/// How long a fetch may wait for records: usually, and in a long poll.
 const WAIT_MS: i32 = 100;
 const NEWS_WAIT_MS: i32 = 1_500;
-/// How late news may come after their acknowledgement.
+/// How long after its acknowledgement a record may reach a long poll.
 const NEWS_LATE: Duration = Duration::from_millis(700);
 /// ListOffsets: the log start, the high watermark.
 pub const EARLIEST: i64 = -2;
@@ -47,7 +47,7 @@ enum Fetched {
     OutOfRange,
 }
 
-/// What a reader was last told of a partition.
+/// The bounds of a partition in its last fetch response.
 #[derive(Clone, Copy, Default)]
 struct Bounds {
     high_watermark: i64,
@@ -77,14 +77,14 @@ impl Reader {
         self.history.borrow_mut().violate(now(), violation);
     }
 
-    /// Reads on in `partition`; how many records came.
+    /// Reads on in `partition`. Returns the number of records.
     async fn read(&mut self, partition: Partition) -> anyhow::Result<usize> {
         let from = self.next.get(&partition).copied().unwrap_or(0);
         let fetched = self.fetch(partition, from).await?;
         self.go_on(partition, from, fetched).await
     }
 
-    /// Notes what came from `from` on and where to read next; how many records came.
+    /// Records a fetch from `from` and advances the position. Returns the number of records.
     async fn go_on(&mut self, partition: Partition, from: i64, fetched: Fetched) -> anyhow::Result<usize> {
         match fetched {
             Fetched::OutOfRange => {
@@ -159,7 +159,7 @@ impl Reader {
             }
             for record in batch.records(1 << 20)? {
                 let record = record?;
-                // The batch that holds the offset comes whole: what stands before is the client's to drop.
+                // The first batch comes whole, and the client drops the records before its offset.
                 if record.offset < from {
                     continue;
                 }
@@ -187,7 +187,7 @@ impl Reader {
         Ok(Fetched::Records { high_watermark: bounds.high_watermark, records })
     }
 
-    /// The offset at a position of `partition`.
+    /// The [`EARLIEST`] or [`LATEST`] offset of `partition`.
     async fn offset(&mut self, partition: Partition, position: i64) -> anyhow::Result<i64> {
         let leader = self.client.leader(partition).await?;
         let request = offsets_request([partition], position);
@@ -201,7 +201,7 @@ impl Reader {
         Ok(answer.offset)
     }
 
-    /// Asks for the end, which is linearizable: behind all that was acknowledged before.
+    /// Checks that the end offset covers every record acknowledged before the request.
     async fn ask_end(&mut self, partition: Partition) -> anyhow::Result<()> {
         let known = Known::of(&self.history.borrow(), partition, now());
         let end = self.offset(partition, LATEST).await?;
@@ -210,7 +210,7 @@ impl Reader {
         Ok(())
     }
 
-    /// Asks where the leader epochs end that were read: behind their last record, and not behind the next one's first (KIP-279).
+    /// Checks that each leader epoch ends after its last record and no later than the next epoch's first (KIP-279).
     async fn ask_epochs(&mut self, partition: Partition) -> anyhow::Result<()> {
         let read: Vec<_> = self.epochs.range((partition, 0)..=(partition, i32::MAX)).collect();
         let read: Vec<_> = read.into_iter().map(|((_, epoch), offsets)| (*epoch, *offsets)).collect();
@@ -238,7 +238,7 @@ impl Reader {
         Ok((answer.leader_epoch, answer.end_offset))
     }
 
-    /// In a healed cluster whoever waits at the end of a log is told of new records when they come, not when the wait is over.
+    /// Checks that a long poll on a healed cluster returns when records arrive, and not at its timeout.
     async fn wait_for_news(&mut self, partition: Partition) -> anyhow::Result<()> {
         let from = self.next.get(&partition).copied().unwrap_or(0);
         let begun = now();
@@ -256,7 +256,7 @@ impl Reader {
         Ok(())
     }
 
-    /// The log start has passed `next`: forgets what was found below it, and says where the partition begins now.
+    /// Restarts the final read after the log start has passed `next`. Returns the new log start.
     async fn begin_anew(&mut self, partition: Partition, next: i64) -> i64 {
         loop {
             match self.offset(partition, EARLIEST).await {
@@ -335,7 +335,7 @@ pub async fn everything(nodes: u32, history: SharedHistory) {
         loop {
             let (high_watermark, records) = match reader.fetch(partition, next).await {
                 Ok(Fetched::Records { high_watermark, records }) => (high_watermark, records),
-                // Retention goes on: what was found of this partition is not its beginning any more.
+                // Retention has moved the log start past the records read so far.
                 Ok(Fetched::OutOfRange) => {
                     next = reader.begin_anew(partition, next).await;
                     continue;

@@ -1,6 +1,6 @@
-//! A compacted topic: producers write and delete keys, one reader follows all of it and keeps the newest value of each key, one reads
-//! everything when all is over. What may be missing then is for `checker::compacted_newest` to say; here is watched that offsets rise,
-//! and that a place never holds another record.
+//! The workload of the compacted topic: producers write and delete keys, one reader keeps the newest value of each key,
+//! and one reads everything at the end. The readers check that offsets rise and records never change;
+//! `checker::compacted_newest` decides which records may be missing.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -29,7 +29,7 @@ const BATCH_RECORDS_MAX: u64 = 4;
 /// Bytes of a value, about.
 const VALUE_BYTES: usize = 300;
 
-/// Parts small enough that there is something to do every second or two.
+/// Segments are small enough for a compaction every second or two.
 pub fn configs() -> Vec<(&'static str, String)> {
     let configs = [
         // Nothing is too old, but DeleteRecords is allowed.
@@ -103,7 +103,7 @@ struct Reader {
 }
 
 impl Reader {
-    /// Reads one partition from `from` on: what came, where to go on, and where the partition ends.
+    /// Fetches from `from` on. Returns the records, the next offset and the high watermark.
     async fn read(&mut self, partition: Partition, from: i64) -> anyhow::Result<(BTreeMap<i64, Entry>, i64, i64)> {
         let leader = self.client.leader(partition).await?;
         let answer =
@@ -166,7 +166,7 @@ impl Reader {
     }
 }
 
-/// Follows the topic until nobody writes any more, then to its end; begins behind, so that it reads what was moved.
+/// Follows the topic until the producers stop, and then to its end. Starts late, so that it reads relocated records.
 pub async fn follow(nodes: u32, history: SharedHistory, from: Duration, until: Duration) {
     tokio::time::sleep(from.saturating_sub(now())).await;
     let mut reader = Reader { client: Client::new(nodes, 3), history: history.clone() };

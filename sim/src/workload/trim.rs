@@ -19,7 +19,7 @@ const DELETE_RECORDS_VERSION: i16 = 2;
 /// Number of the first process.
 const PROCESS: u32 = 290;
 
-/// Deletes until `until`, every second or two, some of what is acknowledged of the `nth` topic that this is done to.
+/// Every second or two, deletes some acknowledged records of the topic. `nth` gives each such client its own process number.
 pub async fn run(
     nodes: u32,
     nth: u32,

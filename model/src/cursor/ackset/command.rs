@@ -1,5 +1,5 @@
-//! What may be asked of an ack-set cursor, and what it answers. Free of any protocol's words: queues, share groups and retries
-//! of consumer groups say the same things. Invariant: nothing in here is trusted before `apply` has checked it.
+//! The commands and replies of an ack-set cursor, independent of any protocol.
+//! Invariant: no value in a command is trusted before `apply` has checked it.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,46 +9,40 @@ use crate::ids::GroupId;
 /// A command. Variants are only ever added at the end: their order is on disk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// The log has grown, or what is said of some of its records is said again (behind a seek).
+    /// The log has grown, or the metadata of some records is restated after a seek.
     Publish {
         /// Offset of the next record of the log.
         next: i64,
-        /// What records say of themselves, ascending by offset; those that say nothing are not named.
+        /// Ascending by offset. Records without metadata are left out.
         facts: Vec<Fact>,
     },
-    /// What became of messages.
+    /// Acknowledges, requeues, rejects or expires messages.
     Settle(Vec<Settlement>),
-    /// Where a dead message goes, decided once: the first answer stays.
+    /// Sets the targets of a dead message. The first decision stands.
     Resolve {
-        /// Of the message.
         offset: i64,
-        /// Logs and queues that get it; none if nobody wants it.
+        /// The queues that get the message; empty to drop it.
         targets: Vec<Place>,
     },
-    /// The target has all letters up to this number.
-    Sent {
-        /// Who has them.
-        target: Place,
-        /// The last of them.
-        through: u64,
-    },
-    /// The target does not exist any more, and never will again.
+    /// The target has received all dead letters up to the number `through`.
+    Sent { target: Place, through: u64 },
+    /// The target is deleted for good.
     ForgetTarget(Place),
-    /// Everything below an offset is settled, except what is kept and what is on its way to dead letters.
+    /// Settles all messages below an offset, except those in `keep` and those that wait to be dead-lettered.
     Purge {
         /// Offset after the last message to go.
         to: i64,
-        /// What consumers have and nobody settled.
+        /// Messages that are delivered and not yet settled.
         keep: Ranges,
     },
-    /// Goes on from this offset, forward or back: what lies before is settled, what lies behind is to be had again.
+    /// Moves the cursor forward or back: earlier messages are settled, and those from `to` on are delivered again.
     Seek {
         /// The next offset.
         to: i64,
     },
-    /// Records below this offset are gone, whatever became of them.
+    /// Records below this offset are deleted, settled or not.
     LogStart(i64),
-    /// From now on these rules.
+    /// Replaces the config.
     Configure(Config),
 }
 
@@ -57,20 +51,18 @@ pub enum Command {
 pub struct Config {
     /// The priority of messages that state none.
     pub priority: u8,
-    /// How often a message may fail before it is dead; 0 for ever.
+    /// The number of failures at which a message is dead; 0 for no limit.
     pub failures_max: u32,
-    /// How long it waits after each failure.
+    /// How long a message waits after each failure.
     pub backoff: Option<Backoff>,
-    /// Whether dead messages go anywhere.
+    /// Whether dead messages are dead-lettered rather than dropped.
     pub dead_letters: bool,
 }
 
-/// Waiting twice as long after each failure.
+/// A delay that starts at `first_ms` and doubles with each failure, up to `max_ms`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backoff {
-    /// After the first failure, ms.
     pub first_ms: i64,
-    /// At most, ms.
     pub max_ms: i64,
 }
 
@@ -83,56 +75,53 @@ impl Backoff {
     }
 }
 
-/// What a record says of itself.
+/// The priority and times of the record at `offset`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fact {
-    /// Which record.
     pub offset: i64,
-    /// The higher, the sooner.
+    /// Higher priorities are delivered first.
     pub priority: Option<u8>,
-    /// Not to be delivered before, ms since 1970.
+    /// The earliest time of delivery, ms since 1970.
     pub not_before: Option<i64>,
-    /// Not to be delivered from then on, ms since 1970.
+    /// In ms since 1970.
     pub expires_at: Option<i64>,
 }
 
-/// What became of the messages of some ranges.
+/// One verdict for all messages in `ranges`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settlement {
-    /// What.
     pub verdict: Verdict,
-    /// Of which.
     pub ranges: Ranges,
 }
 
-/// What became of a message. It never moves one that is settled or dead already: late and repeated settlements are harmless.
+/// How a message is settled. A verdict never changes a settled or dead message, so late and repeated ones are harmless.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Verdict {
-    /// It is done.
+    /// The message is acknowledged.
     Accept,
-    /// It is to be delivered again, in its old place.
+    /// The message is requeued at its old position.
     Release {
-        /// Whether that was a failure.
+        /// Whether the delivery counts as a failure.
         counted: bool,
-        /// After so many ms, in the place of what the rules say.
+        /// A delay that overrides the cursor's backoff.
         delay_ms: Option<i64>,
     },
-    /// It is dead.
+    /// The message is dead.
     Reject(Reason),
-    /// It is dead if its own time is over; else nothing.
+    /// The message is dead if its own expiry time has passed, and unchanged otherwise.
     Expire,
 }
 
 /// Why a message is dead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Reason {
-    /// A consumer does not want it, and nobody else shall.
+    /// A consumer rejected the message without requeueing it.
     Rejected,
-    /// Its time is over.
+    /// The message's time to live has passed.
     Expired,
-    /// It failed too often.
+    /// The message reached the delivery limit.
     Failed,
-    /// There were too many.
+    /// The queue exceeded its length limit.
     Overflow,
 }
 
@@ -146,12 +135,12 @@ impl Reason {
 pub struct Ranges {
     /// Where the first gap begins.
     base: i64,
-    /// (offsets between the last range and this one, offsets of this one)
+    /// For each range: the gap since the previous range, and its length.
     runs: Vec<(u64, u64)>,
 }
 
 impl Ranges {
-    /// The ranges (first offset, offset after it), which must ascend; one that touches the last is joined to it.
+    /// Takes half-open ranges in ascending order, and joins those that touch.
     pub fn of(ranges: impl IntoIterator<Item = (i64, i64)>) -> Self {
         let mut this = Ranges::default();
         let mut end = 0;
@@ -169,7 +158,7 @@ impl Ranges {
         this
     }
 
-    /// The ranges, if all of them are ranges within 0..`next` and ascend.
+    /// The half-open ranges, or `None` if one is empty or outside `0..next`.
     pub fn within(&self, next: i64) -> Option<Vec<(i64, i64)>> {
         let mut end = u64::try_from(self.base).ok()?;
         let range = |(gap, length): &(u64, u64)| {
@@ -181,12 +170,12 @@ impl Ranges {
     }
 }
 
-/// A queue of a log: where dead letters come from and go to. Another queue may be there later: numbers of letters only go up.
+/// A queue as a source or target of dead letters. A later queue may reuse the place, because dead-letter numbers only rise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Place {
-    /// The log's raft.
+    /// The Raft group of the log.
     pub group: GroupId,
-    /// Which of its cursors or queues.
+    /// The number of the queue's cursor in that log.
     pub queue: u32,
 }
 
@@ -197,30 +186,30 @@ impl Place {
     }
 }
 
-/// What the proposer is told.
+/// The reply to the proposer of a command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
-    /// Of most commands: how many messages it changed.
+    /// The number of messages that the command changed.
     Changed(u64),
-    /// Of Settle: the same for each settlement.
+    /// For `Settle`: the number of messages that each settlement changed.
     Settled(Vec<Result<u64, Refusal>>),
-    /// Of Resolve: what is decided.
+    /// For `Resolve`: the dead letters of the message.
     Resolved(Vec<DeadLetter>),
 }
 
 /// Why a command, or one settlement, changed nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
-    /// Ranges that are none, or beyond the end of the log.
+    /// A range is empty or lies beyond the end of the log.
     #[error("not ranges of offsets of this log")]
     Ranges,
-    /// Facts that do not ascend, or of records that there are not.
+    /// The facts do not ascend, or name records that do not exist.
     #[error("not facts of records of this log")]
     Facts,
-    /// More than one command may say.
+    /// The command exceeds a limit on messages or cursors.
     #[error("more than one command may say")]
     TooMany,
-    /// The state would grow beyond its bound: settle what is delivered first.
+    /// The cursor would exceed its memory limit. Settling delivered messages makes room.
     #[error("the cursor remembers as much as it may")]
     Full,
     /// No message is dead at this offset.
@@ -229,7 +218,7 @@ pub enum Refusal {
     /// The same target twice, or too many.
     #[error("the targets of a dead message must be few and distinct")]
     Targets,
-    /// A letter that was never numbered.
+    /// No dead letter to the target has this number.
     #[error("no letter of this number was given to the target")]
     Number,
     /// An offset outside of the log.

@@ -1,7 +1,7 @@
-//! Who gets which message next: the leader's own side of an ack-set cursor, never replicated and never stored. A new leader begins
-//! with an empty one and lets gateways claim what they hold. Owns consumers with their credit, deliveries and their deadlines.
-//! Invariants: a message is with one consumer at a time; it goes to the ready one of highest priority and lowest offset first, and
-//! back to its old place; consumers with credit take turns. Every delivery has a deadline, so that none is orphaned.
+//! Decides which consumer gets which message next. This is the leader's side of an ack-set cursor, never replicated or stored: a new
+//! leader starts empty and lets gateways claim what they hold. Owns credit, deliveries and their deadlines.
+//! Invariants: one consumer holds a message at a time; the highest priority goes first, then the lowest offset; a requeued message
+//! keeps its position; consumers with credit take turns; every delivery has a deadline, so none is orphaned.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,15 +16,13 @@ pub struct ConsumerId(pub u64);
 /// A message on its way to a consumer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Delivery {
-    /// Who gets it.
     pub consumer: ConsumerId,
-    /// Which.
     pub offset: i64,
-    /// How often it failed before.
+    /// How often the message failed before.
     pub failures: u32,
 }
 
-/// A message that a consumer has.
+/// A message in flight: delivered and not yet settled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Flight {
     consumer: ConsumerId,
@@ -41,16 +39,16 @@ struct Consumer {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Dispatch {
     consumers: BTreeMap<ConsumerId, Consumer>,
-    /// Who was served last.
+    /// The consumer that was served last.
     last: Option<ConsumerId>,
     flights: BTreeMap<i64, Flight>,
     /// (deadline, offset)
     deadlines: BTreeSet<(i64, i64)>,
     /// In flight, or settled and not yet applied.
     taken: OffsetSet,
-    /// By priority: nothing before is ready and not taken.
+    /// Where the search resumes for each priority: no earlier message is both ready and free.
     positions: BTreeMap<u8, i64>,
-    /// When the first message that was passed over is due.
+    /// When the next delayed message is due, so that the search must start over.
     due_at: Option<i64>,
     /// Messages from this offset on have not been offered to consumers yet, and do not expire before they were. A time to live of 0
     /// thus reaches a consumer that waits, however long the commit took.
@@ -80,7 +78,7 @@ impl Dispatch {
         self.consumers.entry(consumer).or_default().credit = credit;
     }
 
-    /// A consumer is gone: what it held, to be released by a command. None of it is delivered before that is applied.
+    /// Removes a consumer and returns its messages. The caller releases them by a command; until then they stay taken.
     pub fn remove(&mut self, consumer: ConsumerId) -> Ranges {
         let held = self.held(consumer);
         self.land_all(&held);
@@ -88,7 +86,7 @@ impl Dispatch {
         Ranges::of(held.into_iter().map(|offset| (offset, offset + 1)))
     }
 
-    /// Up to `count_max` messages for those who have credit, until `deadline`.
+    /// Delivers up to `count_max` messages to consumers with credit, who must settle them by `deadline`.
     pub fn deliver(&mut self, cursor: &AckSet, now: i64, deadline: i64, count_max: usize) -> Vec<Delivery> {
         let mut deliveries = Vec::new();
         while deliveries.len() < count_max {
@@ -123,7 +121,7 @@ impl Dispatch {
         Some(Delivery { consumer, offset, failures: cursor.exception(offset).failures })
     }
 
-    /// The next one in turn that has credit.
+    /// The next consumer in turn that has credit.
     fn next_consumer(&self) -> Option<ConsumerId> {
         use std::ops::Bound::{Excluded, Unbounded};
         let after = self.last.map_or(Unbounded, Excluded);
@@ -132,7 +130,7 @@ impl Dispatch {
         in_turn.find(|(_, consumer)| consumer.held.len() < consumer.credit.min(held_max)).map(|(id, _)| *id)
     }
 
-    /// The first message of this priority that is ready, not taken and not over; its place is remembered.
+    /// The first message of this priority that is ready, not taken and not expired. The next search resumes after it.
     fn next_offset(&mut self, cursor: &AckSet, priority: u8, now: i64) -> Option<i64> {
         let mut from = self.positions.get(&priority).copied().unwrap_or_default();
         let found = loop {
@@ -163,8 +161,8 @@ impl Dispatch {
         true
     }
 
-    /// A consumer settles a message: whether it is the one that has it. From now on it has credit for another; the message stays
-    /// taken until the command is applied.
+    /// Returns whether the consumer holds the message. If so, it regains credit at once, but the message stays taken
+    /// until the settlement is applied.
     pub fn settle(&mut self, consumer: ConsumerId, offset: i64) -> bool {
         let holds = self.flights.get(&offset).is_some_and(|flight| flight.consumer == consumer);
         holds && self.land(offset)
@@ -176,7 +174,7 @@ impl Dispatch {
         }
     }
 
-    /// Takes a message from whoever has it.
+    /// Ends the delivery of a message. Returns false if none is in flight.
     fn land(&mut self, offset: i64) -> bool {
         let Some(flight) = self.flights.remove(&offset) else { return false };
         self.deadlines.remove(&(flight.deadline, offset));
@@ -187,7 +185,7 @@ impl Dispatch {
         true
     }
 
-    /// The command that settles these messages is applied, or refused: what of them is still live is to be delivered again.
+    /// Call this when the settlement of these messages is applied or refused. Those still live can be delivered again.
     pub fn applied(&mut self, ranges: impl IntoIterator<Item = (i64, i64)>) {
         for (from, to) in ranges {
             self.finished(from, to);
@@ -204,12 +202,12 @@ impl Dispatch {
         self.taken.take_dirty();
     }
 
-    /// Messages from this offset on may be ready that were not: after a seek, other rules, or new facts of old messages.
+    /// Resumes the search at `offset` or before. A seek, a new config or new metadata may have made earlier messages ready.
     pub fn rewind(&mut self, offset: i64) {
         self.positions.values_mut().for_each(|position| *position = offset.min(*position));
     }
 
-    /// Up to `count_max` messages that their consumers have had for too long: to be released by a command.
+    /// Ends up to `count_max` deliveries that are past their deadline. The caller releases the messages by a command.
     pub fn overdue(&mut self, now: i64, count_max: usize) -> Ranges {
         let late = self.deadlines.iter().take_while(|(deadline, _)| *deadline <= now).map(|(_, offset)| *offset);
         let mut late: Vec<i64> = late.take(count_max).collect();
@@ -218,7 +216,7 @@ impl Dispatch {
         Ranges::of(late.into_iter().map(|offset| (offset, offset + 1)))
     }
 
-    /// Up to `count_max` messages whose own time is over and that nobody has: for `Verdict::Expire`.
+    /// Up to `count_max` expired messages that are not taken, for `Verdict::Expire`.
     pub fn expired(&self, cursor: &AckSet, now: i64, count_max: usize) -> Ranges {
         let over = cursor.expired(now, count_max.saturating_add(self.flights.len()));
         // Consumers may hold long runs of expired messages: one look-up serves a run.
@@ -233,17 +231,17 @@ impl Dispatch {
         Ranges::of(free.into_iter().map(|offset| (offset, offset + 1)))
     }
 
-    /// Who has this message.
+    /// The consumer that holds this message.
     pub fn holder(&self, offset: i64) -> Option<ConsumerId> {
         self.flights.get(&offset).map(|flight| flight.consumer)
     }
 
-    /// What a consumer has.
+    /// The offsets that a consumer holds.
     pub fn held(&self, consumer: ConsumerId) -> Vec<i64> {
         self.consumers.get(&consumer).into_iter().flat_map(|consumer| &consumer.held).copied().collect()
     }
 
-    /// How many that are.
+    /// The number of messages that a consumer holds.
     pub fn count_of(&self, consumer: ConsumerId) -> usize {
         self.consumers.get(&consumer).map_or(0, |consumer| consumer.held.len())
     }
@@ -253,18 +251,18 @@ impl Dispatch {
         self.taken.contains(offset)
     }
 
-    /// All that is in flight, or settled by a command that is not applied: what a purge keeps.
+    /// The messages that a purge keeps: those in flight, and those whose settlement is not yet applied.
     pub fn taken(&self) -> Ranges {
         Ranges::of(self.taken.runs())
     }
 
-    /// How many that are.
+    /// The number of messages in [`Dispatch::taken`].
     pub fn taken_count(&self) -> u64 {
         self.taken.count(0, i64::MAX)
     }
 
-    /// Up to `count_max` ready messages that nobody has, of the lowest priority and the oldest of that first: to be settled by a
-    /// command because there are too many. None of them is delivered before that is applied.
+    /// Picks up to `count_max` ready messages to drop from an overfull queue: lowest priority first, then oldest first.
+    /// The caller settles them by a command; until then they stay taken.
     pub fn surplus(&mut self, cursor: &AckSet, now: i64, count_max: usize) -> Ranges {
         let mut surplus = BTreeSet::new();
         for priority in cursor.priorities().into_iter().rev() {
@@ -289,7 +287,7 @@ impl Dispatch {
         self.flights.len()
     }
 
-    /// When the first delivery is late, if nobody settles it before.
+    /// The earliest deadline of the deliveries in flight.
     pub fn next_deadline(&self) -> Option<i64> {
         self.deadlines.first().map(|(deadline, _)| *deadline)
     }

@@ -1,7 +1,7 @@
-//! Dead letters on their way: which messages are dead, where each goes, and the number that each letter has at its target.
-//! Letters to one target are numbered upwards and sent in that order; the target takes each number once ([`Inbox`]), so
-//! that whatever is sent again, by whichever leader, arrives once. Invariants: a message leaves when all its targets have it; a number is
-//! never given twice to a target, not even by a cursor that was closed and opened again ([`before`]).
+//! Exactly-once dead-lettering. The source numbers its dead letters for each target and sends them in order; the
+//! target's [`Inbox`] ignores numbers that it has seen, so any leader may send a dead letter again.
+//! Invariants: a message leaves the outbox when all its targets have it; a target never gets one number for two dead
+//! letters, even from a cursor that was closed and reopened ([`before`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,32 +11,30 @@ use super::command::{Place, Reason, Refusal};
 use crate::check;
 use crate::limits;
 
-/// What a dead message costs besides its letters, and a letter: entries of two trees each.
+/// The memory of a dead message, and of each of its dead letters: two tree entries each.
 const DEAD_BYTES: usize = 128;
 const LETTER_BYTES: usize = 96;
 
-/// One copy of a dead message.
+/// The copy of a dead message for one target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeadLetter {
-    /// Who gets it.
     pub target: Place,
-    /// Upwards for each target.
+    /// Rises with each dead letter to this target.
     pub number: u64,
 }
 
-/// A message that is dead and not yet with all its targets.
+/// A dead message that has not reached all its targets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Dead {
-    /// Why.
     pub reason: Reason,
-    /// How often it had failed.
+    /// How often the message had failed.
     pub failures: u32,
-    /// What is still to be sent; none while nobody has decided where it goes.
+    /// The dead letters still to send; `None` until the targets are resolved.
     pub letters: Option<Vec<DeadLetter>>,
 }
 
-/// What the entry at this index of the log counts from for a target that it has no letter for yet: above all that entries before it have
-/// given, each of which numbers fewer than 65,536 letters to one target.
+/// The number after which the entry at `index` starts counting for a new target. No earlier entry has used a higher
+/// number, because each numbers fewer than 65,536 dead letters per target.
 fn before(index: u64) -> u64 {
     index.saturating_sub(1) << 16
 }
@@ -48,12 +46,10 @@ struct Sequence {
     pending: BTreeMap<u64, i64>,
 }
 
-/// A letter to send, with what the target needs to know of those before it.
+/// A dead letter to send, with the numbers by which the target detects duplicates and gaps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sending {
-    /// Of the message.
     pub offset: i64,
-    /// The letter's number.
     pub number: u64,
     /// The lowest number that is still to be sent: those below have arrived, or will never be sent.
     pub lowest: u64,
@@ -102,7 +98,7 @@ impl Outbox {
         Ok(letters)
     }
 
-    /// Drops the letters to `target` up to number `through`: the messages that lost one.
+    /// Drops the dead letters to `target` up to number `through`. Returns the offsets of their messages.
     pub(super) fn sent(&mut self, target: Place, through: u64) -> Vec<i64> {
         let Some(sequence) = self.sequences.get_mut(&target) else { return Vec::new() };
         let later = through.checked_add(1).map(|next| sequence.pending.split_off(&next)).unwrap_or_default();
@@ -126,7 +122,7 @@ impl Outbox {
         letters.is_some_and(Vec::is_empty)
     }
 
-    /// Takes the message out, with what was still to be sent of it.
+    /// Removes a dead message and its unsent dead letters.
     pub(super) fn drop_dead(&mut self, offset: i64) {
         self.unresolved.remove(&offset);
         for DeadLetter { target, number } in self.dead.remove(&offset).and_then(|dead| dead.letters).unwrap_or_default()
@@ -173,7 +169,7 @@ impl Outbox {
         self.dead.len() * DEAD_BYTES + (self.letters + self.sequences.len()) * LETTER_BYTES
     }
 
-    /// A row of a snapshot; refused where there is one already.
+    /// Restores a dead message. Returns false if its offset or one of its numbers is in use.
     pub(super) fn put_dead(&mut self, offset: i64, dead: Dead) -> bool {
         match &dead.letters {
             None => drop(self.unresolved.insert(offset)),
@@ -190,12 +186,12 @@ impl Outbox {
         self.dead.insert(offset, dead).is_none()
     }
 
-    /// A row of a snapshot; refused where there is one already.
+    /// Restores a target's last number. Returns false if it is 0 or was set before.
     pub(super) fn put_last(&mut self, target: Place, last: u64) -> bool {
         last > 0 && std::mem::replace(&mut self.sequences.entry(target).or_default().last, last) == 0
     }
 
-    /// Whether every letter is one that was numbered, and every message has some to send or nobody has decided.
+    /// Whether every pending number was given out, and every resolved message has dead letters left, to distinct targets.
     pub(super) fn is_sound(&self) -> bool {
         let numbered = |sequence: &Sequence| {
             let first = sequence.pending.first_key_value().is_none_or(|(number, _)| *number > 0);
@@ -210,7 +206,7 @@ impl Outbox {
     }
 }
 
-/// What the target knows of each source: the last number that it took.
+/// The last dead-letter number that a target has accepted from each source.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inbox {
     last: BTreeMap<Place, u64>,
@@ -219,21 +215,21 @@ pub struct Inbox {
 /// What the target does with a letter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Taking {
-    /// It is new: append it.
+    /// Append the dead letter.
     New,
-    /// It was appended before: answer as then.
+    /// The dead letter is in the log already: report success.
     Duplicate,
-    /// One before it is missing, or too many sources are known: append nothing, send again later.
+    /// An earlier dead letter is missing, or the inbox has too many sources. The source must retry.
     Early,
 }
 
 impl Inbox {
-    /// The inbox that took these last numbers.
+    /// Restores an inbox from the last number of each source.
     pub(crate) fn from_sources(sources: impl Iterator<Item = (Place, u64)>) -> Self {
         Inbox { last: sources.collect() }
     }
 
-    /// What would become of letter `number` of `source`, whose lowest number still to be sent is `lowest`.
+    /// Judges dead letter `number` without recording it. `lowest` is the lowest number that `source` still has to send.
     pub fn judge(&self, source: Place, number: u64, lowest: u64) -> Taking {
         let last = self.last.get(&source).copied().unwrap_or_default();
         if number <= last {
@@ -244,7 +240,7 @@ impl Inbox {
         if number > next || full { Taking::Early } else { Taking::New }
     }
 
-    /// Decides about a letter, and takes it if it is new.
+    /// Judges a dead letter, and records its number if it is new.
     pub fn take(&mut self, source: Place, number: u64, lowest: u64) -> Taking {
         let taking = self.judge(source, number, lowest);
         if taking == Taking::New {
@@ -258,8 +254,7 @@ impl Inbox {
         taking
     }
 
-    /// Forgets a source that does not exist any more; whether it was known. Nothing of it may be on the way: a letter would arrive
-    /// twice.
+    /// Forgets a deleted source, and returns whether it was known. A dead letter still in flight from it could arrive twice.
     pub fn forget(&mut self, source: Place) -> bool {
         self.last.remove(&source).is_some()
     }

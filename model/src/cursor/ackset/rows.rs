@@ -1,6 +1,6 @@
-//! The rows of an ack-set cursor: what storage keeps, and what a snapshot is. Each apply writes those that it changed, a chunk of
-//! 64K offsets at most in one. Invariant: the cursor restored from the last row of each key equals the one that wrote them.
-//! Rows that no cursor has written are refused whole, never repaired.
+//! The rows in which an ack-set cursor is stored and snapshotted. Each apply writes the rows that it changed; a row covers at most 64K
+//! offsets. Invariant: the cursor restored from the last row of each key equals the cursor that wrote them.
+//! Inconsistent rows are refused as a whole, never repaired.
 
 use std::collections::BTreeSet;
 
@@ -13,18 +13,16 @@ use super::set::Chunk;
 use super::times::Block;
 use crate::invariants::InvariantId;
 
-/// Which row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Key {
-    /// The only one of its kind.
     State,
-    /// A chunk of what is settled.
+    /// A chunk of settled offsets.
     Done(i64),
-    /// A chunk of what has this priority.
+    /// A chunk of the offsets with this priority.
     Priority(u8, i64),
-    /// A block of when messages are due.
+    /// A block of due times.
     Due(i64),
-    /// A block of when messages expire.
+    /// A block of expiry times.
     Expiry(i64),
     /// How often the message at this offset failed.
     Failures(i64),
@@ -35,7 +33,7 @@ pub enum Key {
 }
 
 impl Key {
-    /// Writes the key behind `out`, so that no two are alike. The numbers are on disk and never change meaning.
+    /// Appends the key's unique encoding to `out`. The kind numbers are on disk and never change meaning.
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
         let mut of = |kind: u8, number: i64| {
             out.push(kind);
@@ -60,7 +58,7 @@ impl Key {
     }
 }
 
-/// What is in a row.
+/// The content of a row. Each variant names the keys that it belongs to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Value {
     /// Of `State`.
@@ -75,19 +73,18 @@ pub enum Value {
     Dead(Dead),
 }
 
-/// A row, or that there is none any more.
+/// A row to write or to delete.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Row {
-    /// Which.
     pub key: Key,
-    /// What is in it; none where it is gone.
+    /// `None` deletes the row.
     pub value: Option<Value>,
 }
 
 /// The counters of a cursor.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {
-    /// All below are settled.
+    /// All offsets below the floor are settled.
     pub floor: i64,
     /// Offset of the next record of the log.
     pub next: i64,
@@ -127,7 +124,7 @@ impl AckSet {
         }
     }
 
-    /// Every row as it is: the snapshot.
+    /// All rows, for a snapshot.
     pub fn rows(&self) -> Vec<Row> {
         let mut keys = BTreeSet::from([Key::State]);
         keys.extend(self.done.chunks().keys().copied().map(Key::Done));
@@ -159,7 +156,7 @@ impl AckSet {
         if found { cursor.breach().map_or(Ok(cursor), Err) } else { Err(InvariantId::CursorFloor) }
     }
 
-    /// Whether the value fits the key, and its form is right.
+    /// Restores one row. Returns false if the value is malformed or does not fit the key.
     fn put(&mut self, key: Key, value: Value) -> bool {
         match (key, value) {
             (Key::State, Value::State(state, config)) => {
@@ -182,7 +179,7 @@ impl AckSet {
         }
     }
 
-    /// The first invariant that does not hold; looks at everything.
+    /// The first broken invariant, if any. Scans the whole state.
     pub fn breach(&self) -> Option<InvariantId> {
         let super::State { floor, next, start, .. } = self.state;
         let in_order = 0 <= start && start <= floor && floor <= next;

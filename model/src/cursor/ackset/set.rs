@@ -1,6 +1,6 @@
-//! A set of offsets in chunks of 64K, each a list of runs or a bitmap: whichever is smaller, so that no pattern costs more than
-//! 8 KiB a chunk, and a range of any length costs a few bytes. Owns which chunks changed since that was last asked.
-//! Invariant: the form of a chunk is a function of what it holds, so equal sets are equal values.
+//! A set of offsets in chunks of 64K. A chunk is a list of runs or a bitmap, whichever is smaller: at most 8 KiB for
+//! any pattern, and a few bytes for a range. Tracks which chunks have changed.
+//! Invariant: the content of a chunk decides its form, so equal sets are equal values.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,7 +35,7 @@ fn words_of(first: u16, last: u16) -> std::ops::RangeInclusive<usize> {
 }
 
 impl Chunk {
-    /// Whether the form is the one that this content has.
+    /// Whether the chunk has the one form that its content allows.
     pub(super) fn is_canonical(&self) -> bool {
         match self {
             Chunk::Runs(runs) => {
@@ -109,7 +109,7 @@ impl Chunk {
         }
     }
 
-    /// The first run that has an offset from `from` on, without what lies before it.
+    /// The first run that reaches `from` or lies after it, clipped to begin no earlier.
     fn next_run(&self, from: u16) -> Option<(u16, u16)> {
         match self {
             Chunk::Runs(runs) => {
@@ -173,14 +173,14 @@ pub struct OffsetSet {
     dirty: BTreeSet<i64>,
 }
 
-/// The part of from..to in `chunk`, relative to its first offset. Both ends are in it: it is never empty.
+/// The first and last offset of `from..to` within `chunk`, relative to the chunk. The range must overlap the chunk.
 fn part(chunk: i64, from: i64, to: i64) -> (u16, u16) {
     let base = chunk << CHUNK_BITS;
     ((from - base).max(0) as u16, (to - 1 - base).min((1 << CHUNK_BITS) - 1) as u16)
 }
 
 impl OffsetSet {
-    /// Adds from..to; how many of them are new.
+    /// Adds `from..to`. Returns the number of new offsets.
     pub fn insert(&mut self, from: i64, to: i64) -> u64 {
         if from >= to {
             return 0;
@@ -192,7 +192,7 @@ impl OffsetSet {
         (to - from) as u64 - before
     }
 
-    /// Takes from..to out; how many of them were there.
+    /// Removes `from..to`. Returns the number of offsets removed.
     pub fn remove(&mut self, from: i64, to: i64) -> u64 {
         let gone = self.count(from, to);
         if gone > 0 {
@@ -230,13 +230,11 @@ impl OffsetSet {
         held.map(within).sum()
     }
 
-    /// Whether `offset` is in the set.
     pub fn contains(&self, offset: i64) -> bool {
         self.count(offset, offset.saturating_add(1)) == 1
     }
 
-    /// The first run (first offset, offset after it) with an offset from `from` on; what lies before is left out. A run ends
-    /// with its chunk.
+    /// The first half-open run that reaches `from` or lies after it, clipped to begin no earlier. A run never spans chunks.
     pub fn next_run(&self, from: i64) -> Option<(i64, i64)> {
         self.chunks.range(from >> CHUNK_BITS..).find_map(|(key, chunk)| {
             let base = key << CHUNK_BITS;
@@ -271,10 +269,10 @@ impl OffsetSet {
         &self.chunks
     }
 
-    /// Puts a chunk in a place that has none; refused if its form is not the one that its content has.
+    /// Restores a chunk. Returns false if the key is in use or out of range, or the chunk is not canonical.
     pub(super) fn put(&mut self, key: i64, chunk: Chunk) -> bool {
         let free = !self.chunks.contains_key(&key);
-        // The largest number there is is no offset: a run must have an end.
+        // `i64::MAX` is no valid offset: the end of its run would overflow.
         let last = i64::MAX >> CHUNK_BITS;
         let ends = key < last || chunk.next_run(u16::MAX).is_none();
         let fits = free && ends && (0..=last).contains(&key) && chunk.is_canonical();
@@ -290,12 +288,11 @@ impl OffsetSet {
         std::mem::take(&mut self.dirty)
     }
 
-    /// What it holds, bytes.
+    /// Estimated memory use.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Whether there is nothing in it.
     pub fn is_empty(&self) -> bool {
         self.chunks.is_empty()
     }

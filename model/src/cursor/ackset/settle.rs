@@ -1,5 +1,6 @@
-//! What becomes of messages: settled, delivered again, dead. Invariant: nothing that is settled or dead is moved by a settlement
-//! that comes late; a refused settlement changes nothing; accepting is never refused, since it only gives space back in the end.
+//! Applies the commands that publish, settle, requeue and dead-letter messages.
+//! Invariants: a late settlement never changes a settled or dead message; a refused settlement changes nothing; an
+//! acknowledgement is never refused for lack of memory, because it frees memory in the end.
 
 use super::AckSet;
 use super::command::{Fact, Place, Ranges, Reason, Refusal, Settlement, Verdict};
@@ -26,7 +27,7 @@ impl AckSet {
         Ok(live.len() as u64)
     }
 
-    /// A record that failed waits for what the failure says; what it once said of its priority stays.
+    /// Records a message's metadata. A message keeps the priority that it has and, if it has failed, its retry time.
     fn learn(&mut self, at: At, fact: &Fact) {
         let offset = fact.offset;
         let known = self.priorities.values().any(|set| set.contains(offset));
@@ -101,7 +102,7 @@ impl AckSet {
         *counter = counter.saturating_add(count);
     }
 
-    /// Settles what is live of from..to and not dead; how many that were.
+    /// Settles the live messages in `from..to`, skipping dead ones. Returns their number.
     pub(super) fn finish(&mut self, from: i64, to: i64) -> u64 {
         let (mut from, to) = (from.max(self.state.floor), to.min(self.state.next));
         if from >= to {
@@ -119,7 +120,7 @@ impl AckSet {
     fn finish_all(&mut self, from: i64, to: i64) -> u64 {
         self.forget(from, to);
         let before = self.done.count(from, to);
-        // In the order of the log, which is the rule, nothing but the floor changes.
+        // Settling in log order, the usual case, only moves the floor.
         if from == self.state.floor {
             self.done.remove(from, to);
             self.state.floor = to;
@@ -130,7 +131,7 @@ impl AckSet {
         (to - from) as u64 - before
     }
 
-    /// Forgets what the indexes know of from..to.
+    /// Drops the failure counts, priorities and times of `from..to`.
     fn forget(&mut self, from: i64, to: i64) {
         let failed: Vec<i64> = self.failures.range(from..to).map(|(offset, _)| *offset).collect();
         for offset in failed {
@@ -150,7 +151,7 @@ impl AckSet {
         offset: i64,
         targets: &[Place],
     ) -> Result<Vec<super::DeadLetter>, Refusal> {
-        // With nothing to send, only this can make room.
+        // A full cursor with no dead letter to send must still resolve, or its outbox would never drain.
         let room = self.bytes() < limits::CURSOR_BYTES_MAX || self.outbox.letters() == 0;
         if !room {
             return Err(Refusal::Full);
@@ -176,7 +177,7 @@ impl AckSet {
         self.settle_sent(sent)
     }
 
-    /// Settles those dead messages that have nothing left to be sent; how many messages had a letter less.
+    /// Marks these dead messages as changed, and settles those with nothing left to send. Returns the number of `offsets`.
     fn settle_sent(&mut self, offsets: impl IntoIterator<Item = i64>) -> u64 {
         let mut changed = 0;
         for offset in offsets {
@@ -241,7 +242,7 @@ impl AckSet {
         Ok(open.flat_map(|(from, to)| from..to).filter(|offset| !self.outbox.dead.contains_key(offset)).collect())
     }
 
-    /// The offsets of `ranges` whose own time is over. So many are looked at that no apply stalls; the rest is named again.
+    /// The expired offsets in `ranges`. The scan is bounded so that no apply stalls; the leader proposes the rest again.
     fn expired_in(&self, at: At, ranges: &[(i64, i64)]) -> Vec<i64> {
         let timed = |(from, to): &(i64, i64)| {
             let (first, to) = (self.expiry.next(*from), *to);
@@ -251,10 +252,10 @@ impl AckSet {
         ranges.iter().flat_map(timed).take(limits::CURSOR_SETTLE_MAX).filter(over).collect()
     }
 
-    /// Whether so many more messages may have something of their own: asked before records that say something get offsets.
+    /// Checks that there is memory for the metadata of `messages` more messages. An append asks before it assigns offsets.
     ///
     /// # Errors
-    /// `Full`.
+    /// [`Refusal::Full`].
     pub fn has_room(&self, messages: usize) -> Result<(), Refusal> {
         let after = self.bytes().saturating_add(messages.saturating_mul(limits::CURSOR_MESSAGE_BYTES));
         if messages > 0 && after > limits::CURSOR_BYTES_MAX { Err(Refusal::Full) } else { Ok(()) }

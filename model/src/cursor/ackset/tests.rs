@@ -1,4 +1,4 @@
-//! The ack-set cursor: transcripts of every rule, a plain model beside it, what it costs, and snapshots that are none.
+//! Tests of the ack-set cursor: transcripts of every rule, a simple model, memory use, and invalid snapshots.
 
 mod plain;
 
@@ -16,7 +16,7 @@ pub(crate) fn place(text: &str) -> Place {
     Place { group: GroupId(group.parse().unwrap()), queue: queue.parse().unwrap() }
 }
 
-/// `3` and `3-5`, both ends meant.
+/// Parses `3` and `3-5`; both ends are inclusive.
 fn ranges<'a>(words: impl IntoIterator<Item = &'a str>) -> Ranges {
     let number = |text: &str| text.parse::<i64>().ok();
     let range = |word: &str| match word.split_once('-') {
@@ -176,7 +176,7 @@ fn published(next: i64, facts: impl IntoIterator<Item = Fact>) -> Run {
     run
 }
 
-/// Chunks of 64K offsets that ten million messages have: what one costs, so often.
+/// The number of 64K chunks that ten million messages span.
 const CHUNKS: usize = 10_000_000 / 65_536 + 1;
 
 #[test]
@@ -207,13 +207,13 @@ fn ten_million_messages_that_expire_cost_less_than_100_mib() {
 #[test]
 fn the_worst_pattern_of_acknowledgements_costs_a_bitmap_a_chunk() {
     let mut run = published(3 * 65_536, []);
-    // Behind a message that stays, a chunk of holes between two without any.
+    // After one unsettled message: a chunk with every second offset settled, between two settled chunks.
     let holes = (0..32_768).map(|place| 65_536 + 2 * place).map(|offset| (offset, offset + 1));
     run.apply(0, accept([(1, 65_536)].into_iter().chain(holes).chain([(131_072, 196_608)]))).0.unwrap();
     let bytes = run.cursor.bytes();
     assert!((8_192..8_500).contains(&bytes), "{bytes}");
     assert_eq!(run.cursor.counts(0).ready, 32_769);
-    // And nothing once the holes are filled, though one message is never acknowledged.
+    // Filling the holes frees the memory, though one message is never acknowledged.
     run.apply(0, accept([(1, 3 * 65_536)])).0.unwrap();
     assert!(run.cursor.bytes() < 3 * 100, "{}", run.cursor.bytes());
     assert_eq!(run.cursor.pinned(0, i64::MAX).collect::<Vec<_>>(), [(0, 1)]);
@@ -287,7 +287,7 @@ fn rows_that_no_cursor_wrote_are_refused() {
     let good: Vec<Row> = run.cursor.rows();
     assert_eq!(AckSet::from_rows(good.clone()), Ok(run.cursor));
     assert_eq!(good.len(), 10, "{good:?}");
-    // Without any one of the rows that others lean on.
+    // A snapshot is refused if it lacks a row that other rows depend on.
     for (key, breach) in
         [(Key::State, InvariantId::CursorFloor), (Key::Last(place("2.0")), InvariantId::DeadLetterOnce)]
     {

@@ -1,6 +1,6 @@
-//! Times by offset, and the offsets whose time has come: when delayed messages are due, when others expire.
-//! In blocks of 1,024 offsets of 10 bytes each, so that ten million times fit in 100 MiB; the blocks are ordered by their earliest.
-//! Owns which blocks changed since that was last asked. Invariant: equal tables are equal values.
+//! A map from offsets to times, for due times and expiry. Blocks of 1,024 offsets take 10 bytes per time, so ten
+//! million times fit in 100 MiB. Blocks are also indexed by their earliest time.
+//! Tracks which blocks have changed. Invariant: equal maps are equal values.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -49,7 +49,7 @@ pub struct Times {
 }
 
 impl Times {
-    /// Gives `offset` a time in the place of any that it has.
+    /// Sets or replaces the time of `offset`.
     pub fn insert(&mut self, offset: i64, time: i64) {
         self.edit(offset >> BLOCK_BITS, |block, base| {
             match block.place(offset - base) {
@@ -81,7 +81,7 @@ impl Times {
         }
     }
 
-    /// Changes a block, and the order if `change` says that it did.
+    /// Runs `change` on a block, and updates the index if it returns true.
     fn edit(&mut self, key: i64, change: impl FnOnce(&mut Block, i64) -> bool) {
         let block = self.blocks.entry(key).or_default();
         let (earliest, count) = (block.earliest(), block.lows.len());
@@ -100,7 +100,6 @@ impl Times {
         }
     }
 
-    /// The time of `offset`.
     pub fn get(&self, offset: i64) -> Option<i64> {
         let block = self.blocks.get(&(offset >> BLOCK_BITS))?;
         let place = block.place(offset - (offset >> BLOCK_BITS << BLOCK_BITS)).ok()?;
@@ -153,12 +152,12 @@ impl Times {
         self.count
     }
 
-    /// How many have one after `now`.
+    /// How many offsets have a time after `now`.
     pub fn count_after(&self, now: i64) -> usize {
         self.count - self.all_reached(now).count()
     }
 
-    /// What it holds, bytes.
+    /// Estimated memory use.
     pub fn bytes(&self) -> usize {
         self.blocks.len() * BLOCK_BYTES + self.count * TIME_BYTES
     }
@@ -176,7 +175,7 @@ impl Times {
         &self.blocks
     }
 
-    /// Puts a block in a place that has none; refused if it is not one.
+    /// Restores a block. Returns false if the key is in use or out of range, or the block is malformed.
     pub(super) fn put(&mut self, key: i64, block: Block) -> bool {
         let fits = (0..=i64::MAX >> BLOCK_BITS).contains(&key) && block.is_sound() && !self.blocks.contains_key(&key);
         if fits {

@@ -1,5 +1,5 @@
-//! What may be asked of an ack-set cursor: what is ready, in which order; what waits for a time; what is dead; what pins the log.
-//! The leader's soft side works with these; nothing here changes the state.
+//! Queries of an ack-set cursor: which messages are ready and in which order, delayed, dead, or still needed in the log.
+//! The queue's leader delivers by them. Nothing here changes the state.
 
 use super::AckSet;
 use super::command::{Place, Reason};
@@ -7,32 +7,31 @@ use super::outbox::{Dead, Sending};
 use super::rows::State;
 use crate::planted::{self, Bug};
 
-/// How many messages are what. Those in flight are known to the leader only, and are among the ready here.
+/// Messages by state. Only the leader knows which are in flight, so those count as ready here.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     /// To be delivered, or in flight.
     pub ready: u64,
-    /// Waiting for their time.
+    /// Not yet due.
     pub delayed: u64,
-    /// Dead, and not yet with all their targets.
+    /// Dead, with dead letters still to send.
     pub dead_pending: u64,
     /// Ever dead, by reason in the order of [`Reason::ALL`].
     pub dead: [u64; Reason::ALL.len()],
 }
 
-/// What sets a message apart from those that were only published.
+/// The failures, delay and death of one message. Most messages have none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Exception {
     /// Deliveries that failed and were counted.
     pub failures: u32,
-    /// Not to be delivered before, ms since 1970.
+    /// The earliest time of delivery, ms since 1970.
     pub not_before: Option<i64>,
-    /// If it is dead: why, and where it goes.
+    /// Set while the message waits in the dead-letter outbox.
     pub dead: Option<Dead>,
 }
 
 impl AckSet {
-    /// The counters.
     pub fn state(&self) -> &State {
         &self.state
     }
@@ -43,7 +42,7 @@ impl AckSet {
         open && !self.outbox.dead.contains_key(&offset)
     }
 
-    /// How many messages are what at `now`.
+    /// Counts the messages by state at `now`.
     pub fn counts(&self, now: i64) -> Counts {
         let State { floor, next, dead, .. } = self.state;
         let (delayed, dead_pending) = (self.due.count_after(now) as u64, self.outbox.dead.len() as u64);
@@ -51,7 +50,7 @@ impl AckSet {
         Counts { ready: open - delayed - dead_pending, delayed, dead_pending, dead }
     }
 
-    /// What sets the message at `offset` apart.
+    /// The failures, delay and death of the message at `offset`.
     pub fn exception(&self, offset: i64) -> Exception {
         let dead = self.outbox.dead.get(&offset).cloned();
         let failed = self.failures.get(&offset).copied();
@@ -76,8 +75,8 @@ impl AckSet {
         priorities
     }
 
-    /// The first range (first offset, offset after it) of messages with this priority, from `from` on, that may be delivered at
-    /// `now`. What goes on behind the range is found by asking again.
+    /// The first half-open range of messages with this priority, from `from` on, that may be delivered at `now`. More
+    /// ready messages may follow directly after it.
     pub fn next_ready(&self, priority: u8, from: i64, now: i64) -> Option<(i64, i64)> {
         let mut from = from.max(self.state.floor);
         loop {
@@ -116,22 +115,21 @@ impl AckSet {
         }
     }
 
-    /// When the first message that waits is due, ms since 1970; it may have been due for some time.
+    /// The earliest due time, ms since 1970. It may be in the past.
     pub fn due_at(&self) -> Option<i64> {
         self.due.earliest()
     }
 
-    /// When the next one that still waits at `now` is due, ms since 1970.
+    /// The earliest due time after `now`, ms since 1970.
     pub fn due_after(&self, now: i64) -> Option<i64> {
         self.due.after(now)
     }
 
-    /// When the next one that is not over at `now` expires, ms since 1970.
+    /// The earliest expiry time after `now`, ms since 1970.
     pub fn expiry_after(&self, now: i64) -> Option<i64> {
         self.expiry.after(now)
     }
 
-    /// The rules.
     pub fn config(&self) -> &super::Config {
         &self.config
     }
@@ -141,17 +139,17 @@ impl AckSet {
         self.expiry.earliest()
     }
 
-    /// Up to `count_max` messages whose own time is over: for `Verdict::Expire`, without those in flight.
+    /// Up to `count_max` messages whose own expiry time has passed, including those in flight.
     pub fn expired(&self, now: i64, count_max: usize) -> Vec<i64> {
         self.expiry.reached(now, count_max)
     }
 
-    /// Dead messages that nobody has decided where to send.
+    /// Dead messages whose targets are not resolved yet.
     pub fn unresolved(&self) -> impl Iterator<Item = i64> + '_ {
         self.outbox.unresolved()
     }
 
-    /// Who was ever sent a dead message.
+    /// The targets for which dead letters have been numbered.
     pub fn targets(&self) -> impl Iterator<Item = Place> + '_ {
         self.outbox.targets()
     }
@@ -178,7 +176,7 @@ impl AckSet {
         if from < to { (to - from) as u64 - self.done.count(from, to) } else { 0 }
     }
 
-    /// What the state holds, bytes, from the sizes of its structures.
+    /// Estimated memory use, from the sizes of the structures.
     pub fn bytes(&self) -> usize {
         let sets = self.priorities.values().map(super::set::OffsetSet::bytes).sum::<usize>();
         let failures = self.failures.len() * super::FAILURE_BYTES;

@@ -1,4 +1,4 @@
-//! Cursors on a log, each beside one that is told the same by hand; letters, hostile notes, rows and checkpoints.
+//! Compares the cursors of a log with stand-alone cursors. Covers dead letters, malformed metadata, rows and checkpoints.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -286,7 +286,7 @@ enum Step {
     Move(f64, bool),
 }
 
-/// What a message says of itself; times relative to now.
+/// The metadata of a message, with times relative to now.
 #[derive(Clone, Debug)]
 struct Say {
     priority: Option<u8>,
@@ -448,13 +448,13 @@ impl World {
             horizon_ms: NO_HORIZON,
         });
         let moves = Relocation { after: machine.clean().moves, from, to, batches: moved.collect() };
-        // Moving what was moved needs all of it.
+        // A relocation must cover the whole range that was relocated before.
         if from >= to || to < machine.clean().end {
             return;
         }
         assert_eq!(self.log.apply(moves.payload(self.log.now)).0, Replied::Relocated(true));
         self.live.retain(|offset| *offset < from || *offset >= to || stays(*offset));
-        // Also what went in an earlier move, before this cursor was opened.
+        // This includes records that a relocation dropped before the cursor was opened.
         let gone = (from..to).filter(|offset| !self.live.contains(offset)).map(|offset| (offset, offset + 1));
         let settled = settle(Verdict::Accept, gone);
         self.each(at, &settled);

@@ -52,7 +52,7 @@ enum Step {
     Late(usize),
     /// Purges to the newest checkpoint that covers the log.
     Purge,
-    /// Everybody begins with the newest checkpoint that covers the log.
+    /// Replaces the replica with one restored from the newest checkpoint that covers the log.
     Succeed,
 }
 
@@ -85,7 +85,7 @@ struct World {
     pass: Pass,
 }
 
-/// What the leader is about.
+/// A compaction pass in progress.
 #[derive(Clone, Default)]
 struct Pass {
     /// The newest record of each key before `end`.
@@ -190,7 +190,7 @@ impl World {
         assert_eq!(young.read(start), self.log.read(start), "the same bytes");
         let rows = young.machine.rows();
         self.log = Log { rows: rows.into_iter().map(|row| (row.key(), row)).collect(), ..young };
-        // They may need entries that are gone for good now.
+        // The old checkpoints may need entries that the new replica lacks.
         self.checkpoints.clear();
     }
 

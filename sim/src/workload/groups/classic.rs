@@ -1,5 +1,5 @@
-//! A member of a group of the classic protocol: joins, assigns if it is told to, reads what it is assigned, beats and commits.
-//! What it processed counts as consumed before it is committed: a group delivers at least once.
+//! A group member of the classic protocol: joins, assigns if it leads, reads its partitions, sends heartbeats and commits.
+//! A record counts as consumed before its offset is committed, so a group delivers at least once.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,33 +22,32 @@ const JOIN_VERSION: i16 = 7;
 const SYNC_VERSION: i16 = 5;
 const HEARTBEAT_VERSION: i16 = 4;
 const LEAVE_VERSION: i16 = 4;
-/// What members here are, and how they assign.
+/// The protocol type and the assignor of the members.
 const TYPE: Str = Str::from_static("consumer");
 const PROTOCOL: Str = Str::from_static("by turns");
 /// A subscription to `jobs`, as consumers write it.
 const SUBSCRIPTION: &[u8] = b"\0\x01\0\0\0\x01\0\x04jobs\xff\xff\xff\xff";
 
-/// One member.
 pub struct Member {
     coordinator: CoordinatorClient,
     who: Who,
-    /// The next offset of each partition that it has, in this generation.
+    /// The next offset of each assigned partition.
     next: BTreeMap<i32, i64>,
-    /// Whether it is in a generation, as far as it knows.
+    /// Whether the member believes that it is in a generation.
     joined: bool,
-    /// The coordinator that it asked first to join.
+    /// The coordinator that got the first JoinGroup of this rebalance.
     asked: Option<u32>,
 }
 
 impl Member {
-    /// One that has not joined yet.
+    /// A member that has not joined yet.
     pub fn new(group: Group, instance: Option<String>, nodes: u32, history: SharedHistory) -> Self {
         let who = Who { group: group.name, member: String::new(), instance, generation: -1 };
         let coordinator = CoordinatorClient::new(group.name, nodes, history);
         Self { coordinator, who, next: BTreeMap::new(), joined: false, asked: None }
     }
 
-    /// Lives for a moment: joins, or reads and beats. `falls` dies if it is told to assign, and says so by its error.
+    /// Takes one step: joins, or reads and sends a heartbeat. With `crashes`, the member crashes if it becomes the leader.
     pub async fn live(&mut self, crashes: bool, commits: bool) -> Result<(), Crashed> {
         let result = match self.joined {
             true => self.work(commits).await,
@@ -93,7 +92,7 @@ impl Member {
         Ok(joined)
     }
 
-    /// It is in a generation: assigns if it leads, asks for its part, and where to go on.
+    /// Completes a join: assigns if the member leads, syncs, and fetches the committed offsets.
     async fn enter(&mut self, joined: JoinGroupResponse, crashes: bool) -> Result<Result<(), MemberError>, Crashed> {
         let leads = joined.leader == joined.member_id;
         self.note_join(&joined, leads);
@@ -130,7 +129,7 @@ impl Member {
         history.groups.joins.push(Join { at: now(), who: self.who.clone(), leads });
     }
 
-    /// Every partition to one member, by turns, and in each generation to another one.
+    /// Assigns round robin, shifted by one in each generation.
     fn assign(&self, members: &[JoinGroupResponseMember]) -> Vec<SyncGroupRequestAssignment> {
         let label = |member: &JoinGroupResponseMember| {
             member.group_instance_id.as_ref().unwrap_or(&member.member_id).to_string()
@@ -170,7 +169,7 @@ impl Member {
         Ok(())
     }
 
-    /// Reads a little of everything it has, commits and beats. Whoever hears of a rebalance commits before it joins again.
+    /// Reads each partition, sends a heartbeat, and commits if `commits` is set or a rebalance has begun.
     async fn work(&mut self, commits: bool) -> Result<(), MemberError> {
         self.read().await;
         let response = self.heartbeat().await;
@@ -203,7 +202,7 @@ impl Member {
         self.coordinator.commit(&self.who, &self.next).await
     }
 
-    /// Wakes after its session, and commits what it has read long ago.
+    /// Resumes after a stall and commits stale offsets, as a zombie does.
     pub async fn wake(&mut self) {
         if !self.joined || self.next.is_empty() {
             return;
@@ -219,7 +218,7 @@ impl Member {
         self.recover(result);
     }
 
-    /// Commits and leaves; whether that is heard does not matter to it.
+    /// Commits and leaves the group, ignoring errors.
     pub async fn leave(&mut self) {
         if self.joined {
             let _too_late = self.commit().await;
@@ -236,5 +235,5 @@ impl Member {
     }
 }
 
-/// It has died as it was told to.
+/// The member crashed on purpose between join and sync.
 pub struct Crashed;

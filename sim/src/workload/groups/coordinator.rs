@@ -1,4 +1,4 @@
-//! A connection to the coordinator of one group: finds it, loses it when it moves, and writes down commits and reads of offsets.
+//! A client of one group's coordinator. It finds the coordinator again when it moves, and records commits and offset fetches.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,21 +23,21 @@ const COMMIT_VERSION: i16 = 9;
 const FETCH_VERSION: i16 = 8;
 /// Pause between two questions of a watcher, milliseconds.
 const WATCH_MS: std::ops::Range<u64> = 60..250;
-/// A refusal that comes later is of a coordinator that was deposed while the request waited.
+/// A slower failure means that the coordinator was lost while the request waited.
 const WAITED: Duration = Duration::from_millis(300);
 
-/// Why a member does not get what it asks for.
+/// Why a member's request failed.
 #[derive(Debug)]
 pub enum MemberError {
-    /// No answer, or none from the coordinator.
+    /// No response came, or the node is not the coordinator.
     NoCoordinator,
-    /// The group has gone on: the member should join again.
+    /// The group is rebalancing, or the member's generation is stale.
     MustRejoin,
     /// The group does not know the member any more.
     UnknownMember,
-    /// Another one has its instance id.
+    /// Another member has taken the instance id.
     Fenced,
-    /// It is to come again under this id.
+    /// The member must join again with this id.
     IdRequired(Str),
 }
 
@@ -54,35 +54,32 @@ pub fn judge(code: i16) -> Result<(), MemberError> {
     }
 }
 
-/// A seat at a group's coordinator.
 pub struct CoordinatorClient {
-    /// The group.
     pub group: &'static str,
-    /// For the partitions too.
+    /// Members also fetch records through this client.
     pub client: Client,
-    /// The history.
     pub history: SharedHistory,
     node: Option<u32>,
 }
 
 impl CoordinatorClient {
-    /// One that has not found its coordinator yet.
+    /// A client that has not found its coordinator yet.
     pub fn new(group: &'static str, nodes: u32, history: SharedHistory) -> Self {
         Self { group, client: Client::new(nodes, 2), history, node: None }
     }
 
-    /// Which node coordinates, as far as is known.
+    /// The coordinator's node, if known.
     pub fn node(&self) -> Option<u32> {
         self.node
     }
 
-    /// The coordinator is another one, or nobody knows.
+    /// Forgets the coordinator, so that the next call looks for it.
     pub fn lost(&mut self) -> MemberError {
         self.node = None;
         MemberError::NoCoordinator
     }
 
-    /// What an error code of the coordinator means; one that is none any more is forgotten.
+    /// Maps an error code, and forgets a node that is not the coordinator.
     pub fn judge(&mut self, code: i16) -> Result<(), MemberError> {
         judge(code).map_err(|error| if matches!(error, MemberError::NoCoordinator) { self.lost() } else { error })
     }
@@ -107,7 +104,7 @@ impl CoordinatorClient {
         u32::try_from(found.node_id).map_err(|_| MemberError::NoCoordinator)
     }
 
-    /// What is committed of these partitions; 0 where nothing is.
+    /// The committed offsets of these partitions, or 0 where there is none.
     pub async fn offsets(&mut self, partitions: &[i32]) -> Result<BTreeMap<i32, i64>, MemberError> {
         let begun = now();
         let request = OffsetFetchRequest::default().with_groups(vec![asked(self.group, partitions)]);
@@ -118,7 +115,7 @@ impl CoordinatorClient {
         if found.len() == partitions.len() { Ok(found) } else { Err(MemberError::NoCoordinator) }
     }
 
-    /// Commits where `who` is; the number of the commit goes with it as metadata.
+    /// Commits `offsets` for `who`, with the commit's number as metadata.
     pub async fn commit(&mut self, who: &Who, offsets: &BTreeMap<i32, i64>) -> Result<(), MemberError> {
         let offsets: Vec<_> = offsets.iter().map(|(index, offset)| (*index, *offset)).collect();
         let begun = now();
@@ -163,7 +160,7 @@ fn note(
     for partition in answer.topics.into_iter().flat_map(|topic| topic.partitions).filter(whole) {
         let offset = partition.committed_offset;
         let number = partition.metadata.as_ref().and_then(|metadata| metadata.as_str().parse().ok());
-        // A commit that nobody made has a number that nobody gave.
+        // An offset without valid metadata gets a number that no commit has, so the checker reports it.
         let found = (offset >= 0).then(|| (offset, number.unwrap_or(usize::MAX)));
         let cursor = (group, partition.partition_index);
         history.borrow_mut().groups.fetches.push(Fetch { cursor, during: (begun, now()), found });

@@ -47,7 +47,7 @@ pub async fn produce(nodes: u32, history: SharedHistory, mut rng: SmallRng, unti
     history.borrow_mut().groups.producers -= 1;
 }
 
-/// A member processes what there is of a partition from `next` on.
+/// Processes the available records of a partition from `next` on, and advances `next`.
 pub async fn go_on(coordinator: &mut CoordinatorClient, index: i32, next: &mut i64) {
     let Ok(offsets) = read(&mut coordinator.client, index, *next).await else { return };
     *next = offsets.last().map_or(*next, |last| last + 1);

@@ -1,6 +1,6 @@
-//! A member of a group of the consumer protocol (KIP-848): beats, gives partitions up when it is told to and says so, reads what it has,
-//! commits. Its id is its own, and another one in each life. As a real one does it says all of itself only when something is new, or,
-//! if it is as Java's is, when an answer was lost. If it is as librdkafka's is it asks again word for word.
+//! A group member of the consumer protocol (KIP-848): sends heartbeats, reconciles its assignment, reads and commits.
+//! It picks a new member id at each start, and sends its full state only after a change. After a lost response it
+//! either sends the full state, as Java's client does, or repeats the request, as librdkafka does.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,29 +14,28 @@ use crate::plan::{Group, JOBS};
 use crate::workload::{SharedHistory, now};
 
 const HEARTBEAT_VERSION: i16 = 1;
-/// Epoch of one that joins, and of one that leaves.
+/// The member epochs that mean join and leave.
 const JOINS: i32 = 0;
 const LEAVES: i32 = -1;
 
-/// One member.
 pub struct Member {
     coordinator: CoordinatorClient,
     /// Its generation is the member epoch.
     who: Who,
-    /// What it has, each with the number of its row in the history.
+    /// The member's partitions, each with its index in the history's `holds`.
     held: BTreeMap<i32, usize>,
-    /// The next offset of each partition that it has, where that is known.
+    /// The next offset of each held partition, once fetched.
     next: BTreeMap<i32, i64>,
-    /// The topic as the group names it.
+    /// The topic's id, from the assignment.
     topic: Vec<request::TopicPartitions>,
-    /// Whether it has something to say, or may not have been heard.
+    /// Whether the next heartbeat carries the full state.
     must_send_all: bool,
-    /// Whether it is as librdkafka's is.
+    /// Whether the member repeats a failed request unchanged, as librdkafka does.
     repeats: bool,
 }
 
 impl Member {
-    /// One that has not joined yet.
+    /// A member that has not joined yet.
     pub fn new(group: Group, id: String, repeats: bool, nodes: u32, history: SharedHistory) -> Self {
         let who = Who { group: group.name, member: id, instance: None, generation: JOINS };
         let coordinator = CoordinatorClient::new(group.name, nodes, history);
@@ -51,7 +50,7 @@ impl Member {
         }
     }
 
-    /// Lives for a moment: reads, may commit, and beats.
+    /// Takes one step: reads, may commit, and sends a heartbeat.
     pub async fn live(&mut self, commits: bool) {
         let result = self.work(commits).await;
         self.recover(result);
@@ -116,7 +115,7 @@ impl Member {
         topic.map(|topic| topic.clone().with_partitions(partitions.clone())).collect()
     }
 
-    /// Gives up what it should not have any more, having committed it, and takes what it should.
+    /// Commits and releases revoked partitions, then takes the newly assigned ones.
     async fn reconcile(&mut self, assignment: response::Assignment) -> Result<(), MemberError> {
         if let Some(topic) = assignment.topic_partitions.first() {
             self.topic = vec![request::TopicPartitions::default().with_topic_id(topic.topic_id)];
@@ -143,7 +142,7 @@ impl Member {
         Ok(())
     }
 
-    /// Where to go on in what is new to it.
+    /// Fetches the committed offsets of newly assigned partitions.
     async fn find_offsets(&mut self) -> Result<(), MemberError> {
         let new: Vec<i32> = self.held.keys().filter(|index| !self.next.contains_key(index)).copied().collect();
         if !new.is_empty() {
@@ -162,7 +161,7 @@ impl Member {
         if self.next.is_empty() { Ok(()) } else { self.coordinator.commit(&self.who, &self.next).await }
     }
 
-    /// Wakes after its session, and commits what it has read long ago.
+    /// Resumes after a stall and commits stale offsets, as a zombie does.
     pub async fn wake(&mut self) {
         let result = self.commit().await;
         if matches!(result, Err(MemberError::MustRejoin | MemberError::UnknownMember)) {
@@ -171,7 +170,7 @@ impl Member {
         self.recover(result);
     }
 
-    /// Commits and leaves; whether that is heard does not matter to it.
+    /// Commits and leaves the group, ignoring errors.
     pub async fn leave(&mut self) {
         let _too_late = self.commit().await;
         self.who.generation = LEAVES;

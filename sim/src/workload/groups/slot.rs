@@ -1,5 +1,5 @@
-//! The lives of the members that hold one place in a group, one after the other: how long each lasts and how it ends. When all is calm
-//! two of each group stay until everything is committed, one dies and stays dead, and one has left.
+//! Runs the members that fill one slot of a group in turn, and decides how long each lives and how it ends. After
+//! healing, two members of each group stay until everything is committed, one crashes for good, and one leaves.
 
 use std::time::Duration;
 
@@ -11,15 +11,15 @@ use super::{CALM, GIVE_UP, SESSION, modern};
 use crate::plan::{Group, JOBS, Members};
 use crate::workload::{PAUSE, SharedHistory, now};
 
-/// Pause between two moments of a member.
+/// The pause between two steps of a member, in units of [`PAUSE`].
 const PAUSES: u32 = 2;
-/// Lives of the last place are this short every other time, so that rebalances come in a storm.
+/// Half of the members in the last slot live this briefly, to cause storms of rebalances.
 const SHORT: Duration = Duration::from_millis(200);
-/// One life in so many dies when it is told to assign.
+/// One member in this many crashes when it becomes the group's leader.
 const CRASHES_EVERY: u32 = 5;
-/// One moment in so many commits.
+/// One step in this many commits.
 const COMMITS_EVERY: u32 = 3;
-/// How long the one that dies for good lives on when all is calm.
+/// How long after healing the member that crashes for good still runs.
 const LAST_LIFE: Duration = Duration::from_millis(800);
 
 /// How a life ends.
@@ -68,11 +68,11 @@ struct Slot {
     nodes: u32,
     history: SharedHistory,
     rng: SmallRng,
-    /// Lives so far.
+    /// The number of members started so far.
     lives: u32,
 }
 
-/// Place `number` of `group`, until the group is done.
+/// Runs slot `number` of `group` until the group is done.
 pub async fn run(group: Group, number: u32, nodes: u32, history: SharedHistory, rng: SmallRng) {
     let mut slot = Slot { group, number, nodes, history, rng, lives: 0 };
     let mut member = slot.fresh();
@@ -118,7 +118,7 @@ impl Slot {
         }
     }
 
-    /// One life of a member, which may be the first of several.
+    /// Runs a member until `until`. If it crashes earlier, replaces it and returns.
     async fn live(&mut self, member: &mut Life, until: Duration) {
         let crashes = self.rng.random_range(0..CRASHES_EVERY) == 0 && now() < CALM;
         while now() < until {
@@ -131,7 +131,7 @@ impl Slot {
         }
     }
 
-    /// Ends a life; who goes on in its place.
+    /// Ends a member's turn. Returns the member that fills the slot next, which after a stall is the same one.
     async fn finish(&mut self, mut member: Life, end: End) -> Life {
         match end {
             End::Leaves => {
@@ -154,7 +154,7 @@ impl Slot {
         }
     }
 
-    /// Lives on until the group has committed everything, or never will.
+    /// Runs a member until the group has committed everything, or until [`GIVE_UP`].
     async fn last(&mut self, mut member: Life) {
         loop {
             self.live(&mut member, now() + PAUSE).await;

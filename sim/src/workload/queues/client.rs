@@ -1,5 +1,5 @@
-//! A small AMQP client: a connection with one channel, heartbeats, a deadline for each answer. Whatever goes wrong ends the connection.
-//! Nothing that was received is lost when a wait is given up; a write that is given up leaves the connection unusable.
+//! A small AMQP client with one channel, heartbeats, and a deadline for each response. Any error ends the connection.
+//! Cancelling a read loses nothing; cancelling a write leaves the connection unusable.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -17,47 +17,41 @@ use crate::workload::now;
 
 /// An answer that takes longer is given up, and the connection with it.
 const DEADLINE: Duration = Duration::from_secs(3);
-/// Both sides are to be heard within this: seconds.
+/// The heartbeat timeout, in seconds.
 const HEARTBEAT: u16 = 1;
-/// How long a client waits for something to come before it shows that it lives.
+/// The idle time after which the client sends a heartbeat.
 pub const BEAT: Duration = Duration::from_millis(400);
-/// A server that was not heard for so long is gone.
+/// A server that is silent for this long counts as dead.
 const SILENCE: Duration = Duration::from_millis(2_000);
 const FRAME_MAX: usize = 131_072;
 const CHANNEL: u16 = 1;
 
-/// A message that came.
+/// A delivered message.
 pub struct Message {
-    /// With what.
     pub deliver: basic::Deliver,
-    /// What it says of itself.
     pub properties: Properties,
-    /// The rest.
     pub body: Bytes,
 }
 
-/// What a server says unasked.
+/// A message or a method from the server.
 pub enum Event {
-    /// A message comes.
     Message(Box<Message>),
     /// Anything without content.
     Method(Method),
 }
 
-/// A connection.
 pub struct Connection {
     stream: TcpStream,
     received: BytesMut,
     /// A message whose body has not come whole.
     partial: Option<(Method, Option<ContentHeader>, BytesMut)>,
-    /// What came while an answer was awaited.
+    /// Messages that arrived while the client waited for a response.
     events: VecDeque<Event>,
-    /// When anything came last, and was sent last.
+    /// When the last frame arrived.
     pub heard: Duration,
     sent: Duration,
 }
 
-/// A short string.
 pub fn short(text: &str) -> ShortStr {
     ShortStr::shortened(text)
 }
@@ -97,12 +91,12 @@ impl Connection {
         Ok(this)
     }
 
-    /// Sends a method on the channel; it has no answer.
+    /// Sends a method that has no response.
     pub async fn tell(&mut self, method: impl Into<Method>) -> anyhow::Result<()> {
         self.send(CHANNEL, method).await
     }
 
-    /// Sends a method on the channel; its answer.
+    /// Sends a method and waits for its response.
     pub async fn ask(&mut self, method: impl Into<Method>) -> anyhow::Result<Method> {
         self.send(CHANNEL, method).await?;
         let until = now() + DEADLINE;
@@ -111,24 +105,24 @@ impl Connection {
                 return answer;
             }
             anyhow::ensure!(now() < until, "no answer in time");
-            // Who waits lives: a server that hears nothing would give what comes with the answer to others.
+            // Keep sending heartbeats, or the server drops the connection and redelivers its messages.
             self.beat().await?;
         }
     }
 
-    /// All that was sent on the channel so far is heard when this is done: commands of a channel are carried out in their order.
+    /// Returns once the server has processed everything sent so far: a channel executes its methods in order.
     pub async fn sync(&mut self) -> anyhow::Result<()> {
         let there = exchange::Declare { exchange: short("amq.direct"), passive: true, ..Default::default() };
         self.ask(there).await.map(drop)
     }
 
-    /// Ends it in order.
+    /// Closes the connection with the AMQP handshake.
     pub async fn close(&mut self) -> anyhow::Result<()> {
         self.send(0, connection::Close { reply_code: 200, ..Default::default() }).await?;
         timeout(DEADLINE, self.answer()).await.context("no answer in time")?.map(drop)
     }
 
-    /// Publishes to an exchange with a routing key. The exchange without a name knows every queue by its name.
+    /// Publishes a message. The default exchange, "", routes by queue name.
     pub async fn publish(
         &mut self,
         exchange: &str,
@@ -145,7 +139,7 @@ impl Connection {
         self.write(&out).await
     }
 
-    /// Shows that this side lives, and looks whether the other one does.
+    /// Sends a heartbeat if one is due. Fails if the server has been silent for too long.
     pub async fn beat(&mut self) -> anyhow::Result<()> {
         anyhow::ensure!(now() < self.heard + SILENCE, "the server is silent");
         if now() < self.sent + BEAT {
@@ -156,7 +150,7 @@ impl Connection {
         self.write(&out).await
     }
 
-    /// The next thing that the server says; `None` if there is none within `wait`.
+    /// The next event, or `None` if none arrives within `wait`.
     pub async fn event(&mut self, wait: Duration) -> anyhow::Result<Option<Event>> {
         if let Some(event) = self.events.pop_front() {
             return Ok(Some(event));
@@ -198,7 +192,7 @@ impl Connection {
         }
     }
 
-    /// What is whole with this frame.
+    /// Takes a frame, and returns the event that it completes, if any.
     fn take(&mut self, frame: frame::Frame) -> anyhow::Result<Option<Event>> {
         match frame.kind {
             Kind::Heartbeat => return Ok(None),

@@ -1,4 +1,4 @@
-//! The consumers of one place at a queue, one after the other: what each does with what it gets, and how it ends.
+//! Runs the consumers that fill one slot of a queue in turn: how each settles its messages, and how it ends.
 
 use std::time::Duration;
 
@@ -13,14 +13,13 @@ use super::{CALM, publish};
 use crate::history::queues::{Consumer, Delivery, Kind, Verdict};
 use crate::workload::{SharedHistory, now};
 
-/// What a consumer may hold.
 const PREFETCH: std::ops::RangeInclusive<u16> = 1..=8;
-/// How long a consumer lives amid faults, ms, and how long its place stays empty then.
+/// How long a consumer lives during the faults, and how long its slot then stays empty.
 const LIFE_MS: std::ops::Range<u64> = 300..2_500;
 const ABSENCE_MS: std::ops::Range<u64> = 20..1_500;
 /// How long a consumer works on a message, ms.
 const WORK_MS: std::ops::Range<u64> = 1..60;
-/// How long one stands still: its node takes it for dead after two seconds.
+/// How long a consumer stalls. Its node drops it after two seconds.
 const STALL_MS: std::ops::Range<u64> = 500..3_500;
 /// A requeue storm: one message in so many is given back at once by every consumer, until it has failed so often.
 const STORM_EVERY: usize = 50;
@@ -29,27 +28,27 @@ const STORM_FAILURES: u32 = 24;
 /// How a consumer ends.
 #[derive(Clone, Copy)]
 enum End {
-    /// It cancels, settles what it holds and closes.
+    /// The consumer cancels, settles its messages and closes.
     Leaves,
-    /// Its process is gone, with what it holds.
+    /// The consumer crashes with its messages unsettled.
     Dies,
-    /// It hears and says nothing for a while, then settles what it held.
+    /// The consumer is silent for a while, then settles its messages.
     Stalls,
 }
 
-/// A consumer that lives.
+/// A running consumer.
 struct Life<'a> {
     connection: Connection,
-    /// Its number.
+    /// The consumer's number in the history.
     consumer: usize,
-    /// What it holds: delivery tag and place in the history.
+    /// The unsettled deliveries: delivery tag and index in the history.
     held: Vec<(u64, usize)>,
     kind: Kind,
     history: &'a SharedHistory,
     rng: &'a mut SmallRng,
 }
 
-/// One place at a queue until all is over.
+/// Runs one consumer after another until the queues are drained or given up.
 pub async fn run(kind: Kind, nodes: u32, history: SharedHistory, mut rng: SmallRng) {
     while !history.borrow().queues.is_over {
         let node = rng.random_range(1..=nodes);
@@ -76,7 +75,7 @@ impl<'a> Life<'a> {
         Ok(Self { connection, consumer, held: Vec::new(), kind, history, rng })
     }
 
-    /// Lives until its end, or until it loses its node.
+    /// Consumes until the consumer's time ends or its connection fails.
     async fn live(&mut self) -> anyhow::Result<()> {
         let until = now() + Duration::from_millis(self.rng.random_range(LIFE_MS));
         while now() < until || now() >= CALM {
@@ -93,7 +92,7 @@ impl<'a> Life<'a> {
         self.end(end).await
     }
 
-    /// Takes what comes, works, and settles.
+    /// Waits for one event, and may settle the held messages.
     async fn moment(&mut self, wait: Duration) -> anyhow::Result<()> {
         match self.connection.event(wait).await? {
             Some(Event::Message(message)) => self.note(&message),
@@ -135,7 +134,7 @@ impl<'a> Life<'a> {
         self.held.push((message.deliver.delivery_tag, place));
     }
 
-    /// Says what became of all that it holds, in any order.
+    /// Settles all held messages, in random order.
     async fn settle(&mut self) -> anyhow::Result<()> {
         let mut held = std::mem::take(&mut self.held);
         held.shuffle(self.rng);

@@ -1,4 +1,4 @@
-//! What is in the logs of queues when all is over, read as Kafka clients read topics.
+//! Reads the logs of the queues at the end of a run, through the Kafka protocol.
 
 use bytes::Bytes;
 use wire::amqp::{RawProperties, Value};

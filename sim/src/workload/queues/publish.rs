@@ -1,6 +1,6 @@
-//! Publishers with confirms: a burst of messages to any queues, then all their confirms. What is not confirmed is published again, through
-//! another node, as real clients do; each attempt has a number of its own, so that nothing is forgiven as "the one before". Where a message
-//! shall come once, all attempts are the same message, and have one number.
+//! Publishers send a burst of messages and then wait for the confirms. Like real clients they publish unconfirmed
+//! messages again. Each attempt has its own number, so a duplicate cannot pass as a retry. Only in a queue that
+//! deduplicates do all attempts share one number.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,13 +25,13 @@ const PAUSE_MS: std::ops::Range<u64> = 60..400;
 /// Bytes of a large body, and one in how many is large.
 const LARGE_BYTES: usize = 3_000;
 const LARGE_EVERY: usize = 23;
-/// One in how many goes the long way: [`ENTRANCE`] knows its routing key, and the exchange behind that its queue, by the header CC.
+/// One message in this many passes two exchanges: [`OUTER_EXCHANGE`] by its routing key, then the inner one by its CC header.
 const LONG_WAY_EVERY: usize = 4;
 
 /// A message, however often it is published.
 #[derive(Clone)]
 struct Message {
-    /// The application's name of it.
+    /// Part of the `message_id`, the same in every attempt.
     id: u32,
     queue: &'static str,
     deduplicates: bool,
@@ -46,7 +46,6 @@ struct Attempt {
     sent: Duration,
 }
 
-/// A publisher.
 pub struct Publisher {
     number: u32,
     nodes: u32,
@@ -56,9 +55,9 @@ pub struct Publisher {
     connection: Option<Connection>,
     /// Delivery tag of the last message of this connection.
     tag: u64,
-    /// By delivery tag: what is not confirmed, and the number and the time of the attempt.
+    /// The unconfirmed messages, by delivery tag.
     open: BTreeMap<u64, (Message, Attempt)>,
-    /// What is to be published again.
+    /// The messages to publish again.
     again: Vec<Message>,
     messages: u32,
 }
@@ -205,7 +204,7 @@ impl Publisher {
     }
 }
 
-/// The number of the attempt that a body is of.
+/// Parses the number of the attempt from a message body.
 pub fn number(body: &[u8]) -> Option<usize> {
     std::str::from_utf8(body).ok()?.split_once(':')?.0.parse().ok()
 }

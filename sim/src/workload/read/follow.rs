@@ -1,6 +1,6 @@
-//! A reader that follows all partitions through fetch sessions (KIP-227), one a node: it lists what changed, and is told what changed.
-//! A session must hide nothing: once all is healed, whoever asks again and again is served what was acknowledged before it asked.
-//! That nothing comes twice or is left out is checked for every reader, in `read`.
+//! A reader that follows all partitions through incremental fetch sessions (KIP-227), one per node.
+//! Checks that a session hides nothing: after healing, repeated fetches return every acknowledged record.
+//! `read` checks for duplicates and gaps.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,13 +15,13 @@ use crate::plan::{GRACE, HEAL, TOPICS};
 use crate::workload::client::Leader;
 use crate::workload::{PAUSE, SharedHistory, now};
 
-/// Small answers, so that partitions must take turns ...
+/// Responses are small, so that partitions must take turns.
 const ANSWER_BYTES: i32 = 12 << 10;
-/// ... also when all is read once more, in a third of the time that is left.
+/// The final read has little time, so its responses are larger.
 const LAST_ANSWER_BYTES: i32 = 64 << 10;
-/// What one partition may fill of an answer.
+/// One partition may fill one part in this many of a response.
 const PARTITION_PART: i32 = 3;
-/// Answers in which a partition may come to nothing: others are before it, and a batch may be larger than its share.
+/// How many responses in a row may skip a partition: others come first, and its batch may exceed its share.
 const TURNS: u32 = 16;
 /// Its number among the readers.
 const NUMBER: u32 = 3;
@@ -35,12 +35,12 @@ struct Session {
     /// 0 before there is one.
     id: i32,
     epoch: i32,
-    /// What the node was told last.
+    /// The partitions and positions that the node knows from the last request.
     told: Wanted,
 }
 
 impl Session {
-    /// The request for `wanted`, of which the node knows some already; afterwards it knows all of it.
+    /// Builds the incremental request that changes the session to `wanted`.
     fn request(&mut self, wanted: &Wanted, wait_ms: i32, bytes: i32) -> FetchRequest {
         let (mut topics, mut forgotten) = (Vec::new(), Vec::new());
         for name in TOPICS.map(|topic| topic.name) {
@@ -68,7 +68,7 @@ impl Session {
             .with_forgotten_topics_data(forgotten)
     }
 
-    /// Another one is to begin; a node that still has this one ends it.
+    /// Makes the next request open a new session and close the old one.
     fn begin_anew(&mut self) {
         *self = Self { id: self.id, ..Self::default() };
     }
@@ -82,7 +82,7 @@ fn asked(partition: Partition, offset: i64, leader_epoch: i32, bytes: i32) -> Fe
         .with_partition_max_bytes(bytes / PARTITION_PART)
 }
 
-/// What was so when a request was sent.
+/// The state of the history when a request was sent.
 struct Sent<'a> {
     wanted: &'a Wanted,
     at: Duration,
@@ -90,13 +90,12 @@ struct Sent<'a> {
     deleted: BTreeMap<Partition, Deleted>,
 }
 
-/// See the file header.
 struct Follower {
     reader: Reader,
     sessions: BTreeMap<u32, Session>,
     /// Bytes of an answer.
     bytes: i32,
-    /// Answers in a row that had nothing of a partition of which there was something.
+    /// For each partition, the responses in a row that left out its available records.
     starved: BTreeMap<Partition, u32>,
 }
 
@@ -109,7 +108,7 @@ impl Follower {
         self.reader.next.get(&partition).copied().unwrap_or(0)
     }
 
-    /// Asks every node that leads something once.
+    /// Fetches once from every node that leads a partition.
     async fn round(&mut self, wait_ms: i32) {
         let mut by_node: BTreeMap<u32, (Leader, Wanted)> = BTreeMap::new();
         for partition in partitions() {
@@ -148,7 +147,7 @@ impl Follower {
         Ok(())
     }
 
-    /// Takes in what is told of one partition; how many records that is. An error ends nothing but this partition's turn.
+    /// Processes one partition of a response, and returns its record count. An error skips only this partition.
     async fn take(&mut self, sent: &Sent<'_>, topic: &str, answer: PartitionData) -> Option<(Partition, usize)> {
         let asked = |partition: &&Partition| partition.topic == topic && partition.index == answer.partition_index;
         let Some(partition) = sent.wanted.keys().find(asked).copied() else {
@@ -163,7 +162,7 @@ impl Follower {
         Some((partition, self.reader.go_on(partition, from, fetched).await.ok()?))
     }
 
-    /// Looks at what the answer says of the session itself.
+    /// Checks the session fields of a response, and advances the epoch.
     fn admit(&mut self, node: u32, request: &FetchRequest, answer: FetchResponse) -> anyhow::Result<FetchResponse> {
         let session = self.sessions.entry(node).or_default();
         let mut history = self.reader.history.borrow_mut();
@@ -171,7 +170,7 @@ impl Follower {
             history.count("fetch sessions gone");
             anyhow::bail!("the session is gone");
         }
-        // Its requests come in order, and always by name: nothing else can be wrong with one.
+        // Requests come in order and name their topics, so no other session error is valid.
         let same = request.session_epoch == 0 || answer.session_id == request.session_id;
         if answer.error_code != 0 || answer.session_id == 0 || !same {
             let (code, id) = (answer.error_code, answer.session_id);
@@ -184,7 +183,7 @@ impl Follower {
         Ok(answer)
     }
 
-    /// In a healed cluster a session that waits is told of new records when they come.
+    /// Checks that a waiting session on a healed cluster gets new records promptly.
     fn look_at_news(&self, partition: Partition, begun: Duration, fetched: &Fetched) {
         let Fetched::Records { records, .. } = fetched else { return };
         let Some((offset, _)) = records.first() else { return };
@@ -197,7 +196,7 @@ impl Follower {
         }
     }
 
-    /// In a healed cluster nothing that was acknowledged is kept back for long.
+    /// Checks that a healed cluster starves no partition of a session.
     fn look_at_turns(&mut self, partition: Partition, starved: bool) {
         let answers = self.starved.entry(partition).or_default();
         *answers = if starved && now() >= HEAL + GRACE { *answers + 1 } else { 0 };
@@ -209,7 +208,7 @@ impl Follower {
         }
     }
 
-    /// Whether all is read that was acknowledged.
+    /// Whether every acknowledged record has been read.
     fn is_at_the_end(&self) -> bool {
         let history = self.reader.history.borrow();
         partitions().all(|partition| self.from(partition) >= history.acknowledged_end(partition))
@@ -226,7 +225,7 @@ pub async fn tail(nodes: u32, history: SharedHistory, until: Duration) {
     }
 }
 
-/// Reads everything once more, through sessions, when nothing new comes: ends when it is read, or was kept back too often.
+/// Reads everything again through sessions at the end of the run. Stops early if a partition starves.
 pub async fn everything(nodes: u32, history: SharedHistory) {
     let mut follower = Follower::new(Reader::new(NUMBER + 1, nodes, history), LAST_ANSWER_BYTES);
     while !follower.is_at_the_end() && follower.starved.values().all(|answers| *answers < TURNS) {

@@ -1,4 +1,4 @@
-//! The leader's side of an ack-set cursor: each rule by itself, then any mixture of them beside a plain order.
+//! Tests each rule of dispatch by itself, then random mixtures against a simple model.
 
 use proptest::prelude::*;
 
@@ -35,7 +35,7 @@ fn deliver(dispatch: &mut Dispatch, cursor: &AckSet, now: i64) -> Vec<(u64, i64)
     deliveries.into_iter().map(|delivery| (delivery.consumer.0, delivery.offset)).collect()
 }
 
-/// Applies what became of a message, as the leader does once that is committed.
+/// Applies a verdict, as the leader does after the commit.
 fn commit(dispatch: &mut Dispatch, cursor: &mut AckSet, now: i64, offset: i64, verdict: Verdict) {
     apply(cursor, now, Command::Settle(vec![Settlement { verdict, ranges: one(offset) }]));
     dispatch.applied([(offset, offset + 1)]);
@@ -168,7 +168,7 @@ fn expected(
     Some((consumer.0, offset))
 }
 
-/// A leader's day: its cursor, who holds what, and what is settled and on its way.
+/// A leader's state: its cursor, its deliveries and its uncommitted settlements.
 #[derive(Default)]
 struct Day {
     cursor: AckSet,
@@ -263,14 +263,14 @@ proptest! {
     ) {
         let mut day = Day::default();
         steps.into_iter().for_each(|(kind, bits)| day.step(kind, bits));
-        // In the end somebody takes everything: nothing is orphaned.
+        // At the end one consumer takes every message, which shows that none is orphaned.
         day.now += 1_000;
         let late = day.dispatch.overdue(day.now, usize::MAX);
         day.give_back(&late);
         while let Some((offset, verdict)) = day.proposed.pop_first() {
             commit(&mut day.dispatch, &mut day.cursor, day.now, offset, verdict);
         }
-        // Some of that waits once more.
+        // Some of the requeued messages are delayed.
         day.now += 1_000;
         let over = day.dispatch.expired(&day.cursor, day.now, usize::MAX);
         apply(&mut day.cursor, day.now, Command::Settle(vec![Settlement { verdict: Verdict::Expire, ranges: over }]));

@@ -1,11 +1,11 @@
-//! A plain model of the ack-set cursor: a map of messages and the rules as they read, compared after every step, with the cursor
-//! restored from its rows, from a snapshot, and with a replica that did the same.
+//! A simple model of the ack-set cursor: a map of messages. After every step it is compared with the cursor, with
+//! cursors restored from rows and from a snapshot, and with a second replica.
 
 use proptest::prelude::*;
 
 use super::*;
 
-/// Where the log begins: offsets of two chunks and of several blocks are met.
+/// The log start, chosen so that offsets span two chunks and several blocks.
 const BEGIN: i64 = 65_520;
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -84,7 +84,7 @@ impl Plain {
         1
     }
 
-    /// Takes the letters to `target` up to a number out; how many there were.
+    /// Removes the dead letters to `target` up to `through`, and returns their count.
     fn send(&mut self, target: Place, through: u64) -> u64 {
         let mut sent = 0;
         for message in self.messages.values_mut() {
@@ -118,7 +118,7 @@ impl Plain {
         Ok(Reply::Resolved(letters))
     }
 
-    /// Settles what is live and fulfils `which`; how many that were.
+    /// Settles the live messages that match `which`, and returns their count.
     fn settle_where(&mut self, which: impl Fn(i64) -> bool) -> u64 {
         let mut settled = 0;
         for (_, message) in self.messages.iter_mut().filter(|(offset, message)| which(**offset) && message.live()) {
@@ -214,7 +214,7 @@ fn ready(cursor: &AckSet, now: i64) -> Vec<i64> {
     cursor.priorities().into_iter().flat_map(of).collect()
 }
 
-/// A command from a few numbers, most of them about messages that there are.
+/// Builds a command from random numbers. Most commands name existing messages.
 fn command_of(kind: u8, (a, b, c): (u8, u8, u8), ts: i64, plain: &Plain) -> Command {
     let next = plain.next();
     let offset = BEGIN + i64::from(a) % (next - BEGIN + 1).min(60);
