@@ -2,27 +2,21 @@
 //! Owns starting, restarting and ending them. One partition's failure restarts that partition only.
 //! Names carry the node id, nobody is looked up by name: many nodes share one process in the simulation.
 mod controller;
-mod coordinator;
-mod entries;
-mod failover;
-mod linger;
 mod partition;
-mod quiesce;
-mod retention;
 mod root;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::controller::Image;
-use model::{GroupId, NodeId, ReplicaId, StoreId};
+use model::GroupId;
 use ractor::{Actor, ActorRef};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 
-use crate::metrics::Metrics;
-use crate::peer::Peers;
-use crate::router::{AppendBudget, Router};
-use crate::seams::Clock;
+use crate::base::Context;
+use crate::cluster::bootstrap::ControllerStart;
+use crate::cluster::failover;
+use crate::log::{quiesce, retention};
+use crate::router::Router;
 
 /// A failed actor is started again after this, doubled with each failure up to the second value.
 const RESTART: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(5));
@@ -33,54 +27,6 @@ const DESTROYED: &str = "destroyed";
 
 /// Rafts of partitions that open at a time: thousands of elections at once time each other out, in order they take seconds.
 pub const OPENINGS: usize = 256;
-
-/// What every actor needs.
-pub struct Context {
-    /// This node.
-    pub node: NodeId,
-    /// Its data folder.
-    pub store: StoreId,
-    /// This start of it: names in ractor's registry are never used twice.
-    pub boot: u64,
-    /// The rafts of this node.
-    pub groups: raft::Groups,
-    /// Where running replicas are announced.
-    pub router: Arc<Router>,
-    /// The other nodes.
-    pub peers: Arc<Peers>,
-    /// Bytes that may be in flight.
-    pub budget: Arc<AppendBudget>,
-    /// What a coordinator shard that is led here may hold.
-    pub shard_bounds: model::coordinator::Bounds,
-    /// Time of day for the entries.
-    pub clock: Arc<dyn Clock>,
-    /// Counters.
-    pub metrics: Arc<Metrics>,
-    /// Rafts of partitions that open at a time, until they know a leader.
-    pub openings: Arc<Semaphore>,
-    /// Where the controller actor publishes the image.
-    pub image: watch::Sender<Arc<Image>>,
-    /// Why the node must end, once an actor has found that it must.
-    pub end: watch::Sender<Option<String>>,
-}
-
-impl Context {
-    /// Waits until the node must end; why.
-    pub async fn must_end(&self) -> String {
-        let mut end = self.end.subscribe();
-        let words = end.wait_for(Option::is_some).await.ok().and_then(|words| words.clone());
-        words.unwrap_or_default()
-    }
-}
-
-/// How the controller's raft begins on this node.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ControllerStart {
-    /// This node's replica.
-    pub replica: ReplicaId,
-    /// All replicas, on the founders only.
-    pub founders: Option<Vec<ReplicaId>>,
-}
 
 /// The running tree.
 pub struct Tree {

@@ -30,9 +30,9 @@ use utoipa::OpenApi;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use crate::broker::Broker;
-use crate::broker::queues::QueueStanding;
 use crate::metrics::{ApiLabel, ConsumerGroupLabel, GroupLabel, LagLabel, QueueRow};
+use crate::queues::QueueStanding;
+use crate::rooms::Rooms;
 use crate::seams::{Listener, Stop};
 use listener::Peer;
 use problem::Problem;
@@ -41,10 +41,10 @@ use problem::Problem;
 ///
 /// # Errors
 /// The listener itself failed.
-pub async fn serve(broker: Broker, listener: Box<dyn Listener>, stop: Stop) -> io::Result<()> {
-    let connections = listener::Connections::new(listener, broker.metrics().clone());
+pub async fn serve(rooms: Rooms, listener: Box<dyn Listener>, stop: Stop) -> io::Result<()> {
+    let connections = listener::Connections::new(listener, rooms.metrics().clone());
     let signal = stop.clone();
-    let pages = management::ignoring_last_slash(routes(broker)).into_make_service_with_connect_info::<Peer>();
+    let pages = management::ignoring_last_slash(routes(rooms)).into_make_service_with_connect_info::<Peer>();
     let server = axum::serve(connections, pages).with_graceful_shutdown(async move { signal.stopped().await });
     let grace = async {
         stop.stopped().await;
@@ -66,7 +66,7 @@ pub async fn serve(broker: Broker, listener: Box<dyn Listener>, stop: Stop) -> i
 struct Document;
 
 /// Every page, with its description: what is served is what is documented.
-fn documented() -> OpenApiRouter<Broker> {
+fn documented() -> OpenApiRouter<Rooms> {
     OpenApiRouter::with_openapi(Document::openapi())
         .routes(routes!(metrics))
         .routes(routes!(live))
@@ -115,31 +115,31 @@ fn documented() -> OpenApiRouter<Broker> {
         .routes(routes!(operations::steer))
 }
 
-fn routes(broker: Broker) -> Router {
+fn routes(rooms: Rooms) -> Router {
     let (pages, document) = documented().split_for_parts();
     let paths: Vec<&str> = document.paths.paths.keys().map(String::as_str).collect();
     let unknown = format!("no such page; there are {} /v1/openapi.json", paths.join(" "));
     pages
         .route("/", get(home::page))
         .route("/v1/openapi.json", get(async move || Json(document)))
-        .merge(management::routes(broker.clone()))
+        .merge(management::routes(rooms.clone()))
         .fallback(async move || Problem::not_found(unknown))
         .method_not_allowed_fallback(async || {
             Problem::new(StatusCode::METHOD_NOT_ALLOWED, "the page answers to another method")
         })
-        .layer(from_fn_with_state(broker.clone(), foreign::refuse))
-        .layer(from_fn_with_state(broker.clone(), timed))
+        .layer(from_fn_with_state(rooms.clone(), foreign::refuse))
+        .layer(from_fn_with_state(rooms.clone(), timed))
         .layer(from_fn(listener::pause_deadline))
-        .with_state(broker)
+        .with_state(rooms)
 }
 
 /// Counts a request and its seconds by route, so that clients cannot make up labels.
-async fn timed(State(broker): State<Broker>, request: Request, next: Next) -> Response {
+async fn timed(State(rooms): State<Rooms>, request: Request, next: Next) -> Response {
     let api = request.extensions().get::<MatchedPath>().map_or("other", MatchedPath::as_str).to_owned().into();
     let started = Instant::now();
     let response = next.run(request).await;
     let label = ApiLabel { protocol: "admin", api };
-    broker.metrics().requests.get_or_create(&label).observe(started.elapsed().as_secs_f64());
+    rooms.metrics().requests.get_or_create(&label).observe(started.elapsed().as_secs_f64());
     response
 }
 
@@ -153,8 +153,8 @@ async fn live() -> &'static str {
 #[utoipa::path(get, path = "/readyz", tag = "health", responses(
     (status = 200, description = "It does", body = String, content_type = "text/plain"),
     (status = 503, description = "What is missing", body = String, content_type = "text/plain")))]
-async fn ready(State(broker): State<Broker>) -> (StatusCode, String) {
-    let readiness = broker.readiness();
+async fn ready(State(rooms): State<Rooms>) -> (StatusCode, String) {
+    let readiness = rooms.cluster.readiness();
     match readiness.ready {
         true => (StatusCode::OK, "ready\n".to_owned()),
         false => (StatusCode::SERVICE_UNAVAILABLE, readiness.reason + "\n"),
@@ -164,18 +164,18 @@ async fn ready(State(broker): State<Broker>) -> (StatusCode, String) {
 /// Metrics, in the text format of OpenMetrics
 #[utoipa::path(get, path = "/metrics", tag = "health", responses((status = 200, description = "All of this node", body = String,
     content_type = "application/openmetrics-text")))]
-async fn metrics(State(broker): State<Broker>) -> Response {
-    refresh_rafts(&broker);
-    refresh_lags(&broker).await;
-    refresh_queues(&broker);
+async fn metrics(State(rooms): State<Rooms>) -> Response {
+    refresh_rafts(&rooms);
+    refresh_lags(&rooms).await;
+    refresh_queues(&rooms);
     let kind = [(header::CONTENT_TYPE, "application/openmetrics-text; version=1.0.0; charset=utf-8")];
-    (kind, broker.metrics().encode()).into_response()
+    (kind, rooms.metrics().encode()).into_response()
 }
 
 /// Lags are looked up when asked for, by the node that coordinates the group, so that those of all nodes together are each group's once.
-async fn refresh_lags(broker: &Broker) {
-    let groups = broker.groups_coordinated_here().await;
-    let lags = &broker.metrics().lags;
+async fn refresh_lags(rooms: &Rooms) {
+    let groups = rooms.groups.groups_coordinated_here().await;
+    let lags = &rooms.metrics().lags;
     lags.records.clear();
     lags.seconds.clear();
     lags.members.clear();
@@ -192,7 +192,7 @@ async fn refresh_lags(broker: &Broker) {
 }
 
 /// Queues are looked at when asked for, by the node that leads them.
-fn refresh_queues(broker: &Broker) {
+fn refresh_queues(rooms: &Rooms) {
     let row = |standing: QueueStanding| {
         let QueueStanding { counts, dead, traffic } = standing;
         QueueRow {
@@ -207,23 +207,23 @@ fn refresh_queues(broker: &Broker) {
             dead: dead.by_reason(),
         }
     };
-    let led = broker.queues_led_here(None).into_iter();
-    broker
+    let led = rooms.queues.queues_led_here(None).into_iter();
+    rooms
         .metrics()
         .queues
         .show(led.map(|(queue, standing)| ((queue.vhost.clone(), queue.name.clone()), row(standing))).collect());
 }
 
 /// Leader and term of each raft are read when asked for, so that a group that left leaves the page too.
-fn refresh_rafts(broker: &Broker) {
-    let raft = &broker.metrics().raft;
+fn refresh_rafts(rooms: &Rooms) {
+    let raft = &rooms.metrics().raft;
     let (term, leader, is_leader) = (&raft.term, &raft.leader, &raft.is_leader);
     term.clear();
     leader.clear();
     is_leader.clear();
-    for report in broker.groups() {
+    for report in rooms.cluster.groups() {
         let label = GroupLabel { group: report.group.0 };
-        let leads = report.leader == Some(broker.node_id());
+        let leads = report.leader == Some(rooms.node_id());
         term.get_or_create(&label).set(i64::try_from(report.term).unwrap_or(i64::MAX));
         leader.get_or_create(&label).set(report.leader.map_or(0, |node| node.0.into()));
         is_leader.get_or_create(&label).set(leads.into());

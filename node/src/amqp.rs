@@ -2,6 +2,7 @@
 //! Owns connections and channels: a connection is one task that reads and writes, a channel one task of its own.
 //! Never names another protocol, never reaches below the broker.
 use std::net::SocketAddr;
+use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -9,9 +10,11 @@ use std::time::Duration;
 use model::controller::topology::Queue;
 use tokio::sync::{mpsc, watch};
 
-use crate::broker::Broker;
+use crate::base::Base;
+use crate::cluster::Cluster;
 use crate::listening::{Budget, Listening};
 use crate::metrics::{ListenerLabel, Metrics};
+use crate::queues::Queues;
 use crate::seams::{Listener, Stop};
 
 mod assembly;
@@ -32,29 +35,44 @@ const DISK_CHECK: Duration = Duration::from_secs(1);
 /// Between two attempts to delete a queue that is to go.
 const CLEAN_UP_AGAIN: Duration = Duration::from_secs(1);
 
+/// The rooms that AMQP clients may use.
+#[derive(Clone)]
+pub struct Rooms {
+    pub queues: Queues,
+    pub cluster: Cluster,
+}
+
+impl Deref for Rooms {
+    type Target = Base;
+
+    fn deref(&self) -> &Base {
+        &self.cluster
+    }
+}
+
 /// Serves AMQP clients on `listener` until `stop`; returns once every connection is closed.
-pub async fn serve(broker: Broker, budget: Budget, listener: Box<dyn Listener>, stop: Stop) {
+pub async fn serve(rooms: Rooms, budget: Budget, listener: Box<dyn Listener>, stop: Stop) {
     let (low, disks_low) = watch::channel(false);
-    let metrics = broker.metrics().clone();
+    let metrics = rooms.metrics().clone();
     let (left_over, queues) = mpsc::unbounded_channel();
     let connections = AtomicU64::new(0);
-    let listening = Listening { listener, label: LISTENER, broker: broker.clone() };
-    let shared = Shared { metrics, broker, budget, disks_low, connections, left_over };
+    let listening = Listening { listener, label: LISTENER, cluster: rooms.cluster.clone() };
+    let shared = Shared { metrics, rooms, budget, disks_low, connections, left_over };
     let shared = Arc::new(shared);
     let connection = |stream| connection::serve(stream, shared.clone(), stop.clone(), true);
     let refusal = |stream| Some(connection::serve(stream, shared.clone(), stop.clone(), false));
     tokio::select! {
         () = listening.serve_or_refuse(stop.clone(), connection, refusal) => {}
-        () = watch_disks(&shared.broker, low) => {}
-        () = clean_up(&shared.broker, queues) => {}
-        () = shared.broker.end_lost_connections() => {}
+        () = watch_disks(&shared.rooms, low) => {}
+        () = clean_up(&shared.rooms, queues) => {}
+        () = shared.rooms.cluster.end_lost_connections() => {}
     }
 }
 
 /// Says when the disk of any node begins and ends to be full, or nearly; never ends.
-async fn watch_disks(broker: &Broker, low: watch::Sender<bool>) {
+async fn watch_disks(rooms: &Rooms, low: watch::Sender<bool>) {
     loop {
-        let is_low = !broker.disk_alarms().is_empty();
+        let is_low = !rooms.disk_alarms().is_empty();
         low.send_if_modified(|low| std::mem::replace(low, is_low) != is_low);
         tokio::time::sleep(DISK_CHECK).await;
     }
@@ -62,9 +80,9 @@ async fn watch_disks(broker: &Broker, low: watch::Sender<bool>) {
 
 /// Deletes exclusive queues whose connections ended while the controller could not be asked; never ends. What a stop of the node leaves is
 /// deleted at its next start.
-async fn clean_up(broker: &Broker, mut queues: mpsc::UnboundedReceiver<Arc<Queue>>) {
+async fn clean_up(rooms: &Rooms, mut queues: mpsc::UnboundedReceiver<Arc<Queue>>) {
     while let Some(queue) = queues.recv().await {
-        while let Err(error) = broker.delete_this_queue(&queue).await {
+        while let Err(error) = rooms.queues.delete_this_queue(&queue).await {
             tracing::debug!(queue = queue.name, %error, "an exclusive queue outlives its connection");
             tokio::time::sleep(CLEAN_UP_AGAIN).await;
         }
@@ -73,7 +91,7 @@ async fn clean_up(broker: &Broker, mut queues: mpsc::UnboundedReceiver<Arc<Queue
 
 /// What all connections of a node share.
 struct Shared {
-    broker: Broker,
+    rooms: Rooms,
     metrics: Arc<Metrics>,
     budget: Budget,
     disks_low: watch::Receiver<bool>,

@@ -28,8 +28,8 @@ use std::process::ExitCode;
 use anyhow::Context;
 use clap::{Args, Subcommand};
 
-use crate::cli::client::{Client, Error, PATIENCE, Patience};
 use crate::cli::{Bootstrap, Output, output};
+use crate::client::{Client, Error, PATIENCE, Patience};
 use cluster::Target;
 use load::Load;
 use report::Report;

@@ -2,7 +2,6 @@
 //! Tables for people, `-o json` for programs, errors on standard error with exit code 1 (2 for a bad command line).
 
 pub mod check;
-pub mod client;
 pub mod cluster;
 mod completion;
 mod connection;

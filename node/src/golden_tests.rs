@@ -17,7 +17,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use storage::codec;
 
-use crate::bootstrap::Roster;
+use crate::cluster::bootstrap::Roster;
 use crate::peer::directory::Member;
 
 /// Compares the values that `tell` names with the files `node/golden/<set>.hex`.

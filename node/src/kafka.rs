@@ -2,11 +2,15 @@
 //! Owns connections, their memory budget and the table of APIs; one file per API in `api`.
 //! Never names another protocol, never reaches below the broker.
 use std::net::SocketAddr;
+use std::ops::Deref;
 use std::sync::Arc;
 
-use crate::broker::{Broker, ListenerKind, TokenBucket};
+use crate::base::Base;
+use crate::cluster::{Cluster, ListenerKind, TokenBucket};
 use crate::config::Limits;
+use crate::groups::Groups;
 use crate::listening::{Budget, Listening};
+use crate::log::Log;
 use crate::metrics::{ListenerLabel, Metrics};
 use crate::seams::{Listener, Stop, Stream};
 use model::NodeId;
@@ -25,12 +29,28 @@ mod view;
 /// The metric label of this listener.
 const LISTENER: ListenerLabel = ListenerLabel { listener: "kafka" };
 
+/// The rooms that Kafka clients may use.
+#[derive(Clone)]
+pub struct Rooms {
+    pub log: Log,
+    pub groups: Groups,
+    pub cluster: Cluster,
+}
+
+impl Deref for Rooms {
+    type Target = Base;
+
+    fn deref(&self) -> &Base {
+        &self.log
+    }
+}
+
 /// Serves Kafka clients on `listener` until `stop`; returns once every connection is closed.
-pub async fn serve(broker: Broker, budget: Budget, listener: Box<dyn Listener>, stop: Stop) {
-    let shared = Arc::new(Shared::new(broker.clone(), budget));
-    let listening = Listening { listener, label: LISTENER, broker };
+pub async fn serve(rooms: Rooms, budget: Budget, listener: Box<dyn Listener>, stop: Stop) {
+    let shared = Arc::new(Shared::new(rooms.clone(), budget));
+    let listening = Listening { listener, label: LISTENER, cluster: rooms.cluster };
     let connection = |mut stream: Stream| {
-        let client = Client::new(&shared.broker, &mut stream);
+        let client = Client::new(&shared.rooms, &mut stream);
         connection::serve(stream, shared.clone(), Arc::new(client), stop.clone())
     };
     listening.serve(stop.clone(), connection).await;
@@ -38,7 +58,7 @@ pub async fn serve(broker: Broker, budget: Budget, listener: Box<dyn Listener>, 
 
 /// What all connections of a node share.
 struct Shared {
-    broker: Broker,
+    rooms: Rooms,
     metrics: Arc<Metrics>,
     limits: Limits,
     budget: Budget,
@@ -47,12 +67,12 @@ struct Shared {
 }
 
 impl Shared {
-    fn new(broker: Broker, budget: Budget) -> Self {
-        let limits = broker.config().limits.clone();
-        let metrics = broker.metrics().clone();
+    fn new(rooms: Rooms, budget: Budget) -> Self {
+        let limits = rooms.config().limits.clone();
+        let metrics = rooms.metrics().clone();
         let bounds = Bounds { sessions: limits.fetch_sessions_max, partitions: limits.fetch_session_partitions_max };
         let sessions = Sessions::new(bounds, metrics.sessions.clone());
-        Self { metrics, broker, limits, budget, sessions, rules: Default::default() }
+        Self { metrics, rooms, limits, budget, sessions, rules: Default::default() }
     }
 }
 
@@ -69,9 +89,9 @@ struct Client {
 }
 
 impl Client {
-    fn new(broker: &Broker, stream: &mut Stream) -> Self {
+    fn new(rooms: &Rooms, stream: &mut Stream) -> Self {
         let (via, peer) = (stream.local_addr(), stream.peer_addr());
-        Self { via, peer, topics: broker.token_bucket(), answered: stream.reset_until() }
+        Self { via, peer, topics: rooms.cluster.token_bucket(), answered: stream.reset_until() }
     }
 }
 
@@ -87,8 +107,8 @@ struct Call {
 }
 
 impl Call {
-    fn broker(&self) -> &Broker {
-        &self.shared.broker
+    fn rooms(&self) -> &Rooms {
+        &self.shared.rooms
     }
 
     /// Where the client connects from, as Kafka shows it.
@@ -98,8 +118,8 @@ impl Call {
 
     /// Host, port and rack of a node as this client shall reach it.
     fn endpoint(&self, node: NodeId) -> Option<(String, u16, Option<String>)> {
-        let (host, port) = self.broker().node_address(node, ListenerKind::Kafka, self.client.via)?;
-        let rack = self.broker().image().nodes.get(&node).and_then(|node| node.rack.clone());
+        let (host, port) = self.rooms().cluster.node_address(node, ListenerKind::Kafka, self.client.via)?;
+        let rack = self.rooms().image().nodes.get(&node).and_then(|node| node.rack.clone());
         Some((host, port, rack))
     }
 }

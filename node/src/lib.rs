@@ -1,24 +1,30 @@
 //! The Flotilla server as a library: `run` is one node, a future over three seams.
-//! Rooms import along one line: seams, config, metrics, router <- peer <- actors <- broker, listening <- {kafka, amqp, admin} <- lib <- cli <- main.
+//! docs/development.md lists the rooms and what each may import.
 //! Never a static, never a global: many nodes live in one process in the simulation.
 #![forbid(unsafe_code)]
 
 pub mod actors;
 pub mod admin;
 pub mod amqp;
+pub mod base;
 #[cfg(feature = "rocks")]
 pub mod bench;
-pub mod bootstrap;
-pub mod broker;
 #[cfg(feature = "rocks")]
 pub mod cli;
+#[cfg(feature = "rocks")]
+pub mod client;
+pub mod cluster;
 pub mod config;
 #[cfg(test)]
 mod golden_tests;
+pub mod groups;
 pub mod kafka;
 pub mod listening;
+pub mod log;
 pub mod metrics;
 pub mod peer;
+pub mod queues;
+pub mod rooms;
 pub mod router;
 pub mod run;
 pub mod seams;

@@ -9,7 +9,8 @@ use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinSet;
 
-use crate::broker::{Broker, Standing};
+use crate::base::Standing;
+use crate::cluster::Cluster;
 use crate::metrics::ListenerLabel;
 use crate::seams::{Listener, Stop, Stream};
 
@@ -30,7 +31,7 @@ pub struct Listening {
     /// The protocol, for logs and metrics.
     pub label: ListenerLabel,
     /// The node's: whether it takes part, where connections are counted, how many there may be.
-    pub broker: Broker,
+    pub cluster: Cluster,
 }
 
 impl Listening {
@@ -53,14 +54,14 @@ impl Listening {
     {
         let refusals = Refusals::new();
         let mut connections = JoinSet::new();
-        let open = self.broker.metrics().connections.get_or_create_owned(&self.label);
+        let open = self.cluster.metrics().connections.get_or_create_owned(&self.label);
         loop {
             tokio::select! {
                 biased;
                 () = stop.stopped() => break,
                 Some(ended) = connections.join_next() => self.note_end(ended),
                 accepted = self.listener.accept() => match accepted {
-                    Ok(stream) => match self.broker.place_for_client() {
+                    Ok(stream) => match self.cluster.place_for_client() {
                         Some(place) => drop(connections.spawn(self.admit(&stop, place, connection(stream)))),
                         None => {
                             self.note_refusal(&refusals);
@@ -96,7 +97,7 @@ impl Listening {
         place: OwnedSemaphorePermit,
         connection: F,
     ) -> impl Future<Output = ()> + use<F> {
-        let (mut standing, stop) = (self.broker.standing(), stop.clone());
+        let (mut standing, stop) = (self.cluster.standing(), stop.clone());
         async move {
             let _place = place;
             let is_member = standing.wait_for(|standing| matches!(standing, Standing::Member));
@@ -111,9 +112,9 @@ impl Listening {
     }
 
     fn note_refusal(&self, refusals: &Refusals) {
-        self.broker.metrics().connections_refused.get_or_create(&self.label).inc();
+        self.cluster.metrics().connections_refused.get_or_create(&self.label).inc();
         if let Some(refused) = refusals.count() {
-            let connections_max = self.broker.config().limits.connections_max;
+            let connections_max = self.cluster.config().limits.connections_max;
             tracing::warn!(
                 refused,
                 connections_max,

@@ -10,9 +10,9 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::actors::{Context, OPENINGS, Tree};
-use crate::bootstrap::{Bootstrap, Ports, Roster};
-use crate::broker::{Broker, Parts, Standing};
+use crate::actors::{OPENINGS, Tree};
+use crate::base::{Base, Context, Standing};
+use crate::cluster::bootstrap::{Bootstrap, Ports, Roster};
 use crate::config::Config;
 use crate::listening::Budget;
 use crate::metrics::Metrics;
@@ -21,6 +21,7 @@ use crate::peer::directory::{Directory, Member};
 use crate::peer::listener::{self, Server};
 use crate::peer::messages::Heartbeat;
 use crate::peer::{Peers, heartbeat, memory};
+use crate::rooms::Rooms;
 use crate::router::{AppendBudget, Router};
 use crate::seams::{Listener, Seams, Stop, Stopper};
 use crate::services::NodeServices;
@@ -97,7 +98,7 @@ impl Addresses {
 
 /// A node that runs. Dropping it without [`Node::stop`] is a crash.
 pub struct Node {
-    broker: Broker,
+    rooms: Rooms,
     addresses: Addresses,
     /// Ends serving clients; the peers are needed longer.
     stopper: Stopper,
@@ -172,7 +173,7 @@ impl Node {
         let image = watch::Sender::new(Arc::<Image>::default());
         let clock = Arc::new(SharedClock::new(seams.clock));
         let standing = watch::Sender::new(Standing::Seeking("starting".to_owned()));
-        let broker = Broker::new(Parts {
+        let rooms = Rooms::new(Base {
             config: config.clone(),
             metrics: metrics.clone(),
             clock: clock.clone(),
@@ -182,6 +183,7 @@ impl Node {
             budget: budget.clone(),
             image: image.subscribe(),
             standing: standing.subscribe(),
+            conditions: Default::default(),
         });
         let shard_bounds = model::coordinator::Bounds {
             groups: config.limits.shard_groups_max,
@@ -189,7 +191,7 @@ impl Node {
         };
         let bootstrap = Bootstrap::new(config, addresses.ports(), peers.clone(), engine.clone(), standing.clone())?;
         let bootstrap = Arc::new(bootstrap);
-        bootstrap.attach(broker.clone());
+        bootstrap.attach(rooms.cluster.clone());
         let context = Arc::new(Context {
             node,
             store: peers.directory().store(),
@@ -206,13 +208,13 @@ impl Node {
             end: watch::Sender::default(),
         });
         let tree = Arc::default();
-        let start = Start { broker, peers, clock, bootstrap, engine, context, standing, tree, stop, peers_stop };
+        let start = Start { rooms, peers, clock, bootstrap, engine, context, standing, tree, stop, peers_stop };
         Ok(start.go(listeners, addresses, [stopper, peers_stopper], closed))
     }
 
     /// The facade.
-    pub fn broker(&self) -> &Broker {
-        &self.broker
+    pub fn rooms(&self) -> &Rooms {
+        &self.rooms
     }
 
     /// Where it listens.
@@ -257,9 +259,9 @@ impl Node {
 
     /// Stops cleanly: readiness ends, leaderships are handed over, clients are answered and let go, then the rafts close, then the store.
     pub async fn stop(mut self) {
-        self.broker.stop();
+        self.rooms.stop();
         // The others say the same if they stop too: then nothing is handed over, and whoever leads goes on when all are back.
-        tokio::time::sleep(self.broker.config().raft.node_heartbeat * 3 / 2).await;
+        tokio::time::sleep(self.rooms.config().raft.node_heartbeat * 3 / 2).await;
         self.let_clients_go().await;
         self.life.abort();
         let tree = self.tree.lock().await.take();
@@ -313,7 +315,7 @@ impl Drop for Node {
 
 /// What starting needs.
 struct Start {
-    broker: Broker,
+    rooms: Rooms,
     peers: Arc<Peers>,
     clock: Arc<SharedClock>,
     bootstrap: Arc<Bootstrap>,
@@ -334,7 +336,7 @@ impl Start {
         closed: watch::Receiver<Option<storage::Closed>>,
     ) -> Node {
         let (mut serving, mut background) = (JoinSet::new(), JoinSet::new());
-        let limits = self.broker.config().limits.clone();
+        let limits = self.rooms.config().limits.clone();
         let server = Server {
             directory: self.peers.directory().clone(),
             services: Arc::new(NodeServices {
@@ -342,7 +344,7 @@ impl Start {
                 clock: self.clock.clone(),
                 groups: self.context.groups.clone(),
                 router: self.context.router.clone(),
-                broker: self.broker.clone(),
+                rooms: self.rooms.clone(),
                 bootstrap: self.bootstrap.clone(),
             }),
             append_budget: Arc::new(Semaphore::new(limits.peer_append_bytes)),
@@ -355,42 +357,48 @@ impl Start {
         background.spawn(listener::serve(Arc::new(server), listeners.peer, self.peers_stop.clone()));
         background.spawn(self.beat(closed.clone()));
         background.spawn(memory::keep(self.peers.directory().clone(), self.engine.clone()));
-        background.spawn(survey(self.broker.clone()));
-        background.spawn(self.broker.clone().log_health());
-        background.spawn(watch_disk(self.broker.clone()));
+        background.spawn(survey(self.rooms.clone()));
+        background.spawn(self.rooms.clone().log_health());
+        background.spawn(watch_disk(self.rooms.clone()));
         background.spawn(learn(self.peers.clone(), self.bootstrap.clone(), self.context.image.subscribe()));
         background.spawn(self.bootstrap.clone().refresh_addresses());
-        let (broker, stop) = (self.broker.clone(), self.stop.clone());
-        background.spawn(async move { broker.create_wished(stop).await });
-        let broker = self.broker.clone();
-        background.spawn(async move { broker.change_replicas().await });
-        let broker = self.broker.clone();
-        background.spawn(async move { broker.renew_replicas().await });
-        let broker = self.broker.clone();
-        background.spawn(async move { broker.keep_leaders().await });
-        let broker = self.broker.clone();
-        background.spawn(async move { broker.keep_owners().await });
-        let broker = self.broker.clone();
-        background.spawn(async move { broker.run_operations().await });
-        let broker = self.broker.clone();
-        background.spawn(async move { broker.keep_queues().await });
-        let serve = admin::serve(self.broker.clone(), listeners.admin, self.stop.clone());
+        let (rooms, stop) = (self.rooms.clone(), self.stop.clone());
+        background.spawn(async move { rooms.cluster.create_wished(stop).await });
+        let cluster = self.rooms.cluster.clone();
+        background.spawn(async move { cluster.change_replicas().await });
+        let cluster = self.rooms.cluster.clone();
+        background.spawn(async move { cluster.renew_replicas().await });
+        let cluster = self.rooms.cluster.clone();
+        background.spawn(async move { cluster.keep_leaders().await });
+        let queues = self.rooms.queues.clone();
+        background.spawn(async move { queues.keep_owners().await });
+        let cluster = self.rooms.cluster.clone();
+        background.spawn(async move { cluster.run_operations().await });
+        let queues = self.rooms.queues.clone();
+        background.spawn(async move { queues.keep_queues().await });
+        let serve = admin::serve(self.rooms.clone(), listeners.admin, self.stop.clone());
         serving.spawn(async move { note("admin", serve.await) });
         // One for each protocol: publishers that wait for space on a disk keep no consumer from its requests.
         let budget = || Budget::new(limits.request_memory_bytes);
-        serving.spawn(kafka::serve(self.broker.clone(), budget(), listeners.kafka, self.stop.clone()));
+        let rooms = kafka::Rooms {
+            log: self.rooms.log.clone(),
+            groups: self.rooms.groups.clone(),
+            cluster: self.rooms.cluster.clone(),
+        };
+        serving.spawn(kafka::serve(rooms, budget(), listeners.kafka, self.stop.clone()));
         if let Some(listener) = listeners.amqp {
-            serving.spawn(amqp::serve(self.broker.clone(), budget(), listener, self.stop.clone()));
+            let rooms = amqp::Rooms { queues: self.rooms.queues.clone(), cluster: self.rooms.cluster.clone() };
+            serving.spawn(amqp::serve(rooms, budget(), listener, self.stop.clone()));
         }
-        let (broker, engine, tree) = (self.broker.clone(), self.engine.clone(), self.tree.clone());
+        let (rooms, engine, tree) = (self.rooms.clone(), self.engine.clone(), self.tree.clone());
         let directory = self.peers.directory().clone();
         let life = tokio::spawn(self.live());
-        Node { broker, addresses, stopper, peers_stopper, serving, background, life, directory, engine, closed, tree }
+        Node { rooms, addresses, stopper, peers_stopper, serving, background, life, directory, engine, closed, tree }
     }
 
     fn beat(&self, closed: watch::Receiver<Option<storage::Closed>>) -> impl Future<Output = ()> + Send + use<> {
-        let (broker, router) = (self.broker.clone(), self.context.router.clone());
-        let (peers, every) = (self.peers.clone(), broker.config().raft.node_heartbeat);
+        let (rooms, router) = (self.rooms.clone(), self.context.router.clone());
+        let (peers, every) = (self.peers.clone(), rooms.config().raft.node_heartbeat);
         let (directory, clock) = (peers.directory().clone(), self.clock.clone());
         let hears = {
             let router = router.clone();
@@ -400,9 +408,9 @@ impl Start {
             boot: directory.boot(),
             hears: None,
             synced: directory.synced(),
-            image_version: broker.image().version,
-            disk_ok: closed.borrow().is_none() && !broker.is_disk_low(),
-            stopping: broker.is_stopping(),
+            image_version: rooms.image().version,
+            disk_ok: closed.borrow().is_none() && !rooms.is_disk_low(),
+            stopping: rooms.is_stopping(),
             leads: None,
             wall_ms: Some(clock.own_ms()),
         };
@@ -430,16 +438,16 @@ impl Start {
     async fn take_part(self) -> Result<(), Error> {
         let roster = self.bootstrap.settle().await.map_err(Error::Bootstrap)?;
         tokio::spawn(until(self.stop.clone(), self.bootstrap.clone().tell_founders(roster.clone())));
-        tokio::spawn(until(self.stop.clone(), self.broker.clone().compact()));
-        let retention_check = self.broker.config().storage.retention_check;
+        tokio::spawn(until(self.stop.clone(), self.rooms.log.clone().compact()));
+        let retention_check = self.rooms.config().storage.retention_check;
         let tree = Tree::start(self.context.clone(), roster.start(), retention_check).await;
         let tree = tree.map_err(|error| Error::Internal(format!("the controller's replica: {error}")))?;
         let mut ended = tree.ended();
         *self.tree.lock().await = Some(tree);
         self.register(&roster).await;
         if !roster.founders.is_empty() {
-            let (broker, level) = (self.broker.clone(), self.peers.directory().storage());
-            tokio::spawn(until(self.stop.clone(), async move { broker.begin_storage(level).await }));
+            let (rooms, level) = (self.rooms.clone(), self.peers.directory().storage());
+            tokio::spawn(until(self.stop.clone(), async move { rooms.cluster.begin_storage(level).await }));
         }
         tokio::select! {
             () = self.stop.stopped() => Ok(()),
@@ -451,14 +459,14 @@ impl Start {
     async fn register(&self, roster: &Roster) {
         let founders = u32::try_from(roster.founders.len()).unwrap_or(u32::MAX);
         let found = Command::Found { cluster_id: roster.cluster.clone(), founders };
-        while founders > 0 && self.broker.image().cluster_id.is_empty() {
-            if let Err(error) = self.broker.control(found.clone()).await {
+        while founders > 0 && self.rooms.image().cluster_id.is_empty() {
+            if let Err(error) = self.rooms.cluster.control(found.clone()).await {
                 tracing::debug!(%error, "the cluster has no name yet");
                 tokio::time::sleep(REGISTER_RETRY).await;
             }
         }
         loop {
-            match self.broker.control(Command::RegisterNode(self.bootstrap.registration())).await {
+            match self.rooms.cluster.control(Command::RegisterNode(self.bootstrap.registration())).await {
                 Ok(reply) => match reply.outcome {
                     Outcome::Node(Err(refusal)) => {
                         tracing::error!(%refusal, "the controller does not register this node");
@@ -472,7 +480,7 @@ impl Start {
             tokio::time::sleep(REGISTER_RETRY).await;
         }
         tracing::info!(cluster = roster.cluster, "this node is a member");
-        if self.broker.config().seeds.is_empty() && self.broker.image().nodes.len() > 1 {
+        if self.rooms.config().seeds.is_empty() && self.rooms.image().nodes.len() > 1 {
             tracing::warn!(
                 "no `seeds` are configured: if it lost its data folder, this node would found a cluster of its own"
             );
@@ -533,24 +541,24 @@ async fn learn(peers: Arc<Peers>, bootstrap: Arc<Bootstrap>, mut image: watch::R
 }
 
 /// Keeps gauges current that follow from several rooms. With thousands of partitions a look takes long, and the next one waits.
-async fn survey(broker: Broker) {
+async fn survey(rooms: Rooms) {
     let mut took = Duration::ZERO;
     loop {
         tokio::time::sleep((took * SURVEY_REST).clamp(SURVEY, SURVEY_MAX)).await;
         let began = Instant::now();
-        broker.look_at_lag();
-        broker.metrics().raft.quarantined.set(broker.count_quarantined());
-        broker.metrics().raft.outgrown.set(broker.count_outgrown());
-        broker.metrics().raft.under_replicated.set(broker.count_under_replicated());
-        broker.look_at_disk_use();
+        rooms.cluster.look_at_lag();
+        rooms.metrics().raft.quarantined.set(rooms.cluster.count_quarantined());
+        rooms.metrics().raft.outgrown.set(rooms.cluster.count_outgrown());
+        rooms.metrics().raft.under_replicated.set(rooms.cluster.count_under_replicated());
+        rooms.look_at_disk_use();
         took = began.elapsed();
     }
 }
 
 /// A disk fills in seconds: nothing keeps a node from looking.
-async fn watch_disk(broker: Broker) {
+async fn watch_disk(rooms: Rooms) {
     loop {
         tokio::time::sleep(SURVEY).await;
-        broker.look_at_disk();
+        rooms.look_at_disk();
     }
 }

@@ -5,13 +5,14 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
 use model::{GroupId, NodeId};
 
-use crate::bootstrap::Bootstrap;
-use crate::broker::Broker;
+use crate::base::Ask;
+use crate::cluster::bootstrap::Bootstrap;
 use crate::peer::clock::SharedClock;
 use crate::peer::hello::Hello;
 use crate::peer::listener::Services;
 use crate::peer::messages::{Heartbeat, Visit, Visited};
 use crate::peer::questions::{Answered, Question};
+use crate::rooms::Rooms;
 use crate::router::{PeerState, Router};
 
 /// The services of one node.
@@ -25,7 +26,7 @@ pub struct NodeServices {
     /// Where heartbeats are noted.
     pub router: Arc<Router>,
     /// Carries out forwarded commands.
-    pub broker: Broker,
+    pub rooms: Rooms,
     /// Founding and joining.
     pub bootstrap: Arc<Bootstrap>,
 }
@@ -41,13 +42,30 @@ impl Services for NodeServices {
     }
 
     fn control(&self, _from: NodeId, command: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
-        let broker = self.broker.clone();
-        async move { broker.serve_control(command).await }.boxed()
+        let rooms = self.rooms.clone();
+        async move { rooms.cluster.serve_control(command).await }.boxed()
     }
 
     fn ask(&self, _from: NodeId, question: Question) -> BoxFuture<'static, Result<Answered, String>> {
-        let broker = self.broker.clone();
-        async move { broker.serve_question(question).await }.boxed()
+        let rooms = self.rooms.clone();
+        async move {
+            match question {
+                Question::Places(_)
+                | Question::ConsumerGroups
+                | Question::ConsumerGroup(_)
+                | Question::Rebalance { .. } => rooms.groups.answer(question).await,
+                Question::Queues(_) => rooms.queues.answer(question).await,
+                Question::HandOver { .. }
+                | Question::Quorum(_)
+                | Question::Sizes
+                | Question::State
+                | Question::Channels(_)
+                | Question::Connections
+                | Question::Image(_)
+                | Question::CloseConnection { .. } => rooms.cluster.answer(question).await,
+            }
+        }
+        .boxed()
     }
 
     fn queue(
@@ -57,7 +75,7 @@ impl Services for NodeServices {
         head: Bytes,
         body: Vec<Bytes>,
     ) -> BoxFuture<'static, Result<(Bytes, Vec<Bytes>), String>> {
-        self.broker.serve_queue(from, group, head, body)
+        self.rooms.queues.serve_queue(from, group, head, body)
     }
 
     fn heartbeat(&self, from: NodeId, heartbeat: Heartbeat) {

@@ -7,20 +7,19 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use node::broker::Broker;
-use node::config::units::{Raw, Setting};
-use node::config::users::Users;
-use node::config::{Amqp, AutoCreate, Config, Limits, Listener, Listeners, Raft, Storage};
-use node::seams::Seams;
-use node::seams::formats::Formats;
-use tokio::sync::mpsc;
-
 use crate::clock::SimClock;
 use crate::disk::Disks;
 use crate::kernel::{self, Call, SimNet};
 use crate::net::Network;
 use crate::plan::{AMQP_PORT, AMQP_USER, KAFKA_PORT, NODES, host};
 use crate::process::{Order, Process};
+use node::config::units::{Raw, Setting};
+use node::config::users::Users;
+use node::config::{Amqp, AutoCreate, Config, Limits, Listener, Listeners, Raft, Storage};
+use node::rooms::Rooms;
+use node::seams::Seams;
+use node::seams::formats::Formats;
+use tokio::sync::mpsc;
 
 const PEER_PORT: u16 = 9740;
 const ADMIN_PORT: u16 = 9640;
@@ -49,7 +48,7 @@ pub struct View {
     pub node: u32,
     pub state: State,
     /// Set once the node has started.
-    pub broker: Option<Broker>,
+    pub rooms: Option<Rooms>,
     /// The highest level of `storage.version` that its build reads.
     pub reads: i16,
 }
@@ -110,8 +109,8 @@ impl Machine {
     }
 
     pub fn view(&self) -> View {
-        let broker = self.process.as_ref().and_then(Process::broker);
-        View { node: self.node, state: self.state(), broker, reads: self.seams.formats.storage }
+        let rooms = self.process.as_ref().and_then(Process::rooms);
+        View { node: self.node, state: self.state(), rooms, reads: self.seams.formats.storage }
     }
 
     /// Installs another build for the next start. Returns whether the build changed.

@@ -112,7 +112,7 @@ impl Lookout {
             }
             self.look_joined(at, view, history);
             self.look_compacted(view, history);
-            for group in view.broker.iter().flat_map(|broker| broker.rafts()) {
+            for group in view.rooms.iter().flat_map(|rooms| rooms.cluster.rafts()) {
                 let mark = group.mark();
                 self.sleeps(view.node, &group, &mark, views, history);
                 if mark.is_leader {
@@ -130,8 +130,8 @@ impl Lookout {
 
     /// Counts compactions that ended, well or not.
     fn look_compacted(&mut self, view: &View, history: &mut History) {
-        let Some(broker) = &view.broker else { return };
-        let metrics = &broker.metrics().compaction;
+        let Some(rooms) = &view.rooms else { return };
+        let metrics = &rooms.metrics().compaction;
         let now = (metrics.passes(), metrics.abandoned.get());
         // A restarted process counts from zero.
         let (passes, abandoned) = self.compacted.insert(view.node, now).unwrap_or_default();
@@ -142,7 +142,7 @@ impl Lookout {
     /// Counts a node that joined while faults went on.
     fn look_joined(&mut self, at: Duration, view: &View, history: &mut History) {
         let joins = view.node > NODES && at < HEAL && !self.joined;
-        if joins && view.broker.as_ref().is_some_and(|broker| broker.readiness().ready) {
+        if joins && view.rooms.as_ref().is_some_and(|rooms| rooms.cluster.readiness().ready) {
             self.joined = true;
             history.tell(at, format!("node {} has joined", view.node));
             history.count("node joined amid faults");
@@ -212,7 +212,7 @@ impl Lookout {
         if old.is_some_and(|view| view.state == State::Paused) {
             history.count("paused leader replaced");
         }
-        let rafts = old.iter().flat_map(|view| &view.broker).flat_map(|broker| broker.rafts());
+        let rafts = old.iter().flat_map(|view| &view.rooms).flat_map(|rooms| rooms.cluster.rafts());
         if rafts.filter(|raft| raft.id() == group).any(|raft| raft.mark().is_leader) {
             history.count("leader replaced that does not know it");
         }
@@ -250,9 +250,9 @@ impl Lookout {
         let mut joint = false;
         let mut unready = false;
         let mut kept: BTreeMap<GroupId, (u64, u64)> = BTreeMap::new();
-        for broker in views.iter().filter_map(|view| view.broker.as_ref()) {
-            unready |= !broker.readiness().ready;
-            for group in broker.rafts() {
+        for rooms in views.iter().filter_map(|view| view.rooms.as_ref()) {
+            unready |= !rooms.cluster.readiness().ready;
+            for group in rooms.cluster.rafts() {
                 let metrics = group.metrics();
                 learner |= !metrics.status.learners.is_empty();
                 joint |= metrics.voter_sets.len() > 1;

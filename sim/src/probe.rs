@@ -6,13 +6,6 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::controller::Image;
-use model::partition::PartitionMachine;
-use model::{GroupId, ReplicaId};
-use node::broker::Broker;
-use raft::{Group, Mark};
-use tokio::sync::watch;
-
 use crate::checker::committed_stays::CommittedStays;
 use crate::checker::leader_per_term::{self, LeaderPerTerm};
 use crate::checker::members_intersect::MembersIntersect;
@@ -30,6 +23,12 @@ use crate::fault::Fault;
 use crate::history::History;
 use crate::history::operation::{Action, Kind};
 use crate::plan::{GRACE, HEAL, LEDGER, LEDGER_BYTES};
+use model::controller::Image;
+use model::partition::PartitionMachine;
+use model::{GroupId, ReplicaId};
+use node::rooms::Rooms;
+use raft::{Group, Mark};
+use tokio::sync::watch;
 
 /// How often entries, digests and sleeping replicas are checked.
 const ROUND: Duration = Duration::from_millis(10);
@@ -103,7 +102,7 @@ impl Probe {
             self.next_round = at + ROUND;
         }
         for view in views {
-            for group in view.broker.iter().flat_map(|broker| broker.rafts()) {
+            for group in view.rooms.iter().flat_map(|rooms| rooms.cluster.rafts()) {
                 for violation in self.see(at, round && view.state == State::Up, view.node, &group, disks, views) {
                     history.violate(at, violation);
                 }
@@ -129,7 +128,7 @@ impl Probe {
         let runs = |node: u32| views.iter().any(|view| view.node == node && view.state == State::Up);
         let mut groups: BTreeMap<GroupId, Vec<Sleeper>> = BTreeMap::new();
         for view in views.iter().filter(|view| view.state == State::Up) {
-            for group in view.broker.iter().flat_map(|broker| broker.rafts()) {
+            for group in view.rooms.iter().flat_map(|rooms| rooms.cluster.rafts()) {
                 let asleep = group.mark().asleep;
                 let gone = asleep.map(|(leader, _)| leader.node().0).filter(|leader| !runs(*leader));
                 if let Some(words) = self.orphans.look(at, view.node, group.id(), gone) {
@@ -204,7 +203,7 @@ impl Probe {
         news.into_iter().for_each(|news| history.count(news.name()));
         // After all nodes were down, every image may be stale until the controller has a leader that has applied its
         // log. A stale image may list a replica that was rightly wiped.
-        if !views.iter().filter_map(|view| view.broker.as_ref()).any(knows_everything) {
+        if !views.iter().filter_map(|view| view.rooms.as_ref()).any(knows_everything) {
             return;
         }
         let (violations, news) = self.replicas.look(&image, &led, holds);
@@ -215,7 +214,7 @@ impl Probe {
     /// All is quiet: coordinator shards that have applied the same entries must be the same.
     fn compare_coordinators(&mut self, at: Duration, views: &[View], history: &mut History) {
         for view in views.iter().filter(|view| view.state == State::Up && !self.damaged.contains(&view.node)) {
-            for group in view.broker.iter().flat_map(|broker| broker.rafts()) {
+            for group in view.rooms.iter().flat_map(|rooms| rooms.cluster.rafts()) {
                 let digest = group.coordinator(|machine| crc32c::crc32c(format!("{machine:?}").as_bytes()));
                 let Some(digest) = digest else { continue };
                 let applied = *group.applied().borrow();
@@ -256,7 +255,7 @@ impl Probe {
             groups.insert(group, Replicas { placed, running: BTreeMap::new(), due });
         }
         for view in views.iter().filter(|view| well(&view.node)) {
-            for group in view.broker.iter().flat_map(|broker| broker.rafts()) {
+            for group in view.rooms.iter().flat_map(|rooms| rooms.cluster.rafts()) {
                 let is_new = |since: &BTreeSet<u32>| !since.contains(&view.node);
                 if settled.placed.get(&group.id()).is_some_and(is_new) {
                     continue;
@@ -417,8 +416,8 @@ fn fingerprint(machine: &PartitionMachine) -> u64 {
 
 /// Checks that no append is still in flight at the end of the run.
 fn look_bounded(at: Duration, views: &[View], history: &mut History) {
-    for (node, broker) in views.iter().filter_map(|view| Some((view.node, view.broker.as_ref()?))) {
-        let bytes = broker.admitted_bytes();
+    for (node, rooms) in views.iter().filter_map(|view| Some((view.node, view.rooms.as_ref()?))) {
+        let bytes = rooms.cluster.admitted_bytes();
         if bytes > 0 {
             history
                 .violate(at, format!("L2 OperationsEnd: {bytes} bytes of appends are still under way on node {node}"));
@@ -427,8 +426,8 @@ fn look_bounded(at: Duration, views: &[View], history: &mut History) {
 }
 
 /// Whether a node leads the controller and has applied all that was ever committed.
-fn knows_everything(broker: &Broker) -> bool {
-    broker.rafts().iter().any(|group| group.id() == GroupId::CONTROLLER && group.knows_end())
+fn knows_everything(rooms: &Rooms) -> bool {
+    rooms.cluster.rafts().iter().any(|group| group.id() == GroupId::CONTROLLER && group.knows_end())
 }
 
 /// Writes down what the cluster holds of the topics that admins worked on, as one last operation on each.
@@ -450,7 +449,7 @@ fn describe_topics(at: Duration, views: &[View], history: &mut History) {
 /// Each group as its leader with the newest term sees it.
 fn led(views: &[View]) -> BTreeMap<GroupId, Led> {
     let mut led: BTreeMap<GroupId, Led> = BTreeMap::new();
-    for group in views.iter().filter_map(|view| view.broker.as_ref()).flat_map(|broker| broker.rafts()) {
+    for group in views.iter().filter_map(|view| view.rooms.as_ref()).flat_map(|rooms| rooms.cluster.rafts()) {
         let mark = group.mark();
         if mark.is_leader && led.get(&group.id()).is_none_or(|known| known.term < mark.term) {
             led.insert(group.id(), Led { term: mark.term, voters: group.metrics().voter_sets });
@@ -460,8 +459,8 @@ fn led(views: &[View]) -> BTreeMap<GroupId, Led> {
 }
 
 fn newest_image(views: &[View]) -> Option<Arc<Image>> {
-    let brokers = views.iter().filter_map(|view| view.broker.as_ref());
-    brokers.map(|broker| broker.image()).max_by_key(|image| image.version)
+    let members = views.iter().filter_map(|view| view.rooms.as_ref());
+    members.map(|rooms| rooms.image()).max_by_key(|image| image.version)
 }
 
 /// Where the newest metadata among `views` places each group; the controller's own is where its members say.
@@ -470,7 +469,7 @@ fn placed(views: &[View]) -> BTreeMap<GroupId, BTreeSet<u32>> {
     let partitions = image.topics.values().flat_map(|topic| &topic.partitions);
     let mut placed: BTreeMap<GroupId, BTreeSet<u32>> =
         partitions.map(|partition| (partition.group, partition.nodes().iter().map(|node| node.0).collect())).collect();
-    let controllers = views.iter().filter_map(|view| view.broker.as_ref()).flat_map(|broker| broker.rafts());
+    let controllers = views.iter().filter_map(|view| view.rooms.as_ref()).flat_map(|rooms| rooms.cluster.rafts());
     let members = controllers
         .filter(|group| group.id() == GroupId::CONTROLLER)
         .max_by_key(|group| group.mark().committed)

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use model::GroupId;
-use node::broker::Broker;
 use node::config::Config;
+use node::rooms::Rooms;
 use node::seams::Seams;
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
@@ -30,7 +30,7 @@ const ORDERS: usize = 16;
 pub struct Process {
     runtime: Runtime,
     main: JoinHandle<Result<(), String>>,
-    broker: Arc<Mutex<Option<Broker>>>,
+    rooms: Arc<Mutex<Option<Rooms>>>,
     orders: mpsc::Sender<Order>,
     started: Instant,
     /// How long it has run, on its own clock.
@@ -42,11 +42,11 @@ impl Process {
     pub fn start(config: Config, seams: Seams) -> Self {
         let mut builder = tokio::runtime::Builder::new_current_thread();
         let runtime = builder.enable_time().start_paused(true).build().expect("a runtime without sockets");
-        let broker: Arc<Mutex<Option<Broker>>> = Arc::default();
+        let rooms: Arc<Mutex<Option<Rooms>>> = Arc::default();
         let (orders, told) = mpsc::channel(ORDERS);
-        let main = runtime.spawn(run(config, seams, broker.clone(), told));
+        let main = runtime.spawn(run(config, seams, rooms.clone(), told));
         let started = runtime.block_on(async { Instant::now() });
-        Self { runtime, main, broker, orders, started, elapsed: Duration::ZERO }
+        Self { runtime, main, rooms, orders, started, elapsed: Duration::ZERO }
     }
 
     /// Runs the process for `passed` on its own clock. Timers count whole milliseconds; the remainder carries over.
@@ -75,8 +75,8 @@ impl Process {
     }
 
     /// The node's facade, once it has started; for looking only.
-    pub fn broker(&self) -> Option<Broker> {
-        self.broker.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    pub fn rooms(&self) -> Option<Rooms> {
+        self.rooms.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// How the process ended, if it did.
@@ -88,18 +88,18 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        *self.broker.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.rooms.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 }
 
 async fn run(
     config: Config,
     seams: Seams,
-    broker: Arc<Mutex<Option<Broker>>>,
+    rooms: Arc<Mutex<Option<Rooms>>>,
     mut orders: mpsc::Receiver<Order>,
 ) -> Result<(), String> {
     let mut node = node::Node::start(config, seams).await.map_err(|error| error.to_string())?;
-    *broker.lock().unwrap_or_else(PoisonError::into_inner) = Some(node.broker().clone());
+    *rooms.lock().unwrap_or_else(PoisonError::into_inner) = Some(node.rooms().clone());
     let ended = loop {
         tokio::select! { biased;
             error = node.failed() => break Err(error.to_string()),

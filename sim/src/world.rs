@@ -7,13 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use model::controller::{AlterReplicas, Command, Placing, ReplicaChange, Terms, Wanted};
-use model::{GroupId, NodeId};
-use node::broker::Broker;
-use node::seams::formats::Formats;
-use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
-
 use crate::checker::ready::EveryNodeReady;
 use crate::checker::stored_read::StoredIsRead;
 use crate::clock::EPOCH_MS;
@@ -30,6 +23,12 @@ use crate::process::Order;
 use crate::schedule::Schedule;
 use crate::workload::{self, SharedHistory};
 use crate::{checker, operator, panics};
+use model::controller::{AlterReplicas, Command, Placing, ReplicaChange, Terms, Wanted};
+use model::{GroupId, NodeId};
+use node::rooms::Rooms;
+use node::seams::formats::Formats;
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
 
 /// L1 and L2: by now every batch is acknowledged and everything has been read.
 const END: Duration = Duration::from_secs(60);
@@ -308,8 +307,8 @@ impl World {
 
     fn end_raft(&mut self, node: u32, nth: u32) -> bool {
         let Some(wanted) = self.group(nth) else { return false };
-        let broker = self.views().into_iter().find(|view| view.node == node).and_then(|view| view.broker);
-        let raft = broker.and_then(|broker| broker.rafts().into_iter().find(|raft| raft.id() == wanted));
+        let rooms = self.views().into_iter().find(|view| view.node == node).and_then(|view| view.rooms);
+        let raft = rooms.and_then(|rooms| rooms.cluster.rafts().into_iter().find(|raft| raft.id() == wanted));
         raft.is_some_and(|raft| self.machine(node).spawn(async move { raft.halt().await }))
     }
 
@@ -318,7 +317,7 @@ impl World {
         let wanted = self.group(group);
         let leads = |raft: &raft::Group| Some(raft.id()) == wanted && raft.status_now().is_leader;
         let leaders = self.views().into_iter().filter(|view| view.state == State::Up && view.node != to);
-        let leader = leaders.filter_map(|view| Some((view.node, view.broker?.rafts().into_iter().find(leads)?))).next();
+        let leader = leaders.filter_map(|view| Some((view.node, view.rooms?.rafts().into_iter().find(leads)?))).next();
         leader.is_some_and(|(node, raft)| {
             self.machine(node).spawn(async move {
                 let _taken_or_not = raft.transfer_leader(NodeId(to)).await;
@@ -330,33 +329,33 @@ impl World {
     fn move_replicas(&mut self, nth: u32, to: &[u32]) -> bool {
         let Some(group) = self.nth_group(nth) else { return false };
         let up = self.views().into_iter().filter(|view| view.state == State::Up);
-        let asked = up.filter_map(|view| Some((view.node, view.broker?))).find_map(|(node, broker)| {
-            let image = broker.image();
+        let asked = up.filter_map(|view| Some((view.node, view.rooms?))).find_map(|(node, rooms)| {
+            let image = rooms.image();
             let (topic, index) = image.partition_of_group(group)?;
             let to = match to {
                 [] => Wanted::Before,
                 nodes => Wanted::On(nodes.iter().copied().map(NodeId).collect()),
             };
             let change = ReplicaChange { topic: topic.name.clone(), index, revision: None, to };
-            Some((node, broker, change))
+            Some((node, rooms, change))
         });
-        asked.is_some_and(|(node, broker, change)| {
+        asked.is_some_and(|(node, rooms, change)| {
             let what = Placing::AlterReplicas(AlterReplicas { changes: vec![change], may_change_count: true });
             self.machine(node).spawn(async move {
-                let _done_or_not = broker.control(Command::Place { terms: Terms::default(), what }).await;
+                let _done_or_not = rooms.cluster.control(Command::Place { terms: Terms::default(), what }).await;
             })
         })
     }
 
     /// Sends an operator's request to any running node.
     fn operate(&mut self, fault: &Fault) -> bool {
-        let Some((node, broker)) = self.running() else { return false };
-        let image = broker.image();
+        let Some((node, rooms)) = self.running() else { return false };
+        let image = rooms.image();
         let nth = |number| {
             let (topic, index) = image.partition_of_group(self.nth_group(number)?)?;
             Some((topic.name.clone(), index))
         };
-        operator::work(fault, broker, nth).is_some_and(|work| self.machine(node).spawn(work))
+        operator::work(fault, rooms, nth).is_some_and(|work| self.machine(node).spawn(work))
     }
 
     /// After healing, lets an operator take one step per second towards normal service.
@@ -365,16 +364,16 @@ impl World {
             return;
         }
         self.next_order = self.now() + ORDER;
-        let Some((node, broker)) = self.running() else { return };
-        if let Some(work) = operator::put_in_order(self.now(), broker) {
+        let Some((node, rooms)) = self.running() else { return };
+        if let Some(work) = operator::put_in_order(self.now(), rooms) {
             self.machine(node).spawn(work);
         }
     }
 
     /// A running node, chosen by the current time.
-    fn running(&self) -> Option<(u32, Broker)> {
+    fn running(&self) -> Option<(u32, Rooms)> {
         let up = self.views().into_iter().filter(|view| view.state == State::Up);
-        let up: Vec<_> = up.filter_map(|view| Some((view.node, view.broker?))).collect();
+        let up: Vec<_> = up.filter_map(|view| Some((view.node, view.rooms?))).collect();
         let turn = self.now().as_millis() as usize % up.len().max(1);
         up.into_iter().nth(turn)
     }
@@ -386,7 +385,7 @@ impl World {
 
     /// The group of the `nth` partition of all topics, counted from 1.
     fn nth_group(&self, nth: u32) -> Option<GroupId> {
-        let images = self.views().into_iter().filter_map(|view| Some(view.broker?.image()));
+        let images = self.views().into_iter().filter_map(|view| Some(view.rooms?.image()));
         let image = images.max_by_key(|image| image.version)?;
         let groups = image.topics.values().flat_map(|topic| topic.partitions.iter().map(|partition| partition.group));
         groups.collect::<BTreeSet<_>>().into_iter().nth(nth.checked_sub(1)? as usize)

@@ -15,23 +15,33 @@ const CRATES: &[(&str, &[&str])] = &[
     ("tests", &[]),
 ];
 
-/// room of `node` -> the rooms that it may name. `seams config metrics router telemetry` <- `actors` <- `broker` <- protocols <- `lib` <- `cli`.
+/// What every other room of `node` may import. Among themselves, these know only `config`.
+const GROUND: &[&str] = &["config", "metrics", "seams", "telemetry", "throttle"];
+
+/// Each room of `node`, and the rooms that it may import besides.
 const ROOMS: &[(&str, &[&str])] = &[
-    ("seams", &["config"]),
     ("config", &[]),
     ("metrics", &[]),
-    ("telemetry", &["config"]),
-    ("router", &["seams", "config", "metrics"]),
-    ("peer", &["seams", "config", "metrics", "router"]),
-    ("actors", &["seams", "config", "metrics", "router", "peer"]),
-    ("broker", &["seams", "config", "metrics", "router", "peer", "actors"]),
-    ("listening", &["seams", "metrics", "broker"]),
-    ("kafka", &["seams", "config", "metrics", "telemetry", "broker", "listening"]),
-    ("amqp", &["seams", "config", "metrics", "broker", "listening"]),
-    ("admin", &["seams", "config", "metrics", "broker"]),
-    ("bench", &["seams", "config", "cli"]),
-    // `broker` for the types of its reports: a program that reads `/v1` needs no twins of what wrote it.
-    ("cli", &["seams", "config", "telemetry", "bench", "broker"]),
+    ("seams", &[]),
+    ("telemetry", &[]),
+    ("throttle", &[]),
+    ("router", &[]),
+    ("peer", &["router"]),
+    ("base", &["router", "peer"]),
+    ("log", &["router", "base"]),
+    ("cluster", &["router", "peer", "base"]),
+    ("groups", &["router", "peer", "base", "log", "cluster"]),
+    ("queues", &["router", "peer", "base", "log", "cluster"]),
+    ("actors", &["router", "base", "log", "cluster", "groups"]),
+    ("rooms", &["base", "log", "cluster", "groups", "queues"]),
+    ("listening", &["base", "cluster"]),
+    ("kafka", &["listening", "base", "log", "cluster", "groups"]),
+    ("amqp", &["listening", "base", "cluster", "queues"]),
+    ("admin", &["base", "log", "cluster", "groups", "queues", "rooms"]),
+    ("client", &[]),
+    ("bench", &["client", "cli"]),
+    // The commands read `/v1` with the types that wrote it.
+    ("cli", &["client", "bench", "base", "cluster", "groups", "queues"]),
 ];
 
 /// A dependency, and the only places that may name it.
@@ -72,7 +82,10 @@ pub fn rooms(tree: &Tree) -> Vec<String> {
         if source.is_test() {
             continue;
         }
-        for (other, _) in ROOMS.iter().filter(|(other, _)| *other != room && !allowed.contains(other)) {
+        let is_ground = |other: &&str| GROUND.contains(other) && (!GROUND.contains(&room) || *other == "config");
+        for (other, _) in
+            ROOMS.iter().filter(|(other, _)| *other != room && !allowed.contains(other) && !is_ground(other))
+        {
             for (number, line) in source.text.lines().enumerate() {
                 let path = format!("crate::{other}");
                 if line.contains(&format!("{path}::")) || line.contains(&format!("{path};")) {

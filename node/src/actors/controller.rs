@@ -11,7 +11,8 @@ use ractor::{Actor, ActorProcessingErr, ActorRef};
 use raft::{Goal, Kind, Step};
 use tokio::task::JoinSet;
 
-use super::{Context, ControllerStart};
+use crate::base::Context;
+use crate::cluster::bootstrap::ControllerStart;
 use crate::router::Router;
 
 /// Voters that the controller grows to by itself.

@@ -14,11 +14,11 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::Context;
-use super::coordinator::Coordinator;
-use super::entries::{answer, pack};
-use super::linger::Linger;
-use super::retention;
+use crate::base::Context;
+use crate::groups::coordinator::Coordinator;
+use crate::log::entries::{answer, pack};
+use crate::log::linger::Linger;
+use crate::log::retention;
 use crate::metrics::GroupLabel;
 use crate::router::desk::Desk;
 use crate::router::partition::Placement;

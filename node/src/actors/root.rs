@@ -14,7 +14,9 @@ use tokio::time::{Instant, timeout};
 
 use super::controller::Controller;
 use super::partition::{Assignment, Message as PartitionMessage, Partition};
-use super::{Context, ControllerStart, DESTROYED, RESTART};
+use super::{DESTROYED, RESTART};
+use crate::base::Context;
+use crate::cluster::bootstrap::ControllerStart;
 use crate::router::Inbox;
 use crate::router::partition::Placement;
 

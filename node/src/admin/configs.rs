@@ -4,12 +4,13 @@ use axum::Json;
 use axum::extract::State;
 
 use super::problem::{InBody, Problem};
-use crate::broker::{Broker, FeatureChange, FeatureReport, Setting, SettingChanged, SettingsChange};
+use crate::cluster::{FeatureChange, FeatureReport, Setting, SettingChanged, SettingsChange};
+use crate::rooms::Rooms;
 
 /// The settings of the cluster
 #[utoipa::path(get, path = "/v1/configs", tag = "cluster", responses((status = 200, description = "By key", body = Vec<Setting>)))]
-pub async fn list(State(broker): State<Broker>) -> Json<Vec<Setting>> {
-    Json(broker.settings())
+pub async fn list(State(rooms): State<Rooms>) -> Json<Vec<Setting>> {
+    Json(rooms.cluster.settings())
 }
 
 /// Changes settings of the cluster, or of one node
@@ -17,22 +18,22 @@ pub async fn list(State(broker): State<Broker>) -> Json<Vec<Setting>> {
     responses((status = 200, description = "Those that are not what they were", body = Vec<SettingChanged>),
         (status = "default", description = "A key or a value is refused; nothing is changed", body = Problem, content_type = "application/problem+json")))]
 pub async fn change(
-    State(broker): State<Broker>,
+    State(rooms): State<Rooms>,
     InBody(change): InBody<SettingsChange>,
 ) -> Result<Json<Vec<SettingChanged>>, Problem> {
-    Ok(Json(broker.change_settings(change).await?))
+    Ok(Json(rooms.cluster.change_settings(change).await?))
 }
 
 /// The last changes of settings, of topics too
 #[utoipa::path(get, path = "/v1/configs/changes", tag = "cluster", responses((status = 200, description = "The latest first", body = Vec<SettingChanged>)))]
-pub async fn changes(State(broker): State<Broker>) -> Json<Vec<SettingChanged>> {
-    Json(broker.settings_changes())
+pub async fn changes(State(rooms): State<Rooms>) -> Json<Vec<SettingChanged>> {
+    Json(rooms.cluster.settings_changes())
 }
 
 /// The features of the cluster, with their levels
 #[utoipa::path(get, path = "/v1/features", tag = "cluster", responses((status = 200, description = "By name", body = Vec<FeatureReport>)))]
-pub async fn features(State(broker): State<Broker>) -> Json<Vec<FeatureReport>> {
-    Json(broker.features())
+pub async fn features(State(rooms): State<Rooms>) -> Json<Vec<FeatureReport>> {
+    Json(rooms.cluster.features())
 }
 
 /// Raises or lowers features
@@ -40,8 +41,8 @@ pub async fn features(State(broker): State<Broker>) -> Json<Vec<FeatureReport>> 
     responses((status = 200, description = "What they are now", body = Vec<FeatureReport>),
         (status = "default", description = "A level is refused; nothing is changed", body = Problem, content_type = "application/problem+json")))]
 pub async fn change_features(
-    State(broker): State<Broker>,
+    State(rooms): State<Rooms>,
     InBody(change): InBody<FeatureChange>,
 ) -> Result<Json<Vec<FeatureReport>>, Problem> {
-    Ok(Json(broker.change_features(change).await?))
+    Ok(Json(rooms.cluster.change_features(change).await?))
 }

@@ -12,13 +12,13 @@ use axum::response::{IntoResponse, Response};
 
 use super::management::Refusal;
 use super::problem::Problem;
-use crate::broker::Broker;
+use crate::rooms::Rooms;
 
 const SEC_FETCH_SITE: &str = "sec-fetch-site";
 
 /// Lets pass what no foreign page may have sent.
-pub async fn refuse(State(broker): State<Broker>, request: Request, next: Next) -> Response {
-    let config = broker.config();
+pub async fn refuse(State(rooms): State<Rooms>, request: Request, next: Next) -> Response {
+    let config = rooms.config();
     let is_loopback = config.listeners.admin.bind.ip().to_canonical().is_loopback();
     let names = Names { is_loopback, hosts: &config.admin_hosts };
     match names.check(request.method(), request.uri(), request.headers()) {

@@ -5,12 +5,13 @@ use axum::extract::State;
 
 use super::nodes::Trial;
 use super::problem::{InBody, InPath, Problem};
-use crate::broker::{Broker, ConsumerGroup, Rebalanced};
+use crate::groups::{ConsumerGroup, Rebalanced};
+use crate::rooms::Rooms;
 
 /// The consumer groups, with the lag of each in records and seconds
 #[utoipa::path(get, path = "/v1/groups", tag = "groups", responses((status = 200, description = "By id, of all nodes", body = Vec<ConsumerGroup>)))]
-pub async fn list(State(broker): State<Broker>) -> Json<Vec<ConsumerGroup>> {
-    Json(broker.consumer_groups().await)
+pub async fn list(State(rooms): State<Rooms>) -> Json<Vec<ConsumerGroup>> {
+    Json(rooms.groups.consumer_groups().await)
 }
 
 /// One consumer group, with its lag in records and seconds
@@ -18,10 +19,10 @@ pub async fn list(State(broker): State<Broker>) -> Json<Vec<ConsumerGroup>> {
     responses((status = 200, description = "As its coordinator sees it", body = ConsumerGroup),
         (status = "default", description = "There is no such group, or its coordinator does not answer", body = Problem, content_type = "application/problem+json")))]
 pub async fn describe(
-    State(broker): State<Broker>,
+    State(rooms): State<Rooms>,
     InPath(group): InPath<String>,
 ) -> Result<Json<ConsumerGroup>, Problem> {
-    match broker.consumer_group(&group).await {
+    match rooms.groups.consumer_group(&group).await {
         Ok(Some(found)) => Ok(Json(found)),
         Ok(None) => Err(Problem::not_found(format!("there is no group \"{group}\""))),
         Err(why) => Err(Problem::unavailable(format!("the coordinator of group \"{group}\" does not answer: {why}"))),
@@ -34,9 +35,9 @@ pub async fn describe(
     responses((status = 200, description = "It is begun, or could be", body = Rebalanced),
         (status = "default", description = "There is no such group, or it has no members", body = Problem, content_type = "application/problem+json")))]
 pub async fn rebalance(
-    State(broker): State<Broker>,
+    State(rooms): State<Rooms>,
     InPath(group): InPath<String>,
     InBody(trial): InBody<Trial>,
 ) -> Result<Json<Rebalanced>, Problem> {
-    Ok(Json(broker.rebalance_group(&group, trial.dry_run).await?))
+    Ok(Json(rooms.groups.rebalance_group(&group, trial.dry_run).await?))
 }

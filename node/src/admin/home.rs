@@ -3,10 +3,10 @@
 use axum::extract::State;
 use axum::response::Html;
 
-use crate::broker::Broker;
+use crate::rooms::Rooms;
 
 /// The start page.
-pub async fn page(State(broker): State<Broker>) -> Html<String> {
+pub async fn page(State(rooms): State<Rooms>) -> Html<String> {
     Html(format!(
         r#"<!doctype html>
 <html lang="en">
@@ -17,7 +17,7 @@ pub async fn page(State(broker): State<Broker>) -> Html<String> {
 <a href="v1/groups">consumer groups</a>, <a href="v1/queues">queues</a>, <a href="v1/openapi.json">all routes</a>.
 <p>For monitoring: <a href="readyz">readiness</a>, <a href="metrics">metrics</a>.
 "#,
-        node = broker.node_id(),
+        node = rooms.node_id(),
         version = env!("CARGO_PKG_VERSION"),
     ))
 }

@@ -7,7 +7,9 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::problem::{InBody, InPath, Problem};
-use crate::broker::{Broker, PartitionRef, Quorum, Unmoved};
+use crate::base::PartitionRef;
+use crate::cluster::{Quorum, Unmoved};
+use crate::rooms::Rooms;
 
 /// Who shall lead.
 #[derive(Debug, Deserialize, ToSchema)]
@@ -33,13 +35,13 @@ pub struct LedBy {
     responses((status = 200, description = "That node leads", body = LedBy),
         (status = "default", description = "The leadership stays where it is", body = Problem, content_type = "application/problem+json")))]
 pub async fn transfer(
-    State(broker): State<Broker>,
+    State(rooms): State<Rooms>,
     InPath((topic, partition)): InPath<(String, i32)>,
     InBody(to): InBody<Successor>,
 ) -> Result<Json<LedBy>, Problem> {
-    let topic = broker.image().topic(&topic).map(|topic| topic.id).ok_or(Unmoved::UnknownPartition)?;
+    let topic = rooms.image().topic(&topic).map(|topic| topic.id).ok_or(Unmoved::UnknownPartition)?;
     let partition = PartitionRef { topic, index: PartitionIndex(partition) };
-    led_by(broker.transfer(partition, to.node).await)
+    led_by(rooms.cluster.transfer(partition, to.node).await)
 }
 
 /// Hands the controller over to another of its voters
@@ -47,13 +49,13 @@ pub async fn transfer(
     responses((status = 200, description = "That node leads", body = LedBy),
         (status = "default", description = "The leadership stays where it is", body = Problem, content_type = "application/problem+json")))]
 pub async fn transfer_controller(
-    State(broker): State<Broker>,
+    State(rooms): State<Rooms>,
     InBody(to): InBody<Successor>,
 ) -> Result<Json<LedBy>, Problem> {
     let Some(node) = to.node else {
         return Err(Problem::conflict("the controller has no preferred leader: name a node"));
     };
-    led_by(broker.transfer_group(GroupId::CONTROLLER, node).await.map(|()| node))
+    led_by(rooms.cluster.transfer_group(GroupId::CONTROLLER, node).await.map(|()| node))
 }
 
 /// Who leads already need not be given anything: that is no failure.
@@ -68,7 +70,7 @@ fn led_by(moved: Result<NodeId, Unmoved>) -> Result<Json<LedBy>, Problem> {
 #[utoipa::path(get, path = "/v1/quorum", tag = "leaders",
     responses((status = 200, description = "Voters first", body = Quorum),
         (status = "default", description = "Nobody leads it", body = Problem, content_type = "application/problem+json")))]
-pub async fn quorum(State(broker): State<Broker>) -> Result<Json<Quorum>, Problem> {
-    let quorum = broker.quorum(GroupId::CONTROLLER).await;
+pub async fn quorum(State(rooms): State<Rooms>) -> Result<Json<Quorum>, Problem> {
+    let quorum = rooms.cluster.quorum(GroupId::CONTROLLER).await;
     quorum.map(Json).map_err(|why| Problem::new(axum::http::StatusCode::SERVICE_UNAVAILABLE, why))
 }

@@ -28,7 +28,7 @@ use axum::routing::{any, delete, get, post, put};
 use axum::{Extension, Router};
 use model::NodeId;
 
-use crate::broker::Broker;
+use crate::rooms::Rooms;
 
 pub use refusal::Refusal;
 
@@ -36,7 +36,7 @@ pub use refusal::Refusal;
 const BODY_BYTES_MAX: usize = 32 << 20;
 
 /// Every page under `/api`.
-pub fn routes(broker: Broker) -> Router<Broker> {
+pub fn routes(rooms: Rooms) -> Router<Rooms> {
     topology_routes()
         .merge(monitoring_routes())
         .route("/api/{*other}", any(absent::page))
@@ -44,10 +44,10 @@ pub fn routes(broker: Broker) -> Router<Broker> {
         .route_layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
         .route_layer(from_fn(listing::shape))
         .route_layer(map_response(refusal::from_rejection))
-        .route_layer(from_fn_with_state(broker, auth::check))
+        .route_layer(from_fn_with_state(rooms, auth::check))
 }
 
-fn topology_routes() -> Router<Broker> {
+fn topology_routes() -> Router<Rooms> {
     Router::new()
         .route("/api/definitions", get(definitions::export).post(import::post))
         .route("/api/definitions/{vhost}", get(definitions::export).post(import::post))
@@ -80,7 +80,7 @@ fn topology_routes() -> Router<Broker> {
         .route("/api/policies/{vhost}/{name}", get(policies::one).put(policies::set).delete(policies::delete))
 }
 
-fn monitoring_routes() -> Router<Broker> {
+fn monitoring_routes() -> Router<Rooms> {
     Router::new()
         .route("/api/overview", get(overview::overview))
         .route("/api/whoami", get(overview::whoami))

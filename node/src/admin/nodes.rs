@@ -9,7 +9,7 @@ use utoipa::ToSchema;
 use super::operations::{Begun, Nothing};
 use super::problem::{InBody, InPath, Problem};
 use super::views::{MoveView, RiskView};
-use crate::broker::Broker;
+use crate::rooms::Rooms;
 
 /// Whether a node can stop.
 #[derive(Debug, Serialize, ToSchema)]
@@ -42,9 +42,9 @@ pub struct Leaving {
 #[utoipa::path(get, path = "/v1/nodes/{node}/can-stop", tag = "nodes", params(("node" = u32, Path, description = "Its id")),
     responses((status = 200, description = "And if not, why", body = CanStop),
         (status = "default", description = "There is none", body = Problem, content_type = "application/problem+json")))]
-pub async fn can_stop(State(broker): State<Broker>, InPath(node): InPath<u32>) -> Result<Json<CanStop>, Problem> {
-    let node = known(&broker, node)?;
-    let risks: Vec<RiskView> = broker.stop_risks(node).await.into_iter().map(RiskView::from).collect();
+pub async fn can_stop(State(rooms): State<Rooms>, InPath(node): InPath<u32>) -> Result<Json<CanStop>, Problem> {
+    let node = known(&rooms, node)?;
+    let risks: Vec<RiskView> = rooms.cluster.stop_risks(node).await.into_iter().map(RiskView::from).collect();
     Ok(Json(CanStop { safe: risks.is_empty(), risks }))
 }
 
@@ -54,12 +54,12 @@ pub async fn can_stop(State(broker): State<Broker>, InPath(node): InPath<u32>) -
     responses((status = 200, description = "It is begun, or could be", body = Begun),
         (status = "default", description = "Partitions would lose their majority", body = Problem, content_type = "application/problem+json")))]
 pub async fn drain(
-    State(broker): State<Broker>,
+    State(rooms): State<Rooms>,
     InPath(node): InPath<u32>,
     InBody(trial): InBody<Trial>,
 ) -> Result<Json<Begun>, Problem> {
-    let node = known(&broker, node)?;
-    Ok(Json(Begun::new(broker.drain(node, trial.dry_run).await?)))
+    let node = known(&rooms, node)?;
+    Ok(Json(Begun::new(rooms.cluster.drain(node, trial.dry_run).await?)))
 }
 
 /// Takes all replicas from a node, before it is removed
@@ -68,15 +68,15 @@ pub async fn drain(
     responses((status = 200, description = "It is begun, or could be", body = Leaving),
         (status = "default", description = "Its replicas have no other place", body = Problem, content_type = "application/problem+json")))]
 pub async fn decommission(
-    State(broker): State<Broker>,
+    State(rooms): State<Rooms>,
     InPath(node): InPath<u32>,
     InBody(trial): InBody<Trial>,
 ) -> Result<Json<Leaving>, Problem> {
-    let node = known(&broker, node)?;
+    let node = known(&rooms, node)?;
     if !trial.dry_run {
-        return Ok(Json(Leaving { operation: Some(broker.decommission(node).await?), moves: Vec::new() }));
+        return Ok(Json(Leaving { operation: Some(rooms.cluster.decommission(node).await?), moves: Vec::new() }));
     }
-    let moves = broker.plan_leaving(node).await?.iter().map(MoveView::planned).collect();
+    let moves = rooms.cluster.plan_leaving(node).await?.iter().map(MoveView::planned).collect();
     Ok(Json(Leaving { operation: None, moves }))
 }
 
@@ -86,11 +86,11 @@ pub async fn decommission(
     responses((status = 200, description = "It is gone, or could be", body = Nothing),
         (status = "default", description = "It is still in use", body = Problem, content_type = "application/problem+json")))]
 pub async fn remove(
-    State(broker): State<Broker>,
+    State(rooms): State<Rooms>,
     InPath(node): InPath<u32>,
     InBody(trial): InBody<Trial>,
 ) -> Result<Json<Nothing>, Problem> {
-    broker.remove_node(known(&broker, node)?, trial.dry_run).await?;
+    rooms.cluster.remove_node(known(&rooms, node)?, trial.dry_run).await?;
     Ok(Json(Nothing {}))
 }
 
@@ -100,11 +100,11 @@ pub async fn remove(
     responses((status = 200, description = "It serves", body = Nothing),
         (status = "default", description = "It does already", body = Problem, content_type = "application/problem+json")))]
 pub async fn undrain(
-    State(broker): State<Broker>,
+    State(rooms): State<Rooms>,
     InPath(node): InPath<u32>,
     InBody(Nothing {}): InBody<Nothing>,
 ) -> Result<Json<Nothing>, Problem> {
-    restore(&broker, node).await
+    restore(&rooms, node).await
 }
 
 /// Lets a node hold replicas again that was decommissioned
@@ -113,21 +113,21 @@ pub async fn undrain(
     responses((status = 200, description = "It serves", body = Nothing),
         (status = "default", description = "It does already", body = Problem, content_type = "application/problem+json")))]
 pub async fn recommission(
-    State(broker): State<Broker>,
+    State(rooms): State<Rooms>,
     InPath(node): InPath<u32>,
     InBody(Nothing {}): InBody<Nothing>,
 ) -> Result<Json<Nothing>, Problem> {
-    restore(&broker, node).await
+    restore(&rooms, node).await
 }
 
-async fn restore(broker: &Broker, node: u32) -> Result<Json<Nothing>, Problem> {
-    broker.restore(known(broker, node)?).await?;
+async fn restore(rooms: &Rooms, node: u32) -> Result<Json<Nothing>, Problem> {
+    rooms.cluster.restore(known(rooms, node)?).await?;
     Ok(Json(Nothing {}))
 }
 
-fn known(broker: &Broker, node: u32) -> Result<NodeId, Problem> {
+fn known(rooms: &Rooms, node: u32) -> Result<NodeId, Problem> {
     let node = NodeId(node);
-    match broker.image().nodes.contains_key(&node) {
+    match rooms.image().nodes.contains_key(&node) {
         true => Ok(node),
         false => Err(Problem::not_found(format!("there is no node {node}"))),
     }

@@ -18,7 +18,7 @@ use utoipa::ToSchema;
 
 use super::problem::{InBody, InPath, Problem};
 use super::views::{MoveView, PlanView};
-use crate::broker::Broker;
+use crate::rooms::Rooms;
 
 /// How often a watched operation is told about.
 const TELL: Duration = Duration::from_millis(500);
@@ -125,14 +125,14 @@ fn view(operation: &Operation) -> OperationView {
 }
 
 /// With its moves, and of those under way how much is copied.
-async fn whole(broker: &Broker, image: &Image, operation: &Operation) -> OperationView {
+async fn whole(rooms: &Rooms, image: &Image, operation: &Operation) -> OperationView {
     let moves = (0..).zip(&operation.moves).map(async |(place, one)| {
         if operation.state.is_end() && !operation.done.contains(&place) {
             return MoveView::cancelled(one);
         }
         let standing = if operation.done.contains(&place) { Standing::Done } else { image.standing(one) };
         let percent = match standing {
-            Standing::Copying => broker.copied_percent(image, one).await,
+            Standing::Copying => rooms.cluster.copied_percent(image, one).await,
             _ => None,
         };
         MoveView::new(one, standing, percent)
@@ -142,17 +142,18 @@ async fn whole(broker: &Broker, image: &Image, operation: &Operation) -> Operati
 
 /// The operations, those that have ended lately included
 #[utoipa::path(get, path = "/v1/operations", tag = "operations", responses((status = 200, description = "Oldest first", body = Vec<OperationView>)))]
-pub async fn list(State(broker): State<Broker>) -> Json<Vec<OperationView>> {
-    Json(broker.image().operations.values().map(|operation| view(operation)).collect())
+pub async fn list(State(rooms): State<Rooms>) -> Json<Vec<OperationView>> {
+    Json(rooms.image().operations.values().map(|operation| view(operation)).collect())
 }
 
 /// The partitions that move outside of any operation, such as those that Kafka's tools reassign
 #[utoipa::path(get, path = "/v1/reassignments", tag = "operations", responses((status = 200, description = "By topic and partition", body = Vec<MoveView>)))]
-pub async fn reassignments(State(broker): State<Broker>) -> Json<Vec<MoveView>> {
-    let image = broker.image();
-    let moves = broker.reassignments().await;
-    let views =
-        moves.iter().map(async |one| MoveView::new(one, Standing::Copying, broker.copied_percent(&image, one).await));
+pub async fn reassignments(State(rooms): State<Rooms>) -> Json<Vec<MoveView>> {
+    let image = rooms.image();
+    let moves = rooms.cluster.reassignments().await;
+    let views = moves
+        .iter()
+        .map(async |one| MoveView::new(one, Standing::Copying, rooms.cluster.copied_percent(&image, one).await));
     Json(join_all(views).await)
 }
 
@@ -160,10 +161,10 @@ pub async fn reassignments(State(broker): State<Broker>) -> Json<Vec<MoveView>> 
 #[utoipa::path(get, path = "/v1/operations/{id}", tag = "operations", params(("id" = u64, Path, description = "Its number")),
     responses((status = 200, description = "How far it is", body = OperationView),
         (status = "default", description = "There is none", body = Problem, content_type = "application/problem+json")))]
-pub async fn get(State(broker): State<Broker>, InPath(id): InPath<u64>) -> Result<Json<OperationView>, Problem> {
-    let image = broker.image();
+pub async fn get(State(rooms): State<Rooms>, InPath(id): InPath<u64>) -> Result<Json<OperationView>, Problem> {
+    let image = rooms.image();
     let operation = image.operations.get(&id).ok_or_else(|| unknown(id))?;
-    Ok(Json(whole(&broker, &image, operation).await))
+    Ok(Json(whole(&rooms, &image, operation).await))
 }
 
 /// An operation as it goes on: one event for each change, the last when it has ended
@@ -171,24 +172,24 @@ pub async fn get(State(broker): State<Broker>, InPath(id): InPath<u64>) -> Resul
     responses((status = 200, description = "Events with an operation each", body = String, content_type = "text/event-stream"),
         (status = "default", description = "There is none", body = Problem, content_type = "application/problem+json")))]
 pub async fn watch(
-    State(broker): State<Broker>,
+    State(rooms): State<Rooms>,
     InPath(id): InPath<u64>,
 ) -> Result<Sse<impl Stream<Item = Result<Event, Infallible>>>, Problem> {
-    if !broker.image().operations.contains_key(&id) {
+    if !rooms.image().operations.contains_key(&id) {
         return Err(unknown(id));
     }
-    let events = futures::stream::unfold((broker, None, false), move |(broker, told, ended)| async move {
+    let events = futures::stream::unfold((rooms, None, false), move |(rooms, told, ended)| async move {
         if ended {
             return None;
         }
         loop {
-            let image = broker.image();
+            let image = rooms.image();
             let operation = image.operations.get(&id)?.clone();
-            let now = whole(&broker, &image, &operation).await;
+            let now = whole(&rooms, &image, &operation).await;
             let ended = operation.state.is_end();
             if told.as_ref() != Some(&now) {
                 let event = Event::default().json_data(&now).unwrap_or_default();
-                return Some((Ok(event), (broker, Some(now), ended)));
+                return Some((Ok(event), (rooms, Some(now), ended)));
             }
             sleep(TELL).await;
         }
@@ -203,11 +204,11 @@ pub async fn watch(
     responses((status = 200, description = "Done", body = Nothing),
         (status = "default", description = "It has ended, or there is none", body = Problem, content_type = "application/problem+json")))]
 pub async fn steer(
-    State(broker): State<Broker>,
+    State(rooms): State<Rooms>,
     InPath((id, verb)): InPath<(u64, Steering)>,
     InBody(Nothing {}): InBody<Nothing>,
 ) -> Result<Json<Nothing>, Problem> {
-    if !broker.image().operations.contains_key(&id) {
+    if !rooms.image().operations.contains_key(&id) {
         return Err(unknown(id));
     }
     let to = match verb {
@@ -215,7 +216,7 @@ pub async fn steer(
         Steering::Resume => OperationState::Running,
         Steering::Cancel => OperationState::Cancelled,
     };
-    broker.steer(id, to).await?;
+    rooms.cluster.steer(id, to).await?;
     Ok(Json(Nothing {}))
 }
 
@@ -223,16 +224,16 @@ pub async fn steer(
 #[utoipa::path(post, path = "/v1/rebalance/plan", tag = "operations", request_body = Levelling,
     responses((status = 200, description = "The moves, what does not move and why, and loads before and after", body = PlanView),
         (status = "default", description = "Not understood", body = Problem, content_type = "application/problem+json")))]
-pub async fn plan(State(broker): State<Broker>, InBody(what): InBody<Levelling>) -> Result<Json<PlanView>, Problem> {
-    Ok(Json(PlanView::new(broker.plan_rebalance(what.leaders_only).await)))
+pub async fn plan(State(rooms): State<Rooms>, InBody(what): InBody<Levelling>) -> Result<Json<PlanView>, Problem> {
+    Ok(Json(PlanView::new(rooms.cluster.plan_rebalance(what.leaders_only).await)))
 }
 
 /// Plans and begins
 #[utoipa::path(post, path = "/v1/rebalance", tag = "operations", request_body = Levelling,
     responses((status = 200, description = "No operation if all is level", body = Begun),
         (status = "default", description = "Another has not ended", body = Problem, content_type = "application/problem+json")))]
-pub async fn rebalance(State(broker): State<Broker>, InBody(what): InBody<Levelling>) -> Result<Json<Begun>, Problem> {
-    Ok(Json(Begun { operation: broker.rebalance(what.leaders_only).await? }))
+pub async fn rebalance(State(rooms): State<Rooms>, InBody(what): InBody<Levelling>) -> Result<Json<Begun>, Problem> {
+    Ok(Json(Begun { operation: rooms.cluster.rebalance(what.leaders_only).await? }))
 }
 
 /// Moves the replicas of a partition
@@ -242,11 +243,11 @@ pub async fn rebalance(State(broker): State<Broker>, InBody(what): InBody<Levell
     responses((status = 200, description = "It is begun", body = Begun),
         (status = "default", description = "They cannot go there", body = Problem, content_type = "application/problem+json")))]
 pub async fn move_partition(
-    State(broker): State<Broker>,
+    State(rooms): State<Rooms>,
     InPath((topic, partition)): InPath<(String, i32)>,
     InBody(to): InBody<Replicas>,
 ) -> Result<Json<Begun>, Problem> {
-    let operation = broker.move_partition(&topic, PartitionIndex(partition), to.nodes).await?;
+    let operation = rooms.cluster.move_partition(&topic, PartitionIndex(partition), to.nodes).await?;
     Ok(Json(Begun { operation: Some(operation) }))
 }
 

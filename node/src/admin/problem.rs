@@ -12,7 +12,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use utoipa::ToSchema;
 
-use crate::broker::{self, NotBegun, NotRebalanced, NotSet, TopologyFailure, Unmoved};
+use crate::base;
+use crate::cluster::{NotBegun, NotSet, Unmoved};
+use crate::groups::NotRebalanced;
+use crate::queues::TopologyFailure;
 
 const MEDIA_TYPE: HeaderValue = HeaderValue::from_static("application/problem+json");
 
@@ -91,7 +94,7 @@ impl From<NotBegun> for Problem {
     fn from(why: NotBegun) -> Self {
         let words = why.to_string();
         let causes = match why {
-            NotBegun::Broker(error) => return error.into(),
+            NotBegun::Controller(error) => return error.into(),
             NotBegun::Quorum(risks) => risks.iter().map(cause).collect(),
             NotBegun::NoPlace(stays) => {
                 stays.iter().map(|stay| format!("{}-{}: {}", stay.topic, stay.index, stay.why)).collect()
@@ -122,7 +125,7 @@ impl From<broker::Error> for Problem {
 impl From<NotSet> for Problem {
     fn from(why: NotSet) -> Self {
         match why {
-            NotSet::Broker(error) => error.into(),
+            NotSet::Controller(error) => error.into(),
             NotSet::Refused(refused) if refused.code == Code::NodeNotRegistered => Self::not_found(refused.message),
             NotSet::Refused(refused) => Self::new(StatusCode::UNPROCESSABLE_ENTITY, refused.message),
         }

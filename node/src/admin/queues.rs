@@ -9,8 +9,8 @@ use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 
 use super::problem::{InBody, InPath, InQuery, Problem};
-use crate::broker::Broker;
-use crate::broker::queues::{ConsumeError, MessageReport, QueueChange, Redriven, SeekTo};
+use crate::queues::{ConsumeError, MessageReport, QueueChange, Redriven, SeekTo};
+use crate::rooms::Rooms;
 
 /// Messages of one look, if nobody says how many.
 const PEEK_DEFAULT: usize = 10;
@@ -63,8 +63,8 @@ pub struct Redrive {
     limit: Option<u64>,
 }
 
-fn find(broker: &Broker, vhost: Option<&str>, name: &str) -> Result<Arc<Queue>, Problem> {
-    let found = broker.queue(vhost.unwrap_or(DEFAULT_VHOST), name);
+fn find(rooms: &Rooms, vhost: Option<&str>, name: &str) -> Result<Arc<Queue>, Problem> {
+    let found = rooms.queues.queue(vhost.unwrap_or(DEFAULT_VHOST), name);
     found.ok_or_else(|| Problem::not_found(format!("there is no queue {name}")))
 }
 
@@ -73,12 +73,12 @@ fn find(broker: &Broker, vhost: Option<&str>, name: &str) -> Result<Arc<Queue>, 
     responses((status = 200, description = "In the order of the log", body = Vec<MessageReport>),
         (status = "default", description = "There is none, or its leader does not answer", body = Problem, content_type = "application/problem+json")))]
 pub async fn peek(
-    State(broker): State<Broker>,
+    State(rooms): State<Rooms>,
     InPath(queue): InPath<String>,
     InQuery(look): InQuery<Look>,
 ) -> Result<Json<Vec<MessageReport>>, Problem> {
-    let queue = find(&broker, look.vhost.as_deref(), &queue)?;
-    Ok(Json(broker.peek(&queue, look.from, look.limit.unwrap_or(PEEK_DEFAULT), look.body).await?))
+    let queue = find(&rooms, look.vhost.as_deref(), &queue)?;
+    Ok(Json(rooms.queues.peek(&queue, look.from, look.limit.unwrap_or(PEEK_DEFAULT), look.body).await?))
 }
 
 /// Forgets the messages of a queue that no consumer has
@@ -87,12 +87,12 @@ pub async fn peek(
     responses((status = 200, description = "They are forgotten", body = QueueChange),
         (status = "default", description = "There is none, or its leader does not answer", body = Problem, content_type = "application/problem+json")))]
 pub async fn purge(
-    State(broker): State<Broker>,
+    State(rooms): State<Rooms>,
     InPath(queue): InPath<String>,
     InBody(purge): InBody<Purge>,
 ) -> Result<Json<QueueChange>, Problem> {
-    let queue = find(&broker, purge.vhost.as_deref(), &queue)?;
-    Ok(Json(broker.purge_and_tell(&queue).await?))
+    let queue = find(&rooms, purge.vhost.as_deref(), &queue)?;
+    Ok(Json(rooms.queues.purge_and_tell(&queue).await?))
 }
 
 /// Lets a queue go on from elsewhere: what was acknowledged behind it is delivered again
@@ -101,21 +101,21 @@ pub async fn purge(
     responses((status = 200, description = "It goes on from there", body = QueueChange),
         (status = "default", description = "There is none, the offset is past its end, or its leader does not answer", body = Problem, content_type = "application/problem+json")))]
 pub async fn seek(
-    State(broker): State<Broker>,
+    State(rooms): State<Rooms>,
     InPath(name): InPath<String>,
     InBody(seek): InBody<Seek>,
 ) -> Result<Json<QueueChange>, Problem> {
-    let queue = find(&broker, seek.vhost.as_deref(), &name)?;
+    let queue = find(&rooms, seek.vhost.as_deref(), &name)?;
     if let SeekTo::Offset(offset) = seek.to {
         // Asking for the counts waits until the queue has a leader.
-        broker.counts(&queue).await?;
-        let end = broker.log_end(queue.partition_group).await;
+        rooms.queues.counts(&queue).await?;
+        let end = rooms.groups.log_end(queue.partition_group).await;
         let end = end.ok_or_else(|| Problem::unavailable(format!("the leader of queue {name} does not answer")))?;
         if offset > end {
             return Err(Problem::conflict(format!("offset {offset} is past the end of queue {name}, which is {end}")));
         }
     }
-    Ok(Json(broker.seek(&queue, seek.to).await?))
+    Ok(Json(rooms.queues.seek(&queue, seek.to).await?))
 }
 
 /// Sends the dead letters in a queue back to where they died, or to another queue
@@ -124,14 +124,14 @@ pub async fn seek(
     responses((status = 200, description = "What became of them; there may be more", body = Redriven),
         (status = "default", description = "There is none, or somebody consumes exclusively", body = Problem, content_type = "application/problem+json")))]
 pub async fn redrive(
-    State(broker): State<Broker>,
+    State(rooms): State<Rooms>,
     InPath(queue): InPath<String>,
     InBody(redrive): InBody<Redrive>,
 ) -> Result<Json<Redriven>, Problem> {
-    let find = |name: &str| find(&broker, redrive.vhost.as_deref(), name);
+    let find = |name: &str| find(&rooms, redrive.vhost.as_deref(), name);
     let from = find(&queue)?;
     let to = redrive.to.as_deref().map(find).transpose()?;
-    Ok(Json(broker.redrive(&from, to.as_ref(), redrive.limit.unwrap_or(REDRIVE_DEFAULT)).await?))
+    Ok(Json(rooms.queues.redrive(&from, to.as_ref(), redrive.limit.unwrap_or(REDRIVE_DEFAULT)).await?))
 }
 
 impl From<ConsumeError> for Problem {

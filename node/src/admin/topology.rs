@@ -8,10 +8,11 @@ use utoipa::ToSchema;
 
 use super::operations::Nothing;
 use super::problem::{InBody, InPath, Problem};
-use crate::broker::{
-    BindingReport, Broker, ExchangeDeclaration, ExchangeReport, PolicyDeclaration, PolicyReport, QueueDeclaration,
-    QueueReport, VhostReport,
+use crate::queues::{
+    BindingReport, ExchangeDeclaration, ExchangeReport, PolicyDeclaration, PolicyReport, QueueDeclaration, QueueReport,
+    VhostReport,
 };
+use crate::rooms::Rooms;
 
 /// What else is said of something to be deleted.
 #[derive(Debug, Default, Deserialize, ToSchema)]
@@ -39,8 +40,8 @@ impl Deletion {
 
 /// The queues
 #[utoipa::path(get, path = "/v1/queues", tag = "queues", responses((status = 200, description = "By name", body = Vec<QueueReport>)))]
-pub async fn queues(State(broker): State<Broker>) -> Json<Vec<QueueReport>> {
-    Json(broker.queue_reports().await)
+pub async fn queues(State(rooms): State<Rooms>) -> Json<Vec<QueueReport>> {
+    Json(rooms.queues.queue_reports().await)
 }
 
 /// Declares a queue; one that is there already and is the same is no problem
@@ -48,10 +49,10 @@ pub async fn queues(State(broker): State<Broker>) -> Json<Vec<QueueReport>> {
     responses((status = 200, description = "It is there", body = QueueReport),
         (status = "default", description = "It is refused, or is there with other arguments", body = Problem, content_type = "application/problem+json")))]
 pub async fn declare_queue(
-    State(broker): State<Broker>,
+    State(rooms): State<Rooms>,
     InBody(wanted): InBody<QueueDeclaration>,
 ) -> Result<Json<QueueReport>, Problem> {
-    Ok(Json(broker.declare_wanted_queue(wanted).await?))
+    Ok(Json(rooms.queues.declare_wanted_queue(wanted).await?))
 }
 
 /// Deletes a queue with its messages and bindings
@@ -60,29 +61,26 @@ pub async fn declare_queue(
     responses((status = 200, description = "It is gone", body = Nothing),
         (status = "default", description = "There is none", body = Problem, content_type = "application/problem+json")))]
 pub async fn delete_queue(
-    State(broker): State<Broker>,
+    State(rooms): State<Rooms>,
     InPath(queue): InPath<String>,
     InBody(deletion): InBody<Deletion>,
 ) -> Result<Json<Nothing>, Problem> {
-    broker.delete_queue(deletion.vhost(), &queue).await?;
+    rooms.queues.delete_queue(deletion.vhost(), &queue).await?;
     Ok(Json(Nothing {}))
 }
 
 /// The virtual hosts
 #[utoipa::path(get, path = "/v1/vhosts", tag = "queues", responses((status = 200, description = "By name", body = Vec<VhostReport>)))]
-pub async fn vhosts(State(broker): State<Broker>) -> Json<Vec<VhostReport>> {
-    Json(broker.vhost_reports())
+pub async fn vhosts(State(rooms): State<Rooms>) -> Json<Vec<VhostReport>> {
+    Json(rooms.queues.vhost_reports())
 }
 
 /// Makes a virtual host; that it is there already is no problem
 #[utoipa::path(post, path = "/v1/vhosts", tag = "queues", request_body = NewVhost,
     responses((status = 200, description = "It is there", body = Nothing),
         (status = "default", description = "It is refused", body = Problem, content_type = "application/problem+json")))]
-pub async fn add_vhost(
-    State(broker): State<Broker>,
-    InBody(wanted): InBody<NewVhost>,
-) -> Result<Json<Nothing>, Problem> {
-    broker.add_vhost(&wanted.name).await?;
+pub async fn add_vhost(State(rooms): State<Rooms>, InBody(wanted): InBody<NewVhost>) -> Result<Json<Nothing>, Problem> {
+    rooms.queues.add_vhost(&wanted.name).await?;
     Ok(Json(Nothing {}))
 }
 
@@ -90,18 +88,15 @@ pub async fn add_vhost(
 #[utoipa::path(delete, path = "/v1/vhosts/{vhost}", tag = "queues", params(("vhost" = String, Path, description = "Its name")),
     responses((status = 200, description = "It is gone", body = Nothing),
         (status = "default", description = "There is none, or it is the default one", body = Problem, content_type = "application/problem+json")))]
-pub async fn delete_vhost(
-    State(broker): State<Broker>,
-    InPath(vhost): InPath<String>,
-) -> Result<Json<Nothing>, Problem> {
-    broker.drop_vhost(&vhost).await?;
+pub async fn delete_vhost(State(rooms): State<Rooms>, InPath(vhost): InPath<String>) -> Result<Json<Nothing>, Problem> {
+    rooms.queues.drop_vhost(&vhost).await?;
     Ok(Json(Nothing {}))
 }
 
 /// The policies
 #[utoipa::path(get, path = "/v1/policies", tag = "queues", responses((status = 200, description = "By virtual host and name", body = Vec<PolicyReport>)))]
-pub async fn policies(State(broker): State<Broker>) -> Json<Vec<PolicyReport>> {
-    Json(broker.policy_reports())
+pub async fn policies(State(rooms): State<Rooms>) -> Json<Vec<PolicyReport>> {
+    Json(rooms.queues.policy_reports())
 }
 
 /// Makes a policy, or changes it
@@ -109,10 +104,10 @@ pub async fn policies(State(broker): State<Broker>) -> Json<Vec<PolicyReport>> {
     responses((status = 200, description = "It is there", body = Nothing),
         (status = "default", description = "It is refused", body = Problem, content_type = "application/problem+json")))]
 pub async fn set_policy(
-    State(broker): State<Broker>,
+    State(rooms): State<Rooms>,
     InBody(wanted): InBody<PolicyDeclaration>,
 ) -> Result<Json<Nothing>, Problem> {
-    broker.set_policy(wanted).await?;
+    rooms.queues.set_policy(wanted).await?;
     Ok(Json(Nothing {}))
 }
 
@@ -122,18 +117,18 @@ pub async fn set_policy(
     responses((status = 200, description = "It is gone", body = Nothing),
         (status = "default", description = "There is none", body = Problem, content_type = "application/problem+json")))]
 pub async fn delete_policy(
-    State(broker): State<Broker>,
+    State(rooms): State<Rooms>,
     InPath(policy): InPath<String>,
     InBody(deletion): InBody<Deletion>,
 ) -> Result<Json<Nothing>, Problem> {
-    broker.drop_policy(deletion.vhost(), &policy).await?;
+    rooms.queues.drop_policy(deletion.vhost(), &policy).await?;
     Ok(Json(Nothing {}))
 }
 
 /// The exchanges
 #[utoipa::path(get, path = "/v1/exchanges", tag = "queues", responses((status = 200, description = "By name", body = Vec<ExchangeReport>)))]
-pub async fn exchanges(State(broker): State<Broker>) -> Json<Vec<ExchangeReport>> {
-    Json(broker.exchange_reports())
+pub async fn exchanges(State(rooms): State<Rooms>) -> Json<Vec<ExchangeReport>> {
+    Json(rooms.queues.exchange_reports())
 }
 
 /// Declares an exchange; one that is there already and is the same is no problem
@@ -141,10 +136,10 @@ pub async fn exchanges(State(broker): State<Broker>) -> Json<Vec<ExchangeReport>
     responses((status = 200, description = "It is there", body = ExchangeReport),
         (status = "default", description = "It is refused, or is there with other arguments", body = Problem, content_type = "application/problem+json")))]
 pub async fn declare_exchange(
-    State(broker): State<Broker>,
+    State(rooms): State<Rooms>,
     InBody(wanted): InBody<ExchangeDeclaration>,
 ) -> Result<Json<ExchangeReport>, Problem> {
-    Ok(Json(broker.declare_wanted_exchange(wanted).await?))
+    Ok(Json(rooms.queues.declare_wanted_exchange(wanted).await?))
 }
 
 /// Deletes an exchange with its bindings
@@ -153,30 +148,27 @@ pub async fn declare_exchange(
     responses((status = 200, description = "It is gone", body = Nothing),
         (status = "default", description = "There is none, or it is in use", body = Problem, content_type = "application/problem+json")))]
 pub async fn delete_exchange(
-    State(broker): State<Broker>,
+    State(rooms): State<Rooms>,
     InPath(exchange): InPath<String>,
     InBody(deletion): InBody<Deletion>,
 ) -> Result<Json<Nothing>, Problem> {
-    broker.delete_exchange(deletion.vhost(), &exchange, deletion.if_unused).await?;
+    rooms.queues.delete_exchange(deletion.vhost(), &exchange, deletion.if_unused).await?;
     Ok(Json(Nothing {}))
 }
 
 /// The bindings
 #[utoipa::path(get, path = "/v1/bindings", tag = "queues", responses((status = 200, description = "By exchange and key", body = Vec<BindingReport>)))]
-pub async fn bindings(State(broker): State<Broker>) -> Json<Vec<BindingReport>> {
-    Json(broker.binding_reports())
+pub async fn bindings(State(rooms): State<Rooms>) -> Json<Vec<BindingReport>> {
+    Json(rooms.queues.binding_reports())
 }
 
 /// Binds a queue or an exchange to an exchange
 #[utoipa::path(post, path = "/v1/bindings", tag = "queues", request_body = BindingReport,
     responses((status = 200, description = "It is bound", body = Nothing),
         (status = "default", description = "One of both is not there", body = Problem, content_type = "application/problem+json")))]
-pub async fn bind(
-    State(broker): State<Broker>,
-    InBody(wanted): InBody<BindingReport>,
-) -> Result<Json<Nothing>, Problem> {
+pub async fn bind(State(rooms): State<Rooms>, InBody(wanted): InBody<BindingReport>) -> Result<Json<Nothing>, Problem> {
     let vhost = wanted.vhost.clone();
-    broker.bind(&vhost, wanted.into()).await?;
+    rooms.queues.bind(&vhost, wanted.into()).await?;
     Ok(Json(Nothing {}))
 }
 
@@ -185,10 +177,10 @@ pub async fn bind(
     responses((status = 200, description = "It is not bound", body = Nothing),
         (status = "default", description = "It is refused", body = Problem, content_type = "application/problem+json")))]
 pub async fn unbind(
-    State(broker): State<Broker>,
+    State(rooms): State<Rooms>,
     InBody(wanted): InBody<BindingReport>,
 ) -> Result<Json<Nothing>, Problem> {
     let vhost = wanted.vhost.clone();
-    broker.unbind(&vhost, wanted.into()).await?;
+    rooms.queues.unbind(&vhost, wanted.into()).await?;
     Ok(Json(Nothing {}))
 }

@@ -7,7 +7,8 @@ use model::controller::operations::Standing;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::broker::{Broker, NodeReport};
+use crate::cluster::NodeReport;
+use crate::rooms::Rooms;
 
 /// `/v1/cluster`.
 #[derive(Serialize, ToSchema)]
@@ -39,28 +40,28 @@ struct PartitionView {
 }
 
 /// The cluster in one object.
-pub fn cluster(broker: &Broker) -> Cluster {
-    let topics = topics(broker);
+pub fn cluster(rooms: &Rooms) -> Cluster {
+    let topics = topics(rooms);
     let partitions = || topics.iter().flat_map(|topic| &topic.partitions);
     Cluster {
-        cluster_id: broker.cluster_id(),
-        node_id: broker.node_id().0,
-        controller: broker.controller().map(|node| node.0),
+        cluster_id: rooms.cluster_id(),
+        node_id: rooms.node_id().0,
+        controller: rooms.controller().map(|node| node.0),
         topics: topics.len(),
         partitions: partitions().count(),
         leaderless: partitions().filter(|partition| partition.leader.is_none()).count(),
-        nodes: broker.nodes(),
+        nodes: rooms.cluster.nodes(),
     }
 }
 
 /// All topics by name.
-pub fn topics(broker: &Broker) -> Vec<TopicView> {
-    broker.image().topics.values().map(|topic| view(broker, topic)).collect()
+pub fn topics(rooms: &Rooms) -> Vec<TopicView> {
+    rooms.image().topics.values().map(|topic| view(rooms, topic)).collect()
 }
 
-fn view(broker: &Broker, topic: &Topic) -> TopicView {
+fn view(rooms: &Rooms, topic: &Topic) -> TopicView {
     let partition = |(index, partition): (usize, &model::controller::Partition)| {
-        let leader = broker.leader(partition.group);
+        let leader = rooms.leader(partition.group);
         PartitionView {
             partition: index,
             group: partition.group.0,

@@ -34,9 +34,9 @@ use self::transaction::Transaction;
 use super::assembly::Command;
 use super::failure::{Failure, Result, failure};
 use super::session::Session;
-use crate::broker::queues::Subscription;
-use crate::broker::queues::said::argument;
-use crate::broker::{ChannelState, ListedChannel, TopologyFailure};
+use crate::cluster::{ChannelState, ListedChannel};
+use crate::queues::said::argument;
+use crate::queues::{Subscription, TopologyFailure};
 
 /// How long the end of a channel waits until its messages are back in their queues: leaders that changed have them by then.
 const GIVEN_BACK_WITHIN: Duration = Duration::from_secs(2);
@@ -80,8 +80,8 @@ impl Drop for Channel {
         if let Mode::Transacting(transaction) = &mut self.mode {
             held.extend(std::mem::take(transaction).into_held());
         }
-        if !self.session.broker().is_stopping() {
-            acknowledge::lose(self.session.broker(), &held);
+        if !self.session.rooms().is_stopping() {
+            acknowledge::lose(self.session.rooms(), &held);
         }
     }
 }

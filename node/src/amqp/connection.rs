@@ -24,7 +24,7 @@ use super::input::{self, Input};
 use super::outbox::Outbox;
 use super::session::Session;
 use super::{LISTENER, Shared};
-use crate::broker::{Connected, Registered};
+use crate::cluster::{Connected, Registered};
 use crate::seams::{Stop, Stream};
 
 /// From the first byte to the login, and on to open.
@@ -91,7 +91,7 @@ async fn live(
     let (channel_max, alarm) = (agreed.channel_max, Alarm::new(shared, agreed.blocks_notified));
     let Agreed { user, vhost, cancels_notified, client, .. } = agreed;
     let connected = Connected { peer, local, user: user.clone(), vhost: vhost.clone(), client };
-    let registered = shared.broker.register_connection(connected);
+    let registered = shared.rooms.cluster.register_connection(connected);
     let session = Session::new(shared.clone(), outbox.clone(), user, vhost, cancels_notified);
     let session = Arc::new(session);
     let (channels, tasks) = (BTreeMap::new(), JoinSet::new());

@@ -14,7 +14,7 @@ use super::failure::{Failure, failure};
 use super::input::Input;
 use super::outbox::Outbox;
 use super::{Shared, is_local, login};
-use crate::broker::queues::RABBITMQ_VERSION;
+use crate::queues::RABBITMQ_VERSION;
 
 /// Channels of a connection.
 const CHANNEL_MAX: u16 = 2047;
@@ -87,13 +87,13 @@ impl<R: AsyncRead + Unpin> Handshake<'_, R> {
         let channel_max = self.tune(&tune_ok)?;
         let connection::Method::Open(open) = self.method().await? else { return Err(out_of_order("open")) };
         if !self.has_place {
-            let max = self.shared.broker.config().limits.connections_max;
+            let max = self.shared.rooms.config().limits.connections_max;
             return Err(failure!(NotAllowed, "this node has no place for another connection, {max} are open")
                 .of(OPEN)
                 .into());
         }
         let vhost = open.virtual_host.to_str().unwrap_or_default().to_owned();
-        if !self.shared.broker.has_vhost(&vhost) {
+        if !self.shared.rooms.queues.has_vhost(&vhost) {
             return Err(failure!(NotAllowed, "vhost {vhost} not found").of(OPEN).into());
         }
         self.outbox.put_method(0, connection::OpenOk {});
@@ -142,7 +142,7 @@ impl<R: AsyncRead + Unpin> Handshake<'_, R> {
 
 /// The name of the user; takes its time over one that is none.
 async fn log_in(shared: &Shared, peer: SocketAddr, start_ok: &connection::StartOk) -> Result<String, End> {
-    let users = &shared.broker.config().listeners.amqp.users;
+    let users = &shared.rooms.config().listeners.amqp.users;
     let login = login::read(&start_ok.mechanism, &start_ok.response);
     let admitted = login.filter(|login| users.admits(&login.name, &login.password, is_local(peer)));
     if let Some(login) = admitted {

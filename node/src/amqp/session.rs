@@ -8,9 +8,8 @@ use model::TopicId;
 use model::controller::topology::{Owner, Queue};
 use tokio::time::timeout;
 
-use super::Shared;
 use super::outbox::Outbox;
-use crate::broker::Broker;
+use super::{Rooms, Shared};
 
 /// How long the client waits for its exclusive queues to be gone; then they go behind its back.
 const QUEUES_GONE: Duration = Duration::from_secs(5);
@@ -31,12 +30,12 @@ pub struct Session {
 
 impl Session {
     pub fn new(shared: Arc<Shared>, outbox: Arc<Outbox>, user: String, vhost: String, cancels_notified: bool) -> Self {
-        let owner = shared.broker.owner(shared.next_connection());
+        let owner = shared.rooms.queues.owner(shared.next_connection());
         Self { shared, outbox, user, vhost, cancels_notified, owner, exclusive: Mutex::default() }
     }
 
-    pub fn broker(&self) -> &Broker {
-        &self.shared.broker
+    pub fn rooms(&self) -> &Rooms {
+        &self.shared.rooms
     }
 
     fn exclusive(&self) -> MutexGuard<'_, BTreeMap<TopicId, Arc<Queue>>> {
@@ -59,7 +58,7 @@ impl Session {
     pub async fn end(&self) {
         let queues: Vec<_> = self.exclusive().values().cloned().collect();
         for queue in queues {
-            if let Ok(Ok(())) = timeout(QUEUES_GONE, self.broker().delete_this_queue(&queue)).await {
+            if let Ok(Ok(())) = timeout(QUEUES_GONE, self.rooms().queues.delete_this_queue(&queue)).await {
                 self.exclusive().remove(&queue.topic);
             }
         }

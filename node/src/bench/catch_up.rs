@@ -14,8 +14,8 @@ use super::load::Load;
 use super::meter::{Interval, Meter};
 use super::report::{Report, Special, round};
 use super::{Topic, consume, produce};
-use crate::cli::client::Position;
 use crate::cli::output::bytes;
+use crate::client::Position;
 
 /// What the end of the filling leaves to do is over by then.
 const SETTLE: Duration = Duration::from_secs(5);

@@ -14,9 +14,9 @@ use tokio::time::{Instant, sleep_until};
 use super::load::Place;
 use super::meter::{Counts, Interval, Meter};
 use super::sample::{self, Memory, Node, Sample};
-use crate::cli::client::Client;
 use crate::cli::dev::{Fleet, Options as DevOptions, port_owner, stop as stop_fleet};
 use crate::cli::get;
+use crate::client::Client;
 
 /// Every so often an interval ends.
 const INTERVAL: Duration = Duration::from_secs(1);

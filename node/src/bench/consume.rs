@@ -13,7 +13,7 @@ use super::load::Load;
 use super::meter::Meter;
 use super::report::Report;
 use super::{Topic, produce};
-use crate::cli::client::{Client, Error, Fetched, PATIENCE, Patience, Position, Start};
+use crate::client::{Client, Error, Fetched, PATIENCE, Patience, Position, Start};
 
 const WAIT: Duration = Duration::from_millis(100);
 const RETRY_PAUSE: Duration = Duration::from_millis(20);

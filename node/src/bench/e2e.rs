@@ -16,7 +16,7 @@ use super::load::Load;
 use super::meter::Meter;
 use super::payload::{Payload, stamp};
 use super::report::Report;
-use crate::cli::client::{Client, Error, Position};
+use crate::client::{Client, Error, Position};
 use crate::config::units::ByteSize;
 
 const RATE: u64 = 200;

@@ -18,8 +18,8 @@ use super::load::Load;
 use super::meter::Meter;
 use super::report::{Report, Special, round};
 use super::{Topic, produce};
-use crate::cli::client::Client;
 use crate::cli::dev::{Event, Fleet, Order};
+use crate::client::Client;
 
 /// Requests of each client that may wait for a leader, so that the dead node's partitions do not hold up the others.
 const IN_FLIGHT_MIN: u32 = 5_000;

@@ -15,7 +15,7 @@ use super::load::Load;
 use super::meter::Meter;
 use super::payload::Payload;
 use super::ticker::Ticker;
-use crate::cli::client::{Client, Error};
+use crate::client::{Client, Error};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 const REDO_AT_ONCE: usize = 10_000;

@@ -9,7 +9,7 @@ use super::cluster::Target;
 use super::load::Load;
 use super::meter::Meter;
 use super::report::{Report, Special, round};
-use crate::cli::client::Client;
+use crate::client::Client;
 
 /// What idle partitions cost.
 #[derive(Clone, Copy, Debug, Serialize)]

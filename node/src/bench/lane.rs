@@ -18,7 +18,7 @@ use wire::kafka::{Str, frame};
 
 use super::meter::Meter;
 use super::payload::Payload;
-use crate::cli::client::{Connection, Error};
+use crate::client::{Connection, Error};
 
 /// Jobs done again, by why.
 pub type Retries = BTreeMap<String, u64>;

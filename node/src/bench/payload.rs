@@ -7,7 +7,7 @@ use wire::compression::Compression;
 use wire::kafka::BatchError;
 use wire::kafka::batch::BatchBuilder;
 
-use crate::cli::client::Error;
+use crate::client::Error;
 use crate::seams::{Clock, SystemClock};
 
 /// A stamp at the front of a value: microseconds since a zero that sender and receiver share.

@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 
 use super::output::{print, time};
 use super::{Admin, Output, get, terminal};
-use crate::broker::ConnectionReport;
+use crate::cluster::ConnectionReport;
 
 /// Which node to ask about connections.
 #[derive(Debug, Args)]

@@ -7,11 +7,11 @@ use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
-use super::client::Client;
 use super::output::{Format, counted, print, table};
 use super::whence::{Whence, whence};
 use super::{Admin, Bootstrap, Output, get, post, segment};
-use crate::broker::{ConsumerGroup, GroupStanding, PartitionLag, Rebalanced};
+use crate::client::Client;
+use crate::groups::{ConsumerGroup, GroupStanding, PartitionLag, Rebalanced};
 
 /// Which cluster, and what.
 #[derive(Debug, Args)]

@@ -12,7 +12,7 @@ use serde_json::json;
 use super::operation::{self, Begun, Move};
 use super::output::{Format, print};
 use super::{Admin, Output, context, delete, get, post};
-use crate::broker::NodeState;
+use crate::cluster::NodeState;
 use crate::seams::formats::Formats;
 
 /// Which node to ask, and what.

@@ -10,7 +10,7 @@ use super::output::{print, table};
 use super::queue::arguments::{Owner, argument};
 use super::queue::shown;
 use super::{Admin, Output, delete, get, post, segment};
-use crate::broker::{PolicyDeclaration, PolicyReport};
+use crate::queues::{PolicyDeclaration, PolicyReport};
 
 /// Which node to ask, and what about policies.
 #[derive(Debug, Args)]

@@ -13,8 +13,7 @@ use serde_json::{Value, json};
 use self::arguments::{Owner, argument, literal};
 use super::output::{Format, pairs, print, table};
 use super::{Admin, Output, delete, get, post, segment};
-use crate::broker::queues::{QueueCounts, QueueStanding, QueueTraffic};
-use crate::broker::{BindingReport, DestinationKind, QueueReport, Values};
+use crate::queues::{BindingReport, DestinationKind, QueueCounts, QueueReport, QueueStanding, QueueTraffic, Values};
 
 /// Which node to ask, and what about queues.
 #[derive(Debug, Args)]

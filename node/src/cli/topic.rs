@@ -13,9 +13,9 @@ use serde::Serialize;
 use wire::kafka::messages::metadata::MetadataResponseTopic;
 
 use super::Bootstrap;
-use super::client::{Client, ConfigChange, ConfigEntry, Error};
 use super::output::{Format, list, print, table};
 use super::quantity::kafka_settings;
+use crate::client::{Client, ConfigChange, ConfigEntry, Error};
 
 /// Which cluster, and what to do.
 #[derive(Debug, Args)]

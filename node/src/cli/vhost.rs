@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::output::{print, table};
 use super::{Admin, Output, delete, get, post, segment};
-use crate::broker::VhostReport;
+use crate::queues::VhostReport;
 
 /// Which node to ask, and what about virtual hosts.
 #[derive(Debug, Args)]

@@ -9,8 +9,8 @@ use jiff::Timestamp;
 use jiff::fmt::temporal::{DateTimeParser, Pieces};
 use jiff::tz::TimeZone;
 
-use super::client::{Client, Offsets, Start};
 use super::output::{counted, time};
+use crate::client::{Client, Offsets, Start};
 use crate::config::units::{duration_in_words, parse_duration};
 use crate::seams::{Clock, SystemClock};
 

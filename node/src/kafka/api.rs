@@ -9,7 +9,7 @@ use wire::kafka::{ErrorCode, Str, Uuid};
 
 use super::Call;
 use super::errors::Refusal;
-use crate::broker::PartitionRef;
+use crate::base::PartitionRef;
 
 mod admission;
 pub(super) mod alter_configs;

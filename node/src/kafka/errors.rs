@@ -3,7 +3,7 @@
 use model::machine::AppendError;
 use wire::kafka::{ErrorCode, Str};
 
-use crate::broker::Error;
+use crate::base::Error;
 
 /// What a client is told when something is refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -92,7 +92,7 @@ fn append_code(error: AppendError) -> ErrorCode {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::broker::Leader;
+    use crate::base::Leader;
 
     #[test]
     fn busy_and_late_are_retriable_in_the_words_of_each_api() {

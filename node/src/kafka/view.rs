@@ -7,8 +7,9 @@ use model::controller::{Image, Partition, Topic};
 use model::{GroupId, NodeId};
 use wire::kafka::ErrorCode;
 
+use super::Rooms;
 use super::api::{NONE, node};
-use crate::broker::{Broker, Leader};
+use crate::base::Leader;
 
 /// Kafka's bit set of operations a client may do when everything is allowed: each bit is an AclOperation's code.
 pub(super) const TOPIC_OPERATIONS: i32 = bits(&[3, 4, 5, 6, 7, 8, 10, 11]);
@@ -51,11 +52,16 @@ pub(super) struct PartitionView {
 }
 
 /// The view of this moment.
-pub(super) fn now(broker: &Broker) -> View<impl Fn(GroupId) -> Leader + use<>> {
-    let image = broker.image();
-    let alive = image.nodes.keys().copied().filter(|node| broker.is_presumed_alive(*node)).collect();
-    let (broker, lag) = (broker.clone(), broker.clone());
-    View { image, alive, leader: move |group| broker.leader(group), behind: Box::new(move |group| lag.behind(group)) }
+pub(super) fn now(rooms: &Rooms) -> View<impl Fn(GroupId) -> Leader + use<>> {
+    let image = rooms.image();
+    let alive = image.nodes.keys().copied().filter(|node| rooms.is_presumed_alive(*node)).collect();
+    let (rooms, lag) = (rooms.clone(), rooms.clone());
+    View {
+        image,
+        alive,
+        leader: move |group| rooms.leader(group),
+        behind: Box::new(move |group| lag.cluster.behind(group)),
+    }
 }
 
 impl<L: Fn(GroupId) -> Leader> View<L> {

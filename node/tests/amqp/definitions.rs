@@ -29,7 +29,7 @@ async fn all_faults_are_named_at_once_and_a_dry_run_finds_the_same() {
         ],
     });
     let (status, mut report) = asked(&node, "POST /api/definitions?dry_run", &document).await;
-    assert_eq!((status, node.broker().has_vhost("shop")), (200, false), "{report}");
+    assert_eq!((status, node.rooms().queues.has_vhost("shop")), (200, false), "{report}");
     assert_eq!(report["made"], json!({ "vhost": 1, "queue": 1, "binding": 1 }));
     assert_eq!(report["taken"], json!({ "vhost": 1, "queue": 2, "binding": 1 }));
     let faults = [
@@ -117,7 +117,7 @@ async fn files_are_read_as_they_were_saved_or_refused_with_the_cause() {
         ("form", format!("{form}{}\r\n--b--\r\n", text("form")).into_bytes()),
     ] {
         assert_eq!(raw(&node, POST, GUEST, &file).await.0, 204, "{name}");
-        assert!(node.broker().has_vhost(&format!("größe-{name}")), "{name}");
+        assert!(node.rooms().queues.has_vhost(&format!("größe-{name}")), "{name}");
     }
     for (file, why) in [
         (&b"{\n\"vhosts\": [{\"name\": \"gr\xf6\xdfe\"}]}"[..], "line 2 is not UTF-8"),
@@ -135,14 +135,14 @@ async fn an_import_outlives_its_client_and_a_second_one_proposes_nothing() {
     let node = start().await;
     let binding = |key: u32| json!({ "source": "amq.topic", "destination": "q", "routing_key": key });
     let document = json!({ "queues": [{ "name": "q" }], "bindings": (0..1_000).map(binding).collect::<Value>() });
-    let mut images = node.broker().image_watch();
+    let mut images = node.rooms().image_watch();
     let connection = send(&node, POST, GUEST, document.to_string().as_bytes()).await;
     images.wait_for(|image| image.topic("q").is_some()).await.map(drop).expect("the node runs");
     drop(connection);
     let ended = async || Some(get(&node, "/api/import-status").await).filter(|report| report["state"] == "done");
     let all = json!({ "queue": 1, "binding": 1_000 });
     assert_has(&until("the import's end", ended).await, &json!({ "made": all, "remaining": 0 }));
-    assert_eq!(node.broker().binding_reports().len(), 1_000);
+    assert_eq!(node.rooms().queues.binding_reports().len(), 1_000);
 
     assert_eq!(import(&node, &document).await.0, 204);
     let report = get(&node, "/api/import-status").await;

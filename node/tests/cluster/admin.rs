@@ -2,15 +2,15 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use crate::world::{World, ready};
 use model::PartitionIndex;
 use model::assign::Spot;
 use model::coordinator::{Command, Commit, Offset, Reply, Who};
-use node::broker::{Broker, Denied};
+use node::groups::Denied;
+use node::rooms::Rooms;
 use node::seams::formats::Formats;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-
-use crate::world::{World, ready};
 
 async fn get(address: SocketAddr, page: &str) -> String {
     let mut stream = tokio::net::TcpStream::connect(address).await.unwrap();
@@ -25,7 +25,7 @@ async fn get(address: SocketAddr, page: &str) -> String {
 async fn requests_are_measured_by_page_and_strange_ones_together() {
     let world = World::new(1, 1);
     let node = world.start(1).await;
-    ready(node.broker()).await;
+    ready(node.rooms()).await;
     let admin = node.addresses().admin;
     for _ in 0..2 {
         assert!(get(admin, "/readyz").await.starts_with("HTTP/1.1 200"));
@@ -45,7 +45,7 @@ async fn requests_are_measured_by_page_and_strange_ones_together() {
 #[tokio::test(flavor = "multi_thread")]
 async fn every_link_of_the_start_page_leads_to_a_page() {
     let node = World::new(1, 1).start(1).await;
-    ready(node.broker()).await;
+    ready(node.rooms()).await;
     let admin = node.addresses().admin;
     let (_, media, page) = fetch(admin, "/").await;
     assert!(media.starts_with("text/html") && page.contains("href=\"v1/queues\""), "{page}");
@@ -146,19 +146,19 @@ fn check(document: &Value, schema: &Value, value: &Value, at: &str) -> Result<()
 }
 
 /// Makes a consumer group that has read one partition of `t`.
-async fn commit(broker: &Broker) {
-    let spot = Spot { topic: broker.image().topic("t").unwrap().id, partition: PartitionIndex(0) };
+async fn commit(rooms: &Rooms) {
+    let spot = Spot { topic: rooms.image().topic("t").unwrap().id, partition: PartitionIndex(0) };
     let metadata = String::new();
     let offset =
         Offset { offset: 0, leader_epoch: -1, metadata, retention_ms: None, committed_ms: 0, name: "t".to_owned() };
     let who = Who { group: "g".to_owned(), generation: -1, ..Who::default() };
-    broker.coordinator("g").await.unwrap();
+    rooms.groups.coordinator("g").await.unwrap();
     let commit = || Command::Commit(Commit { who: who.clone(), offsets: vec![(spot, offset.clone())] });
-    let mut committed = broker.group_command("g", commit()).await;
+    let mut committed = rooms.groups.group_command("g", commit()).await;
     // A coordinator that has just been made learns what was committed first, as it tells every client.
     while committed == Err(Denied::Loading) {
         tokio::time::sleep(Duration::from_millis(10)).await;
-        committed = broker.group_command("g", commit()).await;
+        committed = rooms.groups.group_command("g", commit()).await;
     }
     assert_eq!(committed, Ok(Reply::Done(Ok(()))));
 }
@@ -189,9 +189,9 @@ async fn declare(admin: SocketAddr) {
 async fn every_answer_is_what_the_document_says() {
     let world = World::new(1, 1);
     let node = world.start(1).await;
-    ready(node.broker()).await;
-    crate::world::topic(&[node.broker()], "t", 2, 1).await;
-    commit(node.broker()).await;
+    ready(node.rooms()).await;
+    crate::world::topic(&[node.rooms()], "t", 2, 1).await;
+    commit(node.rooms()).await;
     let admin = node.addresses().admin;
     declare(admin).await;
     let document: Value = serde_json::from_str(&fetch(admin, "/v1/openapi.json").await.2).unwrap();
@@ -237,7 +237,7 @@ async fn every_answer_is_what_the_document_says() {
 async fn what_is_wrong_is_a_problem_in_words() {
     let world = World::new(1, 1);
     let node = world.start(1).await;
-    ready(node.broker()).await;
+    ready(node.rooms()).await;
     let admin = node.addresses().admin;
     let plain = |page: &str| {
         format!("POST {page} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: 0\r\n\r\n")

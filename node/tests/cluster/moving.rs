@@ -1,37 +1,37 @@
 //! Replicas that move between nodes, come and go, as the controller wants it and the partition's leader carries it out.
 use std::time::Duration;
 
+use crate::world::{PATIENCE, World, append, eventually, read_all, ready, topic};
 use model::controller::{AlterReplicas, Code, Command, Outcome, Partition, Placing, ReplicaChange, Terms, Wanted};
 use model::{NodeId, ReplicaId};
 use node::Node;
-use node::broker::{Broker, PartitionRef};
+use node::base::PartitionRef;
+use node::rooms::Rooms;
 use tokio::time::sleep;
-
-use crate::world::{PATIENCE, World, append, eventually, read_all, ready, topic};
 
 fn on(nodes: &[u32]) -> Wanted {
     Wanted::On(nodes.iter().copied().map(NodeId).collect())
 }
 
-fn placed(broker: &Broker, partition: PartitionRef) -> Partition {
-    broker.image().topic_by_id(partition.topic).unwrap().partition(partition.index).unwrap().clone()
+fn placed(rooms: &Rooms, partition: PartitionRef) -> Partition {
+    rooms.image().topic_by_id(partition.topic).unwrap().partition(partition.index).unwrap().clone()
 }
 
-fn nodes_of(broker: &Broker, partition: PartitionRef) -> Vec<u32> {
-    placed(broker, partition).nodes().iter().map(|node| node.0).collect()
+fn nodes_of(rooms: &Rooms, partition: PartitionRef) -> Vec<u32> {
+    placed(rooms, partition).nodes().iter().map(|node| node.0).collect()
 }
 
-async fn ask(broker: &Broker, partition: PartitionRef, to: Wanted) -> Result<(), Code> {
-    let topic = broker.image().topic_by_id(partition.topic).unwrap().name.clone();
+async fn ask(rooms: &Rooms, partition: PartitionRef, to: Wanted) -> Result<(), Code> {
+    let topic = rooms.image().topic_by_id(partition.topic).unwrap().name.clone();
     let changes = vec![ReplicaChange { topic, index: partition.index, revision: None, to }];
     let what = Placing::AlterReplicas(AlterReplicas { changes, may_change_count: true });
-    let reply = broker.control(Command::Place { terms: Terms::default(), what }).await.unwrap();
+    let reply = rooms.cluster.control(Command::Place { terms: Terms::default(), what }).await.unwrap();
     let Outcome::Each(mut results) = reply.outcome else { panic!("{reply:?}") };
     results.remove(0).map_err(|refusal| refusal.code)
 }
 
-async fn finished(brokers: &[&Broker], partition: PartitionRef) {
-    eventually("the change is finished", || brokers.iter().all(|broker| !placed(broker, partition).is_changing)).await;
+async fn finished(brokers: &[&Rooms], partition: PartitionRef) {
+    eventually("the change is finished", || brokers.iter().all(|rooms| !placed(rooms, partition).is_changing)).await;
 }
 
 /// Three founders and `more` nodes that joined.
@@ -42,13 +42,13 @@ async fn grown(world: &mut World, more: u32) -> Vec<Node> {
         nodes.push(world.start(node).await);
     }
     for node in &nodes {
-        ready(node.broker()).await;
+        ready(node.rooms()).await;
     }
     nodes
 }
 
-fn brokers(nodes: &[Node]) -> Vec<&Broker> {
-    nodes.iter().map(Node::broker).collect()
+fn brokers(nodes: &[Node]) -> Vec<&Rooms> {
+    nodes.iter().map(Node::rooms).collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -90,17 +90,17 @@ async fn a_change_waits_for_a_dead_node_and_can_be_cancelled_or_replaced() {
     let mut nodes = grown(&mut world, 2).await;
     let partition = topic(&brokers(&nodes), "moved", 1, 3).await[0];
     append(&brokers(&nodes), partition, "before").await;
-    let group = placed(nodes[0].broker(), partition).group;
-    assert_eq!(ask(nodes[0].broker(), partition, Wanted::Before).await, Err(Code::NoReassignmentInProgress));
+    let group = placed(nodes[0].rooms(), partition).group;
+    assert_eq!(ask(nodes[0].rooms(), partition, Wanted::Before).await, Err(Code::NoReassignmentInProgress));
     nodes.pop().unwrap().kill().await;
     let all = brokers(&nodes);
-    eventually("everybody knows", || all.iter().all(|broker| !broker.is_alive(NodeId(5)))).await;
+    eventually("everybody knows", || all.iter().all(|rooms| !rooms.is_alive(NodeId(5)))).await;
     assert_eq!(ask(all[0], partition, on(&[1, 2, 5])).await, Err(Code::InvalidReplicaAssignment));
 
     // It dies when the change is asked for already.
     let fifth = world.start(5).await;
-    ready(fifth.broker()).await;
-    eventually("everybody knows again", || all.iter().all(|broker| broker.is_alive(NodeId(5)))).await;
+    ready(fifth.rooms()).await;
+    eventually("everybody knows again", || all.iter().all(|rooms| rooms.is_alive(NodeId(5)))).await;
     let (asked, ()) = tokio::join!(ask(all[0], partition, on(&[1, 2, 5])), fifth.kill());
     asked.unwrap();
     sleep(Duration::from_secs(1)).await;
@@ -118,9 +118,9 @@ async fn a_change_waits_for_a_dead_node_and_can_be_cancelled_or_replaced() {
 
     // Who comes back later has nothing left of it.
     let fifth = world.start(5).await;
-    ready(fifth.broker()).await;
+    ready(fifth.rooms()).await;
     eventually("the rest is swept up", || world.disks[&5].durable_last(group).is_none()).await;
-    assert!(fifth.broker().rafts().iter().all(|raft| raft.id() != group));
+    assert!(fifth.rooms().cluster.rafts().iter().all(|raft| raft.id() != group));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -140,17 +140,17 @@ async fn the_next_leader_goes_on_and_a_deleted_topic_ends_it() {
     append(&all, partition, "two").await;
     assert_eq!(read_all(&all, partition).await.len(), 2);
     let back = world.start(leader.0).await;
-    ready(back.broker()).await;
+    ready(back.rooms()).await;
     eventually("its replica is swept up", || world.disks[&leader.0].durable_last(group).is_none()).await;
 
     let mut everybody = all.clone();
-    everybody.push(back.broker());
+    everybody.push(back.rooms());
     let group = placed(all[0], deleted).group;
     ask(all[0], deleted, on(&[4])).await.unwrap();
     let delete = model::controller::DeleteTopics { topics: vec![model::controller::TopicRef::Name("moved".into())] };
     all[0].control(Command::DeleteTopics(delete)).await.unwrap();
     eventually("nobody has it any more", || {
-        everybody.iter().all(|broker| broker.rafts().iter().all(|raft| raft.id() != group))
+        everybody.iter().all(|rooms| rooms.cluster.rafts().iter().all(|raft| raft.id() != group))
             && world.disks.values().all(|disk| disk.durable_last(group).is_none())
     })
     .await;

@@ -23,44 +23,45 @@ async fn a_replica_that_differs_is_named_until_the_others_can_replace_it() {
     let world = World::new(3, 3);
     let mut nodes = world.found().await;
     let (partition, group, odd) = {
-        let brokers: Vec<_> = nodes.iter().map(|node| node.broker()).collect();
+        let brokers: Vec<_> = nodes.iter().map(|node| node.rooms()).collect();
         let partition = topic(&brokers, "odd", 1, 3).await[0];
         for value in 0..5 {
             append(&brokers, partition, &value.to_string()).await;
         }
         let group = brokers[0].image().topic_by_id(partition.topic).unwrap().partitions[0].group;
         let leader = brokers[0].leader(group).node.unwrap();
-        let applied = |at: usize| brokers[at].groups().iter().find(|report| report.group == group).unwrap().applied;
+        let applied =
+            |at: usize| brokers[at].cluster.groups().iter().find(|report| report.group == group).unwrap().applied;
         eventually("the same on all", || applied(0) == applied(1) && applied(1) == applied(2)).await;
         (partition, group, if leader.0 == 3 { 2 } else { 3 })
     };
     nodes.remove(odd as usize - 1).stop().await;
     // It lacks a record from now on, so that it is not elected: then the others would be those that differ.
-    let others: Vec<_> = nodes.iter().map(|node| node.broker()).collect();
+    let others: Vec<_> = nodes.iter().map(|node| node.rooms()).collect();
     append(&others, partition, "while it is away").await;
     tamper(&world.disks[&odd], group).await;
     // One of the others is away: what is left of the odd one might still be needed.
     let gone = nodes.pop().unwrap();
-    let away = gone.broker().node_id().0;
+    let away = gone.rooms().node_id().0;
     gone.stop().await;
     for _restart in 0..2 {
         let node = world.start(odd).await;
-        let broker = node.broker();
-        eventually("it says what is wrong", || broker.readiness().reason.contains("odd-0: quarantined")).await;
-        assert!(broker.readiness().reason.contains("keep them running"));
-        eventually("it is counted", || broker.count_quarantined() == 1).await;
-        let reports = broker.groups();
+        let rooms = node.rooms();
+        eventually("it says what is wrong", || rooms.cluster.readiness().reason.contains("odd-0: quarantined")).await;
+        assert!(rooms.cluster.readiness().reason.contains("keep them running"));
+        eventually("it is counted", || rooms.cluster.count_quarantined() == 1).await;
+        let reports = rooms.cluster.groups();
         assert!(reports.iter().any(|report| report.group == group && report.role == "quarantined"), "{reports:?}");
         node.stop().await;
     }
     nodes.push(world.start(away).await);
     let odd = world.start(odd).await;
-    let others: Vec<_> = nodes.iter().map(|node| node.broker()).collect();
+    let others: Vec<_> = nodes.iter().map(|node| node.rooms()).collect();
     append(&others, partition, "the others go on").await;
     assert_eq!(read_all(&others, partition).await.len(), 7);
-    ready(odd.broker()).await;
-    eventually("none is left", || odd.broker().count_quarantined() == 0).await;
-    let raft = odd.broker().rafts().into_iter().find(|raft| raft.id() == group).unwrap();
+    ready(odd.rooms()).await;
+    eventually("none is left", || odd.rooms().cluster.count_quarantined() == 0).await;
+    let raft = odd.rooms().cluster.rafts().into_iter().find(|raft| raft.id() == group).unwrap();
     assert_eq!(raft.replica().revision(), 2);
     eventually("it votes again", || raft.status_now().voters.contains(&raft.replica())).await;
 }

@@ -7,8 +7,8 @@ use crate::world::{World, append, eventually, read_all, ready, topic};
 
 /// Partitions that sleep on these nodes, as operators see it, and as the metrics count it.
 fn asleep(nodes: &[Node]) -> (usize, usize) {
-    let of = |node: &Node| node.broker().groups().iter().filter(|group| group.asleep).count();
-    let text = |node: &Node| node.broker().metrics().encode();
+    let of = |node: &Node| node.rooms().cluster.groups().iter().filter(|group| group.asleep).count();
+    let text = |node: &Node| node.rooms().metrics().encode();
     let counted = |node: &Node| {
         let value = text(node).lines().find_map(|line| line.strip_prefix("flotilla_quiescent_groups ")?.parse().ok());
         value.unwrap_or(0)
@@ -26,9 +26,9 @@ async fn idle_partitions_sleep_wake_for_an_append_and_survive_their_leader() {
         nodes.push(world.start_with(config).await.unwrap());
     }
     for node in &nodes {
-        ready(node.broker()).await;
+        ready(node.rooms()).await;
     }
-    let brokers: Vec<_> = nodes.iter().map(|node| node.broker()).collect();
+    let brokers: Vec<_> = nodes.iter().map(|node| node.rooms()).collect();
     let partitions = topic(&brokers, "idle", 6, 3).await;
     eventually("all replicas sleep", || asleep(&nodes) == (18, 18)).await;
     for (place, partition) in partitions.iter().enumerate() {
@@ -37,7 +37,7 @@ async fn idle_partitions_sleep_wake_for_an_append_and_survive_their_leader() {
     eventually("all sleep again", || asleep(&nodes) == (18, 18)).await;
     let gone = nodes.remove(0);
     gone.kill().await;
-    let brokers: Vec<_> = nodes.iter().map(|node| node.broker()).collect();
+    let brokers: Vec<_> = nodes.iter().map(|node| node.rooms()).collect();
     for (place, partition) in partitions.iter().enumerate() {
         append(&brokers, *partition, &format!("second of {place}")).await;
         let expected = ["first", "second"].map(|word| format!("{word} of {place}"));
@@ -46,6 +46,6 @@ async fn idle_partitions_sleep_wake_for_an_append_and_survive_their_leader() {
     }
     eventually("the two that are left sleep", || asleep(&nodes).0 == 12).await;
     nodes.push(world.start(1).await);
-    ready(nodes[2].broker()).await;
+    ready(nodes[2].rooms()).await;
     eventually("all three sleep", || asleep(&nodes).0 == 18).await;
 }

@@ -5,11 +5,15 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::ports::free_address;
 use bytes::Bytes;
 use model::PartitionIndex;
 use model::controller::{Command, CreateTopics, NewTopic, Outcome};
-use node::broker::{self, AppendRequest, Appended, Broker, Error, PartitionRef, ReadRequest, random_topic_id};
+use node::base::{self, Error, PartitionRef};
+use node::cluster::random_topic_id;
 use node::config::{self, Amqp, AutoCreate, Config, Limits, Listener, Listeners, Raft, Storage};
+use node::log::{AppendRequest, Appended, ReadRequest};
+use node::rooms::Rooms;
 use node::seams::formats::Formats;
 use node::seams::{EngineFactory, Seams, SystemClock, TcpNet};
 use node::{Error as NodeError, Node};
@@ -18,8 +22,6 @@ use storage::engine::sim::SimDisk;
 use tokio::time::{Instant, sleep};
 use wire::compression::Compression;
 use wire::kafka::batch::BatchBuilder;
-
-use crate::ports::free_address;
 
 /// How long anything may take on a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(30);
@@ -102,7 +104,7 @@ impl World {
             nodes.push(self.start(node).await);
         }
         for node in &nodes {
-            ready(node.broker()).await;
+            ready(node.rooms()).await;
         }
         nodes
     }
@@ -117,31 +119,31 @@ pub async fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
     }
 }
 
-pub async fn ready(broker: &Broker) {
+pub async fn ready(rooms: &Rooms) {
     let until = Instant::now() + PATIENCE;
-    while !broker.readiness().ready {
-        assert!(Instant::now() < until, "node {} is not ready: {}", broker.node_id(), broker.readiness().reason);
+    while !rooms.cluster.readiness().ready {
+        assert!(Instant::now() < until, "node {} is not ready: {}", rooms.node_id(), rooms.cluster.readiness().reason);
         sleep(Duration::from_millis(20)).await;
     }
 }
 
 /// Creates a topic and waits until every given broker knows a leader of each partition.
-pub async fn topic(brokers: &[&Broker], name: &str, partitions: i32, replication: i16) -> Vec<PartitionRef> {
+pub async fn topic(brokers: &[&Rooms], name: &str, partitions: i32, replication: i16) -> Vec<PartitionRef> {
     topic_as(brokers, NewTopic { partitions, replication, ..NewTopic::named(name, random_topic_id()) }).await
 }
 
 /// The same for a topic that is described whole.
-pub async fn topic_as(brokers: &[&Broker], new: NewTopic) -> Vec<PartitionRef> {
+pub async fn topic_as(brokers: &[&Rooms], new: NewTopic) -> Vec<PartitionRef> {
     let partitions = new.partitions;
     let create = CreateTopics { topics: vec![new], validate_only: false, auto: false };
-    let reply = brokers[0].control(Command::CreateTopics(create)).await.unwrap();
+    let reply = brokers[0].cluster.control(Command::CreateTopics(create)).await.unwrap();
     let Outcome::Created(created) = reply.outcome else { panic!("{reply:?}") };
     let topic = created[0].as_ref().unwrap().id;
-    for broker in brokers {
+    for rooms in brokers {
         eventually("every partition has a leader", || {
-            let image = broker.image();
+            let image = rooms.image();
             let Some(topic) = image.topic_by_id(topic) else { return false };
-            topic.partitions.iter().all(|partition| broker.leader(partition.group).node.is_some())
+            topic.partitions.iter().all(|partition| rooms.leader(partition.group).node.is_some())
         })
         .await;
     }
@@ -162,11 +164,11 @@ pub fn request(partition: PartitionRef, batches: Vec<Bytes>) -> AppendRequest {
 }
 
 /// Appends at whichever node leads, however often that changes.
-pub async fn append(nodes: &[&Broker], partition: PartitionRef, value: &str) -> Appended {
+pub async fn append(nodes: &[&Rooms], partition: PartitionRef, value: &str) -> Appended {
     let until = Instant::now() + PATIENCE;
     loop {
-        for broker in nodes {
-            match broker.append(request(partition, vec![batch(&[value])])).await {
+        for rooms in nodes {
+            match rooms.log.append(request(partition, vec![batch(&[value])])).await {
                 Ok(appended) => return appended,
                 Err(Error::NotLeader { .. } | Error::Unavailable(_) | Error::UnknownPartition | Error::Timeout) => {}
                 Err(error) => panic!("{error}"),
@@ -182,14 +184,14 @@ pub fn read_request(partition: PartitionRef, offset: i64) -> ReadRequest {
 }
 
 /// All values from the leader, whoever it is, with their offsets.
-pub async fn read_all(nodes: &[&Broker], partition: PartitionRef) -> Vec<(i64, String)> {
+pub async fn read_all(nodes: &[&Rooms], partition: PartitionRef) -> Vec<(i64, String)> {
     let until = Instant::now() + PATIENCE;
     let mut refusals = Vec::new();
     loop {
-        for broker in nodes {
-            match read_from(broker, partition).await {
+        for rooms in nodes {
+            match read_from(rooms, partition).await {
                 Ok(values) => return values,
-                Err(error) => refusals.push((broker.node_id(), error)),
+                Err(error) => refusals.push((rooms.node_id(), error)),
             }
         }
         assert!(Instant::now() < until, "nobody answers a read: {:?}", &refusals[refusals.len() - nodes.len()..]);
@@ -197,11 +199,11 @@ pub async fn read_all(nodes: &[&Broker], partition: PartitionRef) -> Vec<(i64, S
     }
 }
 
-async fn read_from(broker: &Broker, partition: PartitionRef) -> Result<Vec<(i64, String)>, broker::Error> {
+async fn read_from(rooms: &Rooms, partition: PartitionRef) -> Result<Vec<(i64, String)>, broker::Error> {
     let mut values = Vec::new();
     let mut offset = 0;
     loop {
-        let read = broker.read(read_request(partition, offset)).await?;
+        let read = rooms.log.read(read_request(partition, offset)).await?;
         for stored in &read.batches {
             let view = wire::kafka::Batch::take(&mut stored.bytes.clone()).unwrap();
             for (place, record) in (0..).zip(view.records(1 << 20).unwrap()) {

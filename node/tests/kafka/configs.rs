@@ -1,9 +1,8 @@
 //! Configs as Kafka's tools send them: what reads back, what is refused with which advice, and what is never shown.
-use node::broker::{NotSet, SettingsChange};
-use wire::kafka::messages::ListConfigResourcesRequest;
-
 use crate::admin::{describe, value};
 use crate::node::{start, try_config};
+use node::cluster::{NotSet, SettingsChange};
+use wire::kafka::messages::ListConfigResourcesRequest;
 
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
@@ -63,10 +62,12 @@ async fn a_client_may_set_any_broker_name_but_an_operator_hears_of_typos() {
         assert_eq!(try_config(&mut client, BROKER, "1", &[(key, "s3cret")]).await, Ok(()));
         assert_eq!(value(&describe(&mut client, BROKER, "1").await, key), (None, 2));
     }
-    assert!(!format!("{:?}", node.broker().image().settings).contains("s3cret"), "secrets are not even stored");
+    assert!(!format!("{:?}", node.rooms().image().settings).contains("s3cret"), "secrets are not even stored");
     let typo = SettingsChange { set: [("num.partitons".to_owned(), "1".to_owned())].into(), ..Default::default() };
-    let Err(NotSet::Refused(refusal)) = node.broker().change_settings(typo).await else { panic!("a typo is taken") };
+    let Err(NotSet::Refused(refusal)) = node.rooms().cluster.change_settings(typo).await else {
+        panic!("a typo is taken")
+    };
     assert!(refusal.message.ends_with("did you mean num.partitions?"), "{refusal}");
     let unset = SettingsChange { node: Some(1), unset: vec!["plugin.token".to_owned()], ..Default::default() };
-    assert_eq!(node.broker().change_settings(unset).await.unwrap().len(), 1);
+    assert_eq!(node.rooms().cluster.change_settings(unset).await.unwrap().len(), 1);
 }

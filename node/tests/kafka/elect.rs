@@ -1,6 +1,8 @@
 //! Leaders on demand: ElectLeaders, and what DescribeQuorum and DescribeProducers tell of those who lead.
+use crate::node::{Node, ask_for, batch, produce, produced, start, start_three, until};
 use model::{NodeId, PartitionIndex};
-use node::broker::{PartitionRef, Unmoved};
+use node::base::PartitionRef;
+use node::cluster::Unmoved;
 use wire::compression::Compression;
 use wire::kafka::batch::BatchBuilder;
 use wire::kafka::messages::create_topics::{CreatableReplicaAssignment, CreatableTopic};
@@ -12,8 +14,6 @@ use wire::kafka::messages::{
     InitProducerIdRequest,
 };
 use wire::kafka::{ErrorCode, Str};
-
-use crate::node::{Node, ask_for, batch, produce, produced, start, start_three, until};
 
 const TOPIC: &str = "t";
 
@@ -31,7 +31,7 @@ async fn topic_of_two(nodes: &[Node]) -> PartitionRef {
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 10_000, ..Default::default() };
     assert_eq!(nodes[0].client().await.call(7, &request).await.topics[0].error_code, 0);
     nodes[0].led(TOPIC).await;
-    let topic = nodes[0].broker().image().topic(TOPIC).expect("made").id;
+    let topic = nodes[0].rooms().image().topic(TOPIC).expect("made").id;
     PartitionRef { topic, index: PartitionIndex(0) }
 }
 
@@ -54,7 +54,7 @@ async fn leader(node: &Node) -> i32 {
 /// Moves the leadership by hand, whichever node is asked; it is refused while a replica lags behind on a busy machine.
 async fn move_to(asked: &Node, partition: PartitionRef, to: u32) {
     until("the leadership", || async {
-        match asked.broker().transfer(partition, Some(NodeId(to))).await {
+        match asked.rooms().cluster.transfer(partition, Some(NodeId(to))).await {
             Ok(node) | Err(Unmoved::NotNeeded(node)) => {
                 assert_eq!(node, NodeId(to));
                 Some(())
@@ -89,7 +89,7 @@ async fn leadership_returns_to_the_preferred_replica_from_wherever_it_was_moved(
     }
     move_to(&nodes[0], partition, 3).await;
     drop(nodes.remove(1));
-    until("node 2 to be found dead", || async { (!nodes[0].broker().is_alive(NodeId(2))).then_some(()) }).await;
+    until("node 2 to be found dead", || async { (!nodes[0].rooms().is_alive(NodeId(2))).then_some(()) }).await;
     let code = ErrorCode::PreferredLeaderNotAvailable.code();
     assert_eq!(codes(&nodes[0].client().await.call(2, &elect(0, None)).await), [(0, code)]);
     drop(nodes.pop());
@@ -117,7 +117,7 @@ async fn every_node_tells_the_same_quorum_of_the_controller() {
         })
         .await;
         let partition = &told.topics[0].partitions[0];
-        assert_eq!(Some(partition.leader_id), nodes[0].broker().controller().map(|id| id.0 as i32), "v{version}");
+        assert_eq!(Some(partition.leader_id), nodes[0].rooms().controller().map(|id| id.0 as i32), "v{version}");
         assert!(partition.error_code == 0 && partition.high_watermark > 1 && partition.leader_epoch > 0);
         assert_eq!(told.topics[0].partitions[1].error_code, ErrorCode::UnknownTopicOrPartition.code());
         let folders: std::collections::BTreeSet<_> =

@@ -1,8 +1,10 @@
 //! Consumer groups of the classic protocol, asked in raw bytes: rebalances, commits, fencing, and Kafka's codes for the rest.
 use std::time::Duration;
 
+use crate::client::Client;
+use crate::node::{Node, ask_for, batch, produce, produced, set_cluster_config, start, start_three, until};
 use bytes::Bytes;
-use node::broker::{GroupStanding, NotRebalanced, Rebalanced};
+use node::groups::{GroupStanding, NotRebalanced, Rebalanced};
 use wire::kafka::messages::join_group::JoinGroupRequestProtocol;
 use wire::kafka::messages::leave_group::MemberIdentity;
 use wire::kafka::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
@@ -15,9 +17,6 @@ use wire::kafka::messages::{
     OffsetDeleteRequest, OffsetFetchRequest, SyncGroupRequest,
 };
 use wire::kafka::{ApiKey, ErrorCode, Str, Uuid};
-
-use crate::client::Client;
-use crate::node::{Node, ask_for, batch, produce, produced, set_cluster_config, start, start_three, until};
 
 const GROUP: Str = Str::from_static("g");
 
@@ -288,7 +287,7 @@ async fn offsets_are_deleted_unless_somebody_subscribes() {
 async fn a_rebalance_on_demand_makes_members_join_again() {
     let (node, id) = ready().await;
     let mut client = node.client().await;
-    let demand = async |dry_run| node.broker().rebalance_group("g", dry_run).await;
+    let demand = async |dry_run| node.rooms().groups.rebalance_group("g", dry_run).await;
     assert_eq!(demand(false).await, Err(NotRebalanced::Unknown));
     assert_eq!(commits(&mut client, 9, &commit(None, 9, 7, id)).await, 0, "by a client outside of it");
     assert_eq!(demand(false).await, Err(NotRebalanced::Empty));
@@ -517,7 +516,7 @@ async fn a_group_outlives_its_coordinator() {
     drop(client);
     drop(nodes.remove(place));
     let dead = model::NodeId(before.unsigned_abs());
-    until("a broken connection", || async { (!nodes[0].broker().is_connected(dead)).then_some(()) }).await;
+    until("a broken connection", || async { (!nodes[0].rooms().groups.is_connected(dead)).then_some(()) }).await;
     let after = coordinator(&nodes[0], 4).await;
     assert_ne!(after, before, "clients are not sent to the dead node");
     let node = &nodes[nodes.iter().position(|node| node.id == after).unwrap()];

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::client::Client;
 use bytes::Bytes;
 use node::config::{self, Amqp, AutoCreate, Config, Limits, Listener, Listeners, Raft, Storage};
 use node::seams::formats::Formats;
@@ -16,8 +17,6 @@ use wire::kafka::messages::create_topics::CreatableTopic;
 use wire::kafka::messages::produce::{PartitionProduceData, PartitionProduceResponse, TopicProduceData};
 use wire::kafka::messages::{CreateTopicsRequest, MetadataRequest, ProduceRequest};
 use wire::kafka::{Str, Uuid};
-
-use crate::client::Client;
 
 #[path = "ports.rs"]
 mod ports;
@@ -76,7 +75,7 @@ pub async fn start_on(disk: SimDisk, change: impl FnOnce(&mut Config)) -> Node {
     let (net, clock) = (Arc::new(TcpNet), Arc::new(SystemClock::new()));
     let seams = Seams { net, clock, engine, formats: Formats::OURS };
     let running = node::Node::start(config, seams).await.expect("a node that starts");
-    until("a member", || async { running.broker().readiness().ready.then_some(()) }).await;
+    until("a member", || async { running.rooms().cluster.readiness().ready.then_some(()) }).await;
     Node { id, kafka: running.addresses().kafka, running, disk }
 }
 
@@ -125,8 +124,8 @@ impl Node {
         start_on(self.disk, change).await
     }
 
-    pub fn broker(&self) -> &node::broker::Broker {
-        self.running.broker()
+    pub fn rooms(&self) -> &node::rooms::Rooms {
+        self.running.rooms()
     }
 
     pub async fn client(&self) -> Client {

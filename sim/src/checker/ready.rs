@@ -60,12 +60,12 @@ impl EveryNodeReady {
     }
 
     fn unready(&self, view: &View) -> Option<String> {
-        match &view.broker {
+        match &view.rooms {
             _ if self.damaged == Some(view.node) => None,
             None if view.node > self.founders => None,
             None => Some("it does not run".to_owned()),
-            Some(broker) => {
-                Some(broker.readiness()).filter(|readiness| !readiness.ready).map(|readiness| readiness.reason)
+            Some(rooms) => {
+                Some(rooms.cluster.readiness()).filter(|readiness| !readiness.ready).map(|readiness| readiness.reason)
             }
         }
     }
@@ -79,7 +79,7 @@ mod tests {
     use crate::schedule::Act;
 
     fn down(node: u32) -> View {
-        View { node, state: State::Down, broker: None, reads: 0 }
+        View { node, state: State::Down, rooms: None, reads: 0 }
     }
 
     fn schedule(faults: &[(u64, Fault)]) -> Schedule {

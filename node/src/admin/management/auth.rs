@@ -12,7 +12,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
 
 use crate::admin::listener::Peer;
-use crate::broker::Broker;
+use crate::rooms::Rooms;
 
 /// What a login that fails costs at least, against guessing.
 const REFUSED_AFTER: Duration = Duration::from_millis(500);
@@ -23,13 +23,13 @@ pub struct User(pub String);
 
 /// Lets users pass.
 pub async fn check(
-    State(broker): State<Broker>,
+    State(rooms): State<Rooms>,
     ConnectInfo(peer): ConnectInfo<Peer>,
     mut request: Request,
     next: Next,
 ) -> Response {
     let is_local = peer.address.ip().to_canonical().is_loopback();
-    let users = &broker.config().listeners.amqp.users;
+    let users = &rooms.config().listeners.amqp.users;
     let login = login(request.headers());
     match login.filter(|(name, password)| users.admits(name.as_bytes(), password.as_bytes(), is_local)) {
         Some((name, _)) => {

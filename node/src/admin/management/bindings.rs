@@ -19,7 +19,8 @@ use sha2::{Digest, Sha256};
 use super::fields::Fields;
 use super::request::{Named, Scope};
 use super::{Refusal, exchanges};
-use crate::broker::{BindingReport, Broker, DestinationKind};
+use crate::queues::{BindingReport, DestinationKind};
+use crate::rooms::Rooms;
 
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
 
@@ -54,66 +55,66 @@ impl Ends {
         })
     }
 
-    fn all(&self, broker: &Broker) -> Result<Vec<BindingReport>, Refusal> {
+    fn all(&self, rooms: &Rooms) -> Result<Vec<BindingReport>, Refusal> {
         let Binding { source, destination, .. } = self.binding()?.into();
-        Ok(select(broker, &self.vhost, Some(&source), Some(&destination)))
+        Ok(select(rooms, &self.vhost, Some(&source), Some(&destination)))
     }
 
     /// Scripts also name a binding by its routing key as it is.
-    fn one(&self, broker: &Broker) -> Result<BindingReport, Refusal> {
-        let all = self.all(broker)?;
+    fn one(&self, rooms: &Rooms) -> Result<BindingReport, Refusal> {
+        let all = self.all(rooms)?;
         let unescaped = || all.iter().find(|binding| with_arguments(&binding.key, binding) == self.key);
         let found = all.iter().find(|binding| properties_key(binding) == self.key).or_else(unescaped);
         found.cloned().ok_or_else(Refusal::not_found)
     }
 }
 
-pub async fn list(State(broker): State<Broker>, scope: Scope) -> Json<Value> {
-    let vhosts = broker.vhosts().into_iter().filter(|vhost| scope.has(vhost));
-    views(vhosts.flat_map(|vhost| select(&broker, &vhost, None, None)))
+pub async fn list(State(rooms): State<Rooms>, scope: Scope) -> Json<Value> {
+    let vhosts = rooms.queues.vhosts().into_iter().filter(|vhost| scope.has(vhost));
+    views(vhosts.flat_map(|vhost| select(&rooms, &vhost, None, None)))
 }
 
-pub async fn from_exchange(State(broker): State<Broker>, Path(named): Path<Named>) -> Result<Json<Value>, Refusal> {
-    let exchange = exchanges::find(&broker, named)?;
-    Ok(views(select(&broker, &exchange.vhost, Some(&exchange.name), None)))
+pub async fn from_exchange(State(rooms): State<Rooms>, Path(named): Path<Named>) -> Result<Json<Value>, Refusal> {
+    let exchange = exchanges::find(&rooms, named)?;
+    Ok(views(select(&rooms, &exchange.vhost, Some(&exchange.name), None)))
 }
 
-pub async fn to_exchange(State(broker): State<Broker>, Path(named): Path<Named>) -> Result<Json<Value>, Refusal> {
-    let exchange = exchanges::find(&broker, named)?;
-    Ok(views(select(&broker, &exchange.vhost, None, Some(&Destination::Exchange(exchange.name)))))
+pub async fn to_exchange(State(rooms): State<Rooms>, Path(named): Path<Named>) -> Result<Json<Value>, Refusal> {
+    let exchange = exchanges::find(&rooms, named)?;
+    Ok(views(select(&rooms, &exchange.vhost, None, Some(&Destination::Exchange(exchange.name)))))
 }
 
 /// A queue that is not there has no bindings: Datadog's check would fail whole for a queue that was deleted since it read the list.
-pub async fn to_queue(State(broker): State<Broker>, _: Scope, Path(queue): Path<Named>) -> Json<Value> {
-    views(select(&broker, &queue.vhost, None, Some(&Destination::Queue(queue.name))))
+pub async fn to_queue(State(rooms): State<Rooms>, _: Scope, Path(queue): Path<Named>) -> Json<Value> {
+    views(select(&rooms, &queue.vhost, None, Some(&Destination::Queue(queue.name))))
 }
 
-pub async fn between(State(broker): State<Broker>, _: Scope, Path(ends): Path<Ends>) -> Result<Json<Value>, Refusal> {
-    Ok(views(ends.all(&broker)?))
+pub async fn between(State(rooms): State<Rooms>, _: Scope, Path(ends): Path<Ends>) -> Result<Json<Value>, Refusal> {
+    Ok(views(ends.all(&rooms)?))
 }
 
-pub async fn one(State(broker): State<Broker>, Path(ends): Path<Ends>) -> Result<Json<Value>, Refusal> {
-    Ok(Json(view(ends.one(&broker)?)))
+pub async fn one(State(rooms): State<Rooms>, Path(ends): Path<Ends>) -> Result<Json<Value>, Refusal> {
+    Ok(Json(view(ends.one(&rooms)?)))
 }
 
 /// The header `Location` of the response ends with the new binding's `properties_key`.
-pub async fn bind(State(broker): State<Broker>, Path(ends): Path<Ends>, body: Bytes) -> Result<Response, Refusal> {
+pub async fn bind(State(rooms): State<Rooms>, Path(ends): Path<Ends>, body: Bytes) -> Result<Response, Refusal> {
     let mut fields = Fields::of_body(&body)?;
     let key = fields.text("routing_key")?.unwrap_or_default();
     let binding = BindingReport { key, arguments: fields.table("arguments")?, ..ends.binding()? };
     let location = format!("{}/{}", escaped(&binding.destination), escaped(&properties_key(&binding)));
-    broker.bind(&ends.vhost, binding.into()).await?;
+    rooms.queues.bind(&ends.vhost, binding.into()).await?;
     Ok((StatusCode::CREATED, [(header::LOCATION, location.replace("%7E", "~"))]).into_response())
 }
 
-pub async fn unbind(State(broker): State<Broker>, Path(ends): Path<Ends>) -> Result<StatusCode, Refusal> {
-    broker.unbind(&ends.vhost, ends.one(&broker)?.into()).await?;
+pub async fn unbind(State(rooms): State<Rooms>, Path(ends): Path<Ends>) -> Result<StatusCode, Refusal> {
+    rooms.queues.unbind(&ends.vhost, ends.one(&rooms)?.into()).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 /// The bindings of a virtual host that have these ends; `None` is any.
-fn select(broker: &Broker, vhost: &str, from: Option<&str>, to: Option<&Destination>) -> Vec<BindingReport> {
-    let image = broker.image();
+fn select(rooms: &Rooms, vhost: &str, from: Option<&str>, to: Option<&Destination>) -> Vec<BindingReport> {
+    let image = rooms.image();
     let Some(topology) = image.topology.vhost(vhost) else { return Vec::new() };
     let implicit = |queue: &Arc<Queue>| Binding {
         source: String::new(),

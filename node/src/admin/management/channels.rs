@@ -7,34 +7,35 @@ use serde_json::{Map, Value, json};
 
 use super::request::Scope;
 use super::{Refusal, connections, node_name};
-use crate::broker::{Broker, ChannelReport, Channels, ConnectionReport, ConsumerKey, ConsumerReport};
+use crate::cluster::{ChannelReport, Channels, ConnectionReport, ConsumerKey, ConsumerReport};
+use crate::rooms::Rooms;
 
-pub async fn list(State(broker): State<Broker>, scope: Scope) -> Json<Value> {
-    Json(views(&broker.channels(None).await, |connection| scope.has(&connection.vhost)))
+pub async fn list(State(rooms): State<Rooms>, scope: Scope) -> Json<Value> {
+    Json(views(&rooms.cluster.channels(None).await, |connection| scope.has(&connection.vhost)))
 }
 
-pub async fn of_connection(State(broker): State<Broker>, Path(name): Path<String>) -> Result<Json<Value>, Refusal> {
-    connections::find(&broker, &name).await?;
-    Ok(Json(views(&broker.channels(None).await, |connection| connection.name == name)))
+pub async fn of_connection(State(rooms): State<Rooms>, Path(name): Path<String>) -> Result<Json<Value>, Refusal> {
+    connections::find(&rooms, &name).await?;
+    Ok(Json(views(&rooms.cluster.channels(None).await, |connection| connection.name == name)))
 }
 
-pub async fn one(State(broker): State<Broker>, Path(wanted): Path<String>) -> Result<Json<Value>, Refusal> {
-    let all = broker.channels(None).await;
+pub async fn one(State(rooms): State<Rooms>, Path(wanted): Path<String>) -> Result<Json<Value>, Refusal> {
+    let all = rooms.cluster.channels(None).await;
     let is_wanted = |connection: &ConnectionReport, channel: &ChannelReport| name(connection, channel) == wanted;
     let found = each(&all).find(|(connection, channel)| is_wanted(connection, channel));
     let (connection, channel) = found.ok_or_else(Refusal::not_found)?;
     let mut view = view(connection, channel);
-    view["consumer_details"] = consumer_views(&broker, &all, is_wanted);
+    view["consumer_details"] = consumer_views(&rooms, &all, is_wanted);
     Ok(Json(view))
 }
 
-pub async fn consumers(State(broker): State<Broker>, scope: Scope) -> Json<Value> {
-    let all = broker.channels(None).await;
-    Json(consumer_views(&broker, &all, |connection, _| scope.has(&connection.vhost)))
+pub async fn consumers(State(rooms): State<Rooms>, scope: Scope) -> Json<Value> {
+    let all = rooms.cluster.channels(None).await;
+    Json(consumer_views(&rooms, &all, |connection, _| scope.has(&connection.vhost)))
 }
 
-pub async fn consumers_of(broker: &Broker, queue: GroupId) -> Value {
-    consumer_views(broker, &broker.channels(Some(queue)).await, |_, _| true)
+pub async fn consumers_of(rooms: &Rooms, queue: GroupId) -> Value {
+    consumer_views(rooms, &rooms.cluster.channels(Some(queue)).await, |_, _| true)
 }
 
 fn each(all: &Channels) -> impl Iterator<Item = (&ConnectionReport, &ChannelReport)> {
@@ -65,11 +66,11 @@ fn view(connection: &ConnectionReport, channel: &ChannelReport) -> Value {
 }
 
 fn consumer_views(
-    broker: &Broker,
+    rooms: &Rooms,
     all: &Channels,
     is_wanted: impl Fn(&ConnectionReport, &ChannelReport) -> bool,
 ) -> Value {
-    let image = broker.image();
+    let image = rooms.image();
     let mut views = Vec::new();
     for (connection, channel) in each(all).filter(|(connection, channel)| is_wanted(connection, channel)) {
         let details = json!({
@@ -80,7 +81,7 @@ fn consumer_views(
         for (tag, consumer) in &channel.consumers {
             let topic = image.partition_of_group(consumer.queue);
             let Some(queue) = topic.and_then(|(topic, _)| image.queue_of_topic(topic.id)) else { continue };
-            let rules = broker.rules(queue).arguments;
+            let rules = rooms.queues.rules(queue).arguments;
             let key = ConsumerKey { gateway: connection.node, number: consumer.number };
             let status = match rules.single_active_consumer {
                 false => "up",

@@ -7,37 +7,44 @@ use serde_json::{Value, json};
 
 use super::request::Scope;
 use super::{Refusal, node_name};
-use crate::broker::{Broker, ConnectionReport};
+use crate::cluster::ConnectionReport;
+use crate::rooms::Rooms;
 
-pub async fn list(State(broker): State<Broker>, scope: Scope) -> Json<Value> {
-    Json(broker.connections().await.iter().filter(|connection| scope.has(&connection.vhost)).map(view).collect())
+pub async fn list(State(rooms): State<Rooms>, scope: Scope) -> Json<Value> {
+    Json(rooms.cluster.connections().await.iter().filter(|connection| scope.has(&connection.vhost)).map(view).collect())
 }
 
-pub async fn of_user(State(broker): State<Broker>, Path(user): Path<String>) -> Json<Value> {
-    Json(broker.connections().await.iter().filter(|connection| connection.user == user).map(view).collect())
+pub async fn of_user(State(rooms): State<Rooms>, Path(user): Path<String>) -> Json<Value> {
+    Json(rooms.cluster.connections().await.iter().filter(|connection| connection.user == user).map(view).collect())
 }
 
-pub async fn one(State(broker): State<Broker>, Path(name): Path<String>) -> Result<Json<Value>, Refusal> {
-    Ok(Json(view(&find(&broker, &name).await?)))
+pub async fn one(State(rooms): State<Rooms>, Path(name): Path<String>) -> Result<Json<Value>, Refusal> {
+    Ok(Json(view(&find(&rooms, &name).await?)))
 }
 
-pub async fn find(broker: &Broker, name: &str) -> Result<ConnectionReport, Refusal> {
-    broker.connections().await.into_iter().find(|connection| connection.name == name).ok_or_else(Refusal::not_found)
+pub async fn find(rooms: &Rooms, name: &str) -> Result<ConnectionReport, Refusal> {
+    rooms
+        .cluster
+        .connections()
+        .await
+        .into_iter()
+        .find(|connection| connection.name == name)
+        .ok_or_else(Refusal::not_found)
 }
 
 pub async fn close(
-    State(broker): State<Broker>,
+    State(rooms): State<Rooms>,
     Path(name): Path<String>,
     headers: HeaderMap,
 ) -> Result<StatusCode, Refusal> {
-    let closed = broker.close_connection(&name, reason(&headers)).await;
+    let closed = rooms.cluster.close_connection(&name, reason(&headers)).await;
     if closed { Ok(StatusCode::NO_CONTENT) } else { Err(Refusal::not_found()) }
 }
 
-pub async fn close_of_user(State(broker): State<Broker>, Path(user): Path<String>, headers: HeaderMap) -> StatusCode {
-    for connection in broker.connections().await {
+pub async fn close_of_user(State(rooms): State<Rooms>, Path(user): Path<String>, headers: HeaderMap) -> StatusCode {
+    for connection in rooms.cluster.connections().await {
         if connection.user == user {
-            broker.close_connection(&connection.name, reason(&headers)).await;
+            rooms.cluster.close_connection(&connection.name, reason(&headers)).await;
         }
     }
     StatusCode::NO_CONTENT

@@ -8,29 +8,29 @@ use serde_json::{Value, json};
 
 use super::request::Scope;
 use super::{bindings, exchanges, policies, vhosts};
-use crate::broker::queues::RABBITMQ_VERSION;
-use crate::broker::{Broker, DestinationKind};
+use crate::queues::{DestinationKind, RABBITMQ_VERSION};
+use crate::rooms::Rooms;
 
 /// Exclusive queues and their bindings are left out: they end with their connection.
-pub async fn export(State(broker): State<Broker>, scope: Scope) -> Json<Value> {
-    let mut queues = broker.queue_declarations();
+pub async fn export(State(rooms): State<Rooms>, scope: Scope) -> Json<Value> {
+    let mut queues = rooms.queues.queue_declarations();
     queues.retain(|queue| scope.has(&queue.vhost));
     let exported: BTreeSet<_> = queues.iter().map(|queue| (&queue.vhost, &queue.name)).collect();
-    let exchanges = broker.exchange_reports();
+    let exchanges = rooms.queues.exchange_reports();
     let exchanges = exchanges.iter().filter(|exchange| scope.has(&exchange.vhost) && !is_predeclared(&exchange.name));
-    let bindings = broker.binding_reports();
+    let bindings = rooms.queues.binding_reports();
     let bindings = bindings.iter().filter(|binding| match binding.destination_type {
         DestinationKind::Exchange => scope.has(&binding.vhost),
         DestinationKind::Queue => exported.contains(&(&binding.vhost, &binding.destination)),
     });
-    let image = broker.image();
+    let image = rooms.image();
     let vhosts = image.topology.vhosts.iter().filter(|(name, _)| scope.has(name));
     Json(json!({
         "product_name": "Flotilla", "product_version": env!("CARGO_PKG_VERSION"),
         "rabbit_version": RABBITMQ_VERSION, "rabbitmq_version": RABBITMQ_VERSION,
         "users": [], "permissions": [], "topic_permissions": [], "parameters": [], "global_parameters": [],
         "vhosts": vhosts.map(|(name, vhost)| vhosts::definition(name, vhost)).collect::<Value>(),
-        "policies": policies::within(&broker, &scope),
+        "policies": policies::within(&rooms, &scope),
         "queues": queues,
         "exchanges": exchanges.map(exchanges::view).collect::<Value>(),
         "bindings": bindings.map(bindings::definition).collect::<Value>(),

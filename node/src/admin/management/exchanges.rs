@@ -9,47 +9,48 @@ use serde_json::{Value, json};
 use super::Refusal;
 use super::fields::Fields;
 use super::request::{Conditions, Named, Scope, declared};
-use crate::broker::{Broker, ExchangeReport};
+use crate::queues::ExchangeReport;
+use crate::rooms::Rooms;
 
-pub async fn list(State(broker): State<Broker>, scope: Scope) -> Json<Value> {
-    let mut all = broker.exchange_reports();
-    all.extend(broker.vhosts().into_iter().map(default_exchange));
+pub async fn list(State(rooms): State<Rooms>, scope: Scope) -> Json<Value> {
+    let mut all = rooms.queues.exchange_reports();
+    all.extend(rooms.queues.vhosts().into_iter().map(default_exchange));
     all.retain(|exchange| scope.has(&exchange.vhost));
     all.sort_by(|one, other| (&one.vhost, &one.name).cmp(&(&other.vhost, &other.name)));
     Json(all.iter().map(view).collect())
 }
 
-pub async fn one(State(broker): State<Broker>, Path(named): Path<Named>) -> Result<Json<Value>, Refusal> {
-    Ok(Json(view(&find(&broker, named)?)))
+pub async fn one(State(rooms): State<Rooms>, Path(named): Path<Named>) -> Result<Json<Value>, Refusal> {
+    Ok(Json(view(&find(&rooms, named)?)))
 }
 
 pub async fn declare(
-    State(broker): State<Broker>,
+    State(rooms): State<Rooms>,
     Path(Named { vhost, name }): Path<Named>,
     body: Bytes,
 ) -> Result<StatusCode, Refusal> {
     let mut fields = Fields::of_body(&body)?;
-    let existed = broker.exchange(&vhost, &name).is_some();
+    let existed = rooms.queues.exchange(&vhost, &name).is_some();
     let kind = fields.text("type")?.unwrap_or_else(|| "direct".to_owned());
-    broker.declare_wanted_exchange(fields.exchange(vhost, name, kind)?).await?;
+    rooms.queues.declare_wanted_exchange(fields.exchange(vhost, name, kind)?).await?;
     Ok(declared(existed))
 }
 
 pub async fn delete(
-    State(broker): State<Broker>,
+    State(rooms): State<Rooms>,
     Path(Named { vhost, name }): Path<Named>,
     Query(conditions): Query<Conditions>,
 ) -> Result<StatusCode, Refusal> {
-    broker.delete_exchange(&vhost, &name, conditions.if_unused).await?;
+    rooms.queues.delete_exchange(&vhost, &name, conditions.if_unused).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 /// The exchange that a path names.
-pub fn find(broker: &Broker, Named { vhost, name }: Named) -> Result<ExchangeReport, Refusal> {
-    if real_name(&name).is_empty() && broker.has_vhost(&vhost) {
+pub fn find(rooms: &Rooms, Named { vhost, name }: Named) -> Result<ExchangeReport, Refusal> {
+    if real_name(&name).is_empty() && rooms.queues.has_vhost(&vhost) {
         return Ok(default_exchange(vhost));
     }
-    let exchange = broker.exchange(&vhost, &name).ok_or_else(Refusal::not_found)?;
+    let exchange = rooms.queues.exchange(&vhost, &name).ok_or_else(Refusal::not_found)?;
     Ok(ExchangeReport::of(&vhost, &exchange))
 }
 

@@ -11,7 +11,7 @@ use serde_json::{Map, Value};
 
 use super::Refusal;
 use super::request::read;
-use crate::broker::{
+use crate::queues::{
     BindingReport, DestinationKind, ExchangeDeclaration, PolicyDeclaration, QueueDeclaration, Scalar, Values,
 };
 

@@ -7,7 +7,7 @@ use model::NodeId;
 use serde_json::{Value, json};
 
 use super::{Refusal, node_name};
-use crate::broker::Broker;
+use crate::rooms::Rooms;
 
 type Answer = (StatusCode, Json<Value>);
 
@@ -28,53 +28,53 @@ fn alarmed(nodes: &[NodeId]) -> Answer {
 }
 
 /// Whether no node refuses appends because of its disk.
-pub async fn alarms(State(broker): State<Broker>) -> Answer {
-    alarmed(&broker.disk_alarms())
+pub async fn alarms(State(rooms): State<Rooms>) -> Answer {
+    alarmed(&rooms.disk_alarms())
 }
 
 /// The same of this node alone.
-pub async fn local_alarms(State(broker): State<Broker>) -> Answer {
-    let mut nodes = broker.disk_alarms();
-    nodes.retain(|node| *node == broker.node_id());
+pub async fn local_alarms(State(rooms): State<Rooms>) -> Answer {
+    let mut nodes = rooms.disk_alarms();
+    nodes.retain(|node| *node == rooms.node_id());
     alarmed(&nodes)
 }
 
 /// Whether this node serves its virtual hosts: it is caught up on all that it holds a replica of.
-pub async fn virtual_hosts(State(broker): State<Broker>) -> Answer {
-    let readiness = broker.readiness();
-    let why = json!({ "reason": readiness.reason, "virtual-hosts": broker.vhosts() });
+pub async fn virtual_hosts(State(rooms): State<Rooms>) -> Answer {
+    let readiness = rooms.cluster.readiness();
+    let why = json!({ "reason": readiness.reason, "virtual-hosts": rooms.queues.vhosts() });
     answer((!readiness.ready).then_some(why))
 }
 
 /// The same, as newer clients of the API ask for it.
-pub async fn ready(State(broker): State<Broker>) -> Answer {
-    let readiness = broker.readiness();
+pub async fn ready(State(rooms): State<Rooms>) -> Answer {
+    let readiness = rooms.cluster.readiness();
     answer((!readiness.ready).then(|| json!({ "reason": readiness.reason })))
 }
 
 /// The same, as the oldest clients ask for it.
-pub async fn aliveness(state: State<Broker>, Path(vhost): Path<String>) -> Result<Answer, Refusal> {
+pub async fn aliveness(state: State<Rooms>, Path(vhost): Path<String>) -> Result<Answer, Refusal> {
     if state.has_vhost(&vhost) { Ok(ready(state).await) } else { Err(Refusal::not_found()) }
 }
 
 /// Whether this node has room for another client.
-pub async fn connection_limit(State(broker): State<Broker>) -> Answer {
-    answer(broker.place_for_client().is_none().then(|| json!({ "reason": "node connection limit is reached" })))
+pub async fn connection_limit(State(rooms): State<Rooms>) -> Answer {
+    answer(rooms.cluster.place_for_client().is_none().then(|| json!({ "reason": "node connection limit is reached" })))
 }
 
 /// Whether this node listens on a port.
-pub async fn port(State(broker): State<Broker>, Path(port): Path<u16>) -> Answer {
-    let image = broker.image();
-    let listeners = image.nodes.get(&broker.node_id()).map(|node| &node.listeners);
+pub async fn port(State(rooms): State<Rooms>, Path(port): Path<u16>) -> Answer {
+    let image = rooms.image();
+    let listeners = image.nodes.get(&rooms.node_id()).map(|node| &node.listeners);
     let ports: Vec<u16> = listeners.into_iter().flat_map(|all| all.values().map(|one| one.port)).collect();
     let why = json!({ "reason": "No active listener", "missing": port, "ports": ports });
     answer((!ports.contains(&port)).then_some(why))
 }
 
 /// Whether this node speaks each of some protocols, which have commas between them.
-pub async fn protocol(State(broker): State<Broker>, Path(protocol): Path<String>) -> Answer {
+pub async fn protocol(State(rooms): State<Rooms>, Path(protocol): Path<String>) -> Answer {
     let mut protocols = vec!["http", "kafka"];
-    if broker.config().listeners.amqp.bind.is_some() {
+    if rooms.config().listeners.amqp.bind.is_some() {
         protocols.extend(["amqp", "amqp091", "amqp0-9-1"]);
     }
     let why = json!({ "reason": "No active listener", "missing": protocol, "protocols": protocols });
@@ -83,10 +83,10 @@ pub async fn protocol(State(broker): State<Broker>, Path(protocol): Path<String>
 }
 
 /// Whether no partition would lose its majority if this node stopped.
-pub async fn quorum_critical(State(broker): State<Broker>) -> Answer {
-    let risks = broker.stop_risks(broker.node_id()).await;
+pub async fn quorum_critical(State(rooms): State<Rooms>) -> Answer {
+    let risks = rooms.cluster.stop_risks(rooms.node_id()).await;
     let queue = |topic: &str| {
-        let image = broker.image();
+        let image = rooms.image();
         let queue = image.topic(topic).and_then(|topic| image.queue_of_topic(topic.id).cloned());
         queue.map_or_else(|| (topic.to_owned(), String::new()), |queue| (queue.name.clone(), queue.vhost.clone()))
     };

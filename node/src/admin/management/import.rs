@@ -23,7 +23,8 @@ use self::document::{Document, Row};
 use self::report::{Kind, Label, Report, Stage};
 use super::Refusal;
 use super::request::{Scope, switch};
-use crate::broker::{Broker, TopologyFailure};
+use crate::queues::TopologyFailure;
+use crate::rooms::Rooms;
 
 /// Changes in flight. A queue counts until it has a leader, which keeps the nodes from starting thousands of Raft groups at once.
 const QUEUES_AT_ONCE: usize = 64;
@@ -53,7 +54,7 @@ struct Step {
 }
 
 pub async fn post(
-    State(broker): State<Broker>,
+    State(rooms): State<Rooms>,
     Extension(imports): Extension<Arc<Imports>>,
     scope: Scope,
     Query(options): Query<Options>,
@@ -61,13 +62,13 @@ pub async fn post(
 ) -> Result<Response, Refusal> {
     let mut running = imports.running.lock().await;
     running.join_next().await;
-    let (steps, mut report) = plan(&broker, Document::read(&body, scope.vhost)?).await?;
+    let (steps, mut report) = plan(&rooms, Document::read(&body, scope.vhost)?).await?;
     if options.dry_run {
         steps.iter().for_each(|step| report.count_made(step.label.kind));
         return Ok(Report { state: Stage::DryRun, ..report }.into_response());
     }
     imports.report.send_replace(Report { state: Stage::Running, remaining: steps.len(), ..report });
-    running.spawn(run(broker, steps, imports.report.clone()));
+    running.spawn(run(rooms, steps, imports.report.clone()));
     running.join_next().await;
     Ok(imports.report.borrow().clone().into_response())
 }
@@ -77,8 +78,8 @@ pub async fn status(Extension(imports): Extension<Arc<Imports>>) -> Json<Report>
 }
 
 /// Gives the rows that have to be proposed, and a report of all others.
-async fn plan(broker: &Broker, document: Document) -> Result<(Vec<Step>, Report), TopologyFailure> {
-    let mut draft = broker.draft_topology().await?;
+async fn plan(rooms: &Rooms, document: Document) -> Result<(Vec<Step>, Report), TopologyFailure> {
+    let mut draft = rooms.queues.draft_topology().await?;
     let Document { rows, mut report, .. } = document;
     let mut steps = Vec::new();
     for Row { label, wanted } in rows {
@@ -92,21 +93,21 @@ async fn plan(broker: &Broker, document: Document) -> Result<(Vec<Step>, Report)
     Ok((steps, report))
 }
 
-async fn run(broker: Broker, steps: Vec<Step>, report: watch::Sender<Report>) {
-    let state = match propose(&broker, &steps, &report).await {
+async fn run(rooms: Rooms, steps: Vec<Step>, report: watch::Sender<Report>) {
+    let state = match propose(&rooms, &steps, &report).await {
         Ok(()) => Stage::Done,
         Err(why) => {
             tracing::warn!(why, "the import of definitions stops, since the controller does not answer");
             Stage::Interrupted
         }
     };
-    broker.spread(broker.image().version).await;
+    rooms.cluster.spread(rooms.image().version).await;
     report.send_modify(|report| report.state = state);
     report.borrow().log();
 }
 
 /// Finishes one kind before the next begins: a binding needs its ends.
-async fn propose(broker: &Broker, steps: &[Step], report: &watch::Sender<Report>) -> Result<(), String> {
+async fn propose(rooms: &Rooms, steps: &[Step], report: &watch::Sender<Report>) -> Result<(), String> {
     let mut logged = Instant::now();
     let kinds: Vec<&[Step]> = steps.chunk_by(|one, next| one.label.kind == next.label.kind).collect();
     for steps in kinds {
@@ -116,7 +117,8 @@ async fn propose(broker: &Broker, steps: &[Step], report: &watch::Sender<Report>
             Kind::Queue => QUEUES_AT_ONCE,
             _ => OTHERS_AT_ONCE,
         };
-        let proposals = (0..steps.len()).map(|at| async move { (at, broker.commit_drafted(&steps[at].command).await) });
+        let proposals =
+            (0..steps.len()).map(|at| async move { (at, rooms.queues.commit_drafted(&steps[at].command).await) });
         let mut outcomes = stream::iter(proposals).buffer_unordered(at_once);
         while let Some((at, outcome)) = outcomes.next().await {
             let label = &steps[at].label;

@@ -18,11 +18,11 @@ use wire::amqp::{Properties, ShortStr};
 
 use super::request::{Named, read};
 use super::{Refusal, exchanges};
-use crate::broker::queues::fields::table_from_json;
-use crate::broker::queues::message::Content;
-use crate::broker::queues::publication::Publication;
-use crate::broker::queues::{ConsumeError, Got, PublishError, properties_view};
-use crate::broker::{Broker, ExchangeReport};
+use crate::base::message::Content;
+use crate::queues::fields::table_from_json;
+use crate::queues::publication::Publication;
+use crate::queues::{ConsumeError, ExchangeReport, Got, PublishError, properties_view};
+use crate::rooms::Rooms;
 
 /// Messages of one answer.
 const GET_MAX: usize = 1_000;
@@ -80,12 +80,12 @@ impl AckMode {
 
 /// Publishes a message; whether any queue got it.
 pub async fn publish(
-    State(broker): State<Broker>,
+    State(rooms): State<Rooms>,
     Path(named): Path<Named>,
     bytes: Bytes,
 ) -> Result<Json<Value>, Refusal> {
     let Outgoing { routing_key, properties, payload, payload_encoding } = read(&bytes)?;
-    let ExchangeReport { vhost, name: exchange, .. } = exchanges::find(&broker, named)?;
+    let ExchangeReport { vhost, name: exchange, .. } = exchanges::find(&rooms, named)?;
     let body = match payload_encoding {
         Encoding::Base64 => STANDARD.decode(payload).map_err(|error| Refusal::bad_request(error.to_string()))?,
         Encoding::String | Encoding::Auto => payload.into_bytes(),
@@ -94,9 +94,9 @@ pub async fn publish(
     let short = |text: String| ShortStr::new(text).map_err(|error| Refusal::bad_request(error.to_string()));
     let publication =
         Publication::new((short(exchange)?, short(routing_key)?), (properties.to_raw(), properties), body.into());
-    let copies = publication.and_then(|publication| broker.copies(&vhost, &publication, false));
+    let copies = publication.and_then(|publication| rooms.queues.copies(&vhost, &publication, false));
     let copies = copies.map_err(|error| Refusal::bad_request(error.to_string()))?;
-    let sent = join_all(copies.into_iter().map(|(queue, message)| broker.publish(&queue, message))).await;
+    let sent = join_all(copies.into_iter().map(|(queue, message)| rooms.queues.publish(&queue, message))).await;
     let routed = !sent.is_empty();
     match sent.into_iter().find_map(|sent| sent.err().filter(|error| *error != PublishError::NotFound)) {
         Some(PublishError::Unavailable(why)) => Err(Refusal::unavailable(why)),
@@ -107,18 +107,18 @@ pub async fn publish(
 
 /// Takes messages of a queue.
 pub async fn get(
-    State(broker): State<Broker>,
+    State(rooms): State<Rooms>,
     Path(Named { vhost, name }): Path<Named>,
     bytes: Bytes,
 ) -> Result<Json<Value>, Refusal> {
     let Wanted { count, ackmode, encoding, truncate } = read(&bytes)?;
-    let queue = broker.queue(&vhost, &name).ok_or_else(Refusal::not_found)?;
+    let queue = rooms.queues.queue(&vhost, &name).ok_or_else(Refusal::not_found)?;
     let count = number(&count)?.ok_or_else(|| Refusal::bad_request("count is missing"))?.min(GET_MAX);
     let truncate = number(&truncate)?;
     let (mut held, mut rows, mut taken) = (Vec::new(), Vec::new(), 0);
     // All are held until the last one is there: what is given back would be the next one again.
     while rows.len() < count && taken < GET_BYTES {
-        let Some(got) = broker.get(&queue).await.map_err(refused)? else { break };
+        let Some(got) = rooms.queues.get(&queue).await.map_err(refused)? else { break };
         if let Some(content) = Content::from_batch(&got.delivered.record, got.delivered.offset, &name) {
             taken += content.body.len();
             rows.push(row(&got, &content, encoding, truncate));
@@ -133,11 +133,11 @@ pub async fn get(
 
 /// Forgets what is ready in a queue.
 pub async fn purge(
-    State(broker): State<Broker>,
+    State(rooms): State<Rooms>,
     Path(Named { vhost, name }): Path<Named>,
 ) -> Result<StatusCode, Refusal> {
-    let queue = broker.queue(&vhost, &name).ok_or_else(Refusal::not_found)?;
-    broker.purge(&queue).await.map_err(refused)?;
+    let queue = rooms.queues.queue(&vhost, &name).ok_or_else(Refusal::not_found)?;
+    rooms.queues.purge(&queue).await.map_err(refused)?;
     Ok(StatusCode::NO_CONTENT)
 }
 

@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 use super::auth::User;
 use super::queues::{add_messages, stats, totals};
 use super::{Refusal, node_name};
-use crate::broker::Broker;
-use crate::broker::queues::RABBITMQ_VERSION;
+use crate::queues::RABBITMQ_VERSION;
+use crate::rooms::Rooms;
 
 /// The flags of RabbitMQ that are shown as enabled, each with its reason: the feature works, or a client does not start without the flag.
 const FEATURE_FLAGS: [(&str, &str); 3] = [
@@ -25,14 +25,14 @@ const FEATURE_FLAGS: [(&str, &str); 3] = [
 const NO_ERLANG: &str = "none";
 
 /// The cluster.
-pub async fn overview(State(broker): State<Broker>) -> Json<Value> {
-    let (standings, connections) = (broker.queue_standings().await, broker.connections().await);
+pub async fn overview(State(rooms): State<Rooms>) -> Json<Value> {
+    let (standings, connections) = (rooms.queues.queue_standings().await, rooms.cluster.connections().await);
     let (counts, traffic) = totals(standings.values());
     let mut queue_totals = json!({});
     add_messages(&mut queue_totals, &counts);
-    let image = broker.image();
+    let image = rooms.image();
     let queues: usize = image.topology.vhosts.values().map(|vhost| vhost.queues.len()).sum();
-    let exchanges = broker.exchange_reports().len() + image.topology.vhosts.len();
+    let exchanges = rooms.queues.exchange_reports().len() + image.topology.vhosts.len();
     let channels: usize = connections.iter().map(|connection| connection.channels).sum();
     let types = ExchangeKind::ALL.iter().map(|(name, _)| *name).chain(["x-delayed-message"]);
     Json(json!({
@@ -40,9 +40,9 @@ pub async fn overview(State(broker): State<Broker>) -> Json<Value> {
         "rabbitmq_version": RABBITMQ_VERSION, "management_version": RABBITMQ_VERSION,
         "erlang_version": NO_ERLANG, "erlang_full_version": NO_ERLANG,
         "disable_stats": false, "enable_queue_totals": true, "rates_mode": "basic", "statistics_db_event_queue": 0,
-        "default_queue_type": "quorum", "churn_rates": churn(&broker), "listeners": listeners(&broker),
+        "default_queue_type": "quorum", "churn_rates": churn(&rooms), "listeners": listeners(&rooms),
         "cluster_tags": {}, "node_tags": {},
-        "cluster_name": broker.cluster_id(), "node": node_name(broker.node_id()),
+        "cluster_name": rooms.cluster_id(), "node": node_name(rooms.node_id()),
         "exchange_types": types.map(|name| json!({ "name": name, "enabled": true })).collect::<Value>(),
         "object_totals": {
             "queues": queues, "exchanges": exchanges, "connections": connections.len(), "channels": channels,
@@ -53,8 +53,8 @@ pub async fn overview(State(broker): State<Broker>) -> Json<Value> {
 }
 
 /// How many connections came and went at this node since it started. What nobody counts is 0: clients refuse an overview without it.
-fn churn(broker: &Broker) -> Value {
-    let (created, open) = broker.connections_made();
+fn churn(rooms: &Rooms) -> Value {
+    let (created, open) = rooms.cluster.connections_made();
     json!({
         "connection_created": created, "connection_closed": created - open, "channel_created": 0, "channel_closed": 0,
         "queue_declared": 0, "queue_created": 0, "queue_deleted": 0,
@@ -62,8 +62,8 @@ fn churn(broker: &Broker) -> Value {
 }
 
 /// Where nodes listen, as they tell one another.
-fn listeners(broker: &Broker) -> Vec<Value> {
-    let image = broker.image();
+fn listeners(rooms: &Rooms) -> Vec<Value> {
+    let image = rooms.image();
     let rows = image.nodes.values().flat_map(|node| {
         node.listeners.iter().map(|(kind, endpoint)| {
             let protocol = match kind.as_str() {
@@ -78,8 +78,8 @@ fn listeners(broker: &Broker) -> Vec<Value> {
     rows.collect()
 }
 
-pub async fn cluster_name(State(broker): State<Broker>) -> Json<Value> {
-    Json(json!({ "name": broker.cluster_id() }))
+pub async fn cluster_name(State(rooms): State<Rooms>) -> Json<Value> {
+    Json(json!({ "name": rooms.cluster_id() }))
 }
 
 pub async fn version() -> Json<&'static str> {

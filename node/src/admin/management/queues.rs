@@ -10,47 +10,47 @@ use serde_json::{Value, json};
 use super::fields::{Fields, QUEUE_TYPE};
 use super::request::{Conditions, Named, Scope, declared};
 use super::{Refusal, channels, node_name};
-use crate::broker::queues::{QueueCounts, QueueStanding, QueueTraffic};
-use crate::broker::{Broker, QueueReport, Scalar};
+use crate::queues::{QueueCounts, QueueReport, QueueStanding, QueueTraffic, Scalar};
+use crate::rooms::Rooms;
 
-pub async fn list(State(broker): State<Broker>, scope: Scope) -> Json<Value> {
-    let queues = broker.queue_reports().await;
-    Json(queues.iter().filter(|queue| scope.has(&queue.vhost)).map(|queue| view(&broker, queue)).collect())
+pub async fn list(State(rooms): State<Rooms>, scope: Scope) -> Json<Value> {
+    let queues = rooms.queues.queue_reports().await;
+    Json(queues.iter().filter(|queue| scope.has(&queue.vhost)).map(|queue| view(&rooms, queue)).collect())
 }
 
 /// RabbitMQ's `queues/detailed` lists all queues. A virtual host of that name keeps its page.
-pub async fn detailed(broker: State<Broker>) -> Json<Value> {
-    let vhost = Some("detailed".to_owned()).filter(|name| broker.has_vhost(name));
-    list(broker, Scope { vhost }).await
+pub async fn detailed(rooms: State<Rooms>) -> Json<Value> {
+    let vhost = Some("detailed".to_owned()).filter(|name| rooms.queues.has_vhost(name));
+    list(rooms, Scope { vhost }).await
 }
 
-pub async fn one(State(broker): State<Broker>, Path(named): Path<Named>) -> Result<Json<Value>, Refusal> {
-    let queue = broker.queue(&named.vhost, &named.name).ok_or_else(Refusal::not_found)?;
+pub async fn one(State(rooms): State<Rooms>, Path(named): Path<Named>) -> Result<Json<Value>, Refusal> {
+    let queue = rooms.queues.queue(&named.vhost, &named.name).ok_or_else(Refusal::not_found)?;
     let (report, consumers) =
-        tokio::join!(broker.queue_report(&queue), channels::consumers_of(&broker, queue.partition_group));
-    let mut view = view(&broker, &report);
+        tokio::join!(rooms.queues.queue_report(&queue), channels::consumers_of(&rooms, queue.partition_group));
+    let mut view = view(&rooms, &report);
     view["consumer_details"] = consumers;
     Ok(Json(view))
 }
 
 pub async fn declare(
-    State(broker): State<Broker>,
+    State(rooms): State<Rooms>,
     Path(Named { vhost, name }): Path<Named>,
     body: Bytes,
 ) -> Result<StatusCode, Refusal> {
-    let existed = broker.queue(&vhost, &name).is_some();
-    broker.declare_queue_of(Fields::of_body(&body)?.queue(vhost, name)?).await?;
+    let existed = rooms.queues.queue(&vhost, &name).is_some();
+    rooms.queues.declare_queue_of(Fields::of_body(&body)?.queue(vhost, name)?).await?;
     Ok(declared(existed))
 }
 
 pub async fn delete(
-    State(broker): State<Broker>,
+    State(rooms): State<Rooms>,
     Path(Named { vhost, name }): Path<Named>,
     Query(Conditions { if_unused, if_empty }): Query<Conditions>,
 ) -> Result<StatusCode, Refusal> {
     if if_unused || if_empty {
-        let queue = broker.queue(&vhost, &name).ok_or_else(Refusal::not_found)?;
-        let counts = broker.counts(&queue).await.map_err(|error| Refusal::unavailable(error.to_string()))?;
+        let queue = rooms.queues.queue(&vhost, &name).ok_or_else(Refusal::not_found)?;
+        let counts = rooms.queues.counts(&queue).await.map_err(|error| Refusal::unavailable(error.to_string()))?;
         if if_unused && counts.consumers > 0 {
             return Err(Refusal::bad_request(format!("queue '{name}' in vhost '{vhost}' in use")));
         }
@@ -58,16 +58,16 @@ pub async fn delete(
             return Err(Refusal::bad_request(format!("queue '{name}' in vhost '{vhost}' is not empty")));
         }
     }
-    broker.delete_queue(&vhost, &name).await?;
+    rooms.queues.delete_queue(&vhost, &name).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-fn view(broker: &Broker, queue: &QueueReport) -> Value {
-    let image = broker.image();
+fn view(rooms: &Rooms, queue: &QueueReport) -> Value {
+    let image = rooms.image();
     let partition = image.partition_of_group(GroupId(queue.group));
     let partition = partition.and_then(|(topic, index)| topic.partition(index));
     let members = partition.map(|partition| partition.nodes()).unwrap_or_default();
-    let online = members.iter().copied().filter(|node| broker.is_alive(*node));
+    let online = members.iter().copied().filter(|node| rooms.is_alive(*node));
     let online: Vec<String> = online.map(node_name).collect();
     let members: Vec<String> = members.into_iter().map(node_name).collect();
     let kind = match queue.arguments.get(QUEUE_TYPE) {

@@ -7,7 +7,7 @@ use axum::response::{IntoResponse, Response};
 use model::controller::TopologyError;
 use serde_json::json;
 
-use crate::broker::TopologyFailure;
+use crate::queues::TopologyFailure;
 
 /// Bytes of a rejection's text that are repeated.
 const REJECTION_BYTES_MAX: usize = 4 << 10;

@@ -8,8 +8,8 @@ use serde::de::{DeserializeOwned, Error, Unexpected};
 use serde::{Deserialize, Deserializer};
 
 use super::Refusal;
-use crate::broker::Broker;
 use crate::config::text;
+use crate::rooms::Rooms;
 
 /// The path of a queue, an exchange or a policy.
 #[derive(Deserialize)]
@@ -30,14 +30,14 @@ impl Scope {
     }
 }
 
-impl FromRequestParts<Broker> for Scope {
+impl FromRequestParts<Rooms> for Scope {
     type Rejection = Refusal;
 
-    async fn from_request_parts(parts: &mut Parts, broker: &Broker) -> Result<Self, Refusal> {
-        let path = Path::<Self>::from_request_parts(parts, broker).await;
+    async fn from_request_parts(parts: &mut Parts, rooms: &Rooms) -> Result<Self, Refusal> {
+        let path = Path::<Self>::from_request_parts(parts, rooms).await;
         let Path(scope) = path.map_err(|rejection| Refusal::bad_request(rejection.body_text()))?;
         match &scope.vhost {
-            Some(vhost) if !broker.has_vhost(vhost) => Err(Refusal::not_found()),
+            Some(vhost) if !rooms.queues.has_vhost(vhost) => Err(Refusal::not_found()),
             _ => Ok(scope),
         }
     }

@@ -14,34 +14,30 @@ use super::Refusal;
 use super::fields::{Fields, UNDEFINED};
 use super::queues::{add_messages, stats, totals};
 use super::request::declared;
-use crate::broker::Broker;
-use crate::broker::queues::QueueStanding;
+use crate::queues::QueueStanding;
+use crate::rooms::Rooms;
 
-pub async fn list(State(broker): State<Broker>) -> Json<Value> {
-    let standings = broker.queue_standings().await;
-    Json(broker.image().topology.vhosts.iter().map(|(name, vhost)| view(name, vhost, &standings)).collect())
+pub async fn list(State(rooms): State<Rooms>) -> Json<Value> {
+    let standings = rooms.queues.queue_standings().await;
+    Json(rooms.image().topology.vhosts.iter().map(|(name, vhost)| view(name, vhost, &standings)).collect())
 }
 
-pub async fn one(State(broker): State<Broker>, Path(name): Path<String>) -> Result<Json<Value>, Refusal> {
-    let vhost = broker.image().topology.vhost(&name).cloned().ok_or_else(Refusal::not_found)?;
-    Ok(Json(view(&name, &vhost, &broker.queue_standings().await)))
+pub async fn one(State(rooms): State<Rooms>, Path(name): Path<String>) -> Result<Json<Value>, Refusal> {
+    let vhost = rooms.image().topology.vhost(&name).cloned().ok_or_else(Refusal::not_found)?;
+    Ok(Json(view(&name, &vhost, &rooms.queues.queue_standings().await)))
 }
 
-pub async fn declare(
-    State(broker): State<Broker>,
-    Path(name): Path<String>,
-    body: Bytes,
-) -> Result<StatusCode, Refusal> {
-    let existed = broker.has_vhost(&name);
+pub async fn declare(State(rooms): State<Rooms>, Path(name): Path<String>, body: Bytes) -> Result<StatusCode, Refusal> {
+    let existed = rooms.queues.has_vhost(&name);
     match Fields::of_body(&body)?.vhost_metadata()? {
-        Some(metadata) => broker.describe_vhost(&name, metadata).await?,
-        None => broker.add_vhost(&name).await?,
+        Some(metadata) => rooms.queues.describe_vhost(&name, metadata).await?,
+        None => rooms.queues.add_vhost(&name).await?,
     }
     Ok(declared(existed))
 }
 
-pub async fn delete(State(broker): State<Broker>, Path(name): Path<String>) -> Result<StatusCode, Refusal> {
-    broker.drop_vhost(&name).await?;
+pub async fn delete(State(rooms): State<Rooms>, Path(name): Path<String>) -> Result<StatusCode, Refusal> {
+    rooms.queues.drop_vhost(&name).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

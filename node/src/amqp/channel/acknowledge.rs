@@ -10,10 +10,10 @@ use model::planted::{self, Bug};
 use wire::amqp::method::basic;
 
 use super::{Channel, Mode};
+use crate::amqp::Rooms;
 use crate::amqp::failure::{Result, failure};
-use crate::broker::Broker;
-use crate::broker::queues::Subscription;
-use crate::broker::trace::{Operation, Traced};
+use crate::base::trace::{Operation, Traced};
+use crate::queues::Subscription;
 
 /// Given back, not by a consumer's failure.
 pub(super) const GIVEN_BACK: Verdict = Verdict::Release { counted: false, delay_ms: None };
@@ -110,11 +110,11 @@ impl Unacked {
 
 /// What a client held when its channel ended goes back to its queues: as failures where a delivery limit is named, so that a message that
 /// kills its consumers comes to an end. It waits only where the queue's type of retry says so.
-pub(super) fn lose(broker: &Broker, held: &[Held]) {
+pub(super) fn lose(rooms: &Rooms, held: &[Held]) {
     let mut by_queue = BTreeMap::new();
     for one in held {
         let queue = one.subscription.queue();
-        let rules = by_queue.entry(queue.topic).or_insert_with(|| broker.rules(queue));
+        let rules = by_queue.entry(queue.topic).or_insert_with(|| rooms.queues.rules(queue));
         let counted = rules.arguments.failures_max() > 0 && !planted::is(Bug::LossUncounted);
         let delay_ms = rules.typed_retry.map_or(0, |retry| retry.delay_ms(Requeue::Failed, one.failures));
         if counted || delay_ms > 0 {
@@ -146,7 +146,7 @@ impl Channel {
     fn refuse(&mut self, taken: Vec<(u64, Held)>, requeue: Option<Requeue>) {
         let Some(requeue) = requeue else { return self.settle(taken, REJECTED) };
         for (tag, held) in taken {
-            let retry = self.session.broker().rules(held.subscription.queue()).typed_retry;
+            let retry = self.session.rooms().queues.rules(held.subscription.queue()).typed_retry;
             let delay_ms = retry.map(|retry| retry.delay_ms(requeue, held.failures));
             self.settle(vec![(tag, held)], Verdict::Release { counted: true, delay_ms });
         }

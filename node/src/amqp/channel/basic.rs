@@ -17,8 +17,8 @@ use super::{Channel, Mode, argument, text};
 use crate::amqp::assembly::Content;
 use crate::amqp::failure::{Result, failure};
 use crate::amqp::outbox;
-use crate::broker::ConsumerReport;
-use crate::broker::queues::{ConsumeError, ConsumerSpec, Delivered, Got};
+use crate::cluster::ConsumerReport;
+use crate::queues::{ConsumeError, ConsumerSpec, Delivered, Got};
 
 /// Events of a consumer that wait to be looked at; each is a few messages.
 const EVENTS: usize = 4;
@@ -100,7 +100,7 @@ impl Channel {
         };
         let ConsumerSpec { priority, exclusive, max_rate, .. } = spec;
         let (events, inbox) = mpsc::channel(EVENTS);
-        let subscribed = self.session.broker().consume(&queue, spec, events).await;
+        let subscribed = self.session.rooms().queues.consume(&queue, spec, events).await;
         let subscription = Arc::new(subscribed.map_err(|error| unanswered(&queue, error))?);
         let (backlog, no_ack) = (VecDeque::new(), consume.no_ack);
         let number = subscription.number();
@@ -116,13 +116,13 @@ impl Channel {
         let queue = self.named(&get.queue)?;
         self.all_arrived().await;
         loop {
-            let got = self.session.broker().get(&queue).await;
+            let got = self.session.rooms().queues.get(&queue).await;
             let got = got.map_err(|error: ConsumeError| unanswered(&queue, error))?;
             let Some(Got { delivered, remaining, subscription }) = got else {
                 self.put(basic::GetEmpty {});
                 return Ok(());
             };
-            let traced = traced(self.session.broker(), &queue, &delivered);
+            let traced = traced(self.session.rooms(), &queue, &delivered);
             let Delivered { offset, failures, .. } = delivered;
             let held = Held { subscription: Arc::new(subscription), offset, failures, traced };
             let Some((content, properties)) = readable(&delivered, &queue) else {

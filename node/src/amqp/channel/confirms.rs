@@ -11,7 +11,7 @@ use wire::amqp::method::basic;
 
 use super::Channel;
 use crate::amqp::LISTENER;
-use crate::broker::queues::message::Content;
+use crate::base::message::Content;
 use crate::metrics::ApiLabel;
 
 /// Messages of one channel that no majority has yet.

@@ -14,11 +14,11 @@ use wire::amqp::{Properties, RawProperties, ShortStr, TableBuilder, Value};
 
 use super::Channel;
 use super::acknowledge::{GIVEN_BACK, Held};
+use crate::amqp::Rooms;
 use crate::amqp::outbox::{self, Outbox};
-use crate::broker::Broker;
-use crate::broker::queues::message::Content;
-use crate::broker::queues::{CREDIT_MAX, Delivered, QueueEvent, Subscription};
-use crate::broker::trace::{Operation, Traced, age_ms};
+use crate::base::message::Content;
+use crate::base::trace::{Operation, Traced, age_ms};
+use crate::queues::{CREDIT_MAX, Delivered, QueueEvent, Subscription};
 
 /// Credit of a consumer that acknowledges nothing: what it has not been sent comes soon enough.
 const UNACKNOWLEDGED_CREDIT: u32 = 1000;
@@ -176,7 +176,7 @@ impl Channel {
 
     fn deliver(&mut self, consumer_tag: ShortStr, message: Delivered) {
         let Some(consumer) = self.consumers.by_tag.get(&consumer_tag) else { return };
-        let traced = traced(self.session.broker(), &consumer.queue, &message);
+        let traced = traced(self.session.rooms(), &consumer.queue, &message);
         let Delivered { offset, failures, .. } = message;
         let held = Held { subscription: consumer.subscription.clone(), offset, failures, traced };
         let Some((content, properties)) = readable(&message, &consumer.queue) else {
@@ -197,11 +197,11 @@ impl Channel {
 }
 
 /// The delivery, if it is traced; logged as one.
-pub(super) fn traced(broker: &Broker, queue: &Queue, message: &Delivered) -> Option<Box<Traced>> {
+pub(super) fn traced(rooms: &Rooms, queue: &Queue, message: &Delivered) -> Option<Box<Traced>> {
     let content = || Content::from_batch(&message.record, message.offset, &queue.name);
-    let traced = broker.traced(queue, || content().map(|content| content.properties.read()).unwrap_or_default())?;
+    let traced = rooms.traced(queue, || content().map(|content| content.properties.read()).unwrap_or_default())?;
     let result = if message.redelivered { "delivered again" } else { "delivered" };
-    let age_ms = age_ms(&message.record, broker.clock().wall_ms());
+    let age_ms = age_ms(&message.record, rooms.clock().wall_ms());
     traced.log_after(Operation { op: "deliver", offset: Some(message.offset), result }, age_ms);
     Some(Box::new(traced))
 }

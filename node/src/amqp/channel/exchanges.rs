@@ -17,14 +17,14 @@ impl Channel {
             Method::Bind(bind) => {
                 let ends = (&bind.source, &bind.destination, &bind.routing_key);
                 let binding = exchange_binding(ends, &bind.arguments)?;
-                self.session.broker().bind(&self.session.vhost, binding).await.map_err(refused)?;
+                self.session.rooms().queues.bind(&self.session.vhost, binding).await.map_err(refused)?;
                 self.answer(exchange::BindOk {}, bind.no_wait);
                 Ok(())
             }
             Method::Unbind(unbind) => {
                 let ends = (&unbind.source, &unbind.destination, &unbind.routing_key);
                 let binding = exchange_binding(ends, &unbind.arguments)?;
-                self.session.broker().unbind(&self.session.vhost, binding).await.map_err(refused)?;
+                self.session.rooms().queues.unbind(&self.session.vhost, binding).await.map_err(refused)?;
                 self.answer(exchange::UnbindOk {}, unbind.no_wait);
                 Ok(())
             }
@@ -33,10 +33,10 @@ impl Channel {
     }
 
     async fn declare_exchange(&mut self, declare: &exchange::Declare) -> Result<()> {
-        let (name, broker, vhost) = (text(&declare.exchange)?, self.session.broker(), &self.session.vhost);
+        let (name, broker, vhost) = (text(&declare.exchange)?, self.session.rooms(), &self.session.vhost);
         if declare.passive {
             // The default exchange is always there.
-            if !name.is_empty() && broker.exchange(vhost, name).is_none() {
+            if !name.is_empty() && broker.queues.exchange(vhost, name).is_none() {
                 return Err(failure!(NotFound, "no exchange '{name}' in vhost '{vhost}'"));
             }
         } else {
@@ -44,7 +44,7 @@ impl Channel {
             let spec = spec.map_err(|error| refused(error.into()))?;
             let (durable, auto_delete, internal) = (declare.durable, declare.auto_delete, declare.internal);
             let spec = ExchangeSpec { durable, auto_delete, internal, ..spec };
-            broker.declare_exchange(vhost, name, spec).await.map_err(refused)?;
+            broker.queues.declare_exchange(vhost, name, spec).await.map_err(refused)?;
         }
         self.answer(exchange::DeclareOk {}, declare.no_wait);
         Ok(())
@@ -53,7 +53,7 @@ impl Channel {
     /// That there is none of this name is no failure, as in RabbitMQ.
     async fn delete_exchange(&mut self, delete: &exchange::Delete) -> Result<()> {
         let name = text(&delete.exchange)?;
-        let deleted = self.session.broker().delete_exchange(&self.session.vhost, name, delete.if_unused).await;
+        let deleted = self.session.rooms().queues.delete_exchange(&self.session.vhost, name, delete.if_unused).await;
         deleted.or_else(super::fine_if_gone).map_err(refused)?;
         self.answer(exchange::DeleteOk {}, delete.no_wait);
         Ok(())

@@ -13,12 +13,12 @@ use super::{Channel, Mode, replies, text};
 use crate::amqp::assembly::{self, BODY_BYTES_MAX};
 use crate::amqp::failure::{Failure, Result, failure};
 use crate::amqp::outbox;
-use crate::broker::queues::PublishError;
-use crate::broker::queues::message::Content;
-use crate::broker::queues::publication::{Publication, Unpublishable};
-use crate::broker::queues::replies::Replied;
-use crate::broker::trace::Operation;
+use crate::base::message::Content;
+use crate::base::trace::Operation;
 use crate::listening::Taken;
+use crate::queues::PublishError;
+use crate::queues::publication::{Publication, Unpublishable};
+use crate::queues::replies::Replied;
 
 /// A message of this channel that is checked, and not sent.
 pub(super) struct Publishing {
@@ -76,7 +76,7 @@ impl Channel {
         if name.is_empty() {
             return Ok(());
         }
-        match self.session.broker().exchange(vhost, name) {
+        match self.session.rooms().queues.exchange(vhost, name) {
             None => Err(failure!(NotFound, "no exchange '{name}' in vhost '{vhost}'")),
             Some(exchange) if exchange.spec.internal => {
                 Err(failure!(AccessRefused, "cannot publish to internal exchange '{name}' in vhost '{vhost}'"))
@@ -88,14 +88,14 @@ impl Channel {
     /// Routes it and sends it to its queues and requesters; `number` is to be confirmed.
     pub(super) fn send(&mut self, publishing: Publishing, number: Option<u64>) -> Result<()> {
         let Publishing { publication, mandatory, held } = publishing;
-        let copies = self.session.broker().copies(&self.session.vhost, &publication, number.is_none());
+        let copies = self.session.rooms().queues.copies(&self.session.vhost, &publication, number.is_none());
         let copies = copies.map_err(unpublishable)?;
         let addresses: BTreeSet<_> = match publication.content.exchange.is_empty() {
             true => publication.keys.iter().filter_map(replies::address).collect(),
             false => BTreeSet::new(),
         };
         let (since, bytes) = (Instant::now(), publication.bytes());
-        let (broker, metrics) = (self.session.broker(), self.session.shared.metrics.clone());
+        let (broker, metrics) = (self.session.rooms(), self.session.shared.metrics.clone());
         if copies.is_empty() && addresses.is_empty() {
             metrics.queues.unroutable.inc();
             if mandatory {
@@ -110,8 +110,8 @@ impl Channel {
         let traced: Vec<_> =
             copies.iter().map(|(queue, _)| broker.traced(queue, || publication.properties().clone())).collect();
         let returnable = (mandatory && copies.is_empty()).then_some(publication.content);
-        let sending = join_all(copies.into_iter().map(|(queue, message)| broker.publish(&queue, message)));
-        let replying = join_all(addresses.iter().map(|address| broker.reply(*address, reply.clone())));
+        let sending = join_all(copies.into_iter().map(|(queue, message)| broker.queues.publish(&queue, message)));
+        let replying = join_all(addresses.iter().map(|address| broker.queues.reply(*address, reply.clone())));
         let broker = broker.clone();
         let sent = async move {
             let (sent, replied) = join(sending, replying).await;
@@ -125,7 +125,7 @@ impl Channel {
             let is_done = |sent: &std::result::Result<_, _>| matches!(sent, Ok(()) | Err(PublishError::NotFound));
             let is_safe = sent.iter().all(is_done) && !replied.contains(&Replied::Full);
             if let Some(Err(why)) = sent.iter().find(|sent| !is_done(sent)) {
-                broker.log_nack(why);
+                broker.cluster.log_nack(why);
             }
             let is_unroutable = sent.is_empty() && replied.iter().all(|replied| *replied == Replied::Gone);
             if is_unroutable {

@@ -10,7 +10,7 @@ use wire::amqp::{ShortStr, Table};
 
 use super::{Channel, arguments, fine_if_gone, refused, replies, text};
 use crate::amqp::failure::{Failure, Result, failure};
-use crate::broker::queues::{ConsumeError, QueueCounts};
+use crate::queues::{ConsumeError, QueueCounts};
 
 impl Channel {
     pub(super) async fn queue(&mut self, method: Method) -> Result<()> {
@@ -20,21 +20,21 @@ impl Channel {
             Method::Delete(delete) => self.delete_queue(&delete).await,
             Method::Purge(purge) => {
                 let queue = self.named(&purge.queue)?;
-                let purged = self.session.broker().purge(&queue).await;
+                let purged = self.session.rooms().queues.purge(&queue).await;
                 let message_count = purged.map_err(|error| unanswered(&queue, error))?;
                 self.answer(queue::PurgeOk { message_count: clamp(message_count) }, purge.no_wait);
                 Ok(())
             }
             Method::Bind(bind) => {
                 let binding = self.queue_binding(&bind.queue, (&bind.exchange, &bind.routing_key), &bind.arguments)?;
-                self.session.broker().bind(&self.session.vhost, binding).await.map_err(refused)?;
+                self.session.rooms().queues.bind(&self.session.vhost, binding).await.map_err(refused)?;
                 self.answer(queue::BindOk {}, bind.no_wait);
                 Ok(())
             }
             Method::Unbind(unbind) => {
                 let ends = (&unbind.exchange, &unbind.routing_key);
                 let binding = self.queue_binding(&unbind.queue, ends, &unbind.arguments)?;
-                self.session.broker().unbind(&self.session.vhost, binding).await.map_err(refused)?;
+                self.session.rooms().queues.unbind(&self.session.vhost, binding).await.map_err(refused)?;
                 self.put(queue::UnbindOk {});
                 Ok(())
             }
@@ -46,7 +46,7 @@ impl Channel {
         if replies::is_meant(&declare.queue) {
             return self.declare_replies(declare).await;
         }
-        let (broker, vhost) = (self.session.broker().clone(), self.session.vhost.clone());
+        let (broker, vhost) = (self.session.rooms().clone(), self.session.vhost.clone());
         let mut is_new = false;
         let queue = if declare.passive {
             self.named(&declare.queue)?
@@ -56,12 +56,12 @@ impl Channel {
             let exclusive = declare.exclusive.then_some(self.session.owner);
             let (durable, auto_delete) = (declare.durable, declare.auto_delete);
             let spec = QueueSpec { durable, exclusive, auto_delete, ..parsed };
-            match broker.queue(&vhost, name) {
+            match broker.queues.queue(&vhost, name) {
                 Some(queue) if queue.spec.exclusive != exclusive => return Err(locked(&queue)),
                 Some(_) => {}
                 None => is_new = true,
             }
-            broker.declare_queue(&vhost, name, spec).await.map_err(refused)?
+            broker.queues.declare_queue(&vhost, name, spec).await.map_err(refused)?
         };
         if queue.spec.exclusive == Some(self.session.owner) {
             self.session.own(&queue);
@@ -69,7 +69,8 @@ impl Channel {
         self.last_queue.clone_from(&queue.name);
         if !declare.no_wait {
             // A new queue is empty. One whose leader is not elected yet is declared all the same.
-            let counts = if is_new { QueueCounts::default() } else { broker.counts(&queue).await.unwrap_or_default() };
+            let counts =
+                if is_new { QueueCounts::default() } else { broker.queues.counts(&queue).await.unwrap_or_default() };
             let QueueCounts { ready, consumers, .. } = counts;
             let (message_count, consumer_count) = (clamp(ready), clamp(consumers));
             self.put(queue::DeclareOk { queue: ShortStr::shortened(&queue.name), message_count, consumer_count });
@@ -81,7 +82,7 @@ impl Channel {
     async fn delete_queue(&mut self, delete: &queue::Delete) -> Result<()> {
         let mut message_count = 0;
         let name = self.name_or_last(&delete.queue)?.into_owned();
-        if let Some(queue) = self.session.broker().queue(&self.session.vhost, &name) {
+        if let Some(queue) = self.session.rooms().queues.queue(&self.session.vhost, &name) {
             self.check_owner(&queue)?;
             let counts = self.counts(&queue).await?;
             let vhost = &self.session.vhost;
@@ -92,7 +93,7 @@ impl Channel {
                 return Err(failure!(PreconditionFailed, "queue '{name}' in vhost '{vhost}' is not empty"));
             }
             message_count = counts.ready;
-            let deleted = self.session.broker().delete_this_queue(&queue).await;
+            let deleted = self.session.rooms().queues.delete_this_queue(&queue).await;
             deleted.or_else(fine_if_gone).map_err(refused)?;
         }
         self.answer(queue::DeleteOk { message_count: clamp(message_count) }, delete.no_wait);
@@ -100,7 +101,7 @@ impl Channel {
     }
 
     async fn counts(&mut self, queue: &Arc<Queue>) -> Result<QueueCounts> {
-        self.session.broker().counts(queue).await.map_err(|error| unanswered(queue, error))
+        self.session.rooms().queues.counts(queue).await.map_err(|error| unanswered(queue, error))
     }
 
     fn queue_binding(
@@ -119,7 +120,7 @@ impl Channel {
     /// The queue of this name, if this connection may use it; without a name the last one declared on this channel.
     pub(super) fn named(&self, name: &ShortStr) -> Result<Arc<Queue>> {
         let (name, vhost) = (self.name_or_last(name)?, &self.session.vhost);
-        let queue = self.session.broker().queue(vhost, &name);
+        let queue = self.session.rooms().queues.queue(vhost, &name);
         let queue = queue.ok_or_else(|| failure!(NotFound, "no queue '{name}' in vhost '{vhost}'"))?;
         self.check_owner(&queue)?;
         Ok(queue)

@@ -7,8 +7,8 @@ use wire::amqp::{Properties, ShortStr};
 use super::Channel;
 use crate::amqp::failure::{Result, failure};
 use crate::amqp::outbox::{self, Outbox};
-use crate::broker::queues::message::Content;
-use crate::broker::queues::replies::{Address, Mailbox, Replied, Reply};
+use crate::base::message::Content;
+use crate::queues::replies::{Address, Mailbox, Replied, Reply};
 
 /// What a requester consumes from and names in `reply_to`.
 pub(super) const PSEUDO_QUEUE: &str = "amq.rabbitmq.reply-to";
@@ -50,7 +50,7 @@ impl Channel {
             return Err(failure!(PreconditionFailed, "reply consumer already set"));
         }
         self.answer(basic::ConsumeOk { consumer_tag: tag.clone() }, no_wait);
-        self.replies = Some(Replies { tag, mailbox: self.session.broker().open_mailbox() });
+        self.replies = Some(Replies { tag, mailbox: self.session.rooms().queues.open_mailbox() });
         Ok(())
     }
 
@@ -59,7 +59,7 @@ impl Channel {
         let name = declare.queue.clone();
         let address = name.to_str().and_then(|name| name.strip_prefix(PREFIX));
         let is_there = match address.map(str::parse) {
-            Some(Ok(address)) => self.session.broker().reply(address, None).await == Replied::Taken,
+            Some(Ok(address)) => self.session.rooms().queues.reply(address, None).await == Replied::Taken,
             Some(Err(())) => false,
             None => true,
         };

@@ -6,10 +6,10 @@ use std::process::ExitCode;
 use anyhow::bail;
 use clap::{Args, Subcommand};
 
-use crate::broker::{Setting, SettingChanged, SettingsChange, unknown_setting};
 use crate::cli::output::{Format, print, table, time};
 use crate::cli::quantity::kafka_settings;
 use crate::cli::{get, post};
+use crate::cluster::{Setting, SettingChanged, SettingsChange, unknown_setting};
 
 /// What to do with settings.
 #[derive(Debug, Subcommand)]

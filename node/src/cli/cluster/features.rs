@@ -5,9 +5,9 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 
-use crate::broker::{FeatureChange, FeatureReport};
 use crate::cli::output::{Format, print, table};
 use crate::cli::{get, post};
+use crate::cluster::{FeatureChange, FeatureReport};
 
 /// What to do with features.
 #[derive(Debug, Subcommand)]

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 use wire::compression::Compression;
 use wire::kafka::batch::BatchBuilder;
 
-use crate::cli::client::{Client, Error, Position, Producer};
+use crate::client::{Client, Error, Position, Producer};
 use crate::seams::{Clock, SystemClock};
 
 const TOPIC: &str = "__flotilla_load";

@@ -9,10 +9,9 @@ use serde::Serialize;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::Options;
 use super::child::{Child, Exit};
-use super::ready;
-use crate::cli::client::Client;
+use super::{Options, ready};
+use crate::client::Client;
 
 /// A node that does not stop when asked is killed after so long.
 const STOP_PATIENCE: Duration = Duration::from_secs(15);

@@ -9,8 +9,8 @@ use wire::compression::Compression;
 use wire::kafka::ErrorCode;
 use wire::kafka::batch::BatchBuilder;
 
-use crate::cli::client::{Client, Error, Patience, Position, Producer, Start};
 use crate::cli::get;
+use crate::client::{Client, Error, Patience, Position, Producer, Start};
 use crate::seams::{Clock, SystemClock};
 
 const POLL: Duration = Duration::from_millis(15);

@@ -3,8 +3,8 @@
 
 use anyhow::bail;
 
-use crate::broker::{Scalar, Values};
 use crate::cli::quantity::Unit;
+use crate::queues::{Scalar, Values};
 
 /// How the text of a value is read.
 #[derive(Clone, Copy)]

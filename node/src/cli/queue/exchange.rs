@@ -9,9 +9,9 @@ use serde_json::json;
 
 use super::arguments::{Owner, argument};
 use super::{At, Binding, bind, features, remove, shown, unbind};
-use crate::broker::{DestinationKind, ExchangeReport};
 use crate::cli::output::{print, table};
 use crate::cli::{Admin, Output, get, post};
+use crate::queues::{DestinationKind, ExchangeReport};
 
 /// Which node to ask, and what about exchanges.
 #[derive(Debug, Args)]

@@ -7,11 +7,11 @@ use clap::Args;
 use serde_json::json;
 
 use super::At;
-use crate::broker::queues::{MessageReport, PeekState, QueueChange, QueueCounts, Redriven, SeekTo};
-use crate::cli::client::Start;
 use crate::cli::output::{bytes, print, table, time};
 use crate::cli::whence::{Whence, whence};
 use crate::cli::{get, post, segment};
+use crate::client::Start;
+use crate::queues::{MessageReport, PeekState, QueueChange, QueueCounts, Redriven, SeekTo};
 
 #[derive(Debug, Args)]
 pub struct Peek {

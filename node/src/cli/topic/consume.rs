@@ -10,9 +10,9 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use self::printer::{Layout, Printer};
 use self::reader::Reader;
-use crate::cli::client::{Client, Member, Offsets, Start};
 use crate::cli::output::{Format, list};
 use crate::cli::whence::{Whence, whence};
+use crate::client::{Client, Member, Offsets, Start};
 
 /// Options of `topic consume`.
 #[derive(Debug, Args)]

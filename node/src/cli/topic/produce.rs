@@ -18,8 +18,8 @@ use wire::compression::Compression;
 use self::input::{Lines, Splitter};
 use self::writer::{Record, Writer};
 use super::escape::unescape;
-use crate::cli::client::Client;
 use crate::cli::output::{Format, counted, print};
+use crate::client::Client;
 use crate::config::units::{ByteSize, parse_duration};
 
 /// Options of `topic produce`.

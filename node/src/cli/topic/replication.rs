@@ -8,8 +8,8 @@ use model::balance::{Carrier, Fleet, Piece, plan_replication};
 use model::{NodeId, PartitionIndex};
 use wire::kafka::messages::MetadataResponse;
 
-use crate::cli::client::Client;
 use crate::cli::output::counted;
+use crate::client::Client;
 
 const POLL: Duration = Duration::from_millis(200);
 

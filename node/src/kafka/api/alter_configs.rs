@@ -7,7 +7,7 @@ use wire::kafka::messages::{AlterConfigsRequest, AlterConfigsResponse};
 
 use super::configs::{Asked, alter};
 use super::control;
-use crate::broker::ConfigIntake;
+use crate::cluster::ConfigIntake;
 use crate::kafka::Call;
 use crate::kafka::errors::Refusal;
 
@@ -16,7 +16,7 @@ pub(in crate::kafka) async fn answer(call: Call, request: AlterConfigsRequest) -
     let validate_only = request.validate_only;
     let command = |changes| Command::AlterConfigs(AlterConfigs { changes, validate_only });
     let asked = request.resources.into_iter().map(asked).collect();
-    let intake = call.broker().config_intake().await;
+    let intake = call.rooms().cluster.config_intake().await;
     let change = |resource, configs| change(intake, resource, configs);
     let responses =
         alter(&call, asked, change, command).await.into_iter().map(|(resource_type, resource_name, refusal)| {

@@ -31,7 +31,7 @@ pub(in crate::kafka) async fn answer(
 }
 
 async fn describe(call: &Call, group_id: Str, authorized_operations: i32) -> DescribedGroup {
-    let image = call.broker().image();
+    let image = call.rooms().image();
     let shown = |group: Option<&Group>| match group {
         None => Err(format!("Group {group_id} not found.")),
         Some(group) => match group.consumer() {
@@ -41,7 +41,7 @@ async fn describe(call: &Call, group_id: Str, authorized_operations: i32) -> Des
     };
     let described = match group_id.is_empty() {
         true => Err(ErrorCode::InvalidGroupId),
-        false => call.broker().read_group(group_id.as_str(), shown).await.map_err(|denied| code(&denied)),
+        false => call.rooms().groups.read_group(group_id.as_str(), shown).await.map_err(|denied| code(&denied)),
     };
     let empty = DescribedGroup { group_id: group_id.clone(), authorized_operations, ..Default::default() };
     match described {

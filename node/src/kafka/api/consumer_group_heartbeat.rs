@@ -12,7 +12,7 @@ use wire::kafka::{ErrorCode, Str};
 
 use super::groups::{code, migration};
 use super::uuid;
-use crate::broker::{Beating, Denied};
+use crate::groups::{Beating, Denied};
 use crate::kafka::Call;
 use crate::kafka::errors::Refusal;
 
@@ -26,7 +26,7 @@ pub(in crate::kafka) async fn answer(
 ) -> ConsumerGroupHeartbeatResponse {
     let group = request.group_id.clone();
     let beaten = match check(&call, &request).and_then(|()| beating(&call, request)) {
-        Ok(beating) => call.broker().consumer_heartbeat(beating).await.map_err(|denied| refused(&group, &denied)),
+        Ok(beating) => call.rooms().groups.consumer_heartbeat(beating).await.map_err(|denied| refused(&group, &denied)),
         Err(refusal) => Err(refusal),
     };
     match beaten {
@@ -54,7 +54,7 @@ fn check(call: &Call, request: &ConsumerGroupHeartbeatRequest) -> Result<(), Ref
     let epoch = request.member_epoch;
     let id_is_ours = call.version < OWN_IDS_FROM && epoch == JOINS;
     match () {
-        () if call.broker().image().feature(GROUP_VERSION) < 1 => {
+        () if call.rooms().image().feature(GROUP_VERSION) < 1 => {
             Err(Refusal::new(ErrorCode::UnsupportedVersion, "group.version of the cluster is 0"))
         }
         () if request.group_id.is_empty() => refuse("GroupId can't be empty."),
@@ -128,8 +128,8 @@ fn spots(owned: request::TopicPartitions) -> impl Iterator<Item = Spot> {
 }
 
 fn respond(call: &Call, group: &str, member: String, beaten: Beaten) -> ConsumerGroupHeartbeatResponse {
-    let image = call.broker().image();
-    let every = image.group_value(group, "consumer.heartbeat.interval.ms", Some(call.broker().node_id())).parse();
+    let image = call.rooms().image();
+    let every = image.group_value(group, "consumer.heartbeat.interval.ms", Some(call.rooms().node_id())).parse();
     let leaves = beaten.epoch == LEAVES || beaten.epoch == LEAVES_FOR_NOW;
     ConsumerGroupHeartbeatResponse {
         member_id: Some(member.into()),

@@ -60,12 +60,12 @@ async fn propose<R>(
     command: Command,
     results: impl FnOnce(Outcome) -> Option<Vec<Result<R, controller::Error>>>,
 ) -> Result<Vec<Result<R, Refusal>>, Refusal> {
-    let reply = match timeout(patience, call.broker().control(command)).await {
+    let reply = match timeout(patience, call.rooms().cluster.control(command)).await {
         Ok(reply) => reply.map_err(|error| Verb::Control.refusal(&error))?,
         Err(_elapsed) => return Err(Refusal::new(ErrorCode::RequestTimedOut, "the controller did not answer in time")),
     };
     // The client may ask another node next, and some keep what it says for minutes.
-    call.broker().spread(reply.version).await;
+    call.rooms().cluster.spread(reply.version).await;
     let results = results(reply.outcome).ok_or_else(mismatch)?;
     Ok(results.into_iter().map(|result| result.map_err(refusal)).collect())
 }
@@ -93,7 +93,7 @@ pub(super) async fn await_leaders<T>(
 
 /// A topic that was deleted meanwhile is not waited for.
 fn is_led(call: &Call, name: &str) -> bool {
-    let view = view::now(call.broker());
+    let view = view::now(call.rooms());
     view.image.topic(name).is_none_or(|topic| view.is_led(topic))
 }
 

@@ -12,7 +12,7 @@ use wire::kafka::{ErrorCode, Str};
 use super::configs::statics;
 use super::control::{self, await_leaders, patience};
 use super::uuid;
-use crate::broker::ConfigIntake;
+use crate::cluster::ConfigIntake;
 use crate::kafka::Call;
 use crate::kafka::errors::Refusal;
 
@@ -26,7 +26,7 @@ pub(in crate::kafka) async fn answer(call: Call, request: CreateTopicsRequest) -
     let validate_only = request.validate_only;
     let patience = patience(request.timeout_ms);
     let deadline = Instant::now() + patience;
-    let intake = call.broker().config_intake().await;
+    let intake = call.rooms().cluster.config_intake().await;
     let count =
         |asked: &CreatableTopic| usize::try_from(asked.num_partitions).unwrap_or(1).max(asked.assignments.len());
     let too_many = request.topics.iter().map(count).sum::<usize>() > PARTITIONS_MAX;
@@ -44,7 +44,7 @@ pub(in crate::kafka) async fn answer(call: Call, request: CreateTopicsRequest) -
     if !validate_only {
         await_leaders(&call, deadline, &mut results, |_, created| created.name.clone()).await;
     }
-    let image = call.broker().image();
+    let image = call.rooms().image();
     let topics = names.into_iter().zip(results).map(|((name, configs), result)| match result {
         Ok(created) => success(&call, &image, created, configs, validate_only),
         Err(refusal) => CreatableTopicResult {
@@ -118,7 +118,7 @@ fn success(
     validate_only: bool,
 ) -> CreatableTopicResult {
     let topic = Topic { id: created.id, name: created.name, configs, partitions: Vec::new() };
-    let statics = statics(call.broker().config());
+    let statics = statics(call.rooms().config());
     let entry = |described: model::controller::Described<'_>| CreatableTopicConfigs {
         name: Str::from_static(described.key.name),
         value: described.value.map(Str::from),
@@ -127,7 +127,7 @@ fn success(
         is_sensitive: described.key.is_sensitive(),
         ..Default::default()
     };
-    let described = || image.describe_topic(&topic, Some(call.broker().node_id()), &statics).into_iter().map(entry);
+    let described = || image.describe_topic(&topic, Some(call.rooms().node_id()), &statics).into_iter().map(entry);
     CreatableTopicResult {
         topic_id: if validate_only { wire::kafka::Uuid::ZERO } else { uuid(topic.id) },
         num_partitions: created.partitions,

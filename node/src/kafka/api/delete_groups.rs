@@ -16,7 +16,7 @@ pub(in crate::kafka) async fn answer(call: Call, request: DeleteGroupsRequest) -
 
 async fn delete(call: &Call, group_id: Str) -> DeletableGroupResult {
     let command = Command::DeleteGroup(group_id.to_string());
-    let code = match call.broker().group_command(group_id.as_str(), command).await {
+    let code = match call.rooms().groups.group_command(group_id.as_str(), command).await {
         Ok(Reply::Done(deleted)) => deleted.map_or_else(refusal, |()| ErrorCode::None),
         Ok(_) => ErrorCode::UnknownServerError,
         Err(denied) => code(&denied),

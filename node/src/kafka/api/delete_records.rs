@@ -46,17 +46,17 @@ async fn answer_partition(
 }
 
 async fn delete(call: &Call, topic: &Str, asked: &DeleteRecordsPartition) -> Result<i64, ErrorCode> {
-    let partition = partition_of(&call.broker().image(), topic, asked.partition_index)?;
+    let partition = partition_of(&call.rooms().image(), topic, asked.partition_index)?;
     if asked.offset < -1 {
         return Err(ErrorCode::OffsetOutOfRange);
     }
     if model::controller::internal::is_internal(topic.as_str()) {
         return Err(ErrorCode::InvalidTopic);
     }
-    let image = call.broker().image();
-    let node = Some(call.broker().node_id());
+    let image = call.rooms().image();
+    let node = Some(call.rooms().node_id());
     if image.topic_by_id(partition.topic).is_some_and(|topic| !image.cleans_up_by("delete", topic, node)) {
         return Err(ErrorCode::PolicyViolation);
     }
-    call.broker().delete_records(partition, asked.offset).await.map_err(|error| Verb::Append.code(&error))
+    call.rooms().log.delete_records(partition, asked.offset).await.map_err(|error| Verb::Append.code(&error))
 }

@@ -22,7 +22,7 @@ pub(in crate::kafka) async fn answer(call: Call, request: DescribeClusterRequest
             ..Default::default()
         };
     }
-    let view = view::now(call.broker());
+    let view = view::now(call.rooms());
     let fenced = |id: NodeId| !view.is_alive(id);
     let nodes = view.image.nodes.keys().copied().filter(|id| request.include_fenced_brokers || !fenced(*id));
     let brokers = nodes.filter_map(|id| {
@@ -33,8 +33,8 @@ pub(in crate::kafka) async fn answer(call: Call, request: DescribeClusterRequest
     });
     DescribeClusterResponse {
         endpoint_type: BROKERS,
-        cluster_id: call.broker().cluster_id().into(),
-        controller_id: node(call.broker().controller().unwrap_or(call.broker().node_id())),
+        cluster_id: call.rooms().cluster_id().into(),
+        controller_id: node(call.rooms().controller().unwrap_or(call.rooms().node_id())),
         brokers: brokers.collect(),
         cluster_authorized_operations: match request.include_cluster_authorized_operations {
             true => CLUSTER_OPERATIONS,

@@ -10,9 +10,8 @@ use wire::kafka::{ErrorCode, Str};
 
 use super::configs::{BROKER_LOGGER, resource, statics};
 use super::loggers;
-use crate::broker::Broker;
-use crate::kafka::Call;
 use crate::kafka::errors::Refusal;
+use crate::kafka::{Call, Rooms};
 
 /// What the client wants to see of each key.
 #[derive(Clone, Copy)]
@@ -23,12 +22,12 @@ struct Detail {
 
 /// Answers every version.
 pub(in crate::kafka) async fn answer(call: Call, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
-    let (image, statics) = (call.broker().image(), statics(call.broker().config()));
+    let (image, statics) = (call.rooms().image(), statics(call.rooms().config()));
     let detail = Detail { synonyms: request.include_synonyms, documentation: request.include_documentation };
     let describe = |asked: DescribeConfigsResource| {
         let found = match asked.resource_type {
             BROKER_LOGGER => loggers::describe(&call, asked.resource_name.as_str()),
-            _ => find(call.broker(), &image, &statics, &asked).map(|described| entries(described, detail)),
+            _ => find(call.rooms(), &image, &statics, &asked).map(|described| entries(described, detail)),
         };
         result(asked, found)
     };
@@ -36,12 +35,12 @@ pub(in crate::kafka) async fn answer(call: Call, request: DescribeConfigsRequest
 }
 
 fn find<'a>(
-    broker: &Broker,
+    rooms: &Rooms,
     image: &'a Image,
     statics: &Configs,
     asked: &DescribeConfigsResource,
 ) -> Result<Vec<Described<'a>>, Refusal> {
-    let this = broker.node_id();
+    let this = rooms.node_id();
     match resource(asked.resource_type, asked.resource_name.as_str())? {
         ConfigResource::Topic(name) => match image.topic(&name) {
             Some(topic) => Ok(image.describe_topic(topic, Some(this), statics)),

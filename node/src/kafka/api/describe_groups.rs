@@ -23,7 +23,7 @@ pub(in crate::kafka) async fn answer(call: Call, request: DescribeGroupsRequest)
 async fn describe(call: &Call, group_id: Str, authorized_operations: i32) -> DescribedGroup {
     let described = match group_id.is_empty() {
         true => Err(ErrorCode::InvalidGroupId),
-        false => call.broker().read_group(group_id.as_str(), shown).await.map_err(|denied| code(&denied)),
+        false => call.rooms().groups.read_group(group_id.as_str(), shown).await.map_err(|denied| code(&denied)),
     };
     let empty = DescribedGroup { group_id: group_id.clone(), authorized_operations, ..Default::default() };
     match described {

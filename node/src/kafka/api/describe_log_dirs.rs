@@ -6,13 +6,13 @@ use wire::kafka::messages::describe_log_dirs::{
 };
 use wire::kafka::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 
-use crate::broker::LogDir;
+use crate::cluster::LogDir;
 use crate::kafka::Call;
 
 /// Answers every version.
 pub(in crate::kafka) async fn answer(call: Call, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse {
     let wanted = request.topics.as_deref().map(wanted);
-    let results = call.broker().log_dirs().into_iter().map(|dir| describe(dir, wanted.as_ref())).collect();
+    let results = call.rooms().cluster.log_dirs().into_iter().map(|dir| describe(dir, wanted.as_ref())).collect();
     DescribeLogDirsResponse { results, ..Default::default() }
 }
 
@@ -54,7 +54,7 @@ fn describe(dir: LogDir, wanted: Option<&BTreeSet<(String, i32)>>) -> DescribeLo
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::broker::DirEntry;
+    use crate::cluster::DirEntry;
     use model::PartitionIndex;
 
     fn dir() -> LogDir {

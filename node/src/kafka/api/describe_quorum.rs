@@ -7,7 +7,7 @@ use wire::kafka::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
 use wire::kafka::{ErrorCode, Str, Uuid};
 
 use super::{NONE, node};
-use crate::broker::{ListenerKind, Member, Quorum};
+use crate::cluster::{ListenerKind, Member, Quorum};
 use crate::kafka::Call;
 
 /// Kafka's name of the controller's log; it has one partition.
@@ -19,7 +19,7 @@ const NODES_FROM: i16 = 2;
 
 /// Answers every version.
 pub(in crate::kafka) async fn answer(call: Call, request: DescribeQuorumRequest) -> DescribeQuorumResponse {
-    let quorum = call.broker().quorum(GroupId::CONTROLLER).await;
+    let quorum = call.rooms().cluster.quorum(GroupId::CONTROLLER).await;
     let topics = request.topics.iter().map(|topic| describe_topic(&call, topic, &quorum)).collect();
     let nodes = match &quorum {
         Ok(quorum) if call.version >= NODES_FROM => {
@@ -69,9 +69,9 @@ fn describe(call: &Call, partition_index: i32, quorum: &Quorum) -> PartitionData
 }
 
 fn replica(call: &Call, member: &Member) -> ReplicaState {
-    let heard = member.heard_ms_ago.map(|ago| call.broker().clock().wall_ms().saturating_sub(offset(ago)));
+    let heard = member.heard_ms_ago.map(|ago| call.rooms().clock().wall_ms().saturating_sub(offset(ago)));
     let unknown = i64::from(NONE);
-    let replica_directory_id = match call.broker().image().nodes.get(&member.node) {
+    let replica_directory_id = match call.rooms().image().nodes.get(&member.node) {
         Some(node) if call.version >= NODES_FROM => Uuid::from_parts(0, node.store.0),
         _ => Uuid::ZERO,
     };
@@ -86,7 +86,7 @@ fn replica(call: &Call, member: &Member) -> ReplicaState {
 }
 
 fn address(call: &Call, id: NodeId) -> Option<Node> {
-    let (host, port) = call.broker().node_address(id, ListenerKind::Peer, call.client.via)?;
+    let (host, port) = call.rooms().cluster.node_address(id, ListenerKind::Peer, call.client.via)?;
     let listener = Listener { name: CONTROLLER_LISTENER, host: host.into(), port, ..Default::default() };
     Some(Node { node_id: node(id), listeners: vec![listener], ..Default::default() })
 }

@@ -12,7 +12,7 @@ use wire::kafka::messages::describe_topic_partitions::{
 use wire::kafka::messages::{DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse};
 
 use super::uuid;
-use crate::broker::Leader;
+use crate::base::Leader;
 use crate::kafka::Call;
 use crate::kafka::view::{self, PartitionView, TOPIC_OPERATIONS, View};
 
@@ -24,7 +24,7 @@ pub(in crate::kafka) async fn answer(
     call: Call,
     request: DescribeTopicPartitionsRequest,
 ) -> DescribeTopicPartitionsResponse {
-    let view = view::now(call.broker());
+    let view = view::now(call.rooms());
     let asked = request.topics.iter().map(|topic| topic.name.as_str().to_owned()).collect();
     let from = request.cursor.map(|cursor| (cursor.topic_name.as_str().to_owned(), cursor.partition_index));
     let limit = usize::try_from(request.response_partition_limit).unwrap_or(0).clamp(1, PAGE_PARTITIONS_MAX);

@@ -9,7 +9,8 @@ use wire::kafka::{ErrorCode, Str};
 
 use super::control::patience;
 use super::partition_of;
-use crate::broker::{PartitionRef, Unmoved};
+use crate::base::PartitionRef;
+use crate::cluster::Unmoved;
 use crate::kafka::Call;
 use crate::kafka::errors::Refusal;
 
@@ -20,7 +21,7 @@ const AT_ONCE: usize = 16;
 
 /// Answers every version.
 pub(in crate::kafka) async fn answer(call: Call, request: ElectLeadersRequest) -> ElectLeadersResponse {
-    let image = call.broker().image();
+    let image = call.rooms().image();
     // Of all partitions, Kafka does not tell of those that need no election.
     let all = request.topic_partitions.is_none();
     let asked: Vec<(Str, i32)> = match request.topic_partitions {
@@ -71,10 +72,10 @@ fn every(image: &Image) -> Vec<(Str, i32)> {
 }
 
 async fn elect(call: &Call, election: i8, partition: PartitionRef) -> Result<(), Refusal> {
-    let broker = call.broker();
+    let rooms = call.rooms();
     match election {
-        PREFERRED => broker.transfer(partition, None).await.map(drop).map_err(|unmoved| refusal(&unmoved)),
-        UNCLEAN if broker.is_led(partition) => Err(ErrorCode::ElectionNotNeeded.into()),
+        PREFERRED => rooms.cluster.transfer(partition, None).await.map(drop).map_err(|unmoved| refusal(&unmoved)),
+        UNCLEAN if rooms.log.is_led(partition) => Err(ErrorCode::ElectionNotNeeded.into()),
         UNCLEAN => {
             let words = "Only a majority of the replicas elects a leader; there is no unclean election.";
             Err(Refusal::new(ErrorCode::EligibleLeadersNotAvailable, words))

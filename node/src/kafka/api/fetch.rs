@@ -15,13 +15,14 @@ use wire::kafka::messages::{self, FetchRequest};
 use wire::kafka::{BatchHeader, ErrorCode, Uuid};
 
 use super::{endpoints, epoch, node, partition, topic};
-use crate::broker::{Error as BrokerError, Leader, PartitionRef, ReadRequest, ReadResult};
+use crate::base::{Error as BaseError, Leader, PartitionRef};
 use crate::kafka::Call;
 use crate::kafka::connection::Error;
 use crate::kafka::errors::Verb;
 use crate::kafka::response::Response;
 use crate::kafka::sessions::{Key, Wanted};
 use crate::listening::Taken;
+use crate::log::{ReadRequest, ReadResult};
 
 /// Topic ids take the place of names (KIP-516).
 const TOPIC_IDS_FROM: i16 = 13;
@@ -94,7 +95,7 @@ async fn fetch(call: &Call, request: &FetchRequest, wanted: &[Wanted]) -> (Round
     let min_bytes = usize::try_from(request.min_bytes).unwrap_or(0).min(max_bytes);
     let found = find_all(call, wanted);
     let partitions: Vec<PartitionRef> = found.iter().filter_map(|found| found.ok()).collect();
-    let mut wake = call.broker().wake(&partitions);
+    let mut wake = call.rooms().log.wake(&partitions);
     loop {
         let (mut held, granted) = call.shared.budget.fetch(max_bytes).await;
         let mut round = read_all(call, request, wanted, &found, granted).await;
@@ -124,7 +125,7 @@ async fn read_all(call: &Call, request: &FetchRequest, wanted: &[Wanted], found:
             Err(code) => FetchedPartition::empty(wanted.key.partition, *code),
         };
         answer.aborted_transactions = (request.isolation_level == READ_COMMITTED).then(Vec::new);
-        round.add(answer, node(call.broker().node_id()));
+        round.add(answer, node(call.rooms().node_id()));
     }
     round
 }
@@ -145,7 +146,7 @@ type Found = Result<PartitionRef, ErrorCode>;
 
 /// The partitions as this node knows them.
 fn find_all(call: &Call, wanted: &[Wanted]) -> Vec<Found> {
-    let image = call.broker().image();
+    let image = call.rooms().image();
     wanted.iter().map(|wanted| find(call.version, &image, &wanted.key)).collect()
 }
 
@@ -167,7 +168,7 @@ async fn read(call: &Call, partition: PartitionRef, wanted: &Wanted, round: &mut
         leader_epoch: epoch(wanted.leader_epoch),
         at_least_one: round.bytes == 0,
     };
-    match call.broker().read(request).await {
+    match call.rooms().log.read(request).await {
         Ok(read) => {
             round.is_due |= read.is_full;
             if read.is_full && max_bytes == round.left {
@@ -175,7 +176,7 @@ async fn read(call: &Call, partition: PartitionRef, wanted: &Wanted, round: &mut
             }
             served(call.version, wanted.key.partition, &read)
         }
-        Err(error) => refused(wanted.key.partition, &error, round, node(call.broker().node_id())),
+        Err(error) => refused(wanted.key.partition, &error, round, node(call.rooms().node_id())),
     }
 }
 
@@ -210,11 +211,11 @@ fn is_zstd(batch: &[u8]) -> bool {
     BatchHeader::parse(batch).is_ok_and(|header| header.compression() == Ok(Compression::Zstd))
 }
 
-fn refused(index: i32, error: &BrokerError, round: &mut Round, here: i32) -> FetchedPartition {
+fn refused(index: i32, error: &BaseError, round: &mut Round, here: i32) -> FetchedPartition {
     let mut partition = FetchedPartition::empty(index, Verb::Read.code(error));
     match *error {
-        BrokerError::NotLeader { leader: Leader { node: Some(id), epoch } }
-        | BrokerError::FencedEpoch { leader: Leader { node: Some(id), epoch } } => {
+        BaseError::NotLeader { leader: Leader { node: Some(id), epoch } }
+        | BaseError::FencedEpoch { leader: Leader { node: Some(id), epoch } } => {
             round.leaders.insert(id);
             partition.current_leader = Some((node(id), epoch));
         }
@@ -234,7 +235,7 @@ mod tests {
     use wire::kafka::batch::BatchBuilder;
 
     use super::*;
-    use crate::broker::StoredBatch;
+    use crate::log::StoredBatch;
 
     #[test]
     fn who_is_sent_back_here_waits() {
@@ -252,14 +253,14 @@ mod tests {
 
     #[test]
     fn who_reads_from_a_new_leader_waits_for_its_first_commit() {
-        for error in [BrokerError::OffsetNotAvailable, BrokerError::Busy, BrokerError::Timeout] {
+        for error in [BaseError::OffsetNotAvailable, BaseError::Busy, BaseError::Timeout] {
             let mut round = Round::default();
             let answer = refused(0, &error, &mut round, 1);
             assert_eq!(answer.error, ErrorCode::NotLeaderOrFollower, "every client asks again");
             round.add(answer, 1);
             assert!(!round.is_due);
         }
-        let gone = refused(0, &BrokerError::UnknownPartition, &mut Round::default(), 1);
+        let gone = refused(0, &BaseError::UnknownPartition, &mut Round::default(), 1);
         assert_eq!(gone.error, ErrorCode::UnknownTopicOrPartition);
     }
 

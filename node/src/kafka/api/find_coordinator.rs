@@ -55,7 +55,7 @@ async fn find(call: &Call, key: Str, key_type: i8) -> Coordinator {
 }
 
 async fn coordinator(call: &Call, group: &Str) -> Result<(i32, Str, i32), Refusal> {
-    let found = call.broker().coordinator(group.as_str()).await;
+    let found = call.rooms().groups.coordinator(group.as_str()).await;
     let found = found.map_err(|denied| Refusal::new(code(&denied), denied.to_string()))?;
     let (host, port, _) = call.endpoint(found).ok_or(ErrorCode::CoordinatorNotAvailable)?;
     Ok((node(found), host.into(), port.into()))

@@ -6,7 +6,7 @@ use model::coordinator::{Code, Migration, Who};
 use wire::kafka::subscription::Partitions;
 use wire::kafka::{ErrorCode, Str};
 
-use crate::broker::Denied;
+use crate::groups::Denied;
 use crate::kafka::Call;
 
 /// Kafka's bit set of operations on a group when everything is allowed: read, delete, describe.
@@ -42,8 +42,8 @@ pub(super) fn who(group: &Str, member: &Str, instance: Option<&Str>, generation:
 
 /// What may become of a group in which both protocols meet, by the node's `group.consumer.migration.policy`.
 pub(super) fn migration(call: &Call) -> Migration {
-    let image = call.broker().image();
-    let value = |key| image.broker_value(key, Some(call.broker().node_id()));
+    let image = call.rooms().image();
+    let value = |key| image.broker_value(key, Some(call.rooms().node_id()));
     let policy = value("group.consumer.migration.policy").to_ascii_lowercase();
     let allows = |way: &str| policy == way || policy == "bidirectional";
     let size_max = value("group.max.size").parse().unwrap_or(0);

@@ -3,7 +3,7 @@ use wire::kafka::ErrorCode;
 use wire::kafka::messages::{HeartbeatRequest, HeartbeatResponse};
 
 use super::groups::{code, who};
-use crate::broker::Denied;
+use crate::groups::Denied;
 use crate::kafka::Call;
 
 /// Answers every version.
@@ -11,7 +11,7 @@ pub(in crate::kafka) async fn answer(call: Call, request: HeartbeatRequest) -> H
     let instance = request.group_instance_id.as_ref();
     let beaten = match who(&request.group_id, &request.member_id, instance, request.generation_id) {
         Ok(who) => {
-            call.broker().group_heartbeat(who).await.map_or_else(|denied| refusal(&denied), |()| ErrorCode::None)
+            call.rooms().groups.group_heartbeat(who).await.map_or_else(|denied| refusal(&denied), |()| ErrorCode::None)
         }
         Err(code) => code,
     };

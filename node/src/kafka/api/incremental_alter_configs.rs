@@ -10,7 +10,7 @@ use wire::kafka::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConf
 
 use super::configs::{Asked, BROKER_LOGGER, alter};
 use super::{control, loggers};
-use crate::broker::ConfigIntake;
+use crate::cluster::ConfigIntake;
 use crate::kafka::Call;
 use crate::kafka::errors::Refusal;
 
@@ -23,7 +23,7 @@ pub(in crate::kafka) async fn answer(
     let command = |changes| Command::IncrementalAlterConfigs(IncrementalAlterConfigs { changes, validate_only });
     let is_logger = |resource: &AlterConfigsResource| resource.resource_type == BROKER_LOGGER;
     let stored = request.resources.iter().filter(|resource| !is_logger(resource)).cloned().map(asked).collect();
-    let intake = call.broker().config_intake().await;
+    let intake = call.rooms().cluster.config_intake().await;
     let mut results = alter(&call, stored, |resource, configs| change(intake, resource, &configs), command).await;
     for (place, logger) in request.resources.into_iter().enumerate().filter(|(_, resource)| is_logger(resource)) {
         let node = logger.resource_name;

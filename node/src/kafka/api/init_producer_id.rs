@@ -19,7 +19,7 @@ pub(in crate::kafka) async fn answer(call: Call, request: InitProducerIdRequest)
         Some(_) => return refused(ErrorCode::TransactionalIdAuthorizationFailed),
         None => {}
     }
-    match call.broker().producer_id().await {
+    match call.rooms().cluster.producer_id().await {
         Ok((producer_id, producer_epoch)) => {
             InitProducerIdResponse { producer_id, producer_epoch, ..Default::default() }
         }

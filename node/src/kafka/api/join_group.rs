@@ -8,7 +8,7 @@ use wire::kafka::messages::{JoinGroupRequest, JoinGroupResponse};
 use wire::kafka::{ErrorCode, Str, subscription};
 
 use super::groups::{code, migration, spots, who};
-use crate::broker::{Denied, Joined, Joining};
+use crate::groups::{Denied, Joined, Joining};
 use crate::kafka::Call;
 
 /// A new member is told its id first from here on (KIP-394).
@@ -22,7 +22,7 @@ const SKIP_FROM: i16 = 9;
 pub(in crate::kafka) async fn answer(call: Call, request: JoinGroupRequest) -> JoinGroupResponse {
     let member = request.member_id.clone();
     let joined = match joining(&call, request) {
-        Ok(joining) => call.broker().join_group(joining).await.map_err(|denied| match &denied {
+        Ok(joining) => call.rooms().groups.join_group(joining).await.map_err(|denied| match &denied {
             Denied::MemberIdRequired(id) => (code(&denied), Str::from(id.clone())),
             _ => (code(&denied), member),
         }),
@@ -42,8 +42,8 @@ pub(in crate::kafka) async fn answer(call: Call, request: JoinGroupRequest) -> J
 
 fn joining(call: &Call, request: JoinGroupRequest) -> Result<Joining, ErrorCode> {
     let who = who(&request.group_id, &request.member_id, request.group_instance_id.as_ref(), -1)?;
-    let image = call.broker().image();
-    let number = |key| image.broker_value(key, Some(call.broker().node_id())).parse::<i32>().unwrap_or(i32::MAX);
+    let image = call.rooms().image();
+    let number = |key| image.broker_value(key, Some(call.rooms().node_id())).parse::<i32>().unwrap_or(i32::MAX);
     let session = number("group.min.session.timeout.ms")..=number("group.max.session.timeout.ms");
     if !session.contains(&request.session_timeout_ms) {
         return Err(ErrorCode::InvalidSessionTimeout);

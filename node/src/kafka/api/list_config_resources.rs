@@ -28,7 +28,7 @@ pub(in crate::kafka) async fn answer(call: Call, request: ListConfigResourcesReq
 
 /// Groups and subscriptions are listed while they have configs.
 fn resources(call: &Call, kind: i8) -> Vec<ConfigResource> {
-    let image = call.broker().image();
+    let image = call.rooms().image();
     let names: Vec<Str> = match kind {
         TOPIC => image.topics.keys().map(|name| name.to_string().into()).collect(),
         BROKER | BROKER_LOGGER => image.nodes.keys().map(|id| id.to_string().into()).collect(),

@@ -5,7 +5,7 @@ use wire::kafka::messages::{ListGroupsRequest, ListGroupsResponse};
 use wire::kafka::{ErrorCode, Str};
 
 use super::groups::code;
-use crate::broker::Denied;
+use crate::groups::Denied;
 use crate::kafka::Call;
 
 /// Answers every version.
@@ -19,7 +19,7 @@ pub(in crate::kafka) async fn answer(call: Call, request: ListGroupsRequest) -> 
         });
         groups.map(|(id, group)| listed(id, &group.kind)).collect()
     };
-    match call.broker().read_shards(list).await {
+    match call.rooms().groups.read_shards(list).await {
         Ok(shards) => ListGroupsResponse { groups: shards.into_iter().flatten().collect(), ..Default::default() },
         // A shard that was led here a moment ago has its groups elsewhere by now: the client asks again.
         Err(Denied::NotCoordinator) => failed(ErrorCode::CoordinatorLoadInProgress),

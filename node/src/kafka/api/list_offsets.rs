@@ -8,9 +8,9 @@ use wire::kafka::messages::list_offsets::{
 use wire::kafka::messages::{ListOffsetsRequest, ListOffsetsResponse};
 
 use super::{NONE, epoch, partition_of};
-use crate::broker::Position;
 use crate::kafka::Call;
 use crate::kafka::errors::Verb;
+use crate::log::Position;
 
 /// From here on OFFSET_NOT_AVAILABLE is known to clients (KIP-207).
 const OFFSET_NOT_AVAILABLE_FROM: i16 = 5;
@@ -60,10 +60,10 @@ async fn find(
     call: &Call,
     topic: &ListOffsetsTopic,
     asked: &ListOffsetsPartition,
-) -> Result<crate::broker::OffsetAt, ErrorCode> {
+) -> Result<crate::log::OffsetAt, ErrorCode> {
     let position = position(asked.timestamp, call.version)?;
-    let partition = partition_of(&call.broker().image(), &topic.name, asked.partition_index)?;
-    let found = call.broker().list_offset(partition, position, epoch(asked.current_leader_epoch)).await;
+    let partition = partition_of(&call.rooms().image(), &topic.name, asked.partition_index)?;
+    let found = call.rooms().log.list_offset(partition, position, epoch(asked.current_leader_epoch)).await;
     found.map_err(|error| Verb::Read.code(&error))
 }
 

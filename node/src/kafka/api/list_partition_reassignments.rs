@@ -16,7 +16,7 @@ pub(in crate::kafka) async fn answer(
     call: Call,
     request: ListPartitionReassignmentsRequest,
 ) -> ListPartitionReassignmentsResponse {
-    let image = call.broker().image();
+    let image = call.rooms().image();
     let topics: Vec<_> = match request.topics {
         None => image.topics.values().filter_map(|topic| ongoing(topic, |_| true)).collect(),
         Some(asked) => {

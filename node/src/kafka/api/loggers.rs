@@ -60,7 +60,7 @@ fn level(op: &ConfigOp) -> Result<Option<LevelFilter>, Refusal> {
 }
 
 fn check_node(call: &Call, node: &str) -> Result<(), Refusal> {
-    let this = call.broker().node_id();
+    let this = call.rooms().node_id();
     if node.parse() == Ok(this.0) {
         return Ok(());
     }

@@ -11,7 +11,8 @@ use wire::kafka::messages::{MetadataRequest, MetadataResponse};
 use wire::kafka::{ErrorCode, Str, Uuid};
 
 use super::{node, topic, uuid};
-use crate::broker::{AutoCreation, Leader};
+use crate::base::Leader;
+use crate::cluster::AutoCreation;
 use crate::kafka::Call;
 use crate::kafka::view::{self, CLUSTER_OPERATIONS, NO_OPERATIONS, PartitionView, TOPIC_OPERATIONS, View};
 
@@ -24,7 +25,7 @@ const CLUSTER_OPERATIONS_IN: std::ops::RangeInclusive<i16> = 8..=10;
 
 /// Answers every version.
 pub(in crate::kafka) async fn answer(call: Call, request: MetadataRequest) -> MetadataResponse {
-    let view = view::now(call.broker());
+    let view = view::now(call.rooms());
     let brokers = view.living().filter_map(|id| {
         let (host, port, rack) = call.endpoint(id)?;
         let rack = rack.map(Str::from);
@@ -38,8 +39,8 @@ pub(in crate::kafka) async fn answer(call: Call, request: MetadataRequest) -> Me
     });
     MetadataResponse {
         brokers: brokers.collect(),
-        cluster_id: Some(call.broker().cluster_id().into()),
-        controller_id: node(call.broker().controller().unwrap_or(call.broker().node_id())),
+        cluster_id: Some(call.rooms().cluster_id().into()),
+        controller_id: node(call.rooms().controller().unwrap_or(call.rooms().node_id())),
         cluster_authorized_operations: match CLUSTER_OPERATIONS_IN.contains(&call.version) {
             true if request.include_cluster_authorized_operations => CLUSTER_OPERATIONS,
             _ => NO_OPERATIONS,
@@ -109,7 +110,7 @@ fn unknown(call: &Call, asked: MetadataRequestTopic, code: ErrorCode, may_create
     let code = match name {
         None => code,
         Some(name) if check_topic_name(name.as_str()).is_err() => ErrorCode::InvalidTopic,
-        Some(name) if may_create => match call.broker().auto_create(name.as_str(), &call.client.topics) {
+        Some(name) if may_create => match call.rooms().cluster.auto_create(name.as_str(), &call.client.topics) {
             AutoCreation::Pending => ErrorCode::LeaderNotAvailable,
             AutoCreation::Refused => ErrorCode::PolicyViolation,
             // Clients ask again after this code.

@@ -30,8 +30,8 @@ pub(in crate::kafka) async fn answer(call: Call, request: OffsetCommitRequest) -
     };
     let (member, instance) = (member.to_string(), instance.map(|instance| instance.to_string()));
     let who = Who { group: request.group_id.to_string(), member, instance, generation };
-    let image = call.broker().image();
-    let metadata_max = image.broker_value("offsets.metadata.max.bytes", Some(call.broker().node_id())).parse();
+    let image = call.rooms().image();
+    let metadata_max = image.broker_value("offsets.metadata.max.bytes", Some(call.rooms().node_id())).parse();
     let metadata_max = metadata_max.unwrap_or(usize::MAX);
     let mut offsets = Vec::new();
     let mut topics: Vec<OffsetCommitResponseTopic> =
@@ -89,7 +89,7 @@ fn offset(
 
 async fn commit(call: &Call, commit: Commit) -> Result<(), ErrorCode> {
     let group = commit.who.group.clone();
-    match call.broker().group_command(&group, Command::Commit(commit)).await {
+    match call.rooms().groups.group_command(&group, Command::Commit(commit)).await {
         Ok(Reply::Done(Ok(()))) => Ok(()),
         Ok(Reply::Done(Err(Code::StaleMemberEpoch))) if call.version < EPOCHS_FROM => {
             Err(ErrorCode::UnsupportedVersion)

@@ -13,7 +13,7 @@ use crate::kafka::Call;
 
 /// Answers every version.
 pub(in crate::kafka) async fn answer(call: Call, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
-    let image = call.broker().image();
+    let image = call.rooms().image();
     let mut spots = Vec::new();
     let mut topics: Vec<OffsetDeleteResponseTopic> =
         request.topics.iter().map(|asked| check(&image, asked, &mut spots)).collect();
@@ -44,7 +44,7 @@ fn check(
 /// One code per spot; what concerns the group as a whole is the error.
 async fn delete(call: &Call, group: &Str, spots: Vec<(Spot, String)>) -> Result<Vec<ErrorCode>, ErrorCode> {
     let command = Command::DeleteOffsets { group: group.to_string(), spots };
-    let each = match call.broker().group_command(group.as_str(), command).await {
+    let each = match call.rooms().groups.group_command(group.as_str(), command).await {
         Ok(Reply::Each(each)) => each,
         Ok(_) => return Err(ErrorCode::UnknownServerError),
         Err(denied) => return Err(code(&denied)),

@@ -61,7 +61,7 @@ fn plain(call: &Call, fetched: OffsetFetchResponseGroup) -> OffsetFetchResponse 
 }
 
 async fn fetch(call: &Call, asked: OffsetFetchRequestGroup) -> OffsetFetchResponseGroup {
-    let image = call.broker().image();
+    let image = call.rooms().image();
     let by_id = call.version >= IDS_FROM;
     let read = |group: Option<&Group>| {
         may_read(group, &asked)?;
@@ -70,7 +70,7 @@ async fn fetch(call: &Call, asked: OffsetFetchRequestGroup) -> OffsetFetchRespon
             None => all(&image, group),
         })
     };
-    let read = call.broker().read_group(asked.group_id.as_str(), read).await;
+    let read = call.rooms().groups.read_group(asked.group_id.as_str(), read).await;
     match read.map_err(|denied| code(&denied)).and_then(|read| read) {
         Ok(topics) => OffsetFetchResponseGroup { group_id: asked.group_id, topics, ..Default::default() },
         // Some clients (aiokafka, sarama) look at the partitions only: "nothing is committed" would make them skip their backlog.

@@ -20,10 +20,11 @@ use wire::kafka::{ErrorCode, Str, Uuid};
 use super::admission::Admission;
 use super::rules::Rules;
 use super::{endpoints, node, partition, topic};
-use crate::broker::{AppendRequest, Appended, Error as BrokerError, Leader, PartitionRef};
+use crate::base::{Error as BaseError, Leader, PartitionRef};
 use crate::kafka::Call;
 use crate::kafka::connection::{Answer, Error};
 use crate::kafka::errors::{Refusal, Verb};
+use crate::log::{AppendRequest, Appended};
 
 /// Topic ids take the place of names (KIP-516).
 const TOPIC_IDS_FROM: i16 = 13;
@@ -42,10 +43,10 @@ pub(in crate::kafka) fn begin(call: Call, body: Bytes) -> Result<Answer, Error> 
     let frame_bytes = body.len();
     let request: ProduceRequest = messages::decode_request(call.version, body)?;
     let acks = request.acks;
-    let image = call.broker().image();
+    let image = call.rooms().image();
     let refused = refusal_of_all(&request);
     let timeout = patience(acks, request.timeout_ms);
-    let admission = Admission::new(call.version, call.broker().clock().wall_ms(), frame_bytes);
+    let admission = Admission::new(call.version, call.rooms().clock().wall_ms(), frame_bytes);
     let admit = |topic: &TopicProduceData, data: PartitionProduceData| match &refused {
         Some(refusal) => Err(refusal.clone().into()),
         None => {
@@ -58,7 +59,7 @@ pub(in crate::kafka) fn begin(call: Call, body: Bytes) -> Result<Answer, Error> 
     let requests = admitted.iter_mut().flat_map(|topic| &mut topic.partitions).filter_map(|(_, one)| one.as_mut().ok());
     let batches = requests.flat_map(|request| &mut request.batches).collect();
     leave_frame(batches, frame_bytes);
-    let append = |admitted: Admitted| Ok(call.broker().append(admitted?));
+    let append = |admitted: Admitted| Ok(call.rooms().log.append(admitted?));
     let topics: Vec<Topic<Pending>> = admitted.into_iter().map(|topic| topic.map(append)).collect();
     Ok(Box::pin(async move {
         // One after the other: all of them are on their way, each with its own deadline.
@@ -115,10 +116,10 @@ impl From<Refusal> for Failure {
     }
 }
 
-impl From<BrokerError> for Failure {
-    fn from(error: BrokerError) -> Self {
+impl From<BaseError> for Failure {
+    fn from(error: BaseError) -> Self {
         let leader = match &error {
-            BrokerError::NotLeader { leader } | BrokerError::FencedEpoch { leader } => Some(*leader),
+            BaseError::NotLeader { leader } | BaseError::FencedEpoch { leader } => Some(*leader),
             _ => None,
         };
         Self { refusal: Verb::Append.refusal(&error), leader }
@@ -130,7 +131,7 @@ type Outcome = Result<Appended, Failure>;
 /// What may be handed to the broker.
 type Admitted = Result<AppendRequest, Failure>;
 /// An append on its way.
-type Pending = Result<BoxFuture<'static, Result<Appended, BrokerError>>, Failure>;
+type Pending = Result<BoxFuture<'static, Result<Appended, BaseError>>, Failure>;
 
 /// One topic of a request, and how far each of its partitions is.
 struct Topic<P> {
@@ -164,7 +165,7 @@ fn admit(
     data: PartitionProduceData,
 ) -> Result<(PartitionRef, Bytes), Failure> {
     let (partition, rules) = find(call, image, asked, data.index)?;
-    call.broker().check_leader(partition)?;
+    call.rooms().log.check_leader(partition)?;
     Ok((partition, admission.admit(data.records, rules)?))
 }
 
@@ -199,7 +200,7 @@ fn find(call: &Call, image: &Image, asked: &TopicProduceData, index: i32) -> Res
     if topic.is_internal() {
         return Err(Refusal::new(ErrorCode::InvalidTopic, format!("Cannot append to internal topic {}.", topic.name)));
     }
-    Ok((partition(topic, index)?, call.shared.rules.rules(image, topic, call.broker().node_id())))
+    Ok((partition(topic, index)?, call.shared.rules.rules(image, topic, call.rooms().node_id())))
 }
 
 fn respond(call: &Call, topics: &mut [Topic<Outcome>]) -> ProduceResponse {

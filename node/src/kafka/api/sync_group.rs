@@ -8,7 +8,7 @@ use wire::kafka::messages::{SyncGroupRequest, SyncGroupResponse};
 use wire::kafka::{ErrorCode, Str, subscription};
 
 use super::groups::{code, spots, who};
-use crate::broker::{Denied, Synced};
+use crate::groups::{Denied, Synced};
 use crate::kafka::Call;
 
 /// Members say which protocol they believe was chosen from here on, and must (KIP-559).
@@ -17,7 +17,7 @@ const PROTOCOL_FROM: i16 = 5;
 /// Answers every version.
 pub(in crate::kafka) async fn answer(call: Call, request: SyncGroupRequest) -> SyncGroupResponse {
     let synced = match sync(&call, request) {
-        Ok(sync) => call.broker().sync_group(sync).await.map_err(|denied| match denied {
+        Ok(sync) => call.rooms().groups.sync_group(sync).await.map_err(|denied| match denied {
             // What was joined is lost. Clients do not expect "loading" here, and join anew after this.
             Denied::Loading => ErrorCode::RebalanceInProgress,
             denied => code(&denied),
@@ -28,7 +28,7 @@ pub(in crate::kafka) async fn answer(call: Call, request: SyncGroupRequest) -> S
         Ok(Synced { protocol_type, protocol, share }) => SyncGroupResponse {
             protocol_type: protocol_type.map(Str::from),
             protocol_name: protocol.map(Str::from),
-            assignment: assignment(&call.broker().image(), share),
+            assignment: assignment(&call.rooms().image(), share),
             ..Default::default()
         },
         Err(code) => SyncGroupResponse { error_code: code.code(), ..Default::default() },
@@ -41,7 +41,7 @@ fn sync(call: &Call, request: SyncGroupRequest) -> Result<Sync, ErrorCode> {
     }
     let instance = request.group_instance_id.as_ref();
     let who = who(&request.group_id, &request.member_id, instance, request.generation_id)?;
-    let image = call.broker().image();
+    let image = call.rooms().image();
     let part = |of: wire::kafka::messages::sync_group::SyncGroupRequestAssignment| Part {
         member: of.member_id.to_string(),
         bytes: of.assignment.to_vec(),

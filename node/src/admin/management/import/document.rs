@@ -15,7 +15,7 @@ use crate::admin::management::definitions::is_predeclared;
 use crate::admin::management::fields::{Fields, QUEUE_TYPE, invalid};
 use crate::admin::management::request::read;
 use crate::admin::management::{Refusal, absent};
-use crate::broker::{Declaration, Scalar};
+use crate::queues::{Declaration, Scalar};
 
 /// Rows of one list: more than a request of real rows has room for.
 const ROWS_MAX: usize = 500_000;

@@ -5,7 +5,7 @@ use std::io::Write;
 use std::time::Duration;
 
 use super::printer::Printer;
-use crate::cli::client::{Client, Error, Fetched, Offsets, Patience, Position};
+use crate::client::{Client, Error, Fetched, Offsets, Patience, Position};
 
 const WAIT: Duration = Duration::from_millis(500);
 const PATIENCE: Duration = Duration::from_secs(60);

@@ -10,7 +10,7 @@ use wire::kafka::ErrorCode;
 use wire::kafka::batch::{BatchBuilder, HEADER_BYTES};
 
 use super::Produce;
-use crate::cli::client::{Client, Error, Producer, murmur2};
+use crate::client::{Client, Error, Producer, murmur2};
 use crate::seams::{Clock, SystemClock};
 
 const LIMIT: &str = "max.message.bytes";

@@ -1,0 +1,216 @@
+//! What all rooms of a node stand on: configuration, clock, metrics, the controller's image, the router, peers and the disk's state.
+//! Every room dereferences to [`Base`]. Never knows a room.
+mod ask;
+mod context;
+mod error;
+pub mod message;
+pub mod trace;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use model::controller::Image;
+use model::{GroupId, NodeId, PartitionIndex, TopicId};
+use tokio::sync::watch;
+
+use crate::config::Config;
+use crate::metrics::Metrics;
+use crate::peer::Peers;
+use crate::router::{AppendBudget, LocalPartition, Router};
+use crate::seams::Clock;
+
+pub(crate) use ask::Ask;
+pub use context::Context;
+pub use error::{Error, Leader};
+
+/// Whether this node belongs to a cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Standing {
+    /// It looks for one; the words say what it waits for.
+    Seeking(String),
+    /// It may not take part; the words say why and what to do.
+    Refused(String),
+    /// It does.
+    Member,
+}
+
+/// One partition of one incarnation of a topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct PartitionRef {
+    /// The topic's UUID.
+    pub topic: TopicId,
+    /// The partition's number, from 0.
+    pub index: PartitionIndex,
+}
+
+pub struct Base {
+    /// Settings.
+    pub(crate) config: Config,
+    /// Metrics.
+    pub(crate) metrics: Arc<Metrics>,
+    /// Time.
+    pub(crate) clock: Arc<dyn Clock>,
+    /// Where every group is.
+    pub(crate) router: Arc<Router>,
+    /// The other nodes.
+    pub(crate) peers: Arc<Peers>,
+    /// The log.
+    pub(crate) reader: storage::Reader,
+    /// Bytes that may be in flight.
+    pub(crate) budget: Arc<AppendBudget>,
+    /// The controller's image.
+    pub(crate) image: watch::Receiver<Arc<Image>>,
+    /// Whether this node belongs to a cluster.
+    pub(crate) standing: watch::Receiver<Standing>,
+    pub(crate) conditions: Conditions,
+}
+
+/// Why this node may refuse, for a while or for good.
+#[derive(Default)]
+pub(crate) struct Conditions {
+    disk_full: AtomicBool,
+    disk_low: AtomicBool,
+    /// So is the disk of another node.
+    others_low: AtomicBool,
+    stopping: AtomicBool,
+}
+
+impl Base {
+    /// The configuration of this node.
+    pub fn config(&self) -> &Config {
+        &self.config
+    }
+
+    /// The metrics of this node.
+    pub fn metrics(&self) -> &Arc<Metrics> {
+        &self.metrics
+    }
+
+    /// Time.
+    pub fn clock(&self) -> &Arc<dyn Clock> {
+        &self.clock
+    }
+
+    /// The controller's image as applied here: nodes, topics, configs.
+    pub fn image(&self) -> Arc<Image> {
+        self.image.borrow().clone()
+    }
+
+    /// Follows the image.
+    pub fn image_watch(&self) -> watch::Receiver<Arc<Image>> {
+        self.image.clone()
+    }
+
+    /// This node.
+    pub fn node_id(&self) -> NodeId {
+        self.router.node()
+    }
+
+    /// The cluster's id; empty until this node belongs to one.
+    pub fn cluster_id(&self) -> String {
+        self.peers.directory().cluster().unwrap_or_default()
+    }
+
+    /// The controller's leader, if known.
+    pub fn controller(&self) -> Option<NodeId> {
+        self.router.leader(GroupId::CONTROLLER).node
+    }
+
+    /// Who leads `group`: from this node's own raft, else from the leaders' heartbeats.
+    pub fn leader(&self, group: GroupId) -> Leader {
+        let found = self.router.leader(group);
+        Leader { node: found.node, epoch: epoch_of(found.term) }
+    }
+
+    /// Whether `node` beats.
+    pub fn is_alive(&self, node: NodeId) -> bool {
+        self.router.is_alive(node)
+    }
+
+    /// Whether to name `node` to clients: it beats, or this node stood still and cannot know yet.
+    pub fn is_presumed_alive(&self, node: NodeId) -> bool {
+        self.router.is_presumed_alive(node)
+    }
+
+    /// Whether so little space is left that appends are refused.
+    pub fn is_disk_full(&self) -> bool {
+        self.conditions.disk_full.load(Ordering::Relaxed)
+    }
+
+    /// Why a partition led here takes no appends for now: this disk is full, or too few of its replicas have space. While a majority
+    /// has, a node whose disk is full is not waited for, as if it had died; what the last ones keep free lets them go on.
+    pub(crate) fn lacks_space(&self, local: &LocalPartition) -> Option<&'static str> {
+        if self.is_disk_full() {
+            return Some("the disk of the leader is full");
+        }
+        if !self.conditions.others_low.load(Ordering::Relaxed) {
+            return None;
+        }
+        let voters = local.raft().status_now().voters;
+        let with_space = voters.iter().filter(|voter| self.router.has_space(voter.node())).count();
+        (with_space <= voters.len() / 2).then_some("too few replicas have space left on their disks")
+    }
+
+    /// Whether `node` is silent for so long that what was its own may be given away.
+    pub fn has_gone(&self, node: NodeId) -> bool {
+        self.router.is_gone(node)
+    }
+
+    /// Whether that is near: who would not hear of a refusal has to stop before.
+    pub fn is_disk_low(&self) -> bool {
+        self.conditions.disk_low.load(Ordering::Relaxed)
+    }
+
+    /// The living nodes whose disks take no appends, or soon will not.
+    pub fn disk_alarms(&self) -> Vec<NodeId> {
+        let image = self.image();
+        let alarmed = |node: &NodeId| match *node == self.node_id() {
+            true => self.is_disk_low(),
+            false => self.is_alive(*node) && self.router.peer(*node).is_some_and(|peer| !peer.disk_ok),
+        };
+        image.nodes.keys().copied().filter(alarmed).collect()
+    }
+
+    /// Says from now on that this node does not serve: it is about to hand its leaderships over and to stop.
+    pub fn stop(&self) {
+        self.conditions.stopping.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether it is about to stop.
+    pub fn is_stopping(&self) -> bool {
+        self.conditions.stopping.load(Ordering::Relaxed)
+    }
+
+    /// Looks how much space is left; says so when that begins or ends to be too little.
+    pub fn look_at_disk(&self) {
+        let Ok(free) = self.reader.disk_free() else { return };
+        self.metrics.storage.disk_free_bytes.set(i64::try_from(free).unwrap_or(i64::MAX));
+        let least = self.config.storage.disk_free_bytes_min;
+        let full = free < least;
+        self.conditions.disk_low.store(free < least.saturating_add(least / 4), Ordering::Relaxed);
+        let others_low = self.disk_alarms().into_iter().any(|node| node != self.node_id());
+        self.conditions.others_low.store(others_low, Ordering::Relaxed);
+        if self.conditions.disk_full.swap(full, Ordering::Relaxed) != full {
+            match full {
+                true => tracing::warn!(free_bytes = free, least, full, "appends are refused while the disk is full"),
+                false => tracing::info!(free_bytes = free, least, full, "the disk has space for appends again"),
+            }
+        }
+    }
+
+    /// Counts what the store takes, file by file.
+    pub fn look_at_disk_use(&self) {
+        let Ok(usage) = self.reader.disk_usage() else { return };
+        self.metrics.storage.disk_used_bytes.set(i64::try_from(usage.used).unwrap_or(i64::MAX));
+    }
+
+    /// Whether this node belongs to a cluster, and when that changes.
+    pub fn standing(&self) -> watch::Receiver<Standing> {
+        self.standing.clone()
+    }
+}
+
+/// A Raft term as Kafka's leader epoch; -1 where none is known.
+pub(crate) fn epoch_of(term: u64) -> i32 {
+    if term == 0 { -1 } else { i32::try_from(term).unwrap_or(i32::MAX) }
+}

@@ -1,0 +1,76 @@
+//! The cluster as a whole: membership, commands to the controller, leaderships, moves of replicas, settings, and reports for operators.
+//! Never reads or appends records, and knows neither consumer groups nor queues.
+mod auto_create;
+pub mod bootstrap;
+mod channels;
+mod configs;
+mod connections;
+mod control;
+pub(crate) mod failover;
+mod features;
+mod fleet;
+mod health_log;
+mod keep;
+mod leadership;
+mod node_state;
+mod operations;
+mod questions;
+mod replicas;
+mod types;
+mod view;
+
+use std::ops::Deref;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
+
+use crate::base::Base;
+use crate::throttle::Throttle;
+
+pub use crate::peer::channels::{ChannelReport, ChannelState, ConsumerKey, ConsumerReport};
+pub use crate::peer::questions::{Channels, ConnectionReport, Member, NodeState, Quorum};
+pub use auto_create::{TokenBucket, random_topic_id};
+pub use channels::ListedChannel;
+pub use configs::{ConfigIntake, NotSet, Setting, SettingChanged, SettingsChange, unknown_setting};
+pub use connections::{Connected, Registered};
+pub use features::{FeatureChange, FeatureReport};
+pub use leadership::Unmoved;
+pub use operations::NotBegun;
+pub use types::*;
+
+/// This node's handle on the cluster; cheap to clone.
+#[derive(Clone)]
+pub struct Cluster(Arc<Inner>);
+
+struct Inner {
+    base: Arc<Base>,
+    control: control::Control,
+    wishes: auto_create::Wishes,
+    connections: connections::Connections,
+    /// A replica that did not serve yet when somebody asked.
+    lagged: AtomicU32,
+    /// Why messages were refused lately, for the log.
+    nacks: Throttle,
+}
+
+impl Cluster {
+    pub(crate) fn new(base: Arc<Base>) -> Self {
+        let wishes = auto_create::Wishes::new();
+        let connections = connections::Connections::new(base.config.limits.connections_max);
+        Self(Arc::new(Inner {
+            base,
+            control: control::Control::default(),
+            wishes,
+            connections,
+            lagged: AtomicU32::default(),
+            nacks: Throttle::default(),
+        }))
+    }
+}
+
+impl Deref for Cluster {
+    type Target = Base;
+
+    fn deref(&self) -> &Base {
+        &self.0.base
+    }
+}

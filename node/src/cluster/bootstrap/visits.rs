@@ -1,0 +1,103 @@
+//! The called side of founding and joining: answers probes, takes part in a founding once, takes joiners in.
+use model::controller::{self, Code, Command, Outcome, Placing, Registration, Terms};
+
+use super::{Bootstrap, Roster};
+use crate::cluster::Cluster;
+use crate::peer::hello::Hello;
+use crate::peer::messages::{Founding, Joined, Joining, Seen, Visit, Visited};
+
+const REGISTRATION_BYTES_MAX: usize = 64 << 10;
+
+impl Bootstrap {
+    /// Answers a visitor.
+    ///
+    /// # Errors
+    /// Not now, or not here, in words.
+    pub async fn visit(&self, from: Hello, visit: Visit) -> Result<Visited, String> {
+        match visit {
+            Visit::Probe => Ok(Visited::Seen(self.seen())),
+            Visit::Found(founding) => self.take_part(&founding).map(|()| Visited::Founded),
+            Visit::Join(joining) if joining.me.node == from.node && joining.me.store == from.store => {
+                self.take_in(joining).await
+            }
+            Visit::Join(_) => Err("a node can join for itself only".to_owned()),
+        }
+    }
+
+    fn seen(&self) -> Seen {
+        let me = self.me();
+        let cluster = self.directory().cluster();
+        let state = self.state();
+        let mut sees: Vec<_> = state.sees.keys().copied().chain([me.node]).collect();
+        sees.sort_unstable();
+        let founded = state.roster.as_ref().filter(|roster| !roster.founders.is_empty());
+        let founding = founded.map(|roster| {
+            let (cluster, founders) = (roster.cluster.clone(), roster.founders.clone());
+            Founding { cluster, founders, storage: self.directory().storage() }
+        });
+        let storage = self.directory().formats().storage;
+        Seen { me, cluster, expect: self.config.bootstrap_expect, sees, founding, storage }
+    }
+
+    /// Takes part in a founding by somebody else. The answer is given once it is on disk.
+    pub(super) fn take_part(&self, founding: &Founding) -> Result<(), String> {
+        let me = self.me();
+        if self.config.cluster_id.as_ref().is_some_and(|configured| *configured != founding.cluster) {
+            return Err(format!("node {} is configured for another cluster", me.node));
+        }
+        let named = founding.founders.iter().any(|founder| founder.node == me.node && founder.store == me.store);
+        if !named || founding.founders.len() != self.config.bootstrap_expect as usize {
+            return Err(format!("node {} is not one of these founders", me.node));
+        }
+        // The lowest founder repeats the founding after each of its starts.
+        if self.directory().cluster().is_none() {
+            tracing::info!(cluster = founding.cluster, founders = founding.founders.len(), "taking part in a founding");
+        }
+        self.begin(founding)
+    }
+
+    /// The folder is at the founding's level before it belongs to the cluster: what it stores may be of that level from the first entry on.
+    pub(super) fn begin(&self, founding: &Founding) -> Result<(), String> {
+        self.raise_storage(founding.storage).map_err(|error| error.to_string())?;
+        self.decide(Roster::founded(&self.me(), founding))
+    }
+
+    /// Registers a joiner in the controller. What is refused there is refused for good.
+    async fn take_in(&self, joining: Joining) -> Result<Visited, String> {
+        let not_yet = || "this node belongs to no cluster yet".to_owned();
+        let cluster = self.directory().cluster().ok_or_else(not_yet)?;
+        let cluster = self.cluster.0.get().ok_or_else(not_yet)?;
+        let registration: Registration =
+            storage::codec::decode(&joining.registration, REGISTRATION_BYTES_MAX).map_err(|error| error.to_string())?;
+        if registration.id != joining.me.node || registration.store != joining.me.store {
+            return Err("a node can register itself only".to_owned());
+        }
+        let node = registration.id;
+        let what = Placing::ReplaceStore(registration.clone());
+        let mut refusal = register(cluster, Command::RegisterNode(registration)).await?;
+        // A folder that asks to join has never been part of anything: what the node had is lost.
+        if refusal.as_ref().is_some_and(|refusal| refusal.code == Code::DuplicateRegistration) {
+            if !cluster.has_gone(node) {
+                return Ok(Visited::Never(format!("node {node} was heard of a moment ago, from another data folder")));
+            }
+            refusal = register(cluster, Command::Place { terms: Terms::default(), what }).await?;
+        }
+        if let Some(refusal) = refusal {
+            return Ok(Visited::Never(refusal.to_string()));
+        }
+        let registered = cluster.image().nodes.get(&node).map(|node| node.controller());
+        let replica = registered.ok_or("the registration is not here yet")?;
+        tracing::info!(node = node.0, %replica, "a node joins");
+        self.directory().learn([joining.me]);
+        let members = self.directory().members();
+        Ok(Visited::Joined(Joined { cluster, replica, members }))
+    }
+}
+
+/// What the controller refuses it for, if it does.
+async fn register(cluster: &Cluster, command: Command) -> Result<Option<controller::Error>, String> {
+    match cluster.control(command).await.map_err(|error| error.to_string())?.outcome {
+        Outcome::Node(registered) => Ok(registered.err()),
+        other => Err(format!("unexpected outcome {other:?}")),
+    }
+}

@@ -1,0 +1,191 @@
+//! The client connections of this node: how many there may be, whatever they speak, and those that operators see by name and can end.
+//! Owns the places and the list. A connection is on the list as long as its [`Registered`] lives, and has a place before.
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use model::GroupId;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+
+use super::Cluster;
+use super::channels::{ChannelList, ListedChannel};
+use crate::base::Ask;
+use crate::peer::questions::{Answered, Channels, ConnectionReport, Question};
+
+/// How often virtual hosts are looked for.
+const LOOK: Duration = Duration::from_secs(1);
+/// How long a node may take to answer.
+const DEADLINE: Duration = Duration::from_secs(2);
+
+/// See the file header.
+pub(super) struct Connections {
+    places: Arc<Semaphore>,
+    last: AtomicU64,
+    open: Mutex<BTreeMap<u64, Open>>,
+}
+
+struct Open {
+    report: ConnectionReport,
+    channels: ChannelList,
+    close: oneshot::Sender<String>,
+}
+
+/// Who has connected.
+pub struct Connected {
+    /// Where from.
+    pub peer: SocketAddr,
+    /// The address it reached.
+    pub local: SocketAddr,
+    /// Whose login it was.
+    pub user: String,
+    /// Its virtual host.
+    pub vhost: String,
+    /// What the client says of itself.
+    pub client: BTreeMap<String, String>,
+}
+
+/// A connection on the list.
+pub struct Registered {
+    cluster: Cluster,
+    number: u64,
+    closed: oneshot::Receiver<String>,
+}
+
+impl Registered {
+    /// Lists a channel of the connection.
+    pub fn list_channel(&self, number: u16) -> ListedChannel {
+        let mut open = self.cluster.0.connections.open();
+        open.get_mut(&self.number).map(|open| open.channels.add(number)).unwrap_or_default()
+    }
+
+    /// Why an operator ends it; comes once. Cancel safe.
+    pub async fn closed(&mut self) -> String {
+        (&mut self.closed).await.unwrap_or_default()
+    }
+}
+
+impl Drop for Registered {
+    fn drop(&mut self) {
+        self.cluster.0.connections.open().remove(&self.number);
+    }
+}
+
+impl Connections {
+    /// None yet, and so many at most.
+    pub(super) fn new(max: usize) -> Self {
+        let places = Arc::new(Semaphore::new(max.min(Semaphore::MAX_PERMITS)));
+        Self { places, last: AtomicU64::default(), open: Mutex::default() }
+    }
+
+    fn open(&self) -> MutexGuard<'_, BTreeMap<u64, Open>> {
+        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Cluster {
+    /// How many connections this node has had, and how many are open.
+    pub fn connections_made(&self) -> (u64, u64) {
+        let open = self.0.connections.open().len() as u64;
+        (self.0.connections.last.load(Ordering::Relaxed).max(open), open)
+    }
+
+    /// A place for one more client, unless there are `limits.connections_max`; given back on drop.
+    pub fn place_for_client(&self) -> Option<OwnedSemaphorePermit> {
+        self.0.connections.places.clone().try_acquire_owned().ok()
+    }
+
+    /// Puts a connection on the list.
+    pub fn register_connection(&self, connected: Connected) -> Registered {
+        let Connected { peer, local, user, vhost, client } = connected;
+        let report = ConnectionReport {
+            name: format!("{peer} -> {local}"),
+            node: self.node_id(),
+            user,
+            vhost,
+            peer_host: peer.ip().to_canonical().to_string(),
+            peer_port: peer.port(),
+            host: local.ip().to_canonical().to_string(),
+            port: local.port(),
+            connected_ms: self.clock().wall_ms(),
+            client,
+            channels: 0,
+        };
+        let connections = &self.0.connections;
+        let number = connections.last.fetch_add(1, Ordering::Relaxed);
+        let (close, closed) = oneshot::channel();
+        connections.open().insert(number, Open { report, channels: ChannelList::default(), close });
+        Registered { cluster: self.clone(), number, closed }
+    }
+
+    /// The connections of this node.
+    pub(super) fn connections_here(&self) -> Vec<ConnectionReport> {
+        let open = self.0.connections.open();
+        let report = |open: &Open| ConnectionReport { channels: open.channels.count(), ..open.report.clone() };
+        open.values().map(report).collect()
+    }
+
+    /// The channels of all nodes that answer: all, or those that consume from `queue`.
+    pub async fn channels(&self, queue: Option<GroupId>) -> Channels {
+        let mut all = Channels::default();
+        for answer in self.ask_all(Question::Channels(queue), DEADLINE).await {
+            if let Answered::Channels(of_node) = answer {
+                all.by_connection.extend(of_node.by_connection);
+                all.single_active.extend(of_node.single_active);
+            }
+        }
+        all
+    }
+
+    pub(super) fn channels_here(&self, queue: Option<GroupId>) -> Channels {
+        let mut by_connection = Vec::new();
+        for open in self.0.connections.open().values() {
+            let channels = open.channels.reports(queue);
+            if !channels.is_empty() {
+                by_connection.push((open.report.clone(), channels));
+            }
+        }
+        Channels { by_connection, single_active: self.0.single_active_here(queue) }
+    }
+
+    /// Ends the connections to virtual hosts that are no more, for ever.
+    pub async fn end_lost_connections(&self) {
+        loop {
+            tokio::time::sleep(LOOK).await;
+            let image = self.image();
+            let is_lost = |_: &u64, open: &mut Open| image.topology.vhost(&open.report.vhost).is_none();
+            for (_, Open { report, close, .. }) in self.0.connections.open().extract_if(.., is_lost) {
+                let _gone = close.send(format!("vhost '{}' is deleted", report.vhost));
+            }
+        }
+    }
+
+    /// The connections of all nodes that answer, by name.
+    pub async fn connections(&self) -> Vec<ConnectionReport> {
+        let answers = self.ask_all(Question::Connections, DEADLINE).await;
+        let mut all: Vec<ConnectionReport> = Vec::new();
+        for answer in answers {
+            if let Answered::Connections(connections) = answer {
+                all.extend(connections);
+            }
+        }
+        all.sort_by(|one, other| one.name.cmp(&other.name));
+        all
+    }
+
+    /// Ends the connection of this name, wherever it is; whether there was one.
+    pub async fn close_connection(&self, name: &str, why: &str) -> bool {
+        let question = Question::CloseConnection { name: name.to_owned(), why: why.to_owned() };
+        let answers = self.ask_all(question, DEADLINE).await;
+        answers.iter().any(|answer| matches!(answer, Answered::Closed(true)))
+    }
+
+    /// The same of a connection of this node.
+    pub(super) fn close_connection_here(&self, name: &str, why: &str) -> bool {
+        let mut open = self.0.connections.open();
+        let number = open.iter().find(|(_, open)| open.report.name == name).map(|(number, _)| *number);
+        let Some(found) = number.and_then(|number| open.remove(&number)) else { return false };
+        found.close.send(why.to_owned()).is_ok()
+    }
+}

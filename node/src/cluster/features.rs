@@ -1,0 +1,125 @@
+//! The features of the cluster and their levels, for operators. Kafka's UpdateFeatures changes the same.
+//! Invariant: `storage.version` rises only to a level that every registered node has shown the controller's leader to know.
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use model::NodeId;
+use model::controller::{
+    self, Code, Command, FEATURES, FeatureUpdate, Image, Outcome, Reply, STORAGE_VERSION, UpdateFeatures,
+};
+use model::planted::{self, Bug};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::{Cluster, NotSet};
+use crate::base::Error;
+
+/// The first level of `storage.version` at which [`Command::Upgrade`] is understood.
+const UPGRADE: i16 = 2;
+/// Between two attempts to begin a new cluster at its founders' level.
+const RETRY: Duration = Duration::from_millis(200);
+/// How long a request waits for the image to reach the level of the data folder.
+const LEVEL_WAIT: Duration = Duration::from_secs(5);
+
+/// Something that is switched for the whole cluster.
+#[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
+pub struct FeatureReport {
+    /// As Kafka's tools name it.
+    pub name: String,
+    /// At which it is now; 0 is off.
+    pub level: i16,
+    /// The lowest that this version can work at.
+    pub min: i16,
+    /// The highest.
+    pub max: i16,
+}
+
+/// Levels to set, together or not at all.
+#[derive(Clone, Debug, Default, Deserialize, Serialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct FeatureChange {
+    /// By name; they may be lower than now.
+    pub set: BTreeMap<String, i16>,
+    /// Only check.
+    pub dry_run: bool,
+}
+
+impl Cluster {
+    /// All features, by name.
+    pub fn features(&self) -> Vec<FeatureReport> {
+        let image = self.image();
+        let report = |feature: model::controller::Feature| FeatureReport {
+            name: feature.name.to_owned(),
+            level: image.feature(feature),
+            min: feature.min,
+            max: feature.max,
+        };
+        FEATURES.into_iter().map(report).collect()
+    }
+
+    /// Sets levels, and tells what they are.
+    ///
+    /// # Errors
+    /// A feature or a level is refused, or the controller cannot be reached; then nothing is changed.
+    pub async fn change_features(&self, change: FeatureChange) -> Result<Vec<FeatureReport>, NotSet> {
+        let update = |(name, level)| FeatureUpdate { name, level, may_lower: true };
+        let updates = change.set.into_iter().map(update).collect();
+        let command = Command::UpdateFeatures(UpdateFeatures { updates, validate_only: change.dry_run });
+        let reply = self.control(command).await.map_err(NotSet::Controller)?;
+        match reply.outcome {
+            Outcome::Each(results) => match results.into_iter().find_map(Result::err) {
+                Some(refused) => Err(NotSet::Refused(refused)),
+                None => Ok(self.features()),
+            },
+            other => Err(NotSet::Controller(Error::Unavailable(format!("unexpected outcome {other:?}")))),
+        }
+    }
+
+    /// Raises a new cluster to the level of `storage.version` that its founders agreed on.
+    pub async fn begin_storage(&self, level: i16) {
+        while self.image().feature(STORAGE_VERSION) < level {
+            let set = BTreeMap::from([(STORAGE_VERSION.name.to_owned(), level)]);
+            if let Err(error) = self.change_features(FeatureChange { set, dry_run: false }).await {
+                tracing::debug!(?error, level, "the cluster does not store at its founders' level yet");
+                tokio::time::sleep(RETRY).await;
+            }
+        }
+    }
+
+    /// Whether the cluster stores at level 3. The image of a new cluster, or of a node that starts, reaches the level of the data folder
+    /// a moment late: the answer waits for that.
+    pub async fn has_level3(&self) -> bool {
+        let folder = self.peers.directory().storage();
+        let mut images = self.image_watch();
+        let reached = images.wait_for(|image| image.feature(STORAGE_VERSION) >= folder);
+        drop(tokio::time::timeout(LEVEL_WAIT, reached).await);
+        self.image().has_level3()
+    }
+
+    /// The refusal of a command that raises `storage.version` to a level that one of `nodes` may not know.
+    pub(super) fn too_early(
+        &self,
+        command: &Command,
+        image: &Image,
+        nodes: impl Iterator<Item = NodeId>,
+    ) -> Option<Reply> {
+        let Command::Upgrade(update) = command else { return None };
+        let level = update.storage_version()?.max(UPGRADE);
+        let directory = self.peers.directory();
+        let known = |node: &NodeId| directory.storage_known_by(*node, image.nodes.get(node)?.store);
+        let unready: Vec<String> =
+            nodes.filter(|node| known(node).is_none_or(|known| known < level)).map(|node| node.to_string()).collect();
+        if unready.is_empty() || planted::is(Bug::FinalizedUnasked) {
+            return None;
+        }
+        let message = format!(
+            "{} cannot be {level} yet: node {} has not shown the controller's leader that its build knows that level. Start this \
+             build there, or remove the node with `flotilla node rm`",
+            STORAGE_VERSION.name,
+            unready.join(", node ")
+        );
+        let refusal = controller::Error { code: Code::InvalidUpdateVersion, message };
+        let outcome = Outcome::Each(update.updates.iter().map(|_| Err(refusal.clone())).collect());
+        Some(Reply { version: image.version, outcome })
+    }
+}

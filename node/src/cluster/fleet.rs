@@ -1,0 +1,144 @@
+//! The cluster as plans see it: image, lives, lags, and the bytes that each node says its replicas have.
+//! Only reads; a node that does not answer is planned with as if its replicas had the bytes that others say.
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures::future::join_all;
+use model::balance::{self, Carrier, Fleet, Move, Piece, Plan, Risk};
+use model::controller::{Duty, Image};
+use model::{GroupId, NodeId, PartitionIndex};
+use tokio::time::timeout;
+
+use super::Cluster;
+use crate::base::Ask;
+use crate::peer::questions::{Answered, Question};
+
+/// A node that does not say its sizes by then is planned without.
+const SIZES: Duration = Duration::from_secs(2);
+/// Kafka's name for the controller's log: a partition among those that a node is needed for.
+const CONTROLLER: &str = "__cluster_metadata";
+
+impl Cluster {
+    /// The cluster now.
+    pub async fn fleet(&self) -> Fleet {
+        let image = self.image();
+        let sizes = self.sizes(&image).await;
+        let alive: BTreeSet<NodeId> = image.nodes.keys().copied().filter(|node| self.is_alive(*node)).collect();
+        let carrier = |node: &model::controller::Node| {
+            let duty = image.duty(node.id);
+            let (rack, takes) = (node.rack.clone(), alive.contains(&node.id));
+            Carrier { rack, takes, leaves: duty == Some(Duty::Leaving), leads: duty.is_none() }
+        };
+        let nodes = image.nodes.values().map(|node| (node.id, carrier(node))).collect();
+        let (alive, sizes) = (&alive, &sizes);
+        let pieces = image.topics.values().flat_map(|topic| {
+            (0..).map(PartitionIndex).zip(&topic.partitions).map(move |(index, partition)| {
+                let replicas: Vec<NodeId> = partition.wanted().map(|replica| replica.node()).collect();
+                let behind = self.behind(partition.group);
+                let well = |node: &NodeId| alive.contains(node) && !behind.contains(node);
+                Piece {
+                    topic: topic.name.clone(),
+                    index,
+                    bytes: sizes.get(&partition.group).copied().unwrap_or(0),
+                    well: replicas.iter().copied().filter(well).collect(),
+                    replicas,
+                    is_changing: partition.is_changing,
+                }
+            })
+        });
+        Fleet { nodes, pieces: pieces.collect() }
+    }
+
+    /// Bytes of one replica of each group: of the largest, since the others catch up to it.
+    async fn sizes(&self, image: &Image) -> BTreeMap<GroupId, u64> {
+        let living = image.nodes.keys().copied().filter(|node| self.is_alive(*node));
+        let asked = living.map(|node| timeout(SIZES, self.ask(node, Question::Sizes)));
+        let mut sizes = BTreeMap::new();
+        for answer in join_all(asked).await {
+            let Ok(Ok(Answered::Sizes(told))) = answer else { continue };
+            for (group, bytes) in told {
+                let known = sizes.entry(group).or_insert(0);
+                *known = bytes.max(*known);
+            }
+        }
+        sizes
+    }
+
+    /// A plan that levels what nodes carry, or only who leads.
+    pub async fn plan_rebalance(&self, leaders_only: bool) -> Plan {
+        let fleet = self.fleet().await;
+        let mut plan = if leaders_only { balance::plan_leaders(&fleet) } else { balance::plan(&fleet) };
+        // The planner knows preferred leaders only. After a restart or a drain the real ones differ.
+        let handovers = self.handovers(&plan.moves);
+        plan.moves.extend(handovers);
+        for node in self.nodes() {
+            plan.before.entry(node.id).or_default().leaders = node.leads;
+        }
+        plan
+    }
+
+    /// A move for each partition outside of `planned` that its preferred leader could lead and does not. The replicas are in place
+    /// already, so an operation only hands the leadership over.
+    fn handovers(&self, planned: &[Move]) -> Vec<Move> {
+        let image = self.image();
+        let planned: BTreeSet<_> = planned.iter().map(|one| (&one.topic, one.index)).collect();
+        let mut moves = Vec::new();
+        for topic in image.topics.values() {
+            for (index, partition) in (0..).map(PartitionIndex).zip(&topic.partitions) {
+                let is_moving = partition.is_changing || planned.contains(&(&topic.name, index));
+                if is_moving || self.better_leader(&image, partition).is_none() {
+                    continue;
+                }
+                let leader = self.leader(partition.group).node;
+                let to = partition.nodes();
+                let mut from = to.clone();
+                from.sort_by_key(|node| Some(*node) != leader);
+                moves.push(Move { topic: topic.name.clone(), index, from, to, bytes: 0 });
+            }
+        }
+        moves
+    }
+
+    /// The changes of replicas under way that belong to no operation.
+    pub async fn reassignments(&self) -> Vec<Move> {
+        let fleet = self.fleet().await;
+        let image = self.image();
+        let of_operations = image.open_operations().flat_map(|operation| operation.left());
+        let of_operations: BTreeSet<_> = of_operations.map(|(_, one)| (&one.topic, one.index)).collect();
+        let is_other = |piece: &&Piece| piece.is_changing && !of_operations.contains(&(&piece.topic, piece.index));
+        let as_move = |piece: &Piece| {
+            let partition = image.topic(&piece.topic)?.partition(piece.index)?;
+            let from = partition.before().map(|replica| replica.node()).collect();
+            let bytes = piece.bytes * partition.adding.difference(&partition.removing).count() as u64;
+            Some(Move { topic: piece.topic.clone(), index: piece.index, from, to: piece.replicas.clone(), bytes })
+        };
+        fleet.pieces.iter().filter(is_other).filter_map(as_move).collect()
+    }
+
+    /// The partitions that would have no majority any more if `node` stopped now, the controller's among them.
+    pub async fn stop_risks(&self, node: NodeId) -> Vec<Risk> {
+        let mut fleet = self.fleet().await;
+        // What ends with its connection is not lost by a node that stops: its clients go.
+        let image = self.image();
+        let ends = |topic: &str| {
+            let queue = image.topic(topic).and_then(|topic| image.queue_of_topic(topic.id));
+            queue.is_some_and(|queue| queue.spec.exclusive.is_some())
+        };
+        fleet.pieces.retain(|piece| !ends(&piece.topic));
+        fleet.pieces.extend(self.controller_piece().await);
+        balance::quorum_lost(&fleet, node)
+    }
+
+    /// The controller's group; nobody is well in it while nobody leads.
+    async fn controller_piece(&self) -> Option<Piece> {
+        let known = self.router.controller()?.status_now();
+        let quorum = self.quorum(GroupId::CONTROLLER).await.ok();
+        let voters = quorum.iter().flat_map(|quorum| &quorum.members).filter(|member| member.votes);
+        let well: BTreeSet<NodeId> =
+            voters.clone().filter(|member| self.is_alive(member.node)).map(|member| member.node).collect();
+        let told: Vec<NodeId> = voters.map(|member| member.node).collect();
+        let replicas = if told.is_empty() { known.voters.iter().map(|voter| voter.node()).collect() } else { told };
+        let (topic, index) = (CONTROLLER.to_owned(), PartitionIndex(0));
+        Some(Piece { topic, index, bytes: 0, replicas, well, is_changing: false })
+    }
+}

@@ -1,0 +1,88 @@
+//! The lines of the log that tell an operator how the node is: what it waits for, which nodes are down, why it takes no writes.
+//! A condition that lasts is repeated once a minute. Only reads.
+use std::collections::BTreeSet;
+use std::fmt::Display;
+use std::time::Duration;
+
+use model::NodeId;
+use tokio::time::sleep;
+
+use super::Cluster;
+use crate::throttle::Throttle;
+
+const LOOK: Duration = Duration::from_secs(1);
+
+impl Cluster {
+    /// Runs until the node stops.
+    pub async fn log_health(self) {
+        let waits = Throttle::default();
+        let mut down = BTreeSet::new();
+        let mut minority = None;
+        let mut was_ready = false;
+        loop {
+            sleep(LOOK).await;
+            if self.is_stopping() {
+                return;
+            }
+            // Readiness looks at every replica, which an idle node should not pay for each second.
+            was_ready = was_ready || self.log_readiness(&waits);
+            self.log_nodes(&mut down);
+            self.log_majority(&down, &mut minority);
+        }
+    }
+
+    /// Logs that a queue did not take a publisher's message.
+    pub fn log_nack(&self, why: &dyn Display) {
+        if let Some(messages) = self.0.nacks.count(&why.to_string()) {
+            tracing::warn!(%why, messages, "a queue refuses messages: publishers with confirms get basic.nack");
+        }
+    }
+
+    fn log_readiness(&self, waits: &Throttle) -> bool {
+        let readiness = self.readiness();
+        match waits.count(&readiness.reason) {
+            _ if readiness.ready => tracing::info!("this node is ready"),
+            Some(1) => tracing::info!(reason = readiness.reason, "this node is not ready yet"),
+            Some(_) => tracing::warn!(reason = readiness.reason, "this node is still not ready"),
+            None => {}
+        }
+        readiness.ready
+    }
+
+    fn log_nodes(&self, down: &mut BTreeSet<NodeId>) {
+        let router = &self.router;
+        for member in self.peers.directory().members() {
+            let node = member.node;
+            // A node that has just joined has sent no heartbeat yet, and is not down.
+            let was_seen = router.heard_last(node).is_some() || self.controller().is_none();
+            if router.is_presumed_alive(node) {
+                if down.remove(&node) {
+                    tracing::info!(node = node.0, "a node is back");
+                }
+            } else if was_seen && router.is_given_up(node) && down.insert(node) {
+                match router.peer(node).is_some_and(|peer| peer.stopping) {
+                    true => tracing::info!(node = node.0, "a node has stopped in order"),
+                    false => tracing::warn!(node = node.0, address = member.address, "a node is down or cut off"),
+                }
+            }
+        }
+    }
+
+    /// `minority` is set while this node reaches no majority of the controller's voters.
+    fn log_majority(&self, down: &BTreeSet<NodeId>, minority: &mut Option<Throttle>) {
+        let Some(controller) = self.router.controller() else { return };
+        let voters = controller.status_now().voters;
+        let missing: Vec<u32> =
+            voters.iter().filter(|voter| down.contains(&voter.node())).map(|voter| voter.node().0).collect();
+        if missing.is_empty() || missing.len() * 2 < voters.len() {
+            if minority.take().is_some() {
+                tracing::info!("this node reaches a majority again");
+            }
+        } else if minority.get_or_insert_default().count("minority").is_some() {
+            tracing::warn!(
+                ?missing,
+                "this node reaches no majority: writes that need the missing nodes fail until they are back"
+            );
+        }
+    }
+}

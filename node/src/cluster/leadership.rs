@@ -1,0 +1,109 @@
+//! Who leads: hands leaderships over on demand, whichever node is asked, and tells how far the members of a group are.
+//! Never elects anybody who is not alive and in sync: a majority decides, so nothing that was acknowledged can be lost by it.
+use std::time::Duration;
+
+use model::{GroupId, NodeId, ReplicaId};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::Cluster;
+use crate::base::{Ask, PartitionRef};
+use crate::peer::questions::{Answered, Question, Quorum};
+use crate::router::Leadership;
+
+/// A leadership that is not handed over by then stays where it is, or goes where the members elect it.
+const HAND_OVER: Duration = Duration::from_secs(5);
+/// How often it is looked whether this node knows of the new leader.
+const LOOK: Duration = Duration::from_millis(10);
+
+/// Why a leadership was not handed over.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Unmoved {
+    /// No such partition.
+    #[error("no such topic or partition")]
+    UnknownPartition,
+    /// It is there already.
+    #[error("node {0} leads it already")]
+    NotNeeded(NodeId),
+    /// Nobody leads, so nobody can hand anything over.
+    #[error("it has no leader")]
+    Leaderless,
+    /// That node holds no replica that could lead now; the words say why.
+    #[error("node {node} cannot lead it: {why}")]
+    Ineligible {
+        /// Who should have led.
+        node: NodeId,
+        /// In words.
+        why: &'static str,
+    },
+    /// The leader did not answer, or refused in these words.
+    #[error("it was not handed over: {0}")]
+    Failed(String),
+}
+
+impl Cluster {
+    /// Makes the replica on `to` lead a partition, or its preferred leader if no node is given. Returns who leads once this
+    /// node knows it.
+    ///
+    /// # Errors
+    /// Why the leadership stays.
+    pub async fn transfer(&self, partition: PartitionRef, to: Option<NodeId>) -> Result<NodeId, Unmoved> {
+        let (group, to) = {
+            let image = self.image.borrow();
+            let topic = image.topic_by_id(partition.topic).ok_or(Unmoved::UnknownPartition)?;
+            let placed = topic.partition(partition.index).ok_or(Unmoved::UnknownPartition)?;
+            let preferred = || placed.wanted().next().map(ReplicaId::node);
+            let to = to.or_else(preferred).ok_or(Unmoved::UnknownPartition)?;
+            if !placed.wanted().any(|replica| replica.node() == to) {
+                return Err(Unmoved::Ineligible { node: to, why: "it has no replica" });
+            }
+            (placed.group, to)
+        };
+        self.transfer_group(group, to).await?;
+        Ok(to)
+    }
+
+    /// Makes the replica on `to` lead a group.
+    ///
+    /// # Errors
+    /// Why the leadership stays.
+    pub async fn transfer_group(&self, group: GroupId, to: NodeId) -> Result<(), Unmoved> {
+        let before = self.router.leader(group);
+        let leader = before.node.ok_or(Unmoved::Leaderless)?;
+        if leader == to {
+            return Err(Unmoved::NotNeeded(to));
+        }
+        if !self.is_alive(to) {
+            return Err(Unmoved::Ineligible { node: to, why: "it is down" });
+        }
+        if self.behind(group).contains(&to) {
+            return Err(Unmoved::Ineligible { node: to, why: "its replica is not in sync" });
+        }
+        let deadline = Instant::now() + HAND_OVER;
+        let late = |_elapsed| Unmoved::Failed("not in time".to_owned());
+        let asked = timeout_at(deadline, self.ask(leader, Question::HandOver { group, to })).await.map_err(late)?;
+        asked.map_err(Unmoved::Failed)?;
+        loop {
+            let Leadership { node, term } = self.router.leader(group);
+            match node {
+                Some(now) if now == to => return Ok(()),
+                Some(now) if now != leader && term > before.term => {
+                    return Err(Unmoved::Failed(format!("node {now} was elected")));
+                }
+                _ if Instant::now() >= deadline => return Err(Unmoved::Failed("nobody else was elected".to_owned())),
+                _ => sleep(LOOK).await,
+            }
+        }
+    }
+
+    /// The members of a group, as its leader sees them; of the controller's group the node's own view if nobody leads.
+    ///
+    /// # Errors
+    /// Nobody leads, or the leader does not answer; in words.
+    pub async fn quorum(&self, group: GroupId) -> Result<Quorum, String> {
+        let leader = self.router.leader(group).node.ok_or_else(|| Unmoved::Leaderless.to_string())?;
+        match self.ask(leader, Question::Quorum(group)).await? {
+            Answered::Quorum(quorum) => Ok(quorum),
+            other => Err(format!("unexpected answer {other:?}")),
+        }
+    }
+}

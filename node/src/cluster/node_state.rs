@@ -1,0 +1,46 @@
+//! Version, uptime, disk and memory of every node, asked of the nodes when an operator wants them. Only reads.
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::time::timeout;
+
+use super::{Cluster, NodeReport};
+use crate::base::Ask;
+use crate::peer::questions::{Answered, NodeState, Question};
+use crate::seams::files::Files;
+use crate::seams::process;
+
+/// A node that takes longer is reported without its state.
+const DEADLINE: Duration = Duration::from_secs(2);
+
+impl Cluster {
+    /// The nodes of the cluster, with the state of each that tells it.
+    pub async fn nodes_with_state(&self) -> Vec<NodeReport> {
+        let asked = self.nodes().into_iter().map(async |mut node| {
+            if node.alive
+                && let Ok(Ok(Answered::State(state))) = timeout(DEADLINE, self.ask(node.id, Question::State)).await
+            {
+                node.state = Some(state);
+            }
+            node
+        });
+        join_all(asked).await
+    }
+
+    pub(super) fn state_here(&self) -> NodeState {
+        let disk = self.reader.disk_usage().ok();
+        let readiness = self.readiness();
+        NodeState {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            uptime_ms: self.router.uptime().as_millis() as u64,
+            disk_used_bytes: disk.as_ref().map(|disk| disk.used),
+            disk_free_bytes: disk.as_ref().map(|disk| disk.free),
+            disk_free_bytes_min: self.config.storage.disk_free_bytes_min,
+            memory_bytes: process::memory_bytes(),
+            memory_total_bytes: process::memory_total_bytes(),
+            files_open: process::files_open(),
+            files_max: Files::allowed().count(),
+            not_ready: (!readiness.ready).then_some(readiness.reason),
+        }
+    }
+}

@@ -1,0 +1,257 @@
+//! Scan: the live batches of a log in the order of their offsets, in their first place or where compaction moved them to.
+//! Invariants: a place that was found before the log changed under the reader is found anew; no batch comes twice; a scan that ends
+//! well has come to its end, however much was deleted meanwhile.
+use model::command::Payload;
+use model::partition::{PartitionMachine, Place, moved_batches};
+use model::record::LiveBatch;
+use storage::LogEntry;
+
+use super::Log;
+use super::read::{Bounds, bounds};
+use crate::base::Error;
+use crate::router::LocalPartition;
+
+/// Bytes read from the log in the first step, at least: the sparse index is this coarse.
+const STEP_BYTES: usize = 256 << 10;
+/// Bytes read from the log in one step, at most.
+const STEP_BYTES_MAX: usize = 1 << 20;
+
+/// Whether a scan goes on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    Next,
+    /// At most so many bytes more are wanted.
+    Within(usize),
+    /// The batch was not wanted any more.
+    Stop,
+    /// The batch was the last one wanted.
+    StopAfter,
+}
+
+/// How far a scan is.
+struct Scan {
+    /// Everything below was visited.
+    want: i64,
+    place: Place,
+    step_bytes: usize,
+}
+
+impl Log {
+    /// Visits the live batches from the one that holds `from` on, to the entry `upto` until `visit` stops
+    /// it, reading about `max_bytes` at first. Returns where to go on, if that is worth remembering.
+    ///
+    /// # Errors
+    /// `OffsetOutOfRange` when the log start has passed `from`, or meanwhile what comes next; or the log cannot be read.
+    pub(super) async fn scan(
+        &self,
+        local: &LocalPartition,
+        from: i64,
+        upto: u64,
+        max_bytes: usize,
+        mut visit: impl FnMut(LiveBatch) -> Step + Send,
+    ) -> Result<Option<Place>, Error> {
+        let step_bytes = max_bytes.clamp(STEP_BYTES, STEP_BYTES_MAX);
+        let mut scan = Scan { want: from, place: place(local, from)?, step_bytes };
+        while scan.place.end.is_some() || scan.place.index <= upto {
+            let Some(entries) = self.entries(local, &scan, upto).await? else {
+                let before = std::mem::replace(&mut scan.place, place(local, scan.want)?);
+                if before == scan.place {
+                    let (index, group) = (before.index, local.group());
+                    return Err(Error::Unavailable(format!("log entry {index} of group {group} is gone")));
+                }
+                continue;
+            };
+            let goes_on = local.raft().partition(|machine| scan.walk(machine, &entries, &mut visit));
+            if !goes_on.ok_or(Error::UnknownPartition)?? {
+                break;
+            }
+        }
+        Ok(scan.place.end.is_none().then_some(scan.place))
+    }
+
+    /// As `scan`, for who wants whatever is still there: what is deleted, before or meanwhile, is passed over.
+    ///
+    /// # Errors
+    /// The log cannot be read.
+    pub(crate) async fn scan_kept(
+        &self,
+        local: &LocalPartition,
+        mut from: i64,
+        upto: u64,
+        max_bytes: usize,
+        mut visit: impl FnMut(LiveBatch) -> Step + Send,
+    ) -> Result<Option<Place>, Error> {
+        loop {
+            match self.scan(local, from, upto, max_bytes, &mut visit).await {
+                Err(Error::OffsetOutOfRange { log_start, high_watermark }) if from < log_start => {
+                    from = log_start;
+                    if from == high_watermark {
+                        return Ok(None);
+                    }
+                }
+                ended => return ended,
+            }
+        }
+    }
+
+    /// The entries at the place of `scan`, or none if they are gone: purged, since the place was found.
+    async fn entries(&self, local: &LocalPartition, scan: &Scan, upto: u64) -> Result<Option<Vec<LogEntry>>, Error> {
+        let index = scan.place.index;
+        let end = if scan.place.end.is_some() { index } else { upto } + 1;
+        match self.reader.entries_aside(local.group(), index, end, scan.step_bytes).await {
+            Ok(entries) => {
+                Ok(Some(entries).filter(|entries| entries.first().is_some_and(|first| first.index == index)))
+            }
+            // The log was cut while it was read.
+            Err(storage::Error::Broken { .. }) if place(local, scan.want)? != scan.place => Ok(None),
+            Err(error) => Err(unreadable(local, &error)),
+        }
+    }
+}
+
+impl Scan {
+    /// Visits what `entries` hold; whether the scan goes on.
+    fn walk(
+        &mut self,
+        machine: &PartitionMachine,
+        entries: &[LogEntry],
+        visit: &mut impl FnMut(LiveBatch) -> Step,
+    ) -> Result<bool, Error> {
+        if !machine.is_place(&self.place, self.want) {
+            return self.find(machine);
+        }
+        if let (Some(end), Some(entry)) = (self.place.end, entries.first()) {
+            return if self.moved(&entry.payload, end, visit) { self.find(machine) } else { Ok(false) };
+        }
+        Ok(entries.iter().all(|entry| self.in_place(machine, entry, visit)))
+    }
+
+    /// Finds where what comes next is; whether there is anything.
+    fn find(&mut self, machine: &PartitionMachine) -> Result<bool, Error> {
+        let (log_start, high_watermark) = (machine.log_start(), machine.high_watermark());
+        if self.want < log_start {
+            return Err(Error::OffsetOutOfRange { log_start, high_watermark });
+        }
+        let Some(place) = machine.place(self.want) else { return Ok(false) };
+        self.place = place;
+        if place.end.is_none() {
+            // Nothing is left of what was moved, from here to where records are in their first place.
+            self.want = self.want.max(machine.clean().end);
+        }
+        Ok(true)
+    }
+
+    fn moved(&mut self, payload: &Payload, end: i64, visit: &mut impl FnMut(LiveBatch) -> Step) -> bool {
+        for batch in moved_batches(payload, self.place.offset..end) {
+            let next = batch.next_offset;
+            if next <= self.want {
+                continue;
+            }
+            match visit(batch) {
+                Step::Next => {}
+                Step::Within(left) => self.step_bytes = left.min(STEP_BYTES_MAX),
+                Step::Stop | Step::StopAfter => return false,
+            }
+            self.want = self.want.max(next);
+        }
+        self.want = self.want.max(end);
+        true
+    }
+
+    fn in_place(
+        &mut self,
+        machine: &PartitionMachine,
+        entry: &LogEntry,
+        visit: &mut impl FnMut(LiveBatch) -> Step,
+    ) -> bool {
+        let mut walk = machine.walk(entry.index, entry.term, self.place.offset, &entry.payload);
+        let mut last = false;
+        while let Some(batch) = walk.next() {
+            if batch.next_offset <= self.want {
+                continue;
+            }
+            match visit(batch) {
+                Step::Next => {}
+                Step::Within(left) => self.step_bytes = left.min(STEP_BYTES_MAX),
+                Step::Stop => return false,
+                // An entry that is not done is read again next time.
+                Step::StopAfter if walk.next().is_some() => return false,
+                Step::StopAfter => last = true,
+            }
+        }
+        self.place = Place { offset: walk.next_offset(), index: entry.index + 1, end: None };
+        self.want = self.want.max(self.place.offset);
+        !last
+    }
+}
+
+/// Where the record at `offset` is found: by the sparse index, or nearer, where an earlier read stopped.
+fn place(local: &LocalPartition, offset: i64) -> Result<Place, Error> {
+    let place = local.raft().partition(|machine| machine.place(offset)).flatten();
+    let place = place.ok_or_else(|| nowhere(local, offset))?;
+    let near = local.recall(offset).filter(|_| place.end.is_none());
+    let near = near.map(|(offset, index)| Place { offset, index, end: None });
+    Ok(near.filter(|near| near.offset >= place.offset && near.index > place.index).unwrap_or(place))
+}
+
+fn nowhere(local: &LocalPartition, offset: i64) -> Error {
+    match bounds(local) {
+        Ok(Bounds { log_start, high_watermark, .. }) if offset < log_start => {
+            Error::OffsetOutOfRange { log_start, high_watermark }
+        }
+        Ok(bounds) if offset < bounds.high_watermark => {
+            Error::Unavailable(format!("offset {offset} of group {} is not here yet", local.group()))
+        }
+        _ => Error::OffsetNotAvailable,
+    }
+}
+
+/// A replica with a damaged entry must not lead, since nobody could read past it: its peers have the entry.
+fn unreadable(local: &LocalPartition, error: &storage::Error) -> Error {
+    if let storage::Error::Corrupt(what) = error {
+        local.raft().quarantine(&format!("its log cannot be read: {what}"));
+    }
+    Error::Unavailable(error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use model::machine::{At, Out};
+    use model::record::{sample_batch, sample_facts};
+
+    use super::*;
+
+    /// A log of `count` records, each of them in an entry that the sparse index knows.
+    fn log(count: u64) -> (PartitionMachine, Vec<LogEntry>) {
+        let mut machine = PartitionMachine::default();
+        let batch = sample_batch(&sample_facts(1, 0), STEP_BYTES);
+        let entry = |index| LogEntry { index, term: 1, payload: Payload::append(0, vec![batch.clone()]) };
+        let entries: Vec<_> = (1..=count).map(entry).collect();
+        for entry in &entries {
+            apply(&mut machine, &entry.payload);
+        }
+        (machine, entries)
+    }
+
+    fn apply(machine: &mut PartitionMachine, payload: &Payload) {
+        machine.apply(At { index: machine.applied().0 + 1, term: 1, leader_ts: 0 }, payload, &mut Out::default());
+    }
+
+    #[test]
+    fn a_scan_that_the_log_start_passed_says_so() {
+        let (mut machine, entries) = log(4);
+        let mut scan = Scan { want: 0, place: machine.place(0).unwrap(), step_bytes: STEP_BYTES };
+        let mut seen = Vec::new();
+        let mut visit = |batch: LiveBatch| {
+            seen.push(batch.next_offset);
+            Step::Next
+        };
+        assert_eq!(scan.walk(&machine, &entries[..1], &mut visit), Ok(true));
+        for log_start in [3, 4] {
+            apply(&mut machine, &Payload::log_start(0, log_start));
+            let passed = Err(Error::OffsetOutOfRange { log_start, high_watermark: 4 });
+            assert_eq!(scan.walk(&machine, &entries[1..], &mut visit), passed);
+        }
+        assert_eq!(seen, [1]);
+    }
+}

@@ -1,0 +1,90 @@
+//! Requests and responses of the log. Plain data, free of any protocol's terms.
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::base::{Leader, PartitionRef};
+
+/// Record batches for one partition.
+#[derive(Clone, Debug)]
+pub struct AppendRequest {
+    /// Where to.
+    pub partition: PartitionRef,
+    /// Verified v2 batches (length, magic, CRC, counts: the caller's admission), verbatim, in order.
+    pub batches: Vec<Bytes>,
+    /// How long the caller waits for the commit.
+    pub timeout: Duration,
+}
+
+/// A committed append.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Appended {
+    /// Offset of the first record; the original one when the batch was a producer's retry.
+    pub base_offset: i64,
+    /// The timestamp stamped by this leader (milliseconds), if the topic uses LogAppendTime.
+    pub log_append_time_ms: Option<i64>,
+    /// First offset that exists.
+    pub log_start: i64,
+}
+
+/// What to read.
+#[derive(Clone, Copy, Debug)]
+pub struct ReadRequest {
+    /// Where from.
+    pub partition: PartitionRef,
+    /// The first wanted offset; the batch that contains it is returned whole.
+    pub offset: i64,
+    /// Stop before going over this many bytes.
+    pub max_bytes: usize,
+    /// The reader's idea of the leader epoch, if it has one.
+    pub leader_epoch: Option<i32>,
+    /// Return the first batch even if it is longer than `max_bytes`.
+    pub at_least_one: bool,
+}
+
+/// What was read.
+#[derive(Clone, Debug)]
+pub struct ReadResult {
+    /// End of what is committed and applied.
+    pub high_watermark: i64,
+    /// First offset that exists.
+    pub log_start: i64,
+    /// The leader that answered, with its epoch.
+    pub leader: Leader,
+    /// Batches in offset order; may be empty at the high watermark.
+    pub batches: Vec<StoredBatch>,
+    /// Whether it ended for want of room, and not at the high watermark.
+    pub is_full: bool,
+}
+
+/// One live batch: bytes as stored, plus the two header fields the log does not keep (base offset belongs in bytes
+/// 0..8, leader epoch in 12..16; both lie outside the CRC).
+pub use model::record::LiveBatch as StoredBatch;
+
+/// A position asked for by ListOffsets (KIP-79, KIP-734, KIP-405).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Position {
+    /// Log start offset.
+    Earliest,
+    /// High watermark, linearizable.
+    Latest,
+    /// The record with the largest timestamp.
+    MaxTimestamp,
+    /// The first record with this timestamp or a later one (milliseconds).
+    Timestamp(i64),
+    /// First offset on local disks; without tiers the same as `Earliest`.
+    EarliestLocal,
+    /// Last offset in the remote tier; there is none.
+    LatestTiered,
+}
+
+/// The answer to [`Position`]; offset and timestamp are -1 where nothing matches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OffsetAt {
+    /// The offset.
+    pub offset: i64,
+    /// Its timestamp, where the question was about time.
+    pub timestamp: i64,
+    /// The leader epoch of the record at the offset, -1 if unknown.
+    pub leader_epoch: i32,
+}

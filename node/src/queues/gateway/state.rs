@@ -1,0 +1,574 @@
+//! What a link to a queue remembers: consumers and what they hold, what became of messages, what waits to be published.
+//! Invariant: a settlement is forgotten when it is reported committed, and not before; what is told twice is told in the same words. Who
+//! leaves is known to leaders until then, or they would give to others what it has settled.
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use bytes::Bytes;
+use model::NodeId;
+use model::cursor::ackset::Verdict;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
+
+use super::consumer::UNREAD_MAX;
+use super::holder::{Consumer, Held, ghost, holds};
+use crate::peer::queues::{Attachment, Attendant, Item, Settled, Unattended};
+use crate::queues::types::{CREDIT_MAX, ConsumeError, ConsumerSpec, Delivered, Message, PublishError, QueueEvent};
+
+/// Bytes that wait to be published on one link.
+const PUBLISH_BYTES_MAX: usize = 64 << 20;
+/// Bytes and messages of one publish.
+const BATCH_BYTES: usize = 1 << 20;
+const BATCH_MESSAGES: usize = 512;
+/// Settlements of one request.
+const SETTLED_MAX: usize = 4_096;
+
+/// A message that is not confirmed.
+pub(super) struct Waiting {
+    pub(super) message: Message,
+    pub(super) since: Instant,
+    pub(super) told: oneshot::Sender<Result<(), PublishError>>,
+    /// The leader that may have appended it did not say so.
+    pub(super) doubt: Option<Doubt>,
+}
+
+/// What became of a message is not known: the next leader can tell, and a leader that leads on cannot.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Doubt {
+    /// The term of the leader that had it.
+    pub(super) term: u64,
+    /// By then the leader is known to be dead, or leads on.
+    pub(super) until: Instant,
+    /// What went wrong.
+    pub(super) why: String,
+}
+
+/// What a get is told: a message and how many are left, or that there is none.
+pub(super) type GotOne = Result<Option<(Delivered, u64)>, ConsumeError>;
+
+/// A settlement, and which delivery it is of.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Pending {
+    pub(super) settled: Settled,
+    serial: u64,
+}
+
+/// What a leader was told in one message, to be noted once it has heard that.
+pub(super) struct Report {
+    pub(super) attachment: u64,
+    /// Who is there, or has changed.
+    pub(super) consumers: Vec<u64>,
+    /// Who left and has nothing to settle.
+    pub(super) departed: Vec<u64>,
+}
+
+/// What binds this node to a leader.
+#[derive(Default)]
+struct Tie {
+    /// Which node, in which term.
+    to: Option<(NodeId, u64)>,
+    /// Which start of that node's process, if it was heard: one that leads on after a restart knows of no attachment.
+    boot: Option<u64>,
+    /// The latest term: it stays when the tie is cut.
+    term: u64,
+    /// How many there were.
+    number: u64,
+    /// The last push that came by this one.
+    pushes: u64,
+    /// A leader that did not listen may think of somebody who is gone by now: one has to hear who is there, if nobody.
+    owed: bool,
+}
+
+/// See the file header.
+#[derive(Default)]
+pub(super) struct State {
+    consumers: BTreeMap<u64, Consumer>,
+    /// What those who left have settled, until it is reported committed.
+    ghosts: BTreeMap<u64, BTreeMap<i64, Held>>,
+    /// Who waits until the leader knows that these have left, and has their messages back.
+    departing: BTreeMap<u64, oneshot::Sender<()>>,
+    last_consumer: u64,
+    last_serial: u64,
+    /// Whom the leader has to be told of, and who is gone.
+    changed: BTreeSet<u64>,
+    gone: BTreeSet<u64>,
+    settling: VecDeque<Pending>,
+    /// Of the settlements that are not reported committed, those that give messages back: nobody gets one before.
+    giving_back: usize,
+    publishes: VecDeque<Waiting>,
+    publish_bytes: usize,
+    gets: VecDeque<(u64, oneshot::Sender<GotOne>)>,
+    tie: Tie,
+    /// Why there is nothing to come any more.
+    over: Option<String>,
+}
+
+impl State {
+    pub(super) fn is_over(&self) -> bool {
+        self.over.is_some()
+    }
+
+    /// Whether anybody consumes or settles, or no leader may have heard that it went: then it has to know who leads.
+    pub(super) fn is_needed(&self) -> bool {
+        let nobody = self.consumers.is_empty() && self.ghosts.is_empty() && self.gone.is_empty();
+        self.tie.owed || !nobody || !self.settling.is_empty() || !self.gets.is_empty()
+    }
+
+    /// Whether something waits to be told.
+    pub(super) fn is_waiting(&self) -> bool {
+        let told = self.changed.is_empty() && self.gone.is_empty() && self.settling.is_empty() && self.gets.is_empty();
+        !told || !self.publishes.is_empty() || (self.tie.to.is_none() && !self.consumers.is_empty())
+    }
+
+    /// Whether this leader knows who is here, as far as can be told. `boot` is the start of its process, if it is heard.
+    pub(super) fn is_attached(&self, leader: (NodeId, u64), boot: Option<u64>) -> bool {
+        self.tie.to == Some(leader) && (boot.is_none() || boot == self.tie.boot)
+    }
+
+    /// Whether a leader of this term may be listened to. One of an earlier term was deposed and does not know it: it would deliver again
+    /// what its successors know to be settled.
+    pub(super) fn may_follow(&self, term: u64) -> bool {
+        term >= self.tie.term
+    }
+
+    /// Begins a new attachment to this leader in this term: all that there is has to be told.
+    pub(super) fn attach(&mut self, leader: (NodeId, u64), boot: Option<u64>) {
+        (self.tie.to, self.tie.term, self.tie.boot) = (Some(leader), leader.1, boot);
+        self.tie.number += 1;
+        self.tie.pushes = 0;
+        self.changed.clear();
+        self.gone.clear();
+    }
+
+    /// The leader does not listen: it is told all anew, or another one is.
+    pub(super) fn detach(&mut self, attachment: u64) {
+        if self.tie.number == attachment {
+            (self.tie.to, self.tie.owed) = (None, true);
+        }
+    }
+
+    pub(super) fn attachment(&self, session: u64) -> Attachment {
+        Attachment { session, number: self.tie.number }
+    }
+
+    /// A new consumer; its number.
+    pub(super) fn join(
+        &mut self,
+        spec: &ConsumerSpec,
+        events: mpsc::UnboundedSender<QueueEvent>,
+        joined: oneshot::Sender<Result<(), ConsumeError>>,
+    ) -> (u64, Arc<AtomicUsize>) {
+        let number = self.add(Consumer::new(spec, events, joined));
+        self.changed.insert(number);
+        (number, self.consumers[&number].unread.clone())
+    }
+
+    /// Somebody asks for one message; who holds it.
+    pub(super) fn get(&mut self, told: oneshot::Sender<GotOne>) -> u64 {
+        let number = self.add(Consumer::asking());
+        self.gets.push_back((number, told));
+        number
+    }
+
+    fn add(&mut self, consumer: Consumer) -> u64 {
+        self.last_consumer += 1;
+        self.consumers.insert(self.last_consumer, consumer);
+        self.last_consumer
+    }
+
+    /// Hears when the consumer has left and all that it held is back in the queue, or settled. `None` if somebody hears that already.
+    pub(super) fn watch_departure(&mut self, number: u64) -> Option<oneshot::Receiver<()>> {
+        let watchers = &mut self.consumers.get_mut(&number)?.watchers;
+        let (departed, told) = oneshot::channel();
+        watchers.departed.is_none().then(|| {
+            watchers.departed = Some(departed);
+            told
+        })
+    }
+
+    /// Hears why the messages that the consumer holds are not its own any more, if that happens.
+    pub(super) fn watch_loss(&mut self, number: u64) -> oneshot::Receiver<String> {
+        let (lost, told) = oneshot::channel();
+        if let Some(consumer) = self.consumers.get_mut(&number) {
+            consumer.watchers.lost = Some(lost);
+        }
+        told
+    }
+
+    pub(super) fn set_credit(&mut self, number: u64, credit: u32) {
+        if let Some(consumer) = self.consumers.get_mut(&number) {
+            consumer.credit = credit.min(CREDIT_MAX);
+            self.changed.insert(number);
+        }
+    }
+
+    /// It gets nothing more and counts as nobody; what it holds it still settles.
+    pub(super) fn retire(&mut self, number: u64) {
+        if let Some(consumer) = self.consumers.get_mut(&number) {
+            (consumer.credit, consumer.exclusive, consumer.gets) = (0, false, true);
+            self.changed.insert(number);
+        }
+    }
+
+    /// It has room again.
+    pub(super) fn resume(&mut self, number: u64) {
+        if let Some(consumer) = self.consumers.get_mut(&number)
+            && std::mem::replace(&mut consumer.paused, false)
+        {
+            self.changed.insert(number);
+        }
+    }
+
+    pub(super) fn leave(&mut self, number: u64) {
+        self.changed.remove(&number);
+        if let Some(mut consumer) = self.consumers.remove(&number).filter(|_| !self.is_over()) {
+            self.gone.insert(number);
+            self.departing.extend(consumer.watchers.departed.take().map(|departed| (number, departed)));
+            consumer.held.retain(|_, held| held.settled.is_some());
+            if !consumer.held.is_empty() {
+                self.ghosts.insert(number, consumer.held);
+                self.changed.insert(number);
+            }
+        }
+        self.gets.retain(|(consumer, _)| *consumer != number);
+    }
+
+    pub(super) fn settle(&mut self, number: u64, offset: i64, verdict: Verdict) {
+        let Some(consumer) = self.consumers.get_mut(&number) else { return };
+        let Some(held) = consumer.held.get_mut(&offset).filter(|held| held.settled.is_none()) else { return };
+        held.settled = Some(verdict);
+        let settled = Settled { consumer: number, offset, failures: held.failures, verdict };
+        if self.over.is_none() {
+            self.giving_back += usize::from(gives_back(verdict));
+            self.settling.push_back(Pending { settled, serial: held.serial });
+        }
+    }
+
+    /// Queues a message.
+    pub(super) fn publish(&mut self, waiting: Waiting) -> Result<(), PublishError> {
+        if self.is_over() {
+            return Err(PublishError::NotFound);
+        }
+        let bytes = waiting.message.batch.len();
+        if self.publish_bytes > 0 && self.publish_bytes + bytes > PUBLISH_BYTES_MAX {
+            return Err(PublishError::Unavailable("too much waits to be published to this queue".to_owned()));
+        }
+        self.publish_bytes += bytes;
+        self.publishes.push_back(waiting);
+        Ok(())
+    }
+
+    /// Messages that wait for longer than `max`: they are the first.
+    pub(super) fn take_expired(&mut self, now: Instant, max: std::time::Duration) -> Vec<Waiting> {
+        let late = self.publishes.iter().take_while(|waiting| now.duration_since(waiting.since) >= max).count();
+        let late: Vec<Waiting> = self.publishes.drain(..late).collect();
+        self.publish_bytes -= late.iter().map(|waiting| waiting.message.batch.len()).sum::<usize>();
+        late
+    }
+
+    /// Messages in doubt are published again to a leader of a later term, before all others. If the one that had them leads on, those that
+    /// somebody waits for are given up. Whether any can be published now, to the leader of `term`.
+    pub(super) fn settle_doubts(&mut self, term: u64, now: Instant) -> bool {
+        let is_in_doubt = |one: &&Waiting| one.doubt.as_ref().is_some_and(|doubt| doubt.term >= term);
+        let Some(until) = self.publishes.front().filter(is_in_doubt).and_then(|one| Some(one.doubt.as_ref()?.until))
+        else {
+            return true;
+        };
+        if now < until {
+            return false;
+        }
+        for one in std::mem::take(&mut self.publishes) {
+            if one.message.insists || !is_in_doubt(&&one) {
+                self.publishes.push_back(one);
+                continue;
+            }
+            self.publish_bytes -= one.message.batch.len();
+            let why = one.doubt.map(|doubt| doubt.why).unwrap_or_default();
+            let _gone = one.told.send(Err(PublishError::Unavailable(why)));
+        }
+        true
+    }
+
+    /// The next messages to publish.
+    pub(super) fn take_publishes(&mut self) -> Vec<Waiting> {
+        let (mut taken, mut bytes) = (Vec::new(), 0);
+        while let Some(next) = self.publishes.front() {
+            bytes += next.message.batch.len();
+            if !taken.is_empty() && (bytes > BATCH_BYTES || taken.len() >= BATCH_MESSAGES) {
+                break;
+            }
+            taken.extend(self.publishes.pop_front());
+        }
+        self.publish_bytes -= taken.iter().map(|waiting| waiting.message.batch.len()).sum::<usize>();
+        taken
+    }
+
+    /// These were not appended: they come first again, in their order.
+    pub(super) fn publish_again(&mut self, again: Vec<Waiting>) {
+        for waiting in again.into_iter().rev() {
+            self.publish_bytes += waiting.message.batch.len();
+            self.publishes.push_front(waiting);
+        }
+    }
+
+    /// The next settlements to tell.
+    pub(super) fn take_settlements(&mut self) -> Vec<Pending> {
+        let count = self.settling.len().min(SETTLED_MAX);
+        self.settling.drain(..count).collect()
+    }
+
+    /// These may not be committed: told again, before the others.
+    pub(super) fn settle_again(&mut self, again: Vec<Pending>) {
+        again.into_iter().rev().for_each(|pending| self.settling.push_front(pending));
+    }
+
+    /// These are committed.
+    pub(super) fn settled(&mut self, done: &[Pending]) {
+        for Pending { settled, serial } in done {
+            self.giving_back = self.giving_back.saturating_sub(usize::from(gives_back(settled.verdict)));
+            let consumer = self.consumers.get_mut(&settled.consumer).map(|consumer| &mut consumer.held);
+            if let Some(held) = consumer.or_else(|| self.ghosts.get_mut(&settled.consumer))
+                && held.get(&settled.offset).is_some_and(|held| held.serial == *serial)
+            {
+                held.remove(&settled.offset);
+            }
+        }
+        self.gone.extend(self.ghosts.extract_if(.., |_, held| held.is_empty()).map(|(number, _)| number));
+    }
+
+    /// Who asks for a message; nobody while messages are on their way back to their places.
+    pub(super) fn take_gets(&mut self) -> Vec<(u64, oneshot::Sender<GotOne>)> {
+        if self.giving_back > 0 { Vec::new() } else { self.gets.drain(..).collect() }
+    }
+
+    pub(super) fn get_again(&mut self, number: u64, told: oneshot::Sender<GotOne>) {
+        if self.consumers.contains_key(&number) {
+            self.gets.push_back((number, told));
+        }
+    }
+
+    /// Everybody, with what they hold.
+    pub(super) fn everybody(&self) -> Vec<Attendant> {
+        let consumers = self.consumers.iter().map(|(number, consumer)| consumer.attendant(*number, true));
+        consumers.chain(self.ghosts.iter().map(|(number, held)| ghost(*number, holds(held)))).collect()
+    }
+
+    /// Who has changed, and who is gone: once all that it settled is committed. A leader that did not hear of it (another one may have been
+    /// told) would give that to others.
+    pub(super) fn take_changes(&mut self) -> (Vec<Attendant>, Vec<u64>) {
+        let changed = std::mem::take(&mut self.changed);
+        let ghost = |number| self.ghosts.contains_key(&number).then(|| ghost(number, Vec::new()));
+        let attendant = |number| match self.consumers.get(&number) {
+            Some(consumer) => Some(consumer.attendant(number, false)),
+            None => ghost(number),
+        };
+        let gone = self.gone.extract_if(.., |number| !self.ghosts.contains_key(number)).collect();
+        (changed.into_iter().filter_map(attendant).collect(), gone)
+    }
+
+    /// Who has left and has nothing to settle: a leader that hears the next report knows that.
+    pub(super) fn departed(&self) -> Vec<u64> {
+        self.departing.keys().copied().filter(|number| !self.ghosts.contains_key(number)).collect()
+    }
+
+    /// The leader has heard of these, but for the refused: if this attachment is its own, of all that was told before. Whether any of the
+    /// refused held messages that others have now, which each of them hears.
+    pub(super) fn attended(&mut self, report: &Report, refused: &[(u64, Unattended)], why_lost: &str) -> bool {
+        if self.tie.to.is_some() && self.tie.number == report.attachment {
+            self.tie.owed = false;
+        }
+        let mut lost = false;
+        for (number, Unattended::Exclusive) in refused {
+            if let Some(consumer) = self.consumers.remove(number) {
+                lost |= consumer.refuse(why_lost);
+            }
+        }
+        for number in &report.consumers {
+            if let Some(consumer) = self.consumers.get_mut(number) {
+                consumer.tell(Ok(()));
+            }
+        }
+        for departed in report.departed.iter().filter_map(|number| self.departing.remove(number)) {
+            let _gone = departed.send(());
+        }
+        lost
+    }
+
+    /// A push of the leader: whether it is of this attachment.
+    pub(super) fn deliver(&mut self, attachment: Attachment, push: u64, items: &[Item], parts: &[Bytes]) -> bool {
+        if self.tie.to.is_none() || attachment.number != self.tie.number || self.is_over() {
+            return false;
+        }
+        if push <= self.tie.pushes {
+            return true;
+        }
+        self.tie.pushes = push;
+        let mut events: BTreeMap<u64, Vec<Delivered>> = BTreeMap::new();
+        for item in items {
+            if let Some(delivered) = parts.get(item.part as usize).and_then(|record| self.hold(item, record)) {
+                events.entry(item.consumer).or_default().push(delivered);
+            }
+        }
+        for (number, delivered) in events {
+            let Some(consumer) = self.consumers.get_mut(&number) else { continue };
+            let bytes: usize = delivered.iter().map(|message| message.record.len()).sum();
+            let unread = consumer.unread.fetch_add(bytes, Ordering::AcqRel) + bytes;
+            let _gone = consumer.events.send(QueueEvent::Delivered(delivered));
+            if unread > UNREAD_MAX && !std::mem::replace(&mut consumer.paused, true) {
+                self.changed.insert(number);
+            }
+        }
+        true
+    }
+
+    /// A consumer has a message now.
+    pub(super) fn hold(&mut self, item: &Item, record: &Bytes) -> Option<Delivered> {
+        let consumer = self.consumers.get_mut(&item.consumer)?;
+        self.last_serial += 1;
+        let held = Held { failures: item.failures, serial: self.last_serial, settled: None };
+        consumer.held.insert(item.offset, held);
+        let Item { offset, failures, redelivered, .. } = *item;
+        Some(Delivered { offset, failures, redelivered, record: record.clone() })
+    }
+
+    /// The queue is gone: everybody is told, and nothing is done any more.
+    pub(super) fn end(&mut self, why: &str) {
+        self.over = Some(why.to_owned());
+        for consumer in self.consumers.values_mut() {
+            consumer.tell(Err(ConsumeError::NotFound));
+            let _gone = consumer.events.send(QueueEvent::Cancelled(why.to_owned()));
+        }
+        for waiting in self.publishes.drain(..) {
+            let _gone = waiting.told.send(Err(PublishError::NotFound));
+        }
+        for (_, told) in self.gets.drain(..) {
+            let _gone = told.send(Err(ConsumeError::NotFound));
+        }
+        self.settling.clear();
+        self.ghosts.clear();
+        self.departing.clear();
+        self.giving_back = 0;
+    }
+}
+
+fn gives_back(verdict: Verdict) -> bool {
+    matches!(verdict, Verdict::Release { .. })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::peer::queues::Hold;
+
+    /// A state with a consumer that holds offset 7.
+    fn holding() -> (State, u64) {
+        let mut state = State::default();
+        state.attach((NodeId(1), 1), None);
+        let spec = ConsumerSpec { credit: 1, ..ConsumerSpec::default() };
+        let (number, _unread) = state.join(&spec, mpsc::unbounded_channel().0, oneshot::channel().0);
+        assert_eq!(state.take_changes().0.len(), 1);
+        let item = Item { consumer: number, offset: 7, failures: 0, redelivered: false, part: 0 };
+        assert!(state.hold(&item, &Bytes::new()).is_some());
+        (state, number)
+    }
+
+    /// A report of this attachment that names nobody.
+    fn report(attachment: u64) -> Report {
+        Report { attachment, consumers: Vec::new(), departed: Vec::new() }
+    }
+
+    #[test]
+    fn what_a_consumer_held_is_back_when_its_last_settlement_is_committed_and_the_leader_knows() {
+        let (mut state, number) = holding();
+        let item = Item { consumer: number, offset: 8, failures: 0, redelivered: false, part: 0 };
+        state.hold(&item, &Bytes::new());
+        let mut back = state.watch_departure(number).expect("nobody else waits");
+        assert!(state.watch_departure(number).is_none());
+        state.settle(number, 7, Verdict::Accept);
+        state.leave(number);
+        let settling = state.take_settlements();
+        assert_eq!((state.take_changes().1, state.departed()), (vec![], vec![]));
+        state.settled(&settling);
+        let (gone, departed) = (state.take_changes().1, state.departed());
+        assert_eq!((&gone[..], &departed[..]), (&[number][..], &[number][..]));
+        assert!(back.try_recv().is_err());
+        state.attended(&Report { departed, ..report(1) }, &[], "");
+        assert_eq!(back.try_recv(), Ok(()));
+    }
+
+    #[test]
+    fn who_lost_messages_hears_it_and_who_never_joined_hears_that_another_is_exclusive() {
+        let (mut state, number) = holding();
+        state.attended(&Report { consumers: vec![number], ..report(1) }, &[], "");
+        let mut lost = state.watch_loss(number);
+        let (joined, mut told) = oneshot::channel();
+        let (late, _unread) = state.join(&ConsumerSpec::default(), mpsc::unbounded_channel().0, joined);
+        assert!(!state.attended(&report(1), &[(late, Unattended::Exclusive)], "lost"));
+        assert_eq!(told.try_recv(), Ok(Err(ConsumeError::Exclusive)));
+        assert!(state.attended(&report(1), &[(number, Unattended::Exclusive)], "lost"));
+        assert_eq!(lost.try_recv(), Ok("lost".to_owned()));
+    }
+
+    #[test]
+    fn who_settles_and_goes_is_gone_when_that_is_committed() {
+        let (mut state, number) = holding();
+        state.settle(number, 7, Verdict::Accept);
+        let settling = state.take_settlements();
+        state.attach((NodeId(2), 2), None);
+        state.leave(number);
+        let (changed, gone) = state.take_changes();
+        assert_eq!(changed.iter().map(|who| (who.consumer, who.credit)).collect::<Vec<_>>(), [(number, 0)]);
+        assert!(gone.is_empty(), "the leader of before was told");
+        state.settled(&settling);
+        assert_eq!(state.take_changes().1, [number]);
+    }
+
+    #[test]
+    fn leaders_know_who_has_left_until_what_it_settled_is_committed() {
+        let (mut state, number) = holding();
+        state.settle(number, 7, Verdict::Accept);
+        state.leave(number);
+        let settling = state.take_settlements();
+        state.attach((NodeId(2), 2), None);
+        let [Attendant { consumer, credit: 0, gets: true, holds, .. }] = &state.everybody()[..] else { panic!() };
+        assert_eq!((*consumer, &holds[..]), (number, &[Hold { first: 7, end: 8, failures: 0 }][..]));
+        assert!(state.is_needed());
+        state.settled(&settling);
+        assert!(state.everybody().is_empty());
+        assert_eq!(state.take_changes().1, [number]);
+        assert!(!state.is_needed());
+    }
+
+    #[test]
+    fn a_leader_that_did_not_listen_hears_that_nobody_is_left() {
+        let (mut state, number) = holding();
+        state.leave(number);
+        assert_eq!(state.take_changes().1, [number]);
+        assert!(!state.is_needed());
+        state.detach(1);
+        assert!(state.is_needed(), "it may think that the consumer is there");
+        state.attach((NodeId(1), 1), None);
+        state.attended(&report(1), &[], "");
+        assert!(state.is_needed(), "an answer of before says nothing");
+        state.attended(&report(2), &[], "");
+        assert!(!state.is_needed());
+    }
+
+    #[test]
+    fn a_leader_of_an_earlier_term_is_not_followed_even_if_the_later_one_is_gone() {
+        let (mut state, _number) = holding();
+        state.attach((NodeId(2), 2), None);
+        state.detach(2);
+        assert!(!state.may_follow(1));
+        assert!(state.may_follow(2) && state.may_follow(3));
+    }
+
+    #[test]
+    fn what_is_given_back_uncounted_is_claimed_of_no_leader() {
+        let (mut state, number) = holding();
+        assert_eq!(state.everybody()[0].holds.len(), 1);
+        state.settle(number, 7, Verdict::Release { counted: false, delay_ms: None });
+        assert!(state.everybody()[0].holds.is_empty());
+    }
+}

@@ -1,0 +1,98 @@
+//! One turn over the messages of a queue: takes back overdue deliveries, delivers, then ends what has expired or is one too many.
+//! Invariant: consumers that wait are offered a message before a rule of the queue can end it.
+use std::time::Duration;
+
+use model::controller::topology::Overflow;
+use model::cursor::ackset::{AckSet, Reason, Verdict};
+use model::limits::{CONSUMER_HELD_SHARE, QUEUE_HELD_MAX};
+use tokio::time::Instant;
+
+use super::{Leader, Now, TURN_MAX, orders};
+
+/// Between two warnings about one queue.
+const WARNING_PAUSE: Duration = Duration::from_secs(600);
+
+impl Leader {
+    /// What follows from the rules of the queue, once it is known who holds what: that neither expires nor is one too many.
+    pub(super) fn keep_rules(&mut self, now: Now) {
+        let handle = self.handle.clone();
+        let again = Verdict::Release { counted: true, delay_ms: None };
+        for offset in orders::offsets(&self.soft.overdue(now, TURN_MAX)) {
+            self.orders.settle(offset, again);
+        }
+        self.watch_held();
+        if !self.gives_back() {
+            let deadline = self.deadline(now);
+            handle.cursor(|cursor| self.soft.deliver(cursor, now, deadline));
+        }
+        handle.cursor(|cursor| self.expire(cursor, now));
+        // Only what nobody takes may be one too many.
+        if let Some(max) = handle.length_max()
+            && handle.rules().overflow == Overflow::DropHead
+        {
+            handle.cursor(|cursor| self.keep_length(cursor, now, max));
+        }
+    }
+
+    /// Frees messages whose settlement is committed, one range for each. Those that are still live are delivered again.
+    pub(super) fn applied(&mut self, ranges: Vec<(i64, i64)>) {
+        let dispatch = self.soft.dispatch();
+        self.handle.cursor(|cursor| {
+            for (from, to) in ranges {
+                if cursor.is_live(from) {
+                    dispatch.applied([(from, to)]);
+                } else {
+                    dispatch.finished(from, to);
+                }
+            }
+        });
+    }
+
+    /// Lets consumers hold more than their share once every node could take that over, and warns at the queue's own limit.
+    fn watch_held(&mut self) {
+        let held = self.soft.dispatch().in_flight();
+        if self.queues.image().has_level3() {
+            self.soft.dispatch().allow_beyond_share();
+        }
+        if held >= QUEUE_HELD_MAX && self.moments.warned.is_none_or(|at| at.elapsed() >= WARNING_PAUSE) {
+            self.moments.warned = Some(Instant::now());
+            tracing::warn!(
+                queue = self.handle.queue.name,
+                unacknowledged = held,
+                "consumers that hold {CONSUMER_HELD_SHARE} messages of this queue get no more until some are acknowledged"
+            );
+        }
+    }
+
+    fn expire(&mut self, cursor: &AckSet, now: Now) {
+        if cursor.next_expiry().is_some_and(|time| time <= now.wall)
+            && !self.is_settling(|verdict| verdict == Verdict::Expire)
+        {
+            let over = self.soft.dispatch().expired(cursor, now.wall, TURN_MAX);
+            orders::offsets(&over).into_iter().for_each(|offset| self.orders.settle(offset, Verdict::Expire));
+        }
+    }
+
+    fn is_settling(&self, verdict: impl Fn(Verdict) -> bool + Copy) -> bool {
+        self.orders.settles(verdict) || self.flight.as_ref().is_some_and(|flight| flight.settles(verdict))
+    }
+
+    /// Messages are on their way back to their places: nothing behind them may overtake them. Where they wait after a failure, it may.
+    fn gives_back(&self) -> bool {
+        let waits = self.handle.rules().retry.is_some();
+        self.is_settling(|verdict| match verdict {
+            Verdict::Release { delay_ms, .. } => delay_ms.map_or(!waits, |delay| delay <= 0),
+            _ => false,
+        })
+    }
+
+    /// Rejects what is more than `max`.
+    fn keep_length(&mut self, cursor: &AckSet, now: Now, max: u64) {
+        let over = self.soft.ready(cursor, now.wall).saturating_sub(max);
+        let count = usize::try_from(over).unwrap_or(usize::MAX).min(TURN_MAX);
+        if count > 0 {
+            let surplus = orders::offsets(&self.soft.dispatch().surplus(cursor, now.wall, count));
+            surplus.into_iter().for_each(|offset| self.orders.settle(offset, Verdict::Reject(Reason::Overflow)));
+        }
+    }
+}

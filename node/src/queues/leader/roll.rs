@@ -1,0 +1,131 @@
+//! The roll call of a new leader. What an earlier one delivered may be with consumers of any node: each living node is asked, one without
+//! consumers of the queue says so, and the others attend with what they hold. Bounded in time: a living node has `GRACE`, one that stands
+//! still has it from when it goes on, if that is before the router takes it for gone. One whose process has ended is not waited for.
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use model::{GroupId, NodeId};
+use tokio::time::Instant;
+
+use crate::peer::queues::{Heard, Told};
+use crate::queues::Queues;
+use crate::router::Router;
+
+/// Gateways may claim what their consumers hold for so long.
+const GRACE: Duration = Duration::from_secs(1);
+/// How often the nodes that are waited for are looked at.
+pub(super) const LOOK: Duration = Duration::from_millis(50);
+
+/// See the file header.
+pub(super) struct Roll {
+    pub(super) until: Instant,
+    /// Who did not attend, nor say that nobody will; and which start of its process was asked, if that is known.
+    silent: BTreeMap<NodeId, Option<u64>>,
+    /// A node, if it has no consumers.
+    answers: FuturesUnordered<BoxFuture<'static, Option<NodeId>>>,
+}
+
+impl Roll {
+    /// Nobody is waited for.
+    pub(super) fn over() -> Self {
+        Self { until: Instant::now(), silent: BTreeMap::new(), answers: FuturesUnordered::new() }
+    }
+
+    /// Asks all nodes but those whose process has ended or that are gone; one that was not heard of yet since this node started may live.
+    pub(super) fn call(queues: &Queues, group: GroupId) -> Self {
+        let image = queues.image();
+        let router = &queues.router;
+        let may_live = |node: &NodeId| !router.is_given_up(*node) || router.is_paused(*node);
+        let asked = image.nodes.keys().copied().filter(may_live);
+        let silent: BTreeMap<NodeId, _> = asked.map(|node| (node, router.heard_last(node))).collect();
+        let ask = |node: &NodeId| -> BoxFuture<'static, Option<NodeId>> {
+            let (node, answer) = (*node, queues.tell_queue(*node, group, Told::Call, Vec::new()));
+            Box::pin(async move { matches!(answer.await, Ok((Heard::Done, _))).then_some(node) })
+        };
+        let answers = silent.keys().map(ask).collect();
+        Self { until: Instant::now() + GRACE, silent, answers }
+    }
+
+    /// Waits for the next answer; `None` if there is none to come.
+    pub(super) async fn answered(&mut self) -> Option<()> {
+        let nobody = self.answers.next().await?;
+        nobody.into_iter().for_each(|node| self.attended(node));
+        Some(())
+    }
+
+    /// All consumers of this node are known.
+    pub(super) fn attended(&mut self, node: NodeId) {
+        self.silent.remove(&node);
+    }
+
+    /// Looks who is still waited for. Once that is nobody: who did not attend, and may hold messages.
+    pub(super) fn look(&mut self, router: &Router) -> BTreeSet<NodeId> {
+        let has_restarted = |node, asked: Option<u64>| asked.is_some() && router.heard_last(node) != asked;
+        self.silent.retain(|node, asked| !router.has_ended(*node) && !has_restarted(*node, *asked));
+        if self.silent.keys().any(|node| router.is_paused(*node)) {
+            self.until = Instant::now() + GRACE;
+        }
+        if self.is_over() { std::mem::take(&mut self.silent).into_keys().collect() } else { BTreeSet::new() }
+    }
+
+    /// Nobody is waited for any more.
+    pub(super) fn is_over(&self) -> bool {
+        self.silent.is_empty() || Instant::now() >= self.until
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::router::PeerState;
+
+    #[tokio::test(start_paused = true)]
+    async fn it_is_over_when_all_are_known_or_its_time_is() {
+        let nodes = [NodeId(1), NodeId(2), NodeId(3)];
+        let nobody = |node: NodeId| -> BoxFuture<'static, Option<NodeId>> { Box::pin(async move { Some(node) }) };
+        let answers = [nobody(nodes[1]), Box::pin(async { None })].into_iter().collect();
+        let mut roll = Roll { until: Instant::now() + GRACE, silent: nodes.map(|node| (node, None)).into(), answers };
+        while roll.answered().await.is_some() {}
+        assert!(roll.silent.keys().eq([&nodes[0], &nodes[2]]));
+        roll.attended(nodes[0]);
+        assert!(!roll.is_over());
+        let mut known = Roll { until: roll.until, silent: roll.silent.clone(), answers: FuturesUnordered::new() };
+        known.attended(nodes[2]);
+        assert!(known.is_over());
+        tokio::time::advance(GRACE).await;
+        assert!(roll.is_over());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_that_stands_still_has_time_to_go_on_and_a_dead_one_has_not() {
+        let (dead_after, still, dead) = (Duration::from_millis(500), NodeId(2), NodeId(3));
+        let router = Router::new(NodeId(1), dead_after);
+        let beat = |node| router.heard(node, PeerState::now(7, true, 0, true, false), None);
+        beat(still);
+        beat(dead);
+        tokio::time::advance(dead_after).await;
+        let asked = [(still, Some(7)), (dead, Some(7))];
+        let call = || Roll { until: Instant::now() + GRACE, silent: asked.into(), answers: FuturesUnordered::new() };
+        let mut roll = call();
+        router.refused(dead, Instant::now());
+        tokio::time::advance(2 * GRACE).await;
+        assert!(roll.look(&router).is_empty() && !roll.is_over());
+        assert!(roll.silent.keys().eq([&still]));
+        beat(still);
+        assert!(roll.look(&router).is_empty() && !roll.is_over(), "it is about to say what its consumers hold");
+        tokio::time::advance(GRACE).await;
+        beat(still);
+        assert_eq!(roll.look(&router), BTreeSet::from([still]));
+        let mut roll = call();
+        router.heard(still, PeerState::now(8, true, 0, true, false), None);
+        assert!(roll.look(&router).is_empty() && roll.is_over(), "another process has nobody's messages");
+        let mut roll = call();
+        beat(still);
+        tokio::time::advance(5 * GRACE).await;
+        roll.look(&router);
+        assert!(roll.is_over(), "it is gone");
+    }
+}

@@ -1,0 +1,47 @@
+//! Deletes a queue that is not used: an auto-delete queue after its last consumer, any queue after its `x-expires`.
+//! Invariant: no consumer of an auto-delete queue gets consume-ok before the next leader could tell that there was one (`consumed`).
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::{Leader, Teller};
+use crate::peer::queues::Heard;
+use crate::queues::keeper::STRAY;
+
+impl Leader {
+    /// Answers a gateway that reported its consumers.
+    pub(super) fn answer_consumers(&mut self, told: Teller, answer: Heard) {
+        self.had_consumers |= self.soft.has_consumers();
+        let spec = &self.handle.queue.spec;
+        // An exclusive queue has no next leader.
+        if spec.auto_delete && spec.exclusive.is_none() && self.other_config().is_some() {
+            self.orders.answer_after_commit(told, answer);
+        } else {
+            let _gone = told.send(answer);
+        }
+    }
+
+    pub(super) fn end_if_unused(&mut self) {
+        if self.soft.has_consumers() {
+            self.moments.used = Instant::now();
+        }
+        let unused = self.is_unused_since().is_some_and(|time| time <= Instant::now());
+        let expired = self.expires_at().is_some_and(|time| time <= Instant::now());
+        if (unused || expired) && !std::mem::replace(&mut self.ending, true) {
+            self.queues.end_queue(self.handle.queue.clone());
+        }
+    }
+
+    /// From when on it counts that the last consumer of an auto-delete queue is gone. After a change of leader a consumer may live whose node
+    /// did not say so yet.
+    pub(super) fn is_unused_since(&self) -> Option<Instant> {
+        let is_over = self.handle.queue.spec.auto_delete && self.had_consumers && !self.soft.has_consumers();
+        let all_known = self.roll.is_over() && !self.soft.has_strays();
+        is_over.then(|| if all_known { self.moments.led } else { self.moments.led + STRAY })
+    }
+
+    pub(super) fn expires_at(&self) -> Option<Instant> {
+        let expires = u64::try_from(self.handle.rules().expires_ms?).ok()?;
+        Some(self.moments.used + Duration::from_millis(expires))
+    }
+}

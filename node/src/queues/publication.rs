@@ -1,0 +1,192 @@
+//! A message on its way from a publisher to its queues: what it says of itself, checked once, and which queue gets which copy.
+//! Every door that publishes uses it. Must never name a connection or a page.
+mod delay;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use model::controller::topology::{Queue, Route};
+use model::exchange::{ArgValue, Headers, Routed};
+use model::limits::QUEUE_MS_MAX;
+use sha2::{Digest, Sha256};
+use wire::amqp::{Properties, RawProperties, ShortStr, TableBuilder, Value};
+use wire::kafka::batch::BatchError;
+
+use super::said::Said;
+use super::{Message, Queues, Saying};
+use crate::base::message::Content;
+
+/// Why a message cannot be published as it is.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Unpublishable {
+    /// Its property `expiration` is no number of milliseconds.
+    #[error("invalid expiration '{0}'")]
+    Expiration(String),
+    /// Its header `x-delay` is no number, and an exchange on its way heeds that.
+    #[error("invalid header x-delay: it is a number of milliseconds, as 2000")]
+    Delay,
+    /// A header that names further routing keys is none of its kind.
+    #[error("invalid header {0}: it is an array of routing keys")]
+    Copies(&'static str),
+    /// There is no such exchange.
+    #[error("no exchange '{0}' in vhost '{1}'")]
+    NoExchange(String, String),
+    /// It is longer than a record can be.
+    #[error(transparent)]
+    Batch(#[from] BatchError),
+}
+
+/// A message that is checked, and not sent.
+pub struct Publication {
+    /// The message as its queues get it.
+    pub content: Content,
+    /// Its own routing key and those of CC and BCC.
+    pub keys: Vec<ShortStr>,
+    said: Said,
+    ttl_ms: Option<i64>,
+}
+
+impl Publication {
+    /// A message for an exchange, with a routing key. `raw` are the properties' bytes.
+    ///
+    /// # Errors
+    /// It says something of itself that means nothing.
+    pub fn new(
+        (exchange, routing_key): (ShortStr, ShortStr),
+        (raw, mut properties): (RawProperties, Properties),
+        body: Bytes,
+    ) -> Result<Self, Unpublishable> {
+        let ttl_ms = properties.expiration.as_ref().map(expiration).transpose()?;
+        check_copies(&properties)?;
+        let new_deaths = properties.headers.as_ref().and_then(|headers| headers.get("x-death")).map(|_| 0);
+        let mut content = Content { exchange, routing_key, properties: raw, body, new_deaths };
+        let keys = content.routing_keys();
+        if without_blind_copies(&mut properties) {
+            content.properties = properties.to_raw();
+        }
+        Ok(Self { content, keys, said: Said(properties), ttl_ms })
+    }
+
+    /// What the message says of itself.
+    pub const fn properties(&self) -> &Properties {
+        &self.said.0
+    }
+
+    /// About what it takes in memory.
+    pub fn bytes(&self) -> usize {
+        self.content.body.len() + self.content.properties.as_bytes().len()
+    }
+
+    /// A digest of what the message is known by: its header `x-dedup-key`, type and value, else its id as a text. Nothing and an empty
+    /// text are none. Two keys of one digest (SHA-256, half of it) do not happen.
+    fn key(&self) -> Option<u128> {
+        let is_some = |key: &ArgValue| *key != ArgValue::Void && *key != ArgValue::Bytes(Vec::new());
+        let id = || Some(ArgValue::Bytes(self.said.0.message_id.as_ref()?.to_vec()));
+        let key = self.said.get("x-dedup-key").filter(is_some).or_else(id).filter(is_some)?;
+        let digest: [u8; 32] = Sha256::digest(storage::codec::encode(&key)).into();
+        digest.first_chunk().map(|half| u128::from_be_bytes(*half))
+    }
+}
+
+impl Queues {
+    /// The message for each queue of `vhost` that gets it. One behind an exchange that heeds delays gets it late. `insists` is said of every
+    /// copy.
+    ///
+    /// # Errors
+    /// There is no such exchange, or the message cannot go there as it is.
+    pub fn copies(
+        &self,
+        vhost: &str,
+        publication: &Publication,
+        insists: bool,
+    ) -> Result<Vec<(Arc<Queue>, Message)>, Unpublishable> {
+        let Publication { content, keys, said, ttl_ms } = publication;
+        let keys: Vec<&str> = keys.iter().filter_map(ShortStr::to_str).collect();
+        let delay_ms = delay::read(&said.0);
+        let message = Routed { keys: &keys, headers: said, waits: delay_ms != Some(0) };
+        let exchange = content.exchange.to_string_lossy();
+        let missing = |_| Unpublishable::NoExchange(exchange.clone().into_owned(), vhost.to_owned());
+        let Route { queues, late } = self.route(vhost, &exchange, &message).map_err(missing)?;
+        let heeds_keys = self.may_heed_keys(&queues) || self.may_heed_keys(&late);
+        let key = if heeds_keys { publication.key() } else { None };
+        let saying = Saying { priority: said.0.priority, delay_ms: None, ttl_ms: *ttl_ms, key, is_kept: false };
+        let now_ms = self.clock().wall_ms();
+        let mut copies = Vec::with_capacity(queues.len() + late.len());
+        if !queues.is_empty() {
+            let message = Message { batch: content.to_batch(now_ms)?, saying, insists };
+            copies.extend(queues.into_iter().map(|queue| (queue, message.clone())));
+        }
+        if !late.is_empty() {
+            let delay_ms = delay_ms.ok_or(Unpublishable::Delay)?;
+            let content = Content { properties: delay::over(&said.0, delay_ms).to_raw(), ..content.clone() };
+            let saying = Saying { delay_ms: Some(delay_ms), ..saying };
+            let message = Message { batch: content.to_batch(now_ms)?, saying, insists };
+            copies.extend(late.into_iter().map(|queue| (queue, message.clone())));
+        }
+        Ok(copies)
+    }
+}
+
+/// Milliseconds in decimal digits.
+fn expiration(text: &ShortStr) -> Result<i64, Unpublishable> {
+    let number = text.to_str().filter(|text| text.bytes().all(|byte| byte.is_ascii_digit()));
+    let ms = number.and_then(|text| text.parse().ok()).filter(|ms| *ms <= QUEUE_MS_MAX);
+    ms.ok_or_else(|| Unpublishable::Expiration(text.to_string_lossy().into_owned()))
+}
+
+/// The headers CC and BCC are lists of routing keys.
+fn check_copies(properties: &Properties) -> Result<(), Unpublishable> {
+    let Some(headers) = &properties.headers else { return Ok(()) };
+    let is_wrong = |name: &&str| headers.get(name).is_some_and(|value| !matches!(value, Value::Array(_)));
+    ["CC", "BCC"].into_iter().find(is_wrong).map_or(Ok(()), |name| Err(Unpublishable::Copies(name)))
+}
+
+/// Takes off the header BCC, which no receiver may see; whether there was one.
+fn without_blind_copies(properties: &mut Properties) -> bool {
+    let Some(headers) = properties.headers.as_ref().filter(|headers| headers.get("BCC").is_some()) else {
+        return false;
+    };
+    let kept = headers.iter().filter(|(name, _)| **name != *b"BCC");
+    let kept = kept.fold(TableBuilder::default(), |table, (name, value): (ShortStr, Value)| table.put(&*name, &value));
+    // Fewer entries of a table that was in its bounds.
+    properties.headers = kept.build().ok();
+    true
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_expiration_is_digits() {
+        let read = |text| expiration(&ShortStr::shortened(text));
+        assert_eq!(read("0"), Ok(0));
+        assert_eq!(read("60000"), Ok(60_000));
+        assert_eq!(read("315360000000"), Ok(QUEUE_MS_MAX));
+        for bad in ["", "-1", "+1", "1.5", "soon", "99999999999999999999", "315360000001"] {
+            assert_eq!(read(bad), Err(Unpublishable::Expiration(bad.to_owned())));
+        }
+    }
+
+    #[test]
+    fn copies_are_named_in_a_list() {
+        let with = |value: &Value| {
+            let headers = TableBuilder::default().put("CC", value).build();
+            check_copies(&Properties { headers: headers.ok(), ..Properties::default() })
+        };
+        assert_eq!(with(&Value::Array(wire::amqp::Array::new(&[]).expect("empty"))), Ok(()));
+        assert_eq!(with(&Value::text("key")), Err(Unpublishable::Copies("CC")));
+        assert_eq!(check_copies(&Properties::default()), Ok(()));
+    }
+
+    #[test]
+    fn blind_copies_are_taken_off() {
+        let headers = TableBuilder::default().put("BCC", &Value::Void).put("CC", &Value::Void);
+        let mut properties = Properties { headers: headers.build().ok(), ..Properties::default() };
+        assert!(without_blind_copies(&mut properties));
+        let headers = properties.headers.clone().expect("headers");
+        assert_eq!(headers.iter().count(), 1);
+        assert!(headers.get("CC").is_some());
+        assert!(!without_blind_copies(&mut properties));
+    }
+}

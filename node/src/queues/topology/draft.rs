@@ -1,0 +1,111 @@
+//! Many declarations at once. Each is tried on a private copy of the image by the controller's own rules, so that only those that
+//! change something are proposed. The controller still decides: other clients may change the topology in between.
+
+use std::time::Duration;
+
+use model::controller::topology::{DEFAULT_VHOST, NewQueue, TopologyChange, VhostMetadata};
+use model::controller::{Image, Terms, TopologyCommand, TopologyError};
+use tokio::time::{Instant, sleep};
+
+use super::{BindingReport, ExchangeDeclaration, PolicyDeclaration, QueueDeclaration, TopologyFailure};
+use crate::cluster::random_topic_id;
+use crate::queues::Queues;
+
+/// How often one change is proposed, each time with the deadline of a controller command.
+const ATTEMPTS: usize = 6;
+/// How long a new queue is given to elect a leader.
+const LED_WITHIN: Duration = Duration::from_secs(5);
+const LOOK: Duration = Duration::from_millis(20);
+
+/// Something that is to be in the topology.
+#[derive(Debug)]
+pub enum Declaration {
+    /// A virtual host.
+    Vhost {
+        /// Its name.
+        name: String,
+        /// `None` keeps the metadata that the virtual host has.
+        metadata: Option<VhostMetadata>,
+    },
+    /// A policy.
+    Policy(PolicyDeclaration),
+    /// A queue.
+    Queue(QueueDeclaration),
+    /// An exchange.
+    Exchange(ExchangeDeclaration),
+    /// A binding.
+    Binding(BindingReport),
+}
+
+/// The image as it would be after the declarations so far.
+pub struct Draft {
+    image: Image,
+    terms: Terms,
+    has_level3: bool,
+}
+
+impl Draft {
+    /// Gives the command that makes `wanted`, or `None` if it is there already.
+    ///
+    /// # Errors
+    /// The controller would refuse the command.
+    pub fn declare(&mut self, wanted: Declaration) -> Result<Option<TopologyCommand>, TopologyError> {
+        let (change, vhost) = match wanted {
+            Declaration::Vhost { name, metadata } => (
+                metadata.filter(|_| self.has_level3).map_or(TopologyChange::AddVhost, TopologyChange::AddVhostAs),
+                name,
+            ),
+            Declaration::Policy(one) => {
+                (TopologyChange::SetPolicy { policy: one.policy()?, name: one.name }, one.vhost)
+            }
+            Declaration::Queue(one) => {
+                let new = NewQueue { spec: one.spec()?, name: one.name, topic: random_topic_id(), server_named: false };
+                (TopologyChange::DeclareQueue(new), one.vhost)
+            }
+            Declaration::Exchange(one) => {
+                (TopologyChange::DeclareExchange { spec: one.spec()?, name: one.name }, one.vhost)
+            }
+            Declaration::Binding(one) => (TopologyChange::Bind(one.clone().into()), one.vhost),
+        };
+        let change = if self.has_level3 { change.at_level3() } else { change };
+        let command = TopologyCommand { vhost, change };
+        Ok(self.image.try_topology(command.clone(), &self.terms)?.then_some(command))
+    }
+}
+
+impl Queues {
+    /// A draft that starts from everything that the controller has committed.
+    ///
+    /// # Errors
+    /// The controller cannot be reached.
+    pub async fn draft_topology(&self) -> Result<Draft, TopologyFailure> {
+        let has_level3 = self.0.cluster.has_level3().await;
+        // A command that changes nothing brings this node's image up to date. A stale one would show deleted things as present.
+        self.add_vhost(DEFAULT_VHOST).await?;
+        let image = Image::clone(&self.image());
+        Ok(Draft { terms: self.0.cluster.terms(&image), image, has_level3 })
+    }
+
+    /// Proposes a command of a [`Draft`], and waits until a new queue has a leader. The caller calls [`Cluster::spread`] after the last one.
+    ///
+    /// # Errors
+    /// Refused, or the controller cannot be reached for about a minute.
+    pub async fn commit_drafted(&self, command: &TopologyCommand) -> Result<(), TopologyFailure> {
+        for attempt in 1.. {
+            match self.commit_topology(command.clone()).await {
+                Ok(_version) => break,
+                Err(TopologyFailure::Unavailable(_)) if attempt < ATTEMPTS && !self.is_stopping() => {}
+                Err(failure) => return Err(failure),
+            }
+        }
+        if let TopologyChange::DeclareQueue(new) | TopologyChange::DeclareQueueAs(new, _) = &command.change
+            && let Some(queue) = self.queue(&command.vhost, &new.name)
+        {
+            let deadline = Instant::now() + LED_WITHIN;
+            while self.leader(queue.partition_group).node.is_none() && Instant::now() < deadline {
+                sleep(LOOK).await;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,57 @@
+//! Exclusive queues end with their connections, also where nobody was left to say so: those of an earlier start of a node go when it
+//! is back, those of a dead node when the controller's leader has given it up.
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use model::NodeId;
+use model::controller::Image;
+use model::controller::topology::TopologyChange;
+use tokio::time::sleep;
+
+use crate::queues::Queues;
+
+/// How often a node looks.
+const LOOK: Duration = Duration::from_secs(1);
+
+impl Queues {
+    /// Deletes exclusive queues whose connections cannot be there any more, for ever.
+    pub async fn keep_owners(&self) {
+        let mut looked = None;
+        loop {
+            sleep(LOOK).await;
+            let image = self.image();
+            let leads = self.controller() == Some(self.node_id());
+            // What a node did is judged once for each image; who is dead changes without one.
+            if looked == Some(image.version) && !leads {
+                continue;
+            }
+            looked = Some(image.version);
+            for (vhost, node, but) in self.bereft(&image, leads) {
+                let dropped = self.change_topology(&vhost, TopologyChange::DropOwned { node, but }).await;
+                match dropped {
+                    Ok(()) => tracing::info!(node = node.0, vhost, "exclusive queues of ended connections are deleted"),
+                    Err(error) => {
+                        tracing::info!(node = node.0, vhost, %error, "exclusive queues of ended connections stay for now");
+                        looked = None;
+                    }
+                }
+            }
+        }
+    }
+
+    /// The nodes whose exclusive queues are to go, with the start whose queues stay.
+    fn bereft(&self, image: &Image, leads_controller: bool) -> BTreeSet<(String, NodeId, Option<u64>)> {
+        let here = self.owner(0);
+        let mut bereft = BTreeSet::new();
+        for (name, vhost) in image.topology.vhosts.iter() {
+            for (node, boot) in vhost.owning_processes() {
+                if node == here.node && boot != here.boot {
+                    bereft.insert((name.to_string(), node, Some(here.boot)));
+                } else if leads_controller && self.router.is_gone(node) {
+                    bereft.insert((name.to_string(), node, None));
+                }
+            }
+        }
+        bereft
+    }
+}

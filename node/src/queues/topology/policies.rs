@@ -1,0 +1,146 @@
+//! Policies as operators read and write them.
+
+use std::sync::Arc;
+
+use model::controller::topology::{AppliesTo, Arguments, Policy, Queue, TopologyChange};
+use model::controller::{Image, TopologyError};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::TopologyFailure;
+use super::report::default_vhost;
+use super::values::{Values, read, shown};
+use crate::queues::{Pattern, Queues, Rules};
+
+/// A policy that is to be.
+#[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PolicyDeclaration {
+    /// Its virtual host; `/` if none is named.
+    #[serde(default = "default_vhost")]
+    pub vhost: String,
+    /// Its name.
+    pub name: String,
+    /// The regular expression that a queue's name has to match somewhere.
+    pub pattern: String,
+    /// `all`, `exchanges`, `queues`, or `classic_queues`, `quorum_queues` or `streams` by their declared type; `all` if nothing is said.
+    #[serde(rename = "apply-to", default = "all")]
+    pub apply_to: String,
+    /// A queue has one policy: the one of highest priority, of these the first by name.
+    #[serde(default)]
+    pub priority: i32,
+    /// `message-ttl` and its like: arguments of queues without their `x-`.
+    pub definition: Values,
+}
+
+/// A policy, and how many queues have it.
+#[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
+pub struct PolicyReport {
+    /// What it is.
+    #[serde(flatten)]
+    pub policy: PolicyDeclaration,
+    /// How many queues have it.
+    pub queues: usize,
+    /// Queues without a declared type that the policy gains (`classic_queues`) or loses (`quorum_queues`) when it is set again. Above 0
+    /// only for a policy that was set below level 3 of `storage.version`.
+    #[serde(default)]
+    pub queues_changed_if_set_again: usize,
+}
+
+fn all() -> String {
+    AppliesTo::All.name().to_owned()
+}
+
+/// What a policy sets, by name.
+pub(super) fn definition(policy: &Policy) -> Values {
+    shown(&policy.as_declared())
+}
+
+impl PolicyDeclaration {
+    /// What is declared.
+    ///
+    /// # Errors
+    /// The pattern is no regular expression, or the definition sets what no policy can.
+    pub fn policy(&self) -> Result<Policy, TopologyError> {
+        let Self { pattern, apply_to, priority, definition, .. } = self;
+        let no_pattern = |why| TopologyError::Precondition(format!("'{pattern}' is no regular expression: {why}"));
+        Pattern::new(pattern).map_err(no_pattern)?;
+        let declared = read(definition.clone());
+        Ok(Policy {
+            pattern: pattern.clone(),
+            applies_to: AppliesTo::named(apply_to)?,
+            priority: *priority,
+            definition: Arguments::of_policy(&declared)?,
+            declared: Some(declared),
+        })
+    }
+}
+
+impl Queues {
+    /// All policies, by virtual host and name.
+    pub fn policy_reports(&self) -> Vec<PolicyReport> {
+        let image = self.image();
+        let mut reports = Vec::new();
+        for (vhost, known) in image.topology.vhosts.iter().filter(|(_, known)| !known.policies.is_empty()) {
+            let used: Vec<_> = known.queues.values().filter_map(|queue| self.rules(queue).policy).collect();
+            for (name, policy) in &known.policies {
+                let declaration = PolicyDeclaration {
+                    vhost: vhost.to_string(),
+                    name: name.to_string(),
+                    pattern: policy.pattern.clone(),
+                    apply_to: policy.applies_to.name().to_owned(),
+                    priority: policy.priority,
+                    definition: definition(policy),
+                };
+                let queues = used.iter().filter(|(used, _)| used == name).count();
+                let changed = known.queues.values().filter(|queue| self.changes_if_set_again(&image, policy, queue));
+                reports.push(PolicyReport {
+                    policy: declaration,
+                    queues,
+                    queues_changed_if_set_again: changed.count(),
+                });
+            }
+        }
+        reports
+    }
+
+    /// Whether the policy gains or loses the queue when it is set again: only the type decides, and no other policy comes first.
+    fn changes_if_set_again(&self, image: &Image, policy: &Arc<Policy>, queue: &Queue) -> bool {
+        let applies = |other: &Policy| std::ptr::eq(other, &**policy) || other.takes(&queue.spec);
+        let first = || self.0.policies.find(&image.topology, &queue.vhost, &queue.name, applies);
+        policy.changes_if_set_again(&queue.spec) && first().is_some_and(|(_, first)| Arc::ptr_eq(&first, policy))
+    }
+
+    /// Makes a policy, or changes it: queues go by it within moments, messages that are there keep their time to live.
+    ///
+    /// # Errors
+    /// Refused, or the controller cannot be reached.
+    pub async fn set_policy(&self, wanted: PolicyDeclaration) -> Result<(), TopologyFailure> {
+        let policy = wanted.policy()?;
+        let PolicyDeclaration { vhost, name, .. } = wanted;
+        self.change_topology(&vhost, TopologyChange::SetPolicy { name, policy }).await
+    }
+
+    /// Deletes a policy.
+    ///
+    /// # Errors
+    /// Refused, or the controller cannot be reached.
+    pub async fn drop_policy(&self, vhost: &str, name: &str) -> Result<(), TopologyFailure> {
+        self.change_topology(vhost, TopologyChange::DropPolicy { name: name.to_owned() }).await
+    }
+
+    /// What a queue goes by.
+    pub fn rules(&self, queue: &Queue) -> Rules {
+        self.0.policies.rules(&self.image().topology, queue)
+    }
+
+    /// Whether any of these queues may ask for the key of a message.
+    pub fn may_heed_keys(&self, queues: &[Arc<Queue>]) -> bool {
+        let image = self.image.borrow();
+        let by_policy = |queue: &Queue| {
+            let mut policies = image.topology.vhost(&queue.vhost).into_iter().flat_map(|vhost| vhost.policies.values());
+            policies.any(|policy| policy.definition.dedup_ms.is_some())
+        };
+        queues.iter().any(|queue| queue.spec.arguments.dedup_ms.is_some() || by_policy(queue))
+    }
+}

@@ -1,0 +1,37 @@
+//! The four rooms of a node together, for the callers that need them all: the node's start, its peers and the admin port.
+use std::ops::Deref;
+use std::sync::Arc;
+
+use crate::base::Base;
+use crate::cluster::Cluster;
+use crate::groups::Groups;
+use crate::log::Log;
+use crate::queues::Queues;
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub struct Rooms {
+    pub log: Log,
+    pub groups: Groups,
+    pub queues: Queues,
+    pub cluster: Cluster,
+}
+
+impl Rooms {
+    pub(crate) fn new(base: Base) -> Self {
+        let base = Arc::new(base);
+        let log = Log::new(base.clone());
+        let cluster = Cluster::new(base);
+        let groups = Groups::new(log.clone(), cluster.clone());
+        let queues = Queues::new(log.clone(), cluster.clone());
+        Self { log, groups, queues, cluster }
+    }
+}
+
+impl Deref for Rooms {
+    type Target = Base;
+
+    fn deref(&self) -> &Base {
+        &self.log
+    }
+}
