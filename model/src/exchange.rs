@@ -1,6 +1,5 @@
-//! Where a message goes: exchanges with their bindings, as a pure function of what the message says of itself.
-//! Owns the routing tables, copy-on-write. Invariant: a queue gets a message at most once, and cycles of exchanges end.
-//! Must never be asked by apply: routes may be read anywhere, since nothing replicated follows from them.
+//! Matches a message's keys and headers against an exchange's bindings. Pure; owns the copy-on-write routing tables. Apply must
+//! never route: no replicated state depends on a route.
 
 mod hash;
 mod headers;
@@ -20,7 +19,7 @@ pub(crate) use headers::headers_are_legal;
 pub use table::Table;
 pub use value::{ArgValue, Args};
 
-/// What a message says of itself, as far as routing reads it.
+/// The parts of a message that routing reads.
 #[derive(Clone, Copy)]
 pub struct Routed<'a> {
     /// The routing keys, asked for together: the message's own one first, then those of its headers CC and BCC.
@@ -65,7 +64,6 @@ impl ExchangeKind {
         Self::ALL.into_iter().find(|(known, _)| *known == name).map(|(_, kind)| kind)
     }
 
-    /// Its name.
     pub fn name(self) -> &'static str {
         Self::ALL.into_iter().find(|(_, kind)| *kind == self).map_or("", |(name, _)| name)
     }
@@ -93,7 +91,6 @@ pub enum Destination {
 }
 
 impl Destination {
-    /// The name, of whatever it is.
     pub fn name(&self) -> &str {
         match self {
             Destination::Queue(name) | Destination::Exchange(name) => name,
@@ -101,14 +98,11 @@ impl Destination {
     }
 }
 
-/// One binding.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Binding {
-    /// The exchange it is of.
+    /// The source exchange.
     pub source: String,
-    /// Where it leads.
     pub destination: Destination,
-    /// Binding key.
     pub key: String,
     /// Arguments; a headers exchange matches them.
     pub arguments: Args,

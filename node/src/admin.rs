@@ -1,6 +1,5 @@
-//! The HTTP listener: metrics, health, and JSON about the cluster and for its operators, on one port; all of it in an OpenAPI document.
-//! Owns the connections of that port: a share of the open files, each with a deadline (`listener`).
-//! No web page of another site gets in (`foreign`). Never decides anything, never reaches below the broker.
+//! The HTTP listener: metrics, health and the admin API with its OpenAPI document. `listener` bounds the connections, and
+//! `foreign` keeps other sites' web pages out. Never decides anything, never reaches below the rooms.
 
 mod configs;
 mod describe;
@@ -56,11 +55,10 @@ pub async fn serve(rooms: Rooms, listener: Box<dyn Listener>, stop: Stop) -> io:
     }
 }
 
-/// What is the same of the whole document.
 #[derive(OpenApi)]
 #[openapi(
     info(title = "Flotilla", description = "What operators and consoles ask of any node of a cluster."),
-    // A type that only a path names is not found by itself.
+    // utoipa does not collect a type that appears only in a path.
     components(schemas(operations::Steering))
 )]
 struct Document;
@@ -149,7 +147,7 @@ async fn live() -> &'static str {
     "ok\n"
 }
 
-/// Whether this node serves: it is caught up on every raft it holds a replica of
+/// Whether this node is ready: all its replicas have caught up
 #[utoipa::path(get, path = "/readyz", tag = "health", responses(
     (status = 200, description = "It does", body = String, content_type = "text/plain"),
     (status = 503, description = "What is missing", body = String, content_type = "text/plain")))]
@@ -172,7 +170,7 @@ async fn metrics(State(rooms): State<Rooms>) -> Response {
     (kind, rooms.metrics().encode()).into_response()
 }
 
-/// Lags are looked up when asked for, by the node that coordinates the group, so that those of all nodes together are each group's once.
+/// Each node reports the lags of the groups that it coordinates, so that each group appears once in the cluster.
 async fn refresh_lags(rooms: &Rooms) {
     let groups = rooms.groups.groups_coordinated_here().await;
     let lags = &rooms.metrics().lags;
@@ -191,7 +189,7 @@ async fn refresh_lags(rooms: &Rooms) {
     }
 }
 
-/// Queues are looked at when asked for, by the node that leads them.
+/// Each node reports the queues that it leads.
 fn refresh_queues(rooms: &Rooms) {
     let row = |standing: QueueStanding| {
         let QueueStanding { counts, dead, traffic } = standing;

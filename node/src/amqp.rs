@@ -1,6 +1,5 @@
-//! The AMQP 0-9-1 listener: translates the protocol of RabbitMQ's clients to the broker's verbs.
-//! Owns connections and channels: a connection is one task that reads and writes, a channel one task of its own.
-//! Never names another protocol, never reaches below the broker.
+//! The AMQP 0-9-1 listener: translates RabbitMQ's protocol into calls on [`Rooms`]. Owns connections and channels, one task
+//! each. Never names another protocol, never reaches below its rooms.
 use std::net::SocketAddr;
 use std::ops::Deref;
 use std::sync::Arc;
@@ -69,7 +68,7 @@ pub async fn serve(rooms: Rooms, budget: Budget, listener: Box<dyn Listener>, st
     }
 }
 
-/// Says when the disk of any node begins and ends to be full, or nearly; never ends.
+/// Publishes whether any node has a disk alarm. Never returns.
 async fn watch_disks(rooms: &Rooms, low: watch::Sender<bool>) {
     loop {
         let is_low = !rooms.disk_alarms().is_empty();
@@ -95,7 +94,7 @@ struct Shared {
     metrics: Arc<Metrics>,
     budget: Budget,
     disks_low: watch::Receiver<bool>,
-    /// How many there have been: the number of the next.
+    /// The number of the next connection.
     connections: AtomicU64,
     /// Exclusive queues that could not be deleted with their connections.
     left_over: mpsc::UnboundedSender<Arc<Queue>>,
@@ -107,7 +106,6 @@ impl Shared {
     }
 }
 
-/// Whether who connects from there is on this machine.
 fn is_local(peer: SocketAddr) -> bool {
     peer.ip().to_canonical().is_loopback()
 }

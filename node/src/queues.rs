@@ -62,7 +62,7 @@ impl Deref for Queues {
     }
 }
 
-/// The queues of a node, by their rafts: those that are led here or may be, and those that clients of this node use.
+/// This node's links and leader loops, by the Raft group of their queue.
 struct Inner {
     log: Log,
     cluster: Cluster,
@@ -88,7 +88,7 @@ impl Inner {
         self.leaders.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Does something for as long as the node lives.
+    /// Hands a task to the keeper, which aborts it when the node stops.
     fn work(&self, work: Work) {
         let _stopping = self.work.send(work);
     }
@@ -112,7 +112,8 @@ impl Queues {
         }))
     }
 
-    /// Tells the node `to` something about the queue in `group`: on its way, in the order of the calls, when this returns.
+    /// Sends a request about the queue in `group`. The request is queued before this returns, so requests keep the order of the
+    /// calls.
     fn tell_queue(&self, to: NodeId, group: GroupId, told: Told, parts: Vec<Bytes>) -> Answer {
         if to == self.node_id() {
             let heard = self.hear(to, group, told, parts);
@@ -126,7 +127,7 @@ impl Queues {
         })
     }
 
-    /// The other side of it.
+    /// Serves a request from another node.
     pub fn serve_queue(
         &self,
         from: NodeId,
@@ -144,7 +145,7 @@ impl Queues {
         })
     }
 
-    /// Does what is told; what has an order is queued when this returns.
+    /// Serves a request. Requests whose order matters are queued before this returns.
     fn hear(
         &self,
         from: NodeId,
@@ -197,7 +198,7 @@ impl Queues {
         }
     }
 
-    /// Puts the record to the answer of a get.
+    /// Adds the message's batch to the response to a get.
     async fn with_record(&self, handle: &Handle, heard: Heard) -> (Heard, Vec<Bytes>) {
         let Heard::Got(Some((item, _))) = &heard else { return (heard, Vec::new()) };
         match self.records(&handle.local, &[item.offset], 0).await {
@@ -223,7 +224,7 @@ fn bare(heard: impl Future<Output = Heard> + Send + 'static) -> BoxFuture<'stati
     Box::pin(async move { (heard.await, Vec::new()) })
 }
 
-/// What is answered by who does not know the queue.
+/// The response of a node that has no replica of the queue.
 fn not_here(told: &Told) -> Heard {
     match told {
         Told::Publish(sayings) => Heard::Published(vec![Err(Unpublished::NotHere); sayings.len()]),

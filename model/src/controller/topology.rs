@@ -1,6 +1,5 @@
-//! What AMQP clients declare: exchanges, queues and bindings, by virtual host. A queue is a topic of one partition.
-//! Invariant: a binding has both its ends, and a queue its topic: what goes takes with it what leads to it.
-//! Never says what a queue holds: that is the partition's own machine.
+//! Exchanges, queues and bindings, by virtual host. A queue is a topic of one partition, whose machine holds its messages.
+//! Invariant: both ends of a binding and the topic of a queue exist; a deletion removes whatever refers to the deleted thing.
 
 mod arguments;
 mod declared;
@@ -38,69 +37,49 @@ pub use vhosts::VhostMetadata;
 
 /// The virtual host that is always there.
 pub const DEFAULT_VHOST: &str = "/";
-/// Names that begin with this are the server's to give.
+/// Only the server gives names with this prefix.
 pub const RESERVED: &str = "amq.";
 
-/// The command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopologyCommand {
-    /// Of which virtual host.
     pub vhost: String,
-    /// What to do.
     pub change: TopologyChange,
 }
 
 /// One change. Variants are only ever added at the end: their order is on disk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TopologyChange {
-    /// There is to be such a queue.
     DeclareQueue(NewQueue),
-    /// There is to be no such queue.
     DeleteQueue {
-        /// Its name.
         name: String,
-        /// Only the one of this topic, and no later one of the same name.
+        /// If a topic is given, a later queue of the same name is not deleted.
         topic: Option<TopicId>,
     },
-    /// There is to be such an exchange.
     DeclareExchange {
-        /// Its name.
         name: String,
-        /// What it does.
         spec: ExchangeSpec,
     },
-    /// There is to be no such exchange.
     DeleteExchange {
-        /// Its name.
         name: String,
         /// Refused if it is the source of a binding.
         if_unused: bool,
     },
-    /// There is to be such a binding.
     Bind(Binding),
-    /// There is to be no such binding.
     Unbind(Binding),
-    /// The exclusive queues of a node go, but for those of this start of its process.
+    /// Deletes the exclusive queues of a node.
     DropOwned {
-        /// The node.
         node: NodeId,
-        /// Whose queues stay; none if all go.
+        /// The boot id whose queues stay.
         but: Option<u64>,
     },
-    /// There is to be such a virtual host.
     AddVhost,
-    /// There is to be no such virtual host, nor anything in it.
+    /// Deletes a virtual host with everything in it.
     DropVhost,
-    /// There is to be such a policy.
     SetPolicy {
-        /// Its name.
         name: String,
-        /// What it does.
         policy: Policy,
     },
-    /// There is to be no such policy.
     DropPolicy {
-        /// Its name.
         name: String,
     },
     /// [`TopologyChange::DeclareQueue`] with the arguments as they were declared. Storage level 3.
@@ -116,9 +95,7 @@ pub enum TopologyChange {
 /// A queue to be made, if there is none.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewQueue {
-    /// Its name.
     pub name: String,
-    /// What it does.
     pub spec: QueueSpec,
     /// The id of its topic if it is new: random, chosen by the proposer.
     pub topic: TopicId,
@@ -126,64 +103,55 @@ pub struct NewQueue {
     pub server_named: bool,
 }
 
-/// What a queue does. Who declares it again must say the same.
+/// A repeated declaration must have the same settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueSpec {
-    /// As AMQP has it. Every queue survives its nodes here, this or that.
+    /// The flag as declared. It does not affect how the queue is stored.
     pub durable: bool,
     /// The one connection that may use it, and that it ends with.
     pub exclusive: Option<Owner>,
-    /// It goes when its last consumer does.
+    /// The queue is deleted when its last consumer leaves.
     pub auto_delete: bool,
-    /// The rest.
     pub arguments: Arguments,
     /// The arguments as the client gave them, unknown ones too; never compared. `None` if it was declared below storage level 3.
     #[serde(skip)]
     pub declared: Option<Args>,
 }
 
-/// A connection.
+/// The connection that owns an exclusive queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Owner {
-    /// The node it is to.
     pub node: NodeId,
-    /// The start of that node's process.
+    /// The boot id of the node's process.
     pub boot: u64,
-    /// Its number there.
     pub connection: u64,
 }
 
-/// A queue.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Queue {
-    /// Its virtual host.
     pub vhost: String,
-    /// Its name.
     pub name: String,
-    /// What it does.
     pub spec: QueueSpec,
-    /// Its topic.
     pub topic: TopicId,
     /// The Raft group of the topic's one partition.
     pub partition_group: GroupId,
-    /// The topic was made for it, and goes with it; else it was there before.
+    /// The topic was created for the queue, and is deleted with it.
     pub made_topic: bool,
 }
 
-/// What an exchange does. Who declares it again must say the same.
+/// A repeated declaration must have the same settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExchangeSpec {
-    /// How it chooses.
     pub kind: ExchangeKind,
     /// Messages may say how long they wait before they are in a queue (`x-delayed-message`).
     pub delayed: bool,
-    /// As AMQP has it. Every exchange survives its nodes here, this or that.
+    /// The flag as declared. It does not affect how the exchange is stored.
     pub durable: bool,
-    /// It goes when its last binding does.
+    /// The exchange is deleted with its last binding.
     pub auto_delete: bool,
     /// Clients cannot publish to it.
     pub internal: bool,
-    /// The exchange that gets what this one has no place for.
+    /// The exchange that gets the messages that match no binding.
     pub alternate: Option<String>,
     /// What a consistent hash is taken of.
     pub hash_on: HashOn,
@@ -192,25 +160,20 @@ pub struct ExchangeSpec {
     pub declared: Option<Args>,
 }
 
-/// An exchange.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Exchange {
-    /// Its name.
     pub name: String,
-    /// What it does.
     pub spec: ExchangeSpec,
-    /// Where it leads.
     pub bindings: Table,
 }
 
-/// One virtual host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Vhost {
     /// Empty below storage level 3.
     pub metadata: Arc<VhostMetadata>,
     /// Queues by name.
     pub queues: SharedMap<Arc<str>, Arc<Queue>>,
-    /// Exchanges by name, without the default one, which is every queue by its name.
+    /// Without the default exchange, which routes by queue name.
     pub exchanges: SharedMap<Arc<str>, Arc<Exchange>>,
     /// Policies by name.
     pub policies: SharedMap<Arc<str>, Arc<Policy>>,
@@ -220,7 +183,6 @@ pub struct Vhost {
     exclusive: SharedMultiMap<(NodeId, u64), String>,
 }
 
-/// All of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topology {
     /// Virtual hosts by name.
@@ -231,15 +193,10 @@ pub struct Topology {
 /// As stored in a Raft snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VhostSnapshot {
-    /// Its name.
     pub name: String,
-    /// Its queues.
     pub queues: Vec<Queue>,
-    /// Its exchanges.
     pub exchanges: Vec<(String, ExchangeSpec)>,
-    /// Their bindings.
     pub bindings: Vec<Binding>,
-    /// Its policies.
     pub policies: Vec<(String, Policy)>,
 }
 
@@ -267,12 +224,11 @@ impl Vhost {
         vhost
     }
 
-    /// The queue of this name.
     pub fn queue(&self, name: &str) -> Option<&Arc<Queue>> {
         self.queues.get(name)
     }
 
-    /// The exchange of this name; the default one is none of them.
+    /// `None` for the default exchange.
     pub fn exchange(&self, name: &str) -> Option<&Arc<Exchange>> {
         self.exchanges.get(name)
     }
@@ -320,7 +276,6 @@ impl Vhost {
 }
 
 impl Topology {
-    /// The virtual host of this name.
     pub fn vhost(&self, name: &str) -> Option<&Arc<Vhost>> {
         self.vhosts.get(name)
     }
@@ -403,7 +358,7 @@ impl Image {
         (matches!(result, Ok(true)), Outcome::Topology(result.map(drop)))
     }
 
-    /// Asserts that nothing leads nowhere, in debug builds.
+    /// Asserts in debug builds that every binding has its destination and every queue its topic.
     pub(super) fn check_topology(&self, vhost: &str) {
         let Some(vhost) = self.topology.vhost(vhost) else { return };
         if !is_checked_in_full(vhost.queues.len().max(vhost.exchanges.len()).max(vhost.bindings.len())) {
@@ -422,7 +377,7 @@ impl Image {
     }
 }
 
-/// Bytes that arguments take, about.
+/// The approximate size in bytes.
 fn size_of(arguments: &Args) -> usize {
     arguments.iter().map(|(name, value)| name.len() + value.size()).sum()
 }

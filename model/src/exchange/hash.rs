@@ -1,5 +1,5 @@
-//! The consistent hash: each binding draws a lot for a message, weighted, and the highest wins (rendezvous hashing). A binding
-//! that comes or goes moves only what it wins or had won; nothing is kept beside the bindings.
+//! Weighted rendezvous hashing: each binding scores a message, and the highest score wins. Adding or removing a binding moves
+//! only the messages that it wins.
 
 use super::{Destination, HashOn, Routed};
 
@@ -11,7 +11,7 @@ pub(crate) fn weight_of(key: &str) -> Option<u32> {
     key.parse().ok().filter(|weight| (1..=WEIGHT_MAX).contains(weight))
 }
 
-/// What the hash is taken of; a message without it is like any other without it.
+/// The bytes to hash; empty if the message lacks the header or property.
 pub(super) fn subject(on: &HashOn, message: &Routed<'_>) -> Vec<u8> {
     match on {
         HashOn::Key => message.keys.first().map(|key| key.as_bytes().to_vec()).unwrap_or_default(),
@@ -20,7 +20,7 @@ pub(super) fn subject(on: &HashOn, message: &Routed<'_>) -> Vec<u8> {
     }
 }
 
-/// FNV-1a, then spread: neighbours in their bytes must be strangers in their hash.
+/// FNV-1a with a finalizer, so that similar inputs get unrelated hashes.
 pub(crate) fn spread_hash(parts: [&[u8]; 3]) -> u64 {
     let mut hash = 0xcbf2_9ce4_8422_2325_u64;
     for byte in parts.into_iter().flatten() {
@@ -31,7 +31,7 @@ pub(crate) fn spread_hash(parts: [&[u8]; 3]) -> u64 {
     hash ^ (hash >> 33)
 }
 
-/// Where a name lies between 0 and 1: the same on every node, and strangers far apart.
+/// Hashes a name to a number between 0 and 1, the same on every node.
 pub fn share_of(name: &[u8]) -> f64 {
     (spread_hash([name, &[], &[]]) >> 11) as f64 / (1u64 << 53) as f64
 }

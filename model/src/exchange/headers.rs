@@ -7,9 +7,8 @@ use super::value::{ArgValue, Args};
 /// What says how the others are matched; never matched itself.
 const MATCH: &str = "x-match";
 
-/// Reads what a message says of itself, without taking it apart first.
+/// Reads single headers and properties of a message.
 pub trait Headers {
-    /// The header of this name.
     fn get(&self, name: &str) -> Option<ArgValue>;
 
     /// The property of this name (`message_id`, `correlation_id`, `timestamp`).
@@ -25,7 +24,7 @@ impl Headers for Args {
     }
 }
 
-/// Whether `x-match` is one of those that there are.
+/// Whether `x-match` is absent or has a known value.
 pub(crate) fn headers_are_legal(pattern: &Args) -> bool {
     let how = BTreeMap::get(pattern, MATCH);
     how.is_none_or(|how| matches!(how.as_text(), Some("all" | "any" | "all-with-x" | "any-with-x")))

@@ -1,4 +1,4 @@
-//! The bindings of one exchange, found by what a message says. Versions of a table share the bindings that stayed.
+//! The bindings of one exchange, indexed for routing. Versions of a table share their unchanged bindings.
 
 use std::sync::Arc;
 
@@ -23,12 +23,10 @@ impl Table {
         Table { kind, hash_on, ..Table::default() }
     }
 
-    /// How many bindings there are.
     pub fn len(&self) -> usize {
         self.by_key.len()
     }
 
-    /// Whether nothing is bound.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -67,7 +65,7 @@ impl Table {
         was_there
     }
 
-    /// Calls `found` with where the message goes from here; with one destination perhaps more than once.
+    /// Calls `found` for each matching binding, so a destination may repeat.
     pub(crate) fn each<'a>(&'a self, message: &Routed<'_>, mut found: impl FnMut(&'a Destination)) {
         match self.kind {
             ExchangeKind::Direct => message.keys.iter().flat_map(|key| self.ends_of(key)).for_each(found),

@@ -71,7 +71,7 @@ impl Tree {
 #[derive(Default)]
 struct Here<'a> {
     nodes: Vec<&'a Tree>,
-    /// Those of them that stand behind a `#`, and stay whatever comes.
+    /// The nodes for a `#`, which match any further word.
     many: Vec<&'a Tree>,
 }
 

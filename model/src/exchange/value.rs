@@ -12,7 +12,6 @@ pub type Args = BTreeMap<String, ArgValue>;
 pub enum ArgValue {
     /// No value: as a pattern, anything that is present.
     Void,
-    /// A truth value.
     Bool(bool),
     /// A whole number of any width that fits.
     Int(i64),
@@ -26,18 +25,15 @@ pub enum ArgValue {
     Other {
         /// Its type on the wire.
         tag: u8,
-        /// Its bytes.
         bytes: Vec<u8>,
     },
 }
 
 impl ArgValue {
-    /// Text.
     pub fn text(text: &str) -> Self {
         ArgValue::Bytes(text.as_bytes().to_vec())
     }
 
-    /// The text, if it is one.
     pub fn as_text(&self) -> Option<&str> {
         match self {
             ArgValue::Bytes(bytes) => std::str::from_utf8(bytes).ok(),
@@ -45,7 +41,7 @@ impl ArgValue {
         }
     }
 
-    /// Bytes that it takes, about.
+    /// The approximate size in bytes.
     pub fn size(&self) -> usize {
         match self {
             ArgValue::Bytes(bytes) | ArgValue::Other { bytes, .. } => 32 + bytes.len(),

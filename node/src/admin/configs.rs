@@ -1,4 +1,4 @@
-//! The cluster's settings and features: told, changed, and what was changed.
+//! Reads and changes the cluster's settings and features.
 
 use axum::Json;
 use axum::extract::State;
@@ -24,7 +24,7 @@ pub async fn change(
     Ok(Json(rooms.cluster.change_settings(change).await?))
 }
 
-/// The last changes of settings, of topics too
+/// The latest changes of settings, including those of topics
 #[utoipa::path(get, path = "/v1/configs/changes", tag = "cluster", responses((status = 200, description = "The latest first", body = Vec<SettingChanged>)))]
 pub async fn changes(State(rooms): State<Rooms>) -> Json<Vec<SettingChanged>> {
     Json(rooms.cluster.settings_changes())

@@ -1,4 +1,4 @@
-//! The pages that only tell.
+//! Read-only pages about the cluster.
 
 use axum::Json;
 use axum::extract::State;

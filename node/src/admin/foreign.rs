@@ -1,6 +1,5 @@
-//! Keeps web pages out. A browser carries out what any page asks of any address that its machine reaches, and only the page's own site is
-//! told from others: by `Host`, `Origin` and `Sec-Fetch-Site`. Programs send neither of the last two, and are let through.
-//! Never looks at who asks, which is `management/auth`.
+//! Refuses cross-site requests and DNS rebinding, by `Host`, `Origin` and `Sec-Fetch-Site`. Programs send neither of the last
+//! two headers. Authentication is the job of `management/auth`.
 use std::net::IpAddr;
 
 use axum::extract::{Request, State};
@@ -16,7 +15,7 @@ use crate::rooms::Rooms;
 
 const SEC_FETCH_SITE: &str = "sec-fetch-site";
 
-/// Lets pass what no foreign page may have sent.
+/// Answers 403 to a request that another site's page may have sent.
 pub async fn refuse(State(rooms): State<Rooms>, request: Request, next: Next) -> Response {
     let config = rooms.config();
     let is_loopback = config.listeners.admin.bind.ip().to_canonical().is_loopback();
@@ -30,7 +29,7 @@ pub async fn refuse(State(rooms): State<Rooms>, request: Request, next: Next) ->
 
 /// The names of this port.
 struct Names<'a> {
-    /// Only this machine reaches it, and by its own names. Another name is one that was made to point here (DNS rebinding).
+    /// The port is bound to loopback, so an unknown host name means DNS rebinding.
     is_loopback: bool,
     /// `admin.hosts`.
     hosts: &'a [String],
@@ -83,7 +82,7 @@ impl Names<'_> {
         self.are_any() || is_address || is_in(self.hosts, host) || is_loopback(host)
     }
 
-    /// Whether a page comes from this port, or from what stands before it under a name of `admin.hosts`.
+    /// Whether the origin is this port, or a proxy named in `admin.hosts`.
     fn is_ours(&self, origin: &Uri, reached_by: &[Authority]) -> bool {
         let (Some(scheme), Some(page)) = (origin.scheme_str(), origin.authority()) else { return false };
         let usual = if scheme == "https" { 443 } else { 80 };

@@ -1,4 +1,4 @@
-//! Consumer groups: who reads what and how far behind it is; making one share its partitions anew.
+//! Consumer groups: members, lag and forced rebalances.
 
 use axum::Json;
 use axum::extract::State;

@@ -1,4 +1,4 @@
-//! Who leads, and handing leaderships over.
+//! Leadership transfers and the controller's quorum.
 
 use axum::Json;
 use axum::extract::State;
@@ -11,19 +11,19 @@ use crate::base::PartitionRef;
 use crate::cluster::{Quorum, Unmoved};
 use crate::rooms::Rooms;
 
-/// Who shall lead.
+/// The target of a leadership transfer.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Successor {
-    /// Its node; of a partition the preferred leader if there is none.
+    /// The id of the new leader. For a partition the default is its preferred leader.
     #[schema(value_type = Option<u32>)]
     node: Option<NodeId>,
 }
 
-/// Who leads now.
+/// The result of a leadership transfer.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct LedBy {
-    /// Its node.
+    /// The id of the node that leads.
     #[schema(value_type = u32)]
     node: NodeId,
 }
@@ -58,7 +58,7 @@ pub async fn transfer_controller(
     led_by(rooms.cluster.transfer_group(GroupId::CONTROLLER, node).await.map(|()| node))
 }
 
-/// Who leads already need not be given anything: that is no failure.
+/// A transfer to the current leader succeeds.
 fn led_by(moved: Result<NodeId, Unmoved>) -> Result<Json<LedBy>, Problem> {
     match moved {
         Ok(node) | Err(Unmoved::NotNeeded(node)) => Ok(Json(LedBy { node })),

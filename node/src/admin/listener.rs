@@ -26,7 +26,6 @@ use crate::metrics::{ListenerLabel, Metrics};
 use crate::seams::files::Files;
 use crate::seams::{Listener, Stream};
 
-/// See the file header.
 const CLIENT_TIME: Duration = Duration::from_secs(30);
 /// An older connection ends with its next response, so that waiting ones get their turn.
 const CONNECTION_LIFE: Duration = Duration::from_secs(30);
@@ -35,7 +34,6 @@ pub const GRACE: Duration = Duration::from_millis(500);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
 const LABEL: ListenerLabel = ListenerLabel { listener: "admin" };
 
-/// Accepts, within the bounds.
 pub struct Connections {
     listener: Box<dyn Listener>,
     room: Arc<Semaphore>,
@@ -43,7 +41,6 @@ pub struct Connections {
 }
 
 impl Connections {
-    /// Over a bound listener.
     pub fn new(listener: Box<dyn Listener>, metrics: Arc<Metrics>) -> Self {
         let room = Arc::new(Semaphore::new(Files::allowed().for_http() as usize));
         Self { listener, room, metrics }

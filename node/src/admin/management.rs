@@ -1,5 +1,5 @@
-//! `/api`: as much of RabbitMQ's management API as scalers, health checks and rabbitmqadmin ask for, under the same names. Fields that
-//! Flotilla has nothing to say in are left out. Every page wants the name and password of an AMQP user.
+//! `/api`: the part of RabbitMQ's management API that scalers, health checks and rabbitmqadmin use. Fields without a meaning in
+//! Flotilla are left out. Every page requires an AMQP user's name and password.
 mod absent;
 mod auth;
 mod bindings;

@@ -1,4 +1,4 @@
-//! Nodes: whether one can stop, and taking things from it.
+//! Checks, drains, decommissions and removes nodes.
 
 use axum::Json;
 use axum::extract::State;
@@ -16,11 +16,11 @@ use crate::rooms::Rooms;
 pub struct CanStop {
     /// Every partition keeps a majority of replicas in sync.
     safe: bool,
-    /// Those that would not.
+    /// The partitions that would lose their majority.
     risks: Vec<RiskView>,
 }
 
-/// Whether to do it.
+/// The options of a change.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Trial {
@@ -29,12 +29,12 @@ pub struct Trial {
     pub dry_run: bool,
 }
 
-/// What leaves a node.
+/// The result of a decommission request.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct Leaving {
-    /// The operation; none in a dry run.
+    /// The id of the operation; null in a dry run.
     operation: Option<u64>,
-    /// In a dry run the moves.
+    /// The planned moves; only in a dry run.
     moves: Vec<MoveView>,
 }
 
@@ -80,7 +80,7 @@ pub async fn decommission(
     Ok(Json(Leaving { operation: None, moves }))
 }
 
-/// Takes a decommissioned node that is dead out of the cluster's books; its data folder may not come back
+/// Removes a decommissioned, stopped node from the cluster; its data folder cannot be used again
 #[utoipa::path(delete, path = "/v1/nodes/{node}", tag = "nodes", params(("node" = u32, Path, description = "Its id")),
     request_body = Trial,
     responses((status = 200, description = "It is gone, or could be", body = Nothing),
@@ -94,7 +94,7 @@ pub async fn remove(
     Ok(Json(Nothing {}))
 }
 
-/// Lets a node lead again that was drained
+/// Lets a drained node lead again
 #[utoipa::path(post, path = "/v1/nodes/{node}/undrain", tag = "nodes", params(("node" = u32, Path, description = "Its id")),
     request_body = Nothing,
     responses((status = 200, description = "It serves", body = Nothing),
@@ -107,7 +107,7 @@ pub async fn undrain(
     restore(&rooms, node).await
 }
 
-/// Lets a node hold replicas again that was decommissioned
+/// Lets a decommissioned node hold replicas again
 #[utoipa::path(post, path = "/v1/nodes/{node}/recommission", tag = "nodes", params(("node" = u32, Path, description = "Its id")),
     request_body = Nothing,
     responses((status = 200, description = "It serves", body = Nothing),

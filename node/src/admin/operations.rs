@@ -1,4 +1,4 @@
-//! Operations: planned, begun, watched and steered. What is begun here goes on without whoever asked for it.
+//! Plans, starts, watches and steers operations. An operation continues after its client disconnects.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -20,22 +20,22 @@ use super::problem::{InBody, InPath, Problem};
 use super::views::{MoveView, PlanView};
 use crate::rooms::Rooms;
 
-/// How often a watched operation is told about.
+/// How often a watched operation is checked for changes.
 const TELL: Duration = Duration::from_millis(500);
 
-/// Long work, and how far it is.
+/// A long-running operation and its progress.
 #[derive(Clone, Debug, PartialEq, Serialize, ToSchema)]
 pub struct OperationView {
     id: u64,
     /// `rebalance`, `move`, `drain` or `decommission`.
     kind: &'static str,
-    /// The node that it is about, if it is about one.
+    /// The node that is drained or decommissioned, if any.
     node: Option<u32>,
     /// `running`, `paused`, `cancelled`, `finished` or `failed`.
     state: &'static str,
-    /// Milliseconds since 1970.
+    /// When the operation started, in ms since 1970.
     started_ms: i64,
-    /// Milliseconds since 1970.
+    /// When the operation last changed, in ms since 1970.
     changed_ms: i64,
     /// Partitions to move, or leaderships to hand over.
     total: u32,
@@ -47,23 +47,23 @@ pub struct OperationView {
     bytes_done: u64,
     /// What it waits for, or how it ended.
     note: String,
-    /// Its moves, the first 150 once it has ended; only when it is asked for by its number.
+    /// The moves, shown only when the operation is requested by id. An ended operation keeps the first 150.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     moves: Vec<MoveView>,
 }
 
-/// What was begun.
+/// The operation that a request started.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct Begun {
-    /// Its number; none if there was nothing to do, or this was only a check.
+    /// The id of the operation; null in a dry run or if there was nothing to do.
     operation: Option<u64>,
 }
 
-/// What to level.
+/// The options of a rebalance.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Levelling {
-    /// Only who leads, so that no byte is copied.
+    /// Balance only leaderships, and copy no data.
     #[serde(default)]
     leaders_only: bool,
 }
@@ -77,7 +77,7 @@ pub struct Replicas {
     nodes: Vec<NodeId>,
 }
 
-/// Nothing to say.
+/// An empty object.
 #[derive(Debug, Default, Deserialize, Serialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Nothing {}
@@ -86,11 +86,11 @@ pub struct Nothing {}
 #[derive(Clone, Copy, Debug, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Steering {
-    /// Begin nothing new.
+    /// Start no further moves.
     Pause,
-    /// Go on.
+    /// Continue a paused operation.
     Resume,
-    /// End it; what is being copied goes back.
+    /// End the operation, and revert the moves that are still copying.
     Cancel,
 }
 
@@ -124,7 +124,7 @@ fn view(operation: &Operation) -> OperationView {
     }
 }
 
-/// With its moves, and of those under way how much is copied.
+/// The operation with its moves and their progress.
 async fn whole(rooms: &Rooms, image: &Image, operation: &Operation) -> OperationView {
     let moves = (0..).zip(&operation.moves).map(async |(place, one)| {
         if operation.state.is_end() && !operation.done.contains(&place) {
@@ -228,7 +228,7 @@ pub async fn plan(State(rooms): State<Rooms>, InBody(what): InBody<Levelling>) -
     Ok(Json(PlanView::new(rooms.cluster.plan_rebalance(what.leaders_only).await)))
 }
 
-/// Plans and begins
+/// Plans and starts a rebalance
 #[utoipa::path(post, path = "/v1/rebalance", tag = "operations", request_body = Levelling,
     responses((status = 200, description = "No operation if all is level", body = Begun),
         (status = "default", description = "Another has not ended", body = Problem, content_type = "application/problem+json")))]
@@ -256,7 +256,6 @@ fn unknown(id: u64) -> Problem {
 }
 
 impl Begun {
-    /// This one.
     pub fn new(operation: Option<u64>) -> Self {
         Self { operation }
     }

@@ -31,29 +31,25 @@ pub struct Problem {
     status: u16,
     /// What is wrong with this request.
     detail: String,
-    /// The partitions that are the cause, or what else is, one a line, where some are.
+    /// The partitions or other things that cause the problem, one per entry.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     causes: Vec<String>,
 }
 
 impl Problem {
-    /// A problem of this status.
     pub fn new(status: StatusCode, detail: impl Into<String>) -> Self {
         let title = status.canonical_reason().unwrap_or("Error");
         Self { kind: "about:blank", title, status: status.as_u16(), detail: detail.into(), causes: Vec::new() }
     }
 
-    /// There is no such thing.
     pub fn not_found(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::NOT_FOUND, detail)
     }
 
-    /// Who would have to do it does not answer.
     pub fn unavailable(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, detail)
     }
 
-    /// It cannot be done as things stand.
     pub fn conflict(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::CONFLICT, detail)
     }

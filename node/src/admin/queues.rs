@@ -1,4 +1,4 @@
-//! What operators do with the messages of a queue: look at them, forget them, send dead letters back, go on from elsewhere.
+//! Peek, purge, redrive and seek.
 
 use std::sync::Arc;
 
@@ -12,9 +12,7 @@ use super::problem::{InBody, InPath, InQuery, Problem};
 use crate::queues::{ConsumeError, MessageReport, QueueChange, Redriven, SeekTo};
 use crate::rooms::Rooms;
 
-/// Messages of one look, if nobody says how many.
 const PEEK_DEFAULT: usize = 10;
-/// Dead letters that go back, if nobody says how many.
 const REDRIVE_DEFAULT: u64 = 1_000;
 
 /// Which messages to look at.
@@ -22,44 +20,44 @@ const REDRIVE_DEFAULT: u64 = 1_000;
 #[serde(deny_unknown_fields, default)]
 #[into_params(parameter_in = Query)]
 pub struct Look {
-    /// Its virtual host; `/` if none is named.
+    /// The virtual host. The default is `/`.
     vhost: Option<String>,
-    /// The first offset; the first message that there is if none is named.
+    /// The first offset to show. The default is the start of the queue.
     from: i64,
-    /// How many, 1,000 at most; 10 if nothing is said.
+    /// The number of messages, at most 1,000. The default is 10.
     limit: Option<usize>,
-    /// With their bodies.
+    /// Whether to include the bodies.
     body: bool,
 }
 
-/// Which queue a change is of.
+/// The options of a purge.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Purge {
-    /// Its virtual host; `/` if none is named.
+    /// The virtual host. The default is `/`.
     vhost: Option<String>,
 }
 
-/// Where a queue shall go on.
+/// The position from which the queue delivers next.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Seek {
-    /// Its virtual host; `/` if none is named.
+    /// The virtual host. The default is `/`.
     #[serde(default)]
     vhost: Option<String>,
-    /// With which message.
+    /// The position from which the queue delivers next.
     to: SeekTo,
 }
 
-/// Which dead letters go where.
+/// The options of a redrive.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Redrive {
     /// The virtual host of both queues; `/` if none is named.
     vhost: Option<String>,
-    /// The queue that gets them; if none is named, each goes to the one that it died in.
+    /// The target queue. By default each message returns to the queue that it died in.
     to: Option<String>,
-    /// How many at most; 1,000 if nothing is said.
+    /// The most messages to move. The default is 1,000.
     limit: Option<u64>,
 }
 
@@ -68,7 +66,7 @@ fn find(rooms: &Rooms, vhost: Option<&str>, name: &str) -> Result<Arc<Queue>, Pr
     found.ok_or_else(|| Problem::not_found(format!("there is no queue {name}")))
 }
 
-/// Messages of a queue, taken from nobody
+/// Shows the messages of a queue without consuming them
 #[utoipa::path(get, path = "/v1/queues/{queue}/messages", tag = "queues", params(("queue" = String, Path, description = "Its name"), Look),
     responses((status = 200, description = "In the order of the log", body = Vec<MessageReport>),
         (status = "default", description = "There is none, or its leader does not answer", body = Problem, content_type = "application/problem+json")))]
@@ -81,7 +79,7 @@ pub async fn peek(
     Ok(Json(rooms.queues.peek(&queue, look.from, look.limit.unwrap_or(PEEK_DEFAULT), look.body).await?))
 }
 
-/// Forgets the messages of a queue that no consumer has
+/// Drops the messages of a queue that no consumer holds
 #[utoipa::path(post, path = "/v1/queues/{queue}/purge", tag = "queues", params(("queue" = String, Path, description = "Its name")),
     request_body = Purge,
     responses((status = 200, description = "They are forgotten", body = QueueChange),
@@ -95,7 +93,7 @@ pub async fn purge(
     Ok(Json(rooms.queues.purge_and_tell(&queue).await?))
 }
 
-/// Lets a queue go on from elsewhere: what was acknowledged behind it is delivered again
+/// Moves the position of a queue; acknowledged messages after it are delivered again
 #[utoipa::path(post, path = "/v1/queues/{queue}/seek", tag = "queues", params(("queue" = String, Path, description = "Its name")),
     request_body = Seek,
     responses((status = 200, description = "It goes on from there", body = QueueChange),

@@ -14,21 +14,21 @@ use crate::queues::{
 };
 use crate::rooms::Rooms;
 
-/// What else is said of something to be deleted.
+/// The options of a deletion.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Deletion {
-    /// Its virtual host; `/` if none is named.
+    /// The virtual host. The default is `/`.
     vhost: Option<String>,
-    /// Of an exchange: only if it has no bindings.
+    /// Delete an exchange only if it is the source of no binding.
     if_unused: bool,
 }
 
-/// A virtual host to be.
+/// A virtual host to create.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewVhost {
-    /// Its name.
+    /// The name of the virtual host.
     name: String,
 }
 
@@ -44,7 +44,7 @@ pub async fn queues(State(rooms): State<Rooms>) -> Json<Vec<QueueReport>> {
     Json(rooms.queues.queue_reports().await)
 }
 
-/// Declares a queue; one that is there already and is the same is no problem
+/// Declares a queue; succeeds if an equivalent one exists
 #[utoipa::path(post, path = "/v1/queues", tag = "queues", request_body = QueueDeclaration,
     responses((status = 200, description = "It is there", body = QueueReport),
         (status = "default", description = "It is refused, or is there with other arguments", body = Problem, content_type = "application/problem+json")))]
@@ -75,7 +75,7 @@ pub async fn vhosts(State(rooms): State<Rooms>) -> Json<Vec<VhostReport>> {
     Json(rooms.queues.vhost_reports())
 }
 
-/// Makes a virtual host; that it is there already is no problem
+/// Creates a virtual host; succeeds if it exists
 #[utoipa::path(post, path = "/v1/vhosts", tag = "queues", request_body = NewVhost,
     responses((status = 200, description = "It is there", body = Nothing),
         (status = "default", description = "It is refused", body = Problem, content_type = "application/problem+json")))]
@@ -131,7 +131,7 @@ pub async fn exchanges(State(rooms): State<Rooms>) -> Json<Vec<ExchangeReport>> 
     Json(rooms.queues.exchange_reports())
 }
 
-/// Declares an exchange; one that is there already and is the same is no problem
+/// Declares an exchange; succeeds if an equivalent one exists
 #[utoipa::path(post, path = "/v1/exchanges", tag = "queues", request_body = ExchangeDeclaration,
     responses((status = 200, description = "It is there", body = ExchangeReport),
         (status = "default", description = "It is refused, or is there with other arguments", body = Problem, content_type = "application/problem+json")))]
@@ -172,7 +172,7 @@ pub async fn bind(State(rooms): State<Rooms>, InBody(wanted): InBody<BindingRepo
     Ok(Json(Nothing {}))
 }
 
-/// Removes a binding; that it is not there is no problem
+/// Removes a binding; succeeds if it does not exist
 #[utoipa::path(delete, path = "/v1/bindings", tag = "queues", request_body = BindingReport,
     responses((status = 200, description = "It is not bound", body = Nothing),
         (status = "default", description = "It is refused", body = Problem, content_type = "application/problem+json")))]

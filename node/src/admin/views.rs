@@ -1,4 +1,4 @@
-//! What the JSON pages say, made from the broker's answers. The command line reads the same fields.
+//! The JSON bodies of the admin API. The command line reads the same fields.
 
 use model::NodeId;
 use model::balance::{Load, Move, Plan, Risk, Stay};
@@ -10,7 +10,7 @@ use utoipa::ToSchema;
 use crate::cluster::NodeReport;
 use crate::rooms::Rooms;
 
-/// `/v1/cluster`.
+/// A summary of the cluster.
 #[derive(Serialize, ToSchema)]
 pub struct Cluster {
     cluster_id: String,
@@ -22,7 +22,7 @@ pub struct Cluster {
     nodes: Vec<NodeReport>,
 }
 
-/// One row of `/v1/topics`.
+/// A topic with its partitions.
 #[derive(Serialize, ToSchema)]
 pub struct TopicView {
     name: String,
@@ -144,7 +144,6 @@ impl From<Risk> for RiskView {
 }
 
 impl MoveView {
-    /// One that stands so.
     pub fn new(one: &Move, standing: Standing, copied_percent: Option<u8>) -> Self {
         let numbers = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect();
         let state = match standing {
@@ -163,7 +162,6 @@ impl MoveView {
         Self { state: "cancelled", ..Self::planned(one) }
     }
 
-    /// One that is not begun.
     pub fn planned(one: &Move) -> Self {
         Self::new(one, Standing::Waiting, None)
     }

@@ -1,6 +1,5 @@
-//! Frames of one channel put together to commands: a method, and the header and body of one that has content.
-//! Bound: a body of at most `BODY_BYTES_MAX`, held against the node's budget of requests from its header on, for a time at most; the
-//! parts of a longer one are dropped as they come.
+//! Assembles a channel's frames into commands: a method, with header and body if it has content. Bound: a body counts against
+//! the node's request budget from its header on, and has a deadline. One above `BODY_BYTES_MAX` is discarded as it arrives.
 
 use std::time::Duration;
 
@@ -13,37 +12,33 @@ use crate::listening::{Budget, Taken};
 
 /// The longest body, as RabbitMQ has it by default.
 pub const BODY_BYTES_MAX: u64 = 16 << 20;
-/// A body must come within this and its length at this pace, and waits no longer for room: it keeps others from theirs.
+/// The longest wait for budget. A body then has this long to arrive, plus its length at `BODY_BYTES_PER_SECOND`.
 const BODY_TIME: Duration = Duration::from_secs(60);
 const BODY_BYTES_PER_SECOND: u64 = 64 << 10;
 
-/// A method as it is carried out.
 #[derive(Debug)]
 pub struct Command {
     pub method: Method,
-    /// Of basic.publish, and of nothing else.
+    /// Only basic.publish has content.
     pub content: Option<Content>,
 }
 
-/// Header and body.
 #[derive(Debug)]
 pub struct Content {
     pub properties: RawProperties,
-    /// How long the body is, or would be.
+    /// The size that the header announced.
     pub body_bytes: u64,
-    /// Empty if it is longer than the longest.
+    /// Empty above `BODY_BYTES_MAX`.
     pub body: Bytes,
     /// Its share of the budget.
     pub held: Taken,
 }
 
-/// The frames that came of a command that is not whole.
+/// The frames of an incomplete command.
 #[derive(Debug, Default)]
 pub enum Assembly {
-    /// None.
     #[default]
     Idle,
-    /// The method.
     Method(Method),
     /// Method, header and a part of the body.
     Body(Box<Body>),
@@ -54,9 +49,9 @@ pub struct Body {
     method: Method,
     header: ContentHeader,
     held: Taken,
-    /// The only part, or nothing yet.
+    /// The body, if it came in one frame.
     whole: Bytes,
-    /// The parts, copied together: each alone would cost more than it says.
+    /// The body of several frames, copied: separate parts would take more memory than their length.
     joined: BytesMut,
     came_bytes: u64,
     due: Instant,

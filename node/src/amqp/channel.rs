@@ -1,6 +1,5 @@
-//! One channel: carries out its commands one after the other, delivers to its consumers, confirms what it published.
-//! Owns all that ends with a channel. Invariant: whatever it holds is back in its queues, where they can be reached, before the client
-//! hears that it is closed.
+//! One channel: runs its commands in order, delivers to its consumers and confirms its publishes. Invariant: its unsettled
+//! messages are requeued, if their queues answer in time, before the client hears that it is closed.
 
 mod acknowledge;
 mod basic;
@@ -38,10 +37,10 @@ use crate::cluster::{ChannelState, ListedChannel};
 use crate::queues::said::argument;
 use crate::queues::{Subscription, TopologyFailure};
 
-/// How long the end of a channel waits until its messages are back in their queues: leaders that changed have them by then.
+/// How long a closing channel waits for its messages to be requeued; enough for a change of leader.
 const GIVEN_BACK_WITHIN: Duration = Duration::from_secs(2);
 
-/// How a channel publishes: what is selected stays.
+/// A channel cannot leave confirm or transaction mode.
 enum Mode {
     Plain,
     Confirming,
@@ -52,11 +51,10 @@ enum Mode {
 enum Over {
     /// The client closed it.
     Closed,
-    /// With its connection, and all that came before that is done.
+    /// The connection ended, and all earlier commands are done.
     Left,
 }
 
-/// A channel.
 pub struct Channel {
     number: u16,
     session: Arc<Session>,
@@ -67,13 +65,13 @@ pub struct Channel {
     confirms: Confirms,
     consumers: Consumers,
     unacked: Unacked,
-    /// Of each subscription: why its messages are others' now, if they are.
+    /// See [`Subscription::loss`].
     losses: FuturesUnordered<oneshot::Receiver<String>>,
     replies: Option<Replies>,
     listed: ListedChannel,
 }
 
-/// What the client did not settle. It had no fair chance to where this node stops.
+/// Unsettled deliveries may count as failures, unless this node is stopping.
 impl Drop for Channel {
     fn drop(&mut self) {
         let mut held = self.unacked.take_all();
@@ -112,7 +110,7 @@ impl Channel {
             Err(failure) if failure.code.is_hard() => return Err(failure),
             Err(failure) => {
                 session.outbox.put_method(number, failure.channel_close());
-                // Until the client has answered, nothing that it sends means anything.
+                // Until close-ok arrives, every method but close is ignored.
                 while let Some(command) = commands.recv().await {
                     if let Method::Channel(channel::Method::Close(_)) = command.method {
                         session.outbox.put_method(number, channel::CloseOk {});
@@ -123,7 +121,7 @@ impl Channel {
         Ok(())
     }
 
-    /// Hears when what each subscription held is back in its queue.
+    /// Each receiver resolves once its subscription's messages are requeued.
     fn departures(&self) -> Vec<oneshot::Receiver<()>> {
         let subscriptions = self.consumers.subscriptions().chain(self.unacked.subscriptions());
         subscriptions.filter_map(Subscription::departure).collect()
@@ -161,7 +159,7 @@ impl Channel {
                 sent = self.confirms.next() => self.confirm(sent),
                 event = self.consumers.next(&self.session.outbox, prefetch_left) => self.consumer_event(event),
                 Some(lost) = self.losses.next() => if let Ok(why) = lost {
-                    // The others are not to blame: they go back as if they had not been delivered.
+                    // The client is not at fault, so its other deliveries are requeued without a failure.
                     drop(self.unacked.take_all());
                     return Err(failure!(PreconditionFailed, "{why}"));
                 },
@@ -251,7 +249,7 @@ fn arguments(table: &Table) -> Result<Args> {
     Ok(read)
 }
 
-/// What was to go is gone.
+/// Treats a missing queue or exchange as deleted.
 fn fine_if_gone(failure: TopologyFailure) -> std::result::Result<(), TopologyFailure> {
     match failure {
         TopologyFailure::Refused(TopologyError::NotFound { .. }) => Ok(()),

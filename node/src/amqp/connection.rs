@@ -29,14 +29,14 @@ use crate::seams::{Stop, Stream};
 
 /// From the first byte to the login, and on to open.
 const HANDSHAKE: Duration = Duration::from_secs(10);
-/// How often bodies are looked for that do not come.
+/// How often bodies are checked against their deadline.
 const LOOK: Duration = Duration::from_secs(10);
 /// Commands of a channel that wait for those before them; the budget bounds their bytes.
 const COMMANDS: usize = 64;
 /// Class and method of basic.publish.
 const PUBLISH: (u16, u16) = (basic::CLASS, 40);
 
-/// Serves one connection until either side ends it; one that has no place hears so.
+/// Serves one connection until either side ends it. Without `has_place` it is refused after login.
 pub async fn serve(stream: Stream, shared: Arc<Shared>, stop: Stop, has_place: bool) {
     let ends = (stream.peer_addr(), stream.local_addr());
     stream.keep_alive();
@@ -115,11 +115,10 @@ struct Slot {
     assembly: Assembly,
 }
 
-/// What a publisher is told of full disks: it can send nothing more while one is, and a program may want to know why. Who only consumes is
-/// told nothing.
+/// Sends connection.blocked and unblocked on disk alarms, only to connections that have published.
 struct Alarm {
     disks_low: watch::Receiver<bool>,
-    /// The client wants to hear of it.
+    /// The client has the capability `connection.blocked`.
     is_wanted: bool,
     publishes: bool,
     is_told: bool,
@@ -139,7 +138,6 @@ impl Alarm {
         }
     }
 
-    /// Tells what has changed for the client.
     fn tell(&mut self, outbox: &Outbox) {
         let are_low = *self.disks_low.borrow_and_update();
         if !self.is_wanted || !self.publishes || self.is_told == are_low {
@@ -159,7 +157,7 @@ struct Connection<'a> {
     registered: Registered,
     input: &'a mut Input<ReadHalf<Stream>>,
     channels: BTreeMap<u16, Slot>,
-    /// The channels; each tells at its end what closes the connection too, if anything does.
+    /// One task per channel. An error closes the connection.
     tasks: JoinSet<failure::Result<()>>,
     channel_max: u16,
     alarm: Alarm,
@@ -179,7 +177,7 @@ impl Connection<'_> {
                 }
                 _ = looks.tick() => self.look_for_late(),
                 frame = next_frame(self.input, &self.session.outbox) => match frame {
-                    // A channel may let others wait for long.
+                    // Taking a frame may block for long, and must not delay a stop.
                     Ok(frame) => tokio::select! {
                         biased;
                         taken = self.take(frame) => taken,
@@ -224,7 +222,7 @@ impl Connection<'_> {
             }
             _ => false,
         };
-        // A channel that has ended says itself why.
+        // An ended channel reports its failure through its task.
         let _told = slot.commands.send(command).await;
         if is_last {
             self.channels.remove(&number);
@@ -275,7 +273,8 @@ impl Connection<'_> {
     }
 }
 
-/// Reads on only if the client reads, too. Until then whatever it sends or takes shows that it lives. Cancel safe.
+/// Reads the next frame once the outbox has room. Until then any bytes that the client sends or reads prove it alive. Cancel
+/// safe.
 async fn next_frame<R: AsyncRead + Unpin>(input: &mut Input<R>, outbox: &Outbox) -> Result<Frame, input::Error> {
     loop {
         tokio::select! {
@@ -309,7 +308,7 @@ mod tests {
 
     const SILENCE_MAX: Duration = Duration::from_secs(25);
 
-    /// A client that must read first: it is not heard, and yet it is known whether it lives.
+    /// No frames are handled while the outbox is full, but heartbeats still count.
     #[tokio::test(start_paused = true)]
     async fn a_client_that_reads_nothing_lives_for_as_long_as_it_beats() {
         let (mut client, reader) = tokio::io::duplex(64);

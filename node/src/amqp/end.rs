@@ -1,5 +1,5 @@
-//! How a connection ends. Invariant: what is said last arrives although the client still sends. Bytes that nobody reads make the kernel
-//! reset the connection, and what the client has not read yet is lost with it.
+//! Closes a connection. Invariant: the last frames arrive even if the client is still sending. Closing a socket with unread
+//! bytes resets the connection, which discards what the client has not read.
 
 use std::time::Duration;
 
@@ -13,20 +13,18 @@ use super::input::{self, Input};
 use super::outbox::Outbox;
 use crate::seams::Stop;
 
-/// How long a client may take to answer connection.close, to take what is left for it, and to close its socket after that; and how long
-/// what it sent before may take.
+/// The limit for each step of closing: finishing commands, waiting for close-ok, flushing, and waiting for the socket to close.
 pub const GOODBYE: Duration = Duration::from_secs(3);
-/// How long one that closed in order may go on sending: its program may be at work on something.
+/// How long a client may keep its socket open after an orderly close.
 const FORGET_MAX: Duration = Duration::from_secs(30);
 
-/// Why it ends.
 #[derive(Debug)]
 pub enum End {
-    /// The client said so.
+    /// The client sent connection.close.
     Closed,
-    /// The client is told why.
+    /// The server sends connection.close with this failure.
     Failed(Failure),
-    /// Without a word: the client closed its socket, speaks something else, or is not let in.
+    /// No close handshake: the client closed its socket, speaks another protocol, or failed to log in.
     Dropped(String),
     /// The client is dead, as far as can be told.
     Lost(String),
@@ -48,7 +46,7 @@ impl From<input::Error> for End {
     }
 }
 
-/// The last words; waits for the answer to ours, and forgets what else comes.
+/// Sends close-ok, or sends close and discards frames until the client answers.
 pub async fn say_goodbye<R: AsyncRead + Unpin>(end: &End, input: &mut Input<R>, outbox: &Outbox) {
     match end {
         End::Closed => outbox.put_method(0, connection::CloseOk {}),
@@ -78,7 +76,7 @@ fn own_method(frame: Frame) -> Option<connection::Method> {
     }
 }
 
-/// Reads on, for a client that may have to read our last words between its own, until it closes its socket or has had its time.
+/// Discards input until the client closes its socket or the time is up.
 pub async fn hear_out<R: AsyncRead + Unpin>(end: &End, mut input: Input<R>, stop: &Stop) {
     let patience = if matches!(end, End::Closed) { FORGET_MAX } else { GOODBYE };
     tokio::select! {

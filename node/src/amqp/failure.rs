@@ -19,12 +19,10 @@ impl Failure {
         Self { code, text: text.into(), method: (0, 0) }
     }
 
-    /// What is malformed.
     pub fn wire(error: &wire::amqp::Error) -> Self {
         Self::new(error.reply_code(), error.to_string())
     }
 
-    /// The same, in answer to this method.
     #[must_use]
     pub fn of(mut self, method: (u16, u16)) -> Self {
         self.method = method;
@@ -56,7 +54,7 @@ impl std::fmt::Display for Failure {
     }
 }
 
-/// A failure of this code: `fail!(NotFound, "no queue '{name}'")`.
+/// A failure with this code: `failure!(NotFound, "no queue '{name}'")`.
 macro_rules! failure {
     ($code:ident, $($text:tt)+) => {
         $crate::amqp::failure::Failure::new(wire::amqp::ReplyCode::$code, format!($($text)+))

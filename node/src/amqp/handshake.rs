@@ -22,11 +22,11 @@ const CHANNEL_MAX: u16 = 2047;
 const FRAME_MAX: u32 = 131_072;
 /// Seconds.
 const HEARTBEAT: u16 = 60;
-/// Characters of each thing that a client says of itself.
+/// Characters that are kept of each client property.
 const DESCRIPTION_MAX: usize = 128;
 /// Class and method of connection.open.
 const OPEN: (u16, u16) = (connection::CLASS, 40);
-/// What a login that fails costs at least, against guessing.
+/// The delay of a failed login, against password guessing.
 const REFUSED_AFTER: Duration = Duration::from_millis(500);
 /// What this server can do beside the standard.
 const CAPABILITIES: [&str; 9] = [
@@ -41,29 +41,24 @@ const CAPABILITIES: [&str; 9] = [
     "direct_reply_to",
 ];
 
-/// What was agreed.
 pub struct Agreed {
-    /// Who it is.
     pub user: String,
-    /// The virtual host.
     pub vhost: String,
-    /// The highest channel.
     pub channel_max: u16,
-    /// The client wants to hear that a consumer was cancelled by us.
+    /// The client has the capability `consumer_cancel_notify`.
     pub cancels_notified: bool,
-    /// And that it is blocked.
+    /// The client has the capability `connection.blocked`.
     pub blocks_notified: bool,
-    /// What the client says of itself, for operators.
+    /// The client properties that operators see, shortened.
     pub client: BTreeMap<String, String>,
 }
 
-/// The handshake of one connection.
 pub struct Handshake<'a, R> {
     pub input: &'a mut Input<R>,
     pub outbox: &'a Outbox,
     pub shared: &'a Shared,
     pub peer: SocketAddr,
-    /// Else it is one too many, and hears so when it has logged in.
+    /// False above the connection limit: the client is refused after login.
     pub has_place: bool,
 }
 
@@ -118,7 +113,7 @@ impl<R: AsyncRead + Unpin> Handshake<'_, R> {
         }
     }
 
-    /// Takes over what the client chose; gives the highest channel.
+    /// Applies the client's limits. Returns the highest channel number.
     fn tune(&mut self, chosen: &connection::TuneOk) -> Result<u16, Failure> {
         let refused = |what, value: u32, max: u32| {
             failure!(NotAllowed, "negotiated {what} = {value} is outside of what the server allows ({max})")
@@ -132,7 +127,7 @@ impl<R: AsyncRead + Unpin> Handshake<'_, R> {
             return Err(refused("frame_max", frame_max, FRAME_MAX));
         }
         let heartbeat = Duration::from_secs(chosen.heartbeat.into());
-        // Dead after two intervals without anything; none agreed: only the socket tells.
+        // A client is dead after two silent intervals. Without heartbeats only a socket error shows that.
         let silence_max = if heartbeat.is_zero() { Duration::MAX } else { heartbeat * 2 };
         self.input.tune(frame_max as usize, silence_max);
         self.outbox.tune(frame_max as usize, heartbeat / 2);
@@ -140,7 +135,7 @@ impl<R: AsyncRead + Unpin> Handshake<'_, R> {
     }
 }
 
-/// The name of the user; takes its time over one that is none.
+/// Returns the user's name. A refusal is delayed by `REFUSED_AFTER`.
 async fn log_in(shared: &Shared, peer: SocketAddr, start_ok: &connection::StartOk) -> Result<String, End> {
     let users = &shared.rooms.config().listeners.amqp.users;
     let login = login::read(&start_ok.mechanism, &start_ok.response);
@@ -181,7 +176,7 @@ fn server_properties() -> Table {
     properties.build().unwrap_or_default()
 }
 
-/// What operators see of a client, each cut to what a line holds.
+/// The client properties that operators see, shortened.
 fn self_description(client_properties: &Table) -> BTreeMap<String, String> {
     let said = |name: &&str| match client_properties.get(name) {
         Some(Value::Str(text)) => {

@@ -1,5 +1,5 @@
-//! What a client sends, frame by frame. Bound: one frame and what came with it; the frame's limit holds from its first bytes.
-//! Invariant: `frame` is cancel safe: what was read stays in the buffer, and so does the time since when nothing came.
+//! Reads a client's frames. Bound: one frame and one read ahead; a frame's size is checked at its header. Invariant: `frame` is
+//! cancel safe, and keeps both the buffered bytes and the heartbeat deadline.
 
 use std::time::Duration;
 
@@ -8,9 +8,9 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::{Instant, sleep_until, timeout_at};
 use wire::amqp::{Frame, frame};
 
-/// An idle connection keeps so much.
+/// The read size of an idle connection.
 const IDLE_BYTES: usize = 4 << 10;
-/// A busy one reads so much at a time.
+/// The read size of a busy connection.
 const BUSY_BYTES: usize = 64 << 10;
 
 /// Why no frame comes.
@@ -49,7 +49,7 @@ impl<R: AsyncRead + Unpin> Input<R> {
         Self { reader, buffer, read_bytes: IDLE_BYTES, frame_bytes_max, silence_max, heard }
     }
 
-    /// From now on frames may be so large, and nothing may come for so long.
+    /// Applies the negotiated frame size and heartbeat.
     pub fn tune(&mut self, frame_bytes_max: usize, silence_max: Duration) {
         (self.frame_bytes_max, self.silence_max) = (frame_bytes_max, silence_max);
     }
@@ -62,7 +62,6 @@ impl<R: AsyncRead + Unpin> Input<R> {
         Ok(())
     }
 
-    /// The next frame.
     pub async fn frame(&mut self) -> Result<Frame, Error> {
         loop {
             if let Some(frame) = frame::next_frame(&mut self.buffer, self.frame_bytes_max)? {
@@ -72,7 +71,7 @@ impl<R: AsyncRead + Unpin> Input<R> {
         }
     }
 
-    /// The client shows in another way that it is there.
+    /// Restarts the heartbeat deadline.
     pub fn lives(&mut self) {
         self.heard = Instant::now();
     }
@@ -98,7 +97,6 @@ impl<R: AsyncRead + Unpin> Input<R> {
         }
     }
 
-    /// What it read from.
     pub fn into_reader(self) -> R {
         self.reader
     }
@@ -106,7 +104,7 @@ impl<R: AsyncRead + Unpin> Input<R> {
     async fn fill(&mut self) -> Result<(), Error> {
         self.buffer.reserve(self.read_bytes);
         let reading = self.reader.read_buf(&mut self.buffer);
-        // What is there is read, however late; without a heartbeat only the socket tells.
+        // Available bytes are read even after the deadline. Without heartbeats there is no deadline.
         let read = match self.heard.checked_add(self.silence_max) {
             Some(end) => timeout_at(end, reading).await.map_err(|_elapsed| Error::Silent(self.silence_max))??,
             None => reading.await?,

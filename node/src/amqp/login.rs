@@ -1,4 +1,4 @@
-//! SASL: who says to be whom, by the mechanisms PLAIN (RFC 4616) and AMQPLAIN (RabbitMQ's table).
+//! Reads SASL credentials: PLAIN (RFC 4616) and AMQPLAIN (RabbitMQ's table).
 
 use bytes::Bytes;
 use wire::amqp::{Table, Value};
@@ -12,7 +12,7 @@ pub struct Login {
     pub password: Bytes,
 }
 
-/// Reads the response of a mechanism; `None` for a mechanism or a response that is none.
+/// `None` for an unknown mechanism or a malformed response.
 pub fn read(mechanism: &[u8], response: &Bytes) -> Option<Login> {
     match mechanism {
         b"PLAIN" => plain(response),
@@ -21,7 +21,7 @@ pub fn read(mechanism: &[u8], response: &Bytes) -> Option<Login> {
     }
 }
 
-/// Whom to act for (not looked at), name, password, with zeros between.
+/// Authorization identity (ignored), name and password, separated by zero bytes.
 fn plain(response: &Bytes) -> Option<Login> {
     let mut parts = response.split(|byte| *byte == 0).map(|part| response.slice_ref(part));
     let (_authorize, name, password) = (parts.next()?, parts.next()?, parts.next()?);

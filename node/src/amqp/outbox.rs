@@ -26,11 +26,11 @@ pub struct Outbox {
     frame_bytes_max: AtomicUsize,
     /// A heartbeat is due when nothing was written for so long; 0: never.
     beat_ms: AtomicU64,
-    /// For the writer: there is something, or nothing will come any more.
+    /// Wakes the writer on new bytes or on close.
     filled: Notify,
-    /// For who waits for room.
+    /// Wakes the tasks that wait for room.
     emptied: Notify,
-    /// The client has taken something.
+    /// Fires when the socket accepts bytes.
     taken: Notify,
 }
 
@@ -51,7 +51,7 @@ impl Outbox {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// From now on frames may be so large, and silence be so long.
+    /// Applies the negotiated frame size and heartbeat.
     pub fn tune(&self, frame_bytes_max: usize, beat: Duration) {
         self.frame_bytes_max.store(frame_bytes_max, Ordering::Relaxed);
         self.beat_ms.store(u64::try_from(beat.as_millis()).unwrap_or(0), Ordering::Relaxed);
@@ -134,8 +134,8 @@ impl Outbox {
         }
     }
 
-    /// Writes what is put until it is closed, and a heartbeat whenever `beat` passes without anything. A client may take nothing for as long
-    /// as it lives, which `input` and the socket find out.
+    /// Writes the buffer until it is closed, and a heartbeat after each idle `beat`. Writes have no timeout: `input` and the
+    /// socket detect a dead client.
     pub async fn write_all(&self, mut writer: impl AsyncWriteExt + Unpin) -> std::io::Result<()> {
         loop {
             let filled = self.filled.notified();

@@ -1,4 +1,4 @@
-//! What the channels of one connection share: who it is, where they write, and the queues that end with it.
+//! What the channels of one connection share: user, outbox and exclusive queues.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,17 +11,15 @@ use tokio::time::timeout;
 use super::outbox::Outbox;
 use super::{Rooms, Shared};
 
-/// How long the client waits for its exclusive queues to be gone; then they go behind its back.
+/// How long closing waits for each exclusive queue's deletion, which then continues in the background.
 const QUEUES_GONE: Duration = Duration::from_secs(5);
 
-/// One connection.
 pub struct Session {
     pub shared: Arc<Shared>,
     pub outbox: Arc<Outbox>,
-    /// Whose login it was.
     pub user: String,
     pub vhost: String,
-    /// The client wants to hear that a consumer was cancelled by us.
+    /// The client has the capability `consumer_cancel_notify`.
     pub cancels_notified: bool,
     /// What its exclusive queues are marked with.
     pub owner: Owner,
@@ -47,8 +45,7 @@ impl Session {
         self.exclusive().insert(queue.topic, queue.clone());
     }
 
-    /// Waits while a disk is full, or nearly. Who does not ask for confirms would not hear that a message is refused; as with RabbitMQ it
-    /// can send no more then.
+    /// Waits during a disk alarm. A publisher without confirms would not notice refusals, so it is blocked, as in RabbitMQ.
     pub async fn disks_have_room(&self) {
         let mut low = self.shared.disks_low.clone();
         let _stopping = low.wait_for(|low| !low).await;
@@ -65,7 +62,7 @@ impl Session {
     }
 }
 
-/// What is not deleted is left to who cleans up: a connection whose client takes nothing any more ends without [`Session::end`].
+/// Hands the remaining exclusive queues to the listener's clean-up: after a failed write [`Session::end`] does not run.
 impl Drop for Session {
     fn drop(&mut self) {
         for queue in std::mem::take(&mut *self.exclusive()).into_values() {

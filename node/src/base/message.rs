@@ -1,6 +1,5 @@
-//! A message as a record, and a record as a message: `docs/queues.md` has the table. Both who takes messages in and who dead-letters
-//! them use it. Invariant: properties leave as the bytes that came unless a rule of the queue changes them; a record that a
-//! Kafka client made is a message like any other.
+//! Converts between AMQP messages and Kafka records, for publishing, delivery and dead-lettering. Invariant: properties keep
+//! their exact bytes unless a rule of the queue changes them; a Kafka client's record is a message like any other.
 
 mod deaths;
 
@@ -17,27 +16,23 @@ pub const EXCHANGE: &[u8] = b"amqp.exchange";
 pub const ROUTING_KEY: &[u8] = b"amqp.routing-key";
 /// Record header: its properties, byte by byte.
 pub const PROPERTIES: &[u8] = b"amqp.properties";
-/// Record header: how many of the entries of `x-death` are new, of a message that was published with some.
+/// How many leading entries of `x-death` the cluster added. Set only if the message was published with that header.
 const NEW_DEATHS: &[u8] = b"amqp.new-deaths";
-/// What the names of our own record headers begin with: an application's header of such a name is in the properties only.
+/// The prefix of Flotilla's record headers. An application header with this prefix is kept only in the properties.
 const RESERVED: &[u8] = b"amqp.";
 /// Message header: the key of a record that a Kafka client made.
 const KAFKA_KEY: &str = "kafka.key";
-/// A batch of records that a Kafka client compressed may become so large.
+/// The limit of a decompressed batch.
 const BATCH_BYTES_MAX: usize = 64 << 20;
 
-/// A message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Content {
-    /// Where it was published; empty for the default exchange.
+    /// The exchange that the message was published to; empty for the default exchange.
     pub exchange: ShortStr,
-    /// With this key.
     pub routing_key: ShortStr,
-    /// What it says of itself.
     pub properties: RawProperties,
-    /// The rest.
     pub body: Bytes,
-    /// How many of the first entries of the header `x-death` were noted since the message was published, if it had some then.
+    /// How many leading entries of `x-death` the cluster added. Set only if the message was published with that header.
     pub new_deaths: Option<usize>,
 }
 
@@ -63,20 +58,19 @@ impl Content {
         let new_deaths = self.new_deaths.map(|new| new.to_string());
         headers.extend(new_deaths.as_ref().map(|new| (NEW_DEATHS, Some(new.as_bytes()))));
         headers.extend(application.iter().map(|(name, text)| (&**name, text.as_deref())));
-        // Without a producer these say nothing to Kafka's clients. To a queue's leaders they are the number of this message.
+        // Kafka clients ignore epoch and sequence without a producer id. Queue leaders use them to recognise a resent message.
         let (high, low) = (rand::random::<u16>() >> 1, rand::random::<u32>() >> 1);
         let mut batch = BatchBuilder::new(Compression::None).producer(-1, high.cast_signed(), low.cast_signed());
         batch.push_with_headers(timestamp_ms, None, Some(&self.body), &headers);
         batch.build()
     }
 
-    /// The message at `offset` of a batch, whoever made it; `queue` stands for the routing key of a Kafka client's. `None` if there is none:
-    /// compacted away, or a batch that cannot be read.
+    /// The message at `offset`; `None` if it is compacted away or unreadable. A Kafka client's record gets `queue` as its
+    /// routing key.
     pub fn from_batch(batch: &Bytes, offset: i64, queue: &str) -> Option<Self> {
         Some(Self::from_record(record(batch, offset)?, queue))
     }
 
-    /// The message that a record is.
     pub fn from_record(record: Record, queue: &str) -> Self {
         let header = |name| record.headers.clone().find(|header| header.key == name).and_then(|header| header.value);
         let properties = header(PROPERTIES).and_then(|bytes| RawProperties::from_bytes(bytes).ok());

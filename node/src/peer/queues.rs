@@ -1,130 +1,117 @@
-//! What the node of a queue's clients (its gateway) and the leader of the queue tell each other. Heads are encoded by
-//! `storage::codec`; record batches are the parts of the frame, never decoded here. Plain data, no behaviour.
+//! Requests and responses between a queue's leader and its gateways, the nodes that its clients are connected to. Heads are
+//! encoded by `storage::codec`; record batches travel as the parts of the frame and are never decoded here.
 use std::io;
 
 use bytes::Bytes;
 use model::cursor::ackset::{Place, Verdict};
 use serde::{Deserialize, Serialize};
 
-/// A head, at most: settlements and claims of what one gateway holds.
+/// A head must have room for all settlements and holds of one gateway.
 const HEAD_BYTES_MAX: usize = 16 << 20;
 
-/// Which attachment of a gateway to a leader. What belongs to an earlier one is not listened to any more.
+/// Identifies one registration of a gateway with a leader. A new attachment makes the earlier ones stale.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Attachment {
-    /// This start of the gateway's process.
+    /// Drawn at random when the gateway's process starts.
     pub session: u64,
-    /// Counted by the gateway: of this queue, since its start.
+    /// Counts the gateway's attachments to this queue within the session.
     pub number: u64,
 }
 
-/// Said by the one to the other.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Told {
     /// Gateway to leader: append these messages, one part each.
     Publish(Vec<Saying>),
     /// Leader to leader: append these dead letters, one part each.
     Letters(Vec<DeadLetter>),
-    /// Gateway to leader: these consumers are here, or are changed. Ends earlier attachments.
+    /// Gateway to leader: reports new, changed and departed consumers. Ends earlier attachments.
     Attend {
-        /// Which attachment this belongs to, or begins.
         attachment: Attachment,
-        /// These are all there are.
+        /// `consumers` is the full list: the leader removes all others of this gateway.
         all: bool,
-        /// The consumers.
         consumers: Vec<Attendant>,
-        /// Consumers that are gone.
         gone: Vec<u64>,
     },
-    /// Gateway to leader: what became of messages; answered when that is committed.
+    /// Gateway to leader: settle these deliveries. Answered after the commit.
     Settle(Vec<Settled>),
     /// Gateway to leader: one message for this consumer of the attachment, if one is ready.
     Get {
-        /// Of which attachment.
         attachment: Attachment,
-        /// Which consumer holds it; asked again, it gets the same message.
+        /// A repeated request for the same consumer gets the same message.
         consumer: u64,
     },
-    /// Gateway to leader: forget what is ready.
+    /// Gateway to leader: drop the ready messages.
     Purge,
-    /// Gateway to leader: how many messages are what?
+    /// Gateway to leader: count the messages by state.
     Count,
     /// Gateway to leader: which messages are there from this offset on? Their batches are the parts of the answer.
-    Peek {
-        /// The first offset.
-        from: i64,
-        /// How many, at most.
-        count: u32,
-    },
-    /// Gateway to leader: go on from there.
+    Peek { from: i64, count: u32 },
+    /// Gateway to leader: move the cursor.
     Seek(SeekTo),
     /// Leader to gateway: messages for consumers of the attachment. The parts are the batches.
     Deliver {
-        /// Of which attachment.
         attachment: Attachment,
-        /// Counted from 1 in each attachment: what comes twice is taken once.
+        /// Counts from 1 in each attachment, so that the gateway can ignore a repeated push.
         push: u64,
         /// In the order of delivery.
         items: Vec<Item>,
     },
-    /// New leader to gateway: is anybody there? `Done` if not; else it attends.
+    /// Leader to gateway: asks for consumers. An idle gateway answers `Done`; any other answers `NotHere` and syncs its
+    /// consumers.
     Call,
-    /// To the node of a mailbox: the part is a reply; without one, whether it is there.
+    /// Puts the part into the mailbox with this secret. Without a part it only checks that the mailbox exists.
     Reply(u128),
 }
 
-/// What a message says of itself. Durations, since clocks differ: the leader's counts.
+/// How the queue treats one message. Times are durations, which the leader applies to its own clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Saying {
     /// The higher, the sooner.
     pub priority: Option<u8>,
-    /// Not to be delivered for so long, ms.
+    /// How long the message waits before it is ready.
     pub delay_ms: Option<i64>,
-    /// Not to be delivered after so long, ms.
+    /// Counts from the end of the delay.
     pub ttl_ms: Option<i64>,
-    /// Its publisher's key: a digest. Another message of this key is the same one.
+    /// A digest of the deduplication key.
     pub key: Option<u128>,
-    /// Its publisher keeps it if it is refused: it is not to be among dead letters then.
+    /// The publisher keeps a refused message, so a full queue must not dead-letter it.
     pub is_kept: bool,
 }
 
 /// A dead letter, as `model::cursor::DeadLetterMeta`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeadLetter {
-    /// Of which cursor.
+    /// The cursor in which the message died.
     pub source: Place,
-    /// Its number at the target.
+    /// The source numbers its dead letters for each target.
     pub number: u64,
-    /// The lowest that is still to be sent.
+    /// The lowest number that the source has yet to send.
     pub lowest: u64,
-    /// What it says of itself: its priority.
+    /// Only the priority is set.
     pub saying: Saying,
 }
 
 /// A consumer, numbered by its gateway.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attendant {
-    /// Which.
     pub consumer: u64,
-    /// Messages that it may hold.
+    /// How many unsettled messages the consumer may hold, up to `CREDIT_MAX`.
     pub credit: u32,
     /// The higher, the sooner it is served.
     pub priority: i32,
-    /// Nobody else may consume.
     pub exclusive: bool,
-    /// Messages that it gets in a second, at most.
+    /// Deliveries per second.
     pub max_rate: Option<u32>,
-    /// It has messages that it asked for one by one, and is no consumer otherwise.
+    /// Only holds messages (after a get, or once cancelled), and does not count as a consumer.
     pub gets: bool,
-    /// What it holds, where the leader does not know it yet.
+    /// The messages that the consumer holds. Sent only with the full list.
     pub holds: Vec<Hold>,
 }
 
-/// Messages of one consumer. A message that has failed more often since was given back: its consumer does not hold it any more,
-/// it only did not hear yet that its settlement is committed.
+/// A range of messages that one consumer holds. The leader ignores a message whose failure count has changed: that message was
+/// requeued, and the gateway has not heard of the commit yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hold {
-    /// First offset.
     pub first: i64,
     /// The offset after the last one.
     pub end: i64,
@@ -132,31 +119,26 @@ pub struct Hold {
     pub failures: u32,
 }
 
-/// What became of a message that was delivered.
+/// A consumer's verdict on one delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settled {
-    /// To whom.
     pub consumer: u64,
-    /// Which.
     pub offset: i64,
-    /// How often it had failed before: so that a failure that is told twice is counted once.
+    /// The failure count at delivery, so that a settlement that is sent twice counts once.
     pub failures: u32,
-    /// What became of it.
     pub verdict: Verdict,
 }
 
 /// A message for a consumer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Item {
-    /// For whom.
     pub consumer: u64,
-    /// Which message.
     pub offset: i64,
-    /// How often it failed before.
+    /// The number of failed deliveries so far.
     pub failures: u32,
     /// Whether it may have been delivered before.
     pub redelivered: bool,
-    /// Which part has it.
+    /// The index of the frame part that holds the message's batch.
     pub part: u32,
 }
 
@@ -167,107 +149,103 @@ pub enum Unpublished {
     Full,
     /// Nothing was done: ask again, here or elsewhere.
     NotHere,
-    /// A letter before it is missing: send that first.
+    /// An earlier dead letter is missing and must be sent first.
     Early,
-    /// It may have been appended or not, or never can be; in words.
+    /// The append failed, or its outcome is unknown.
     Failed(String),
 }
 
-/// Why a consumer is not taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Unattended {
-    /// Somebody consumes exclusively, or it would and there are others.
+    /// The consumer conflicts with an exclusive one. Also sent for a consumer whose messages went to others while its node was
+    /// silent.
     Exclusive,
 }
 
-/// How many messages are what.
+/// Messages in the queue by state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct QueueCounts {
-    /// To be delivered.
+    /// Ready for delivery.
     pub ready: u64,
-    /// With consumers.
+    /// Delivered and not yet acknowledged.
     pub unacked: u64,
-    /// Waiting for their time.
+    /// Waiting for a delay to pass.
     pub delayed: u64,
-    /// Dead, and not yet where they go.
+    /// Dead and not yet moved to a dead-letter queue.
     pub dead_pending: u64,
-    /// Consumers.
+    /// The number of consumers.
     pub consumers: u64,
-    /// For how long the consumer that has its message for longest has it, ms; none if nobody has any.
+    /// Age of the oldest unacknowledged delivery, in ms; null if there is none.
     pub oldest_unacked_ms: Option<u64>,
 }
 
-/// Where a queue shall go on.
+/// The position from which the queue delivers next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum SeekTo {
-    /// With the first message that the log has.
+    /// The first message in the log.
     Start,
-    /// Behind the last one.
+    /// The end of the log.
     End,
-    /// With this offset, or the nearest that there is.
+    /// The message at this offset, or the nearest one.
     Offset(i64),
-    /// With the first message from this time on, ms since 1970.
+    /// The first message at or after this time, in ms since 1970.
     TimeMs(i64),
 }
 
-/// What a message in a queue waits for.
+/// The state of a message in its queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum PeekState {
-    /// A consumer.
+    /// Ready for delivery.
     Ready,
-    /// Its consumer's word.
+    /// Delivered and not yet acknowledged.
     Unacked,
-    /// Its time.
+    /// Waiting for a delay to pass.
     Delayed,
-    /// The way to its dead-letter queues.
+    /// Dead and not yet moved to a dead-letter queue.
     Dead,
 }
 
-/// A message that is looked at.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Peeked {
-    /// Which.
     pub offset: i64,
-    /// What it waits for.
     pub state: PeekState,
-    /// How often it failed.
+    /// The number of failed deliveries so far.
     pub failures: u32,
-    /// Not to be delivered before, ms since 1970.
+    /// The earliest time of delivery, in ms since 1970.
     pub not_before: Option<i64>,
-    /// Not to be delivered from then on, ms since 1970.
+    /// When the message expires, in ms since 1970.
     pub expires_at: Option<i64>,
-    /// Which part has it.
+    /// The index of the frame part that holds the message's batch.
     pub part: u32,
 }
 
-/// A queue as its leader knows it.
+/// The statistics of a queue, from its leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct QueueStanding {
-    /// How many messages are what.
+    /// Messages in the queue by state.
     pub counts: QueueCounts,
-    /// How many died.
+    /// Dead messages by reason.
     pub dead: Deaths,
-    /// How many came and went.
+    /// Counts and rates of published and delivered messages.
     pub traffic: QueueTraffic,
 }
 
 /// Messages that ever died in a queue, by reason: dropped, unless the queue has a dead-letter exchange.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct Deaths {
-    /// A consumer did not want it.
+    /// Rejected by a consumer.
     pub rejected: u64,
-    /// Its time was over.
+    /// Expired at the end of their time to live.
     pub expired: u64,
-    /// It failed too often.
+    /// Redelivered more often than the delivery limit allows.
     pub delivery_limit: u64,
-    /// There were too many.
+    /// Dropped or refused because the queue was full.
     pub maxlen: u64,
 }
 
 impl Deaths {
-    /// All of them.
     pub fn all(self) -> u64 {
         self.by_reason().iter().map(|(_, count)| count).sum()
     }
@@ -279,27 +257,26 @@ impl Deaths {
     }
 }
 
-/// Messages that came and went. Rates are those of the last seconds.
+/// Counts and rates of published and delivered messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct QueueTraffic {
-    /// Published, since there is the queue's topic; by Kafka clients, too.
+    /// Messages published since the queue's topic was created, including those of Kafka clients.
     pub published: u64,
-    /// A second.
+    /// Messages published per second, averaged over the last few seconds.
     pub publish_rate: f64,
-    /// Delivered by this leader, to whoever consumes or asks.
+    /// Deliveries by the current leader, including gets.
     pub delivered: u64,
-    /// A second.
+    /// Deliveries per second, averaged over the last few seconds.
     pub deliver_rate: f64,
-    /// Those that may have been delivered before.
+    /// Deliveries that were marked as redelivered.
     pub redelivered: u64,
 }
 
-/// The answer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Heard {
-    /// To Publish and Letters: of each message.
+    /// To Publish and Letters: one outcome per message.
     Published(Vec<Result<(), Unpublished>>),
-    /// To Attend: who is not taken.
+    /// To SyncConsumers: the consumers that the leader refuses.
     Attended(Vec<(u64, Unattended)>),
     /// To Settle, Deliver and Reply; to Call: nobody consumes.
     Done,
@@ -311,35 +288,30 @@ pub enum Heard {
     Counted(QueueCounts),
     /// To Peek.
     Peeked(Vec<Peeked>),
-    /// To Seek: how many messages are what they were not.
+    /// To Seek: how many messages changed state.
     Sought(u64),
-    /// Nothing was done: who was asked does not lead the queue, or not yet, or does not know the attachment or the mailbox.
+    /// The node cannot serve the request now, for example because it does not lead the queue or does not know the attachment or
+    /// mailbox.
     NotHere,
-    /// To Reply: there is no room.
+    /// To Reply: the mailbox is full.
     Full,
 }
 
 impl Told {
-    /// For the wire.
     pub fn encode(&self) -> Bytes {
         storage::codec::encode(self)
     }
 
-    /// # Errors
-    /// `InvalidData`.
     pub fn decode(bytes: &[u8]) -> io::Result<Self> {
         super::messages::decode(bytes, HEAD_BYTES_MAX)
     }
 }
 
 impl Heard {
-    /// For the wire.
     pub fn encode(&self) -> Bytes {
         storage::codec::encode(self)
     }
 
-    /// # Errors
-    /// `InvalidData`.
     pub fn decode(bytes: &[u8]) -> io::Result<Self> {
         super::messages::decode(bytes, HEAD_BYTES_MAX)
     }

@@ -1,5 +1,5 @@
-//! A queue as clients of this node use it, wherever its leader is: one link per queue, made when it is first used.
-//! Owns the verbs of the facade. What a consumer holds, and what became of it until that is reported committed, is the link's.
+//! Publishing and consuming for this node's clients, wherever the queue's leader is. Each queue gets one link on first use,
+//! which tracks deliveries until their settlement is committed.
 mod consumer;
 mod holder;
 mod link;
@@ -21,21 +21,20 @@ use super::Queues;
 use super::types::{ConsumeError, ConsumerSpec, Delivered, Events, Message, PublishError};
 use crate::peer::queues::{Heard, QueueCounts, Told};
 
-/// How long a queue that nobody leads may take to answer.
+/// How long a publish waits for a leader, and for the leader's response.
 pub(super) const PATIENCE: Duration = Duration::from_secs(30);
-/// The same of questions whose asker is kept waiting.
+/// How long other client requests wait for the leader.
 const ANSWER: Duration = Duration::from_secs(10);
-/// By then a living node knows of a change of the cluster.
+/// How long a change of the image may take to reach a live node.
 const NEWS: Duration = Duration::from_millis(500);
 
-/// A message that was asked for.
+/// The result of a get.
 #[derive(Debug)]
 pub struct Got {
-    /// The message.
     pub delivered: Delivered,
-    /// How many are ready still.
+    /// Messages that are still ready.
     pub remaining: u64,
-    /// Who holds it: settled by this, given back when this is dropped.
+    /// Settles the message; dropping it requeues the message.
     pub subscription: Subscription,
 }
 
@@ -47,17 +46,14 @@ impl Queues {
         Box::pin(async move {
             let gone = || PublishError::Unavailable("this node is stopping".to_owned());
             match outcome?.await.unwrap_or_else(|_| Err(gone())) {
-                // Whatever became of what was on its way when the queue was deleted.
+                // A publish that failed because its queue was deleted reports the deletion.
                 Err(PublishError::Unavailable(_)) if queues.is_soon_over(&queue).await => Err(PublishError::NotFound),
                 published => published,
             }
         })
     }
 
-    /// Begins to consume. What happens comes through `events`; dropping the subscription ends it and gives back what it holds.
-    ///
-    /// # Errors
-    /// As [`ConsumeError`] says.
+    /// Starts a consumer that receives through `events`. Dropping the subscription requeues its unsettled messages.
     pub async fn consume(
         &self,
         queue: &Arc<Queue>,
@@ -74,9 +70,6 @@ impl Queues {
     }
 
     /// One message, if one is ready.
-    ///
-    /// # Errors
-    /// As [`ConsumeError`] says.
     pub async fn get(&self, queue: &Arc<Queue>) -> Result<Option<Got>, ConsumeError> {
         let (subscription, got) = self.link(queue).get()?;
         match timeout(ANSWER, got).await {
@@ -86,10 +79,7 @@ impl Queues {
         }
     }
 
-    /// Forgets all that is ready; how many that were.
-    ///
-    /// # Errors
-    /// As [`ConsumeError`] says.
+    /// Drops the ready messages and returns their number.
     pub async fn purge(&self, queue: &Arc<Queue>) -> Result<u64, ConsumeError> {
         match self.ask_queue(queue, Told::Purge).await?.0 {
             Heard::Purged(count) => Ok(count),
@@ -97,10 +87,7 @@ impl Queues {
         }
     }
 
-    /// How many messages are what.
-    ///
-    /// # Errors
-    /// As [`ConsumeError`] says.
+    /// Messages in the queue by state.
     pub async fn counts(&self, queue: &Arc<Queue>) -> Result<QueueCounts, ConsumeError> {
         match self.ask_queue(queue, Told::Count).await?.0 {
             Heard::Counted(counts) => Ok(counts),
@@ -134,13 +121,12 @@ impl Queues {
         is_deleted(&self.image.borrow(), queue)
     }
 
-    /// The same, of what this node hears in a moment: the leader of a queue may know before.
+    /// Waits briefly for the image to show the queue as deleted: the leader may learn of a deletion before this node does.
     async fn is_soon_over(&self, queue: &Queue) -> bool {
         let mut image = self.image.clone();
         matches!(timeout(NEWS, image.wait_for(|image| is_deleted(image, queue))).await, Ok(Ok(_)))
     }
 
-    /// The link to a queue.
     fn link(&self, queue: &Arc<Queue>) -> Arc<Link> {
         let queues = &self.0;
         let mut links = queues.links();
@@ -152,7 +138,6 @@ impl Queues {
         link.clone()
     }
 
-    /// The link of this node to the queue in `group`, if anybody here used that.
     pub(super) fn linked(&self, group: GroupId) -> Option<Arc<Link>> {
         self.0.links().get(&group).cloned()
     }

@@ -1,6 +1,5 @@
-//! Keeps a leader's loop for each queue that has a replica here, ends what is of queues that are no more, and runs what belongs to
-//! queues for as long as the node lives: when this ends, all of it does.
-//! A queue or replica that comes or goes is followed at once and alone; a look at all queues measures rates and restarts failed loops.
+//! Runs a leader loop for each queue with a replica on this node, and cleans up after deleted queues. Owns all tasks of queues.
+//! A change of one queue or replica is handled at once; a periodic scan measures rates and restarts failed loops.
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,19 +15,19 @@ use super::Queues;
 use super::leader::{CURSOR, Handle, Leader};
 use crate::router::LocalPartition;
 
-/// How often all is looked at without a change.
+/// The shortest interval of the periodic scan.
 const LOOK: Duration = Duration::from_secs(2);
-/// With thousands of queues a look takes long: so many times as long nobody looks again, after a change that may concern
-/// all queues and without one, but never longer than this.
+/// A scan of thousands of queues is slow, so the next one waits `*_REST` times as long as it took, up to `*_MAX`. `GATHER_*`
+/// applies after a change that may concern all queues, `LOOK_*` otherwise.
 const GATHER_REST: u32 = 20;
 const GATHER_MAX: Duration = Duration::from_millis(500);
 const LOOK_REST: u32 = 500;
 const LOOK_MAX: Duration = Duration::from_secs(10);
 
-/// A queue that the image does not have for so long is no more: the image is not older than that.
+/// A queue that is missing from the image for this long counts as deleted: the image is assumed to lag less.
 pub(super) const STRAY: Duration = Duration::from_secs(10);
 
-/// Lets go of the links when the keeper ends: each has the broker, which has them, and so the store would stay open.
+/// Drops the links when the keeper ends. Links and `Queues` refer to each other, which would keep the store open.
 struct Links<'a>(&'a Queues);
 
 impl Drop for Links<'_> {
@@ -38,7 +37,6 @@ impl Drop for Links<'_> {
     }
 }
 
-/// What the keeper keeps.
 #[derive(Default)]
 struct Kept {
     tasks: JoinSet<()>,
@@ -48,7 +46,7 @@ struct Kept {
 }
 
 impl Queues {
-    /// See the file header. For ever.
+    /// Runs until the node stops.
     pub async fn keep_queues(&self) {
         let begun = self.0.begun.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take();
         let Some(mut begun) = begun else { return };
@@ -139,7 +137,7 @@ impl Queues {
         }
     }
 
-    /// A topic that outlives its queue remembers nothing of it: else it would keep its records for nobody.
+    /// Closes the cursor of a topic that outlives its queue; an open cursor would keep records from being deleted.
     fn close_cursor(&self, local: &Arc<LocalPartition>, stray: &mut BTreeMap<GroupId, Instant>) {
         let open = local.raft().partition(|machine| machine.cursor(CURSOR).is_some()) == Some(true);
         if !open || !local.raft().knows_end() {
@@ -160,7 +158,7 @@ impl Queues {
         }));
     }
 
-    /// Deletes a queue that is to end by its own rules.
+    /// Deletes an auto-delete or expired queue, retrying until it is gone.
     pub(super) fn end_queue(&self, queue: Arc<Queue>) {
         let queues = self.clone();
         self.0.work(Box::pin(async move {
@@ -177,7 +175,7 @@ impl Queues {
     }
 }
 
-/// A task ended; if it was a leader's loop that failed, the next look starts it anew.
+/// Logs a task's panic. The next scan restarts a failed leader loop.
 fn note(ended: Result<(), JoinError>) {
     if let Err(error) = ended
         && error.is_panic()

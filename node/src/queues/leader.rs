@@ -1,6 +1,6 @@
-//! The leader of one queue: opens its cursor, gives messages to consumers, and orders what became of them, all that waits in one turn
-//! as one entry. Keeps time: expiry, due messages, deliveries that nobody settles. Lives as long as the replica; acts while that leads.
-//! Bounded: visits by `VISITS_MAX`, deliveries by credit. Never decides what a message is: that is the replicated cursor's to say.
+//! The leader of one queue: opens the cursor, delivers messages, and proposes pending settlements as one entry. Owns the timers
+//! for expiry, delays and consumer timeouts. Lives as long as the replica, and acts while the replica leads. Bounded: commands
+//! by `COMMANDS_MAX`, deliveries by credit. Only the replicated cursor decides the state of a message.
 pub(super) mod append;
 mod consumed;
 mod deliver;
@@ -46,31 +46,30 @@ use self::soft::Soft;
 use super::Queues;
 use crate::peer::queues::{Heard, Settled};
 
-/// What waits for a time of day is looked for again after so long.
+/// The longest sleep towards a wall-clock time.
 const CLOCK_LOOK: Duration = Duration::from_secs(5);
-/// How often the lives of other gateways are looked at.
+/// How often remote gateways are checked for liveness.
 const LOOK: Duration = Duration::from_millis(500);
 /// Messages that one turn sends to dead letters or releases.
 const TURN_MAX: usize = 4_096;
-/// A delivery is its consumer's so long, if the queue says nothing: as long as the consumer lives. Celery holds tasks for days.
+/// By default a delivery lasts as long as its consumer: Celery holds tasks for days.
 const CONSUMER_TIMEOUT_MS: i64 = QUEUE_MS_MAX;
-/// After a proposal that failed.
+/// The pause after a failed proposal.
 const AGAIN: Duration = Duration::from_millis(50);
-/// Before what the cursor has no room for is proposed again: letters have to leave first.
+/// The pause after a full cursor refuses settlements: dead letters have to leave first.
 const FULL_PAUSE: Duration = Duration::from_millis(200);
-/// How often sources of dead letters are looked at, and how long one must be gone to be forgotten: what it sent has arrived by then.
+/// How often sources of dead letters are checked, and how long a deleted one is remembered, so that its last letters arrive
+/// first.
 const FORGET: Duration = Duration::from_secs(60);
-/// Between two rounds of dead letters that did not arrive: short at first, since a new queue has its leader within milliseconds, then twice
-/// as long each time up to the longest.
+/// The first and the longest pause after a failed round of dead letters; it doubles each time.
 const LETTERS_PAUSES: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(200));
 
-/// The loop.
 pub(super) struct Leader {
     queues: Queues,
     handle: Arc<Handle>,
-    /// The Raft term that `soft` is of.
+    /// The Raft term that `deliveries` belongs to.
     term: u64,
-    /// Leads in that term now, and knows all that was committed.
+    /// This node leads in `term` and knows all committed entries.
     leads: bool,
     soft: Soft,
     moments: Moments,
@@ -79,40 +78,37 @@ pub(super) struct Leader {
     flight: Option<Flight>,
     pushes: FuturesUnordered<BoxFuture<'static, Pushed>>,
     letters: Option<BoxFuture<'static, Round>>,
-    /// What earlier leaders appended last is being read: no message is taken before.
+    /// The read of the log's tail after a takeover. The queue opens only when it is done.
     recent: Option<BoxFuture<'static, Recent>>,
-    /// It had consumers, in this term or, if it goes with its last one, ever.
+    /// The queue had consumers in this term or, if it is auto-delete, in an earlier one.
     had_consumers: bool,
-    /// It is being deleted.
+    /// The queue is being deleted.
     ending: bool,
 }
 
-/// When something was done, or is to be done.
 struct Moments {
-    /// Nothing is proposed, and no letter is sent, before.
+    /// The earliest time of the next proposal.
     propose_at: Instant,
     letters_at: Instant,
     letters_pause: Duration,
-    /// When the lives of gateways were looked at.
+    /// The last liveness check of gateways.
     looked: Instant,
-    /// When sources of dead letters were.
+    /// The last check for deleted sources of dead letters.
     sources: Instant,
     /// When this term began.
     led: Instant,
-    /// When somebody used the queue.
+    /// The last use of the queue, for `x-expires`.
     used: Instant,
-    /// When the log said that consumers hold as much as a queue hands out.
+    /// The last warning about `QUEUE_HELD_MAX`.
     warned: Option<Instant>,
 }
 
-/// What woke the loop.
 enum Woken {
     Turn,
     Ended,
 }
 
 impl Leader {
-    /// The leader behind `handle`.
     pub(super) fn new(queues: Queues, handle: Arc<Handle>) -> Self {
         let now = Instant::now();
         let moments = Moments {
@@ -150,7 +146,7 @@ impl Leader {
         let mut rules = self.handle.watch_rules();
         loop {
             self.follow_role();
-            // One time for both: what comes due between two looks at the clock would wake nobody.
+            // Read the clock once: a message that comes due between two readings would get no timer.
             let now = self.now();
             self.turn(now);
             let next = self.next(now);
@@ -188,7 +184,7 @@ impl Leader {
         self.handle.rules().consumer_timeout_ms.unwrap_or(CONSUMER_TIMEOUT_MS)
     }
 
-    /// Writes down what only this loop knows.
+    /// Publishes the loop's statistics in the handle.
     fn show(&self) {
         *self.handle.shown() = self.soft.shown(self.timeout_ms());
     }
@@ -197,7 +193,7 @@ impl Leader {
         self.handle.open.load(Ordering::Relaxed)
     }
 
-    /// Takes over when this node leads and knows all that was committed. What it knew stays while the term does.
+    /// Takes over once this node leads and knows all committed entries. Deliveries are kept while the term stays the same.
     fn follow_role(&mut self) {
         let raft = self.handle.local.raft();
         let leads = raft.knows_end();
@@ -238,7 +234,7 @@ impl Leader {
         }
     }
 
-    /// The rules that the cursor is to have, if it has others or is not open.
+    /// The config that the cursor needs; `None` if it has that config already.
     fn other_config(&self) -> Option<Config> {
         let rules = self.handle.rules();
         let leaves_word = self.handle.queue.spec.auto_delete && self.had_consumers;
@@ -248,7 +244,7 @@ impl Leader {
         (!same).then_some(config)
     }
 
-    /// Sends away all who wait.
+    /// Closes the queue, refuses all waiting callers and drops the work in flight.
     fn let_go(&mut self) {
         self.handle.open.store(false, Ordering::Release);
         std::mem::take(&mut self.orders).dismiss();
@@ -258,7 +254,7 @@ impl Leader {
         (self.pushes, self.letters, self.recent) = (FuturesUnordered::new(), None, None);
     }
 
-    /// Takes a visit and those behind it.
+    /// Handles `first` and the commands queued behind it.
     fn welcome(&mut self, first: Visit, visits: &mut mpsc::Receiver<Visit>) {
         self.take(first);
         for _ in 0..VISITS_MAX {
@@ -279,7 +275,7 @@ impl Leader {
         match visit {
             Visit::Attend { from, attachment, consumers, gone, told } => {
                 let soft = &mut self.soft;
-                // Who goes makes room for who comes: one of them may be exclusive.
+                // Remove consumers before adding any: one of them may be exclusive.
                 if soft.attachment(from) == Some(attachment.0) {
                     soft.gone(from, gone);
                 }
@@ -326,14 +322,14 @@ impl Leader {
                 }
             }
         });
-        // What was told before may wait, or be on its way: who tells it again waits for that too.
+        // A resent settlement may already be pending or in flight; its reply waits for that commit.
         match &mut self.flight {
             Some(flight) if self.orders.settlements() == 0 => flight.tell(told),
             _ => self.orders.tell(told),
         }
     }
 
-    /// What an earlier leader delivered may be with consumers that did not say so yet.
+    /// Whether delivery must wait, because gateways may still claim an earlier leader's deliveries.
     fn holds_back(&self) -> bool {
         !self.roll.is_over() && self.handle.cursor(|cursor| self.soft.has_old(cursor)) == Some(true)
     }
@@ -374,7 +370,7 @@ impl Leader {
         }
     }
 
-    /// Looks whether all that an earlier leader delivered is known, or not waited for any more.
+    /// Gives up on the nodes that did not report their consumers in time.
     fn look_at_roll(&mut self) {
         let missed = self.roll.look(&self.queues.router);
         if !missed.is_empty() {
@@ -384,7 +380,7 @@ impl Leader {
         }
     }
 
-    /// Looks who lives, and whether anybody uses the queue.
+    /// Drops dead gateways, and deletes the queue if it is unused.
     fn look(&mut self) {
         if self.soft.has_remote(self.queues.node_id()) && self.moments.looked.elapsed() >= LOOK {
             self.moments.looked = Instant::now();
@@ -402,7 +398,7 @@ impl Leader {
         if self.flight.is_some() || !self.leads || Instant::now() < self.moments.propose_at {
             return;
         }
-        // Its policy may have changed while it was open.
+        // The queue's policy may have changed since the cursor was opened.
         if let Some(config) = self.other_config().filter(|_| self.is_open()) {
             self.orders.open(config);
         }
@@ -438,7 +434,7 @@ impl Leader {
         }
     }
 
-    /// When something is to be done without being asked.
+    /// When the next timer is due.
     fn next(&mut self, now: Now) -> Option<Instant> {
         if !self.leads || !self.is_open() {
             return self.next_proposal();
@@ -460,12 +456,12 @@ impl Leader {
         walls.chain([steady, remote, roll, unused, letters, expires, self.next_proposal()].into_iter().flatten()).min()
     }
 
-    /// When the next entry is proposed: the end of the one before wakes the loop by itself.
+    /// `None` while a proposal is in flight, since its outcome wakes the loop.
     fn next_proposal(&self) -> Option<Instant> {
         (self.leads && self.flight.is_none() && !self.orders.is_empty()).then_some(self.moments.propose_at)
     }
 
-    /// Whether there are letters to be sent. A round waits until what the last one found is committed: it would find the same again.
+    /// A round of dead letters waits until the last round's commands are committed; it would otherwise repeat them.
     fn may_send_letters(&self) -> bool {
         let idle = self.letters.is_none() && self.flight.is_none() && self.orders.is_empty();
         idle && self.handle.cursor(|cursor| cursor.counts(0).dead_pending > 0) == Some(true)
@@ -477,7 +473,7 @@ impl Leader {
         }
     }
 
-    /// Forgets sources of dead letters that are no more: their groups are never given out again.
+    /// Forgets deleted sources of dead letters. That is safe because group ids are never reused.
     fn forget_sources(&mut self) {
         if self.moments.sources.elapsed() < FORGET {
             return;

@@ -1,4 +1,4 @@
-//! What operators do to queues: forget what is ready, go on from elsewhere. Each tells how the queue stood before and stands after.
+//! Purge and seek for operators, each with the queue's counts before and after.
 use std::sync::Arc;
 
 use model::controller::topology::Queue;
@@ -13,29 +13,23 @@ use crate::peer::queues::{Heard, SeekTo, Told};
 /// What a change did to a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct QueueChange {
-    /// How it stood.
+    /// The queue's counts before the change.
     pub before: QueueCounts,
-    /// How it stands.
+    /// The queue's counts after the change.
     pub after: QueueCounts,
-    /// Messages that are what they were not: forgotten, or ready again.
+    /// The number of messages that were dropped or became ready again.
     pub changed: u64,
 }
 
 impl Queues {
-    /// Forgets what is ready, and tells what that was.
-    ///
-    /// # Errors
-    /// As [`ConsumeError`] says.
+    /// Drops the ready messages of a queue.
     pub async fn purge_and_tell(&self, queue: &Arc<Queue>) -> Result<QueueChange, ConsumeError> {
         let before = self.counts(queue).await?;
         let changed = self.purge(queue).await?;
         Ok(QueueChange { before, after: self.counts(queue).await?, changed })
     }
 
-    /// Goes on from elsewhere: what lies before is settled, what lies behind is to be had again.
-    ///
-    /// # Errors
-    /// As [`ConsumeError`] says.
+    /// Moves the cursor: earlier messages count as settled, and later ones are delivered again.
     pub async fn seek(&self, queue: &Arc<Queue>, to: SeekTo) -> Result<QueueChange, ConsumeError> {
         let before = self.counts(queue).await?;
         match self.ask_queue(queue, Told::Seek(to)).await?.0 {
@@ -44,7 +38,7 @@ impl Queues {
         }
     }
 
-    /// Finds the offset on the leader, and lets its loop go there.
+    /// Resolves the offset on the leader and passes it to the loop.
     pub(super) async fn seek_here(&self, handle: &Handle, to: SeekTo) -> Heard {
         let ends = handle.local.raft().partition(|machine| (machine.log_start(), machine.high_watermark()));
         let Some((start, end)) = ends else { return Heard::NotHere };

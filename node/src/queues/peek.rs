@@ -1,5 +1,5 @@
-//! Messages as operators see them: read where they are, taken from nobody. Properties and headers as JSON, a body only if it is asked for.
-//! Bounded: `PEEK_MAX` messages and about `PEEK_BYTES` of them in one look.
+//! Shows messages to operators without consuming them: properties and headers as JSON, the body on request. Bounded: `PEEK_MAX`
+//! messages and about `PEEK_BYTES` per request.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -19,46 +19,43 @@ use super::types::ConsumeError;
 use crate::base::message::{Content, record};
 use crate::peer::queues::{Heard, PeekState, Peeked, Told};
 
-/// Messages of one look.
+/// Messages per request.
 pub const PEEK_MAX: usize = 1_000;
-/// Bytes of batches of one look, unless one message has more.
+/// Bytes of batches per request, unless one message is larger.
 const PEEK_BYTES: usize = 1 << 20;
 
 /// A message in a queue.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct MessageReport {
-    /// Which of the queue: the offset of its record.
+    /// The offset of the message's record.
     pub offset: i64,
-    /// What it waits for.
+    /// The state of a message in its queue.
     pub state: PeekState,
-    /// How often it failed.
+    /// The number of failed deliveries so far.
     pub failures: u32,
-    /// When a node took it, ms since 1970.
+    /// When the message was published, in ms since 1970.
     pub published_ms: i64,
-    /// It is not delivered before, ms since 1970.
+    /// The earliest time of delivery, in ms since 1970.
     pub not_before_ms: Option<i64>,
-    /// It is not delivered from then on, ms since 1970.
+    /// When the message expires, in ms since 1970.
     pub expires_ms: Option<i64>,
-    /// Where it was published; empty for the default exchange.
+    /// The exchange that the message was published to; empty for the default exchange.
     pub exchange: String,
-    /// With this key.
+    /// The routing key of the message.
     pub routing_key: String,
-    /// Those that it has, by AMQP's names.
+    /// The message's properties, by their AMQP names.
     #[schema(value_type = BTreeMap<String, serde_json::Value>)]
     pub properties: BTreeMap<String, Json>,
-    /// Bytes of its body.
+    /// The size of the body in bytes.
     pub body_bytes: usize,
-    /// Its body, if that was asked for: as it is if it is UTF-8, else in base64.
+    /// The body, if requested: as text if it is UTF-8, otherwise in base64.
     pub body: Option<String>,
     /// `string` or `base64`.
     pub body_encoding: Option<String>,
 }
 
 impl Queues {
-    /// Messages of a queue from `from` on, whatever they wait for; their bodies `with_body`. May be fewer than there are.
-    ///
-    /// # Errors
-    /// As [`ConsumeError`] says.
+    /// Up to `count` messages from offset `from`, in any state. It may return fewer than exist.
     pub async fn peek(
         &self,
         queue: &Arc<Queue>,
@@ -76,7 +73,7 @@ impl Queues {
         Ok(peeked.iter().filter_map(report).collect())
     }
 
-    /// Puts the records to what was peeked; what is not in the log any more is left out.
+    /// Adds the batches to a peek's response, and drops messages that the log does not have.
     pub(super) async fn with_records(&self, handle: &Handle, heard: Heard) -> (Heard, Vec<Bytes>) {
         let Heard::Peeked(mut peeked) = heard else { return (heard, Vec::new()) };
         let offsets: Vec<i64> = peeked.iter().map(|peeked| peeked.offset).collect();

@@ -1,5 +1,5 @@
-//! A message on its way from a publisher to its queues: what it says of itself, checked once, and which queue gets which copy.
-//! Every door that publishes uses it. Must never name a connection or a page.
+//! Validates a published message once, and makes a copy for each queue that it is routed to. Every listener that publishes uses
+//! it. Must never name a connection or a page.
 mod delay;
 
 use std::sync::Arc;
@@ -22,10 +22,10 @@ pub enum Unpublishable {
     /// Its property `expiration` is no number of milliseconds.
     #[error("invalid expiration '{0}'")]
     Expiration(String),
-    /// Its header `x-delay` is no number, and an exchange on its way heeds that.
+    /// The header `x-delay` is not a number, and the route has a delayed exchange.
     #[error("invalid header x-delay: it is a number of milliseconds, as 2000")]
     Delay,
-    /// A header that names further routing keys is none of its kind.
+    /// The header CC or BCC is not an array.
     #[error("invalid header {0}: it is an array of routing keys")]
     Copies(&'static str),
     /// There is no such exchange.
@@ -36,7 +36,7 @@ pub enum Unpublishable {
     Batch(#[from] BatchError),
 }
 
-/// A message that is checked, and not sent.
+/// A validated message that is not sent yet.
 pub struct Publication {
     /// The message as its queues get it.
     pub content: Content,
@@ -47,10 +47,7 @@ pub struct Publication {
 }
 
 impl Publication {
-    /// A message for an exchange, with a routing key. `raw` are the properties' bytes.
-    ///
-    /// # Errors
-    /// It says something of itself that means nothing.
+    /// `raw` is the encoded form of `properties`. Fails on an invalid expiration, CC or BCC.
     pub fn new(
         (exchange, routing_key): (ShortStr, ShortStr),
         (raw, mut properties): (RawProperties, Properties),
@@ -67,18 +64,17 @@ impl Publication {
         Ok(Self { content, keys, said: Said(properties), ttl_ms })
     }
 
-    /// What the message says of itself.
     pub const fn properties(&self) -> &Properties {
         &self.said.0
     }
 
-    /// About what it takes in memory.
+    /// The approximate size in bytes.
     pub fn bytes(&self) -> usize {
         self.content.body.len() + self.content.properties.as_bytes().len()
     }
 
-    /// A digest of what the message is known by: its header `x-dedup-key`, type and value, else its id as a text. Nothing and an empty
-    /// text are none. Two keys of one digest (SHA-256, half of it) do not happen.
+    /// The deduplication key: half a SHA-256 of the header `x-dedup-key`, or else of the message id. Void and empty values count
+    /// as absent.
     fn key(&self) -> Option<u128> {
         let is_some = |key: &ArgValue| *key != ArgValue::Void && *key != ArgValue::Bytes(Vec::new());
         let id = || Some(ArgValue::Bytes(self.said.0.message_id.as_ref()?.to_vec()));
@@ -89,11 +85,7 @@ impl Publication {
 }
 
 impl Queues {
-    /// The message for each queue of `vhost` that gets it. One behind an exchange that heeds delays gets it late. `insists` is said of every
-    /// copy.
-    ///
-    /// # Errors
-    /// There is no such exchange, or the message cannot go there as it is.
+    /// Routes the message and returns a copy for each queue, delayed behind a delayed exchange. See [`Message::insists`].
     pub fn copies(
         &self,
         vhost: &str,
@@ -141,14 +133,14 @@ fn check_copies(properties: &Properties) -> Result<(), Unpublishable> {
     ["CC", "BCC"].into_iter().find(is_wrong).map_or(Ok(()), |name| Err(Unpublishable::Copies(name)))
 }
 
-/// Takes off the header BCC, which no receiver may see; whether there was one.
+/// Removes the header BCC, which no receiver may see. Returns whether it was present.
 fn without_blind_copies(properties: &mut Properties) -> bool {
     let Some(headers) = properties.headers.as_ref().filter(|headers| headers.get("BCC").is_some()) else {
         return false;
     };
     let kept = headers.iter().filter(|(name, _)| **name != *b"BCC");
     let kept = kept.fold(TableBuilder::default(), |table, (name, value): (ShortStr, Value)| table.put(&*name, &value));
-    // Fewer entries of a table that was in its bounds.
+    // Cannot fail: the table only lost entries.
     properties.headers = kept.build().ok();
     true
 }

@@ -10,23 +10,22 @@ use crate::log::read::bounds;
 use crate::log::scan::Step;
 use crate::router::LocalPartition;
 
-/// So many records are read in vain rather than to begin anew behind them.
+/// A scan reads through gaps of up to this many records rather than start again.
 const GAP_MAX: i64 = 64;
 
-/// What was read.
 #[derive(Debug, Default)]
 pub(super) struct Found {
-    /// By offset: the base offset of the batch that holds it, and that batch with its place in its header.
+    /// By offset: the base offset of its batch, and the batch as clients get it.
     pub(super) batches: BTreeMap<i64, (i64, Bytes)>,
-    /// What is not in the log any more.
+    /// Offsets that the log does not have.
     pub(super) missing: Vec<i64>,
-    /// Offsets from here on were not read: there was no room.
+    /// Offsets from here on exceeded the byte limit and were not read.
     pub(super) upto: i64,
 }
 
 struct Reading<'a> {
     wanted: &'a [i64],
-    /// How many of the wanted were looked at.
+    /// The index of the next offset in `wanted`.
     at: usize,
     bytes: usize,
     bytes_max: usize,
@@ -94,7 +93,7 @@ impl Queues {
                 local.remember(place.offset, place.index);
             }
             if reading.at == before && !reading.is_full() {
-                // Nothing from here to the next that there is: compacted.
+                // The scan found nothing: the record was compacted away.
                 reading.miss();
             }
         }

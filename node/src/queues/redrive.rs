@@ -1,5 +1,5 @@
-//! Dead letters go back to the queues that they died in, or to another. One is gone from here when a majority has it there: what fails
-//! in between is in both, none is in neither. Bounded: `HELD_MAX` messages at a time, `REDRIVE_TIME` in all.
+//! Moves dead letters back to the queues that they died in, or to another queue. A message is acknowledged only after its target
+//! has committed it, so a failure may duplicate it but never loses it. Bounded by `HELD_MAX` and `REDRIVE_TIME`.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,30 +17,29 @@ use super::gateway::Subscription;
 use super::types::{ConsumeError, ConsumerSpec, Delivered, Message, QueueCounts, QueueEvent, Saying};
 use crate::base::message::Content;
 
-/// Messages at a time; those that stay count as long as it lasts.
+/// Messages held at a time. Those that cannot be moved stay held until the redrive ends.
 const HELD_MAX: u64 = 256;
-/// For so long, since somebody waits for the answer.
+/// The limit of one redrive, since its caller waits.
 const REDRIVE_TIME: Duration = Duration::from_secs(15);
-/// No message comes for so long: others have them.
+/// After this long without a delivery, other consumers presumably have the rest.
 const SILENCE: Duration = Duration::from_secs(2);
-/// How long the end may take to be counted.
+/// How long to wait for the counts to show the moves.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
 const AGAIN: Duration = Duration::from_millis(20);
 
-/// What became of dead letters.
+/// The result of a redrive.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Redriven {
-    /// How the queue stood.
+    /// The queue's counts before the change.
     pub before: QueueCounts,
-    /// How it stands.
+    /// The queue's counts after the change.
     pub after: QueueCounts,
-    /// Messages that are elsewhere now.
+    /// The number of messages that were moved.
     pub moved: u64,
-    /// Messages that were looked at and stay, by why.
+    /// The number of messages that could not be moved, by reason.
     pub stayed: BTreeMap<String, u64>,
 }
 
-/// A redrive under way.
 struct Redrive<'a> {
     queues: &'a Queues,
     from: &'a Arc<Queue>,
@@ -51,9 +50,6 @@ struct Redrive<'a> {
 
 impl Queues {
     /// Moves up to `limit` of the messages that are ready in `from`: to the queue `to`, or each to the queue that it died in.
-    ///
-    /// # Errors
-    /// As [`ConsumeError`] says.
     pub async fn redrive(
         &self,
         from: &Arc<Queue>,
@@ -71,7 +67,7 @@ impl Queues {
         Ok(Redriven { before, after, moved, stayed })
     }
 
-    /// The counts once what was moved is not counted any more; acknowledgements have no answer.
+    /// Polls the counts until they show the moves, since acknowledgements have no response.
     async fn settled_counts(
         &self,
         queue: &Arc<Queue>,
@@ -123,7 +119,7 @@ impl Redrive<'_> {
         }
     }
 
-    /// Publishes one where it goes; why it stays, in words.
+    /// Publishes a message to its target. The error says why it stays.
     fn send(&self, message: &Delivered) -> impl Future<Output = Result<(), String>> + use<> {
         let publishing = self.prepare(message).map(|(target, message)| self.queues.publish(&target, message));
         async move { publishing?.await.map_err(|error| error.to_string()) }

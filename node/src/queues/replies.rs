@@ -1,6 +1,5 @@
-//! Replies that go straight to whoever asked, past every queue. A mailbox lives in the memory of its client's node and ends with its
-//! client; who knows its address may write to it, and nobody can guess one.
-//! Bound: `MAILBOX_BYTES_MAX` a mailbox. Invariant: a reply is delivered once at most.
+//! Direct replies, which bypass queues. A mailbox lives in the memory of the requester's node and ends with the requester. Its
+//! unguessable address is the permission to write. Bound: `MAILBOX_BYTES_MAX`. Invariant: a reply is delivered at most once.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -20,9 +19,9 @@ use crate::peer::queues::{Heard, Told};
 
 /// Replies that wait in one mailbox.
 const MAILBOX_BYTES_MAX: usize = 4 << 20;
-/// What a reply takes at least.
+/// The least that a reply counts against the limit.
 const REPLY_BYTES: usize = 256;
-/// A living node is connected by then.
+/// How long connecting to a live node may take.
 const CONNECTED: Duration = Duration::from_secs(2);
 /// Between two attempts.
 const AGAIN: Duration = Duration::from_millis(20);
@@ -64,7 +63,6 @@ pub enum Replied {
 
 /// A reply as it waits: a batch of one record.
 pub struct Reply {
-    /// The message.
     pub batch: Bytes,
     _room: OwnedSemaphorePermit,
 }
@@ -83,12 +81,12 @@ impl Replies {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Puts a reply into a mailbox; without one only looks whether that is there.
+    /// Puts a reply into a mailbox. Without a batch it only checks that the mailbox exists.
     pub(super) fn put(&self, secret: u128, batch: Option<Bytes>) -> Heard {
         let slots = self.slots();
         let Some(slot) = slots.get(&secret) else { return Heard::NotHere };
         let Some(batch) = batch else { return Heard::Done };
-        // The largest takes all of the room.
+        // An oversized reply fits into an empty mailbox.
         let bytes = batch.len().clamp(REPLY_BYTES, MAILBOX_BYTES_MAX) as u32;
         let Ok(room) = slot.room.clone().try_acquire_many_owned(bytes) else { return Heard::Full };
         match slot.replies.send(Reply { batch, _room: room }) {
@@ -101,9 +99,7 @@ impl Replies {
 /// A mailbox, until it is dropped.
 pub struct Mailbox {
     queues: Queues,
-    /// Where it is.
     pub address: Address,
-    /// What comes.
     pub inbox: mpsc::UnboundedReceiver<Reply>,
 }
 
@@ -123,14 +119,14 @@ impl Queues {
         Mailbox { queues: self.clone(), address, inbox }
     }
 
-    /// Sends a reply, or without one only asks whether somebody waits for any. On its way, in the order of the calls, when this returns,
-    /// unless the other node is being connected to.
+    /// Sends a reply; without a batch it only checks that the mailbox exists. Replies keep the order of the calls, except while
+    /// the connection to the other node is being made.
     pub fn reply(&self, to: Address, batch: Option<Bytes>) -> BoxFuture<'static, Replied> {
         if !self.is_alive(to.node) {
             return ready(Replied::Gone).boxed();
         }
         let (queues, since) = (self.clone(), Instant::now());
-        // Of no queue's group.
+        // A reply belongs to no queue, so the receiver ignores the group.
         let told = Told::Reply(to.secret);
         let tell =
             move || queues.tell_queue(to.node, GroupId::CONTROLLER, told.clone(), batch.iter().cloned().collect());

@@ -1,5 +1,5 @@
-//! What queues and exchanges go by: their own arguments, and those of the policy that their name matches.
-//! Owns the compiled patterns of a node. Invariant: they are compiled again when the image that is asked about has other policies.
+//! Finds the policy of a queue or exchange, and merges it with a queue's arguments. Owns this node's compiled patterns, and
+//! refreshes them when the image has other policies.
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -8,12 +8,12 @@ use model::controller::topology::{Arguments, Policy, Queue, Topology, TypedRetry
 
 use super::Pattern;
 
-/// What a queue goes by.
+/// The effective arguments of a queue: its own merged with its policy's.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rules {
     /// The name of its policy and what that sets, if it has one.
     pub policy: Option<(Arc<str>, Arc<Policy>)>,
-    /// Both together.
+    /// The effective arguments of a queue: its own merged with its policy's.
     pub arguments: Arguments,
     /// Takes the place of `arguments.retry` where a type of retry is named. The gateway applies it, since it knows how a message came back.
     pub typed_retry: Option<TypedRetry>,
@@ -31,7 +31,7 @@ struct Compiled {
 }
 
 impl Policies {
-    /// What a queue goes by.
+    /// The effective arguments of a queue: its own merged with its policy's.
     pub fn rules(&self, topology: &Topology, queue: &Queue) -> Rules {
         let found = self.find(topology, &queue.vhost, &queue.name, |policy| policy.takes(&queue.spec));
         let policy = found.as_ref().map(|(_, policy)| &**policy);

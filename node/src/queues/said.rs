@@ -1,4 +1,4 @@
-//! What a message says of itself, as exchanges read it: properties and headers of AMQP for `model::exchange`.
+//! Presents a message's AMQP headers and properties to the routing in `model::exchange`.
 use model::exchange::{ArgValue, Headers};
 use wire::amqp::{Properties, ShortStr, Value};
 
@@ -21,7 +21,7 @@ impl Headers for Said {
     }
 }
 
-/// A value as bindings have it.
+/// Converts a value to the form in which bindings compare it.
 pub fn argument(value: &Value) -> ArgValue {
     match value {
         Value::Void => ArgValue::Void,

@@ -1,4 +1,4 @@
-//! How queues stand, as their leaders know it: gathered from all nodes, never guessed.
+//! Gathers the statistics of queues from their leaders.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -61,7 +61,6 @@ impl Queues {
         wanted.filter_map(|(group, handle)| Some((*group, handle.single_active()?))).collect()
     }
 
-    /// The time for the leaders of queues.
     pub(super) fn queue_now(&self) -> Now {
         let steady = i64::try_from(self.clock().monotonic().as_millis()).unwrap_or(i64::MAX);
         Now { wall: self.clock().wall_ms(), steady }

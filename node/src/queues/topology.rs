@@ -28,7 +28,7 @@ pub use report::{
 };
 pub use values::{Scalar, Values};
 
-/// What a queue is named by the server: this, and what nobody can guess.
+/// The prefix of server-named queues; a random id follows.
 const GENERATED: &str = "amq.gen-";
 
 /// Queues of a virtual host that are deleted at a time.
@@ -80,10 +80,7 @@ impl Queues {
         self.change_topology(vhost, TopologyChange::DeleteQueue { name, topic: None }).await
     }
 
-    /// Deletes this very queue; one that was declared under its name since stays. That it is gone already is no failure.
-    ///
-    /// # Errors
-    /// The controller cannot be reached.
+    /// Deletes this queue, but not a later one of the same name. Succeeds if it is already gone.
     pub async fn delete_this_queue(&self, queue: &Queue) -> Result<(), TopologyFailure> {
         let change = TopologyChange::DeleteQueue { name: queue.name.clone(), topic: Some(queue.topic) };
         match self.change_topology(&queue.vhost, change).await {
@@ -117,10 +114,7 @@ impl Queues {
         self.change_topology(vhost, TopologyChange::Bind(binding)).await
     }
 
-    /// Removes a binding. That it is not there is no failure.
-    ///
-    /// # Errors
-    /// Refused, or the controller cannot be reached.
+    /// Removes a binding. Succeeds if it does not exist, as in RabbitMQ.
     pub async fn unbind(&self, vhost: &str, binding: Binding) -> Result<(), TopologyFailure> {
         self.change_topology(vhost, TopologyChange::Unbind(binding)).await
     }
@@ -146,15 +140,12 @@ impl Queues {
         self.image.borrow().topology.vhost(vhost)?.queue(name).cloned()
     }
 
-    /// The exchange of this name, in this node's image; the default one, whose name is empty, is none of them.
+    /// `None` for the default exchange.
     pub fn exchange(&self, vhost: &str, name: &str) -> Option<Arc<Exchange>> {
         self.image.borrow().topology.vhost(vhost)?.exchange(name).cloned()
     }
 
-    /// Makes a virtual host. That it is there is no failure.
-    ///
-    /// # Errors
-    /// Refused, or the controller cannot be reached.
+    /// Creates a virtual host. Succeeds if it exists.
     pub async fn add_vhost(&self, name: &str) -> Result<(), TopologyFailure> {
         self.change_topology(name, TopologyChange::AddVhost).await
     }
@@ -170,11 +161,8 @@ impl Queues {
         self.change_topology(name, TopologyChange::AddVhostAs(metadata)).await
     }
 
-    /// Deletes a virtual host with its queues and exchanges; its connections end soon. Queues go one by one before: the controller
-    /// applies nothing that takes long. If it fails in the middle some are gone.
-    ///
-    /// # Errors
-    /// Refused, or the controller cannot be reached.
+    /// Deletes a virtual host; its connections end soon after. Its queues are deleted first, each by its own command, to keep
+    /// the controller's applies short. After a failure some of them may be gone.
     pub async fn drop_vhost(&self, name: &str) -> Result<(), TopologyFailure> {
         let vhost = self.image().topology.vhost(name).filter(|_| name != DEFAULT_VHOST).cloned();
         let queues: Vec<_> = vhost.map(|vhost| vhost.queues.values().cloned().collect()).unwrap_or_default();

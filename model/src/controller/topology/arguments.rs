@@ -11,10 +11,10 @@ use crate::exchange::{ArgValue, Args};
 use crate::limits::QUEUE_MS_MAX;
 use crate::planted::{self, Bug};
 
-/// Of a backoff that names no longest wait, ms.
+/// The default of `x-delayed-retry-max`.
 const RETRY_MS_MAX: i64 = 60 * 60 * 1_000;
 
-/// What happens at the greatest length.
+/// What a full queue does with a new message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Overflow {
     /// The oldest message goes.
@@ -41,9 +41,9 @@ impl Overflow {
 /// All arguments of a queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Arguments {
-    /// `x-message-ttl`: a message lives so long.
+    /// `x-message-ttl`.
     pub message_ttl_ms: Option<i64>,
-    /// `x-expires`: the queue goes when nobody used it for so long.
+    /// `x-expires`: the queue is deleted after this long without use.
     pub expires_ms: Option<i64>,
     /// `x-max-length`: messages that are ready, at most.
     pub max_length: Option<i64>,
@@ -55,7 +55,7 @@ pub struct Arguments {
     pub dead_letter_exchange: Option<String>,
     /// `x-dead-letter-routing-key`.
     pub dead_letter_routing_key: Option<String>,
-    /// `x-max-priority`: higher ones count as this; none: priorities mean nothing.
+    /// `x-max-priority`: higher priorities count as this one. See [`super::QueueSpec::priority_max`].
     pub max_priority: Option<u8>,
     /// `x-single-active-consumer`.
     pub single_active_consumer: bool,
@@ -63,13 +63,13 @@ pub struct Arguments {
     pub queue_type: Option<String>,
     /// `x-delivery-limit`, as given; none, and -1, is no limit. See [`Arguments::failures_max`].
     pub delivery_limit: Option<i32>,
-    /// `x-consumer-timeout`: a delivery is the consumer's so long.
+    /// `x-consumer-timeout`: an unacknowledged delivery is requeued after this long.
     pub consumer_timeout_ms: Option<i64>,
     /// `x-delayed-retry-min` and `-max`: how long a message waits that failed.
     pub retry: Option<Backoff>,
     /// `x-max-rate`: messages that are delivered in a second, at most.
     pub max_rate: Option<u32>,
-    /// `x-dedup-window`: a message whose key came so long ago at most is the same again, ms.
+    /// `x-dedup-window`: a message whose key was seen within this time is a duplicate.
     pub dedup_ms: Option<i64>,
 }
 
@@ -147,8 +147,7 @@ impl Arguments {
         all.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
     }
 
-    /// The failure that a message dies of, counted from 1: one more than the limit, which counts deliveries behind the first;
-    /// 0 if no limit is named: then it never does.
+    /// The failure count at which a message dies: the delivery limit plus one, or 0 without a limit.
     pub fn failures_max(&self) -> u32 {
         let limit = self.delivery_limit.and_then(|limit| u32::try_from(limit).ok());
         limit.or(planted::is(Bug::LimitUnasked).then_some(20)).map_or(0, |limit| limit + 1)

@@ -2,16 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
-/// What a name is of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EntityKind {
-    /// A virtual host.
     Vhost,
-    /// An exchange.
     Exchange,
-    /// A queue.
     Queue,
-    /// A policy.
     Policy,
 }
 
@@ -26,51 +21,30 @@ impl std::fmt::Display for EntityKind {
     }
 }
 
-/// A refusal; the AMQP code that goes with it stands behind each.
+/// A refusal, with its AMQP reply code in parentheses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum TopologyError {
     /// There is no such thing (404; 530 for a virtual host).
     #[error("{}", not_found(*kind, name, vhost))]
-    NotFound {
-        /// What it would be.
-        kind: EntityKind,
-        /// Its name.
-        name: String,
-        /// Where it would be.
-        vhost: String,
-    },
-    /// It was declared otherwise (406).
+    NotFound { kind: EntityKind, name: String, vhost: String },
+    /// The declaration differs from the existing one (406).
     #[error("inequivalent arg {what}: received {wants} but current is {has}")]
     NotEqual {
         /// `'durable' for queue 'q' in vhost '/'`.
         what: String,
-        /// What it is.
         has: String,
-        /// What was asked for.
         wants: String,
     },
     /// It is used (406).
     #[error("{kind} '{name}' in vhost '{vhost}' in use")]
-    InUse {
-        /// What it is.
-        kind: EntityKind,
-        /// Its name.
-        name: String,
-        /// Where it is.
-        vhost: String,
-    },
-    /// It is another connection's (405).
+    InUse { kind: EntityKind, name: String, vhost: String },
+    /// The queue is exclusive to another connection (405).
     #[error("cannot obtain exclusive access to locked queue '{name}' in vhost '{vhost}'")]
-    Locked {
-        /// The queue.
-        name: String,
-        /// Where it is.
-        vhost: String,
-    },
+    Locked { name: String, vhost: String },
     /// Nobody may do this (403).
     #[error("{0}")]
     AccessRefused(String),
-    /// An argument makes no sense, or what is there does not fit (406).
+    /// An argument is invalid, or conflicts with the existing topology (406).
     #[error("{0}")]
     Precondition(String),
     /// Flotilla cannot do this (540).

@@ -103,7 +103,7 @@ impl Vhost {
         self.exchange(&binding.source).is_some_and(|source| source.bindings.has(binding))
     }
 
-    /// Adds a binding; tells whether it was new. Without its source there is nothing to add it to.
+    /// Returns whether the binding was added; false if it exists or its source does not.
     pub(super) fn bind(&mut self, binding: &Binding) -> bool {
         if self.has_binding(binding) {
             return false;
@@ -114,7 +114,7 @@ impl Vhost {
         self.bindings.insert(binding.destination.clone(), binding)
     }
 
-    /// Removes a binding, and its exchange if that was the last one that kept it.
+    /// Removes a binding, and an auto-delete exchange with its last one.
     fn unbind(&mut self, binding: &Binding) -> bool {
         if !self.has_binding(binding) {
             return false;
@@ -225,7 +225,7 @@ impl Image {
         Ok(known.bind(binding))
     }
 
-    /// Of what is not there nothing has to be removed, as in RabbitMQ.
+    /// Removes a binding. Succeeds if it does not exist, as in RabbitMQ.
     pub(super) fn unbind(&mut self, vhost: &str, binding: &Binding) -> Result<bool, TopologyError> {
         let known = Arc::make_mut(&mut self.topology).vhost_mut(vhost)?;
         if binding.source.is_empty() {

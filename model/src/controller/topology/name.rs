@@ -6,7 +6,7 @@ use crate::controller::topics::check_topic_name;
 use crate::exchange::spread_hash;
 use crate::limits;
 
-/// Of a queue's name, characters that its topic's name shows if it cannot be the same.
+/// How many characters of a queue's name appear in a derived topic name.
 const SHOWN: usize = 128;
 
 pub(super) fn check_name(name: &str) -> Result<(), TopologyError> {

@@ -54,11 +54,8 @@ pub enum AppliesTo {
     All,
     /// Queues of every type.
     Queues,
-    /// Queues of this type.
     Classic,
-    /// Queues of this type.
     Quorum,
-    /// Queues of this type.
     Streams,
     /// Exchanges. Storage level 3.
     Exchanges,
@@ -90,16 +87,13 @@ impl AppliesTo {
     }
 }
 
-/// A policy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Policy {
     /// The regular expression that a queue's name has to match somewhere.
     pub pattern: String,
-    /// Which queues.
     pub applies_to: AppliesTo,
-    /// A queue has one policy: the one of highest priority, of these the first by name.
+    /// Of the matching policies, the one with the highest priority applies. In a tie the first by name wins.
     pub priority: i32,
-    /// What it sets.
     pub definition: Arguments,
     /// The definition as it was given, keys without effect too. `None` if the policy was set below storage level 3.
     #[serde(skip)]
@@ -178,7 +172,7 @@ impl Arguments {
         named.map(|(name, value)| (name.strip_prefix("x-").unwrap_or(name).to_owned(), value)).collect()
     }
 
-    /// These and those of a policy: of bounds the lower one, as in RabbitMQ; of all else what the queue was declared with, if it was.
+    /// Merges these arguments with a policy's. The lower limit wins, as in RabbitMQ; otherwise the queue's own value wins.
     #[must_use]
     pub fn with(&self, policy: &Arguments) -> Arguments {
         let own = self.clone();
@@ -194,7 +188,7 @@ impl Arguments {
             single_active_consumer: own.single_active_consumer,
             queue_type: own.queue_type,
             delivery_limit: match (own.delivery_limit, policy.delivery_limit) {
-                // A bound wins over none, which is below zero.
+                // A negative value means no limit, so any limit wins over it.
                 (Some(one), Some(other)) if one < 0 || other < 0 => Some(one.max(other)),
                 (one, other) => lower(one, other),
             },

@@ -1,5 +1,5 @@
-//! Queues: declared with their topic, deleted with what leads to them. Invariant: a queue has one topic of one partition, which no
-//! other has; a topic that was there before the queue stays behind it.
+//! Declares and deletes queues. Invariant: each queue has its own topic of one partition; a topic that existed before its queue
+//! outlives it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -175,7 +175,7 @@ impl Image {
         }
     }
 
-    /// What ends with its connection, and so with the connection's node, has its one replica there.
+    /// An exclusive queue ends with its connection, so its only replica is on that connection's node.
     fn make_topic(&mut self, name: String, id: TopicId, spec: &QueueSpec, terms: &Terms) -> Result<Arc<Topic>, Error> {
         let mut topic = NewTopic::named(name, id);
         let here = spec.exclusive.map(|owner| owner.node);
@@ -189,7 +189,7 @@ impl Image {
         self.topic_by_id(id).cloned().ok_or_else(lost)
     }
 
-    /// Only the queue of `topic`, if one is named.
+    /// If a topic is given, a later queue of the same name is not deleted.
     pub(super) fn delete_queue(
         &mut self,
         vhost: &str,
@@ -208,7 +208,7 @@ impl Image {
         Ok(true)
     }
 
-    /// Takes a queue out, with what leads to it; its topic stays.
+    /// Removes a queue and its bindings, but not its topic.
     fn forget_queue(&mut self, queue: &Queue) {
         self.record_change(queue.partition_group);
         let topology = Arc::make_mut(&mut self.topology);

@@ -1,4 +1,4 @@
-//! Where a message ends that is published to an exchange: through exchanges to queues.
+//! Routes a message through exchanges to queues.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,12 +22,9 @@ pub struct Route {
 pub struct NoExchange;
 
 impl Vhost {
-    /// The queues that get a message published to `exchange`; the empty name is the default exchange, which knows every queue
-    /// by its name. What an exchange has no place for goes to its alternate one. Each exchange is asked once, so that cycles end, and
-    /// once more for a message that waits. `by_policy` names the alternate exchange of one that was declared without.
-    ///
-    /// # Errors
-    /// There is no such exchange.
+    /// The queues that get a message. The empty name is the default exchange, which routes by queue name. An unmatched message
+    /// goes to the alternate exchange, declared or else from `by_policy`. Each exchange is visited once, and once more behind a
+    /// delay, so cycles end.
     pub fn route(
         &self,
         exchange: &str,

@@ -14,9 +14,7 @@ use crate::size::stored;
 /// What an operator says of a virtual host. Kept from storage level 3 on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VhostMetadata {
-    /// For people.
     pub description: String,
-    /// For people and their tools.
     pub tags: Vec<String>,
     /// The type of new queues that name none. It decides which policies apply to them.
     pub default_queue_type: Option<String>,
@@ -82,7 +80,7 @@ impl Image {
         Ok(true)
     }
 
-    /// With its queues, and their topics if they were made for them.
+    /// Deletes a virtual host with everything in it.
     pub(super) fn drop_vhost(&mut self, name: &str) -> Result<bool, TopologyError> {
         if name == DEFAULT_VHOST {
             return Err(TopologyError::AccessRefused(format!("virtual host '{name}' cannot be deleted")));

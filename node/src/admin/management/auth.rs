@@ -1,4 +1,4 @@
-//! Who asks: basic authentication (RFC 7617) against the users of the AMQP listener, `guest` from this machine only.
+//! Basic authentication (RFC 7617) against the AMQP listener's users; `guest` only from this machine.
 
 use std::time::Duration;
 
@@ -14,14 +14,13 @@ use serde_json::json;
 use crate::admin::listener::Peer;
 use crate::rooms::Rooms;
 
-/// What a login that fails costs at least, against guessing.
+/// The delay of a failed login, against password guessing.
 const REFUSED_AFTER: Duration = Duration::from_millis(500);
 
 /// The user whose request it is.
 #[derive(Clone, Debug)]
 pub struct User(pub String);
 
-/// Lets users pass.
 pub async fn check(
     State(rooms): State<Rooms>,
     ConnectInfo(peer): ConnectInfo<Peer>,

@@ -32,7 +32,7 @@ pub async fn alarms(State(rooms): State<Rooms>) -> Answer {
     alarmed(&rooms.disk_alarms())
 }
 
-/// The same of this node alone.
+/// Whether this node is free of disk alarms.
 pub async fn local_alarms(State(rooms): State<Rooms>) -> Answer {
     let mut nodes = rooms.disk_alarms();
     nodes.retain(|node| *node == rooms.node_id());
@@ -46,13 +46,13 @@ pub async fn virtual_hosts(State(rooms): State<Rooms>) -> Answer {
     answer((!readiness.ready).then_some(why))
 }
 
-/// The same, as newer clients of the API ask for it.
+/// Readiness, under the path that newer clients use.
 pub async fn ready(State(rooms): State<Rooms>) -> Answer {
     let readiness = rooms.cluster.readiness();
     answer((!readiness.ready).then(|| json!({ "reason": readiness.reason })))
 }
 
-/// The same, as the oldest clients ask for it.
+/// Readiness, under the path that the oldest clients use.
 pub async fn aliveness(state: State<Rooms>, Path(vhost): Path<String>) -> Result<Answer, Refusal> {
     if state.has_vhost(&vhost) { Ok(ready(state).await) } else { Err(Refusal::not_found()) }
 }

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use super::Refusal;
 use super::request::read;
 
-/// Rows of a page, if nobody says how many, and at most.
+/// The default and the largest page size.
 const SIZE_DEFAULT: usize = 100;
 const SIZE_MAX: usize = 500;
 /// Bytes of a compiled expression.

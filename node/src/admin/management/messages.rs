@@ -1,5 +1,4 @@
-//! Single messages for people and set-up scripts: published to an exchange, taken from a queue, all of a queue forgotten.
-//! Bounded: `GET_MAX` messages and `GET_BYTES` of bodies in one answer.
+//! Publish, get and purge for people and set-up scripts. Bounded: `GET_MAX` messages and `GET_BYTES` of bodies per response.
 
 use std::time::Duration;
 
@@ -26,7 +25,7 @@ use crate::rooms::Rooms;
 
 /// Messages of one answer.
 const GET_MAX: usize = 1_000;
-/// Their bodies, but for the last.
+/// The last body may exceed this limit.
 const GET_BYTES: usize = 16 << 20;
 /// How long a response waits until the messages that it shows are settled or back in their queue.
 const SETTLED_WITHIN: Duration = Duration::from_secs(2);
@@ -116,7 +115,7 @@ pub async fn get(
     let count = number(&count)?.ok_or_else(|| Refusal::bad_request("count is missing"))?.min(GET_MAX);
     let truncate = number(&truncate)?;
     let (mut held, mut rows, mut taken) = (Vec::new(), Vec::new(), 0);
-    // All are held until the last one is there: what is given back would be the next one again.
+    // Hold all messages until the end: the next get would return a requeued one.
     while rows.len() < count && taken < GET_BYTES {
         let Some(got) = rooms.queues.get(&queue).await.map_err(refused)? else { break };
         if let Some(content) = Content::from_batch(&got.delivered.record, got.delivered.offset, &name) {
@@ -131,7 +130,7 @@ pub async fn get(
     Ok(Json(rows.into()))
 }
 
-/// Forgets what is ready in a queue.
+/// Drops the ready messages of a queue.
 pub async fn purge(
     State(rooms): State<Rooms>,
     Path(Named { vhost, name }): Path<Named>,

@@ -24,7 +24,6 @@ const FEATURE_FLAGS: [(&str, &str); 3] = [
 /// Some clients want a version of Erlang.
 const NO_ERLANG: &str = "none";
 
-/// The cluster.
 pub async fn overview(State(rooms): State<Rooms>) -> Json<Value> {
     let (standings, connections) = (rooms.queues.queue_standings().await, rooms.cluster.connections().await);
     let (counts, traffic) = totals(standings.values());
@@ -52,7 +51,7 @@ pub async fn overview(State(rooms): State<Rooms>) -> Json<Value> {
     }))
 }
 
-/// How many connections came and went at this node since it started. What nobody counts is 0: clients refuse an overview without it.
+/// Connections opened and closed since this node started. Figures that are not counted are 0, since clients require them.
 fn churn(rooms: &Rooms) -> Value {
     let (created, open) = rooms.cluster.connections_made();
     json!({

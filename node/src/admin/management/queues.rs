@@ -133,7 +133,7 @@ pub fn totals<'a>(standings: impl Iterator<Item = &'a QueueStanding>) -> (QueueC
     (counts, traffic)
 }
 
-/// What came and went, with the names that RabbitMQ has for it.
+/// Traffic under RabbitMQ's field names.
 pub fn stats(traffic: &QueueTraffic) -> Value {
     json!({
         "publish": traffic.published, "publish_details": { "rate": traffic.publish_rate },

@@ -1,5 +1,5 @@
-//! Deliveries that wait for the client's word, by delivery tag, and what it says: basic.ack, nack, reject, recover.
-//! Invariant: a tag is settled once; a tag that is not open is refused with 406.
+//! Unacknowledged deliveries by tag, and basic.ack, nack, reject and recover. Invariant: a tag is settled once; an unknown tag
+//! is refused with 406.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,18 +15,15 @@ use crate::amqp::failure::{Result, failure};
 use crate::base::trace::{Operation, Traced};
 use crate::queues::Subscription;
 
-/// Given back, not by a consumer's failure.
+/// Requeues without counting a failure.
 pub(super) const GIVEN_BACK: Verdict = Verdict::Release { counted: false, delay_ms: None };
-/// A consumer does not want it.
 const REJECTED: Verdict = Verdict::Reject(Reason::Rejected);
 
-/// A delivery.
 pub(super) struct Held {
     pub subscription: Arc<Subscription>,
     pub offset: i64,
     /// How often the message had failed before this delivery.
     pub failures: u32,
-    /// Since it was delivered, if it is traced.
     pub traced: Option<Box<Traced>>,
 }
 
@@ -49,12 +46,12 @@ impl Held {
     }
 }
 
-/// Those of one channel. At most what its consumers have credit for.
+/// A channel's unacknowledged deliveries; bounded by its consumers' credit.
 #[derive(Default)]
 pub(super) struct Unacked {
     held: BTreeMap<u64, Held>,
     last_tag: u64,
-    /// How many there may be, all consumers of the channel together; 0: no limit.
+    /// The limit for all consumers of the channel together; 0 means none.
     pub prefetch: u16,
 }
 
@@ -76,12 +73,10 @@ impl Unacked {
         self.held.extend(held);
     }
 
-    /// What they came from.
     pub(super) fn subscriptions(&self) -> impl Iterator<Item = &Subscription> {
         self.held.values().map(|held| &*held.subscription)
     }
 
-    /// All of them: nobody can settle them any more.
     pub(super) fn take_all(&mut self) -> Vec<Held> {
         std::mem::take(&mut self.held).into_values().collect()
     }
@@ -108,8 +103,8 @@ impl Unacked {
     }
 }
 
-/// What a client held when its channel ended goes back to its queues: as failures where a delivery limit is named, so that a message that
-/// kills its consumers comes to an end. It waits only where the queue's type of retry says so.
+/// Requeues the deliveries of an ended channel. They count as failures if the queue has a delivery limit, so that a message that
+/// crashes its consumers ends. They are delayed only if the queue's retry type says so.
 pub(super) fn lose(rooms: &Rooms, held: &[Held]) {
     let mut by_queue = BTreeMap::new();
     for one in held {

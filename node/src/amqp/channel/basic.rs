@@ -1,4 +1,4 @@
-//! Methods of class basic, but for what messages go through: `publish`, `acknowledge`, `consumers`.
+//! Methods of class basic, except those in `publish`, `acknowledge` and `consumers`.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -55,7 +55,7 @@ impl Channel {
         }
     }
 
-    /// Takes effect at once, for consumers that there are, too.
+    /// Applies at once, to existing consumers too.
     fn qos(&mut self, qos: &basic::Qos) -> Result<()> {
         if qos.prefetch_size != 0 {
             return Err(failure!(NotImplemented, "prefetch_size!=0 ({})", qos.prefetch_size));

@@ -1,5 +1,5 @@
-//! Messages on their way to queues, and what the publisher hears of them. Bound: `ON_THEIR_WAY_MAX` messages and `BYTES_MAX` bytes a
-//! channel; at that, its commands wait. Invariant: a number is confirmed once, and not before all queues have the message.
+//! Publishes in flight, and their confirms. Bound: at `IN_FLIGHT_MAX` messages or `BYTES_MAX` bytes the channel's commands wait.
+//! Invariant: a message is confirmed once, and only after all its queues have it.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -16,7 +16,6 @@ use crate::metrics::ApiLabel;
 
 /// Messages of one channel that no majority has yet.
 const ON_THEIR_WAY_MAX: usize = 8192;
-/// Their bytes.
 const BYTES_MAX: usize = 16 << 20;
 /// The label of publishing, for the metrics.
 const PUBLISH: ApiLabel = ApiLabel { protocol: LISTENER.listener, api: Cow::Borrowed("basic.publish") };
@@ -26,18 +25,15 @@ pub struct Sent {
     /// Its number, if the channel confirms.
     pub number: Option<u64>,
     pub bytes: usize,
-    /// Since when it was on its way.
     pub since: Instant,
     /// All its queues have it, on a majority.
     pub is_safe: bool,
-    /// The message, if nobody was there and it is mandatory.
+    /// The message, if it is mandatory and unroutable.
     pub returned: Option<Content>,
 }
 
-/// A message on its way.
 pub type Sending = BoxFuture<'static, Sent>;
 
-/// Those of one channel.
 #[derive(Default)]
 pub struct Confirms {
     on_their_way: FuturesUnordered<Sending>,
@@ -54,7 +50,6 @@ impl Confirms {
         self.numbers
     }
 
-    /// Waits for this one, too.
     pub fn push(&mut self, bytes: usize, sending: Sending) {
         self.bytes += bytes;
         self.on_their_way.push(sending);
@@ -72,7 +67,7 @@ impl Confirms {
         self.on_their_way.len() < ON_THEIR_WAY_MAX && self.bytes < BYTES_MAX
     }
 
-    /// All that have arrived, one at least. Cancel safe.
+    /// Waits for a publish to finish, and returns all finished ones. Cancel safe.
     pub async fn next(&mut self) -> Vec<Sent> {
         let Some(first) = self.on_their_way.next().await else { return std::future::pending().await };
         let mut all = vec![first];
@@ -83,7 +78,7 @@ impl Confirms {
         all
     }
 
-    /// Takes these numbers as done; how many of the acknowledged, from the front, one acknowledgement can say.
+    /// Marks `numbers` as done and sorts `acknowledged`. Returns how many of its first entries one ack with `multiple` covers.
     fn done(&mut self, numbers: &[u64], acknowledged: &mut [u64]) -> usize {
         for number in numbers {
             let was_open = self.unconfirmed.remove(number);
@@ -96,7 +91,7 @@ impl Confirms {
 }
 
 impl Channel {
-    /// Waits until all that was published on this channel has arrived: what is asked behind it sees it.
+    /// Waits for all publishes of this channel, so that the next command sees their messages.
     pub(super) async fn all_arrived(&mut self) {
         while !self.confirms.is_empty() {
             let sent = self.confirms.next().await;
@@ -104,7 +99,7 @@ impl Channel {
         }
     }
 
-    /// Tells the publisher what became of these.
+    /// Sends returns, acks and nacks for finished publishes.
     pub(super) fn confirm(&mut self, sent: Vec<Sent>) {
         let metrics = &self.session.shared.metrics;
         let (latency, errors) =

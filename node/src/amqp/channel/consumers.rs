@@ -1,6 +1,5 @@
-//! Consumers of one channel: messages come from their subscriptions and go out as basic.deliver, in turn.
-//! Bound: what a subscription was given credit for; a client that does not read gets nothing more once the outbox is full.
-//! Invariant: a cancelled consumer gets nothing; what it was on its way to get goes back to the queue.
+//! A channel's consumers, served round-robin with basic.deliver. Bounded by their credit and by the outbox. Invariant: a
+//! cancelled consumer gets nothing more; its undelivered messages are requeued.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -20,15 +19,14 @@ use crate::base::message::Content;
 use crate::base::trace::{Operation, Traced, age_ms};
 use crate::queues::{CREDIT_MAX, Delivered, QueueEvent, Subscription};
 
-/// Credit of a consumer that acknowledges nothing: what it has not been sent comes soon enough.
+/// The credit of a `no_ack` consumer.
 const UNACKNOWLEDGED_CREDIT: u32 = 1000;
 
-/// A consumer.
 pub(super) struct Consumer {
     pub queue: Arc<Queue>,
     pub subscription: Arc<Subscription>,
     pub events: mpsc::Receiver<QueueEvent>,
-    /// What came and is not delivered.
+    /// Messages that are not yet sent to the client.
     pub backlog: VecDeque<Delivered>,
     /// Deliveries count as acknowledged.
     pub no_ack: bool,
@@ -39,7 +37,7 @@ impl Consumer {
         self.backlog.drain(..).for_each(|message| self.subscription.settle(message.offset, GIVEN_BACK));
     }
 
-    /// Gives back what comes to one that is cancelled; whether it still holds deliveries.
+    /// Requeues the late messages of a cancelled consumer. Returns whether it still has unsettled deliveries.
     fn is_held(&mut self, context: &mut Context<'_>) -> bool {
         while let Poll::Ready(Some(event)) = self.events.poll_recv(context) {
             if let QueueEvent::Delivered(messages) = event {
@@ -51,14 +49,11 @@ impl Consumer {
     }
 }
 
-/// Something for a consumer.
 pub(super) enum ConsumerEvent {
     Delivery(ShortStr, Delivered),
-    /// Why it gets nothing more.
     Cancelled(ShortStr, String),
 }
 
-/// Those of one channel, by tag.
 #[derive(Default)]
 pub(super) struct Consumers {
     by_tag: BTreeMap<ShortStr, Consumer>,
@@ -66,7 +61,7 @@ pub(super) struct Consumers {
     retired: Vec<Consumer>,
     /// The one that was served last.
     served: ShortStr,
-    /// The credit that a new one gets; 0: no limit.
+    /// The limit for each consumer; 0 means none.
     pub prefetch: u16,
 }
 
@@ -85,7 +80,8 @@ impl Consumers {
         self.by_tag.insert(tag, consumer);
     }
 
-    /// Cancels one: it gets nothing more, what it has may still be settled.
+    /// Cancels the consumer, which may still settle the messages that it holds. Deliveries in flight may still arrive and must
+    /// be requeued.
     pub(super) fn retire(&mut self, tag: &ShortStr) {
         if let Some(mut consumer) = self.by_tag.remove(tag) {
             consumer.subscription.retire();
@@ -94,7 +90,6 @@ impl Consumers {
         }
     }
 
-    /// What they get their messages from, cancelled ones included.
     pub(super) fn subscriptions(&self) -> impl Iterator<Item = &Subscription> {
         self.by_tag.values().chain(&self.retired).map(|consumer| &*consumer.subscription)
     }
@@ -196,7 +191,7 @@ impl Channel {
     }
 }
 
-/// The delivery, if it is traced; logged as one.
+/// Logs the delivery if it is traced.
 pub(super) fn traced(rooms: &Rooms, queue: &Queue, message: &Delivered) -> Option<Box<Traced>> {
     let content = || Content::from_batch(&message.record, message.offset, &queue.name);
     let traced = rooms.traced(queue, || content().map(|content| content.properties.read()).unwrap_or_default())?;

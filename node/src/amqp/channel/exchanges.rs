@@ -50,7 +50,7 @@ impl Channel {
         Ok(())
     }
 
-    /// That there is none of this name is no failure, as in RabbitMQ.
+    /// Succeeds if the name does not exist, as in RabbitMQ.
     async fn delete_exchange(&mut self, delete: &exchange::Delete) -> Result<()> {
         let name = text(&delete.exchange)?;
         let deleted = self.session.rooms().queues.delete_exchange(&self.session.vhost, name, delete.if_unused).await;

@@ -1,5 +1,5 @@
-//! basic.publish: checks what a message says of itself, routes it, sends it to each of its queues.
-//! Invariant: a message without a queue comes back if it is mandatory, before it is confirmed.
+//! basic.publish: validates a message, routes it and sends it to its queues. Invariant: an unroutable mandatory message is
+//! returned before it is confirmed.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +20,7 @@ use crate::queues::PublishError;
 use crate::queues::publication::{Publication, Unpublishable};
 use crate::queues::replies::Replied;
 
-/// A message of this channel that is checked, and not sent.
+/// A validated message that is not sent yet.
 pub(super) struct Publishing {
     publication: Publication,
     mandatory: bool,
@@ -28,7 +28,7 @@ pub(super) struct Publishing {
 }
 
 impl Publishing {
-    /// About what it takes in memory.
+    /// The approximate size in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.publication.bytes()
     }
@@ -85,7 +85,7 @@ impl Channel {
         }
     }
 
-    /// Routes it and sends it to its queues and requesters; `number` is to be confirmed.
+    /// Sends the message to its queues and reply mailboxes. `number` is its sequence number in confirm mode.
     pub(super) fn send(&mut self, publishing: Publishing, number: Option<u64>) -> Result<()> {
         let Publishing { publication, mandatory, held } = publishing;
         let copies = self.session.rooms().queues.copies(&self.session.vhost, &publication, number.is_none());
@@ -121,7 +121,7 @@ impl Channel {
                 let result = sent.as_ref().err().map_or("ok".to_owned(), ToString::to_string);
                 traced.log(Operation { op: "publish", offset: None, result: &result });
             }
-            // A queue that was deleted meanwhile would not have it either way: RabbitMQ confirms that, too.
+            // As in RabbitMQ, a message is confirmed if its queue was deleted meanwhile.
             let is_done = |sent: &std::result::Result<_, _>| matches!(sent, Ok(()) | Err(PublishError::NotFound));
             let is_safe = sent.iter().all(is_done) && !replied.contains(&Replied::Full);
             if let Some(Err(why)) = sent.iter().find(|sent| !is_done(sent)) {

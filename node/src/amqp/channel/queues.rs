@@ -1,4 +1,4 @@
-//! Methods of class queue. An exclusive queue is its connection's alone: whoever else names it is refused with 405.
+//! Methods of class queue. Another connection's exclusive queue is refused with 405.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -78,7 +78,7 @@ impl Channel {
         Ok(())
     }
 
-    /// That there is none of this name is no failure, as in RabbitMQ.
+    /// Succeeds if the name does not exist, as in RabbitMQ.
     async fn delete_queue(&mut self, delete: &queue::Delete) -> Result<()> {
         let mut message_count = 0;
         let name = self.name_or_last(&delete.queue)?.into_owned();
@@ -111,7 +111,7 @@ impl Channel {
         given: &Table,
     ) -> Result<Binding> {
         let name = self.named(queue)?.name.clone();
-        // Without a queue and without a key, the key is the queue that an empty name stands for.
+        // If queue and key are both empty, the key is the name of the last declared queue.
         let key = if queue.is_empty() && key.is_empty() { name.clone() } else { text(key)?.to_owned() };
         let (source, arguments) = (text(exchange)?.to_owned(), arguments(given)?);
         Ok(Binding { source, destination: Destination::Queue(name), key, arguments })
@@ -142,18 +142,17 @@ impl Channel {
     }
 }
 
-/// A queue is another connection's, or was declared as nobody's, or as this one's.
+/// The queue belongs to another connection, or its exclusive flag differs.
 fn locked(queue: &Queue) -> Failure {
     let Queue { name, vhost, .. } = queue;
     failure!(ResourceLocked, "cannot obtain exclusive access to locked queue '{name}' in vhost '{vhost}'")
 }
 
-/// A name as RabbitMQ has it: what was read from a file may end with its line.
+/// RabbitMQ strips line breaks from names, which clients may have read from a file.
 fn without_breaks(name: &str) -> Cow<'_, str> {
     if name.contains(['\r', '\n']) { name.replace(['\r', '\n'], "").into() } else { name.into() }
 }
 
-/// Why a queue does not answer.
 pub(super) fn unanswered(queue: &Queue, error: ConsumeError) -> Failure {
     let Queue { name, vhost, .. } = queue;
     match error {

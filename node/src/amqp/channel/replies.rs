@@ -1,5 +1,5 @@
-//! Direct reply-to: a requester consumes from a queue that is none, its requests carry its address, and what is published to that
-//! address comes to it past every queue: at most once, and only while its channel is open.
+//! Direct reply-to: a requester consumes from a pseudo-queue, and its requests carry its address. Messages to that address
+//! bypass all queues and arrive at most once, while its channel is open.
 
 use wire::amqp::method::{basic, queue};
 use wire::amqp::{Properties, ShortStr};
@@ -21,7 +21,7 @@ pub(super) struct Replies {
     mailbox: Mailbox,
 }
 
-/// Whether a queue of this name is none.
+/// Whether the name is the pseudo-queue or a reply address.
 pub(super) fn is_meant(name: &ShortStr) -> bool {
     **name == *PSEUDO_QUEUE.as_bytes() || name.starts_with(PREFIX.as_bytes())
 }
@@ -71,7 +71,7 @@ impl Channel {
         Ok(())
     }
 
-    /// Puts this channel's address to a message that asks for direct replies; whether it does.
+    /// Replaces the pseudo-queue in `reply_to` with this channel's address. Returns whether it did.
     pub(super) fn ask_for_reply(&self, properties: &mut Properties) -> Result<bool> {
         if properties.reply_to.as_ref().is_none_or(|to| **to != *PSEUDO_QUEUE.as_bytes()) {
             return Ok(false);

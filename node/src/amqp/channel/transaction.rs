@@ -12,7 +12,7 @@ use crate::amqp::failure::{Result, failure};
 
 /// Messages of one transaction.
 const MESSAGES_MAX: usize = 8192;
-/// The bytes of several: less than the channels of a node may hold together, so that a commit can be read.
+/// Applies to transactions of several messages. Below the node's request budget, so that the commit can still be read.
 const BYTES_MAX: usize = 4 << 20;
 
 /// What waits for the commit.

@@ -1,6 +1,5 @@
-//! What a message says of its deaths: the header `x-death` and those beside it, as RabbitMQ writes them.
-//! Invariant: a message is dropped for going in a circle by the deaths only that the cluster noted since it was published, never by what
-//! its publisher says.
+//! The header `x-death` and its companions, as RabbitMQ writes them. Invariant: cycle detection counts only deaths that the
+//! cluster recorded since the publish, never those that the publisher sent.
 
 use std::collections::BTreeSet;
 
@@ -14,9 +13,7 @@ const DEATHS: &str = "x-death";
 /// Why a message is dead, for its headers.
 #[derive(Clone, Copy, Debug)]
 pub struct Death<'a> {
-    /// In this queue.
     pub queue: &'a str,
-    /// By this rule.
     pub reason: Reason,
     /// Milliseconds since 1970.
     pub at_ms: i64,
@@ -50,11 +47,11 @@ impl Content {
         let (deaths, known) = self.with_death(&headers, death, expiration.as_ref());
         let new_deaths = self.new_deaths.map(|new| if known.is_some_and(|at| at < new) { new } else { new + 1 });
         let changed = deaths.and_then(|deaths| {
-            // Copies go by the keys that they were published with, unless the letter has a key of its own.
+            // A dead-letter routing key replaces the keys in CC too.
             let kept = headers.iter().filter(|(name, _)| routing_key.is_none() || **name != *b"CC");
             noted(kept, &headers, &deaths, death, &self.exchange)
         });
-        // Tables that came in are within their bounds, and `x-death` is far less deep: the old headers stay if not.
+        // If the new headers exceed the limits of a table, the old ones stay.
         properties.headers = Some(changed.unwrap_or(headers));
         Self {
             exchange: ShortStr::shortened(exchange),
@@ -65,8 +62,8 @@ impl Content {
         }
     }
 
-    /// The deaths with one more, the newest first, and where its entry was before: deaths in one queue by one rule are counted by one
-    /// entry, which tells how the first of them came about.
+    /// Adds a death at the front of `x-death`, and returns the entry's former index too. Deaths with the same queue and reason
+    /// share one entry, which describes the first of them.
     fn with_death(
         &self,
         headers: &Table,
@@ -112,8 +109,8 @@ impl Content {
         }
     }
 
-    /// Whether the message, which dies so, would come to `target` again without anybody having rejected it since it was there: RabbitMQ's
-    /// rule against endless circles.
+    /// Whether the message would return to `target` without a rejection since it was there: RabbitMQ's rule against dead-letter
+    /// cycles.
     pub fn goes_in_a_circle(&self, death: &Death<'_>, target: &str) -> bool {
         if death.reason == Reason::Rejected || death.queue == target {
             return death.reason != Reason::Rejected;
@@ -124,8 +121,7 @@ impl Content {
         !deaths[..=last_there].iter().any(|entry| has(entry, "reason", "rejected"))
     }
 
-    /// This dead letter as it was before it died, and the queue that it died in, if it is one: by its newest death. The deaths stay in
-    /// its headers.
+    /// Restores the exchange and routing key from the newest death, and returns the queue of that death. `x-death` stays.
     #[must_use]
     pub fn revived(mut self) -> (Self, Option<String>) {
         let deaths = entries(&self.properties.read().headers.unwrap_or_default());

@@ -1,5 +1,5 @@
-//! The handle of one consumer, and the pump from its link to whoever hears its events.
-//! Bounded: a consumer with `UNREAD_MAX` bytes that nobody takes gets no more until there is room.
+//! The handle of one consumer, and the task that forwards its events from the link. Bounded: a consumer with more than
+//! `UNREAD_MAX` unread bytes is paused.
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
@@ -10,10 +10,10 @@ use tokio::sync::{mpsc, oneshot};
 use super::link::Link;
 use crate::queues::types::{Events, QueueEvent};
 
-/// Bytes of messages that wait for a consumer's room, above which it gets none.
+/// A consumer with more unread bytes than this is paused.
 pub(super) const UNREAD_MAX: usize = 4 << 20;
 
-/// One consumer of a queue. Dropping it ends it: what it holds and did not settle goes to others.
+/// One consumer of a queue. Dropping it requeues its unsettled messages.
 #[derive(Debug)]
 pub struct Subscription {
     link: Arc<Link>,
@@ -30,32 +30,31 @@ impl Subscription {
         self.consumer
     }
 
-    /// Says what became of a message that it holds. It may be forgotten then: the link tells leader after leader until that is committed.
+    /// Settles a delivery. The link resends the settlement, to later leaders too, until it is committed.
     pub fn settle(&self, offset: i64, verdict: Verdict) {
         self.link.settle(self.consumer, offset, verdict);
     }
 
-    /// Lets it hold so many messages from now on.
     pub fn set_credit(&self, credit: u32) {
         self.link.set_credit(self.consumer, credit);
     }
 
-    /// Hears when all that it held is back in the queue, or settled, once this is dropped. `None` if somebody hears that already.
+    /// Resolves once the consumer has left and all its messages are requeued or settled. `None` if it has a watcher already.
     pub fn departure(&self) -> Option<oneshot::Receiver<()>> {
         self.link.watch_departure(self.consumer)
     }
 
-    /// Hears why its messages are others' now, in words, if that happens: only while its node does not answer.
+    /// Receives the reason if the leader gives this consumer's messages to others because this node was silent.
     pub fn loss(&self) -> oneshot::Receiver<String> {
         self.link.watch_loss(self.consumer)
     }
 
-    /// What it consumes.
     pub fn queue(&self) -> &Arc<Queue> {
         self.link.queue()
     }
 
-    /// It is no consumer any more, but settles what it holds. What is on its way to it may still come, to be given back.
+    /// Cancels the consumer, which may still settle the messages that it holds. Deliveries in flight may still arrive and must
+    /// be requeued.
     pub fn retire(&self) {
         self.link.retire(self.consumer);
     }
@@ -67,7 +66,7 @@ impl Drop for Subscription {
     }
 }
 
-/// Hands events over one by one, as fast as they are taken.
+/// Forwards events to the consumer, and resumes the consumer once it has caught up.
 pub(super) async fn pump(
     mut waiting: mpsc::UnboundedReceiver<QueueEvent>,
     events: Events,

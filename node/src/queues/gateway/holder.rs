@@ -1,5 +1,5 @@
-//! Who holds messages of a queue on this node: consumers, and whoever asked for one message. Owns what each holds, and who hears of its end.
-//! Invariant: what is settled stays held until that is reported committed.
+//! The consumers and getters of a queue on this node, with the messages that each holds. Invariant: a settled message stays held
+//! until the leader reports the commit.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -13,28 +13,27 @@ use crate::queues::types::{CREDIT_MAX, ConsumeError, ConsumerSpec, QueueEvent};
 /// A message that a consumer holds.
 pub(super) struct Held {
     pub(super) failures: u32,
-    /// Which delivery: the same message may come again before the last settlement of it is reported.
+    /// Identifies the delivery: a message may be redelivered before its last settlement is reported committed.
     pub(super) serial: u64,
     pub(super) settled: Option<Verdict>,
 }
 
 impl Held {
-    /// Whether a leader that does not know of it must be told: not of what its consumer gave back as if it had never had it.
+    /// Whether a new leader must hear of this message. One that was requeued without a failure needs no claim.
     fn is_claimed(&self) -> bool {
         !matches!(self.settled, Some(Verdict::Release { counted: false, .. }))
     }
 }
 
-/// Who waits for the end of a consumer.
 #[derive(Default)]
 pub(super) struct Watchers {
-    /// Hears when all that it held is back in the queue, or settled.
+    /// Fires once the consumer has left and all its messages are requeued or settled.
     pub(super) departed: Option<oneshot::Sender<()>>,
-    /// Hears why its messages are not its own any more.
+    /// Receives the reason if the leader gives this consumer's messages to others because this node was silent.
     pub(super) lost: Option<oneshot::Sender<String>>,
 }
 
-/// A consumer, or whoever asked for one message.
+/// A consumer, or the holder of one get.
 pub(super) struct Consumer {
     pub(super) credit: u32,
     priority: i32,
@@ -50,7 +49,7 @@ pub(super) struct Consumer {
 }
 
 impl Consumer {
-    /// One that holds nothing; `joined` hears whether the leader takes it.
+    /// `joined` receives whether the leader accepts the consumer.
     pub(super) fn new(
         spec: &ConsumerSpec,
         events: mpsc::UnboundedSender<QueueEvent>,
@@ -71,13 +70,12 @@ impl Consumer {
         }
     }
 
-    /// Somebody who asks for one message.
+    /// The holder of one get.
     pub(super) fn asking() -> Self {
         let (events, joined) = (mpsc::unbounded_channel().0, oneshot::channel().0);
         Self { gets: true, joined: None, ..Self::new(&ConsumerSpec::default(), events, joined) }
     }
 
-    /// As a leader is told.
     pub(super) fn attendant(&self, consumer: u64, with_holds: bool) -> Attendant {
         let credit = if self.paused { 0 } else { self.credit };
         let Self { priority, exclusive, max_rate, gets, .. } = *self;
@@ -85,15 +83,15 @@ impl Consumer {
         Attendant { consumer, credit, priority, exclusive, max_rate, gets, holds }
     }
 
-    /// Whether a leader takes it, if nobody has said so yet.
+    /// Reports the outcome of joining. Only the first call has an effect.
     pub(super) fn tell(&mut self, joined: Result<(), ConsumeError>) {
         if let Some(told) = self.joined.take() {
             let _gone = told.send(joined);
         }
     }
 
-    /// The leader does not take it. One that it had taken has lost what it held: others were served while this node was silent. Whether
-    /// that is so.
+    /// Notifies a consumer that the leader refuses it. Returns true if it had been accepted earlier, which means that it lost
+    /// its messages.
     pub(super) fn refuse(mut self, why_lost: &str) -> bool {
         if self.joined.is_some() {
             self.tell(Err(ConsumeError::Exclusive));
@@ -107,12 +105,12 @@ impl Consumer {
     }
 }
 
-/// Who has left, as a leader is told: it gets nothing more and counts as nobody.
+/// The state of a consumer that has left with uncommitted settlements: it has no credit and does not count as a consumer.
 pub(super) fn ghost(consumer: u64, holds: Vec<Hold>) -> Attendant {
     Attendant { consumer, credit: 0, priority: 0, exclusive: false, max_rate: None, gets: true, holds }
 }
 
-/// As a leader is told.
+/// Packs the claimed messages into ranges.
 pub(super) fn holds(all: &BTreeMap<i64, Held>) -> Vec<Hold> {
     let mut holds: Vec<Hold> = Vec::new();
     for (offset, Held { failures, .. }) in all.iter().filter(|(_, held)| held.is_claimed()) {

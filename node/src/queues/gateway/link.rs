@@ -1,6 +1,6 @@
-//! The link of this node to one queue: finds its leader, tells it what waits, and tells it all again when another one leads.
-//! Bounded: one publish on its way, of what gathered meanwhile; `SETTLES_MAX` settlements; bytes by `state`.
-//! Invariant: what is told to one leader leaves in order. Never decides what becomes of a message.
+//! This node's link to one queue: finds the leader, sends it the pending requests, and sends them again after a change of
+//! leader. Bounded: one publish request and `SETTLES_MAX` settle requests in flight. Invariant: requests to one leader leave in
+//! order. Never decides what becomes of a message.
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -23,19 +23,18 @@ use crate::peer::queues::{Attachment, Heard, Item, Told, Unattended, Unpublished
 use crate::queues::Queues;
 use crate::queues::types::{ConsumeError, ConsumerSpec, Events, Message, PublishError};
 
-/// Between two attempts to find a leader that listens: short at first, since a new queue has one within milliseconds, then twice as long each
-/// time up to the longest.
+/// The first and the longest pause between attempts to reach a leader; it doubles each time. A new queue has a leader within
+/// milliseconds.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(30));
-/// How often a link with consumers looks who leads.
+/// How often a link with consumers checks for a new leader.
 const LOOK: Duration = Duration::from_millis(200);
-/// How often the leader is told again who is there: it may have given up this node for a while.
+/// How often the full list of consumers is resent: the leader may have given up on this node meanwhile.
 const REMIND: Duration = Duration::from_secs(5);
-/// Settlements that wait for their commit at a time, in requests; more gather meanwhile.
+/// Settle requests in flight; further settlements are batched meanwhile.
 const SETTLES_MAX: usize = 16;
 
 type Answer = Result<(Heard, Vec<Bytes>), Failure>;
 
-/// See the file header.
 pub(in crate::queues) struct Link {
     queues: Queues,
     queue: Arc<Queue>,
@@ -44,21 +43,20 @@ pub(in crate::queues) struct Link {
     wake: Notify,
 }
 
-/// An answer that came, or did not.
+/// A finished request with its response or failure.
 enum Landed {
-    /// By the leader of a term.
+    /// With the term of the leader that was asked.
     Published(Vec<Waiting>, u64, Answer),
     Attended(Report, Answer),
     Settled(u64, Vec<Pending>, Answer),
     Got(u64, (u64, oneshot::Sender<GotOne>), Answer),
 }
 
-/// What the loop has on its way.
 struct Flights {
     all: FuturesUnordered<BoxFuture<'static, Landed>>,
     publishing: bool,
     settles: usize,
-    /// Nothing is told before.
+    /// No request is sent before this time.
     again_at: Instant,
     pauses: Pauses,
     reminded: Instant,
@@ -74,7 +72,6 @@ impl Default for Pauses {
 }
 
 impl Pauses {
-    /// How long to wait this time.
     pub(super) fn next(&mut self) -> Duration {
         let longer = (self.0 * 2).min(PAUSES.1);
         std::mem::replace(&mut self.0, longer)
@@ -82,14 +79,14 @@ impl Pauses {
 }
 
 impl Flights {
-    /// The leader does not listen.
+    /// Backs off after a failed attempt.
     fn wait(&mut self) {
         self.again_at = Instant::now() + self.pauses.next();
     }
 }
 
 impl Link {
-    /// A link to `queue`, nothing on it; [`Link::run`] works for it.
+    /// The caller must spawn [`Link::run`].
     pub(super) fn new(queues: Queues, queue: Arc<Queue>, session: u64) -> Arc<Self> {
         Arc::new(Self { queues, queue, session, state: Mutex::default(), wake: Notify::new() })
     }
@@ -163,12 +160,10 @@ impl Link {
         self.change(|state| state.leave(consumer));
     }
 
-    /// The queue is gone.
     pub(in crate::queues) fn end(&self, why: &str) {
         self.change(|state| state.end(why));
     }
 
-    /// What it is a link to.
     pub(in crate::queues) fn queue(&self) -> &Arc<Queue> {
         &self.queue
     }
@@ -186,7 +181,7 @@ impl Link {
         if taken { Heard::Done } else { Heard::NotHere }
     }
 
-    /// Whether nobody consumes or settles here. Else whoever leads now is looked for at once.
+    /// Whether the link has no consumers and nothing to report. Also wakes the link, so that it finds a new leader at once.
     pub(in crate::queues) fn is_idle(&self) -> bool {
         self.change(|state| !state.is_needed())
     }
@@ -208,7 +203,7 @@ impl Link {
         }
     }
 
-    /// Tells the leader what waits; when to look again without being woken.
+    /// Sends the pending requests. Returns when to run again if nothing wakes the link.
     fn step(&self, flights: &mut Flights) -> Option<Instant> {
         let now = Instant::now();
         let mut state = self.state();
@@ -225,7 +220,7 @@ impl Link {
             return Some(flights.again_at);
         };
         if state.is_needed() {
-            // A new leader is told first who is there; one that knows hears of settlements before it hears who is gone.
+            // A new leader needs the consumers first. An attached leader needs the settlements before it hears of departures.
             if state.is_attached((leader, leadership.term), self.boot_of(leader)) {
                 self.settle_all(&mut state, leader, flights);
             }
@@ -240,7 +235,7 @@ impl Link {
         state.is_needed().then_some(now + LOOK)
     }
 
-    /// Messages that wait for too long are given up.
+    /// Fails the publishes that have waited too long.
     fn expire(&self, state: &mut State, now: Instant) {
         let waiting = state.take_expired(now, PATIENCE);
         for one in waiting {
@@ -249,7 +244,7 @@ impl Link {
         }
     }
 
-    /// The start of a leader's process, if it is heard.
+    /// The boot id of the leader's process, if its heartbeats arrive.
     fn boot_of(&self, leader: NodeId) -> Option<u64> {
         self.queues.router.hears(leader)
     }
@@ -258,7 +253,7 @@ impl Link {
         self.queues.tell_queue(to, self.queue.partition_group, told, parts)
     }
 
-    /// Tells the leader who is there: all of them if it is another one than before, or if it was not reminded for long.
+    /// Reports changed consumers; all consumers if the leader is new or `REMIND` has passed.
     fn attend(&self, state: &mut State, leader: (NodeId, u64), flights: &mut Flights, now: Instant) {
         let boot = self.boot_of(leader.0);
         let other = !state.is_attached(leader, boot);
@@ -330,7 +325,7 @@ impl Link {
         match landed {
             Landed::Published(waiting, term, answer) => {
                 flights.publishing = false;
-                // A leader that is still there when a dead one would have been found out leads on.
+                // A dead leader is detected by this time, so a leader that still leads then is alive.
                 let until = Instant::now() + self.queues.config().raft.node_dead_after * 2;
                 let again = published(waiting, answer, |why| Doubt { term, until, why });
                 if again.is_empty() {
@@ -360,7 +355,8 @@ impl Link {
             }
             Landed::Got(_, (_, told), Ok((Heard::Got(None), _))) => drop(told.send(Ok(None))),
             Landed::Got(attachment, (number, told), Ok((Heard::Got(Some((item, remaining))), parts))) => {
-                // When an attachment ends its leader takes back what nobody said to hold.
+                // The leader requeues unclaimed messages when an attachment ends, so a response from an earlier attachment is
+                // void.
                 let current = state.attachment(self.session).number == attachment;
                 let record = parts.first().filter(|_| current);
                 let got = record.and_then(|record| state.hold(&item, record));
@@ -379,7 +375,6 @@ impl Link {
 }
 
 impl Link {
-    /// The leader has heard a report.
     fn attended(&self, state: &mut State, report: &Report, refused: &[(u64, Unattended)]) {
         let queue = &self.queue.name;
         let why =
@@ -390,8 +385,7 @@ impl Link {
     }
 }
 
-/// Tells the outcome of each. Those that were surely not appended come back, and those in doubt: the next leader knows, and else nobody would
-/// hear of some.
+/// Reports each outcome to its publisher. Returns the messages to send again: those not appended and those in doubt.
 fn published(mut waiting: Vec<Waiting>, answer: Answer, doubt: impl Fn(String) -> Doubt) -> Vec<Waiting> {
     let outcomes = match answer {
         Ok((Heard::Published(outcomes), _)) => outcomes,
@@ -445,7 +439,7 @@ mod tests {
 
     const LEADS_ON: Duration = Duration::from_secs(1);
 
-    /// A message that somebody waits for, and one that nobody does, whose leader of term 3 broke off.
+    /// Two publishes in doubt from term 3: one awaits a confirm, the other does not.
     fn in_doubt() -> (State, Outcome, Outcome) {
         let ((confirmed, nack), (plain, nothing)) = (waiting(false), waiting(true));
         let doubt = |why| Doubt { term: 3, until: Instant::now() + LEADS_ON, why };

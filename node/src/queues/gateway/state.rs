@@ -1,6 +1,6 @@
-//! What a link to a queue remembers: consumers and what they hold, what became of messages, what waits to be published.
-//! Invariant: a settlement is forgotten when it is reported committed, and not before; what is told twice is told in the same words. Who
-//! leaves is known to leaders until then, or they would give to others what it has settled.
+//! The state of a link: consumers, their messages, pending settlements and pending publishes. Invariant: a settlement is kept,
+//! and resent unchanged, until it is reported committed. Until then leaders also hear of its consumer, even one that has left;
+//! otherwise they would redeliver the message.
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -29,22 +29,21 @@ pub(super) struct Waiting {
     pub(super) message: Message,
     pub(super) since: Instant,
     pub(super) told: oneshot::Sender<Result<(), PublishError>>,
-    /// The leader that may have appended it did not say so.
+    /// Set if a leader may have appended the message without responding.
     pub(super) doubt: Option<Doubt>,
 }
 
-/// What became of a message is not known: the next leader can tell, and a leader that leads on cannot.
+/// The outcome of a publish is unknown. A later leader recognises a duplicate; the same leader does not.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Doubt {
     /// The term of the leader that had it.
     pub(super) term: u64,
-    /// By then the leader is known to be dead, or leads on.
+    /// A dead leader is detected by this time, so a leader that still leads then is alive.
     pub(super) until: Instant,
-    /// What went wrong.
     pub(super) why: String,
 }
 
-/// What a get is told: a message and how many are left, or that there is none.
+/// The message and the number still ready, or `None` if no message is ready.
 pub(super) type GotOne = Result<Option<(Delivered, u64)>, ConsumeError>;
 
 /// A settlement, and which delivery it is of.
@@ -54,53 +53,52 @@ pub(super) struct Pending {
     serial: u64,
 }
 
-/// What a leader was told in one message, to be noted once it has heard that.
+/// What one `SyncConsumers` request reported, kept until its response arrives.
 pub(super) struct Report {
     pub(super) attachment: u64,
-    /// Who is there, or has changed.
+    /// The consumers that the request lists.
     pub(super) consumers: Vec<u64>,
-    /// Who left and has nothing to settle.
+    /// Watched consumers that have left and whose settlements are all committed.
     pub(super) departed: Vec<u64>,
 }
 
-/// What binds this node to a leader.
 #[derive(Default)]
 struct Tie {
-    /// Which node, in which term.
+    /// The leader and its term; `None` while detached.
     to: Option<(NodeId, u64)>,
-    /// Which start of that node's process, if it was heard: one that leads on after a restart knows of no attachment.
+    /// The leader's boot id, if known. A leader that resumes its term after a restart has lost its attachments.
     boot: Option<u64>,
-    /// The latest term: it stays when the tie is cut.
+    /// The highest term so far; kept while detached.
     term: u64,
-    /// How many there were.
+    /// The number of the latest attachment.
     number: u64,
-    /// The last push that came by this one.
+    /// The number of the last push received in this attachment.
     pushes: u64,
-    /// A leader that did not listen may think of somebody who is gone by now: one has to hear who is there, if nobody.
+    /// The last update did not reach the leader, so it may still count consumers that have left. Send the full list again, even
+    /// if it is empty.
     owed: bool,
 }
 
-/// See the file header.
 #[derive(Default)]
 pub(super) struct State {
     consumers: BTreeMap<u64, Consumer>,
-    /// What those who left have settled, until it is reported committed.
+    /// The uncommitted settlements of consumers that have left.
     ghosts: BTreeMap<u64, BTreeMap<i64, Held>>,
-    /// Who waits until the leader knows that these have left, and has their messages back.
+    /// Watchers to notify once the leader knows that their consumer has left.
     departing: BTreeMap<u64, oneshot::Sender<()>>,
     last_consumer: u64,
     last_serial: u64,
-    /// Whom the leader has to be told of, and who is gone.
+    /// Consumers to report in the next sync.
     changed: BTreeSet<u64>,
     gone: BTreeSet<u64>,
     settling: VecDeque<Pending>,
-    /// Of the settlements that are not reported committed, those that give messages back: nobody gets one before.
+    /// Uncommitted settlements that requeue a message. Gets wait for them, to keep the queue's order.
     giving_back: usize,
     publishes: VecDeque<Waiting>,
     publish_bytes: usize,
     gets: VecDeque<(u64, oneshot::Sender<GotOne>)>,
     tie: Tie,
-    /// Why there is nothing to come any more.
+    /// Why the link has ended, if it has.
     over: Option<String>,
 }
 
@@ -109,30 +107,29 @@ impl State {
         self.over.is_some()
     }
 
-    /// Whether anybody consumes or settles, or no leader may have heard that it went: then it has to know who leads.
+    /// Whether the link needs an attachment: it has consumers, gets, settlements or departures to report.
     pub(super) fn is_needed(&self) -> bool {
         let nobody = self.consumers.is_empty() && self.ghosts.is_empty() && self.gone.is_empty();
         self.tie.owed || !nobody || !self.settling.is_empty() || !self.gets.is_empty()
     }
 
-    /// Whether something waits to be told.
+    /// Whether a request waits to be sent.
     pub(super) fn is_waiting(&self) -> bool {
         let told = self.changed.is_empty() && self.gone.is_empty() && self.settling.is_empty() && self.gets.is_empty();
         !told || !self.publishes.is_empty() || (self.tie.to.is_none() && !self.consumers.is_empty())
     }
 
-    /// Whether this leader knows who is here, as far as can be told. `boot` is the start of its process, if it is heard.
+    /// `boot` is the leader's boot id, if known.
     pub(super) fn is_attached(&self, leader: (NodeId, u64), boot: Option<u64>) -> bool {
         self.tie.to == Some(leader) && (boot.is_none() || boot == self.tie.boot)
     }
 
-    /// Whether a leader of this term may be listened to. One of an earlier term was deposed and does not know it: it would deliver again
-    /// what its successors know to be settled.
+    /// A leader of an earlier term is deposed without knowing it, and would redeliver settled messages.
     pub(super) fn may_follow(&self, term: u64) -> bool {
         term >= self.tie.term
     }
 
-    /// Begins a new attachment to this leader in this term: all that there is has to be told.
+    /// Starts a new attachment. The caller must send the full list of consumers.
     pub(super) fn attach(&mut self, leader: (NodeId, u64), boot: Option<u64>) {
         (self.tie.to, self.tie.term, self.tie.boot) = (Some(leader), leader.1, boot);
         self.tie.number += 1;
@@ -141,7 +138,7 @@ impl State {
         self.gone.clear();
     }
 
-    /// The leader does not listen: it is told all anew, or another one is.
+    /// Ends the attachment after a failed request, unless a newer one exists.
     pub(super) fn detach(&mut self, attachment: u64) {
         if self.tie.number == attachment {
             (self.tie.to, self.tie.owed) = (None, true);
@@ -152,7 +149,7 @@ impl State {
         Attachment { session, number: self.tie.number }
     }
 
-    /// A new consumer; its number.
+    /// Adds a consumer. Returns its number and its count of unread bytes.
     pub(super) fn join(
         &mut self,
         spec: &ConsumerSpec,
@@ -164,7 +161,7 @@ impl State {
         (number, self.consumers[&number].unread.clone())
     }
 
-    /// Somebody asks for one message; who holds it.
+    /// Queues a get. Returns the number of the consumer that will hold the message.
     pub(super) fn get(&mut self, told: oneshot::Sender<GotOne>) -> u64 {
         let number = self.add(Consumer::asking());
         self.gets.push_back((number, told));
@@ -177,7 +174,7 @@ impl State {
         self.last_consumer
     }
 
-    /// Hears when the consumer has left and all that it held is back in the queue, or settled. `None` if somebody hears that already.
+    /// Resolves once the consumer has left and all its messages are requeued or settled. `None` if it has a watcher already.
     pub(super) fn watch_departure(&mut self, number: u64) -> Option<oneshot::Receiver<()>> {
         let watchers = &mut self.consumers.get_mut(&number)?.watchers;
         let (departed, told) = oneshot::channel();
@@ -187,7 +184,7 @@ impl State {
         })
     }
 
-    /// Hears why the messages that the consumer holds are not its own any more, if that happens.
+    /// Receives the reason if the leader gives this consumer's messages to others because this node was silent.
     pub(super) fn watch_loss(&mut self, number: u64) -> oneshot::Receiver<String> {
         let (lost, told) = oneshot::channel();
         if let Some(consumer) = self.consumers.get_mut(&number) {
@@ -203,7 +200,8 @@ impl State {
         }
     }
 
-    /// It gets nothing more and counts as nobody; what it holds it still settles.
+    /// Cancels the consumer, which may still settle the messages that it holds. Deliveries in flight may still arrive and must
+    /// be requeued.
     pub(super) fn retire(&mut self, number: u64) {
         if let Some(consumer) = self.consumers.get_mut(&number) {
             (consumer.credit, consumer.exclusive, consumer.gets) = (0, false, true);
@@ -211,7 +209,6 @@ impl State {
         }
     }
 
-    /// It has room again.
     pub(super) fn resume(&mut self, number: u64) {
         if let Some(consumer) = self.consumers.get_mut(&number)
             && std::mem::replace(&mut consumer.paused, false)
@@ -245,7 +242,6 @@ impl State {
         }
     }
 
-    /// Queues a message.
     pub(super) fn publish(&mut self, waiting: Waiting) -> Result<(), PublishError> {
         if self.is_over() {
             return Err(PublishError::NotFound);
@@ -259,7 +255,7 @@ impl State {
         Ok(())
     }
 
-    /// Messages that wait for longer than `max`: they are the first.
+    /// Takes the publishes that have waited for `max` or longer.
     pub(super) fn take_expired(&mut self, now: Instant, max: std::time::Duration) -> Vec<Waiting> {
         let late = self.publishes.iter().take_while(|waiting| now.duration_since(waiting.since) >= max).count();
         let late: Vec<Waiting> = self.publishes.drain(..late).collect();
@@ -267,8 +263,8 @@ impl State {
         late
     }
 
-    /// Messages in doubt are published again to a leader of a later term, before all others. If the one that had them leads on, those that
-    /// somebody waits for are given up. Whether any can be published now, to the leader of `term`.
+    /// Whether publishing to the leader of `term` may go on. Messages in doubt wait for a later term. If the same leader
+    /// outlasts the wait, those that await a confirm fail and the others are sent again.
     pub(super) fn settle_doubts(&mut self, term: u64, now: Instant) -> bool {
         let is_in_doubt = |one: &&Waiting| one.doubt.as_ref().is_some_and(|doubt| doubt.term >= term);
         let Some(until) = self.publishes.front().filter(is_in_doubt).and_then(|one| Some(one.doubt.as_ref()?.until))
@@ -290,7 +286,6 @@ impl State {
         true
     }
 
-    /// The next messages to publish.
     pub(super) fn take_publishes(&mut self) -> Vec<Waiting> {
         let (mut taken, mut bytes) = (Vec::new(), 0);
         while let Some(next) = self.publishes.front() {
@@ -304,7 +299,7 @@ impl State {
         taken
     }
 
-    /// These were not appended: they come first again, in their order.
+    /// Puts publishes back at the front, in their order.
     pub(super) fn publish_again(&mut self, again: Vec<Waiting>) {
         for waiting in again.into_iter().rev() {
             self.publish_bytes += waiting.message.batch.len();
@@ -312,18 +307,17 @@ impl State {
         }
     }
 
-    /// The next settlements to tell.
     pub(super) fn take_settlements(&mut self) -> Vec<Pending> {
         let count = self.settling.len().min(SETTLED_MAX);
         self.settling.drain(..count).collect()
     }
 
-    /// These may not be committed: told again, before the others.
+    /// Puts settlements that may not be committed back at the front.
     pub(super) fn settle_again(&mut self, again: Vec<Pending>) {
         again.into_iter().rev().for_each(|pending| self.settling.push_front(pending));
     }
 
-    /// These are committed.
+    /// Forgets deliveries whose settlement is committed.
     pub(super) fn settled(&mut self, done: &[Pending]) {
         for Pending { settled, serial } in done {
             self.giving_back = self.giving_back.saturating_sub(usize::from(gives_back(settled.verdict)));
@@ -337,7 +331,7 @@ impl State {
         self.gone.extend(self.ghosts.extract_if(.., |_, held| held.is_empty()).map(|(number, _)| number));
     }
 
-    /// Who asks for a message; nobody while messages are on their way back to their places.
+    /// Takes the pending gets; none while a requeue is uncommitted.
     pub(super) fn take_gets(&mut self) -> Vec<(u64, oneshot::Sender<GotOne>)> {
         if self.giving_back > 0 { Vec::new() } else { self.gets.drain(..).collect() }
     }
@@ -348,14 +342,14 @@ impl State {
         }
     }
 
-    /// Everybody, with what they hold.
+    /// All consumers with their holds, departed ones included.
     pub(super) fn everybody(&self) -> Vec<Attendant> {
         let consumers = self.consumers.iter().map(|(number, consumer)| consumer.attendant(*number, true));
         consumers.chain(self.ghosts.iter().map(|(number, held)| ghost(*number, holds(held)))).collect()
     }
 
-    /// Who has changed, and who is gone: once all that it settled is committed. A leader that did not hear of it (another one may have been
-    /// told) would give that to others.
+    /// Takes the changed consumers and those that are gone. A consumer is reported gone only after its settlements are
+    /// committed: a new leader would otherwise redeliver those messages.
     pub(super) fn take_changes(&mut self) -> (Vec<Attendant>, Vec<u64>) {
         let changed = std::mem::take(&mut self.changed);
         let ghost = |number| self.ghosts.contains_key(&number).then(|| ghost(number, Vec::new()));
@@ -367,13 +361,12 @@ impl State {
         (changed.into_iter().filter_map(attendant).collect(), gone)
     }
 
-    /// Who has left and has nothing to settle: a leader that hears the next report knows that.
+    /// Watched consumers that have left and whose settlements are all committed.
     pub(super) fn departed(&self) -> Vec<u64> {
         self.departing.keys().copied().filter(|number| !self.ghosts.contains_key(number)).collect()
     }
 
-    /// The leader has heard of these, but for the refused: if this attachment is its own, of all that was told before. Whether any of the
-    /// refused held messages that others have now, which each of them hears.
+    /// Applies the leader's response to a sync. Returns whether a refused consumer lost messages.
     pub(super) fn attended(&mut self, report: &Report, refused: &[(u64, Unattended)], why_lost: &str) -> bool {
         if self.tie.to.is_some() && self.tie.number == report.attachment {
             self.tie.owed = false;
@@ -395,7 +388,7 @@ impl State {
         lost
     }
 
-    /// A push of the leader: whether it is of this attachment.
+    /// Hands a push to its consumers. Returns false if its attachment is stale.
     pub(super) fn deliver(&mut self, attachment: Attachment, push: u64, items: &[Item], parts: &[Bytes]) -> bool {
         if self.tie.to.is_none() || attachment.number != self.tie.number || self.is_over() {
             return false;
@@ -422,7 +415,7 @@ impl State {
         true
     }
 
-    /// A consumer has a message now.
+    /// Records a delivery; `None` if the consumer has left.
     pub(super) fn hold(&mut self, item: &Item, record: &Bytes) -> Option<Delivered> {
         let consumer = self.consumers.get_mut(&item.consumer)?;
         self.last_serial += 1;
@@ -432,7 +425,7 @@ impl State {
         Some(Delivered { offset, failures, redelivered, record: record.clone() })
     }
 
-    /// The queue is gone: everybody is told, and nothing is done any more.
+    /// Cancels all consumers and fails all requests, because the queue is deleted.
     pub(super) fn end(&mut self, why: &str) {
         self.over = Some(why.to_owned());
         for consumer in self.consumers.values_mut() {

@@ -1,5 +1,5 @@
-//! Messages and dead letters on the leader of their queue: bounded, stamped with what they say of themselves, and queued for the
-//! partition in the order of the calls.
+//! Appends messages and dead letters on the queue's leader: checks the length limit, adds their metadata, and queues them for
+//! the partition in the order of the calls.
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -19,23 +19,22 @@ use crate::router::{AppendJob, Committed, Refused};
 /// The shortest life of a delayed message once it is due: the leader needs a moment to wake and offer it to consumers.
 const DELAYED_TTL_MS_MIN: i64 = 100;
 
-/// A message that is taken.
 enum Taken {
-    /// It came before, and is in the log.
+    /// A duplicate of a message in the log.
     Known,
     /// It is queued for the partition.
     Queued {
         outcome: oneshot::Receiver<Result<Committed, Refused>>,
         bytes: usize,
-        /// It goes to dead letters, and its publisher hears that the queue is full.
+        /// The queue is full: the message is dead-lettered and its publisher is refused.
         surplus: bool,
-        /// The next leader can tell it from others.
+        /// The batch has a mark by which the next leader recognises a duplicate.
         marked: bool,
     },
 }
 
 impl Handle {
-    /// How many messages the queue takes now, if it refuses any. What is on its way is not counted: it may become a little longer.
+    /// How many more messages the queue accepts. Appends in flight are not counted, so the limit may be exceeded a little.
     fn room(&self, now_ms: i64) -> u64 {
         let refuses = self.rules().overflow != Overflow::DropHead;
         let Some(max) = self.length_max().filter(|_| refuses) else { return u64::MAX };
@@ -54,14 +53,14 @@ impl Handle {
         self.rules().dedup_ms.is_some()
     }
 
-    /// Whether the message came before: whoever leads now, it is committed.
+    /// Whether a committed message has the same deduplication key.
     fn knows(&self, saying: &Saying, now_ms: i64) -> bool {
         let key = saying.key.filter(|_| self.heeds_keys());
         key.is_some_and(|key| self.local.raft().partition(|machine| machine.knows(key, now_ms)).unwrap_or_default())
     }
 
-    /// What a message says of itself, by the rules of this queue at this time. Only what publishers send comes once: a dead letter that
-    /// comes back is no repetition.
+    /// Combines the message's options with the queue's rules. Dead letters are not deduplicated by key, since they may come
+    /// back.
     fn note(&self, saying: &Saying, now_ms: i64, letter: Option<DeadLetterMeta>) -> MessageMeta {
         let arguments = self.rules();
         let priority = self.queue.spec.priority_max().and_then(|max| Some(saying.priority?.min(max)));
@@ -94,7 +93,7 @@ impl Queues {
             if appended.has(&batch) || handle.knows(saying, now_ms) {
                 return Ok(Taken::Known);
             }
-            // One that is a repetition of one before it here needs no room: whoever applies it leaves it out.
+            // A duplicate within this request needs no room: apply drops it.
             let is_again = saying.key.is_some_and(|key| keys.contains(&key)) && handle.heeds_keys();
             let surplus = room == 0 && !is_again;
             if !surplus && !is_again {
@@ -104,7 +103,7 @@ impl Queues {
             if surplus && !handle.buries(saying) {
                 return Err(Unpublished::Full);
             }
-            // Those behind one that is sent again come again too, in their order.
+            // Once one message must be resent, so must all later ones, to keep their order.
             if comes_again {
                 return Err(Unpublished::NotHere);
             }
@@ -117,7 +116,7 @@ impl Queues {
         published(handle, outcomes.collect())
     }
 
-    /// The same with dead letters of other queues, which a full queue takes too: they have nowhere else to go.
+    /// Appends dead letters of other queues. They ignore the length limit, since they have nowhere else to go.
     pub(in crate::queues) fn take_letters(
         &self,
         handle: &Arc<Handle>,
@@ -161,7 +160,7 @@ fn published(handle: &Arc<Handle>, outcomes: Vec<Result<Taken, Unpublished>>) ->
                 return Ok(());
             }
             let outcome = outcome.await.unwrap_or(Err(Refused::Unknown(None)));
-            // Published again, it is taken once: the next leader looks whether the log has it.
+            // Resending is safe: the next leader recognises the mark.
             if marked && matches!(outcome, Err(Refused::Unknown(_))) {
                 return Err(Unpublished::NotHere);
             }
@@ -179,7 +178,7 @@ fn published(handle: &Arc<Handle>, outcomes: Vec<Result<Taken, Unpublished>>) ->
     })
 }
 
-/// What a message's gateway is told; else whether the message was appended, or was in the log.
+/// Returns whether the message was appended; false for a duplicate.
 fn judge(outcome: Result<Committed, Refused>) -> Result<bool, Unpublished> {
     match outcome {
         Ok(committed) => Ok(committed.base_offset >= 0),

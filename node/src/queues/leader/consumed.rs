@@ -1,10 +1,9 @@
-//! What the leader of an auto-delete queue leaves to the next one: that the queue had consumers. A queue goes with its last consumer, and
-//! the leader that saw it may go first. The cursor's rules say it: "wait for no time after a failure" is what a queue without delayed retry
-//! does anyway, and is written down only by this. A queue with delayed retry leaves nothing.
+//! Records for the next leader that an auto-delete queue had consumers. The mark is a backoff of zero in the cursor's config,
+//! which behaves like no backoff. A queue with delayed retry has a backoff of its own and gets no mark.
 use model::controller::topology::Arguments;
 use model::cursor::ackset::{Backoff, Config};
 
-/// Means what no backoff means.
+/// Behaves like no backoff.
 const NO_WAIT: Backoff = Backoff { first_ms: 0, max_ms: 0 };
 
 /// The cursor's rules of a queue that had consumers.
@@ -13,7 +12,6 @@ pub(super) fn marked(rules: &Arguments) -> Config {
     Config { backoff: config.backoff.or(Some(NO_WAIT)), ..config }
 }
 
-/// Whether a leader said so.
 pub(super) fn is_marked(rules: &Arguments, config: &Config) -> bool {
     rules.retry.is_none() && config.backoff == Some(NO_WAIT)
 }

@@ -1,5 +1,5 @@
-//! One turn over the messages of a queue: takes back overdue deliveries, delivers, then ends what has expired or is one too many.
-//! Invariant: consumers that wait are offered a message before a rule of the queue can end it.
+//! One turn over a queue's messages: requeues overdue deliveries, delivers, then applies expiry and the length limit. Invariant:
+//! waiting consumers are offered a message before a rule of the queue can end it.
 use std::time::Duration;
 
 use model::controller::topology::Overflow;
@@ -13,7 +13,7 @@ use super::{Leader, Now, TURN_MAX, orders};
 const WARNING_PAUSE: Duration = Duration::from_secs(600);
 
 impl Leader {
-    /// What follows from the rules of the queue, once it is known who holds what: that neither expires nor is one too many.
+    /// Call it only once all held messages are known: they neither expire nor count towards the length limit.
     pub(super) fn keep_rules(&mut self, now: Now) {
         let handle = self.handle.clone();
         let again = Verdict::Release { counted: true, delay_ms: None };
@@ -26,7 +26,7 @@ impl Leader {
             handle.cursor(|cursor| self.soft.deliver(cursor, now, deadline));
         }
         handle.cursor(|cursor| self.expire(cursor, now));
-        // Only what nobody takes may be one too many.
+        // Only messages that no consumer took count towards the limit.
         if let Some(max) = handle.length_max()
             && handle.rules().overflow == Overflow::DropHead
         {
@@ -77,7 +77,7 @@ impl Leader {
         self.orders.settles(verdict) || self.flight.as_ref().is_some_and(|flight| flight.settles(verdict))
     }
 
-    /// Messages are on their way back to their places: nothing behind them may overtake them. Where they wait after a failure, it may.
+    /// Whether an undelayed requeue awaits its commit. Delivery pauses meanwhile, so that later messages do not overtake it.
     fn gives_back(&self) -> bool {
         let waits = self.handle.rules().retry.is_some();
         self.is_settling(|verdict| match verdict {
@@ -86,7 +86,7 @@ impl Leader {
         })
     }
 
-    /// Rejects what is more than `max`.
+    /// Rejects the ready messages in excess of `max`.
     fn keep_length(&mut self, cursor: &AckSet, now: Now, max: u64) {
         let over = self.soft.ready(cursor, now.wall).saturating_sub(max);
         let count = usize::try_from(over).unwrap_or(usize::MAX).min(TURN_MAX);

@@ -1,5 +1,5 @@
-//! The front of a queue's leader: what is asked of it waits here for its next turn. Bounded by `VISITS_MAX`; who finds no room is told
-//! to ask again.
+//! The handle of a queue's leader loop: its command channel, and the state that other tasks read. Bounded by `COMMANDS_MAX`;
+//! beyond that a caller gets `NotHere` and retries.
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,49 +22,59 @@ pub(in crate::queues) const CURSOR: u32 = 0;
 /// Visits that wait for the next turn.
 pub(super) const VISITS_MAX: usize = 4_096;
 
-/// The front of a queue's leader.
 pub(in crate::queues) struct Handle {
-    /// As it was declared.
     pub(in crate::queues) queue: Arc<Queue>,
     rules: watch::Sender<Arc<Arguments>>,
-    /// The replica.
     pub(in crate::queues) local: Arc<LocalPartition>,
     visits: mpsc::Sender<Visit>,
-    /// It leads, and the cursor is open: messages may be appended with what they say of themselves.
+    /// This node leads and the cursor is open, so messages may be appended.
     pub(super) open: AtomicBool,
     /// What earlier leaders appended last.
     recent: Mutex<Arc<Recent>>,
-    /// Targets of dead letters that seem to be gone, and since when.
+    /// Sources and targets of dead letters that are missing from the image, and since when.
     missing: Mutex<BTreeMap<Place, Instant>>,
     shown: Mutex<Shown>,
     meter: Mutex<Meter>,
 }
 
-/// Where an answer goes.
 pub(in crate::queues) type Teller = oneshot::Sender<Heard>;
 
-/// What a leader is asked.
 pub(in crate::queues) enum Visit {
-    /// Consumers of a gateway.
-    Attend { from: NodeId, attachment: (Attachment, bool), consumers: Vec<Attendant>, gone: Vec<u64>, told: Teller },
-    /// What became of messages.
-    Settle { from: NodeId, settled: Vec<Settled>, told: Teller },
-    /// One message.
-    Get { from: NodeId, attachment: Attachment, consumer: u64, told: Teller },
+    Attend {
+        from: NodeId,
+        attachment: (Attachment, bool),
+        consumers: Vec<Attendant>,
+        gone: Vec<u64>,
+        told: Teller,
+    },
+    Settle {
+        from: NodeId,
+        settled: Vec<Settled>,
+        told: Teller,
+    },
+    Get {
+        from: NodeId,
+        attachment: Attachment,
+        consumer: u64,
+        told: Teller,
+    },
     /// These records are not in the log any more.
     Missing(Vec<i64>),
-    /// Forget what is ready.
     Purge(Teller),
-    /// How many messages are what?
     Count(Teller),
-    /// Which messages are there?
-    Peek { from: i64, count: usize, told: Teller },
-    /// Go on from here.
-    Seek { to: i64, told: Teller },
+    Peek {
+        from: i64,
+        count: usize,
+        told: Teller,
+    },
+    Seek {
+        to: i64,
+        told: Teller,
+    },
 }
 
 impl Handle {
-    /// The front of the leader of `queue`, and what its loop takes visits from.
+    /// Returns the handle, and the receiver for the leader loop.
     pub(in crate::queues) fn new(
         queue: Arc<Queue>,
         rules: Arguments,
@@ -76,12 +86,12 @@ impl Handle {
         (Arc::new(Self { queue, rules, local, visits, open, recent, missing, shown, meter }), taken)
     }
 
-    /// The arguments that the queue goes by now: its own and its policy's.
+    /// The effective arguments of a queue: its own merged with its policy's.
     pub(in crate::queues) fn rules(&self) -> Arc<Arguments> {
         self.rules.borrow().clone()
     }
 
-    /// The queue goes by these from now on.
+    /// Replaces the rules, and wakes the loop if they differ.
     pub(in crate::queues) fn follow(&self, rules: Arguments) {
         self.rules.send_if_modified(|known| {
             let differ = **known != rules;
@@ -92,12 +102,11 @@ impl Handle {
         });
     }
 
-    /// A new leader has read what earlier ones appended last.
     pub(super) fn remember(&self, recent: Recent) {
         *self.recent.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(recent);
     }
 
-    /// What earlier leaders appended last, as long as somebody may publish it again.
+    /// The marks of earlier leaders' last appends; empty once no gateway can resend them.
     pub(super) fn recent(&self) -> Arc<Recent> {
         let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
         if recent.is_over() {
@@ -110,7 +119,7 @@ impl Handle {
         self.rules.subscribe()
     }
 
-    /// Notes whether a target is missing now; whether it was each time that somebody looked for so long.
+    /// Records whether `target` is missing. Returns whether it was missing at every check for `long`.
     pub(super) fn is_missing_for(&self, long: Duration, target: Place, is_missing: bool) -> bool {
         let mut missing = self.missing.lock().unwrap_or_else(PoisonError::into_inner);
         if !is_missing {
@@ -118,14 +127,14 @@ impl Handle {
             return false;
         }
         let is_over = missing.entry(target).or_insert_with(Instant::now).elapsed() >= long;
-        // It is forgotten now, or looked at anew.
+        // The caller forgets the target; if that fails, the wait starts again.
         if is_over {
             missing.remove(&target);
         }
         is_over
     }
 
-    /// Queues a visit now, and waits for its answer.
+    /// Queues a command before it returns; the future yields the response.
     pub(in crate::queues) fn visit(&self, visit: impl FnOnce(Teller) -> Visit) -> BoxFuture<'static, Heard> {
         let (told, answer) = oneshot::channel();
         let queued = self.visits.try_send(visit(told)).is_ok();
@@ -139,7 +148,7 @@ impl Handle {
         }
     }
 
-    /// What the loop said of itself last.
+    /// The statistics that only the loop knows, as of its last turn.
     pub(super) fn shown(&self) -> MutexGuard<'_, Shown> {
         self.shown.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -169,14 +178,12 @@ impl Handle {
         count.into_iter().chain(bytes).min()
     }
 
-    /// Reads the cursor.
     pub(in crate::queues) fn cursor<R>(&self, read: impl FnOnce(&AckSet) -> R) -> Option<R> {
         self.local.raft().partition(|machine| machine.cursor(CURSOR).map(read)).flatten()
     }
 }
 
 impl Visit {
-    /// Sends away who asks.
     pub(super) fn refuse(self) {
         match self {
             Visit::Attend { told, .. }

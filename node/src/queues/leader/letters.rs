@@ -1,6 +1,5 @@
-//! Dead letters of a queue on their way: decides once where each goes, then sends it until its target has it.
-//! The replicated outbox remembers both; targets take every number once. A round is one look at the outbox: what it finds out becomes
-//! commands. Bounded: `ROUND_MAX` messages of each kind in a round.
+//! Routes each dead letter once, then sends it until its targets have it. The replicated outbox records both steps, and targets
+//! ignore numbers that they have seen. A round reads the outbox once and yields cursor commands. Bounded by `ROUND_MAX`.
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -17,12 +16,11 @@ use crate::queues::Queues;
 use crate::queues::keeper::STRAY;
 use crate::queues::said::Said;
 
-/// Messages of one round that are decided about, and letters that are sent to one target.
+/// Messages that a round routes, and dead letters that it sends to one target.
 const ROUND_MAX: usize = 256;
 /// Bytes of letters in one go.
 const ROUND_BYTES: usize = 4 << 20;
 
-/// What a round found out.
 #[derive(Default)]
 pub(super) struct Round {
     pub(super) commands: Vec<Command>,
@@ -38,7 +36,6 @@ pub(super) async fn ended(round: &mut Option<BoxFuture<'static, Round>>) -> Roun
     }
 }
 
-/// Looks at the outbox once.
 pub(super) async fn round(queues: Queues, handle: Arc<Handle>) -> Round {
     let mut round = Round::default();
     let unresolved = handle.cursor(|cursor| cursor.unresolved().take(ROUND_MAX).collect()).unwrap_or_default();
@@ -74,7 +71,7 @@ impl Queues {
         }
     }
 
-    /// Where a dead message of `queue` goes: nowhere if its exchange is gone, and not in a circle.
+    /// The target queues of a dead message, without those that would close a cycle. Empty if the exchange is missing.
     fn targets(&self, handle: &Handle, death: &Death<'_>, content: &Content) -> Vec<Place> {
         let arguments = handle.rules();
         let Some(exchange) = &arguments.dead_letter_exchange else { return Vec::new() };
@@ -123,8 +120,8 @@ impl Queues {
         round.commands.extend(through.map(|through| Command::Sent { target, through }));
     }
 
-    /// Whether the queue does not exist any more. An image that is older than the queue says nothing about it, so that the image must
-    /// have said so for a while where only a topic is left.
+    /// Whether the target queue is deleted. A topic without its queue may only mean a stale image, so that must last for
+    /// `STRAY`.
     fn is_gone(&self, handle: &Handle, target: Place) -> bool {
         let image = self.image();
         let Some((topic, _)) = image.partition_of_group(target.group) else { return target.group < image.next_group };

@@ -1,6 +1,6 @@
-//! What a queue's leader wants to be committed: gathered while the entry before is on its way, then proposed as one.
-//! Invariant: whoever waits for something is told once that is committed, or that it may not be. What is not committed though its leader
-//! leads on is proposed again: nothing of it may be delivered meanwhile.
+//! The changes that a queue's leader gathers while an entry is in flight, and then proposes as one entry. Callers get their
+//! reply after the commit, or a refusal if it may never come. If a proposal fails while this node still leads, it is proposed
+//! again; its messages are not delivered until then.
 use std::collections::BTreeSet;
 
 use futures::future::BoxFuture;
@@ -15,18 +15,16 @@ use storage::codec;
 use super::{CURSOR, Teller};
 use crate::peer::queues::Heard;
 
-/// Messages settled in one entry: one command may release so many.
+/// Settlements in one entry; below the limit of a cursor command.
 const SETTLED_MAX: usize = model::limits::CURSOR_SETTLE_MAX / 2;
 
-/// What somebody waits for, to hear how many messages it changed.
+/// A command whose caller waits for the number of changed messages.
 pub(super) enum Change {
-    /// Forgets what is ready when it is proposed.
+    /// Drops the messages that are ready when it is proposed.
     Purge,
-    /// Goes on from this offset.
     Seek(i64),
 }
 
-/// See the file header.
 #[derive(Default)]
 pub(super) struct Orders {
     settlements: Vec<(Verdict, BTreeSet<i64>)>,
@@ -37,60 +35,53 @@ pub(super) struct Orders {
     changes: Vec<(Change, Teller)>,
 }
 
-/// A proposal under way.
 pub(super) struct Flight {
     decided: BoxFuture<'static, Result<Vec<Result<Reply, CursorRefusal>>, String>>,
     orders: Orders,
-    /// Which command is the first change.
+    /// The index of the first [`Change`] among the entry's commands.
     first_change: usize,
 }
 
-/// What became of a proposal.
 pub(super) enum Decided {
-    /// It is committed.
     Committed {
-        /// What is settled, or refused.
+        /// The messages whose settlement is decided, without those in `refused`.
         ranges: Vec<(i64, i64)>,
-        /// What is to be delivered again begins here, if anything is.
+        /// The lowest offset that a seek moved to.
         rewind: Option<i64>,
-        /// What the cursor has no room for: to be wanted again in a while.
+        /// Settlements that a full cursor refused; the leader proposes them again later.
         refused: Orders,
-        /// Something else was refused: not to be tried again at once.
+        /// Another command was refused, so dead letters pause.
         strained: bool,
     },
-    /// It is not committed, as far as this leader knows: what it wanted, and why not.
+    /// The proposal may not be committed: its changes, and the reason.
     Failed(Orders, String),
 }
 
 impl Orders {
-    /// Whether nothing waits.
     pub(super) fn is_empty(&self) -> bool {
         let settles = self.count > 0 || !self.tellers.is_empty();
         !settles && self.commands.is_empty() && self.changes.is_empty()
     }
 
-    /// How many messages are to be settled.
     pub(super) fn settlements(&self) -> usize {
         self.count
     }
 
-    /// Whether messages are to be settled so.
+    /// Whether any settlement has a matching verdict.
     pub(super) fn settles(&self, verdict: impl Fn(Verdict) -> bool) -> bool {
         self.settlements.iter().any(|(ordered, _)| verdict(*ordered))
     }
 
-    /// Whether a purge waits.
     pub(super) fn purges(&self) -> bool {
         self.changes.iter().any(|(change, _)| matches!(change, Change::Purge))
     }
 
-    /// Gives the cursor these rules, whatever was to be given before.
+    /// Opens the cursor with `config`, replacing a pending open.
     pub(super) fn open(&mut self, config: Config) {
         self.commands.retain(|command| !matches!(command, CursorCommand::Open { .. }));
         self.commands.push(CursorCommand::Open { cursor: CURSOR, config });
     }
 
-    /// Settles a message.
     pub(super) fn settle(&mut self, offset: i64, verdict: Verdict) {
         let place = self.settlements.iter().position(|(ordered, _)| *ordered == verdict).unwrap_or_else(|| {
             self.settlements.push((verdict, BTreeSet::new()));
@@ -99,7 +90,7 @@ impl Orders {
         self.count += usize::from(self.settlements[place].1.insert(offset));
     }
 
-    /// Tells when all that is settled so far is committed.
+    /// Replies `Done` once all settlements so far are committed.
     pub(super) fn tell(&mut self, told: Teller) {
         if self.count == 0 && self.tellers.is_empty() || planted::is(Bug::SettledBeforeCommit) {
             let _gone = told.send(Heard::Done);
@@ -113,17 +104,15 @@ impl Orders {
         self.tellers.push((told, answer));
     }
 
-    /// Orders anything.
     pub(super) fn add(&mut self, command: CursorCommand) {
         self.commands.push(command);
     }
 
-    /// Orders a change, and tells what it did.
     pub(super) fn change(&mut self, change: Change, told: Teller) {
         self.changes.push((change, told));
     }
 
-    /// Puts what was wanted before these in front of them.
+    /// Puts earlier changes back in front of these.
     pub(super) fn put_back(&mut self, before: Orders) {
         let later = std::mem::replace(self, before);
         for (verdict, offsets) in later.settlements {
@@ -134,13 +123,14 @@ impl Orders {
         self.changes.extend(later.changes);
     }
 
-    /// Sends away all who wait. What is settled stays wanted.
+    /// Answers all waiting callers with `NotHere`.
     pub(super) fn dismiss(&mut self) {
         let changes = self.changes.drain(..).map(|(_, told)| told);
         self.tellers.drain(..).map(|(told, _)| told).chain(changes).for_each(|told| drop(told.send(Heard::NotHere)));
     }
 
-    /// Proposes it as one entry; what is too much for one stays. A purge goes to `end` and keeps some.
+    /// Proposes one entry, and returns it with the settlements that did not fit. A purge drops the messages below `end` except
+    /// `keep`.
     pub(super) fn propose(mut self, raft: &raft::Group, now_ms: i64, (end, keep): (i64, Ranges)) -> (Flight, Orders) {
         let rest = self.split();
         let run = |command| CursorCommand::Run { cursor: CURSOR, command };
@@ -149,7 +139,7 @@ impl Orders {
             ranges: Ranges::of(offsets.iter().map(|offset| (*offset, offset + 1))),
         };
         let settlements: Vec<Settlement> = self.settlements.iter().map(settlement).collect();
-        // An open cursor can be told things; one that is being opened comes first.
+        // Open comes first: the other commands need an open cursor.
         let is_open = |command: &CursorCommand| matches!(command, CursorCommand::Open { .. });
         let (mut commands, others): (Vec<_>, Vec<_>) = self.commands.iter().cloned().partition(is_open);
         commands.extend((!settlements.is_empty()).then(|| run(Command::Settle(settlements))));
@@ -166,8 +156,8 @@ impl Orders {
         (Flight { decided, orders: self, first_change }, rest)
     }
 
-    /// Tells all who wait that it is done; the answers to the changes begin at `first_change`.
-    /// Nobody waits for what was refused: it gives messages back, or buries them, and a leader that dies first leaves them unsettled.
+    /// Answers the waiting callers; the replies to changes begin at `first_change`. Callers do not wait for settlements that a
+    /// full cursor refused: if the leader dies before it retries them, their messages stay unsettled.
     fn committed(mut self, mut replies: Vec<Result<Reply, CursorRefusal>>, first_change: usize) -> Decided {
         let changed = replies.split_off(first_change.min(replies.len()));
         let strained = changed.iter().skip(self.changes.len()).any(Result::is_err);
@@ -196,7 +186,7 @@ impl Orders {
         Decided::Committed { ranges: offsets.map(|offset| (offset, offset + 1)).collect(), rewind, refused, strained }
     }
 
-    /// Keeps what fits into one entry; who waits for any of the rest waits for all of it.
+    /// Splits off the settlements that do not fit into one entry. All waiting replies move with them.
     fn split(&mut self) -> Orders {
         let mut rest = Orders::default();
         if self.count <= SETTLED_MAX {
@@ -245,17 +235,17 @@ pub(super) async fn decided(flight: &mut Option<Flight>) -> Decided {
 }
 
 impl Flight {
-    /// Whether messages are being settled so.
+    /// Whether any settlement has a matching verdict.
     pub(super) fn settles(&self, verdict: impl Fn(Verdict) -> bool) -> bool {
         self.orders.settles(verdict)
     }
 
-    /// Tells when it is committed.
+    /// Replies `Done` once all settlements so far are committed.
     pub(super) fn tell(&mut self, told: Teller) {
         self.orders.answer_after_commit(told, Heard::Done);
     }
 
-    /// Sends away all who wait.
+    /// Answers all waiting callers with `NotHere`.
     pub(super) fn refuse(mut self) {
         self.orders.dismiss();
     }

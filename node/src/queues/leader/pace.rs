@@ -1,13 +1,12 @@
-//! At most so many messages a second: one after the other, a tenth of a second's worth at once (the generic cell rate algorithm, ITU-T I.371).
-//! Pure: time comes in.
+//! A rate limit with bursts of a tenth of a second (the generic cell rate algorithm, ITU-T I.371). Pure: the caller passes the
+//! time.
 
-/// How far behind its schedule somebody may be and still catch up, ns.
+/// How far delivery may lag behind its schedule and still catch up.
 const BURST_NS: i64 = 100_000_000;
-/// How far ahead of its schedule somebody may get.
+/// How far delivery may run ahead of its schedule.
 const DEBT_NS: i64 = 1_000_000_000;
 const NS_OF_MS: i64 = 1_000_000;
 
-/// See the file header.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Pace {
     every_ns: i64,
@@ -16,12 +15,10 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    /// So many a second; a message is due at once.
     pub(super) fn new(per_second: u32) -> Self {
         Self { every_ns: 1_000 * NS_OF_MS / i64::from(per_second.max(1)), next_ns: i64::MIN }
     }
 
-    /// Whether it is so many a second.
     pub(super) fn is(&self, per_second: u32) -> bool {
         self.every_ns == Self::new(per_second).every_ns
     }
@@ -32,13 +29,13 @@ impl Pace {
         if behind < 0 { 0 } else { usize::try_from(behind / self.every_ns + 1).unwrap_or(usize::MAX) }
     }
 
-    /// A message has gone. Who takes without asking for room owes a second at most.
+    /// Counts a delivery. Gets ignore the limit, so the debt is capped at one second.
     pub(super) fn spend(&mut self, now_ms: i64) {
         let most = now_ms.saturating_mul(NS_OF_MS).saturating_add(self.every_ns.max(DEBT_NS));
         self.next_ns = self.due(now_ms).saturating_add(self.every_ns).min(most);
     }
 
-    /// When one may go again, ms; none if one may now.
+    /// When the next message may go, in ms; `None` if it may go at once.
     pub(super) fn again_at(&self, now_ms: i64) -> Option<i64> {
         (self.room(now_ms) == 0).then_some(self.next_ns / NS_OF_MS + 1)
     }
@@ -52,7 +49,7 @@ impl Pace {
 mod tests {
     use super::*;
 
-    /// How many go in the ten seconds from `from_ms` on, by somebody who takes all that may.
+    /// How many messages a greedy consumer gets in the ten seconds from `from_ms`.
     fn gone(pace: &mut Pace, from_ms: i64) -> usize {
         let mut gone = 0;
         for now in from_ms..from_ms + 10_000 {

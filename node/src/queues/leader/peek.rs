@@ -1,4 +1,4 @@
-//! A look at messages without taking any: which there are from an offset on, and what each waits for.
+//! Lists a queue's messages with their states, without delivering them.
 use model::cursor::ackset::AckSet;
 
 use super::soft::{Now, Soft};

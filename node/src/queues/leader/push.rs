@@ -1,5 +1,5 @@
-//! Messages on their way from a queue's leader to the gateway of their consumers: read from the log, then sent until they arrive.
-//! Invariant: a push that may have arrived is sent again as it was, under its number, which the gateway takes once.
+//! Reads deliveries from the log and sends them to their gateway until they arrive. Invariant: a push that may have arrived is
+//! resent unchanged under the same number, so that the gateway can ignore the duplicate.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,9 +15,9 @@ use crate::queues::Queues;
 
 /// Bytes of one push, unless one message has more.
 const PUSH_BYTES: usize = 1 << 20;
-/// A gateway whose attachment is over begins another meanwhile.
+/// The time that a gateway gets to replace a stale attachment.
 const ATTENDS: Duration = Duration::from_millis(500);
-/// After a failure.
+/// The pause after a failure.
 const AGAIN: Duration = Duration::from_millis(50);
 
 /// A push that is ready to be sent.
@@ -33,9 +33,9 @@ pub(super) struct Sent {
 pub(super) struct Pushed {
     pub(super) to: NodeId,
     pub(super) attachment: Attachment,
-    /// What is not in the log any more.
+    /// Offsets that the log does not have.
     pub(super) missing: Vec<i64>,
-    /// What there was no room for.
+    /// Deliveries that were not sent, and wait for the next push.
     pub(super) left: Vec<Outgoing>,
     pub(super) outcome: Outcome,
 }
@@ -49,7 +49,6 @@ pub(super) enum Outcome {
     Lost(Sent),
 }
 
-/// As the gateway gets it.
 pub(super) fn item(outgoing: &Outgoing, part: u32) -> Item {
     let Outgoing { consumer, offset, failures, redelivered } = *outgoing;
     Item { consumer, offset, failures, redelivered, part }
@@ -86,14 +85,14 @@ pub(super) async fn run(queues: Queues, handle: Arc<Handle>, push: Push) -> Push
     again(queues, handle, Sent { to, told, parts, missing, left }).await
 }
 
-/// Whether nobody consumes there any more. Else it attends anew within moments, with what its consumers have settled, and others may not
-/// get that: what it holds stays with it until it does, or dies.
+/// Whether the gateway is idle. Any other gateway attaches again soon and may bring settlements, so it keeps its messages until
+/// it does or dies.
 async fn is_deserted(queues: &Queues, gateway: NodeId, handle: &Handle) -> bool {
     let nobody = queues.tell_queue(gateway, handle.local.group(), Told::Call, Vec::new()).await;
     matches!(nobody, Ok((Heard::Done, _)))
 }
 
-/// Sends what is read.
+/// Makes one attempt to send a prepared push.
 pub(super) async fn again(queues: Queues, handle: Arc<Handle>, sent: Sent) -> Pushed {
     let Told::Deliver { attachment, .. } = sent.told else { unreachable!("a push delivers") };
     let to = sent.to;

@@ -1,6 +1,6 @@
-//! What earlier leaders of a queue appended last, by the marks that gateways put on their messages. A gateway whose leader went does not know
-//! whether its messages were appended, and publishes them again: the next leader takes for done what its log has.
-//! Bounded by `RECORDS_MAX`, far more than gateways have on their way, and in time: nobody publishes again after `gateway::PATIENCE`.
+//! The marks of the last messages that earlier leaders appended. A gateway resends publishes whose leader failed; the next
+//! leader confirms those that its log has, without appending them again. Bounded by `RECORDS_MAX`, and in time by
+//! `gateway::PATIENCE`.
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,12 +13,12 @@ use super::Handle;
 use crate::queues::Queues;
 use crate::queues::gateway::PATIENCE;
 
-/// Records that are looked at, and those of one read.
+/// Records that are read in all, and in one read.
 const RECORDS_MAX: i64 = 4_096;
 const READ_MAX: i64 = 512;
 /// Bytes of one read, unless one record has more.
 const READ_BYTES: usize = 1 << 20;
-/// Records are marked with the time of their gateway's clock, which may be wrong by so much.
+/// The allowed skew of a gateway's clock, which stamps the records.
 const CLOCKS_DIFFER_MS: i64 = 60_000;
 
 /// A message as its gateway marked it: the time, and a number drawn for it.
@@ -29,7 +29,7 @@ struct Mark {
 }
 
 impl Mark {
-    /// Of a batch, if a gateway marked it: where one without a producer has a sequence.
+    /// A marked batch has an epoch and a sequence but no producer id.
     fn of(facts: &BatchFacts) -> Option<Self> {
         let is_marked = facts.producer_id < 0 && facts.producer_epoch >= 0 && facts.base_sequence >= 0;
         let number = (facts.producer_epoch, facts.base_sequence);
@@ -37,7 +37,6 @@ impl Mark {
     }
 }
 
-/// See the file header.
 #[derive(Debug, Default)]
 pub(super) struct Recent {
     marks: BTreeSet<Mark>,
@@ -55,18 +54,17 @@ impl Recent {
         !self.marks.is_empty() && mark().is_some_and(|mark| self.marks.contains(&mark))
     }
 
-    /// Whether nobody publishes again any more what it has.
+    /// Whether gateways have stopped resending these messages.
     pub(super) fn is_over(&self) -> bool {
         self.until.is_some_and(|until| Instant::now() >= until)
     }
 }
 
-/// Whether a batch has a mark.
 pub(super) fn is_marked(batch: &[u8]) -> bool {
     BatchFacts::read(batch).is_ok_and(|facts| Mark::of(&facts).is_some())
 }
 
-/// Reads the end of the log, the newest first. What cannot be read now is taken for not appended.
+/// Reads the tail of the log, newest first. Unreadable records count as not appended.
 pub(super) async fn read(queues: Queues, handle: Arc<Handle>) -> Recent {
     let mut recent = Recent { until: Some(Instant::now() + PATIENCE + Duration::from_secs(5)), ..Recent::default() };
     let patience_ms = i64::try_from(PATIENCE.as_millis()).unwrap_or(i64::MAX);

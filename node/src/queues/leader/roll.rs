@@ -1,6 +1,6 @@
-//! The roll call of a new leader. What an earlier one delivered may be with consumers of any node: each living node is asked, one without
-//! consumers of the queue says so, and the others attend with what they hold. Bounded in time: a living node has `GRACE`, one that stands
-//! still has it from when it goes on, if that is before the router takes it for gone. One whose process has ended is not waited for.
+//! A new leader asks every live node which messages its consumers still hold. An idle node says so; the others sync their
+//! consumers. A node has `GRACE` to answer, counted from when it resumes if it is paused. Nodes whose process has ended are not
+//! waited for.
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -14,27 +14,26 @@ use crate::peer::queues::{Heard, Told};
 use crate::queues::Queues;
 use crate::router::Router;
 
-/// Gateways may claim what their consumers hold for so long.
+/// How long gateways have to claim their consumers' messages.
 const GRACE: Duration = Duration::from_secs(1);
 /// How often the nodes that are waited for are looked at.
 pub(super) const LOOK: Duration = Duration::from_millis(50);
 
-/// See the file header.
 pub(super) struct Roll {
     pub(super) until: Instant,
-    /// Who did not attend, nor say that nobody will; and which start of its process was asked, if that is known.
+    /// Nodes that have not reported yet, with their boot id when they were asked.
     silent: BTreeMap<NodeId, Option<u64>>,
-    /// A node, if it has no consumers.
+    /// Each yields its node if that node has no consumers.
     answers: FuturesUnordered<BoxFuture<'static, Option<NodeId>>>,
 }
 
 impl Roll {
-    /// Nobody is waited for.
+    /// A discovery that is already complete.
     pub(super) fn over() -> Self {
         Self { until: Instant::now(), silent: BTreeMap::new(), answers: FuturesUnordered::new() }
     }
 
-    /// Asks all nodes but those whose process has ended or that are gone; one that was not heard of yet since this node started may live.
+    /// Asks all nodes that may be alive, including those not heard from since this node started.
     pub(super) fn call(queues: &Queues, group: GroupId) -> Self {
         let image = queues.image();
         let router = &queues.router;
@@ -61,7 +60,7 @@ impl Roll {
         self.silent.remove(&node);
     }
 
-    /// Looks who is still waited for. Once that is nobody: who did not attend, and may hold messages.
+    /// Stops waiting for ended or restarted nodes. At the deadline it returns the silent nodes, which may hold messages.
     pub(super) fn look(&mut self, router: &Router) -> BTreeSet<NodeId> {
         let has_restarted = |node, asked: Option<u64>| asked.is_some() && router.heard_last(node) != asked;
         self.silent.retain(|node, asked| !router.has_ended(*node) && !has_restarted(*node, *asked));
@@ -71,7 +70,6 @@ impl Roll {
         if self.is_over() { std::mem::take(&mut self.silent).into_keys().collect() } else { BTreeSet::new() }
     }
 
-    /// Nobody is waited for any more.
     pub(super) fn is_over(&self) -> bool {
         self.silent.is_empty() || Instant::now() >= self.until
     }

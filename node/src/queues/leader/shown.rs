@@ -1,5 +1,5 @@
-//! What the leader of a queue shows of itself to whoever looks on: its loop writes down what only it knows each turn, and rates are
-//! taken from one look to the next. Looking costs the loop nothing, and does not count as using the queue.
+//! A queue's statistics. The leader loop publishes them each turn, and rates come from successive samples. Reading them does not
+//! wake the loop and does not count as using the queue.
 use std::time::Duration;
 
 use model::cursor::ackset::{AckSet, Reason};
@@ -9,30 +9,29 @@ use super::{Handle, Now};
 use crate::peer::channels::ConsumerKey;
 use crate::peer::queues::{Deaths, QueueCounts, QueueStanding, QueueTraffic};
 
-/// Rates are those of so long at least.
+/// The shortest interval over which rates are averaged.
 const RATE_OVER: Duration = Duration::from_secs(5);
 
-/// What the loop alone knows, as of its last turn.
+/// The statistics that only the loop knows, as of its last turn.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Shown {
-    /// With consumers, or settled and not committed yet.
+    /// Unacknowledged, or settled and not yet committed.
     pub(super) taken: u64,
-    /// With consumers.
+    /// Delivered and not yet acknowledged.
     pub(super) unacked: u64,
-    /// Who consumes.
     pub(super) consumers: u64,
-    /// Since when the oldest delivery lasts, by the steady clock.
+    /// The start of the oldest delivery, by the steady clock.
     pub(super) oldest_since: Option<i64>,
     /// Deliveries of this leader.
     pub(super) delivered: u64,
-    /// Those of messages that may have been delivered before.
+    /// Deliveries that were marked as redelivered.
     pub(super) redelivered: u64,
     /// Only with `x-single-active-consumer`.
     pub(super) single_active: Option<ConsumerKey>,
 }
 
 impl Shown {
-    /// How many messages are what.
+    /// Messages in the queue by state.
     pub(super) fn counts(&self, cursor: &AckSet, now: Now) -> QueueCounts {
         let counts = cursor.counts(now.wall);
         QueueCounts {
@@ -46,7 +45,7 @@ impl Shown {
     }
 }
 
-/// Counters at the last look, and how fast they grew up to it.
+/// The last sample, and the publish and deliver rates up to it.
 #[derive(Debug, Default)]
 pub(super) struct Meter {
     looked: Option<(Instant, QueueTraffic)>,
@@ -69,7 +68,7 @@ impl Meter {
 }
 
 impl Handle {
-    /// The queue as its leader knows it; none where it does not lead.
+    /// `None` unless this node leads the queue.
     pub(in crate::queues) fn standing(&self, now: Now) -> Option<QueueStanding> {
         let shown = *self.shown();
         let (counts, dead) = self.cursor(|cursor| (shown.counts(cursor, now), cursor.state().dead))?;
@@ -92,7 +91,7 @@ impl Handle {
         }
     }
 
-    /// The counters: an offset was given to every message that was ever published, whoever led.
+    /// The high watermark counts all publishes, under any leader.
     fn traffic(&self) -> Option<QueueTraffic> {
         let end = self.local.raft().partition(|machine| machine.high_watermark())?;
         let shown = *self.shown();

@@ -1,6 +1,6 @@
-//! What the leader of a queue knows beside the replicated cursor: gateways with their consumers, and who has which message.
-//! Pure: time and cursor come in, orders go out. Bounded: deliveries by credit, what waits to be pushed by `OUTBOX_MAX`.
-//! Invariant: a consumer that goes, however it goes, gives back at once what it held.
+//! The leader's unreplicated state: gateways, their consumers, and which consumer holds which message. Pure: the caller passes
+//! time and cursor. Bounded: deliveries by credit, unsent ones by `OUTBOX_MAX`. Invariant: removing a consumer frees its
+//! messages at once.
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use model::NodeId;
@@ -19,11 +19,11 @@ use crate::queues::types::CREDIT_MAX;
 const OUTBOX_MAX: usize = 1_024;
 /// Messages of one push, at most.
 const PUSH_MAX: usize = 256;
-/// A gateway that was found silent so often in a row, and whose process has ended, has no consumers any more.
+/// Failed liveness checks in a row after which a gateway whose process has ended is dropped.
 const DEAD_LOOKS: u32 = 4;
-/// One that is only silent may stand still, with clients that are at work: it has so many looks.
+/// A gateway that is only silent gets more checks: it may be paused while its clients still work.
 const SILENT_LOOKS: u32 = 10;
-/// Who settles messages that nobody has any more.
+/// Stands in for the consumer when a message without a holder is settled.
 const NOBODY: ConsumerId = ConsumerId(0);
 
 /// The time, by two clocks.
@@ -38,7 +38,7 @@ pub(in crate::queues) struct Now {
 /// A message on its way to a consumer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Outgoing {
-    /// As its gateway counts.
+    /// The consumer's number at its gateway.
     pub(super) consumer: u64,
     pub(super) offset: i64,
     pub(super) failures: u32,
@@ -64,7 +64,7 @@ struct Gateway {
     /// A push is on its way.
     pushing: bool,
     pushes: u64,
-    /// Which start of its process it is of, once that is known.
+    /// The boot id of the gateway's process, once known.
     boot: Option<u64>,
     /// How often in a row it was found silent.
     silent_looks: u32,
@@ -74,7 +74,7 @@ struct Gateway {
 #[derive(Clone, Copy, Default)]
 struct Sent {
     all: u64,
-    /// Those of them that were marked as repeated.
+    /// Deliveries that were marked as redelivered.
     again: u64,
 }
 
@@ -86,35 +86,34 @@ pub(super) struct Push {
     pub(super) items: Vec<Outgoing>,
 }
 
-/// See the file header.
 pub(super) struct Soft {
     dispatch: Dispatch,
     gateways: BTreeMap<NodeId, Gateway>,
-    /// The last attachment of each gateway that is gone: pushes were numbered under it, and it does not come back.
+    /// The last attachment of each dropped gateway. It must not be reused, since its push numbers would repeat.
     ended: BTreeMap<NodeId, Attachment>,
     consumers: BTreeMap<ConsumerId, Consumer>,
     last: u64,
-    /// How many of them consume.
+    /// The number of consumers, without those that only hold messages.
     consuming: u64,
     /// Delivered by this leader.
     seen: OffsetSet,
     sent: Sent,
     strays: Strays,
-    /// Another leader may have delivered what is below.
+    /// An earlier leader may have delivered offsets below this.
     old_below: i64,
-    /// All below was settled once: it comes again after a seek.
+    /// Offsets below this were settled once, and count as redelivered after a seek.
     settled_below: i64,
-    /// One consumer gets everything, until it goes.
+    /// `x-single-active-consumer`.
     single: bool,
     active: Option<ConsumerId>,
-    /// Not all consumers may be served alike.
+    /// Priorities, consumers' rate limits or a single active consumer require delivery by level.
     mixed: bool,
-    /// Of the whole queue.
+    /// The queue's rate limit.
     pace: Option<Pace>,
 }
 
 impl Soft {
-    /// Nobody is here yet. An earlier leader may have delivered what is below `old_below`.
+    /// An earlier leader may have delivered offsets below `old_below`.
     pub(super) fn new(old_below: i64, rules: &Arguments) -> Self {
         let mut dispatch = Dispatch::default();
         dispatch.offered_below(old_below);
@@ -137,7 +136,7 @@ impl Soft {
         }
     }
 
-    /// The rules that can change while the queue lives.
+    /// Applies a changed rate limit.
     pub(super) fn follow(&mut self, rules: &Arguments) {
         match (self.pace, rules.max_rate) {
             (Some(pace), Some(rate)) if pace.is(rate) => {}
@@ -145,7 +144,6 @@ impl Soft {
         }
     }
 
-    /// The deliveries.
     pub(super) fn dispatch(&mut self) -> &mut Dispatch {
         &mut self.dispatch
     }
@@ -155,7 +153,6 @@ impl Soft {
         cursor.state().floor < self.old_below
     }
 
-    /// Whether somebody consumes.
     pub(super) fn has_consumers(&self) -> bool {
         self.consuming > 0
     }
@@ -165,12 +162,12 @@ impl Soft {
         self.gateways.keys().any(|node| *node != me)
     }
 
-    /// How many messages nobody has that may be delivered.
+    /// The number of ready messages that no consumer holds.
     pub(super) fn ready(&self, cursor: &AckSet, now_ms: i64) -> u64 {
         cursor.counts(now_ms).ready.saturating_sub(self.dispatch.taken_count())
     }
 
-    /// What only this knows, where each delivery lasts `timeout_ms` at most.
+    /// The statistics of deliveries. `timeout_ms` is the consumer timeout, which turns a deadline into a start time.
     pub(super) fn shown(&self, timeout_ms: i64) -> Shown {
         let active = self.active.and_then(|id| self.consumers.get(&id));
         Shown {
@@ -184,7 +181,7 @@ impl Soft {
         }
     }
 
-    /// A gateway says who is there; who of them is not taken. `None`: that attachment is over, it has to begin another.
+    /// Updates the consumers of one gateway, and returns those that are refused.
     pub(super) fn attend(
         &mut self,
         cursor: &AckSet,
@@ -245,7 +242,8 @@ impl Soft {
             }
             return Ok(());
         }
-        // There is no other word for it between nodes. A gateway that has such a consumer knows what is meant.
+        // The peer format has no refusal for lost messages. The gateway infers the loss, since it knows that the consumer was
+        // accepted.
         if self.strays.has_lost(from, &attendant.holds) {
             return Err(Unattended::Exclusive);
         }
@@ -281,7 +279,7 @@ impl Soft {
         self.gateways.get(&from)?.consumers.get(&number).copied()
     }
 
-    /// What did not leave yet and is more than the consumer may have now goes back.
+    /// Lowering the credit frees all unsent deliveries of the consumer.
     fn set_credit(&mut self, id: ConsumerId, credit: usize) {
         let Some(consumer) = self.consumers.get_mut(&id) else { return };
         let less = std::mem::replace(&mut consumer.credit, credit) > credit;
@@ -291,14 +289,14 @@ impl Soft {
             let (back, stays) = gateway.outbox.drain(..).partition(|outgoing| outgoing.consumer == number);
             gateway.outbox = stays;
             let back: VecDeque<Outgoing> = back;
-            // Another consumer may have done one of them meanwhile.
+            // Another consumer may have acknowledged one of the messages meanwhile.
             let is_held = |outgoing: &&Outgoing| self.dispatch.holder(outgoing.offset) == Some(id);
             let back: Vec<i64> = back.iter().filter(is_held).map(|outgoing| outgoing.offset).collect();
             self.dispatch.applied(back.into_iter().map(|offset| (offset, offset + 1)));
         }
     }
 
-    /// Consumers are gone.
+    /// Removes consumers and frees their messages.
     pub(super) fn gone(&mut self, from: NodeId, numbers: impl IntoIterator<Item = u64>) {
         for number in numbers {
             let Some(gateway) = self.gateways.get_mut(&from) else { return };
@@ -309,7 +307,7 @@ impl Soft {
         self.look_over();
     }
 
-    /// A gateway is gone.
+    /// Removes a gateway with its consumers.
     pub(super) fn leave(&mut self, node: NodeId) {
         let Some(gateway) = self.gateways.remove(&node) else { return };
         self.ended.insert(node, gateway.attachment);
@@ -324,8 +322,8 @@ impl Soft {
         self.dispatch.applied(held.into_iter().map(|offset| (offset, offset + 1)));
     }
 
-    /// Chooses the active one of single active consumers: who holds messages, then who is it already, then the highest priority, then
-    /// who came first.
+    /// Recounts the consumers and picks the single active one. It prefers one that holds messages, then the current one, then
+    /// the highest priority, then the oldest.
     fn look_over(&mut self) {
         let consuming = self.consumers.values().filter(|consumer| !consumer.gets);
         self.consuming = consuming.clone().count() as u64;
@@ -344,15 +342,15 @@ impl Soft {
         self.active = candidates.max_by_key(rank).map(|(id, _)| *id);
     }
 
-    /// A gateway is of this start of its process, as heartbeats say.
+    /// Records the gateway's boot id, unless one is known.
     pub(super) fn is_of(&mut self, node: NodeId, boot: Option<u64>) {
         if let Some(gateway) = self.gateways.get_mut(&node) {
             gateway.boot = gateway.boot.or(boot);
         }
     }
 
-    /// Who of the other nodes is dead, has another process by now, or was silent for too long: their messages are given back. `boot` is the
-    /// process that is heard. Those that were only silent.
+    /// Drops gateways that died, restarted or were silent too long, and returns the silent ones. `boot` gives a live node's boot
+    /// id.
     pub(super) fn look(
         &mut self,
         boot: impl Fn(NodeId) -> Option<u64>,
@@ -375,7 +373,7 @@ impl Soft {
         silent
     }
 
-    /// A node is silent for too long: what its consumers hold is others' from now on.
+    /// Frees the messages of a silent node, and remembers them in case it returns.
     fn give_up(&mut self, node: NodeId) {
         let consumers = self.gateways.get(&node).into_iter().flat_map(|gateway| gateway.consumers.values());
         let held: Vec<i64> = consumers.flat_map(|id| self.dispatch.held(*id)).collect();
@@ -394,7 +392,7 @@ impl Soft {
         !self.strays.is_empty()
     }
 
-    /// Whether somebody has the message, or has settled it.
+    /// Whether the message is held, or its settlement awaits the commit.
     pub(super) fn is_taken(&self, offset: i64) -> bool {
         self.dispatch.is_taken(offset)
     }
@@ -430,7 +428,7 @@ impl Soft {
             }
             room -= self.deliver_alike(cursor, now, deadline, room);
         }
-        // They may be served alike again before anybody names their credit.
+        // Restore the credits: the next turn may not deliver by level.
         for (id, consumer) in &self.consumers {
             self.dispatch.set_credit(*id, consumer.credit);
         }
@@ -467,7 +465,7 @@ impl Soft {
         Outgoing { consumer: number, offset, failures: if forgets { 0 } else { failures }, redelivered }
     }
 
-    /// One message for one consumer, the same again if it has one. `None`: the attachment is not known.
+    /// Delivers one message, or repeats the one that the consumer holds. `None` if the attachment is unknown.
     pub(super) fn get(
         &mut self,
         cursor: &AckSet,
@@ -490,7 +488,7 @@ impl Soft {
         Some(delivery.map(|delivery| self.outgoing(&delivery, number, now)))
     }
 
-    /// What is to be ordered for a settlement; nothing if it comes too late to mean anything.
+    /// The verdict to propose; `None` if the settlement is stale.
     pub(super) fn settle(&mut self, cursor: &AckSet, from: NodeId, settled: &Settled, now: Now) -> Option<Verdict> {
         let Settled { consumer, offset, failures, verdict } = *settled;
         let sender = self.id(from, consumer);
@@ -505,7 +503,7 @@ impl Soft {
             Some(holder) if Some(holder) == sender && cursor.exception(offset).failures == failures => {
                 self.dispatch.settle(holder, offset);
             }
-            // It was done, whoever is about to do it again.
+            // A late acknowledgement counts even if the message has been redelivered.
             Some(holder) if verdict == Verdict::Accept => drop_flight(&mut self.dispatch, holder, offset),
             Some(_) => return None,
             None if self.dispatch.is_taken(offset) => return None,
@@ -533,7 +531,7 @@ impl Soft {
         self.gateways.iter_mut().filter_map(push).collect()
     }
 
-    /// A push has arrived, but for `left`, which there was no room for.
+    /// Ends a push, and puts the unsent deliveries in `left` back into the outbox.
     pub(super) fn pushed(&mut self, to: NodeId, attachment: Attachment, left: Vec<Outgoing>) {
         let current = |gateway: &&mut Gateway| gateway.attachment == attachment;
         let Some(gateway) = self.gateways.get_mut(&to).filter(current) else { return };
@@ -543,24 +541,23 @@ impl Soft {
         }
     }
 
-    /// The gateway does not know the attachment any more: it has no consumers until it says so anew.
+    /// Drops the gateway if `attachment` is still its current one.
     pub(super) fn is_stale(&mut self, to: NodeId, attachment: Attachment) {
         if self.gateways.get(&to).is_some_and(|gateway| gateway.attachment == attachment) {
             self.leave(to);
         }
     }
 
-    /// Whether a push of this attachment still has somebody to go to.
     pub(super) fn attachment(&self, node: NodeId) -> Option<Attachment> {
         self.gateways.get(&node).map(|gateway| gateway.attachment)
     }
 
-    /// When the first delivery is late, by the steady clock.
+    /// The earliest consumer timeout, by the steady clock.
     pub(super) fn next_deadline(&self) -> Option<i64> {
         self.dispatch.next_deadline()
     }
 
-    /// When somebody may have a message again who has had enough for now, by the steady clock.
+    /// When an exhausted rate limit next allows a delivery, by the steady clock.
     pub(super) fn again_at(&self, now: Now) -> Option<i64> {
         let paces = self.pace.into_iter().chain(self.consumers.values().filter_map(|consumer| consumer.pace));
         paces.filter_map(|pace| pace.again_at(now.steady)).min()

@@ -1,5 +1,5 @@
-//! Messages that were taken from nodes that did not answer for long, and that others got since. A node that comes back hears by this which
-//! of its consumers lost something. Bounded by what nodes may have held, in runs of offsets.
+//! Messages that were taken from silent nodes. When such a node returns, they show which of its consumers lost messages to
+//! others. Bounded by the ranges of offsets that the nodes may have held.
 use std::collections::BTreeSet;
 
 use model::NodeId;
@@ -7,18 +7,17 @@ use model::cursor::ackset::OffsetSet;
 
 use crate::peer::queues::Hold;
 
-/// See the file header.
 #[derive(Default)]
 pub(super) struct Strays {
     nodes: BTreeSet<NodeId>,
-    /// What they hold, as far as can be told.
+    /// Offsets that the silent nodes may hold.
     taken: OffsetSet,
-    /// What was delivered since of that.
+    /// The offsets in `taken` that have been redelivered.
     given: OffsetSet,
 }
 
 impl Strays {
-    /// Nobody waits for this node any more. It may hold what lies in these ranges.
+    /// Records a silent node and the ranges that it may hold.
     pub(super) fn give_up(&mut self, node: NodeId, held: impl IntoIterator<Item = (i64, i64)>) {
         self.nodes.insert(node);
         for (from, to) in held {
@@ -26,19 +25,17 @@ impl Strays {
         }
     }
 
-    /// Whether any node may come back.
     pub(super) fn is_empty(&self) -> bool {
         self.nodes.is_empty()
     }
 
-    /// Somebody gets a message.
     pub(super) fn delivered(&mut self, offset: i64) {
         if !self.nodes.is_empty() && self.taken.contains(offset) {
             self.given.insert(offset, offset + 1);
         }
     }
 
-    /// Whether others got any of what a consumer of this node holds.
+    /// Whether any of these messages was redelivered while the node was silent.
     pub(super) fn has_lost(&self, node: NodeId, holds: &[Hold]) -> bool {
         self.nodes.contains(&node) && holds.iter().any(|hold| self.given.count(hold.first, hold.end) > 0)
     }

@@ -32,8 +32,8 @@ impl Leader {
         }
     }
 
-    /// From when on it counts that the last consumer of an auto-delete queue is gone. After a change of leader a consumer may live whose node
-    /// did not say so yet.
+    /// When to delete an auto-delete queue that has lost its consumers. A new leader waits for `STRAY` while a node has not
+    /// reported.
     pub(super) fn is_unused_since(&self) -> Option<Instant> {
         let is_over = self.handle.queue.spec.auto_delete && self.had_consumers && !self.soft.has_consumers();
         let all_known = self.roll.is_over() && !self.soft.has_strays();

@@ -1,12 +1,12 @@
-//! The header `x-delay`, which exchanges of the type `x-delayed-message` heed: milliseconds, as a number of any type or as a text.
-//! What has waited carries it negated, as RabbitMQ's plugin has it, so that a message that is forwarded does not wait again.
+//! The header `x-delay` of `x-delayed-message` exchanges: milliseconds, as any number or as text. A delayed message carries it
+//! negated, as with RabbitMQ's plugin, so that it does not wait again when it is forwarded.
 
 use model::limits::QUEUE_MS_MAX;
 use wire::amqp::{Properties, TableBuilder, Value};
 
 const NAME: &str = "x-delay";
 
-/// How long a message asks to wait, ms; 0 if it does not. `None`: what it says is no number.
+/// The delay in ms, 0 without one; `None` if it cannot be parsed.
 pub(super) fn read(properties: &Properties) -> Option<i64> {
     let Some(value) = properties.headers.as_ref().and_then(|headers| headers.get(NAME)) else { return Some(0) };
     let float = |number: f64| if number.is_finite() { Some(number as i64) } else { None };
@@ -22,14 +22,14 @@ pub(super) fn read(properties: &Properties) -> Option<i64> {
     delay.map(|delay| delay.clamp(0, QUEUE_MS_MAX))
 }
 
-/// The properties of a message that has waited for so long.
+/// The properties with `x-delay` negated.
 pub(super) fn over(properties: &Properties, delay_ms: i64) -> Properties {
     let headers = properties.headers.iter().flat_map(|headers| headers.iter());
     let headers = headers.fold(TableBuilder::default(), |table, (name, value)| match &*name {
         name if name == NAME.as_bytes() => table.put(name, &Value::I64(-delay_ms)),
         name => table.put(name, &value),
     });
-    // A number is no longer than what was there, or by seven bytes: a table at its bounds stays as it is.
+    // The table may grow by a few bytes. If that exceeds its limit, it stays unchanged.
     let headers = headers.build().ok().or_else(|| properties.headers.clone());
     Properties { headers, ..properties.clone() }
 }

@@ -17,23 +17,16 @@ const ATTEMPTS: usize = 6;
 const LED_WITHIN: Duration = Duration::from_secs(5);
 const LOOK: Duration = Duration::from_millis(20);
 
-/// Something that is to be in the topology.
 #[derive(Debug)]
 pub enum Declaration {
-    /// A virtual host.
     Vhost {
-        /// Its name.
         name: String,
         /// `None` keeps the metadata that the virtual host has.
         metadata: Option<VhostMetadata>,
     },
-    /// A policy.
     Policy(PolicyDeclaration),
-    /// A queue.
     Queue(QueueDeclaration),
-    /// An exchange.
     Exchange(ExchangeDeclaration),
-    /// A binding.
     Binding(BindingReport),
 }
 

@@ -1,5 +1,5 @@
-//! Exclusive queues end with their connections, also where nobody was left to say so: those of an earlier start of a node go when it
-//! is back, those of a dead node when the controller's leader has given it up.
+//! Deletes exclusive queues whose node could not: a restarted node deletes those of its earlier process, and the controller's
+//! leader deletes those of dead nodes.
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -14,14 +14,14 @@ use crate::queues::Queues;
 const LOOK: Duration = Duration::from_secs(1);
 
 impl Queues {
-    /// Deletes exclusive queues whose connections cannot be there any more, for ever.
+    /// Runs until the node stops.
     pub async fn keep_owners(&self) {
         let mut looked = None;
         loop {
             sleep(LOOK).await;
             let image = self.image();
             let leads = self.controller() == Some(self.node_id());
-            // What a node did is judged once for each image; who is dead changes without one.
+            // This node's own queues need one check per image; other nodes can die without a new image.
             if looked == Some(image.version) && !leads {
                 continue;
             }
@@ -39,7 +39,7 @@ impl Queues {
         }
     }
 
-    /// The nodes whose exclusive queues are to go, with the start whose queues stay.
+    /// The virtual hosts and nodes with orphaned queues, each with the boot id whose queues stay.
     fn bereft(&self, image: &Image, leads_controller: bool) -> BTreeSet<(String, NodeId, Option<u64>)> {
         let here = self.owner(0);
         let mut bereft = BTreeSet::new();

@@ -12,34 +12,34 @@ use super::report::default_vhost;
 use super::values::{Values, read, shown};
 use crate::queues::{Pattern, Queues, Rules};
 
-/// A policy that is to be.
+/// A policy to create or replace.
 #[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PolicyDeclaration {
-    /// Its virtual host; `/` if none is named.
+    /// The virtual host. The default is `/`.
     #[serde(default = "default_vhost")]
     pub vhost: String,
-    /// Its name.
+    /// The name of the policy.
     pub name: String,
     /// The regular expression that a queue's name has to match somewhere.
     pub pattern: String,
-    /// `all`, `exchanges`, `queues`, or `classic_queues`, `quorum_queues` or `streams` by their declared type; `all` if nothing is said.
+    /// What the policy applies to: `all` (the default), `exchanges`, `queues`, `classic_queues`, `quorum_queues` or `streams`.
     #[serde(rename = "apply-to", default = "all")]
     pub apply_to: String,
-    /// A queue has one policy: the one of highest priority, of these the first by name.
+    /// Of the matching policies, the one with the highest priority applies. In a tie the first by name wins.
     #[serde(default)]
     pub priority: i32,
-    /// `message-ttl` and its like: arguments of queues without their `x-`.
+    /// The settings: queue arguments without their `x-`, such as `message-ttl`.
     pub definition: Values,
 }
 
 /// A policy, and how many queues have it.
 #[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
 pub struct PolicyReport {
-    /// What it is.
+    /// The policy as it was declared.
     #[serde(flatten)]
     pub policy: PolicyDeclaration,
-    /// How many queues have it.
+    /// The number of queues that the policy applies to.
     pub queues: usize,
     /// Queues without a declared type that the policy gains (`classic_queues`) or loses (`quorum_queues`) when it is set again. Above 0
     /// only for a policy that was set below level 3 of `storage.version`.
@@ -51,16 +51,11 @@ fn all() -> String {
     AppliesTo::All.name().to_owned()
 }
 
-/// What a policy sets, by name.
 pub(super) fn definition(policy: &Policy) -> Values {
     shown(&policy.as_declared())
 }
 
 impl PolicyDeclaration {
-    /// What is declared.
-    ///
-    /// # Errors
-    /// The pattern is no regular expression, or the definition sets what no policy can.
     pub fn policy(&self) -> Result<Policy, TopologyError> {
         let Self { pattern, apply_to, priority, definition, .. } = self;
         let no_pattern = |why| TopologyError::Precondition(format!("'{pattern}' is no regular expression: {why}"));
@@ -111,10 +106,7 @@ impl Queues {
         policy.changes_if_set_again(&queue.spec) && first().is_some_and(|(_, first)| Arc::ptr_eq(&first, policy))
     }
 
-    /// Makes a policy, or changes it: queues go by it within moments, messages that are there keep their time to live.
-    ///
-    /// # Errors
-    /// Refused, or the controller cannot be reached.
+    /// Creates or replaces a policy. Queues follow it shortly; existing messages keep their time to live.
     pub async fn set_policy(&self, wanted: PolicyDeclaration) -> Result<(), TopologyFailure> {
         let policy = wanted.policy()?;
         let PolicyDeclaration { vhost, name, .. } = wanted;
@@ -129,12 +121,12 @@ impl Queues {
         self.change_topology(vhost, TopologyChange::DropPolicy { name: name.to_owned() }).await
     }
 
-    /// What a queue goes by.
+    /// The effective arguments of a queue: its own merged with its policy's.
     pub fn rules(&self, queue: &Queue) -> Rules {
         self.0.policies.rules(&self.image().topology, queue)
     }
 
-    /// Whether any of these queues may ask for the key of a message.
+    /// Whether any of these queues may deduplicate.
     pub fn may_heed_keys(&self, queues: &[Arc<Queue>]) -> bool {
         let image = self.image.borrow();
         let by_policy = |queue: &Queue| {

@@ -14,62 +14,62 @@ use crate::queues::{QueueStanding, Queues, Rules};
 /// A virtual host.
 #[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
 pub struct VhostReport {
-    /// Its name.
+    /// The name of the virtual host.
     pub name: String,
-    /// How many queues it has.
+    /// The number of queues.
     pub queues: usize,
-    /// How many exchanges it has; the default one is none of them.
+    /// The number of exchanges, without the default exchange.
     pub exchanges: usize,
 }
 
 /// A queue.
 #[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
 pub struct QueueReport {
-    /// Its virtual host.
+    /// The name of the virtual host.
     pub vhost: String,
-    /// Its name.
+    /// The name of the queue.
     pub name: String,
-    /// The topic that it is.
+    /// The topic that stores the queue's messages.
     pub topic: String,
     /// The Raft group of the topic's one partition.
     pub group: u32,
     /// The node that leads it, if one does.
     pub leader: Option<u32>,
-    /// As declared; every queue survives its nodes.
+    /// The flag as declared. It does not affect how the queue is stored.
     pub durable: bool,
-    /// It is one connection's, and ends with it.
+    /// The queue belongs to one connection and is deleted with it.
     pub exclusive: bool,
-    /// It goes with its last consumer.
+    /// The queue is deleted when its last consumer leaves.
     pub auto_delete: bool,
     /// The arguments that it was declared with.
     pub arguments: Values,
     /// The name of its policy, if it has one.
     pub policy: Option<String>,
-    /// What that sets.
+    /// The settings of the queue's policy.
     pub policy_definition: Values,
-    /// How it stands; none if its leader does not answer.
+    /// The queue's statistics; null if its leader does not answer.
     pub standing: Option<QueueStanding>,
 }
 
 /// An exchange.
 #[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
 pub struct ExchangeReport {
-    /// Its virtual host.
+    /// The name of the virtual host.
     pub vhost: String,
-    /// Its name.
+    /// The name of the exchange.
     pub name: String,
-    /// `direct`, `topic`, `fanout`, `headers`, `x-consistent-hash` or `x-delayed-message`.
+    /// The type: `direct`, `topic`, `fanout`, `headers`, `x-consistent-hash`, `x-modulus-hash` or `x-delayed-message`.
     #[serde(rename = "type")]
     pub kind: String,
-    /// As declared; every exchange survives its nodes.
+    /// The flag as declared. It does not affect how the exchange is stored.
     pub durable: bool,
-    /// It goes with its last binding.
+    /// The exchange is deleted with its last binding.
     pub auto_delete: bool,
     /// Clients cannot publish to it.
     pub internal: bool,
     /// The arguments that are set.
     pub arguments: Values,
-    /// Bindings that it has.
+    /// The number of bindings from this exchange.
     pub bindings: usize,
 }
 
@@ -84,70 +84,70 @@ pub enum DestinationKind {
     Exchange,
 }
 
-/// A binding, there or wanted.
+/// A binding from an exchange to a queue or another exchange.
 #[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BindingReport {
-    /// Its virtual host; `/` if none is named.
+    /// The virtual host. The default is `/`.
     #[serde(default = "default_vhost")]
     pub vhost: String,
-    /// The exchange that it is of.
+    /// The source exchange.
     pub source: String,
-    /// The queue or exchange that it leads to.
+    /// The name of the destination queue or exchange.
     pub destination: String,
-    /// Which of both; a queue if nothing is said.
+    /// The kind of destination. The default is `queue`.
     #[serde(default)]
     pub destination_type: DestinationKind,
     /// The binding key.
     #[serde(default)]
     pub key: String,
-    /// Arguments.
+    /// The binding's arguments, which a headers exchange matches.
     #[serde(default)]
     pub arguments: Values,
 }
 
-/// A queue that is to be.
+/// A queue to declare.
 #[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct QueueDeclaration {
-    /// Its virtual host; `/` if none is named.
+    /// The virtual host. The default is `/`.
     #[serde(default = "default_vhost")]
     pub vhost: String,
-    /// Its name.
+    /// The name of the queue.
     pub name: String,
-    /// As clients will declare it; true if nothing is said.
+    /// Must match what clients declare. The default is true.
     #[serde(default = "default_durable")]
     pub durable: bool,
-    /// It goes with its last consumer.
+    /// The queue is deleted when its last consumer leaves.
     #[serde(default)]
     pub auto_delete: bool,
-    /// `x-message-ttl` and its like.
+    /// Queue arguments, such as `x-message-ttl`.
     #[serde(default)]
     pub arguments: Values,
 }
 
-/// An exchange that is to be.
+/// An exchange to declare.
 #[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ExchangeDeclaration {
-    /// Its virtual host; `/` if none is named.
+    /// The virtual host. The default is `/`.
     #[serde(default = "default_vhost")]
     pub vhost: String,
-    /// Its name.
+    /// The name of the exchange.
     pub name: String,
-    /// See [`ExchangeReport`].
+    /// The type: `direct`, `topic`, `fanout`, `headers`, `x-consistent-hash`, `x-modulus-hash` or `x-delayed-message`.
     #[serde(rename = "type")]
     pub kind: String,
-    /// As clients will declare it; true if nothing is said.
+    /// Must match what clients declare. The default is true.
     #[serde(default = "default_durable")]
     pub durable: bool,
-    /// It goes with its last binding.
+    /// The exchange is deleted with its last binding.
     #[serde(default)]
     pub auto_delete: bool,
     /// Clients cannot publish to it.
     #[serde(default)]
     pub internal: bool,
-    /// `alternate-exchange` and its like.
+    /// Exchange arguments, such as `alternate-exchange`.
     #[serde(default)]
     pub arguments: Values,
 }
@@ -200,10 +200,6 @@ impl ExchangeReport {
 }
 
 impl QueueDeclaration {
-    /// What is declared.
-    ///
-    /// # Errors
-    /// An argument has a wrong value.
     pub fn spec(&self) -> Result<QueueSpec, TopologyError> {
         let spec = QueueSpec::parse(read(self.arguments.clone()))?;
         Ok(QueueSpec { durable: self.durable, auto_delete: self.auto_delete, ..spec })
@@ -211,10 +207,6 @@ impl QueueDeclaration {
 }
 
 impl ExchangeDeclaration {
-    /// What is declared.
-    ///
-    /// # Errors
-    /// There is no such type, or an argument has a wrong value.
     pub fn spec(&self) -> Result<ExchangeSpec, TopologyError> {
         let Self { durable, auto_delete, internal, .. } = *self;
         let spec = ExchangeSpec::parse(&self.kind, &read(self.arguments.clone()))?;
@@ -302,27 +294,15 @@ impl Queues {
         vhosts.flat_map(|(name, vhost)| vhost.bindings().map(move |one| BindingReport::of(name, one))).collect()
     }
 
-    /// Declares what an operator wants, and tells what there is.
-    ///
-    /// # Errors
-    /// Refused, or the controller cannot be reached.
     pub async fn declare_wanted_queue(&self, wanted: QueueDeclaration) -> Result<QueueReport, TopologyFailure> {
         let queue = self.declare_queue_of(wanted).await?;
         Ok(self.queue_report(&queue).await)
     }
 
-    /// Declares what an operator wants.
-    ///
-    /// # Errors
-    /// Refused, or the controller cannot be reached.
     pub async fn declare_queue_of(&self, wanted: QueueDeclaration) -> Result<Arc<Queue>, TopologyFailure> {
         self.declare_queue(&wanted.vhost, &wanted.name, wanted.spec()?).await
     }
 
-    /// Declares what an operator wants, and tells what there is.
-    ///
-    /// # Errors
-    /// Refused, or the controller cannot be reached.
     pub async fn declare_wanted_exchange(
         &self,
         wanted: ExchangeDeclaration,
