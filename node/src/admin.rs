@@ -215,7 +215,9 @@ fn refresh_queues(rooms: &Rooms) {
 /// Leader and term of each raft are read when asked for, so that a group that left leaves the page too.
 fn refresh_rafts(rooms: &Rooms) {
     let raft = &rooms.metrics().raft;
-    let (term, leader, is_leader) = (&raft.term, &raft.leader, &raft.is_leader);
+    let term = &raft.term;
+    let leader = &raft.leader;
+    let is_leader = &raft.is_leader;
     term.clear();
     leader.clear();
     is_leader.clear();

@@ -21,6 +21,7 @@ mod types;
 use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, ready};
@@ -47,6 +48,9 @@ pub use topology::{
     PolicyReport, QueueDeclaration, QueueReport, Scalar, TopologyFailure, Values, VhostReport,
 };
 pub use types::*;
+
+/// A queue that is missing from the image for this long counts as deleted: the image is assumed to lag less.
+const STRAY: Duration = Duration::from_secs(10);
 
 type Work = BoxFuture<'static, ()>;
 
@@ -174,8 +178,7 @@ impl Queues {
             Told::Publish(sayings) => bare(self.publish_here(&handle, &sayings, parts)),
             Told::Letters(letters) => bare(self.take_letters(&handle, &letters, parts)),
             Told::Attend { attachment, all, consumers, gone } => {
-                let attachment = (attachment, all);
-                bare(handle.visit(|told| Visit::Attend { from, attachment, consumers, gone, told }))
+                bare(handle.visit(|told| Visit::Attend { from, attachment, all, consumers, gone, told }))
             }
             Told::Settle(settled) => bare(handle.visit(|told| Visit::Settle { from, settled, told })),
             Told::Get { attachment, consumer } => {

@@ -26,12 +26,12 @@ use crate::exchange::{Args, Binding, Destination, ExchangeKind, HashOn, Table};
 use crate::ids::{GroupId, NodeId, TopicId};
 use crate::shared::{SharedMap, SharedMultiMap};
 
-pub use arguments::{Arguments, Overflow, max_rate};
+pub use arguments::{Arguments, Overflow, Requeue, max_rate};
 pub use declared::Declared;
 pub use error::{EntityKind, TopologyError};
 pub use policies::{AppliesTo, Policy};
 pub(super) use queues::refuse_growth;
-pub use retry::{Requeue, TypedRetry};
+pub use retry::TypedRetry;
 pub use route::{NoExchange, Route};
 pub use vhosts::VhostMetadata;
 

@@ -33,7 +33,8 @@ pub(crate) fn headers_are_legal(pattern: &Args) -> bool {
 /// Whether the headers fit. Without `-with-x`, names that begin with `x-` are no part of the pattern, as in RabbitMQ.
 pub(super) fn fits(pattern: &Args, headers: &dyn Headers) -> bool {
     let how = BTreeMap::get(pattern, MATCH).and_then(ArgValue::as_text).unwrap_or("all");
-    let (with_x, any) = (how.ends_with("-with-x"), how.starts_with("any"));
+    let with_x = how.ends_with("-with-x");
+    let any = how.starts_with("any");
     let counts = |name: &str| name != MATCH && (with_x || !name.starts_with("x-"));
     let fits = |(name, wanted): (&String, &ArgValue)| {
         headers.get(name).is_some_and(|value| *wanted == ArgValue::Void || *wanted == value)

@@ -86,7 +86,8 @@ impl<'a> Here<'a> {
             }
             self.nodes.push(node);
             let Some(next) = node.next.get(MANY) else { return };
-            (node, is_many) = (next, true);
+            node = next;
+            is_many = true;
         }
     }
 }

@@ -152,8 +152,11 @@ impl MoveView {
             Standing::Done => "done",
             Standing::Overtaken => "overtaken",
         };
-        let (topic, partition) = (one.topic.clone(), one.index.0);
-        let (from, to, bytes) = (numbers(&one.from), numbers(&one.to), one.bytes);
+        let topic = one.topic.clone();
+        let partition = one.index.0;
+        let from = numbers(&one.from);
+        let to = numbers(&one.to);
+        let bytes = one.bytes;
         Self { topic, partition, from, to, bytes, state, copied_percent }
     }
 

@@ -90,7 +90,8 @@ impl Assembly {
             failure!(ResourceError, "no room for a message of {} bytes within {BODY_TIME:?}", header.body_bytes)
         })?;
         let due = Instant::now() + BODY_TIME + Duration::from_secs(header.body_bytes / BODY_BYTES_PER_SECOND);
-        let (whole, joined) = (Bytes::new(), BytesMut::new());
+        let whole = Bytes::new();
+        let joined = BytesMut::new();
         Ok(Self::Body(Box::new(Body { method, header, held, whole, joined, came_bytes: 0, due })))
     }
 

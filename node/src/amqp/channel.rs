@@ -86,8 +86,12 @@ impl Drop for Channel {
 
 impl Channel {
     pub fn new(number: u16, session: Arc<Session>, commands: mpsc::Receiver<Command>, listed: ListedChannel) -> Self {
-        let (confirms, consumers, unacked) = (Confirms::default(), Consumers::default(), Unacked::default());
-        let (last_queue, mode, replies) = (String::new(), Mode::Plain, None);
+        let confirms = Confirms::default();
+        let consumers = Consumers::default();
+        let unacked = Unacked::default();
+        let last_queue = String::new();
+        let mode = Mode::Plain;
+        let replies = None;
         let losses = FuturesUnordered::new();
         Self { number, session, commands, last_queue, mode, confirms, consumers, unacked, losses, replies, listed }
     }
@@ -99,7 +103,8 @@ impl Channel {
     pub async fn run(mut self) -> Result<()> {
         self.put(channel::OpenOk {});
         let ended = self.live().await;
-        let (number, session) = (self.number, self.session.clone());
+        let number = self.number;
+        let session = self.session.clone();
         let mut commands = std::mem::replace(&mut self.commands, mpsc::channel(1).1);
         let departures = self.departures();
         drop(self);

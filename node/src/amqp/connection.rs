@@ -38,13 +38,15 @@ const PUBLISH: (u16, u16) = (basic::CLASS, 40);
 
 /// Serves one connection until either side ends it. Without `has_place` it is refused after login.
 pub async fn serve(stream: Stream, shared: Arc<Shared>, stop: Stop, has_place: bool) {
-    let ends = (stream.peer_addr(), stream.local_addr());
+    let peer = stream.peer_addr();
+    let local = stream.local_addr();
     stream.keep_alive();
     let (reader, mut writer) = tokio::io::split(stream);
-    let (mut input, outbox) = (Input::new(reader, HANDSHAKE), Arc::new(Outbox::default()));
+    let mut input = Input::new(reader, HANDSHAKE);
+    let outbox = Arc::new(Outbox::default());
     let (end, has_heard) = {
         let mut write = Box::pin(outbox.write_all(&mut writer));
-        let live = Box::pin(live(&mut input, &outbox, &shared, ends, &stop, has_place));
+        let live = Box::pin(live(&mut input, &outbox, &shared, peer, local, &stop, has_place));
         tokio::select! {
             biased;
             end = live => {
@@ -68,14 +70,15 @@ pub async fn serve(stream: Stream, shared: Arc<Shared>, stop: Stop, has_place: b
         End::Dropped(why) | End::Lost(why) => why,
     };
     shared.metrics.connections_failed.get_or_create(&LISTENER).inc();
-    tracing::debug!(peer = %ends.0, why, "amqp connection closed");
+    tracing::debug!(%peer, why, "amqp connection closed");
 }
 
 async fn live(
     input: &mut Input<ReadHalf<Stream>>,
     outbox: &Arc<Outbox>,
     shared: &Arc<Shared>,
-    (peer, local): (SocketAddr, SocketAddr),
+    peer: SocketAddr,
+    local: SocketAddr,
     stop: &Stop,
     has_place: bool,
 ) -> End {
@@ -88,13 +91,15 @@ async fn live(
         }
         Err(_elapsed) => return End::Dropped("the handshake takes too long".to_owned()),
     };
-    let (channel_max, alarm) = (agreed.channel_max, Alarm::new(shared, agreed.blocks_notified));
+    let channel_max = agreed.channel_max;
+    let alarm = Alarm::new(shared, agreed.blocks_notified);
     let Agreed { user, vhost, cancels_notified, client, .. } = agreed;
     let connected = Connected { peer, local, user: user.clone(), vhost: vhost.clone(), client };
     let registered = shared.rooms.cluster.register_connection(connected);
     let session = Session::new(shared.clone(), outbox.clone(), user, vhost, cancels_notified);
     let session = Arc::new(session);
-    let (channels, tasks) = (BTreeMap::new(), JoinSet::new());
+    let channels = BTreeMap::new();
+    let tasks = JoinSet::new();
     let mut connection = Connection { session, registered, input, channels, tasks, channel_max, alarm };
     let end = connection.run(stop).await;
     let Connection { session, input, channels, mut tasks, .. } = connection;
@@ -232,7 +237,8 @@ impl Connection<'_> {
 
     /// A frame on a channel that is not open.
     fn open(&mut self, frame: Frame) -> Result<(), End> {
-        let (number, id) = (frame.channel, Method::id_of(&frame.payload).unwrap_or_default());
+        let number = frame.channel;
+        let id = Method::id_of(&frame.payload).unwrap_or_default();
         let method = (frame.kind == Kind::Method).then(|| Method::decode(frame.payload)).transpose();
         match method.map_err(|error| Failure::wire(&error).of(id))? {
             Some(Method::Channel(channel::Method::Open(_))) => {}

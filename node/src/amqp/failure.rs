@@ -32,14 +32,16 @@ impl Failure {
     /// What closes the connection with this.
     pub fn connection_close(&self) -> Method {
         let (class_id, method_id) = self.method;
-        let (reply_code, reply_text) = (self.code.code(), self.reply_text());
+        let reply_code = self.code.code();
+        let reply_text = self.reply_text();
         method::connection::Close { reply_code, reply_text, class_id, method_id }.into()
     }
 
     /// What closes a channel with this.
     pub fn channel_close(&self) -> Method {
         let (class_id, method_id) = self.method;
-        let (reply_code, reply_text) = (self.code.code(), self.reply_text());
+        let reply_code = self.code.code();
+        let reply_text = self.reply_text();
         method::channel::Close { reply_code, reply_text, class_id, method_id }.into()
     }
 

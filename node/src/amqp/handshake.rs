@@ -75,7 +75,8 @@ impl<R: AsyncRead + Unpin> Handshake<'_, R> {
         let connection::Method::StartOk(start_ok) = self.method().await? else { return Err(out_of_order("start-ok")) };
         let user = log_in(self.shared, self.peer, &start_ok).await?;
         let capable = |name| is_capable(&start_ok.client_properties, name);
-        let (cancels_notified, blocks_notified) = (capable("consumer_cancel_notify"), capable("connection.blocked"));
+        let cancels_notified = capable("consumer_cancel_notify");
+        let blocks_notified = capable("connection.blocked");
         let tune = connection::Tune { channel_max: CHANNEL_MAX, frame_max: FRAME_MAX, heartbeat: HEARTBEAT };
         self.outbox.put_method(0, tune);
         let connection::Method::TuneOk(tune_ok) = self.method().await? else { return Err(out_of_order("tune-ok")) };

@@ -45,13 +45,15 @@ impl<R: AsyncRead + Unpin> Input<R> {
     /// With the limits that hold until the connection is tuned.
     pub fn new(reader: R, silence_max: Duration) -> Self {
         let frame_bytes_max = frame::UNTUNED_FRAME_BYTES;
-        let (buffer, heard) = (BytesMut::new(), Instant::now());
+        let buffer = BytesMut::new();
+        let heard = Instant::now();
         Self { reader, buffer, read_bytes: IDLE_BYTES, frame_bytes_max, silence_max, heard }
     }
 
     /// Applies the negotiated frame size and heartbeat.
     pub fn tune(&mut self, frame_bytes_max: usize, silence_max: Duration) {
-        (self.frame_bytes_max, self.silence_max) = (frame_bytes_max, silence_max);
+        self.frame_bytes_max = frame_bytes_max;
+        self.silence_max = silence_max;
     }
 
     /// Waits for the protocol header.

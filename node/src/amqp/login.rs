@@ -24,7 +24,9 @@ pub fn read(mechanism: &[u8], response: &Bytes) -> Option<Login> {
 /// Authorization identity (ignored), name and password, separated by zero bytes.
 fn plain(response: &Bytes) -> Option<Login> {
     let mut parts = response.split(|byte| *byte == 0).map(|part| response.slice_ref(part));
-    let (_authorize, name, password) = (parts.next()?, parts.next()?, parts.next()?);
+    let _authorize = parts.next()?;
+    let name = parts.next()?;
+    let password = parts.next()?;
     parts.next().is_none().then_some(Login { name, password })
 }
 

@@ -73,7 +73,8 @@ impl Outbox {
 
     /// A method. One that does not fit into a frame is not sent: no answer of ours is so long.
     pub fn put_method(&self, channel: u16, method: impl Into<Method>) {
-        let (method, max) = (method.into(), self.frame_bytes_max());
+        let method = method.into();
+        let max = self.frame_bytes_max();
         self.put(|buffer| {
             if let Err(error) = frame::put_method(buffer, channel, &method, max) {
                 tracing::warn!(method = method.name(), %error, "an answer cannot be written");
@@ -84,7 +85,8 @@ impl Outbox {
     /// A method with its content. Properties cannot be split: as from RabbitMQ, they come in one frame however long they are, and a
     /// client that refuses it leaves the message to others.
     pub fn put_content(&self, channel: u16, method: impl Into<Method>, content: &Content<'_>) {
-        let (method, max) = (method.into(), self.frame_bytes_max());
+        let method = method.into();
+        let max = self.frame_bytes_max();
         let properties = content.properties.clone();
         let header = ContentHeader { body_bytes: content.body.len() as u64, properties };
         self.put(|buffer| {

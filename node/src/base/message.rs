@@ -59,7 +59,8 @@ impl Content {
         headers.extend(new_deaths.as_ref().map(|new| (NEW_DEATHS, Some(new.as_bytes()))));
         headers.extend(application.iter().map(|(name, text)| (&**name, text.as_deref())));
         // Kafka clients ignore epoch and sequence without a producer id. Queue leaders use them to recognise a resent message.
-        let (high, low) = (rand::random::<u16>() >> 1, rand::random::<u32>() >> 1);
+        let high = rand::random::<u16>() >> 1;
+        let low = rand::random::<u32>() >> 1;
         let mut batch = BatchBuilder::new(Compression::None).producer(-1, high.cast_signed(), low.cast_signed());
         batch.push_with_headers(timestamp_ms, None, Some(&self.body), &headers);
         batch.build()

@@ -1,6 +1,5 @@
 //! Publishing and consuming for this node's clients, wherever the queue's leader is. Each queue gets one link on first use,
 //! which tracks deliveries until their settlement is committed.
-mod consumer;
 mod holder;
 mod link;
 mod state;
@@ -15,8 +14,8 @@ use model::controller::Image;
 use model::controller::topology::Queue;
 use tokio::time::timeout;
 
-pub use self::consumer::Subscription;
 pub(super) use self::link::Link;
+pub use self::link::Subscription;
 use super::Queues;
 use super::types::{ConsumeError, ConsumerSpec, Delivered, Events, Message, PublishError};
 use crate::peer::queues::{Heard, QueueCounts, Told};
@@ -42,7 +41,8 @@ impl Queues {
     /// Publishes a message: queued in the order of the calls, done when a majority has it. Dropping the future takes nothing back.
     pub fn publish(&self, queue: &Arc<Queue>, message: Message) -> BoxFuture<'static, Result<(), PublishError>> {
         let outcome = self.link(queue).publish(message);
-        let (queues, queue) = (self.clone(), queue.clone());
+        let queues = self.clone();
+        let queue = queue.clone();
         Box::pin(async move {
             let gone = || PublishError::Unavailable("this node is stopping".to_owned());
             match outcome?.await.unwrap_or_else(|_| Err(gone())) {

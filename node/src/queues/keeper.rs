@@ -11,8 +11,8 @@ use model::cursor::{Batch, CursorCommand};
 use tokio::task::{AbortHandle, JoinError, JoinSet};
 use tokio::time::{Instant, sleep};
 
-use super::Queues;
 use super::leader::{CURSOR, Handle, Leader};
+use super::{Queues, STRAY};
 use crate::router::LocalPartition;
 
 /// The shortest interval of the periodic scan.
@@ -23,9 +23,6 @@ const GATHER_REST: u32 = 20;
 const GATHER_MAX: Duration = Duration::from_millis(500);
 const LOOK_REST: u32 = 500;
 const LOOK_MAX: Duration = Duration::from_secs(10);
-
-/// A queue that is missing from the image for this long counts as deleted: the image is assumed to lag less.
-pub(super) const STRAY: Duration = Duration::from_secs(10);
 
 /// Drops the links when the keeper ends. Links and `Queues` refer to each other, which would keep the store open.
 struct Links<'a>(&'a Queues);
@@ -51,10 +48,12 @@ impl Queues {
         let begun = self.0.begun.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take();
         let Some(mut begun) = begun else { return };
         let _links = Links(self);
-        let (mut image, mut locals) = (self.image_watch(), self.router.changes());
+        let mut image = self.image_watch();
+        let mut locals = self.router.changes();
         let mut kept = Kept::default();
         let mut version = image.borrow_and_update().version;
-        let (mut look_at, mut rested_at) = (Instant::now(), Instant::now());
+        let mut look_at = Instant::now();
+        let mut rested_at = Instant::now();
         loop {
             tokio::select! {
                 biased;
@@ -78,7 +77,8 @@ impl Queues {
                 () = tokio::time::sleep_until(look_at) => {
                     let began = Instant::now();
                     self.match_queues(&mut kept);
-                    let (now, took) = (Instant::now(), began.elapsed());
+                    let now = Instant::now();
+                    let took = began.elapsed();
                     rested_at = now + (took * GATHER_REST).min(GATHER_MAX);
                     look_at = now + (took * LOOK_REST).clamp(LOOK, LOOK_MAX);
                 }

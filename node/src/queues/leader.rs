@@ -29,7 +29,7 @@ use futures::stream::FuturesUnordered;
 use model::NodeId;
 use model::controller::topology::Arguments;
 use model::cursor::CursorCommand;
-use model::cursor::ackset::{Command, Config, Place, Ranges, Verdict};
+use model::cursor::ackset::{Config, Place, Ranges, Verdict};
 use model::limits::QUEUE_MS_MAX;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
@@ -41,8 +41,7 @@ use self::orders::{Change, Decided, Flight, Orders};
 use self::push::Pushed;
 use self::recent::Recent;
 use self::roll::Roll;
-pub(super) use self::soft::Now;
-use self::soft::Soft;
+use self::soft::{ConsumerUpdate, Soft};
 use super::Queues;
 use crate::peer::queues::{Heard, Settled};
 
@@ -63,6 +62,15 @@ const FULL_PAUSE: Duration = Duration::from_millis(200);
 const FORGET: Duration = Duration::from_secs(60);
 /// The first and the longest pause after a failed round of dead letters; it doubles each time.
 const LETTERS_PAUSES: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(200));
+
+/// The time, by two clocks.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Now {
+    /// Milliseconds since 1970: when messages are due, and expire.
+    pub(super) wall: i64,
+    /// Milliseconds that never go back: how long a delivery lasts.
+    pub(super) steady: i64,
+}
 
 pub(super) struct Leader {
     queues: Queues,
@@ -142,7 +150,8 @@ impl Leader {
     /// Serves until the raft is gone.
     pub(super) async fn run(mut self, mut visits: mpsc::Receiver<Visit>) {
         let raft = self.handle.local.raft().clone();
-        let (mut status, mut applied) = (raft.status(), raft.applied());
+        let mut status = raft.status();
+        let mut applied = raft.applied();
         let mut rules = self.handle.watch_rules();
         loop {
             self.follow_role();
@@ -200,7 +209,8 @@ impl Leader {
         let term = raft.status_now().term;
         if leads && term != self.term {
             self.let_go();
-            (self.term, self.leads) = (term, true);
+            self.term = term;
+            self.leads = true;
             self.take_over();
         }
         self.leads = leads && term == self.term;
@@ -216,12 +226,15 @@ impl Leader {
         let old_below = self.handle.local.raft().partition(|machine| machine.high_watermark()).unwrap_or(0);
         self.soft = Soft::new(old_below, &self.handle.rules());
         let now = Instant::now();
-        (self.moments.looked, self.moments.led, self.moments.used) = (now, now, now);
+        self.moments.looked = now;
+        self.moments.led = now;
+        self.moments.used = now;
         let has_old = self.handle.cursor(|cursor| self.soft.has_old(cursor)) == Some(true);
         let rules = self.handle.rules();
         let is_consumed = self.handle.cursor(|cursor| consumed::is_marked(&rules, cursor.config())) == Some(true);
-        (self.had_consumers, self.ending) = (is_consumed, false);
-        self.recent = Some(Box::pin(recent::read(self.queues.clone(), self.handle.clone())));
+        self.had_consumers = is_consumed;
+        self.ending = false;
+        self.recent = Some(Box::pin(recent::read(self.queues.clone(), self.handle.local.clone())));
         let may_have_consumers = has_old || is_consumed;
         self.roll = if may_have_consumers { Roll::call(&self.queues, self.handle.local.group()) } else { Roll::over() };
     }
@@ -251,7 +264,9 @@ impl Leader {
         if let Some(flight) = self.flight.take() {
             flight.refuse();
         }
-        (self.pushes, self.letters, self.recent) = (FuturesUnordered::new(), None, None);
+        self.pushes = FuturesUnordered::new();
+        self.letters = None;
+        self.recent = None;
     }
 
     /// Handles `first` and the commands queued behind it.
@@ -267,31 +282,33 @@ impl Leader {
         if !self.leads || !self.is_open() {
             return visit.refuse();
         }
-        let (now, handle) = (self.now(), self.handle.clone());
+        let now = self.now();
+        let handle = self.handle.clone();
         let deadline = self.deadline(now);
         if !matches!(visit, Visit::Peek { .. } | Visit::Missing(_)) {
             self.moments.used = Instant::now();
         }
         match visit {
-            Visit::Attend { from, attachment, consumers, gone, told } => {
+            Visit::Attend { from, attachment, all, consumers, gone, told } => {
                 let soft = &mut self.soft;
                 // Remove consumers before adding any: one of them may be exclusive.
-                if soft.attachment(from) == Some(attachment.0) {
+                if soft.attachment(from) == Some(attachment) {
                     soft.gone(from, gone);
                 }
-                let attended = handle.cursor(|cursor| soft.attend(cursor, from, attachment, &consumers, deadline));
-                if attachment.1 && matches!(attended, Some(Some(_))) {
+                let update = ConsumerUpdate { from, attachment, all, consumers: &consumers };
+                let attended = handle.cursor(|cursor| soft.attend(cursor, update, deadline)).and_then(Result::ok);
+                if all && attended.is_some() {
                     self.roll.attended(from);
                 }
                 soft.is_of(from, self.queues.router.hears(from));
-                self.answer_consumers(told, attended.flatten().map_or(Heard::NotHere, Heard::Attended));
+                self.answer_consumers(told, attended.map_or(Heard::NotHere, Heard::Attended));
             }
             Visit::Settle { from, settled, told } => self.settle(from, &settled, now, told),
             Visit::Get { told, .. } | Visit::Purge(told) if self.holds_back() => drop(told.send(Heard::NotHere)),
             Visit::Get { from, attachment, consumer, told } => {
                 let soft = &mut self.soft;
                 let got = handle.cursor(|cursor| {
-                    let got = soft.get(cursor, from, (attachment, consumer), (now, deadline))?;
+                    let got = soft.get(cursor, from, attachment, consumer, now, deadline)?;
                     Some(got.map(|outgoing| (push::item(&outgoing, 0), soft.ready(cursor, now.wall))))
                 });
                 let _gone = told.send(got.flatten().map_or(Heard::NotHere, Heard::Got));
@@ -314,7 +331,9 @@ impl Leader {
     }
 
     fn settle(&mut self, from: NodeId, settled: &[Settled], now: Now, told: Teller) {
-        let (soft, orders, handle) = (&mut self.soft, &mut self.orders, &self.handle);
+        let soft = &mut self.soft;
+        let orders = &mut self.orders;
+        let handle = &self.handle;
         handle.cursor(|cursor| {
             for one in settled {
                 if let Some(verdict) = soft.settle(cursor, from, one, now) {
@@ -363,7 +382,8 @@ impl Leader {
             push::Outcome::Taken => self.soft.pushed(to, attachment, left),
             push::Outcome::Stale => self.soft.is_stale(to, attachment),
             push::Outcome::Lost(push) if self.soft.attachment(to) == Some(attachment) => {
-                let (queues, handle) = (self.queues.clone(), self.handle.clone());
+                let queues = self.queues.clone();
+                let handle = self.handle.clone();
                 self.pushes.push(Box::pin(push::again(queues, handle, push)));
             }
             push::Outcome::Lost(_) => {}
@@ -384,7 +404,8 @@ impl Leader {
     fn look(&mut self) {
         if self.soft.has_remote(self.queues.node_id()) && self.moments.looked.elapsed() >= LOOK {
             self.moments.looked = Instant::now();
-            let (me, router) = (self.queues.node_id(), &self.queues.router);
+            let me = self.queues.node_id();
+            let router = &self.queues.router;
             let boot = |node| if node == me { Some(0) } else { router.hears(node) };
             for node in self.soft.look(boot, |node| router.has_ended(node)) {
                 let queue = &self.handle.queue.name;
@@ -408,8 +429,9 @@ impl Leader {
         let end = self.handle.local.raft().partition(|machine| machine.high_watermark()).unwrap_or(0);
         let keep = if self.orders.purges() { self.soft.dispatch().taken() } else { Ranges::default() };
         let orders = std::mem::take(&mut self.orders);
-        let (flight, rest) = orders.propose(self.handle.local.raft(), self.queues.clock().wall_ms(), (end, keep));
-        (self.flight, self.orders) = (Some(flight), rest);
+        let (flight, rest) = orders.propose(self.handle.local.raft(), self.queues.clock().wall_ms(), end, keep);
+        self.flight = Some(flight);
+        self.orders = rest;
     }
 
     fn decided(&mut self, decided: Decided) {
@@ -479,7 +501,8 @@ impl Leader {
             return;
         }
         self.moments.sources = Instant::now();
-        let (image, handle) = (self.queues.image(), &self.handle);
+        let image = self.queues.image();
+        let handle = &self.handle;
         let is_gone = |source: &Place| {
             let is_missing = source.group < image.next_group && image.partition_of_group(source.group).is_none();
             handle.is_missing_for(FORGET, *source, is_missing)
@@ -499,7 +522,7 @@ impl Leader {
         } else {
             self.moments.letters_pause = LETTERS_PAUSES.0;
         }
-        let run = |command: Command| CursorCommand::Run { cursor: CURSOR, command };
+        let run = |command| CursorCommand::Run { cursor: CURSOR, command };
         round.commands.into_iter().for_each(|command| self.orders.add(run(command)));
     }
 }

@@ -80,7 +80,8 @@ impl Queues {
         let Ok(found) = self.records(&handle.local, &offsets, PEEK_BYTES).await else {
             return (Heard::NotHere, Vec::new());
         };
-        let (mut parts, mut places) = (Vec::new(), BTreeMap::new());
+        let mut parts = Vec::new();
+        let mut places = BTreeMap::new();
         peeked.retain_mut(|peeked| {
             let Some((base, batch)) = found.batches.get(&peeked.offset) else { return false };
             peeked.part = *places.entry(*base).or_insert_with(|| {

@@ -49,8 +49,10 @@ pub struct Publication {
 impl Publication {
     /// `raw` is the encoded form of `properties`. Fails on an invalid expiration, CC or BCC.
     pub fn new(
-        (exchange, routing_key): (ShortStr, ShortStr),
-        (raw, mut properties): (RawProperties, Properties),
+        exchange: ShortStr,
+        routing_key: ShortStr,
+        raw: RawProperties,
+        mut properties: Properties,
         body: Bytes,
     ) -> Result<Self, Unpublishable> {
         let ttl_ms = properties.expiration.as_ref().map(expiration).transpose()?;

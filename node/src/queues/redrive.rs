@@ -74,7 +74,8 @@ impl Queues {
         before: QueueCounts,
         moved: u64,
     ) -> Result<QueueCounts, ConsumeError> {
-        let (all, until) = (|counts: QueueCounts| counts.ready + counts.unacked, Instant::now() + SETTLE_TIME);
+        let all = |counts: QueueCounts| counts.ready + counts.unacked;
+        let until = Instant::now() + SETTLE_TIME;
         loop {
             let now = self.counts(queue).await?;
             let is_settled = all(now) + moved <= all(before) && now.unacked <= before.unacked;

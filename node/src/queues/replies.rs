@@ -125,7 +125,8 @@ impl Queues {
         if !self.is_alive(to.node) {
             return ready(Replied::Gone).boxed();
         }
-        let (queues, since) = (self.clone(), Instant::now());
+        let queues = self.clone();
+        let since = Instant::now();
         // A reply belongs to no queue, so the receiver ignores the group.
         let told = Told::Reply(to.secret);
         let tell =

@@ -51,6 +51,10 @@ impl From<Error> for TopologyFailure {
     }
 }
 
+fn default_vhost() -> String {
+    DEFAULT_VHOST.to_owned()
+}
+
 impl Queues {
     /// What an exclusive queue of a connection to this node is marked with; `connection` is its number in this process.
     pub fn owner(&self, connection: u64) -> Owner {

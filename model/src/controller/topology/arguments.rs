@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{TopologyError, retry};
+use super::TopologyError;
 use crate::cursor::ackset::{Backoff, Config};
 use crate::exchange::{ArgValue, Args};
 use crate::limits::QUEUE_MS_MAX;
@@ -13,6 +13,23 @@ use crate::planted::{self, Bug};
 
 /// The default of `x-delayed-retry-max`.
 const RETRY_MS_MAX: i64 = 60 * 60 * 1_000;
+
+/// The values of `x-delayed-retry-type`, each with the requeues that it delays.
+pub(super) const RETRY_TYPES: [(&str, &[Requeue]); 4] = [
+    ("disabled", &[]),
+    ("all", &[Requeue::Returned, Requeue::Failed]),
+    ("returned", &[Requeue::Returned]),
+    ("failed", &[Requeue::Failed]),
+];
+
+/// How a delivery comes back to its queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Requeue {
+    /// By `basic.nack`.
+    Returned,
+    /// By `basic.reject`, or because its channel ended.
+    Failed,
+}
 
 /// What a full queue does with a new message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -90,7 +107,8 @@ impl Arguments {
     pub(super) fn parse_known(args: &Args) -> Result<(Self, Vec<&str>), TopologyError> {
         let mut read = Arguments::default();
         let mut unknown = Vec::new();
-        let mut retry = (None, None);
+        let mut retry_min = None;
+        let mut retry_max = None;
         for (name, value) in args {
             match name.as_str() {
                 "x-message-ttl" => read.message_ttl_ms = Some(number(name, value, 0, QUEUE_MS_MAX)?),
@@ -110,14 +128,14 @@ impl Arguments {
                 "x-consumer-timeout" => read.consumer_timeout_ms = Some(number(name, value, 1, QUEUE_MS_MAX)?),
                 "x-max-rate" => read.max_rate = Some(max_rate(name, value)?),
                 "x-dedup-window" => read.dedup_ms = Some(number(name, value, 1, QUEUE_MS_MAX)?),
-                "x-delayed-retry-min" => retry.0 = Some(number(name, value, 0, QUEUE_MS_MAX)?),
-                "x-delayed-retry-max" => retry.1 = Some(number(name, value, 0, QUEUE_MS_MAX)?),
+                "x-delayed-retry-min" => retry_min = Some(number(name, value, 0, QUEUE_MS_MAX)?),
+                "x-delayed-retry-max" => retry_max = Some(number(name, value, 0, QUEUE_MS_MAX)?),
                 // `TypedRetry` reads it from the declared arguments.
-                "x-delayed-retry-type" => _ = one_of(name, value, &retry::TYPES)?,
+                "x-delayed-retry-type" => _ = one_of(name, value, &RETRY_TYPES)?,
                 other => unknown.push(other),
             }
         }
-        read.retry = backoff(retry)?;
+        read.retry = backoff(retry_min, retry_max)?;
         Ok((read, unknown))
     }
 
@@ -202,8 +220,8 @@ fn one_of<T: Copy>(name: &str, value: &ArgValue, all: &[(&str, T)]) -> Result<T,
     known.ok_or_else(|| refused(name, format!("'{given}' is none of its values")))
 }
 
-fn backoff(given: (Option<i64>, Option<i64>)) -> Result<Option<Backoff>, TopologyError> {
-    match given {
+fn backoff(min_ms: Option<i64>, max_ms: Option<i64>) -> Result<Option<Backoff>, TopologyError> {
+    match (min_ms, max_ms) {
         (None, None) => Ok(None),
         (None, Some(_)) => Err(refused("x-delayed-retry-max", "is given without x-delayed-retry-min")),
         (Some(first_ms), max_ms) => {

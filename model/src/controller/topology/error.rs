@@ -69,12 +69,7 @@ impl TopologyError {
         TopologyError::NotFound { kind, name: name.to_owned(), vhost: vhost.to_owned() }
     }
 
-    pub(super) fn not_equal(
-        (kind, name, vhost): (EntityKind, &str, &str),
-        arg: &str,
-        has: String,
-        wants: String,
-    ) -> Self {
+    pub(super) fn not_equal(kind: EntityKind, name: &str, vhost: &str, arg: &str, has: String, wants: String) -> Self {
         TopologyError::NotEqual { what: format!("'{arg}' for {kind} '{name}' in vhost '{vhost}'"), has, wants }
     }
 }

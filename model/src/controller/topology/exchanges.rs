@@ -77,8 +77,9 @@ impl ExchangeSpec {
     }
 
     fn check_same(&self, wanted: &ExchangeSpec, name: &str, vhost: &str) -> Result<(), TopologyError> {
-        let entity = (EntityKind::Exchange, name, vhost);
-        let differ = |arg: &str, has: String, wants: String| Err(TopologyError::not_equal(entity, arg, has, wants));
+        let differ = |arg: &str, has: String, wants: String| {
+            Err(TopologyError::not_equal(EntityKind::Exchange, name, vhost, arg, has, wants))
+        };
         if self.type_name() != wanted.type_name() {
             return differ("type", quoted(Some(self.type_name())), quoted(Some(wanted.type_name())));
         }
@@ -90,7 +91,8 @@ impl ExchangeSpec {
                 return differ(arg, format!("'{has}'"), format!("'{wants}'"));
             }
         }
-        let (has, wants) = (self.named(), wanted.named());
+        let has = self.named();
+        let wants = wanted.named();
         match has.keys().chain(wants.keys()).find(|arg| has.get(*arg) != wants.get(*arg)) {
             Some(arg) => differ(arg, quoted(has.get(arg)), quoted(wants.get(arg))),
             None => Ok(()),
@@ -197,7 +199,9 @@ impl Image {
             return Err(TopologyError::AccessRefused(why));
         }
         if if_unused && !exchange.bindings.is_empty() {
-            let (kind, name, vhost) = (EntityKind::Exchange, name.to_owned(), vhost.to_owned());
+            let kind = EntityKind::Exchange;
+            let name = name.to_owned();
+            let vhost = vhost.to_owned();
             return Err(TopologyError::InUse { kind, name, vhost });
         }
         known.remove(Destination::Exchange(name.to_owned()));

@@ -48,8 +48,9 @@ impl QueueSpec {
         if self.exclusive != wanted.exclusive && self.exclusive.is_some() {
             return Err(TopologyError::Locked { name: name.to_owned(), vhost: vhost.to_owned() });
         }
-        let entity = (EntityKind::Queue, name, vhost);
-        let differ = |arg: &str, has: String, wants: String| Err(TopologyError::not_equal(entity, arg, has, wants));
+        let differ = |arg: &str, has: String, wants: String| {
+            Err(TopologyError::not_equal(EntityKind::Queue, name, vhost, arg, has, wants))
+        };
         let flags = |spec: &QueueSpec| {
             [("durable", spec.durable), ("exclusive", spec.exclusive.is_some()), ("auto_delete", spec.auto_delete)]
         };
@@ -58,7 +59,8 @@ impl QueueSpec {
                 return differ(arg, format!("'{has}'"), format!("'{wants}'"));
             }
         }
-        let (has, wants) = (self.arguments.named(), wanted.arguments.named());
+        let has = self.arguments.named();
+        let wants = wanted.arguments.named();
         let differs = |arg: &&&'static str| match (has.get(*arg), wants.get(*arg)) {
             // Definitions from RabbitMQ name a type where applications do not.
             (None, _) | (_, None) if **arg == "x-queue-type" => false,

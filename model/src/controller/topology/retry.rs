@@ -1,25 +1,9 @@
 //! Delayed retry as RabbitMQ 4.3 has it, for queues whose arguments or policy name `x-delayed-retry-type`.
 //! Without a type the cursor's own `Backoff` is in force, which doubles.
 
+use super::arguments::{RETRY_TYPES, Requeue};
 use super::{Policy, QueueSpec};
 use crate::exchange::{ArgValue, Args};
-
-/// The values of `x-delayed-retry-type`, each with the requeues that it delays.
-pub(super) const TYPES: [(&str, &[Requeue]); 4] = [
-    ("disabled", &[]),
-    ("all", &[Requeue::Returned, Requeue::Failed]),
-    ("returned", &[Requeue::Returned]),
-    ("failed", &[Requeue::Failed]),
-];
-
-/// How a delivery comes back to its queue.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Requeue {
-    /// By `basic.nack`.
-    Returned,
-    /// By `basic.reject`, or because its channel ended.
-    Failed,
-}
 
 /// Which requeued messages wait, and for how long.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,7 +18,7 @@ impl TypedRetry {
     pub fn of(queue: &QueueSpec, policy: Option<&Policy>) -> Option<Self> {
         let by_policy = policy.and_then(|policy| policy.declared.as_ref()?.get("delayed-retry-type"));
         let named = by_policy.or_else(|| queue.declared.as_ref()?.get("x-delayed-retry-type"))?.as_text()?;
-        let (_, delayed) = TYPES.into_iter().find(|(name, _)| *name == named)?;
+        let (_, delayed) = RETRY_TYPES.into_iter().find(|(name, _)| *name == named)?;
         let own = queue.as_declared();
         let definition = policy.map(Policy::as_declared).unwrap_or_default();
         let lower = |key: &str| number(&own, &format!("x-{key}")).into_iter().chain(number(&definition, key)).min();

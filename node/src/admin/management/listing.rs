@@ -77,9 +77,11 @@ impl Paging {
         }
         let narrowed = |row| self.narrowed(row);
         let Some(page) = self.page else { return Ok(Json(rows.into_iter().map(narrowed).collect())) };
-        let (total, size) = (rows.len(), self.page_size.unwrap_or(SIZE_DEFAULT).clamp(1, SIZE_MAX));
+        let total = rows.len();
+        let size = self.page_size.unwrap_or(SIZE_DEFAULT).clamp(1, SIZE_MAX);
         let rows = self.filtered(rows)?;
-        let (filtered, pages) = (rows.len(), rows.len().div_ceil(size).max(1));
+        let filtered = rows.len();
+        let pages = rows.len().div_ceil(size).max(1);
         if !(1..=pages).contains(&page) {
             return Err(Refusal::bad_request(format!("page out of range: there are {pages}")));
         }

@@ -92,7 +92,7 @@ pub async fn publish(
     let properties = properties_of(&properties)?;
     let short = |text: String| ShortStr::new(text).map_err(|error| Refusal::bad_request(error.to_string()));
     let publication =
-        Publication::new((short(exchange)?, short(routing_key)?), (properties.to_raw(), properties), body.into());
+        Publication::new(short(exchange)?, short(routing_key)?, properties.to_raw(), properties, body.into());
     let copies = publication.and_then(|publication| rooms.queues.copies(&vhost, &publication, false));
     let copies = copies.map_err(|error| Refusal::bad_request(error.to_string()))?;
     let sent = join_all(copies.into_iter().map(|(queue, message)| rooms.queues.publish(&queue, message))).await;
@@ -114,7 +114,9 @@ pub async fn get(
     let queue = rooms.queues.queue(&vhost, &name).ok_or_else(Refusal::not_found)?;
     let count = number(&count)?.ok_or_else(|| Refusal::bad_request("count is missing"))?.min(GET_MAX);
     let truncate = number(&truncate)?;
-    let (mut held, mut rows, mut taken) = (Vec::new(), Vec::new(), 0);
+    let mut held = Vec::new();
+    let mut rows = Vec::new();
+    let mut taken = 0;
     // Hold all messages until the end: the next get would return a requeued one.
     while rows.len() < count && taken < GET_BYTES {
         let Some(got) = rooms.queues.get(&queue).await.map_err(refused)? else { break };

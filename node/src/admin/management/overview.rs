@@ -25,7 +25,8 @@ const FEATURE_FLAGS: [(&str, &str); 3] = [
 const NO_ERLANG: &str = "none";
 
 pub async fn overview(State(rooms): State<Rooms>) -> Json<Value> {
-    let (standings, connections) = (rooms.queues.queue_standings().await, rooms.cluster.connections().await);
+    let standings = rooms.queues.queue_standings().await;
+    let connections = rooms.cluster.connections().await;
     let (counts, traffic) = totals(standings.values());
     let mut queue_totals = json!({});
     add_messages(&mut queue_totals, &counts);

@@ -102,7 +102,8 @@ impl Channel {
         let (events, inbox) = mpsc::channel(EVENTS);
         let subscribed = self.session.rooms().queues.consume(&queue, spec, events).await;
         let subscription = Arc::new(subscribed.map_err(|error| unanswered(&queue, error))?);
-        let (backlog, no_ack) = (VecDeque::new(), consume.no_ack);
+        let backlog = VecDeque::new();
+        let no_ack = consume.no_ack;
         let number = subscription.number();
         let report = ConsumerReport { queue: queue.partition_group, number, no_ack, exclusive, priority, max_rate };
         self.listed.report().consumers.insert(tag.to_string_lossy().into_owned(), report);
@@ -129,8 +130,11 @@ impl Channel {
                 held.settle(Verdict::Reject(Reason::Failed));
                 continue;
             };
-            let (delivery_tag, message_count) = (self.unacked.next_tag(), clamp(remaining));
-            let (redelivered, exchange, routing_key) = (delivered.redelivered, content.exchange, content.routing_key);
+            let delivery_tag = self.unacked.next_tag();
+            let message_count = clamp(remaining);
+            let redelivered = delivered.redelivered;
+            let exchange = content.exchange;
+            let routing_key = content.routing_key;
             let ok = basic::GetOk { delivery_tag, redelivered, exchange, routing_key, message_count };
             let whole = outbox::Content { properties: &properties, body: &content.body };
             self.session.outbox.put_content(self.number, ok, &whole);

@@ -102,9 +102,10 @@ impl Channel {
     /// Sends returns, acks and nacks for finished publishes.
     pub(super) fn confirm(&mut self, sent: Vec<Sent>) {
         let metrics = &self.session.shared.metrics;
-        let (latency, errors) =
-            (metrics.requests.get_or_create_owned(&PUBLISH), metrics.request_errors.get_or_create_owned(&PUBLISH));
-        let (mut acknowledged, mut all) = (Vec::new(), Vec::new());
+        let latency = metrics.requests.get_or_create_owned(&PUBLISH);
+        let errors = metrics.request_errors.get_or_create_owned(&PUBLISH);
+        let mut acknowledged = Vec::new();
+        let mut all = Vec::new();
         for Sent { number, since, is_safe, returned, .. } in sent {
             returned.iter().for_each(|content| self.give_back(content));
             latency.observe(since.elapsed().as_secs_f64());

@@ -177,7 +177,8 @@ impl Channel {
         let Some((content, properties)) = readable(&message, &consumer.queue) else {
             return held.settle(Verdict::Reject(Reason::Failed));
         };
-        let (delivery_tag, no_ack) = (self.unacked.next_tag(), consumer.no_ack);
+        let delivery_tag = self.unacked.next_tag();
+        let no_ack = consumer.no_ack;
         let Content { exchange, routing_key, body, .. } = content;
         let redelivered = message.redelivered;
         let deliver = basic::Deliver { consumer_tag, delivery_tag, redelivered, exchange, routing_key };

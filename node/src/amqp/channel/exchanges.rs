@@ -15,15 +15,14 @@ impl Channel {
             Method::Declare(declare) => self.declare_exchange(&declare).await,
             Method::Delete(delete) => self.delete_exchange(&delete).await,
             Method::Bind(bind) => {
-                let ends = (&bind.source, &bind.destination, &bind.routing_key);
-                let binding = exchange_binding(ends, &bind.arguments)?;
+                let binding = exchange_binding(&bind.source, &bind.destination, &bind.routing_key, &bind.arguments)?;
                 self.session.rooms().queues.bind(&self.session.vhost, binding).await.map_err(refused)?;
                 self.answer(exchange::BindOk {}, bind.no_wait);
                 Ok(())
             }
             Method::Unbind(unbind) => {
-                let ends = (&unbind.source, &unbind.destination, &unbind.routing_key);
-                let binding = exchange_binding(ends, &unbind.arguments)?;
+                let binding =
+                    exchange_binding(&unbind.source, &unbind.destination, &unbind.routing_key, &unbind.arguments)?;
                 self.session.rooms().queues.unbind(&self.session.vhost, binding).await.map_err(refused)?;
                 self.answer(exchange::UnbindOk {}, unbind.no_wait);
                 Ok(())
@@ -33,7 +32,9 @@ impl Channel {
     }
 
     async fn declare_exchange(&mut self, declare: &exchange::Declare) -> Result<()> {
-        let (name, broker, vhost) = (text(&declare.exchange)?, self.session.rooms(), &self.session.vhost);
+        let name = text(&declare.exchange)?;
+        let broker = self.session.rooms();
+        let vhost = &self.session.vhost;
         if declare.passive {
             // The default exchange is always there.
             if !name.is_empty() && broker.queues.exchange(vhost, name).is_none() {
@@ -42,7 +43,9 @@ impl Channel {
         } else {
             let spec = ExchangeSpec::parse(text(&declare.kind)?, &arguments(&declare.arguments)?);
             let spec = spec.map_err(|error| refused(error.into()))?;
-            let (durable, auto_delete, internal) = (declare.durable, declare.auto_delete, declare.internal);
+            let durable = declare.durable;
+            let auto_delete = declare.auto_delete;
+            let internal = declare.internal;
             let spec = ExchangeSpec { durable, auto_delete, internal, ..spec };
             broker.queues.declare_exchange(vhost, name, spec).await.map_err(refused)?;
         }
@@ -60,7 +63,7 @@ impl Channel {
     }
 }
 
-fn exchange_binding((source, destination, key): (&ShortStr, &ShortStr, &ShortStr), given: &Table) -> Result<Binding> {
+fn exchange_binding(source: &ShortStr, destination: &ShortStr, key: &ShortStr, given: &Table) -> Result<Binding> {
     Ok(Binding {
         source: text(source)?.to_owned(),
         destination: Destination::Exchange(text(destination)?.to_owned()),

@@ -59,15 +59,17 @@ impl Channel {
         text(&publish.routing_key)?;
         let mut properties = raw.read();
         if let Some(user) = properties.user_id.as_ref().filter(|user| ***user != *self.session.user.as_bytes()) {
-            let (claimed, actual) = (user.to_string_lossy(), &self.session.user);
+            let claimed = user.to_string_lossy();
+            let actual = &self.session.user;
             return Err(failure!(
                 PreconditionFailed,
                 "user_id property set to '{claimed}' but authenticated user was '{actual}'"
             ));
         }
         let raw = if self.ask_for_reply(&mut properties)? { properties.to_raw() } else { raw };
-        let to = (publish.exchange.clone(), publish.routing_key.clone());
-        let publication = Publication::new(to, (raw, properties), body).map_err(unpublishable)?;
+        let publication =
+            Publication::new(publish.exchange.clone(), publish.routing_key.clone(), raw, properties, body)
+                .map_err(unpublishable)?;
         Ok(Publishing { publication, mandatory: publish.mandatory, held })
     }
 
@@ -94,8 +96,10 @@ impl Channel {
             true => publication.keys.iter().filter_map(replies::address).collect(),
             false => BTreeSet::new(),
         };
-        let (since, bytes) = (Instant::now(), publication.bytes());
-        let (broker, metrics) = (self.session.rooms(), self.session.shared.metrics.clone());
+        let since = Instant::now();
+        let bytes = publication.bytes();
+        let broker = self.session.rooms();
+        let metrics = self.session.shared.metrics.clone();
         if copies.is_empty() && addresses.is_empty() {
             metrics.queues.unroutable.inc();
             if mandatory {
@@ -139,8 +143,10 @@ impl Channel {
 
     pub(super) fn give_back(&self, content: &Content) {
         let code = ReplyCode::NoRoute;
-        let (reply_code, reply_text) = (code.code(), ShortStr::shortened(code.name()));
-        let (exchange, routing_key) = (content.exchange.clone(), content.routing_key.clone());
+        let reply_code = code.code();
+        let reply_text = ShortStr::shortened(code.name());
+        let exchange = content.exchange.clone();
+        let routing_key = content.routing_key.clone();
         let returned = basic::Return { reply_code, reply_text, exchange, routing_key };
         let whole = outbox::Content { properties: &content.properties, body: &content.body };
         self.session.outbox.put_content(self.number, returned, &whole);

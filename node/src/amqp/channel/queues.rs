@@ -26,14 +26,14 @@ impl Channel {
                 Ok(())
             }
             Method::Bind(bind) => {
-                let binding = self.queue_binding(&bind.queue, (&bind.exchange, &bind.routing_key), &bind.arguments)?;
+                let binding = self.queue_binding(&bind.queue, &bind.exchange, &bind.routing_key, &bind.arguments)?;
                 self.session.rooms().queues.bind(&self.session.vhost, binding).await.map_err(refused)?;
                 self.answer(queue::BindOk {}, bind.no_wait);
                 Ok(())
             }
             Method::Unbind(unbind) => {
-                let ends = (&unbind.exchange, &unbind.routing_key);
-                let binding = self.queue_binding(&unbind.queue, ends, &unbind.arguments)?;
+                let binding =
+                    self.queue_binding(&unbind.queue, &unbind.exchange, &unbind.routing_key, &unbind.arguments)?;
                 self.session.rooms().queues.unbind(&self.session.vhost, binding).await.map_err(refused)?;
                 self.put(queue::UnbindOk {});
                 Ok(())
@@ -46,7 +46,8 @@ impl Channel {
         if replies::is_meant(&declare.queue) {
             return self.declare_replies(declare).await;
         }
-        let (broker, vhost) = (self.session.rooms().clone(), self.session.vhost.clone());
+        let broker = self.session.rooms().clone();
+        let vhost = self.session.vhost.clone();
         let mut is_new = false;
         let queue = if declare.passive {
             self.named(&declare.queue)?
@@ -54,7 +55,8 @@ impl Channel {
             let name = &*without_breaks(text(&declare.queue)?);
             let parsed = QueueSpec::parse(arguments(&declare.arguments)?).map_err(|error| refused(error.into()))?;
             let exclusive = declare.exclusive.then_some(self.session.owner);
-            let (durable, auto_delete) = (declare.durable, declare.auto_delete);
+            let durable = declare.durable;
+            let auto_delete = declare.auto_delete;
             let spec = QueueSpec { durable, exclusive, auto_delete, ..parsed };
             match broker.queues.queue(&vhost, name) {
                 Some(queue) if queue.spec.exclusive != exclusive => return Err(locked(&queue)),
@@ -72,7 +74,8 @@ impl Channel {
             let counts =
                 if is_new { QueueCounts::default() } else { broker.queues.counts(&queue).await.unwrap_or_default() };
             let QueueCounts { ready, consumers, .. } = counts;
-            let (message_count, consumer_count) = (clamp(ready), clamp(consumers));
+            let message_count = clamp(ready);
+            let consumer_count = clamp(consumers);
             self.put(queue::DeclareOk { queue: ShortStr::shortened(&queue.name), message_count, consumer_count });
         }
         Ok(())
@@ -104,22 +107,19 @@ impl Channel {
         self.session.rooms().queues.counts(queue).await.map_err(|error| unanswered(queue, error))
     }
 
-    fn queue_binding(
-        &self,
-        queue: &ShortStr,
-        (exchange, key): (&ShortStr, &ShortStr),
-        given: &Table,
-    ) -> Result<Binding> {
+    fn queue_binding(&self, queue: &ShortStr, exchange: &ShortStr, key: &ShortStr, given: &Table) -> Result<Binding> {
         let name = self.named(queue)?.name.clone();
         // If queue and key are both empty, the key is the name of the last declared queue.
         let key = if queue.is_empty() && key.is_empty() { name.clone() } else { text(key)?.to_owned() };
-        let (source, arguments) = (text(exchange)?.to_owned(), arguments(given)?);
+        let source = text(exchange)?.to_owned();
+        let arguments = arguments(given)?;
         Ok(Binding { source, destination: Destination::Queue(name), key, arguments })
     }
 
     /// The queue of this name, if this connection may use it; without a name the last one declared on this channel.
     pub(super) fn named(&self, name: &ShortStr) -> Result<Arc<Queue>> {
-        let (name, vhost) = (self.name_or_last(name)?, &self.session.vhost);
+        let name = self.name_or_last(name)?;
+        let vhost = &self.session.vhost;
         let queue = self.session.rooms().queues.queue(vhost, &name);
         let queue = queue.ok_or_else(|| failure!(NotFound, "no queue '{name}' in vhost '{vhost}'"))?;
         self.check_owner(&queue)?;

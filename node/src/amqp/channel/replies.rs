@@ -86,7 +86,8 @@ impl Channel {
     pub(super) fn deliver_reply(&mut self, reply: &Reply) {
         let Some(replies) = &self.replies else { return };
         let Some(content) = Content::from_batch(&reply.batch, 0, PSEUDO_QUEUE) else { return };
-        let (consumer_tag, delivery_tag) = (replies.tag.clone(), self.unacked.next_tag());
+        let consumer_tag = replies.tag.clone();
+        let delivery_tag = self.unacked.next_tag();
         let Content { exchange, routing_key, properties, body, .. } = content;
         let deliver = basic::Deliver { consumer_tag, delivery_tag, redelivered: false, exchange, routing_key };
         let whole = outbox::Content { properties: &properties, body: &body };

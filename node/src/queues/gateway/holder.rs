@@ -10,6 +10,9 @@ use tokio::sync::{mpsc, oneshot};
 use crate::peer::queues::{Attendant, Hold};
 use crate::queues::types::{CREDIT_MAX, ConsumeError, ConsumerSpec, QueueEvent};
 
+/// A consumer with more unread bytes than this is paused.
+pub(super) const UNREAD_MAX: usize = 4 << 20;
+
 /// A message that a consumer holds.
 pub(super) struct Held {
     pub(super) failures: u32,
@@ -72,7 +75,8 @@ impl Consumer {
 
     /// The holder of one get.
     pub(super) fn asking() -> Self {
-        let (events, joined) = (mpsc::unbounded_channel().0, oneshot::channel().0);
+        let events = mpsc::unbounded_channel().0;
+        let joined = oneshot::channel().0;
         Self { gets: true, joined: None, ..Self::new(&ConsumerSpec::default(), events, joined) }
     }
 

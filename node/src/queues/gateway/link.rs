@@ -1,6 +1,8 @@
 //! This node's link to one queue: finds the leader, sends it the pending requests, and sends them again after a change of
 //! leader. Bounded: one publish request and `SETTLES_MAX` settle requests in flight. Invariant: requests to one leader leave in
 //! order. Never decides what becomes of a message.
+mod subscription;
+
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -15,8 +17,9 @@ use model::cursor::ackset::Verdict;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{Instant, sleep_until, timeout};
 
+pub use self::subscription::Subscription;
+use self::subscription::pump;
 use super::PATIENCE;
-use super::consumer::{Subscription, pump};
 use super::state::{Doubt, GotOne, Pending, Report, State, Waiting};
 use crate::peer::link::Failure;
 use crate::peer::queues::{Attachment, Heard, Item, Told, Unattended, Unpublished};
@@ -120,8 +123,7 @@ impl Link {
         let (consumer, unread) = self.change(|state| {
             if state.is_over() { Err(ConsumeError::NotFound) } else { Ok(state.join(spec, waiting, told)) }
         })?;
-        let back = (Arc::downgrade(self), consumer);
-        self.queues.0.work(Box::pin(pump(taken, events, unread, back)));
+        self.queues.0.work(Box::pin(pump(taken, events, unread, Arc::downgrade(self), consumer)));
         Ok((Subscription::new(self.clone(), consumer), joined))
     }
 
@@ -221,17 +223,17 @@ impl Link {
         };
         if state.is_needed() {
             // A new leader needs the consumers first. An attached leader needs the settlements before it hears of departures.
-            if state.is_attached((leader, leadership.term), self.boot_of(leader)) {
+            if state.is_attached(leader, leadership.term, self.boot_of(leader)) {
                 self.settle_all(&mut state, leader, flights);
             }
-            self.attend(&mut state, (leader, leadership.term), flights, now);
+            self.attend(&mut state, leader, leadership.term, flights, now);
             self.settle_all(&mut state, leader, flights);
             self.get_all(&mut state, leader, flights);
         }
         if !state.settle_doubts(leadership.term, now) {
             return Some(now + PAUSES.1);
         }
-        self.publish_all(&mut state, (leader, leadership.term), flights);
+        self.publish_all(&mut state, leader, leadership.term, flights);
         state.is_needed().then_some(now + LOOK)
     }
 
@@ -254,11 +256,11 @@ impl Link {
     }
 
     /// Reports changed consumers; all consumers if the leader is new or `REMIND` has passed.
-    fn attend(&self, state: &mut State, leader: (NodeId, u64), flights: &mut Flights, now: Instant) {
-        let boot = self.boot_of(leader.0);
-        let other = !state.is_attached(leader, boot);
+    fn attend(&self, state: &mut State, leader: NodeId, term: u64, flights: &mut Flights, now: Instant) {
+        let boot = self.boot_of(leader);
+        let other = !state.is_attached(leader, term, boot);
         if other {
-            state.attach(leader, boot);
+            state.attach(leader, term, boot);
         }
         let all = other || now >= flights.reminded + REMIND;
         let (changed, gone) = state.take_changes();
@@ -275,7 +277,7 @@ impl Link {
             consumers: consumers.iter().map(|attendant| attendant.consumer).collect(),
             departed: state.departed(),
         };
-        let answer = self.tell(leader.0, Told::Attend { attachment, all, consumers, gone }, Vec::new());
+        let answer = self.tell(leader, Told::Attend { attachment, all, consumers, gone }, Vec::new());
         flights.all.push(Box::pin(async move { Landed::Attended(report, answer.await) }));
     }
 
@@ -301,7 +303,7 @@ impl Link {
         }
     }
 
-    fn publish_all(&self, state: &mut State, (leader, term): (NodeId, u64), flights: &mut Flights) {
+    fn publish_all(&self, state: &mut State, leader: NodeId, term: u64, flights: &mut Flights) {
         if flights.publishing {
             return;
         }

@@ -11,8 +11,7 @@ use model::cursor::ackset::Verdict;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-use super::consumer::UNREAD_MAX;
-use super::holder::{Consumer, Held, ghost, holds};
+use super::holder::{Consumer, Held, UNREAD_MAX, ghost, holds};
 use crate::peer::queues::{Attachment, Attendant, Item, Settled, Unattended};
 use crate::queues::types::{CREDIT_MAX, ConsumeError, ConsumerSpec, Delivered, Message, PublishError, QueueEvent};
 
@@ -120,8 +119,8 @@ impl State {
     }
 
     /// `boot` is the leader's boot id, if known.
-    pub(super) fn is_attached(&self, leader: (NodeId, u64), boot: Option<u64>) -> bool {
-        self.tie.to == Some(leader) && (boot.is_none() || boot == self.tie.boot)
+    pub(super) fn is_attached(&self, leader: NodeId, term: u64, boot: Option<u64>) -> bool {
+        self.tie.to == Some((leader, term)) && (boot.is_none() || boot == self.tie.boot)
     }
 
     /// A leader of an earlier term is deposed without knowing it, and would redeliver settled messages.
@@ -130,8 +129,10 @@ impl State {
     }
 
     /// Starts a new attachment. The caller must send the full list of consumers.
-    pub(super) fn attach(&mut self, leader: (NodeId, u64), boot: Option<u64>) {
-        (self.tie.to, self.tie.term, self.tie.boot) = (Some(leader), leader.1, boot);
+    pub(super) fn attach(&mut self, leader: NodeId, term: u64, boot: Option<u64>) {
+        self.tie.to = Some((leader, term));
+        self.tie.term = term;
+        self.tie.boot = boot;
         self.tie.number += 1;
         self.tie.pushes = 0;
         self.changed.clear();
@@ -141,7 +142,8 @@ impl State {
     /// Ends the attachment after a failed request, unless a newer one exists.
     pub(super) fn detach(&mut self, attachment: u64) {
         if self.tie.number == attachment {
-            (self.tie.to, self.tie.owed) = (None, true);
+            self.tie.to = None;
+            self.tie.owed = true;
         }
     }
 
@@ -204,7 +206,9 @@ impl State {
     /// be requeued.
     pub(super) fn retire(&mut self, number: u64) {
         if let Some(consumer) = self.consumers.get_mut(&number) {
-            (consumer.credit, consumer.exclusive, consumer.gets) = (0, false, true);
+            consumer.credit = 0;
+            consumer.exclusive = false;
+            consumer.gets = true;
             self.changed.insert(number);
         }
     }
@@ -287,7 +291,8 @@ impl State {
     }
 
     pub(super) fn take_publishes(&mut self) -> Vec<Waiting> {
-        let (mut taken, mut bytes) = (Vec::new(), 0);
+        let mut taken = Vec::new();
+        let mut bytes = 0;
         while let Some(next) = self.publishes.front() {
             bytes += next.message.batch.len();
             if !taken.is_empty() && (bytes > BATCH_BYTES || taken.len() >= BATCH_MESSAGES) {
@@ -457,7 +462,7 @@ mod tests {
     /// A state with a consumer that holds offset 7.
     fn holding() -> (State, u64) {
         let mut state = State::default();
-        state.attach((NodeId(1), 1), None);
+        state.attach(NodeId(1), 1, None);
         let spec = ConsumerSpec { credit: 1, ..ConsumerSpec::default() };
         let (number, _unread) = state.join(&spec, mpsc::unbounded_channel().0, oneshot::channel().0);
         assert_eq!(state.take_changes().0.len(), 1);
@@ -508,7 +513,7 @@ mod tests {
         let (mut state, number) = holding();
         state.settle(number, 7, Verdict::Accept);
         let settling = state.take_settlements();
-        state.attach((NodeId(2), 2), None);
+        state.attach(NodeId(2), 2, None);
         state.leave(number);
         let (changed, gone) = state.take_changes();
         assert_eq!(changed.iter().map(|who| (who.consumer, who.credit)).collect::<Vec<_>>(), [(number, 0)]);
@@ -523,7 +528,7 @@ mod tests {
         state.settle(number, 7, Verdict::Accept);
         state.leave(number);
         let settling = state.take_settlements();
-        state.attach((NodeId(2), 2), None);
+        state.attach(NodeId(2), 2, None);
         let [Attendant { consumer, credit: 0, gets: true, holds, .. }] = &state.everybody()[..] else { panic!() };
         assert_eq!((*consumer, &holds[..]), (number, &[Hold { first: 7, end: 8, failures: 0 }][..]));
         assert!(state.is_needed());
@@ -541,7 +546,7 @@ mod tests {
         assert!(!state.is_needed());
         state.detach(1);
         assert!(state.is_needed(), "it may think that the consumer is there");
-        state.attach((NodeId(1), 1), None);
+        state.attach(NodeId(1), 1, None);
         state.attended(&report(1), &[], "");
         assert!(state.is_needed(), "an answer of before says nothing");
         state.attended(&report(2), &[], "");
@@ -551,7 +556,7 @@ mod tests {
     #[test]
     fn a_leader_of_an_earlier_term_is_not_followed_even_if_the_later_one_is_gone() {
         let (mut state, _number) = holding();
-        state.attach((NodeId(2), 2), None);
+        state.attach(NodeId(2), 2, None);
         state.detach(2);
         assert!(!state.may_follow(1));
         assert!(state.may_follow(2) && state.may_follow(3));

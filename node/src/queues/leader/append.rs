@@ -144,7 +144,8 @@ impl Queues {
         let bytes = batch.len();
         let admission = self.budget.admit(bytes).ok_or(Unpublished::NotHere)?;
         let (reply, outcome) = oneshot::channel();
-        let (surplus, marked) = (note.surplus, recent::is_marked(&batch));
+        let surplus = note.surplus;
+        let marked = recent::is_marked(&batch);
         let note = (note != MessageMeta::default()).then_some(note);
         handle.local.inbox().push(AppendJob { batches: vec![batch], note, stamp, bytes, admission, reply });
         Ok(Taken::Queued { outcome, bytes, surplus, marked })

@@ -8,13 +8,15 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use model::NodeId;
 use model::controller::topology::{Arguments, Queue};
-use model::cursor::ackset::{AckSet, Place};
+use model::cursor::ackset::{AckSet, Place, Reason};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
+use super::Now;
 use super::recent::Recent;
 use super::shown::{Meter, Shown};
-use crate::peer::queues::{Attachment, Attendant, Heard, Settled};
+use crate::peer::channels::ConsumerKey;
+use crate::peer::queues::{Attachment, Attendant, Deaths, Heard, QueueStanding, QueueTraffic, Settled};
 use crate::router::LocalPartition;
 
 /// The one cursor of a queue.
@@ -42,7 +44,8 @@ pub(in crate::queues) type Teller = oneshot::Sender<Heard>;
 pub(in crate::queues) enum Visit {
     Attend {
         from: NodeId,
-        attachment: (Attachment, bool),
+        attachment: Attachment,
+        all: bool,
         consumers: Vec<Attendant>,
         gone: Vec<u64>,
         told: Teller,
@@ -81,8 +84,12 @@ impl Handle {
         local: Arc<LocalPartition>,
     ) -> (Arc<Self>, mpsc::Receiver<Visit>) {
         let (visits, taken) = mpsc::channel(VISITS_MAX);
-        let (open, shown, meter) = (AtomicBool::new(false), Mutex::default(), Mutex::default());
-        let (rules, recent, missing) = (watch::Sender::new(Arc::new(rules)), Mutex::default(), Mutex::default());
+        let open = AtomicBool::new(false);
+        let shown = Mutex::default();
+        let meter = Mutex::default();
+        let rules = watch::Sender::new(Arc::new(rules));
+        let recent = Mutex::default();
+        let missing = Mutex::default();
         (Arc::new(Self { queue, rules, local, visits, open, recent, missing, shown, meter }), taken)
     }
 
@@ -180,6 +187,39 @@ impl Handle {
 
     pub(in crate::queues) fn cursor<R>(&self, read: impl FnOnce(&AckSet) -> R) -> Option<R> {
         self.local.raft().partition(|machine| machine.cursor(CURSOR).map(read)).flatten()
+    }
+
+    /// `None` unless this node leads the queue.
+    pub(in crate::queues) fn standing(&self, now: Now) -> Option<QueueStanding> {
+        let shown = *self.shown();
+        let (counts, dead) = self.cursor(|cursor| (shown.counts(cursor, now), cursor.state().dead))?;
+        let [rejected, expired, delivery_limit, maxlen] = dead;
+        const { assert!(matches!(Reason::ALL, [Reason::Rejected, Reason::Expired, Reason::Failed, Reason::Overflow])) }
+        let dead = Deaths { rejected, expired, delivery_limit, maxlen };
+        let (publish_rate, deliver_rate) = self.meter().rates;
+        let traffic = QueueTraffic { publish_rate, deliver_rate, ..self.traffic()? };
+        self.is_open().then_some(QueueStanding { counts, dead, traffic })
+    }
+
+    pub(in crate::queues) fn single_active(&self) -> Option<ConsumerKey> {
+        self.shown().single_active.filter(|_| self.is_open())
+    }
+
+    /// Takes the rates, if it is time.
+    pub(in crate::queues) fn measure(&self) {
+        if let Some(traffic) = self.traffic().filter(|_| self.is_open()) {
+            self.meter().look(Instant::now(), traffic);
+        }
+    }
+
+    /// The high watermark counts all publishes, under any leader.
+    fn traffic(&self) -> Option<QueueTraffic> {
+        let end = self.local.raft().partition(|machine| machine.high_watermark())?;
+        let shown = *self.shown();
+        let published = u64::try_from(end).unwrap_or(0);
+        let delivered = shown.delivered;
+        let redelivered = shown.redelivered;
+        Some(QueueTraffic { published, delivered, redelivered, ..QueueTraffic::default() })
     }
 }
 

@@ -12,9 +12,8 @@ use wire::amqp::ShortStr;
 use super::{CURSOR, Handle};
 use crate::base::message::{Content, Death};
 use crate::peer::queues::{DeadLetter, Heard, Saying, Told};
-use crate::queues::Queues;
-use crate::queues::keeper::STRAY;
 use crate::queues::said::Said;
+use crate::queues::{Queues, STRAY};
 
 /// Messages that a round routes, and dead letters that it sends to one target.
 const ROUND_MAX: usize = 256;
@@ -135,7 +134,8 @@ impl Queues {
         let found = self.records(&handle.local, &offsets, ROUND_BYTES).await.ok()?;
         let source = Place { group: handle.local.group(), queue: CURSOR };
         let at_ms = self.clock().wall_ms();
-        let (mut letters, mut batches) = (Vec::new(), Vec::new());
+        let mut letters = Vec::new();
+        let mut batches = Vec::new();
         for sending in sendings {
             // A later letter is not sent before an earlier one.
             if sending.offset >= found.upto {

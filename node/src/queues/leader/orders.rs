@@ -131,7 +131,7 @@ impl Orders {
 
     /// Proposes one entry, and returns it with the settlements that did not fit. A purge drops the messages below `end` except
     /// `keep`.
-    pub(super) fn propose(mut self, raft: &raft::Group, now_ms: i64, (end, keep): (i64, Ranges)) -> (Flight, Orders) {
+    pub(super) fn propose(mut self, raft: &raft::Group, now_ms: i64, end: i64, keep: Ranges) -> (Flight, Orders) {
         let rest = self.split();
         let run = |command| CursorCommand::Run { cursor: CURSOR, command };
         let settlement = |(verdict, offsets): &(Verdict, BTreeSet<i64>)| Settlement {
@@ -142,7 +142,9 @@ impl Orders {
         // Open comes first: the other commands need an open cursor.
         let is_open = |command: &CursorCommand| matches!(command, CursorCommand::Open { .. });
         let (mut commands, others): (Vec<_>, Vec<_>) = self.commands.iter().cloned().partition(is_open);
-        commands.extend((!settlements.is_empty()).then(|| run(Command::Settle(settlements))));
+        if !settlements.is_empty() {
+            commands.push(run(Command::Settle(settlements)));
+        }
         let first_change = commands.len();
         commands.extend(self.changes.iter().map(|(change, _)| {
             run(match change {

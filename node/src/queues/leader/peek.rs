@@ -1,7 +1,8 @@
 //! Lists a queue's messages with their states, without delivering them.
 use model::cursor::ackset::AckSet;
 
-use super::soft::{Now, Soft};
+use super::Now;
+use super::soft::Soft;
 use crate::peer::queues::{PeekState, Peeked};
 
 impl Soft {
@@ -17,7 +18,8 @@ impl Soft {
                 _ => PeekState::Ready,
             };
             let expires_at = cursor.expires_at(offset);
-            let (failures, not_before) = (exception.failures, exception.not_before);
+            let failures = exception.failures;
+            let not_before = exception.not_before;
             Peeked { offset, state, failures, not_before, expires_at, part: 0 }
         };
         there.take(count).map(peeked).collect()

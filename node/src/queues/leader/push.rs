@@ -67,8 +67,10 @@ pub(super) async fn run(queues: Queues, handle: Arc<Handle>, push: Push) -> Push
             return Pushed { to, attachment, missing: Vec::new(), left: items, outcome: Outcome::Taken };
         }
     };
-    let (mut parts, mut places) = (Vec::new(), BTreeMap::new());
-    let (mut sent, mut left) = (Vec::new(), Vec::new());
+    let mut parts = Vec::new();
+    let mut places = BTreeMap::new();
+    let mut sent = Vec::new();
+    let mut left = Vec::new();
     for outgoing in items {
         if let Some((base, batch)) = found.batches.get(&outgoing.offset) {
             let part = *places.entry(*base).or_insert_with(|| {

@@ -9,9 +9,9 @@ use futures::future::BoxFuture;
 use model::record::BatchFacts;
 use tokio::time::Instant;
 
-use super::Handle;
 use crate::queues::Queues;
 use crate::queues::gateway::PATIENCE;
+use crate::router::LocalPartition;
 
 /// Records that are read in all, and in one read.
 const RECORDS_MAX: i64 = 4_096;
@@ -65,22 +65,24 @@ pub(super) fn is_marked(batch: &[u8]) -> bool {
 }
 
 /// Reads the tail of the log, newest first. Unreadable records count as not appended.
-pub(super) async fn read(queues: Queues, handle: Arc<Handle>) -> Recent {
+pub(super) async fn read(queues: Queues, local: Arc<LocalPartition>) -> Recent {
     let mut recent = Recent { until: Some(Instant::now() + PATIENCE + Duration::from_secs(5)), ..Recent::default() };
     let patience_ms = i64::try_from(PATIENCE.as_millis()).unwrap_or(i64::MAX);
     let oldest = queues.clock().wall_ms().saturating_sub(patience_ms + CLOCKS_DIFFER_MS);
-    let log = handle.local.raft().partition(|machine| {
+    let log = local.raft().partition(|machine| {
         let has_recent = machine.max_timestamp().0 >= oldest;
         has_recent.then(|| (machine.log_start(), machine.high_watermark()))
     });
     let (start, end) = log.flatten().unwrap_or_default();
-    let (mut upto, last) = (end, start.max(end - RECORDS_MAX));
+    let mut upto = end;
+    let last = start.max(end - RECORDS_MAX);
     while upto > last {
         let from = last.max(upto - READ_MAX);
-        let (mut next, mut newest) = (from, i64::MIN);
+        let mut next = from;
+        let mut newest = i64::MIN;
         while next < upto {
             let offsets: Vec<i64> = (next..upto).collect();
-            let Ok(found) = queues.records(&handle.local, &offsets, READ_BYTES).await else { return recent };
+            let Ok(found) = queues.records(&local, &offsets, READ_BYTES).await else { return recent };
             for (_, batch) in found.batches.values() {
                 recent.add(batch);
                 newest = newest.max(BatchFacts::read_thinned(batch).map_or(i64::MIN, |facts| facts.max_timestamp));

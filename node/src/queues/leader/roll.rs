@@ -41,7 +41,8 @@ impl Roll {
         let asked = image.nodes.keys().copied().filter(may_live);
         let silent: BTreeMap<NodeId, _> = asked.map(|node| (node, router.heard_last(node))).collect();
         let ask = |node: &NodeId| -> BoxFuture<'static, Option<NodeId>> {
-            let (node, answer) = (*node, queues.tell_queue(*node, group, Told::Call, Vec::new()));
+            let node = *node;
+            let answer = queues.tell_queue(node, group, Told::Call, Vec::new());
             Box::pin(async move { matches!(answer.await, Ok((Heard::Done, _))).then_some(node) })
         };
         let answers = silent.keys().map(ask).collect();

@@ -2,12 +2,12 @@
 //! wake the loop and does not count as using the queue.
 use std::time::Duration;
 
-use model::cursor::ackset::{AckSet, Reason};
+use model::cursor::ackset::AckSet;
 use tokio::time::Instant;
 
-use super::{Handle, Now};
+use super::Now;
 use crate::peer::channels::ConsumerKey;
-use crate::peer::queues::{Deaths, QueueCounts, QueueStanding, QueueTraffic};
+use crate::peer::queues::{QueueCounts, QueueTraffic};
 
 /// The shortest interval over which rates are averaged.
 const RATE_OVER: Duration = Duration::from_secs(5);
@@ -49,11 +49,11 @@ impl Shown {
 #[derive(Debug, Default)]
 pub(super) struct Meter {
     looked: Option<(Instant, QueueTraffic)>,
-    rates: (f64, f64),
+    pub(super) rates: (f64, f64),
 }
 
 impl Meter {
-    fn look(&mut self, now: Instant, traffic: QueueTraffic) {
+    pub(super) fn look(&mut self, now: Instant, traffic: QueueTraffic) {
         let Some((at, before)) = self.looked else {
             self.looked = Some((now, traffic));
             return;
@@ -64,39 +64,6 @@ impl Meter {
             self.rates = (rate(before.published, traffic.published), rate(before.delivered, traffic.delivered));
             self.looked = Some((now, traffic));
         }
-    }
-}
-
-impl Handle {
-    /// `None` unless this node leads the queue.
-    pub(in crate::queues) fn standing(&self, now: Now) -> Option<QueueStanding> {
-        let shown = *self.shown();
-        let (counts, dead) = self.cursor(|cursor| (shown.counts(cursor, now), cursor.state().dead))?;
-        let [rejected, expired, delivery_limit, maxlen] = dead;
-        const { assert!(matches!(Reason::ALL, [Reason::Rejected, Reason::Expired, Reason::Failed, Reason::Overflow])) }
-        let dead = Deaths { rejected, expired, delivery_limit, maxlen };
-        let (publish_rate, deliver_rate) = self.meter().rates;
-        let traffic = QueueTraffic { publish_rate, deliver_rate, ..self.traffic()? };
-        self.is_open().then_some(QueueStanding { counts, dead, traffic })
-    }
-
-    pub(in crate::queues) fn single_active(&self) -> Option<ConsumerKey> {
-        self.shown().single_active.filter(|_| self.is_open())
-    }
-
-    /// Takes the rates, if it is time.
-    pub(in crate::queues) fn measure(&self) {
-        if let Some(traffic) = self.traffic().filter(|_| self.is_open()) {
-            self.meter().look(Instant::now(), traffic);
-        }
-    }
-
-    /// The high watermark counts all publishes, under any leader.
-    fn traffic(&self) -> Option<QueueTraffic> {
-        let end = self.local.raft().partition(|machine| machine.high_watermark())?;
-        let shown = *self.shown();
-        let (published, delivered, redelivered) = (u64::try_from(end).unwrap_or(0), shown.delivered, shown.redelivered);
-        Some(QueueTraffic { published, delivered, redelivered, ..QueueTraffic::default() })
     }
 }
 

@@ -8,6 +8,7 @@ use model::controller::topology::Arguments;
 use model::cursor::ackset::{AckSet, ConsumerId, Delivery, Dispatch, OffsetSet, Ranges, Verdict};
 use model::planted::{self, Bug};
 
+use super::Now;
 use super::pace::Pace;
 use super::shown::Shown;
 use super::strays::Strays;
@@ -25,15 +26,6 @@ const DEAD_LOOKS: u32 = 4;
 const SILENT_LOOKS: u32 = 10;
 /// Stands in for the consumer when a message without a holder is settled.
 const NOBODY: ConsumerId = ConsumerId(0);
-
-/// The time, by two clocks.
-#[derive(Clone, Copy, Debug, Default)]
-pub(in crate::queues) struct Now {
-    /// Milliseconds since 1970: when messages are due, and expire.
-    pub(in crate::queues) wall: i64,
-    /// Milliseconds that never go back: how long a delivery lasts.
-    pub(in crate::queues) steady: i64,
-}
 
 /// A message on its way to a consumer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,6 +77,17 @@ pub(super) struct Push {
     pub(super) number: u64,
     pub(super) items: Vec<Outgoing>,
 }
+
+pub(super) struct ConsumerUpdate<'a> {
+    pub(super) from: NodeId,
+    pub(super) attachment: Attachment,
+    /// `consumers` is the gateway's full list.
+    pub(super) all: bool,
+    pub(super) consumers: &'a [Attendant],
+}
+
+/// The attachment has ended; the gateway must start a new one.
+pub(super) struct StaleAttachment;
 
 pub(super) struct Soft {
     dispatch: Dispatch,
@@ -185,24 +188,23 @@ impl Soft {
     pub(super) fn attend(
         &mut self,
         cursor: &AckSet,
-        from: NodeId,
-        (attachment, all): (Attachment, bool),
-        attendants: &[Attendant],
+        update: ConsumerUpdate<'_>,
         deadline: i64,
-    ) -> Option<Vec<(u64, Unattended)>> {
+    ) -> Result<Vec<(u64, Unattended)>, StaleAttachment> {
+        let ConsumerUpdate { from, attachment, all, consumers } = update;
         let known = self.gateways.get(&from).map(|gateway| gateway.attachment);
         let is_over = |by: &Attachment, from: u64| by.session == attachment.session && by.number >= from;
         let overtaken = known.is_some_and(|known| is_over(&known, attachment.number + 1));
         let ended = known.is_none() && self.ended.get(&from).is_some_and(|ended| is_over(ended, attachment.number));
         if overtaken || ended {
-            return None;
+            return Err(StaleAttachment);
         }
         if known != Some(attachment) {
             self.leave(from);
             self.open(from, attachment);
         }
         let mut refused = Vec::new();
-        for attendant in attendants {
+        for attendant in consumers {
             if let Err(why) = self.welcome(cursor, from, attendant, deadline) {
                 refused.push((attendant.consumer, why));
             }
@@ -211,17 +213,18 @@ impl Soft {
             self.strays.is_back(from);
         }
         if all {
-            let named: BTreeSet<u64> = attendants.iter().map(|attendant| attendant.consumer).collect();
+            let named: BTreeSet<u64> = consumers.iter().map(|attendant| attendant.consumer).collect();
             let gateway = self.gateways.get(&from).into_iter();
             let others: Vec<u64> = gateway.flat_map(|gateway| gateway.consumers.keys().copied()).collect();
             self.gone(from, others.into_iter().filter(|consumer| !named.contains(consumer)));
         }
         self.look_over();
-        Some(refused)
+        Ok(refused)
     }
 
     fn open(&mut self, node: NodeId, attachment: Attachment) {
-        let (consumers, outbox) = (BTreeMap::new(), VecDeque::new());
+        let consumers = BTreeMap::new();
+        let outbox = VecDeque::new();
         let gateway = Gateway { attachment, consumers, outbox, pushing: false, pushes: 0, boot: None, silent_looks: 0 };
         self.gateways.insert(node, gateway);
     }
@@ -238,7 +241,8 @@ impl Soft {
         if let Some(id) = self.id(from, number) {
             self.set_credit(id, credit);
             if let Some(known) = self.consumers.get_mut(&id) {
-                (known.exclusive, known.gets) = (exclusive, gets);
+                known.exclusive = exclusive;
+                known.gets = gets;
             }
             return Ok(());
         }
@@ -356,7 +360,8 @@ impl Soft {
         boot: impl Fn(NodeId) -> Option<u64>,
         has_ended: impl Fn(NodeId) -> bool,
     ) -> Vec<NodeId> {
-        let (mut dead, mut silent) = (Vec::new(), Vec::new());
+        let mut dead = Vec::new();
+        let mut silent = Vec::new();
         for (node, gateway) in &mut self.gateways {
             let heard = boot(*node);
             gateway.silent_looks = if heard.is_some() { 0 } else { gateway.silent_looks + 1 };
@@ -470,12 +475,15 @@ impl Soft {
         &mut self,
         cursor: &AckSet,
         from: NodeId,
-        (attachment, number): (Attachment, u64),
-        (now, deadline): (Now, i64),
+        attachment: Attachment,
+        number: u64,
+        now: Now,
+        deadline: i64,
     ) -> Option<Option<Outgoing>> {
         self.gateways.get(&from).filter(|gateway| gateway.attachment == attachment)?;
         let id = self.id(from, number).unwrap_or_else(|| {
-            let (credit, priority) = (0, 0);
+            let credit = 0;
+            let priority = 0;
             self.add(Consumer { gateway: from, number, credit, priority, exclusive: false, pace: None, gets: true })
         });
         if let Some(offset) = self.dispatch.held(id).first().copied() {

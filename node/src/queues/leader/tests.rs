@@ -1,8 +1,8 @@
 //! The soft side of a queue's leader, rule by rule, on a cursor without a raft.
-use model::cursor::ackset::{AckSet, Fact, Reason, Settlement};
+use model::cursor::ackset::{AckSet, Command, Fact, Reason, Settlement};
 use model::machine::At;
 
-use super::soft::{Now, Outgoing, Soft};
+use super::soft::{Outgoing, Soft};
 use super::*;
 use crate::peer::queues::{Attachment, Attendant, Hold, Unattended};
 
@@ -34,7 +34,9 @@ fn hold(offset: i64, failures: u32) -> Hold {
 
 /// Says who is there; who is refused.
 fn attend(soft: &mut Soft, cursor: &AckSet, from: NodeId, number: u64, who: &[Attendant]) -> Option<usize> {
-    soft.attend(cursor, from, (attachment(number), true), who, 1_000).map(|refused| refused.len())
+    soft.attend(cursor, ConsumerUpdate { from, attachment: attachment(number), all: true, consumers: who }, 1_000)
+        .ok()
+        .map(|refused| refused.len())
 }
 
 /// Node, consumer and offset of all that leaves now.
@@ -89,7 +91,12 @@ fn a_gateway_that_comes_anew_keeps_what_it_says_it_holds() {
     assert_eq!(attend(&mut soft, &cursor, THERE, 1, &[]), None, "that attachment is over");
     assert_eq!(leaves(&mut soft, &cursor), [(2, 1, 0, true), (2, 1, 2, true)]);
     let other_start = Attachment { session: 8, number: 1 };
-    soft.attend(&cursor, THERE, (other_start, true), &[consumer(5, 9)], 1_000);
+    soft.attend(
+        &cursor,
+        ConsumerUpdate { from: THERE, attachment: other_start, all: true, consumers: &[consumer(5, 9)] },
+        1_000,
+    )
+    .ok();
     assert_eq!(leaves(&mut soft, &cursor).len(), 4, "what an earlier process held is given back");
 }
 
@@ -225,7 +232,7 @@ fn a_message_that_is_got_stays_with_who_got_it() {
     let cursor = published(2);
     let mut soft = Soft::new(0, &Arguments::default());
     let get = |soft: &mut Soft, number, consumer| {
-        let got = soft.get(&cursor, HERE, (attachment(number), consumer), (Now::default(), 1_000));
+        let got = soft.get(&cursor, HERE, attachment(number), consumer, Now::default(), 1_000);
         got.map(|got| got.map(|outgoing| outgoing.offset))
     };
     assert_eq!(get(&mut soft, 1, 4), None);
@@ -281,7 +288,9 @@ fn who_comes_back_hears_which_of_its_consumers_lost_messages() {
     assert_eq!(leaves(&mut soft, &cursor), [(1, 1, 0, true)]);
     let holding = |number, offset| Attendant { holds: vec![hold(offset, 0)], ..consumer(number, 1) };
     let back = [holding(1, 0), holding(2, 1)];
-    let refused = soft.attend(&cursor, THERE, (attachment(2), true), &back, 1_000);
+    let refused = soft
+        .attend(&cursor, ConsumerUpdate { from: THERE, attachment: attachment(2), all: true, consumers: &back }, 1_000)
+        .ok();
     assert_eq!(refused, Some(vec![(1, Unattended::Exclusive)]));
     assert!(soft.has_strays(), "the answer may be lost");
     assert_eq!(attend(&mut soft, &cursor, THERE, 3, &[holding(2, 1)]), Some(0));
@@ -344,7 +353,7 @@ fn who_asks_for_a_message_gets_it_and_nobody_else_does() {
     attend(&mut soft, &cursor, HERE, 1, &[consumer(1, 1)]);
     assert_eq!(leaves(&mut soft, &cursor), [(1, 1, 0, false)]);
     attend(&mut soft, &cursor, HERE, 1, &[consumer(1, 1), consumer(2, 5)]);
-    let got = soft.get(&cursor, HERE, (attachment(1), 9), (Now::default(), 1_000));
+    let got = soft.get(&cursor, HERE, attachment(1), 9, Now::default(), 1_000);
     assert_eq!(got.flatten().map(|outgoing| outgoing.offset), Some(1));
     assert!(soft.pushes().is_empty());
 }
@@ -357,7 +366,7 @@ fn a_message_that_expires_on_its_way_in_is_offered_once_to_consumers_that_wait()
     let facts = (0..2_000).map(|offset| Fact { offset, expires_at: Some(0), ..Fact::default() }).collect();
     apply(&mut cursor, Command::Publish { next: 2_000, facts });
     assert_eq!(soft.dispatch().expired(&cursor, 0, TURN_MAX), Ranges::default(), "nothing was offered yet");
-    assert_eq!(soft.get(&cursor, HERE, (attachment(1), 2), (Now::default(), 1_000)), Some(None));
+    assert_eq!(soft.get(&cursor, HERE, attachment(1), 2, Now::default(), 1_000), Some(None));
     let delivered: usize = (0..10).map(|_| leaves(&mut soft, &cursor).len()).sum();
     assert_eq!(delivered, CREDIT as usize, "more than the outbox takes in one turn");
     assert!(settle(&mut soft, &mut cursor, HERE, settled(1, 0, 0, AGAIN)));

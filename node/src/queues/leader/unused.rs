@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use super::{Leader, Teller};
 use crate::peer::queues::Heard;
-use crate::queues::keeper::STRAY;
+use crate::queues::STRAY;
 
 impl Leader {
     /// Answers a gateway that reported its consumers.

@@ -7,9 +7,8 @@ use model::controller::{Image, TopologyError};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::TopologyFailure;
-use super::report::default_vhost;
 use super::values::{Values, read, shown};
+use super::{TopologyFailure, default_vhost};
 use crate::queues::{Pattern, Queues, Rules};
 
 /// A policy to create or replace.

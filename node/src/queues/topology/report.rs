@@ -1,14 +1,14 @@
 //! The topology as operators read and write it: plain values, with the names that AMQP has for them.
 use std::sync::Arc;
 
-use model::controller::topology::{DEFAULT_VHOST, Exchange, ExchangeSpec, Queue, QueueSpec, TopologyError, Vhost};
+use model::controller::topology::{Exchange, ExchangeSpec, Queue, QueueSpec, TopologyError, Vhost};
 use model::exchange::{Binding, Destination};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::TopologyFailure;
 use super::policies::definition;
 use super::values::{Values, read, shown};
+use super::{TopologyFailure, default_vhost};
 use crate::queues::{QueueStanding, Queues, Rules};
 
 /// A virtual host.
@@ -152,10 +152,6 @@ pub struct ExchangeDeclaration {
     pub arguments: Values,
 }
 
-pub(super) fn default_vhost() -> String {
-    DEFAULT_VHOST.to_owned()
-}
-
 fn default_durable() -> bool {
     true
 }
@@ -178,7 +174,9 @@ impl BindingReport {
             Destination::Exchange(name) => (DestinationKind::Exchange, name),
         };
         let arguments = shown(binding.arguments.iter());
-        let (vhost, source, key) = (vhost.to_owned(), binding.source, binding.key);
+        let vhost = vhost.to_owned();
+        let source = binding.source;
+        let key = binding.key;
         BindingReport { vhost, source, destination, destination_type, key, arguments }
     }
 }
@@ -224,7 +222,8 @@ impl Queues {
     /// All virtual hosts, by name.
     pub fn vhost_reports(&self) -> Vec<VhostReport> {
         let image = self.image();
-        let (of, vhosts) = (VhostReport::of, image.topology.vhosts.iter());
+        let of = VhostReport::of;
+        let vhosts = image.topology.vhosts.iter();
         vhosts.map(|(name, vhost)| of(name, vhost)).collect()
     }
 

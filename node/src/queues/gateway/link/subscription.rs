@@ -7,11 +7,9 @@ use model::controller::topology::Queue;
 use model::cursor::ackset::Verdict;
 use tokio::sync::{mpsc, oneshot};
 
-use super::link::Link;
+use super::Link;
+use crate::queues::gateway::holder::UNREAD_MAX;
 use crate::queues::types::{Events, QueueEvent};
-
-/// A consumer with more unread bytes than this is paused.
-pub(super) const UNREAD_MAX: usize = 4 << 20;
 
 /// One consumer of a queue. Dropping it requeues its unsettled messages.
 #[derive(Debug)]
@@ -71,7 +69,8 @@ pub(super) async fn pump(
     mut waiting: mpsc::UnboundedReceiver<QueueEvent>,
     events: Events,
     unread: Arc<AtomicUsize>,
-    (link, consumer): (Weak<Link>, u64),
+    link: Weak<Link>,
+    consumer: u64,
 ) {
     while let Some(event) = waiting.recv().await {
         let bytes = match &event {
