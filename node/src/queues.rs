@@ -3,6 +3,7 @@
 //! queue (`gateway`); the partition's leader gives messages to consumers (`leader`). Both speak by `peer::queues`, or by calls.
 pub mod fields;
 mod gateway;
+pub mod headers;
 mod keeper;
 mod leader;
 mod operate;
@@ -13,7 +14,6 @@ mod records;
 mod redrive;
 pub mod replies;
 mod rules;
-pub mod said;
 mod standing;
 mod topology;
 mod types;
@@ -30,12 +30,12 @@ use model::{GroupId, NodeId};
 use tokio::sync::mpsc;
 
 use self::gateway::Link;
-use self::leader::{Handle, Visit};
+use self::leader::{Command, Handle};
 use crate::base::Base;
 use crate::cluster::Cluster;
 use crate::log::Log;
 use crate::peer::link::Failure;
-use crate::peer::queues::{Heard, Told, Unpublished};
+use crate::peer::queues::{Request, Response, Unpublished};
 
 pub use gateway::{Got, Subscription};
 pub use operate::QueueChange;
@@ -98,7 +98,7 @@ impl Inner {
     }
 }
 
-type Answer = BoxFuture<'static, Result<(Heard, Vec<Bytes>), Failure>>;
+type Answer = BoxFuture<'static, Result<(Response, Vec<Bytes>), Failure>>;
 
 impl Queues {
     pub(crate) fn new(log: Log, cluster: Cluster) -> Self {
@@ -118,16 +118,16 @@ impl Queues {
 
     /// Sends a request about the queue in `group`. The request is queued before this returns, so requests keep the order of the
     /// calls.
-    fn tell_queue(&self, to: NodeId, group: GroupId, told: Told, parts: Vec<Bytes>) -> Answer {
+    fn send_request(&self, to: NodeId, group: GroupId, request: Request, parts: Vec<Bytes>) -> Answer {
         if to == self.node_id() {
-            let heard = self.hear(to, group, told, parts);
-            return Box::pin(async move { Ok(heard.await) });
+            let response = self.serve_request(to, group, request, parts);
+            return Box::pin(async move { Ok(response.await) });
         }
-        let answer = self.peers.queue(to, group, told.encode(), parts);
+        let answer = self.peers.queue(to, group, request.encode(), parts);
         Box::pin(async move {
             let (head, parts) = answer.await?;
-            let heard = Heard::decode(&head).map_err(|error| Failure::Broken(error.to_string()))?;
-            Ok((heard, parts))
+            let response = Response::decode(&head).map_err(|error| Failure::Broken(error.to_string()))?;
+            Ok((response, parts))
         })
     }
 
@@ -139,80 +139,88 @@ impl Queues {
         head: Bytes,
         parts: Vec<Bytes>,
     ) -> BoxFuture<'static, Result<(Bytes, Vec<Bytes>), String>> {
-        let heard = match Told::decode(&head) {
-            Ok(told) => self.hear(from, group, told, parts),
+        let response = match Request::decode(&head) {
+            Ok(request) => self.serve_request(from, group, request, parts),
             Err(error) => return Box::pin(ready(Err(error.to_string()))),
         };
         Box::pin(async move {
-            let (heard, parts) = heard.await;
-            Ok((heard.encode(), parts))
+            let (response, parts) = response.await;
+            Ok((response.encode(), parts))
         })
     }
 
     /// Serves a request. Requests whose order matters are queued before this returns.
-    fn hear(
+    fn serve_request(
         &self,
         from: NodeId,
         group: GroupId,
-        told: Told,
+        request: Request,
         parts: Vec<Bytes>,
-    ) -> BoxFuture<'static, (Heard, Vec<Bytes>)> {
-        let told = match told {
-            Told::Deliver { attachment, push, items } => {
-                let heard = self.linked(group).map(|link| link.deliver(attachment, push, &items, &parts));
-                return bare(ready(heard.unwrap_or(Heard::NotHere)));
+    ) -> BoxFuture<'static, (Response, Vec<Bytes>)> {
+        let request = match request {
+            Request::Deliver { attachment, push, items } => {
+                let response = self.linked(group).map(|link| link.deliver(attachment, push, &items, &parts));
+                return bare(ready(response.unwrap_or(Response::NotHere)));
             }
-            Told::Call => {
+            Request::Call => {
                 let nobody = self.linked(group).is_none_or(|link| link.is_idle());
-                return bare(ready(if nobody { Heard::Done } else { Heard::NotHere }));
+                return bare(ready(if nobody { Response::Done } else { Response::NotHere }));
             }
-            Told::Reply(secret) => {
+            Request::Reply(secret) => {
                 return bare(ready(self.0.replies.put(secret, parts.into_iter().next())));
             }
-            told => told,
+            request => request,
         };
         let Some(handle) = self.0.leaders().get(&group).cloned() else {
-            return bare(ready(not_here(&told)));
+            return bare(ready(not_here(&request)));
         };
-        match told {
-            Told::Publish(sayings) => bare(self.publish_here(&handle, &sayings, parts)),
-            Told::Letters(letters) => bare(self.take_letters(&handle, &letters, parts)),
-            Told::Attend { attachment, all, consumers, gone } => {
-                bare(handle.visit(|told| Visit::Attend { from, attachment, all, consumers, gone, told }))
+        match request {
+            Request::Publish(options) => bare(self.publish_here(&handle, &options, parts)),
+            Request::Letters(letters) => bare(self.take_letters(&handle, &letters, parts)),
+            Request::SyncConsumers { attachment, all, consumers, gone } => {
+                bare(handle.ask(|responder| Command::SyncConsumers {
+                    from,
+                    attachment,
+                    all,
+                    consumers,
+                    gone,
+                    responder,
+                }))
             }
-            Told::Settle(settled) => bare(handle.visit(|told| Visit::Settle { from, settled, told })),
-            Told::Get { attachment, consumer } => {
-                let heard = handle.visit(|told| Visit::Get { from, attachment, consumer, told });
+            Request::Settle(settled) => bare(handle.ask(|responder| Command::Settle { from, settled, responder })),
+            Request::Get { attachment, consumer } => {
+                let response = handle.ask(|responder| Command::Get { from, attachment, consumer, responder });
                 let queues = self.clone();
-                Box::pin(async move { queues.with_record(&handle, heard.await).await })
+                Box::pin(async move { queues.with_record(&handle, response.await).await })
             }
-            Told::Purge => bare(handle.visit(Visit::Purge)),
-            Told::Count => bare(handle.visit(Visit::Count)),
-            Told::Peek { from, count } => {
-                let heard = handle.visit(|told| Visit::Peek { from, count: PEEK_MAX.min(count as usize), told });
+            Request::Purge => bare(handle.ask(Command::Purge)),
+            Request::Count => bare(handle.ask(Command::Count)),
+            Request::Peek { from, count } => {
+                let response =
+                    handle.ask(|responder| Command::Peek { from, count: PEEK_MAX.min(count as usize), responder });
                 let queues = self.clone();
-                Box::pin(async move { queues.with_records(&handle, heard.await).await })
+                Box::pin(async move { queues.with_records(&handle, response.await).await })
             }
-            Told::Seek(to) => {
+            Request::Seek(to) => {
                 let queues = self.clone();
                 bare(async move { queues.seek_here(&handle, to).await })
             }
-            Told::Deliver { .. } | Told::Call | Told::Reply(_) => bare(ready(Heard::NotHere)),
+            Request::Deliver { .. } | Request::Call | Request::Reply(_) => bare(ready(Response::NotHere)),
         }
     }
 
     /// Adds the message's batch to the response to a get.
-    async fn with_record(&self, handle: &Handle, heard: Heard) -> (Heard, Vec<Bytes>) {
-        let Heard::Got(Some((item, _))) = &heard else { return (heard, Vec::new()) };
+    async fn with_record(&self, handle: &Handle, response: Response) -> (Response, Vec<Bytes>) {
+        let Response::Got(Some((item, _))) = &response else { return (response, Vec::new()) };
         match self.records(&handle.local, &[item.offset], 0).await {
             Ok(mut found) => match found.batches.remove(&item.offset) {
-                Some((_, batch)) => (heard, vec![batch]),
+                Some((_, batch)) => (response, vec![batch]),
                 None => {
                     handle.missing(found.missing);
-                    (Heard::NotHere, Vec::new())
+                    (Response::NotHere, Vec::new())
                 }
             },
-            Err(_) => (Heard::NotHere, Vec::new()),
+            Err(_) => (Response::NotHere, Vec::new()),
         }
     }
 
@@ -223,15 +231,15 @@ impl Queues {
     }
 }
 
-fn bare(heard: impl Future<Output = Heard> + Send + 'static) -> BoxFuture<'static, (Heard, Vec<Bytes>)> {
-    Box::pin(async move { (heard.await, Vec::new()) })
+fn bare(response: impl Future<Output = Response> + Send + 'static) -> BoxFuture<'static, (Response, Vec<Bytes>)> {
+    Box::pin(async move { (response.await, Vec::new()) })
 }
 
 /// The response of a node that has no replica of the queue.
-fn not_here(told: &Told) -> Heard {
-    match told {
-        Told::Publish(sayings) => Heard::Published(vec![Err(Unpublished::NotHere); sayings.len()]),
-        Told::Letters(letters) => Heard::Published(vec![Err(Unpublished::NotHere); letters.len()]),
-        _ => Heard::NotHere,
+fn not_here(request: &Request) -> Response {
+    match request {
+        Request::Publish(options) => Response::Published(vec![Err(Unpublished::NotHere); options.len()]),
+        Request::Letters(letters) => Response::Published(vec![Err(Unpublished::NotHere); letters.len()]),
+        _ => Response::NotHere,
     }
 }

@@ -90,7 +90,7 @@ pub async fn purge(
     InBody(purge): InBody<Purge>,
 ) -> Result<Json<QueueChange>, Problem> {
     let queue = find(&rooms, purge.vhost.as_deref(), &queue)?;
-    Ok(Json(rooms.queues.purge_and_tell(&queue).await?))
+    Ok(Json(rooms.queues.purge_and_report(&queue).await?))
 }
 
 /// Moves the position of a queue; acknowledged messages after it are delivered again

@@ -34,7 +34,7 @@ use super::assembly::Command;
 use super::failure::{Failure, Result, failure};
 use super::session::Session;
 use crate::cluster::{ChannelState, ListedChannel};
-use crate::queues::said::argument;
+use crate::queues::headers::argument;
 use crate::queues::{Subscription, TopologyFailure};
 
 /// How long a closing channel waits for its messages to be requeued; enough for a change of leader.

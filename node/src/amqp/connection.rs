@@ -17,7 +17,7 @@ use wire::amqp::{Frame, Kind, ShortStr};
 
 use super::assembly::{Assembly, Command};
 use super::channel::Channel;
-use super::end::{End, GOODBYE, hear_out, say_goodbye};
+use super::end::{CLOSE_TIMEOUT, End, close_handshake, drain_input};
 use super::failure::{self, Failure, failure};
 use super::handshake::{Agreed, Handshake};
 use super::input::{self, Input};
@@ -52,7 +52,7 @@ pub async fn serve(stream: Stream, shared: Arc<Shared>, stop: Stop, has_place: b
             end = live => {
                 outbox.close();
                 let is_dead = matches!(end, End::Lost(_));
-                (end, !is_dead && matches!(timeout(GOODBYE, write).await, Ok(Ok(()))))
+                (end, !is_dead && matches!(timeout(CLOSE_TIMEOUT, write).await, Ok(Ok(()))))
             }
             written = &mut write => {
                 (End::Lost(written.err().map_or_else(String::new, |error| error.to_string())), false)
@@ -60,7 +60,7 @@ pub async fn serve(stream: Stream, shared: Arc<Shared>, stop: Stop, has_place: b
         }
     };
     if has_heard {
-        hear_out(&end, input, &stop).await;
+        drain_input(&end, input, &stop).await;
     } else {
         input.into_reader().unsplit(writer).reset();
     }
@@ -86,7 +86,7 @@ async fn live(
     let agreed = match timeout(HANDSHAKE, handshake.run()).await {
         Ok(Ok(agreed)) => agreed,
         Ok(Err(end)) => {
-            say_goodbye(&end, input, outbox).await;
+            close_handshake(&end, input, outbox).await;
             return end;
         }
         Err(_elapsed) => return End::Dropped("the handshake takes too long".to_owned()),
@@ -106,11 +106,11 @@ async fn live(
     drop(channels);
     if !matches!(end, End::Failed(_)) {
         let ended = async { while tasks.join_next().await.is_some() {} };
-        let _as_far_as_it_goes = timeout(GOODBYE, ended).await;
+        let _as_far_as_it_goes = timeout(CLOSE_TIMEOUT, ended).await;
     }
     tasks.shutdown().await;
     session.end().await;
-    say_goodbye(&end, input, outbox).await;
+    close_handshake(&end, input, outbox).await;
     end
 }
 

@@ -14,7 +14,7 @@ use super::outbox::Outbox;
 use crate::seams::Stop;
 
 /// The limit for each step of closing: finishing commands, waiting for close-ok, flushing, and waiting for the socket to close.
-pub const GOODBYE: Duration = Duration::from_secs(3);
+pub const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a client may keep its socket open after an orderly close.
 const FORGET_MAX: Duration = Duration::from_secs(30);
 
@@ -47,7 +47,7 @@ impl From<input::Error> for End {
 }
 
 /// Sends close-ok, or sends close and discards frames until the client answers.
-pub async fn say_goodbye<R: AsyncRead + Unpin>(end: &End, input: &mut Input<R>, outbox: &Outbox) {
+pub async fn close_handshake<R: AsyncRead + Unpin>(end: &End, input: &mut Input<R>, outbox: &Outbox) {
     match end {
         End::Closed => outbox.put_method(0, connection::CloseOk {}),
         End::Dropped(_) | End::Lost(_) => {}
@@ -63,7 +63,7 @@ pub async fn say_goodbye<R: AsyncRead + Unpin>(end: &End, input: &mut Input<R>, 
                     }
                 }
             };
-            let _or_not = timeout(GOODBYE, answered).await;
+            let _or_not = timeout(CLOSE_TIMEOUT, answered).await;
         }
     }
 }
@@ -77,8 +77,8 @@ fn own_method(frame: Frame) -> Option<connection::Method> {
 }
 
 /// Discards input until the client closes its socket or the time is up.
-pub async fn hear_out<R: AsyncRead + Unpin>(end: &End, mut input: Input<R>, stop: &Stop) {
-    let patience = if matches!(end, End::Closed) { FORGET_MAX } else { GOODBYE };
+pub async fn drain_input<R: AsyncRead + Unpin>(end: &End, mut input: Input<R>, stop: &Stop) {
+    let patience = if matches!(end, End::Closed) { FORGET_MAX } else { CLOSE_TIMEOUT };
     tokio::select! {
         () = input.forget() => {}
         () = tokio::time::sleep(patience) => {}

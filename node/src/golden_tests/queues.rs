@@ -1,25 +1,49 @@
 //! What gateways and leaders of queues tell each other.
+use std::fmt::Debug;
+
 use model::GroupId;
 use model::cursor::ackset::{Place, Reason, Verdict};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
-use super::{check, pin, variants};
+use super::{Golden, check, variants};
 use crate::peer::queues::{
-    Attachment, Attendant, DeadLetter, Deaths, Heard, Hold, Item, PeekState, Peeked, QueueCounts, QueueStanding,
-    QueueTraffic, Saying, SeekTo, Settled, Told, Unattended, Unpublished,
+    Attachment, ConsumerRefused, ConsumerState, DeadLetter, Deaths, Hold, Item, PeekState, Peeked, PublishOptions,
+    QueueCounts, QueueStanding, QueueTraffic, Request, Response, SeekTo, Settled, Unpublished,
 };
 
 const ATTACHMENT: Attachment = Attachment { session: u64::MAX / 3, number: 2 };
 const ITEM: Item = Item { consumer: 4, offset: 300, failures: 2, redelivered: true, part: 1 };
 
-const SAYING: Saying =
-    Saying { priority: Some(9), delay_ms: Some(1_000), ttl_ms: Some(60_000), key: Some(1 << 127 | 2), is_kept: true };
+const OPTIONS: PublishOptions = PublishOptions {
+    priority: Some(9),
+    delay_ms: Some(1_000),
+    ttl_ms: Some(60_000),
+    key: Some(1 << 127 | 2),
+    is_kept: true,
+};
 
-fn letter() -> DeadLetter {
-    DeadLetter { source: Place { group: GroupId(1030), queue: 7 }, number: 9, lowest: 8, saying: SAYING }
+/// Names in the code, with the labels that the golden files have for them.
+const LABELS: [(&str, &str); 5] = [
+    ("Request::", "Told::"),
+    ("Response::", "Heard::"),
+    ("ConsumerRefused::", "Unattended::"),
+    ("::SyncConsumers", "::Attend"),
+    ("::ConsumersSynced", "::Attended"),
+];
+
+/// Called by `variants!`.
+fn pin<T: Debug + PartialEq + Serialize + DeserializeOwned>(golden: &mut Golden, name: &str, value: &T) {
+    let label = LABELS.iter().fold(name.to_owned(), |text, &(name, label)| text.replace(name, label));
+    super::pin(golden, &label, value);
 }
 
-fn attendant() -> Attendant {
-    Attendant {
+fn letter() -> DeadLetter {
+    DeadLetter { source: Place { group: GroupId(1030), queue: 7 }, number: 9, lowest: 8, options: OPTIONS }
+}
+
+fn consumer_state() -> ConsumerState {
+    ConsumerState {
         consumer: 4,
         credit: 250,
         priority: -1,
@@ -35,27 +59,27 @@ fn settled(verdict: Verdict) -> Settled {
 }
 
 #[test]
-fn told() {
+fn requests() {
     check("14/queues-told", |golden| {
-        let attend = |all, max_rate| Told::Attend {
+        let sync_consumers = |all, max_rate| Request::SyncConsumers {
             attachment: ATTACHMENT,
             all,
-            consumers: vec![Attendant { max_rate, ..attendant() }],
+            consumers: vec![ConsumerState { max_rate, ..consumer_state() }],
             gone: vec![3, 1_000],
         };
-        variants!(golden, Told {
-            Publish: Told::Publish(vec![Saying::default(), SAYING]);
-            Letters: Told::Letters(vec![letter()]);
-            Attend: attend(true, Some(100)), attend(false, None);
-            Settle: Told::Settle(vec![settled(Verdict::Accept), settled(Verdict::Expire)]);
-            Get: Told::Get { attachment: ATTACHMENT, consumer: 4 };
-            Purge: Told::Purge;
-            Count: Told::Count;
-            Peek: Told::Peek { from: -1, count: 50 };
-            Seek: Told::Seek(SeekTo::Start);
-            Deliver: Told::Deliver { attachment: ATTACHMENT, push: 1, items: vec![ITEM] };
-            Call: Told::Call;
-            Reply: Told::Reply(1 << 127 | 3);
+        variants!(golden, Request {
+            Publish: Request::Publish(vec![PublishOptions::default(), OPTIONS]);
+            Letters: Request::Letters(vec![letter()]);
+            SyncConsumers: sync_consumers(true, Some(100)), sync_consumers(false, None);
+            Settle: Request::Settle(vec![settled(Verdict::Accept), settled(Verdict::Expire)]);
+            Get: Request::Get { attachment: ATTACHMENT, consumer: 4 };
+            Purge: Request::Purge;
+            Count: Request::Count;
+            Peek: Request::Peek { from: -1, count: 50 };
+            Seek: Request::Seek(SeekTo::Start);
+            Deliver: Request::Deliver { attachment: ATTACHMENT, push: 1, items: vec![ITEM] };
+            Call: Request::Call;
+            Reply: Request::Reply(1 << 127 | 3);
         });
         variants!(golden, SeekTo {
             Start: SeekTo::Start;
@@ -74,7 +98,7 @@ fn told() {
 }
 
 #[test]
-fn heard() {
+fn responses() {
     check("14/queues-heard", |golden| {
         let peeked = Peeked {
             offset: 300,
@@ -84,17 +108,17 @@ fn heard() {
             expires_at: Some(1_700_000_060_000),
             part: 1,
         };
-        variants!(golden, Heard {
-            Published: Heard::Published(vec![Ok(()), Err(Unpublished::Full)]);
-            Attended: Heard::Attended(vec![(4, Unattended::Exclusive)]);
-            Done: Heard::Done;
-            Got: Heard::Got(None), Heard::Got(Some((ITEM, 7)));
-            Purged: Heard::Purged(300);
-            Counted: Heard::Counted(standing().counts);
-            Peeked: Heard::Peeked(vec![peeked, Peeked { not_before: None, expires_at: None, ..peeked }]);
-            Sought: Heard::Sought(300);
-            NotHere: Heard::NotHere;
-            Full: Heard::Full;
+        variants!(golden, Response {
+            Published: Response::Published(vec![Ok(()), Err(Unpublished::Full)]);
+            ConsumersSynced: Response::ConsumersSynced(vec![(4, ConsumerRefused::Exclusive)]);
+            Done: Response::Done;
+            Got: Response::Got(None), Response::Got(Some((ITEM, 7)));
+            Purged: Response::Purged(300);
+            Counted: Response::Counted(standing().counts);
+            Peeked: Response::Peeked(vec![peeked, Peeked { not_before: None, expires_at: None, ..peeked }]);
+            Sought: Response::Sought(300);
+            NotHere: Response::NotHere;
+            Full: Response::Full;
         });
         variants!(golden, Unpublished {
             Full: Unpublished::Full;
@@ -102,8 +126,8 @@ fn heard() {
             Early: Unpublished::Early;
             Failed: Unpublished::Failed("the disk is full".to_owned());
         });
-        variants!(golden, Unattended {
-            Exclusive: Unattended::Exclusive;
+        variants!(golden, ConsumerRefused {
+            Exclusive: ConsumerRefused::Exclusive;
         });
         variants!(golden, PeekState {
             Ready: PeekState::Ready;

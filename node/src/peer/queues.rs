@@ -19,17 +19,17 @@ pub struct Attachment {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Told {
+pub enum Request {
     /// Gateway to leader: append these messages, one part each.
-    Publish(Vec<Saying>),
+    Publish(Vec<PublishOptions>),
     /// Leader to leader: append these dead letters, one part each.
     Letters(Vec<DeadLetter>),
     /// Gateway to leader: reports new, changed and departed consumers. Ends earlier attachments.
-    Attend {
+    SyncConsumers {
         attachment: Attachment,
         /// `consumers` is the full list: the leader removes all others of this gateway.
         all: bool,
-        consumers: Vec<Attendant>,
+        consumers: Vec<ConsumerState>,
         gone: Vec<u64>,
     },
     /// Gateway to leader: settle these deliveries. Answered after the commit.
@@ -65,7 +65,7 @@ pub enum Told {
 
 /// How the queue treats one message. Times are durations, which the leader applies to its own clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Saying {
+pub struct PublishOptions {
     /// The higher, the sooner.
     pub priority: Option<u8>,
     /// How long the message waits before it is ready.
@@ -88,12 +88,12 @@ pub struct DeadLetter {
     /// The lowest number that the source has yet to send.
     pub lowest: u64,
     /// Only the priority is set.
-    pub saying: Saying,
+    pub options: PublishOptions,
 }
 
 /// A consumer, numbered by its gateway.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Attendant {
+pub struct ConsumerState {
     pub consumer: u64,
     /// How many unsettled messages the consumer may hold, up to `CREDIT_MAX`.
     pub credit: u32,
@@ -156,7 +156,7 @@ pub enum Unpublished {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Unattended {
+pub enum ConsumerRefused {
     /// The consumer conflicts with an exclusive one. Also sent for a consumer whose messages went to others while its node was
     /// silent.
     Exclusive,
@@ -273,11 +273,11 @@ pub struct QueueTraffic {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Heard {
+pub enum Response {
     /// To Publish and Letters: one outcome per message.
     Published(Vec<Result<(), Unpublished>>),
     /// To SyncConsumers: the consumers that the leader refuses.
-    Attended(Vec<(u64, Unattended)>),
+    ConsumersSynced(Vec<(u64, ConsumerRefused)>),
     /// To Settle, Deliver and Reply; to Call: nobody consumes.
     Done,
     /// To Get: the message, whose batch is the only part, and how many are ready still.
@@ -297,7 +297,7 @@ pub enum Heard {
     Full,
 }
 
-impl Told {
+impl Request {
     pub fn encode(&self) -> Bytes {
         storage::codec::encode(self)
     }
@@ -307,7 +307,7 @@ impl Told {
     }
 }
 
-impl Heard {
+impl Response {
     pub fn encode(&self) -> Bytes {
         storage::codec::encode(self)
     }

@@ -18,7 +18,7 @@ pub(super) use self::link::Link;
 pub use self::link::Subscription;
 use super::Queues;
 use super::types::{ConsumeError, ConsumerSpec, Delivered, Events, Message, PublishError};
-use crate::peer::queues::{Heard, QueueCounts, Told};
+use crate::peer::queues::{QueueCounts, Request, Response};
 
 /// How long a publish waits for a leader, and for the leader's response.
 pub(super) const PATIENCE: Duration = Duration::from_secs(30);
@@ -81,22 +81,26 @@ impl Queues {
 
     /// Drops the ready messages and returns their number.
     pub async fn purge(&self, queue: &Arc<Queue>) -> Result<u64, ConsumeError> {
-        match self.ask_queue(queue, Told::Purge).await?.0 {
-            Heard::Purged(count) => Ok(count),
+        match self.ask_queue(queue, Request::Purge).await?.0 {
+            Response::Purged(count) => Ok(count),
             other => Err(ConsumeError::unexpected(&other)),
         }
     }
 
     /// Messages in the queue by state.
     pub async fn counts(&self, queue: &Arc<Queue>) -> Result<QueueCounts, ConsumeError> {
-        match self.ask_queue(queue, Told::Count).await?.0 {
-            Heard::Counted(counts) => Ok(counts),
+        match self.ask_queue(queue, Request::Count).await?.0 {
+            Response::Counted(counts) => Ok(counts),
             other => Err(ConsumeError::unexpected(&other)),
         }
     }
 
     /// Asks the leader until it answers.
-    pub(super) async fn ask_queue(&self, queue: &Arc<Queue>, told: Told) -> Result<(Heard, Vec<Bytes>), ConsumeError> {
+    pub(super) async fn ask_queue(
+        &self,
+        queue: &Arc<Queue>,
+        request: Request,
+    ) -> Result<(Response, Vec<Bytes>), ConsumeError> {
         let answered = async {
             let mut pauses = link::Pauses::default();
             loop {
@@ -104,11 +108,11 @@ impl Queues {
                     return Err(ConsumeError::NotFound);
                 }
                 if let Some(leader) = self.router.leader(queue.partition_group).node
-                    && let Ok((heard, parts)) =
-                        self.tell_queue(leader, queue.partition_group, told.clone(), Vec::new()).await
-                    && heard != Heard::NotHere
+                    && let Ok((response, parts)) =
+                        self.send_request(leader, queue.partition_group, request.clone(), Vec::new()).await
+                    && response != Response::NotHere
                 {
-                    return Ok((heard, parts));
+                    return Ok((response, parts));
                 }
                 tokio::time::sleep(pauses.next()).await;
             }

@@ -116,8 +116,8 @@ impl Queues {
             return handle.follow(rules);
         }
         self.end_leader(group, kept);
-        let (handle, visits) = Handle::new(queue, rules, local);
-        let task = kept.tasks.spawn(Leader::new(self.clone(), handle.clone()).run(visits));
+        let (handle, commands) = Handle::new(queue, rules, local);
+        let task = kept.tasks.spawn(Leader::new(self.clone(), handle.clone()).run(commands));
         self.0.leaders().insert(group, handle.clone());
         kept.leaders.insert(group, (handle, task));
     }

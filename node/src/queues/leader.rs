@@ -4,16 +4,16 @@
 pub(super) mod append;
 mod consumed;
 mod deliver;
+mod deliveries;
+mod discovery;
 mod handle;
 mod letters;
-mod orders;
 mod pace;
 mod peek;
+mod pending;
 mod push;
 mod recent;
-mod roll;
 mod shown;
-mod soft;
 mod strays;
 #[cfg(test)]
 mod tests;
@@ -34,16 +34,16 @@ use model::limits::QUEUE_MS_MAX;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
-pub(super) use self::handle::{CURSOR, Handle, Visit};
-use self::handle::{Teller, VISITS_MAX};
+use self::deliveries::{ConsumerUpdate, Deliveries};
+use self::discovery::ConsumerDiscovery;
+use self::handle::{COMMANDS_MAX, ReplySender};
+pub(super) use self::handle::{CURSOR, Command, Handle};
 use self::letters::Round;
-use self::orders::{Change, Decided, Flight, Orders};
+use self::pending::{Change, Decided, InFlight, PendingCommit};
 use self::push::Pushed;
 use self::recent::Recent;
-use self::roll::Roll;
-use self::soft::{ConsumerUpdate, Soft};
 use super::Queues;
-use crate::peer::queues::{Heard, Settled};
+use crate::peer::queues::{Response, Settled};
 
 /// The longest sleep towards a wall-clock time.
 const CLOCK_LOOK: Duration = Duration::from_secs(5);
@@ -79,11 +79,11 @@ pub(super) struct Leader {
     term: u64,
     /// This node leads in `term` and knows all committed entries.
     leads: bool,
-    soft: Soft,
-    moments: Moments,
-    roll: Roll,
-    orders: Orders,
-    flight: Option<Flight>,
+    deliveries: Deliveries,
+    timers: Timers,
+    discovery: ConsumerDiscovery,
+    pending: PendingCommit,
+    in_flight: Option<InFlight>,
     pushes: FuturesUnordered<BoxFuture<'static, Pushed>>,
     letters: Option<BoxFuture<'static, Round>>,
     /// The read of the log's tail after a takeover. The queue opens only when it is done.
@@ -94,7 +94,7 @@ pub(super) struct Leader {
     ending: bool,
 }
 
-struct Moments {
+struct Timers {
     /// The earliest time of the next proposal.
     propose_at: Instant,
     letters_at: Instant,
@@ -119,7 +119,7 @@ enum Woken {
 impl Leader {
     pub(super) fn new(queues: Queues, handle: Arc<Handle>) -> Self {
         let now = Instant::now();
-        let moments = Moments {
+        let timers = Timers {
             propose_at: now,
             letters_at: now,
             letters_pause: LETTERS_PAUSES.0,
@@ -134,11 +134,11 @@ impl Leader {
             handle,
             term: 0,
             leads: false,
-            soft: Soft::new(0, &Arguments::default()),
-            moments,
-            roll: Roll::over(),
-            orders: Orders::default(),
-            flight: None,
+            deliveries: Deliveries::new(0, &Arguments::default()),
+            timers,
+            discovery: ConsumerDiscovery::over(),
+            pending: PendingCommit::default(),
+            in_flight: None,
             pushes: FuturesUnordered::new(),
             letters: None,
             recent: None,
@@ -148,7 +148,7 @@ impl Leader {
     }
 
     /// Serves until the raft is gone.
-    pub(super) async fn run(mut self, mut visits: mpsc::Receiver<Visit>) {
+    pub(super) async fn run(mut self, mut commands: mpsc::Receiver<Command>) {
         let raft = self.handle.local.raft().clone();
         let mut status = raft.status();
         let mut applied = raft.applied();
@@ -162,21 +162,21 @@ impl Leader {
             let woken = tokio::select! {
                 biased;
                 changed = status.changed() => if changed.is_err() { Woken::Ended } else { Woken::Turn },
-                decided = orders::decided(&mut self.flight) => { self.decided(decided); Woken::Turn }
+                decided = pending::decided(&mut self.in_flight) => { self.decided(decided); Woken::Turn }
                 Some(pushed) = self.pushes.next() => { self.pushed(pushed); Woken::Turn }
                 round = letters::ended(&mut self.letters) => { self.sent(round); Woken::Turn }
                 recent = recent::was_read(&mut self.recent) => { self.handle.remember(recent); Woken::Turn }
-                Some(()) = self.roll.answered() => Woken::Turn,
-                Ok(()) = rules.changed() => { self.soft.follow(&self.handle.rules()); Woken::Turn }
-                visit = visits.recv() => match visit {
-                    Some(visit) => { self.welcome(visit, &mut visits); Woken::Turn }
+                Some(()) = self.discovery.answered() => Woken::Turn,
+                Ok(()) = rules.changed() => { self.deliveries.follow(&self.handle.rules()); Woken::Turn }
+                command = commands.recv() => match command {
+                    Some(command) => { self.take_batch(command, &mut commands); Woken::Turn }
                     None => Woken::Ended,
                 },
                 changed = applied.changed(), if self.handle.local.role().leads => if changed.is_err() { Woken::Ended } else { Woken::Turn },
-                () = sleep_until(next.unwrap_or(self.moments.used)), if next.is_some() => Woken::Turn,
+                () = sleep_until(next.unwrap_or(self.timers.used)), if next.is_some() => Woken::Turn,
             };
             if matches!(woken, Woken::Ended) {
-                return self.let_go();
+                return self.step_down();
             }
         }
     }
@@ -195,7 +195,7 @@ impl Leader {
 
     /// Publishes the loop's statistics in the handle.
     fn show(&self) {
-        *self.handle.shown() = self.soft.shown(self.timeout_ms());
+        *self.handle.shown() = self.deliveries.shown(self.timeout_ms());
     }
 
     fn is_open(&self) -> bool {
@@ -208,7 +208,7 @@ impl Leader {
         let leads = raft.knows_end();
         let term = raft.status_now().term;
         if leads && term != self.term {
-            self.let_go();
+            self.step_down();
             self.term = term;
             self.leads = true;
             self.take_over();
@@ -216,34 +216,38 @@ impl Leader {
         self.leads = leads && term == self.term;
         if !self.leads {
             self.handle.open.store(false, Ordering::Release);
-            self.orders.dismiss();
-        } else if !self.is_open() && self.recent.is_none() && self.flight.is_none() && self.orders.is_empty() {
+            self.pending.dismiss();
+        } else if !self.is_open() && self.recent.is_none() && self.in_flight.is_none() && self.pending.is_empty() {
             self.open();
         }
     }
 
     fn take_over(&mut self) {
         let old_below = self.handle.local.raft().partition(|machine| machine.high_watermark()).unwrap_or(0);
-        self.soft = Soft::new(old_below, &self.handle.rules());
+        self.deliveries = Deliveries::new(old_below, &self.handle.rules());
         let now = Instant::now();
-        self.moments.looked = now;
-        self.moments.led = now;
-        self.moments.used = now;
-        let has_old = self.handle.cursor(|cursor| self.soft.has_old(cursor)) == Some(true);
+        self.timers.looked = now;
+        self.timers.led = now;
+        self.timers.used = now;
+        let has_old = self.handle.cursor(|cursor| self.deliveries.has_old(cursor)) == Some(true);
         let rules = self.handle.rules();
         let is_consumed = self.handle.cursor(|cursor| consumed::is_marked(&rules, cursor.config())) == Some(true);
         self.had_consumers = is_consumed;
         self.ending = false;
         self.recent = Some(Box::pin(recent::read(self.queues.clone(), self.handle.local.clone())));
         let may_have_consumers = has_old || is_consumed;
-        self.roll = if may_have_consumers { Roll::call(&self.queues, self.handle.local.group()) } else { Roll::over() };
+        self.discovery = if may_have_consumers {
+            ConsumerDiscovery::start(&self.queues, self.handle.local.group())
+        } else {
+            ConsumerDiscovery::over()
+        };
     }
 
     /// Opens the cursor, unless it is open and has these rules.
     fn open(&mut self) {
         match self.other_config() {
             None => self.handle.open.store(true, Ordering::Release),
-            Some(config) => self.orders.open(config),
+            Some(config) => self.pending.open(config),
         }
     }
 
@@ -258,11 +262,11 @@ impl Leader {
     }
 
     /// Closes the queue, refuses all waiting callers and drops the work in flight.
-    fn let_go(&mut self) {
+    fn step_down(&mut self) {
         self.handle.open.store(false, Ordering::Release);
-        std::mem::take(&mut self.orders).dismiss();
-        if let Some(flight) = self.flight.take() {
-            flight.refuse();
+        std::mem::take(&mut self.pending).dismiss();
+        if let Some(in_flight) = self.in_flight.take() {
+            in_flight.refuse();
         }
         self.pushes = FuturesUnordered::new();
         self.letters = None;
@@ -270,93 +274,96 @@ impl Leader {
     }
 
     /// Handles `first` and the commands queued behind it.
-    fn welcome(&mut self, first: Visit, visits: &mut mpsc::Receiver<Visit>) {
+    fn take_batch(&mut self, first: Command, commands: &mut mpsc::Receiver<Command>) {
         self.take(first);
-        for _ in 0..VISITS_MAX {
-            let Ok(next) = visits.try_recv() else { return };
+        for _ in 0..COMMANDS_MAX {
+            let Ok(next) = commands.try_recv() else { return };
             self.take(next);
         }
     }
 
-    fn take(&mut self, visit: Visit) {
+    fn take(&mut self, command: Command) {
         if !self.leads || !self.is_open() {
-            return visit.refuse();
+            return command.refuse();
         }
         let now = self.now();
         let handle = self.handle.clone();
         let deadline = self.deadline(now);
-        if !matches!(visit, Visit::Peek { .. } | Visit::Missing(_)) {
-            self.moments.used = Instant::now();
+        if !matches!(command, Command::Peek { .. } | Command::Missing(_)) {
+            self.timers.used = Instant::now();
         }
-        match visit {
-            Visit::Attend { from, attachment, all, consumers, gone, told } => {
-                let soft = &mut self.soft;
+        match command {
+            Command::SyncConsumers { from, attachment, all, consumers, gone, responder } => {
+                let deliveries = &mut self.deliveries;
                 // Remove consumers before adding any: one of them may be exclusive.
-                if soft.attachment(from) == Some(attachment) {
-                    soft.gone(from, gone);
+                if deliveries.attachment(from) == Some(attachment) {
+                    deliveries.gone(from, gone);
                 }
                 let update = ConsumerUpdate { from, attachment, all, consumers: &consumers };
-                let attended = handle.cursor(|cursor| soft.attend(cursor, update, deadline)).and_then(Result::ok);
-                if all && attended.is_some() {
-                    self.roll.attended(from);
+                let synced =
+                    handle.cursor(|cursor| deliveries.sync_consumers(cursor, update, deadline)).and_then(Result::ok);
+                if all && synced.is_some() {
+                    self.discovery.synced(from);
                 }
-                soft.is_of(from, self.queues.router.hears(from));
-                self.answer_consumers(told, attended.map_or(Heard::NotHere, Heard::Attended));
+                deliveries.set_boot(from, self.queues.router.hears(from));
+                self.answer_consumers(responder, synced.map_or(Response::NotHere, Response::ConsumersSynced));
             }
-            Visit::Settle { from, settled, told } => self.settle(from, &settled, now, told),
-            Visit::Get { told, .. } | Visit::Purge(told) if self.holds_back() => drop(told.send(Heard::NotHere)),
-            Visit::Get { from, attachment, consumer, told } => {
-                let soft = &mut self.soft;
+            Command::Settle { from, settled, responder } => self.settle(from, &settled, now, responder),
+            Command::Get { responder, .. } | Command::Purge(responder) if self.holds_back() => {
+                drop(responder.send(Response::NotHere))
+            }
+            Command::Get { from, attachment, consumer, responder } => {
+                let deliveries = &mut self.deliveries;
                 let got = handle.cursor(|cursor| {
-                    let got = soft.get(cursor, from, attachment, consumer, now, deadline)?;
-                    Some(got.map(|outgoing| (push::item(&outgoing, 0), soft.ready(cursor, now.wall))))
+                    let got = deliveries.get(cursor, from, attachment, consumer, now, deadline)?;
+                    Some(got.map(|outgoing| (push::item(&outgoing, 0), deliveries.ready(cursor, now.wall))))
                 });
-                let _gone = told.send(got.flatten().map_or(Heard::NotHere, Heard::Got));
+                let _gone = responder.send(got.flatten().map_or(Response::NotHere, Response::Got));
             }
-            Visit::Missing(offsets) => {
-                offsets.into_iter().for_each(|offset| self.orders.settle(offset, Verdict::Accept))
+            Command::Missing(offsets) => {
+                offsets.into_iter().for_each(|offset| self.pending.settle(offset, Verdict::Accept))
             }
-            Visit::Purge(told) => self.orders.change(Change::Purge, told),
-            Visit::Count(told) => {
+            Command::Purge(responder) => self.pending.change(Change::Purge, responder),
+            Command::Count(responder) => {
                 self.show();
                 let counts = handle.cursor(|cursor| handle.shown().counts(cursor, now)).unwrap_or_default();
-                let _gone = told.send(Heard::Counted(counts));
+                let _gone = responder.send(Response::Counted(counts));
             }
-            Visit::Peek { from, count, told } => {
-                let peeked = handle.cursor(|cursor| self.soft.peek(cursor, from, count, now));
-                let _gone = told.send(peeked.map_or(Heard::NotHere, Heard::Peeked));
+            Command::Peek { from, count, responder } => {
+                let peeked = handle.cursor(|cursor| self.deliveries.peek(cursor, from, count, now));
+                let _gone = responder.send(peeked.map_or(Response::NotHere, Response::Peeked));
             }
-            Visit::Seek { to, told } => self.orders.change(Change::Seek(to), told),
+            Command::Seek { to, responder } => self.pending.change(Change::Seek(to), responder),
         }
     }
 
-    fn settle(&mut self, from: NodeId, settled: &[Settled], now: Now, told: Teller) {
-        let soft = &mut self.soft;
-        let orders = &mut self.orders;
+    fn settle(&mut self, from: NodeId, settled: &[Settled], now: Now, responder: ReplySender) {
+        let deliveries = &mut self.deliveries;
+        let pending = &mut self.pending;
         let handle = &self.handle;
         handle.cursor(|cursor| {
             for one in settled {
-                if let Some(verdict) = soft.settle(cursor, from, one, now) {
-                    orders.settle(one.offset, verdict);
+                if let Some(verdict) = deliveries.settle(cursor, from, one, now) {
+                    pending.settle(one.offset, verdict);
                 }
             }
         });
         // A resent settlement may already be pending or in flight; its reply waits for that commit.
-        match &mut self.flight {
-            Some(flight) if self.orders.settlements() == 0 => flight.tell(told),
-            _ => self.orders.tell(told),
+        match &mut self.in_flight {
+            Some(in_flight) if self.pending.settlements() == 0 => in_flight.reply_when_committed(responder),
+            _ => self.pending.reply_when_committed(responder),
         }
     }
 
     /// Whether delivery must wait, because gateways may still claim an earlier leader's deliveries.
     fn holds_back(&self) -> bool {
-        !self.roll.is_over() && self.handle.cursor(|cursor| self.soft.has_old(cursor)) == Some(true)
+        !self.discovery.is_over() && self.handle.cursor(|cursor| self.deliveries.has_old(cursor)) == Some(true)
     }
 
     /// Does what follows from the cursor and the time.
     fn turn(&mut self, now: Now) {
         if self.leads && self.is_open() {
-            self.look_at_roll();
+            self.check_discovery();
             self.look();
             if !self.holds_back() {
                 self.keep_rules(now);
@@ -370,18 +377,18 @@ impl Leader {
     }
 
     fn push(&mut self) {
-        for push in self.soft.pushes() {
+        for push in self.deliveries.pushes() {
             self.pushes.push(Box::pin(push::run(self.queues.clone(), self.handle.clone(), push)));
         }
     }
 
     fn pushed(&mut self, pushed: Pushed) {
         let Pushed { to, attachment, missing, left, outcome } = pushed;
-        missing.into_iter().for_each(|offset| self.orders.settle(offset, Verdict::Accept));
+        missing.into_iter().for_each(|offset| self.pending.settle(offset, Verdict::Accept));
         match outcome {
-            push::Outcome::Taken => self.soft.pushed(to, attachment, left),
-            push::Outcome::Stale => self.soft.is_stale(to, attachment),
-            push::Outcome::Lost(push) if self.soft.attachment(to) == Some(attachment) => {
+            push::Outcome::Taken => self.deliveries.pushed(to, attachment, left),
+            push::Outcome::Stale => self.deliveries.drop_stale(to, attachment),
+            push::Outcome::Lost(push) if self.deliveries.attachment(to) == Some(attachment) => {
                 let queues = self.queues.clone();
                 let handle = self.handle.clone();
                 self.pushes.push(Box::pin(push::again(queues, handle, push)));
@@ -391,23 +398,23 @@ impl Leader {
     }
 
     /// Gives up on the nodes that did not report their consumers in time.
-    fn look_at_roll(&mut self) {
-        let missed = self.roll.look(&self.queues.router);
+    fn check_discovery(&mut self) {
+        let missed = self.discovery.look(&self.queues.router);
         if !missed.is_empty() {
             let queue = &self.handle.queue.name;
             tracing::warn!(queue, ?missed, "nodes did not say in time what their consumers hold: others get it");
-            self.handle.cursor(|cursor| self.soft.missed(cursor, missed));
+            self.handle.cursor(|cursor| self.deliveries.missed(cursor, missed));
         }
     }
 
     /// Drops dead gateways, and deletes the queue if it is unused.
     fn look(&mut self) {
-        if self.soft.has_remote(self.queues.node_id()) && self.moments.looked.elapsed() >= LOOK {
-            self.moments.looked = Instant::now();
+        if self.deliveries.has_remote(self.queues.node_id()) && self.timers.looked.elapsed() >= LOOK {
+            self.timers.looked = Instant::now();
             let me = self.queues.node_id();
             let router = &self.queues.router;
             let boot = |node| if node == me { Some(0) } else { router.hears(node) };
-            for node in self.soft.look(boot, |node| router.has_ended(node)) {
+            for node in self.deliveries.look(boot, |node| router.has_ended(node)) {
                 let queue = &self.handle.queue.name;
                 tracing::warn!(queue, node = node.0, "a node does not answer: others get what its consumers hold");
             }
@@ -416,41 +423,41 @@ impl Leader {
     }
 
     fn propose(&mut self) {
-        if self.flight.is_some() || !self.leads || Instant::now() < self.moments.propose_at {
+        if self.in_flight.is_some() || !self.leads || Instant::now() < self.timers.propose_at {
             return;
         }
         // The queue's policy may have changed since the cursor was opened.
         if let Some(config) = self.other_config().filter(|_| self.is_open()) {
-            self.orders.open(config);
+            self.pending.open(config);
         }
-        if self.orders.is_empty() {
+        if self.pending.is_empty() {
             return;
         }
         let end = self.handle.local.raft().partition(|machine| machine.high_watermark()).unwrap_or(0);
-        let keep = if self.orders.purges() { self.soft.dispatch().taken() } else { Ranges::default() };
-        let orders = std::mem::take(&mut self.orders);
-        let (flight, rest) = orders.propose(self.handle.local.raft(), self.queues.clock().wall_ms(), end, keep);
-        self.flight = Some(flight);
-        self.orders = rest;
+        let keep = if self.pending.purges() { self.deliveries.dispatch().taken() } else { Ranges::default() };
+        let pending = std::mem::take(&mut self.pending);
+        let (in_flight, rest) = pending.propose(self.handle.local.raft(), self.queues.clock().wall_ms(), end, keep);
+        self.in_flight = Some(in_flight);
+        self.pending = rest;
     }
 
     fn decided(&mut self, decided: Decided) {
-        self.flight = None;
+        self.in_flight = None;
         match decided {
             Decided::Committed { ranges, rewind, refused, strained } => {
                 if strained {
-                    self.moments.letters_at = Instant::now() + LETTERS_PAUSES.1;
+                    self.timers.letters_at = Instant::now() + LETTERS_PAUSES.1;
                 }
                 if !refused.is_empty() {
-                    self.orders.put_back(refused);
-                    self.moments.propose_at = Instant::now() + FULL_PAUSE;
+                    self.pending.put_back(refused);
+                    self.timers.propose_at = Instant::now() + FULL_PAUSE;
                 }
                 self.applied(ranges);
-                rewind.into_iter().for_each(|to| self.soft.dispatch().rewind(to));
+                rewind.into_iter().for_each(|to| self.deliveries.dispatch().rewind(to));
             }
-            Decided::Failed(orders, why) => {
-                self.orders.put_back(orders);
-                self.moments.propose_at = Instant::now() + AGAIN;
+            Decided::Failed(pending, why) => {
+                self.pending.put_back(pending);
+                self.timers.propose_at = Instant::now() + AGAIN;
                 tracing::debug!(group = self.handle.local.group().0, why, "what became of messages is not committed");
             }
         }
@@ -465,42 +472,44 @@ impl Leader {
         let until = |at: i64, now: i64| here + Duration::from_millis(u64::try_from(at - now).unwrap_or(0).max(1));
         let times = self.handle.cursor(|cursor| (cursor.due_after(now.wall), cursor.expiry_after(now.wall)));
         let (due, expiry) = times.unwrap_or_default();
-        let due = due.filter(|_| self.soft.has_consumers() || self.handle.length_max().is_some());
+        let due = due.filter(|_| self.deliveries.has_consumers() || self.handle.length_max().is_some());
         // A clock may be corrected meanwhile.
         let walls = [due, expiry].into_iter().flatten().map(|at| until(at, now.wall).min(here + CLOCK_LOOK));
-        let soft = [self.soft.next_deadline(), self.soft.again_at(now)].into_iter().flatten();
-        let steady = soft.map(|at| until(at, now.steady)).min();
-        let remote = self.soft.has_remote(self.queues.node_id()).then_some(self.moments.looked + LOOK);
-        let roll = (!self.roll.is_over()).then(|| self.roll.until.min(Instant::now() + roll::LOOK));
+        let deliveries = [self.deliveries.next_deadline(), self.deliveries.again_at(now)].into_iter().flatten();
+        let steady = deliveries.map(|at| until(at, now.steady)).min();
+        let remote = self.deliveries.has_remote(self.queues.node_id()).then_some(self.timers.looked + LOOK);
+        let discovery = (!self.discovery.is_over()).then(|| self.discovery.until.min(Instant::now() + discovery::LOOK));
         let unused = self.is_unused_since().filter(|_| !self.ending);
-        let letters = self.may_send_letters().then_some(self.moments.letters_at.max(here));
-        let expires = self.expires_at().filter(|_| !self.ending && !self.soft.has_consumers());
-        walls.chain([steady, remote, roll, unused, letters, expires, self.next_proposal()].into_iter().flatten()).min()
+        let letters = self.may_send_letters().then_some(self.timers.letters_at.max(here));
+        let expires = self.expires_at().filter(|_| !self.ending && !self.deliveries.has_consumers());
+        walls
+            .chain([steady, remote, discovery, unused, letters, expires, self.next_proposal()].into_iter().flatten())
+            .min()
     }
 
     /// `None` while a proposal is in flight, since its outcome wakes the loop.
     fn next_proposal(&self) -> Option<Instant> {
-        (self.leads && self.flight.is_none() && !self.orders.is_empty()).then_some(self.moments.propose_at)
+        (self.leads && self.in_flight.is_none() && !self.pending.is_empty()).then_some(self.timers.propose_at)
     }
 
     /// A round of dead letters waits until the last round's commands are committed; it would otherwise repeat them.
     fn may_send_letters(&self) -> bool {
-        let idle = self.letters.is_none() && self.flight.is_none() && self.orders.is_empty();
+        let idle = self.letters.is_none() && self.in_flight.is_none() && self.pending.is_empty();
         idle && self.handle.cursor(|cursor| cursor.counts(0).dead_pending > 0) == Some(true)
     }
 
     fn send_letters(&mut self) {
-        if self.moments.letters_at <= Instant::now() && self.may_send_letters() {
+        if self.timers.letters_at <= Instant::now() && self.may_send_letters() {
             self.letters = Some(Box::pin(letters::round(self.queues.clone(), self.handle.clone())));
         }
     }
 
     /// Forgets deleted sources of dead letters. That is safe because group ids are never reused.
     fn forget_sources(&mut self) {
-        if self.moments.sources.elapsed() < FORGET {
+        if self.timers.sources.elapsed() < FORGET {
             return;
         }
-        self.moments.sources = Instant::now();
+        self.timers.sources = Instant::now();
         let image = self.queues.image();
         let handle = &self.handle;
         let is_gone = |source: &Place| {
@@ -511,18 +520,18 @@ impl Leader {
         let gone =
             raft.partition(|machine| machine.inbox().sources().map(|(source, _)| source).filter(is_gone).collect());
         let gone: Vec<Place> = gone.unwrap_or_default();
-        gone.into_iter().take(TURN_MAX).for_each(|source| self.orders.add(CursorCommand::ForgetSource(source)));
+        gone.into_iter().take(TURN_MAX).for_each(|source| self.pending.add(CursorCommand::ForgetSource(source)));
     }
 
     fn sent(&mut self, round: Round) {
         self.letters = None;
         if round.failed {
-            self.moments.letters_at = Instant::now() + self.moments.letters_pause;
-            self.moments.letters_pause = (self.moments.letters_pause * 2).min(LETTERS_PAUSES.1);
+            self.timers.letters_at = Instant::now() + self.timers.letters_pause;
+            self.timers.letters_pause = (self.timers.letters_pause * 2).min(LETTERS_PAUSES.1);
         } else {
-            self.moments.letters_pause = LETTERS_PAUSES.0;
+            self.timers.letters_pause = LETTERS_PAUSES.0;
         }
         let run = |command| CursorCommand::Run { cursor: CURSOR, command };
-        round.commands.into_iter().for_each(|command| self.orders.add(run(command)));
+        round.commands.into_iter().for_each(|command| self.pending.add(run(command)));
     }
 }

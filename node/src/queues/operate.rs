@@ -6,9 +6,9 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::Queues;
-use super::leader::{Handle, Visit};
+use super::leader::{Command, Handle};
 use super::types::{ConsumeError, QueueCounts};
-use crate::peer::queues::{Heard, SeekTo, Told};
+use crate::peer::queues::{Request, Response, SeekTo};
 
 /// What a change did to a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -23,7 +23,7 @@ pub struct QueueChange {
 
 impl Queues {
     /// Drops the ready messages of a queue.
-    pub async fn purge_and_tell(&self, queue: &Arc<Queue>) -> Result<QueueChange, ConsumeError> {
+    pub async fn purge_and_report(&self, queue: &Arc<Queue>) -> Result<QueueChange, ConsumeError> {
         let before = self.counts(queue).await?;
         let changed = self.purge(queue).await?;
         Ok(QueueChange { before, after: self.counts(queue).await?, changed })
@@ -32,16 +32,16 @@ impl Queues {
     /// Moves the cursor: earlier messages count as settled, and later ones are delivered again.
     pub async fn seek(&self, queue: &Arc<Queue>, to: SeekTo) -> Result<QueueChange, ConsumeError> {
         let before = self.counts(queue).await?;
-        match self.ask_queue(queue, Told::Seek(to)).await?.0 {
-            Heard::Sought(changed) => Ok(QueueChange { before, after: self.counts(queue).await?, changed }),
+        match self.ask_queue(queue, Request::Seek(to)).await?.0 {
+            Response::Sought(changed) => Ok(QueueChange { before, after: self.counts(queue).await?, changed }),
             other => Err(ConsumeError::unexpected(&other)),
         }
     }
 
     /// Resolves the offset on the leader and passes it to the loop.
-    pub(super) async fn seek_here(&self, handle: &Handle, to: SeekTo) -> Heard {
+    pub(super) async fn seek_here(&self, handle: &Handle, to: SeekTo) -> Response {
         let ends = handle.local.raft().partition(|machine| (machine.log_start(), machine.high_watermark()));
-        let Some((start, end)) = ends else { return Heard::NotHere };
+        let Some((start, end)) = ends else { return Response::NotHere };
         let to = match to {
             SeekTo::Start => start,
             SeekTo::End => end,
@@ -49,9 +49,9 @@ impl Queues {
             SeekTo::TimeMs(time) => match self.0.log.first_from(&handle.local, time).await {
                 Ok(found) if found.offset >= 0 => found.offset,
                 Ok(_) => end,
-                Err(_) => return Heard::NotHere,
+                Err(_) => return Response::NotHere,
             },
         };
-        handle.visit(|told| Visit::Seek { to, told }).await
+        handle.ask(|responder| Command::Seek { to, responder }).await
     }
 }

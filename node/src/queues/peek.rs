@@ -17,7 +17,7 @@ use super::fields::{table_to_json, text};
 use super::leader::Handle;
 use super::types::ConsumeError;
 use crate::base::message::{Content, record};
-use crate::peer::queues::{Heard, PeekState, Peeked, Told};
+use crate::peer::queues::{PeekState, Peeked, Request, Response};
 
 /// Messages per request.
 pub const PEEK_MAX: usize = 1_000;
@@ -64,8 +64,8 @@ impl Queues {
         with_body: bool,
     ) -> Result<Vec<MessageReport>, ConsumeError> {
         let count = u32::try_from(count).unwrap_or(u32::MAX);
-        let (heard, parts) = self.ask_queue(queue, Told::Peek { from, count }).await?;
-        let Heard::Peeked(peeked) = heard else { return Err(ConsumeError::unexpected(&heard)) };
+        let (response, parts) = self.ask_queue(queue, Request::Peek { from, count }).await?;
+        let Response::Peeked(peeked) = response else { return Err(ConsumeError::unexpected(&response)) };
         let report = |peeked: &Peeked| {
             let batch = parts.get(peeked.part as usize)?;
             report(peeked, batch, &queue.name, with_body)
@@ -74,11 +74,11 @@ impl Queues {
     }
 
     /// Adds the batches to a peek's response, and drops messages that the log does not have.
-    pub(super) async fn with_records(&self, handle: &Handle, heard: Heard) -> (Heard, Vec<Bytes>) {
-        let Heard::Peeked(mut peeked) = heard else { return (heard, Vec::new()) };
+    pub(super) async fn with_records(&self, handle: &Handle, response: Response) -> (Response, Vec<Bytes>) {
+        let Response::Peeked(mut peeked) = response else { return (response, Vec::new()) };
         let offsets: Vec<i64> = peeked.iter().map(|peeked| peeked.offset).collect();
         let Ok(found) = self.records(&handle.local, &offsets, PEEK_BYTES).await else {
-            return (Heard::NotHere, Vec::new());
+            return (Response::NotHere, Vec::new());
         };
         let mut parts = Vec::new();
         let mut places = BTreeMap::new();
@@ -90,7 +90,7 @@ impl Queues {
             });
             true
         });
-        (Heard::Peeked(peeked), parts)
+        (Response::Peeked(peeked), parts)
     }
 }
 

@@ -12,8 +12,8 @@ use sha2::{Digest, Sha256};
 use wire::amqp::{Properties, RawProperties, ShortStr, TableBuilder, Value};
 use wire::kafka::batch::BatchError;
 
-use super::said::Said;
-use super::{Message, Queues, Saying};
+use super::headers::MessageHeaders;
+use super::{Message, PublishOptions, Queues};
 use crate::base::message::Content;
 
 /// Why a message cannot be published as it is.
@@ -42,7 +42,7 @@ pub struct Publication {
     pub content: Content,
     /// Its own routing key and those of CC and BCC.
     pub keys: Vec<ShortStr>,
-    said: Said,
+    headers: MessageHeaders,
     ttl_ms: Option<i64>,
 }
 
@@ -63,11 +63,11 @@ impl Publication {
         if without_blind_copies(&mut properties) {
             content.properties = properties.to_raw();
         }
-        Ok(Self { content, keys, said: Said(properties), ttl_ms })
+        Ok(Self { content, keys, headers: MessageHeaders(properties), ttl_ms })
     }
 
     pub const fn properties(&self) -> &Properties {
-        &self.said.0
+        &self.headers.0
     }
 
     /// The approximate size in bytes.
@@ -79,8 +79,8 @@ impl Publication {
     /// as absent.
     fn key(&self) -> Option<u128> {
         let is_some = |key: &ArgValue| *key != ArgValue::Void && *key != ArgValue::Bytes(Vec::new());
-        let id = || Some(ArgValue::Bytes(self.said.0.message_id.as_ref()?.to_vec()));
-        let key = self.said.get("x-dedup-key").filter(is_some).or_else(id).filter(is_some)?;
+        let id = || Some(ArgValue::Bytes(self.headers.0.message_id.as_ref()?.to_vec()));
+        let key = self.headers.get("x-dedup-key").filter(is_some).or_else(id).filter(is_some)?;
         let digest: [u8; 32] = Sha256::digest(storage::codec::encode(&key)).into();
         digest.first_chunk().map(|half| u128::from_be_bytes(*half))
     }
@@ -94,27 +94,28 @@ impl Queues {
         publication: &Publication,
         insists: bool,
     ) -> Result<Vec<(Arc<Queue>, Message)>, Unpublishable> {
-        let Publication { content, keys, said, ttl_ms } = publication;
+        let Publication { content, keys, headers, ttl_ms } = publication;
         let keys: Vec<&str> = keys.iter().filter_map(ShortStr::to_str).collect();
-        let delay_ms = delay::read(&said.0);
-        let message = Routed { keys: &keys, headers: said, waits: delay_ms != Some(0) };
+        let delay_ms = delay::read(&headers.0);
+        let message = Routed { keys: &keys, headers, waits: delay_ms != Some(0) };
         let exchange = content.exchange.to_string_lossy();
         let missing = |_| Unpublishable::NoExchange(exchange.clone().into_owned(), vhost.to_owned());
         let Route { queues, late } = self.route(vhost, &exchange, &message).map_err(missing)?;
         let heeds_keys = self.may_heed_keys(&queues) || self.may_heed_keys(&late);
         let key = if heeds_keys { publication.key() } else { None };
-        let saying = Saying { priority: said.0.priority, delay_ms: None, ttl_ms: *ttl_ms, key, is_kept: false };
+        let options =
+            PublishOptions { priority: headers.0.priority, delay_ms: None, ttl_ms: *ttl_ms, key, is_kept: false };
         let now_ms = self.clock().wall_ms();
         let mut copies = Vec::with_capacity(queues.len() + late.len());
         if !queues.is_empty() {
-            let message = Message { batch: content.to_batch(now_ms)?, saying, insists };
+            let message = Message { batch: content.to_batch(now_ms)?, options, insists };
             copies.extend(queues.into_iter().map(|queue| (queue, message.clone())));
         }
         if !late.is_empty() {
             let delay_ms = delay_ms.ok_or(Unpublishable::Delay)?;
-            let content = Content { properties: delay::over(&said.0, delay_ms).to_raw(), ..content.clone() };
-            let saying = Saying { delay_ms: Some(delay_ms), ..saying };
-            let message = Message { batch: content.to_batch(now_ms)?, saying, insists };
+            let content = Content { properties: delay::over(&headers.0, delay_ms).to_raw(), ..content.clone() };
+            let options = PublishOptions { delay_ms: Some(delay_ms), ..options };
+            let message = Message { batch: content.to_batch(now_ms)?, options, insists };
             copies.extend(late.into_iter().map(|queue| (queue, message.clone())));
         }
         Ok(copies)

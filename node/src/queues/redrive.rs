@@ -14,7 +14,7 @@ use utoipa::ToSchema;
 
 use super::Queues;
 use super::gateway::Subscription;
-use super::types::{ConsumeError, ConsumerSpec, Delivered, Message, QueueCounts, QueueEvent, Saying};
+use super::types::{ConsumeError, ConsumerSpec, Delivered, Message, PublishOptions, QueueCounts, QueueEvent};
 use crate::base::message::Content;
 
 /// Messages held at a time. Those that cannot be moved stay held until the redrive ends.
@@ -93,12 +93,12 @@ impl Redrive<'_> {
         let credit = u32::try_from(wanted.min(HELD_MAX)).unwrap_or(u32::MAX);
         let tag_for_humans = "flotilla queue redrive".to_owned();
         let spec = ConsumerSpec { credit, tag_for_humans, ..ConsumerSpec::default() };
-        let (events, mut heard) = mpsc::channel(1);
+        let (events, mut inbox) = mpsc::channel(1);
         let subscription = self.queues.consume(self.from, spec, events).await?;
         let until = Instant::now() + REDRIVE_TIME;
         let mut seen = 0;
         while seen < wanted && self.stayed.values().sum::<u64>() < HELD_MAX {
-            let next = timeout_at(until, timeout(SILENCE, heard.recv())).await;
+            let next = timeout_at(until, timeout(SILENCE, inbox.recv())).await;
             let Ok(Ok(Some(QueueEvent::Delivered(mut messages)))) = next else { break };
             messages.truncate(usize::try_from(wanted - seen).unwrap_or(usize::MAX));
             seen += messages.len() as u64;
@@ -143,7 +143,7 @@ impl Redrive<'_> {
         }
         let batch = content.to_batch(self.queues.clock().wall_ms()).map_err(|error| error.to_string())?;
         let priority = content.properties.read().priority;
-        let saying = Saying { priority, is_kept: true, ..Saying::default() };
-        Ok((target, Message { batch, saying, insists: false }))
+        let options = PublishOptions { priority, is_kept: true, ..PublishOptions::default() };
+        Ok((target, Message { batch, options, insists: false }))
     }
 }

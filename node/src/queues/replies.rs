@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use super::Queues;
 use crate::peer::link::Failure;
-use crate::peer::queues::{Heard, Told};
+use crate::peer::queues::{Request, Response};
 
 /// Replies that wait in one mailbox.
 const MAILBOX_BYTES_MAX: usize = 4 << 20;
@@ -82,16 +82,16 @@ impl Replies {
     }
 
     /// Puts a reply into a mailbox. Without a batch it only checks that the mailbox exists.
-    pub(super) fn put(&self, secret: u128, batch: Option<Bytes>) -> Heard {
+    pub(super) fn put(&self, secret: u128, batch: Option<Bytes>) -> Response {
         let slots = self.slots();
-        let Some(slot) = slots.get(&secret) else { return Heard::NotHere };
-        let Some(batch) = batch else { return Heard::Done };
+        let Some(slot) = slots.get(&secret) else { return Response::NotHere };
+        let Some(batch) = batch else { return Response::Done };
         // An oversized reply fits into an empty mailbox.
         let bytes = batch.len().clamp(REPLY_BYTES, MAILBOX_BYTES_MAX) as u32;
-        let Ok(room) = slot.room.clone().try_acquire_many_owned(bytes) else { return Heard::Full };
+        let Ok(room) = slot.room.clone().try_acquire_many_owned(bytes) else { return Response::Full };
         match slot.replies.send(Reply { batch, _room: room }) {
-            Ok(()) => Heard::Done,
-            Err(_gone) => Heard::NotHere,
+            Ok(()) => Response::Done,
+            Err(_gone) => Response::NotHere,
         }
     }
 }
@@ -128,19 +128,19 @@ impl Queues {
         let queues = self.clone();
         let since = Instant::now();
         // A reply belongs to no queue, so the receiver ignores the group.
-        let told = Told::Reply(to.secret);
-        let tell =
-            move || queues.tell_queue(to.node, GroupId::CONTROLLER, told.clone(), batch.iter().cloned().collect());
-        let mut answer = tell();
+        let request = Request::Reply(to.secret);
+        let send =
+            move || queues.send_request(to.node, GroupId::CONTROLLER, request.clone(), batch.iter().cloned().collect());
+        let mut answer = send();
         async move {
             loop {
                 match answer.await {
-                    Ok((Heard::Done, _)) => return Replied::Taken,
-                    Ok((Heard::Full, _)) => return Replied::Full,
+                    Ok((Response::Done, _)) => return Replied::Taken,
+                    Ok((Response::Full, _)) => return Replied::Full,
                     Err(Failure::Unreachable(_)) if since.elapsed() < CONNECTED => sleep(AGAIN).await,
                     _ => return Replied::Gone,
                 }
-                answer = tell();
+                answer = send();
             }
         }
         .boxed()
@@ -167,13 +167,13 @@ mod tests {
         all.slots().insert(1, Slot { replies, room: Arc::new(Semaphore::new(MAILBOX_BYTES_MAX)) });
         let half = Bytes::from(vec![0; MAILBOX_BYTES_MAX / 2]);
         let put = |batch: &Bytes| all.put(1, Some(batch.clone()));
-        assert_eq!((put(&half), put(&half)), (Heard::Done, Heard::Done));
-        assert_eq!(put(&Bytes::new()), Heard::Full);
-        assert_eq!((all.put(1, None), all.put(2, None)), (Heard::Done, Heard::NotHere));
+        assert_eq!((put(&half), put(&half)), (Response::Done, Response::Done));
+        assert_eq!(put(&Bytes::new()), Response::Full);
+        assert_eq!((all.put(1, None), all.put(2, None)), (Response::Done, Response::NotHere));
         drop(inbox.recv().await);
-        assert_eq!(put(&half), Heard::Done);
+        assert_eq!(put(&half), Response::Done);
         drop((inbox.recv().await, inbox.recv().await));
         let larger = Bytes::from(vec![0; MAILBOX_BYTES_MAX * 2]);
-        assert_eq!(put(&larger), Heard::Done, "one that is larger has all of the room");
+        assert_eq!(put(&larger), Response::Done, "one that is larger has all of the room");
     }
 }

@@ -2,9 +2,9 @@
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
-pub use crate::peer::queues::{Deaths, PeekState, QueueCounts, QueueStanding, QueueTraffic, Saying, SeekTo};
+pub use crate::peer::queues::{Deaths, PeekState, PublishOptions, QueueCounts, QueueStanding, QueueTraffic, SeekTo};
 
-use crate::peer::queues::Heard;
+use crate::peer::queues::Response;
 
 /// The RabbitMQ version that is reported to clients and tools. Some require a minimum, or enable features by it.
 pub const RABBITMQ_VERSION: &str = "4.3.0";
@@ -15,7 +15,7 @@ pub struct Message {
     /// One record batch of one record.
     pub batch: Bytes,
     /// The queue's own limits win where they are lower. The key counts only if the queue deduplicates.
-    pub saying: Saying,
+    pub options: PublishOptions,
     /// The publisher gets no confirm, so the message is resent while its outcome is in doubt, and may be duplicated.
     pub insists: bool,
 }
@@ -87,7 +87,7 @@ pub enum ConsumeError {
 }
 
 impl ConsumeError {
-    pub(super) fn unexpected(heard: &Heard) -> Self {
-        Self::Unavailable(format!("unexpected answer {heard:?}"))
+    pub(super) fn unexpected(response: &Response) -> Self {
+        Self::Unavailable(format!("unexpected answer {response:?}"))
     }
 }

@@ -6,7 +6,7 @@ use crate::node::{start, start_three, until};
 use crate::queues::{Consumer, content, declare, leader_and_other, numbers, publish, says, text, texts};
 use model::controller::topology::{Arguments, Queue};
 use model::cursor::ackset::{Reason, Verdict};
-use node::queues::{MessageReport, PeekState, QueueCounts, Saying, SeekTo};
+use node::queues::{MessageReport, PeekState, PublishOptions, QueueCounts, SeekTo};
 use node::rooms::Rooms;
 
 fn offsets(messages: &[MessageReport]) -> Vec<i64> {
@@ -26,7 +26,7 @@ async fn a_look_at_messages_takes_none() {
     publish(rooms, &queue, numbers(0..4)).await;
     rooms
         .queues
-        .publish(&queue, says(Saying { delay_ms: Some(60_000), ..Saying::default() }, "late"))
+        .publish(&queue, says(PublishOptions { delay_ms: Some(60_000), ..PublishOptions::default() }, "late"))
         .await
         .expect("confirmed");
     let mut holder = Consumer::of(rooms, &queue, 1).await;
@@ -81,7 +81,7 @@ async fn a_seek_delivers_again_and_leaves_consumers_what_they_hold() {
         assert_eq!((change.after.ready, change.changed), (ready, 10), "{to:?}");
     }
     rooms.queues.seek(&queue, SeekTo::Offset(8)).await.expect("a seek");
-    let change = rooms.queues.purge_and_tell(&queue).await.expect("a purge");
+    let change = rooms.queues.purge_and_report(&queue).await.expect("a purge");
     assert_eq!((change.before.ready, change.after.ready, change.changed), (2, 0, 2));
     publish(rooms, &queue, numbers(10..11)).await;
     let got = rooms.queues.get(&queue).await.expect("an answer").expect("a message");

@@ -11,7 +11,8 @@ use model::cursor::ackset::Verdict;
 use model::exchange::{Binding, Destination, ExchangeKind};
 use node::base::message::Content;
 use node::queues::{
-    ConsumeError, ConsumerSpec, Delivered, Message, PublishError, QueueEvent, QueueStanding, Saying, Subscription,
+    ConsumeError, ConsumerSpec, Delivered, Message, PublishError, PublishOptions, QueueEvent, QueueStanding,
+    Subscription,
 };
 use node::rooms::Rooms;
 use tokio::sync::mpsc;
@@ -30,11 +31,11 @@ pub fn message(text: &str) -> Message {
         new_deaths: None,
     };
     let batch = content.to_batch(1).expect("a small message");
-    Message { batch, saying: Saying::default(), insists: false }
+    Message { batch, options: PublishOptions::default(), insists: false }
 }
 
-pub fn says(saying: Saying, text: &str) -> Message {
-    Message { saying, ..message(text) }
+pub fn says(options: PublishOptions, text: &str) -> Message {
+    Message { options, ..message(text) }
 }
 
 pub fn content(delivered: &Delivered) -> Content {
@@ -219,9 +220,9 @@ async fn messages_wait_expire_and_come_by_priority() {
     let rooms = node.rooms();
     let arguments = Arguments { max_priority: Some(5), ..Arguments::default() };
     let queue = declare(rooms, "timed", arguments).await;
-    let late = says(Saying { delay_ms: Some(400), ..Saying::default() }, "late");
-    let short = says(Saying { ttl_ms: Some(50), ..Saying::default() }, "short");
-    let high = says(Saying { priority: Some(9), ..Saying::default() }, "high");
+    let late = says(PublishOptions { delay_ms: Some(400), ..PublishOptions::default() }, "late");
+    let short = says(PublishOptions { ttl_ms: Some(50), ..PublishOptions::default() }, "short");
+    let high = says(PublishOptions { priority: Some(9), ..PublishOptions::default() }, "high");
     for message in [message("plain"), late, short, high] {
         rooms.queues.publish(&queue, message).await.expect("confirmed");
     }
@@ -376,7 +377,7 @@ async fn any_node_tells_how_a_queue_stands() {
     publish(&rooms, &queue, numbers(0..10)).await;
     rooms
         .queues
-        .publish(&queue, says(Saying { delay_ms: Some(60_000), ..Saying::default() }, "late"))
+        .publish(&queue, says(PublishOptions { delay_ms: Some(60_000), ..PublishOptions::default() }, "late"))
         .await
         .expect("confirmed");
     let mut consumer = Consumer::of(&rooms, &queue, 4).await;

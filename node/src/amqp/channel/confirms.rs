@@ -15,7 +15,7 @@ use crate::base::message::Content;
 use crate::metrics::ApiLabel;
 
 /// Messages of one channel that no majority has yet.
-const ON_THEIR_WAY_MAX: usize = 8192;
+const IN_FLIGHT_MAX: usize = 8192;
 const BYTES_MAX: usize = 16 << 20;
 /// The label of publishing, for the metrics.
 const PUBLISH: ApiLabel = ApiLabel { protocol: LISTENER.listener, api: Cow::Borrowed("basic.publish") };
@@ -36,7 +36,7 @@ pub type Sending = BoxFuture<'static, Sent>;
 
 #[derive(Default)]
 pub struct Confirms {
-    on_their_way: FuturesUnordered<Sending>,
+    in_flight: FuturesUnordered<Sending>,
     bytes: usize,
     unconfirmed: BTreeSet<u64>,
     numbers: u64,
@@ -52,7 +52,7 @@ impl Confirms {
 
     pub fn push(&mut self, bytes: usize, sending: Sending) {
         self.bytes += bytes;
-        self.on_their_way.push(sending);
+        self.in_flight.push(sending);
     }
 
     pub fn unconfirmed(&self) -> usize {
@@ -60,18 +60,18 @@ impl Confirms {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.on_their_way.is_empty()
+        self.in_flight.is_empty()
     }
 
     pub fn has_room(&self) -> bool {
-        self.on_their_way.len() < ON_THEIR_WAY_MAX && self.bytes < BYTES_MAX
+        self.in_flight.len() < IN_FLIGHT_MAX && self.bytes < BYTES_MAX
     }
 
     /// Waits for a publish to finish, and returns all finished ones. Cancel safe.
     pub async fn next(&mut self) -> Vec<Sent> {
-        let Some(first) = self.on_their_way.next().await else { return std::future::pending().await };
+        let Some(first) = self.in_flight.next().await else { return std::future::pending().await };
         let mut all = vec![first];
-        while let Some(Some(sent)) = self.on_their_way.next().now_or_never() {
+        while let Some(Some(sent)) = self.in_flight.next().now_or_never() {
             all.push(sent);
         }
         self.bytes -= all.iter().map(|sent| sent.bytes).sum::<usize>();

@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicUsize;
 use model::cursor::ackset::Verdict;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::peer::queues::{Attendant, Hold};
+use crate::peer::queues::{ConsumerState, Hold};
 use crate::queues::types::{CREDIT_MAX, ConsumeError, ConsumerSpec, QueueEvent};
 
 /// A consumer with more unread bytes than this is paused.
@@ -80,17 +80,17 @@ impl Consumer {
         Self { gets: true, joined: None, ..Self::new(&ConsumerSpec::default(), events, joined) }
     }
 
-    pub(super) fn attendant(&self, consumer: u64, with_holds: bool) -> Attendant {
+    pub(super) fn consumer_state(&self, consumer: u64, with_holds: bool) -> ConsumerState {
         let credit = if self.paused { 0 } else { self.credit };
         let Self { priority, exclusive, max_rate, gets, .. } = *self;
         let holds = if with_holds { holds(&self.held) } else { Vec::new() };
-        Attendant { consumer, credit, priority, exclusive, max_rate, gets, holds }
+        ConsumerState { consumer, credit, priority, exclusive, max_rate, gets, holds }
     }
 
     /// Reports the outcome of joining. Only the first call has an effect.
-    pub(super) fn tell(&mut self, joined: Result<(), ConsumeError>) {
-        if let Some(told) = self.joined.take() {
-            let _gone = told.send(joined);
+    pub(super) fn finish_join(&mut self, joined: Result<(), ConsumeError>) {
+        if let Some(responder) = self.joined.take() {
+            let _gone = responder.send(joined);
         }
     }
 
@@ -98,7 +98,7 @@ impl Consumer {
     /// its messages.
     pub(super) fn refuse(mut self, why_lost: &str) -> bool {
         if self.joined.is_some() {
-            self.tell(Err(ConsumeError::Exclusive));
+            self.finish_join(Err(ConsumeError::Exclusive));
             return false;
         }
         match self.watchers.lost.take() {
@@ -110,8 +110,8 @@ impl Consumer {
 }
 
 /// The state of a consumer that has left with uncommitted settlements: it has no credit and does not count as a consumer.
-pub(super) fn ghost(consumer: u64, holds: Vec<Hold>) -> Attendant {
-    Attendant { consumer, credit: 0, priority: 0, exclusive: false, max_rate: None, gets: true, holds }
+pub(super) fn departed_state(consumer: u64, holds: Vec<Hold>) -> ConsumerState {
+    ConsumerState { consumer, credit: 0, priority: 0, exclusive: false, max_rate: None, gets: true, holds }
 }
 
 /// Packs the claimed messages into ranges.

@@ -22,7 +22,7 @@ use self::subscription::pump;
 use super::PATIENCE;
 use super::state::{Doubt, GotOne, Pending, Report, State, Waiting};
 use crate::peer::link::Failure;
-use crate::peer::queues::{Attachment, Heard, Item, Told, Unattended, Unpublished};
+use crate::peer::queues::{Attachment, ConsumerRefused, Item, Request, Response, Unpublished};
 use crate::queues::Queues;
 use crate::queues::types::{ConsumeError, ConsumerSpec, Events, Message, PublishError};
 
@@ -36,7 +36,7 @@ const REMIND: Duration = Duration::from_secs(5);
 /// Settle requests in flight; further settlements are batched meanwhile.
 const SETTLES_MAX: usize = 16;
 
-type Answer = Result<(Heard, Vec<Bytes>), Failure>;
+type Answer = Result<(Response, Vec<Bytes>), Failure>;
 
 pub(in crate::queues) struct Link {
     queues: Queues,
@@ -47,16 +47,16 @@ pub(in crate::queues) struct Link {
 }
 
 /// A finished request with its response or failure.
-enum Landed {
+enum Completed {
     /// With the term of the leader that was asked.
     Published(Vec<Waiting>, u64, Answer),
-    Attended(Report, Answer),
+    ConsumersSynced(Report, Answer),
     Settled(u64, Vec<Pending>, Answer),
     Got(u64, (u64, oneshot::Sender<GotOne>), Answer),
 }
 
-struct Flights {
-    all: FuturesUnordered<BoxFuture<'static, Landed>>,
+struct InFlight {
+    all: FuturesUnordered<BoxFuture<'static, Completed>>,
     publishing: bool,
     settles: usize,
     /// No request is sent before this time.
@@ -81,7 +81,7 @@ impl Pauses {
     }
 }
 
-impl Flights {
+impl InFlight {
     /// Backs off after a failed attempt.
     fn wait(&mut self) {
         self.again_at = Instant::now() + self.pauses.next();
@@ -108,8 +108,8 @@ impl Link {
         &self,
         message: Message,
     ) -> Result<oneshot::Receiver<Result<(), PublishError>>, PublishError> {
-        let (told, outcome) = oneshot::channel();
-        let waiting = Waiting { message, since: Instant::now(), told, doubt: None };
+        let (responder, outcome) = oneshot::channel();
+        let waiting = Waiting { message, since: Instant::now(), responder, doubt: None };
         self.change(|state| state.publish(waiting)).map(|()| outcome)
     }
 
@@ -119,18 +119,18 @@ impl Link {
         events: Events,
     ) -> Result<(Subscription, oneshot::Receiver<Result<(), ConsumeError>>), ConsumeError> {
         let (waiting, taken) = mpsc::unbounded_channel();
-        let (told, joined) = oneshot::channel();
+        let (responder, joined) = oneshot::channel();
         let (consumer, unread) = self.change(|state| {
-            if state.is_over() { Err(ConsumeError::NotFound) } else { Ok(state.join(spec, waiting, told)) }
+            if state.is_over() { Err(ConsumeError::NotFound) } else { Ok(state.join(spec, waiting, responder)) }
         })?;
         self.queues.0.work(Box::pin(pump(taken, events, unread, Arc::downgrade(self), consumer)));
         Ok((Subscription::new(self.clone(), consumer), joined))
     }
 
     pub(super) fn get(self: &Arc<Self>) -> Result<(Subscription, oneshot::Receiver<GotOne>), ConsumeError> {
-        let (told, got) = oneshot::channel();
+        let (responder, got) = oneshot::channel();
         let consumer =
-            self.change(|state| if state.is_over() { Err(ConsumeError::NotFound) } else { Ok(state.get(told)) })?;
+            self.change(|state| if state.is_over() { Err(ConsumeError::NotFound) } else { Ok(state.get(responder)) })?;
         Ok((Subscription::new(self.clone(), consumer), got))
     }
 
@@ -177,10 +177,10 @@ impl Link {
         push: u64,
         items: &[Item],
         parts: &[Bytes],
-    ) -> Heard {
+    ) -> Response {
         let ours = attachment.session == self.session;
         let taken = ours && self.change(|state| state.deliver(attachment, push, items, parts));
-        if taken { Heard::Done } else { Heard::NotHere }
+        if taken { Response::Done } else { Response::NotHere }
     }
 
     /// Whether the link has no consumers and nothing to report. Also wakes the link, so that it finds a new leader at once.
@@ -192,13 +192,13 @@ impl Link {
     pub(super) async fn run(self: Arc<Self>) {
         let now = Instant::now();
         let all = FuturesUnordered::new();
-        let mut flights =
-            Flights { all, publishing: false, settles: 0, again_at: now, pauses: Pauses::default(), reminded: now };
+        let mut in_flight =
+            InFlight { all, publishing: false, settles: 0, again_at: now, pauses: Pauses::default(), reminded: now };
         while !self.state().is_over() {
-            let next = self.step(&mut flights);
+            let next = self.step(&mut in_flight);
             tokio::select! {
                 biased;
-                Some(landed) = flights.all.next() => self.landed(landed, &mut flights),
+                Some(completed) = in_flight.all.next() => self.completed(completed, &mut in_flight),
                 () = self.wake.notified() => {}
                 () = sleep_until(next.unwrap_or(now)), if next.is_some() => {}
             }
@@ -206,34 +206,34 @@ impl Link {
     }
 
     /// Sends the pending requests. Returns when to run again if nothing wakes the link.
-    fn step(&self, flights: &mut Flights) -> Option<Instant> {
+    fn step(&self, in_flight: &mut InFlight) -> Option<Instant> {
         let now = Instant::now();
         let mut state = self.state();
         self.expire(&mut state, now);
         if !state.is_waiting() && !state.is_needed() {
             return None;
         }
-        if now < flights.again_at {
-            return Some(flights.again_at);
+        if now < in_flight.again_at {
+            return Some(in_flight.again_at);
         }
         let leadership = self.queues.router.leader(self.queue.partition_group);
         let Some(leader) = leadership.node.filter(|_| state.may_follow(leadership.term)) else {
-            flights.wait();
-            return Some(flights.again_at);
+            in_flight.wait();
+            return Some(in_flight.again_at);
         };
         if state.is_needed() {
             // A new leader needs the consumers first. An attached leader needs the settlements before it hears of departures.
             if state.is_attached(leader, leadership.term, self.boot_of(leader)) {
-                self.settle_all(&mut state, leader, flights);
+                self.settle_all(&mut state, leader, in_flight);
             }
-            self.attend(&mut state, leader, leadership.term, flights, now);
-            self.settle_all(&mut state, leader, flights);
-            self.get_all(&mut state, leader, flights);
+            self.sync_consumers(&mut state, leader, leadership.term, in_flight, now);
+            self.settle_all(&mut state, leader, in_flight);
+            self.get_all(&mut state, leader, in_flight);
         }
         if !state.settle_doubts(leadership.term, now) {
             return Some(now + PAUSES.1);
         }
-        self.publish_all(&mut state, leader, leadership.term, flights);
+        self.publish_all(&mut state, leader, leadership.term, in_flight);
         state.is_needed().then_some(now + LOOK)
     }
 
@@ -242,7 +242,7 @@ impl Link {
         let waiting = state.take_expired(now, PATIENCE);
         for one in waiting {
             let words = "nobody leads the queue".to_owned();
-            let _gone = one.told.send(Err(PublishError::Unavailable(words)));
+            let _gone = one.responder.send(Err(PublishError::Unavailable(words)));
         }
     }
 
@@ -251,137 +251,139 @@ impl Link {
         self.queues.router.hears(leader)
     }
 
-    fn tell(&self, to: NodeId, told: Told, parts: Vec<Bytes>) -> BoxFuture<'static, Answer> {
-        self.queues.tell_queue(to, self.queue.partition_group, told, parts)
+    fn send(&self, to: NodeId, request: Request, parts: Vec<Bytes>) -> BoxFuture<'static, Answer> {
+        self.queues.send_request(to, self.queue.partition_group, request, parts)
     }
 
     /// Reports changed consumers; all consumers if the leader is new or `REMIND` has passed.
-    fn attend(&self, state: &mut State, leader: NodeId, term: u64, flights: &mut Flights, now: Instant) {
+    fn sync_consumers(&self, state: &mut State, leader: NodeId, term: u64, in_flight: &mut InFlight, now: Instant) {
         let boot = self.boot_of(leader);
         let other = !state.is_attached(leader, term, boot);
         if other {
             state.attach(leader, term, boot);
         }
-        let all = other || now >= flights.reminded + REMIND;
+        let all = other || now >= in_flight.reminded + REMIND;
         let (changed, gone) = state.take_changes();
-        let consumers = if all { state.everybody() } else { changed };
+        let consumers = if all { state.all_consumers() } else { changed };
         if !all && consumers.is_empty() && gone.is_empty() {
             return;
         }
         if all {
-            flights.reminded = now;
+            in_flight.reminded = now;
         }
         let attachment = state.attachment(self.session);
         let report = Report {
             attachment: attachment.number,
-            consumers: consumers.iter().map(|attendant| attendant.consumer).collect(),
-            departed: state.departed(),
+            consumers: consumers.iter().map(|consumer_state| consumer_state.consumer).collect(),
+            finished: state.finished(),
         };
-        let answer = self.tell(leader, Told::Attend { attachment, all, consumers, gone }, Vec::new());
-        flights.all.push(Box::pin(async move { Landed::Attended(report, answer.await) }));
+        let answer = self.send(leader, Request::SyncConsumers { attachment, all, consumers, gone }, Vec::new());
+        in_flight.all.push(Box::pin(async move { Completed::ConsumersSynced(report, answer.await) }));
     }
 
-    fn settle_all(&self, state: &mut State, leader: NodeId, flights: &mut Flights) {
-        while flights.settles < SETTLES_MAX {
+    fn settle_all(&self, state: &mut State, leader: NodeId, in_flight: &mut InFlight) {
+        while in_flight.settles < SETTLES_MAX {
             let pending = state.take_settlements();
             if pending.is_empty() {
                 return;
             }
-            flights.settles += 1;
+            in_flight.settles += 1;
             let attachment = state.attachment(self.session).number;
-            let told = Told::Settle(pending.iter().map(|pending| pending.settled).collect());
-            let answer = self.tell(leader, told, Vec::new());
-            flights.all.push(Box::pin(async move { Landed::Settled(attachment, pending, answer.await) }));
+            let request = Request::Settle(pending.iter().map(|pending| pending.settled).collect());
+            let answer = self.send(leader, request, Vec::new());
+            in_flight.all.push(Box::pin(async move { Completed::Settled(attachment, pending, answer.await) }));
         }
     }
 
-    fn get_all(&self, state: &mut State, leader: NodeId, flights: &mut Flights) {
+    fn get_all(&self, state: &mut State, leader: NodeId, in_flight: &mut InFlight) {
         let attachment = state.attachment(self.session);
-        for (consumer, told) in state.take_gets() {
-            let answer = self.tell(leader, Told::Get { attachment, consumer }, Vec::new());
-            flights.all.push(Box::pin(async move { Landed::Got(attachment.number, (consumer, told), answer.await) }));
+        for (consumer, responder) in state.take_gets() {
+            let answer = self.send(leader, Request::Get { attachment, consumer }, Vec::new());
+            in_flight
+                .all
+                .push(Box::pin(async move { Completed::Got(attachment.number, (consumer, responder), answer.await) }));
         }
     }
 
-    fn publish_all(&self, state: &mut State, leader: NodeId, term: u64, flights: &mut Flights) {
-        if flights.publishing {
+    fn publish_all(&self, state: &mut State, leader: NodeId, term: u64, in_flight: &mut InFlight) {
+        if in_flight.publishing {
             return;
         }
         let waiting = state.take_publishes();
         if waiting.is_empty() {
             return;
         }
-        flights.publishing = true;
-        let told = Told::Publish(waiting.iter().map(|waiting| waiting.message.saying).collect());
+        in_flight.publishing = true;
+        let request = Request::Publish(waiting.iter().map(|waiting| waiting.message.options).collect());
         let parts = waiting.iter().map(|waiting| waiting.message.batch.clone()).collect();
-        let answer = self.tell(leader, told, parts);
-        flights.all.push(Box::pin(async move {
+        let answer = self.send(leader, request, parts);
+        in_flight.all.push(Box::pin(async move {
             let late = || Failure::Broken("its leader does not answer in time".to_owned());
             let answer = timeout(PATIENCE, answer).await.unwrap_or_else(|_elapsed| Err(late()));
-            Landed::Published(waiting, term, answer)
+            Completed::Published(waiting, term, answer)
         }));
     }
 
-    fn landed(&self, landed: Landed, flights: &mut Flights) {
+    fn completed(&self, completed: Completed, in_flight: &mut InFlight) {
         let mut state = self.state();
-        match landed {
-            Landed::Published(waiting, term, answer) => {
-                flights.publishing = false;
+        match completed {
+            Completed::Published(waiting, term, answer) => {
+                in_flight.publishing = false;
                 // A dead leader is detected by this time, so a leader that still leads then is alive.
                 let until = Instant::now() + self.queues.config().raft.node_dead_after * 2;
                 let again = published(waiting, answer, |why| Doubt { term, until, why });
                 if again.is_empty() {
-                    flights.pauses = Pauses::default();
+                    in_flight.pauses = Pauses::default();
                 } else {
-                    flights.wait();
+                    in_flight.wait();
                 }
                 state.publish_again(again);
             }
-            Landed::Attended(report, Ok((Heard::Attended(refused), _))) => {
-                flights.pauses = Pauses::default();
-                self.attended(&mut state, &report, &refused);
+            Completed::ConsumersSynced(report, Ok((Response::ConsumersSynced(refused), _))) => {
+                in_flight.pauses = Pauses::default();
+                self.synced(&mut state, &report, &refused);
             }
-            Landed::Attended(report, _) => {
+            Completed::ConsumersSynced(report, _) => {
                 state.detach(report.attachment);
-                flights.wait();
+                in_flight.wait();
             }
-            Landed::Settled(_, pending, Ok((Heard::Done, _))) => {
-                flights.settles -= 1;
+            Completed::Settled(_, pending, Ok((Response::Done, _))) => {
+                in_flight.settles -= 1;
                 state.settled(&pending);
             }
-            Landed::Settled(attachment, pending, _) => {
-                flights.settles -= 1;
+            Completed::Settled(attachment, pending, _) => {
+                in_flight.settles -= 1;
                 state.settle_again(pending);
                 state.detach(attachment);
-                flights.wait();
+                in_flight.wait();
             }
-            Landed::Got(_, (_, told), Ok((Heard::Got(None), _))) => drop(told.send(Ok(None))),
-            Landed::Got(attachment, (number, told), Ok((Heard::Got(Some((item, remaining))), parts))) => {
+            Completed::Got(_, (_, responder), Ok((Response::Got(None), _))) => drop(responder.send(Ok(None))),
+            Completed::Got(attachment, (number, responder), Ok((Response::Got(Some((item, remaining))), parts))) => {
                 // The leader requeues unclaimed messages when an attachment ends, so a response from an earlier attachment is
                 // void.
                 let current = state.attachment(self.session).number == attachment;
                 let record = parts.first().filter(|_| current);
                 let got = record.and_then(|record| state.hold(&item, record));
                 match got {
-                    Some(delivered) => drop(told.send(Ok(Some((delivered, remaining))))),
-                    None => state.get_again(number, told),
+                    Some(delivered) => drop(responder.send(Ok(Some((delivered, remaining))))),
+                    None => state.get_again(number, responder),
                 }
             }
-            Landed::Got(attachment, (number, told), _) => {
-                state.get_again(number, told);
+            Completed::Got(attachment, (number, responder), _) => {
+                state.get_again(number, responder);
                 state.detach(attachment);
-                flights.wait();
+                in_flight.wait();
             }
         }
     }
 }
 
 impl Link {
-    fn attended(&self, state: &mut State, report: &Report, refused: &[(u64, Unattended)]) {
+    fn synced(&self, state: &mut State, report: &Report, refused: &[(u64, ConsumerRefused)]) {
         let queue = &self.queue.name;
         let why =
             format!("others were given messages of queue '{queue}' that this channel held, as its node did not answer");
-        if state.attended(report, refused, &why) {
+        if state.synced(report, refused, &why) {
             tracing::warn!(queue, "others were given messages that clients of this node held, as it did not answer");
         }
     }
@@ -390,7 +392,7 @@ impl Link {
 /// Reports each outcome to its publisher. Returns the messages to send again: those not appended and those in doubt.
 fn published(mut waiting: Vec<Waiting>, answer: Answer, doubt: impl Fn(String) -> Doubt) -> Vec<Waiting> {
     let outcomes = match answer {
-        Ok((Heard::Published(outcomes), _)) => outcomes,
+        Ok((Response::Published(outcomes), _)) => outcomes,
         Ok(_) | Err(Failure::Unreachable(_)) => return waiting,
         Err(Failure::Broken(why)) => {
             waiting.iter_mut().for_each(|one| one.doubt = Some(doubt(why.clone())));
@@ -415,7 +417,7 @@ fn published(mut waiting: Vec<Waiting>, answer: Answer, doubt: impl Fn(String) -
             Err(Unpublished::Full) => Err(PublishError::Rejected),
             Err(Unpublished::Failed(why)) => Err(PublishError::Unavailable(why)),
         };
-        let _gone = one.told.send(outcome);
+        let _gone = one.responder.send(outcome);
     }
     again
 }
@@ -429,14 +431,14 @@ impl fmt::Debug for Link {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::queues::types::Saying;
+    use crate::queues::types::PublishOptions;
 
     type Outcome = oneshot::Receiver<Result<(), PublishError>>;
 
     fn waiting(insists: bool) -> (Waiting, Outcome) {
-        let (told, outcome) = oneshot::channel();
-        let message = Message { batch: Bytes::from_static(b"x"), saying: Saying::default(), insists };
-        (Waiting { message, since: Instant::now(), told, doubt: None }, outcome)
+        let (responder, outcome) = oneshot::channel();
+        let message = Message { batch: Bytes::from_static(b"x"), options: PublishOptions::default(), insists };
+        (Waiting { message, since: Instant::now(), responder, doubt: None }, outcome)
     }
 
     const LEADS_ON: Duration = Duration::from_secs(1);

@@ -11,8 +11,8 @@ use model::cursor::ackset::Verdict;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-use super::holder::{Consumer, Held, UNREAD_MAX, ghost, holds};
-use crate::peer::queues::{Attachment, Attendant, Item, Settled, Unattended};
+use super::holder::{Consumer, Held, UNREAD_MAX, departed_state, holds};
+use crate::peer::queues::{Attachment, ConsumerRefused, ConsumerState, Item, Settled};
 use crate::queues::types::{CREDIT_MAX, ConsumeError, ConsumerSpec, Delivered, Message, PublishError, QueueEvent};
 
 /// Bytes that wait to be published on one link.
@@ -27,7 +27,7 @@ const SETTLED_MAX: usize = 4_096;
 pub(super) struct Waiting {
     pub(super) message: Message,
     pub(super) since: Instant,
-    pub(super) told: oneshot::Sender<Result<(), PublishError>>,
+    pub(super) responder: oneshot::Sender<Result<(), PublishError>>,
     /// Set if a leader may have appended the message without responding.
     pub(super) doubt: Option<Doubt>,
 }
@@ -58,11 +58,11 @@ pub(super) struct Report {
     /// The consumers that the request lists.
     pub(super) consumers: Vec<u64>,
     /// Watched consumers that have left and whose settlements are all committed.
-    pub(super) departed: Vec<u64>,
+    pub(super) finished: Vec<u64>,
 }
 
 #[derive(Default)]
-struct Tie {
+struct AttachmentState {
     /// The leader and its term; `None` while detached.
     to: Option<(NodeId, u64)>,
     /// The leader's boot id, if known. A leader that resumes its term after a restart has lost its attachments.
@@ -75,14 +75,14 @@ struct Tie {
     pushes: u64,
     /// The last update did not reach the leader, so it may still count consumers that have left. Send the full list again, even
     /// if it is empty.
-    owed: bool,
+    must_resync: bool,
 }
 
 #[derive(Default)]
 pub(super) struct State {
     consumers: BTreeMap<u64, Consumer>,
     /// The uncommitted settlements of consumers that have left.
-    ghosts: BTreeMap<u64, BTreeMap<i64, Held>>,
+    departed: BTreeMap<u64, BTreeMap<i64, Held>>,
     /// Watchers to notify once the leader knows that their consumer has left.
     departing: BTreeMap<u64, oneshot::Sender<()>>,
     last_consumer: u64,
@@ -96,7 +96,7 @@ pub(super) struct State {
     publishes: VecDeque<Waiting>,
     publish_bytes: usize,
     gets: VecDeque<(u64, oneshot::Sender<GotOne>)>,
-    tie: Tie,
+    attachment: AttachmentState,
     /// Why the link has ended, if it has.
     over: Option<String>,
 }
@@ -108,47 +108,48 @@ impl State {
 
     /// Whether the link needs an attachment: it has consumers, gets, settlements or departures to report.
     pub(super) fn is_needed(&self) -> bool {
-        let nobody = self.consumers.is_empty() && self.ghosts.is_empty() && self.gone.is_empty();
-        self.tie.owed || !nobody || !self.settling.is_empty() || !self.gets.is_empty()
+        let nobody = self.consumers.is_empty() && self.departed.is_empty() && self.gone.is_empty();
+        self.attachment.must_resync || !nobody || !self.settling.is_empty() || !self.gets.is_empty()
     }
 
     /// Whether a request waits to be sent.
     pub(super) fn is_waiting(&self) -> bool {
-        let told = self.changed.is_empty() && self.gone.is_empty() && self.settling.is_empty() && self.gets.is_empty();
-        !told || !self.publishes.is_empty() || (self.tie.to.is_none() && !self.consumers.is_empty())
+        let all_sent =
+            self.changed.is_empty() && self.gone.is_empty() && self.settling.is_empty() && self.gets.is_empty();
+        !all_sent || !self.publishes.is_empty() || (self.attachment.to.is_none() && !self.consumers.is_empty())
     }
 
     /// `boot` is the leader's boot id, if known.
     pub(super) fn is_attached(&self, leader: NodeId, term: u64, boot: Option<u64>) -> bool {
-        self.tie.to == Some((leader, term)) && (boot.is_none() || boot == self.tie.boot)
+        self.attachment.to == Some((leader, term)) && (boot.is_none() || boot == self.attachment.boot)
     }
 
     /// A leader of an earlier term is deposed without knowing it, and would redeliver settled messages.
     pub(super) fn may_follow(&self, term: u64) -> bool {
-        term >= self.tie.term
+        term >= self.attachment.term
     }
 
     /// Starts a new attachment. The caller must send the full list of consumers.
     pub(super) fn attach(&mut self, leader: NodeId, term: u64, boot: Option<u64>) {
-        self.tie.to = Some((leader, term));
-        self.tie.term = term;
-        self.tie.boot = boot;
-        self.tie.number += 1;
-        self.tie.pushes = 0;
+        self.attachment.to = Some((leader, term));
+        self.attachment.term = term;
+        self.attachment.boot = boot;
+        self.attachment.number += 1;
+        self.attachment.pushes = 0;
         self.changed.clear();
         self.gone.clear();
     }
 
     /// Ends the attachment after a failed request, unless a newer one exists.
     pub(super) fn detach(&mut self, attachment: u64) {
-        if self.tie.number == attachment {
-            self.tie.to = None;
-            self.tie.owed = true;
+        if self.attachment.number == attachment {
+            self.attachment.to = None;
+            self.attachment.must_resync = true;
         }
     }
 
     pub(super) fn attachment(&self, session: u64) -> Attachment {
-        Attachment { session, number: self.tie.number }
+        Attachment { session, number: self.attachment.number }
     }
 
     /// Adds a consumer. Returns its number and its count of unread bytes.
@@ -164,9 +165,9 @@ impl State {
     }
 
     /// Queues a get. Returns the number of the consumer that will hold the message.
-    pub(super) fn get(&mut self, told: oneshot::Sender<GotOne>) -> u64 {
+    pub(super) fn get(&mut self, responder: oneshot::Sender<GotOne>) -> u64 {
         let number = self.add(Consumer::asking());
-        self.gets.push_back((number, told));
+        self.gets.push_back((number, responder));
         number
     }
 
@@ -179,20 +180,20 @@ impl State {
     /// Resolves once the consumer has left and all its messages are requeued or settled. `None` if it has a watcher already.
     pub(super) fn watch_departure(&mut self, number: u64) -> Option<oneshot::Receiver<()>> {
         let watchers = &mut self.consumers.get_mut(&number)?.watchers;
-        let (departed, told) = oneshot::channel();
+        let (finished, receiver) = oneshot::channel();
         watchers.departed.is_none().then(|| {
-            watchers.departed = Some(departed);
-            told
+            watchers.departed = Some(finished);
+            receiver
         })
     }
 
     /// Receives the reason if the leader gives this consumer's messages to others because this node was silent.
     pub(super) fn watch_loss(&mut self, number: u64) -> oneshot::Receiver<String> {
-        let (lost, told) = oneshot::channel();
+        let (lost, receiver) = oneshot::channel();
         if let Some(consumer) = self.consumers.get_mut(&number) {
             consumer.watchers.lost = Some(lost);
         }
-        told
+        receiver
     }
 
     pub(super) fn set_credit(&mut self, number: u64, credit: u32) {
@@ -225,10 +226,10 @@ impl State {
         self.changed.remove(&number);
         if let Some(mut consumer) = self.consumers.remove(&number).filter(|_| !self.is_over()) {
             self.gone.insert(number);
-            self.departing.extend(consumer.watchers.departed.take().map(|departed| (number, departed)));
+            self.departing.extend(consumer.watchers.departed.take().map(|finished| (number, finished)));
             consumer.held.retain(|_, held| held.settled.is_some());
             if !consumer.held.is_empty() {
-                self.ghosts.insert(number, consumer.held);
+                self.departed.insert(number, consumer.held);
                 self.changed.insert(number);
             }
         }
@@ -285,7 +286,7 @@ impl State {
             }
             self.publish_bytes -= one.message.batch.len();
             let why = one.doubt.map(|doubt| doubt.why).unwrap_or_default();
-            let _gone = one.told.send(Err(PublishError::Unavailable(why)));
+            let _gone = one.responder.send(Err(PublishError::Unavailable(why)));
         }
         true
     }
@@ -327,13 +328,13 @@ impl State {
         for Pending { settled, serial } in done {
             self.giving_back = self.giving_back.saturating_sub(usize::from(gives_back(settled.verdict)));
             let consumer = self.consumers.get_mut(&settled.consumer).map(|consumer| &mut consumer.held);
-            if let Some(held) = consumer.or_else(|| self.ghosts.get_mut(&settled.consumer))
+            if let Some(held) = consumer.or_else(|| self.departed.get_mut(&settled.consumer))
                 && held.get(&settled.offset).is_some_and(|held| held.serial == *serial)
             {
                 held.remove(&settled.offset);
             }
         }
-        self.gone.extend(self.ghosts.extract_if(.., |_, held| held.is_empty()).map(|(number, _)| number));
+        self.gone.extend(self.departed.extract_if(.., |_, held| held.is_empty()).map(|(number, _)| number));
     }
 
     /// Takes the pending gets; none while a requeue is uncommitted.
@@ -341,67 +342,67 @@ impl State {
         if self.giving_back > 0 { Vec::new() } else { self.gets.drain(..).collect() }
     }
 
-    pub(super) fn get_again(&mut self, number: u64, told: oneshot::Sender<GotOne>) {
+    pub(super) fn get_again(&mut self, number: u64, responder: oneshot::Sender<GotOne>) {
         if self.consumers.contains_key(&number) {
-            self.gets.push_back((number, told));
+            self.gets.push_back((number, responder));
         }
     }
 
     /// All consumers with their holds, departed ones included.
-    pub(super) fn everybody(&self) -> Vec<Attendant> {
-        let consumers = self.consumers.iter().map(|(number, consumer)| consumer.attendant(*number, true));
-        consumers.chain(self.ghosts.iter().map(|(number, held)| ghost(*number, holds(held)))).collect()
+    pub(super) fn all_consumers(&self) -> Vec<ConsumerState> {
+        let consumers = self.consumers.iter().map(|(number, consumer)| consumer.consumer_state(*number, true));
+        consumers.chain(self.departed.iter().map(|(number, held)| departed_state(*number, holds(held)))).collect()
     }
 
     /// Takes the changed consumers and those that are gone. A consumer is reported gone only after its settlements are
     /// committed: a new leader would otherwise redeliver those messages.
-    pub(super) fn take_changes(&mut self) -> (Vec<Attendant>, Vec<u64>) {
+    pub(super) fn take_changes(&mut self) -> (Vec<ConsumerState>, Vec<u64>) {
         let changed = std::mem::take(&mut self.changed);
-        let ghost = |number| self.ghosts.contains_key(&number).then(|| ghost(number, Vec::new()));
-        let attendant = |number| match self.consumers.get(&number) {
-            Some(consumer) => Some(consumer.attendant(number, false)),
-            None => ghost(number),
+        let departed_state = |number| self.departed.contains_key(&number).then(|| departed_state(number, Vec::new()));
+        let consumer_state = |number| match self.consumers.get(&number) {
+            Some(consumer) => Some(consumer.consumer_state(number, false)),
+            None => departed_state(number),
         };
-        let gone = self.gone.extract_if(.., |number| !self.ghosts.contains_key(number)).collect();
-        (changed.into_iter().filter_map(attendant).collect(), gone)
+        let gone = self.gone.extract_if(.., |number| !self.departed.contains_key(number)).collect();
+        (changed.into_iter().filter_map(consumer_state).collect(), gone)
     }
 
     /// Watched consumers that have left and whose settlements are all committed.
-    pub(super) fn departed(&self) -> Vec<u64> {
-        self.departing.keys().copied().filter(|number| !self.ghosts.contains_key(number)).collect()
+    pub(super) fn finished(&self) -> Vec<u64> {
+        self.departing.keys().copied().filter(|number| !self.departed.contains_key(number)).collect()
     }
 
     /// Applies the leader's response to a sync. Returns whether a refused consumer lost messages.
-    pub(super) fn attended(&mut self, report: &Report, refused: &[(u64, Unattended)], why_lost: &str) -> bool {
-        if self.tie.to.is_some() && self.tie.number == report.attachment {
-            self.tie.owed = false;
+    pub(super) fn synced(&mut self, report: &Report, refused: &[(u64, ConsumerRefused)], why_lost: &str) -> bool {
+        if self.attachment.to.is_some() && self.attachment.number == report.attachment {
+            self.attachment.must_resync = false;
         }
         let mut lost = false;
-        for (number, Unattended::Exclusive) in refused {
+        for (number, ConsumerRefused::Exclusive) in refused {
             if let Some(consumer) = self.consumers.remove(number) {
                 lost |= consumer.refuse(why_lost);
             }
         }
         for number in &report.consumers {
             if let Some(consumer) = self.consumers.get_mut(number) {
-                consumer.tell(Ok(()));
+                consumer.finish_join(Ok(()));
             }
         }
-        for departed in report.departed.iter().filter_map(|number| self.departing.remove(number)) {
-            let _gone = departed.send(());
+        for finished in report.finished.iter().filter_map(|number| self.departing.remove(number)) {
+            let _gone = finished.send(());
         }
         lost
     }
 
     /// Hands a push to its consumers. Returns false if its attachment is stale.
     pub(super) fn deliver(&mut self, attachment: Attachment, push: u64, items: &[Item], parts: &[Bytes]) -> bool {
-        if self.tie.to.is_none() || attachment.number != self.tie.number || self.is_over() {
+        if self.attachment.to.is_none() || attachment.number != self.attachment.number || self.is_over() {
             return false;
         }
-        if push <= self.tie.pushes {
+        if push <= self.attachment.pushes {
             return true;
         }
-        self.tie.pushes = push;
+        self.attachment.pushes = push;
         let mut events: BTreeMap<u64, Vec<Delivered>> = BTreeMap::new();
         for item in items {
             if let Some(delivered) = parts.get(item.part as usize).and_then(|record| self.hold(item, record)) {
@@ -434,17 +435,17 @@ impl State {
     pub(super) fn end(&mut self, why: &str) {
         self.over = Some(why.to_owned());
         for consumer in self.consumers.values_mut() {
-            consumer.tell(Err(ConsumeError::NotFound));
+            consumer.finish_join(Err(ConsumeError::NotFound));
             let _gone = consumer.events.send(QueueEvent::Cancelled(why.to_owned()));
         }
         for waiting in self.publishes.drain(..) {
-            let _gone = waiting.told.send(Err(PublishError::NotFound));
+            let _gone = waiting.responder.send(Err(PublishError::NotFound));
         }
-        for (_, told) in self.gets.drain(..) {
-            let _gone = told.send(Err(ConsumeError::NotFound));
+        for (_, responder) in self.gets.drain(..) {
+            let _gone = responder.send(Err(ConsumeError::NotFound));
         }
         self.settling.clear();
-        self.ghosts.clear();
+        self.departed.clear();
         self.departing.clear();
         self.giving_back = 0;
     }
@@ -473,7 +474,7 @@ mod tests {
 
     /// A report of this attachment that names nobody.
     fn report(attachment: u64) -> Report {
-        Report { attachment, consumers: Vec::new(), departed: Vec::new() }
+        Report { attachment, consumers: Vec::new(), finished: Vec::new() }
     }
 
     #[test]
@@ -486,25 +487,25 @@ mod tests {
         state.settle(number, 7, Verdict::Accept);
         state.leave(number);
         let settling = state.take_settlements();
-        assert_eq!((state.take_changes().1, state.departed()), (vec![], vec![]));
+        assert_eq!((state.take_changes().1, state.finished()), (vec![], vec![]));
         state.settled(&settling);
-        let (gone, departed) = (state.take_changes().1, state.departed());
-        assert_eq!((&gone[..], &departed[..]), (&[number][..], &[number][..]));
+        let (gone, finished) = (state.take_changes().1, state.finished());
+        assert_eq!((&gone[..], &finished[..]), (&[number][..], &[number][..]));
         assert!(back.try_recv().is_err());
-        state.attended(&Report { departed, ..report(1) }, &[], "");
+        state.synced(&Report { finished, ..report(1) }, &[], "");
         assert_eq!(back.try_recv(), Ok(()));
     }
 
     #[test]
     fn who_lost_messages_hears_it_and_who_never_joined_hears_that_another_is_exclusive() {
         let (mut state, number) = holding();
-        state.attended(&Report { consumers: vec![number], ..report(1) }, &[], "");
+        state.synced(&Report { consumers: vec![number], ..report(1) }, &[], "");
         let mut lost = state.watch_loss(number);
-        let (joined, mut told) = oneshot::channel();
+        let (joined, mut outcome) = oneshot::channel();
         let (late, _unread) = state.join(&ConsumerSpec::default(), mpsc::unbounded_channel().0, joined);
-        assert!(!state.attended(&report(1), &[(late, Unattended::Exclusive)], "lost"));
-        assert_eq!(told.try_recv(), Ok(Err(ConsumeError::Exclusive)));
-        assert!(state.attended(&report(1), &[(number, Unattended::Exclusive)], "lost"));
+        assert!(!state.synced(&report(1), &[(late, ConsumerRefused::Exclusive)], "lost"));
+        assert_eq!(outcome.try_recv(), Ok(Err(ConsumeError::Exclusive)));
+        assert!(state.synced(&report(1), &[(number, ConsumerRefused::Exclusive)], "lost"));
         assert_eq!(lost.try_recv(), Ok("lost".to_owned()));
     }
 
@@ -529,11 +530,13 @@ mod tests {
         state.leave(number);
         let settling = state.take_settlements();
         state.attach(NodeId(2), 2, None);
-        let [Attendant { consumer, credit: 0, gets: true, holds, .. }] = &state.everybody()[..] else { panic!() };
+        let [ConsumerState { consumer, credit: 0, gets: true, holds, .. }] = &state.all_consumers()[..] else {
+            panic!()
+        };
         assert_eq!((*consumer, &holds[..]), (number, &[Hold { first: 7, end: 8, failures: 0 }][..]));
         assert!(state.is_needed());
         state.settled(&settling);
-        assert!(state.everybody().is_empty());
+        assert!(state.all_consumers().is_empty());
         assert_eq!(state.take_changes().1, [number]);
         assert!(!state.is_needed());
     }
@@ -547,9 +550,9 @@ mod tests {
         state.detach(1);
         assert!(state.is_needed(), "it may think that the consumer is there");
         state.attach(NodeId(1), 1, None);
-        state.attended(&report(1), &[], "");
+        state.synced(&report(1), &[], "");
         assert!(state.is_needed(), "an answer of before says nothing");
-        state.attended(&report(2), &[], "");
+        state.synced(&report(2), &[], "");
         assert!(!state.is_needed());
     }
 
@@ -565,8 +568,8 @@ mod tests {
     #[test]
     fn what_is_given_back_uncounted_is_claimed_of_no_leader() {
         let (mut state, number) = holding();
-        assert_eq!(state.everybody()[0].holds.len(), 1);
+        assert_eq!(state.all_consumers()[0].holds.len(), 1);
         state.settle(number, 7, Verdict::Release { counted: false, delay_ms: None });
-        assert!(state.everybody()[0].holds.is_empty());
+        assert!(state.all_consumers()[0].holds.is_empty());
     }
 }

@@ -12,7 +12,7 @@ use model::planted::{self, Bug};
 use tokio::sync::oneshot;
 
 use super::{Handle, recent};
-use crate::peer::queues::{DeadLetter, Heard, Saying, Unpublished};
+use crate::peer::queues::{DeadLetter, PublishOptions, Response, Unpublished};
 use crate::queues::Queues;
 use crate::router::{AppendJob, Committed, Refused};
 
@@ -43,10 +43,10 @@ impl Handle {
     }
 
     /// Whether a message that the queue is too full for goes to dead letters.
-    fn buries(&self, saying: &Saying) -> bool {
+    fn dead_letters_overflow(&self, options: &PublishOptions) -> bool {
         let arguments = self.rules();
         let may = arguments.overflow == Overflow::RejectPublishDlx && arguments.dead_letter_exchange.is_some();
-        may && !saying.is_kept
+        may && !options.is_kept
     }
 
     fn heeds_keys(&self) -> bool {
@@ -54,24 +54,24 @@ impl Handle {
     }
 
     /// Whether a committed message has the same deduplication key.
-    fn knows(&self, saying: &Saying, now_ms: i64) -> bool {
-        let key = saying.key.filter(|_| self.heeds_keys());
+    fn knows(&self, options: &PublishOptions, now_ms: i64) -> bool {
+        let key = options.key.filter(|_| self.heeds_keys());
         key.is_some_and(|key| self.local.raft().partition(|machine| machine.knows(key, now_ms)).unwrap_or_default())
     }
 
     /// Combines the message's options with the queue's rules. Dead letters are not deduplicated by key, since they may come
     /// back.
-    fn note(&self, saying: &Saying, now_ms: i64, letter: Option<DeadLetterMeta>) -> MessageMeta {
+    fn note(&self, options: &PublishOptions, now_ms: i64, letter: Option<DeadLetterMeta>) -> MessageMeta {
         let arguments = self.rules();
-        let priority = self.queue.spec.priority_max().and_then(|max| Some(saying.priority?.min(max)));
-        let delay = saying.delay_ms.filter(|delay| *delay > 0);
-        let ttl = arguments.message_ttl_ms.into_iter().chain(saying.ttl_ms).min();
+        let priority = self.queue.spec.priority_max().and_then(|max| Some(options.priority?.min(max)));
+        let delay = options.delay_ms.filter(|delay| *delay > 0);
+        let ttl = arguments.message_ttl_ms.into_iter().chain(options.ttl_ms).min();
         let ttl = ttl.map(|ttl| if delay.is_some() { ttl.max(DELAYED_TTL_MS_MIN) } else { ttl });
         let ttl = ttl.map(|ttl| if planted::is(Bug::ExpiryEarly) { ttl / 2 } else { ttl });
         let not_before = delay.map(|delay| now_ms.saturating_add(delay));
         let expires_at = ttl.map(|ttl| not_before.unwrap_or(now_ms).saturating_add(ttl.max(0)));
         let window = arguments.dedup_ms.filter(|_| letter.is_none());
-        let once = window.zip(saying.key).map(|(window, key)| Once { until: now_ms.saturating_add(window), key });
+        let once = window.zip(options.key).map(|(window, key)| Once { until: now_ms.saturating_add(window), key });
         MessageMeta { ordinal: 0, priority, not_before, expires_at, letter, once, surplus: false }
     }
 }
@@ -81,33 +81,33 @@ impl Queues {
     pub(in crate::queues) fn publish_here(
         &self,
         handle: &Arc<Handle>,
-        sayings: &[Saying],
+        options: &[PublishOptions],
         batches: Vec<Bytes>,
-    ) -> BoxFuture<'static, Heard> {
+    ) -> BoxFuture<'static, Response> {
         let now_ms = self.clock.wall_ms();
         let mut room = handle.room(now_ms);
         let mut keys = BTreeSet::new();
         let mut comes_again = false;
         let appended = handle.recent();
-        let outcomes = sayings.iter().zip(batches).map(|(saying, batch)| {
-            if appended.has(&batch) || handle.knows(saying, now_ms) {
+        let outcomes = options.iter().zip(batches).map(|(options, batch)| {
+            if appended.has(&batch) || handle.knows(options, now_ms) {
                 return Ok(Taken::Known);
             }
             // A duplicate within this request needs no room: apply drops it.
-            let is_again = saying.key.is_some_and(|key| keys.contains(&key)) && handle.heeds_keys();
+            let is_again = options.key.is_some_and(|key| keys.contains(&key)) && handle.heeds_keys();
             let surplus = room == 0 && !is_again;
             if !surplus && !is_again {
                 room -= 1;
-                keys.extend(saying.key);
+                keys.extend(options.key);
             }
-            if surplus && !handle.buries(saying) {
+            if surplus && !handle.dead_letters_overflow(options) {
                 return Err(Unpublished::Full);
             }
             // Once one message must be resent, so must all later ones, to keep their order.
             if comes_again {
                 return Err(Unpublished::NotHere);
             }
-            let note = handle.note(saying, now_ms, None);
+            let note = handle.note(options, now_ms, None);
             let note = if surplus { MessageMeta { once: note.once, surplus, ..MessageMeta::default() } } else { note };
             let queued = self.queue_up(handle, batch, note);
             comes_again = matches!(queued, Err(Unpublished::NotHere));
@@ -122,10 +122,10 @@ impl Queues {
         handle: &Arc<Handle>,
         letters: &[DeadLetter],
         batches: Vec<Bytes>,
-    ) -> BoxFuture<'static, Heard> {
+    ) -> BoxFuture<'static, Response> {
         let outcomes = letters.iter().zip(batches).map(|(letter, batch)| {
-            let DeadLetter { source, number, lowest, saying } = *letter;
-            let note = handle.note(&saying, self.clock.wall_ms(), Some(DeadLetterMeta { source, number, lowest }));
+            let DeadLetter { source, number, lowest, options } = *letter;
+            let note = handle.note(&options, self.clock.wall_ms(), Some(DeadLetterMeta { source, number, lowest }));
             self.queue_up(handle, batch, note)
         });
         published(handle, outcomes.collect())
@@ -152,7 +152,7 @@ impl Queues {
     }
 }
 
-fn published(handle: &Arc<Handle>, outcomes: Vec<Result<Taken, Unpublished>>) -> BoxFuture<'static, Heard> {
+fn published(handle: &Arc<Handle>, outcomes: Vec<Result<Taken, Unpublished>>) -> BoxFuture<'static, Response> {
     let handle = handle.clone();
     Box::pin(async move {
         let each = outcomes.into_iter().map(async |taken| {
@@ -175,7 +175,7 @@ fn published(handle: &Arc<Handle>, outcomes: Vec<Result<Taken, Unpublished>>) ->
             }
             Ok(())
         });
-        Heard::Published(join_all(each).await)
+        Response::Published(join_all(each).await)
     })
 }
 

@@ -7,7 +7,7 @@ use model::cursor::ackset::{AckSet, Reason, Verdict};
 use model::limits::{CONSUMER_HELD_SHARE, QUEUE_HELD_MAX};
 use tokio::time::Instant;
 
-use super::{Leader, Now, TURN_MAX, orders};
+use super::{Leader, Now, TURN_MAX, pending};
 
 /// Between two warnings about one queue.
 const WARNING_PAUSE: Duration = Duration::from_secs(600);
@@ -17,13 +17,13 @@ impl Leader {
     pub(super) fn keep_rules(&mut self, now: Now) {
         let handle = self.handle.clone();
         let again = Verdict::Release { counted: true, delay_ms: None };
-        for offset in orders::offsets(&self.soft.overdue(now, TURN_MAX)) {
-            self.orders.settle(offset, again);
+        for offset in pending::offsets(&self.deliveries.overdue(now, TURN_MAX)) {
+            self.pending.settle(offset, again);
         }
         self.watch_held();
         if !self.gives_back() {
             let deadline = self.deadline(now);
-            handle.cursor(|cursor| self.soft.deliver(cursor, now, deadline));
+            handle.cursor(|cursor| self.deliveries.deliver(cursor, now, deadline));
         }
         handle.cursor(|cursor| self.expire(cursor, now));
         // Only messages that no consumer took count towards the limit.
@@ -36,7 +36,7 @@ impl Leader {
 
     /// Frees messages whose settlement is committed, one range for each. Those that are still live are delivered again.
     pub(super) fn applied(&mut self, ranges: Vec<(i64, i64)>) {
-        let dispatch = self.soft.dispatch();
+        let dispatch = self.deliveries.dispatch();
         self.handle.cursor(|cursor| {
             for (from, to) in ranges {
                 if cursor.is_live(from) {
@@ -50,12 +50,12 @@ impl Leader {
 
     /// Lets consumers hold more than their share once every node could take that over, and warns at the queue's own limit.
     fn watch_held(&mut self) {
-        let held = self.soft.dispatch().in_flight();
+        let held = self.deliveries.dispatch().in_flight();
         if self.queues.image().has_level3() {
-            self.soft.dispatch().allow_beyond_share();
+            self.deliveries.dispatch().allow_beyond_share();
         }
-        if held >= QUEUE_HELD_MAX && self.moments.warned.is_none_or(|at| at.elapsed() >= WARNING_PAUSE) {
-            self.moments.warned = Some(Instant::now());
+        if held >= QUEUE_HELD_MAX && self.timers.warned.is_none_or(|at| at.elapsed() >= WARNING_PAUSE) {
+            self.timers.warned = Some(Instant::now());
             tracing::warn!(
                 queue = self.handle.queue.name,
                 unacknowledged = held,
@@ -68,13 +68,13 @@ impl Leader {
         if cursor.next_expiry().is_some_and(|time| time <= now.wall)
             && !self.is_settling(|verdict| verdict == Verdict::Expire)
         {
-            let over = self.soft.dispatch().expired(cursor, now.wall, TURN_MAX);
-            orders::offsets(&over).into_iter().for_each(|offset| self.orders.settle(offset, Verdict::Expire));
+            let over = self.deliveries.dispatch().expired(cursor, now.wall, TURN_MAX);
+            pending::offsets(&over).into_iter().for_each(|offset| self.pending.settle(offset, Verdict::Expire));
         }
     }
 
     fn is_settling(&self, verdict: impl Fn(Verdict) -> bool + Copy) -> bool {
-        self.orders.settles(verdict) || self.flight.as_ref().is_some_and(|flight| flight.settles(verdict))
+        self.pending.settles(verdict) || self.in_flight.as_ref().is_some_and(|in_flight| in_flight.settles(verdict))
     }
 
     /// Whether an undelayed requeue awaits its commit. Delivery pauses meanwhile, so that later messages do not overtake it.
@@ -88,11 +88,11 @@ impl Leader {
 
     /// Rejects the ready messages in excess of `max`.
     fn keep_length(&mut self, cursor: &AckSet, now: Now, max: u64) {
-        let over = self.soft.ready(cursor, now.wall).saturating_sub(max);
+        let over = self.deliveries.ready(cursor, now.wall).saturating_sub(max);
         let count = usize::try_from(over).unwrap_or(usize::MAX).min(TURN_MAX);
         if count > 0 {
-            let surplus = orders::offsets(&self.soft.dispatch().surplus(cursor, now.wall, count));
-            surplus.into_iter().for_each(|offset| self.orders.settle(offset, Verdict::Reject(Reason::Overflow)));
+            let surplus = pending::offsets(&self.deliveries.dispatch().surplus(cursor, now.wall, count));
+            surplus.into_iter().for_each(|offset| self.pending.settle(offset, Verdict::Reject(Reason::Overflow)));
         }
     }
 }

@@ -16,19 +16,19 @@ use super::Now;
 use super::recent::Recent;
 use super::shown::{Meter, Shown};
 use crate::peer::channels::ConsumerKey;
-use crate::peer::queues::{Attachment, Attendant, Deaths, Heard, QueueStanding, QueueTraffic, Settled};
+use crate::peer::queues::{Attachment, ConsumerState, Deaths, QueueStanding, QueueTraffic, Response, Settled};
 use crate::router::LocalPartition;
 
 /// The one cursor of a queue.
 pub(in crate::queues) const CURSOR: u32 = 0;
 /// Visits that wait for the next turn.
-pub(super) const VISITS_MAX: usize = 4_096;
+pub(super) const COMMANDS_MAX: usize = 4_096;
 
 pub(in crate::queues) struct Handle {
     pub(in crate::queues) queue: Arc<Queue>,
     rules: watch::Sender<Arc<Arguments>>,
     pub(in crate::queues) local: Arc<LocalPartition>,
-    visits: mpsc::Sender<Visit>,
+    commands: mpsc::Sender<Command>,
     /// This node leads and the cursor is open, so messages may be appended.
     pub(super) open: AtomicBool,
     /// What earlier leaders appended last.
@@ -39,40 +39,40 @@ pub(in crate::queues) struct Handle {
     meter: Mutex<Meter>,
 }
 
-pub(in crate::queues) type Teller = oneshot::Sender<Heard>;
+pub(in crate::queues) type ReplySender = oneshot::Sender<Response>;
 
-pub(in crate::queues) enum Visit {
-    Attend {
+pub(in crate::queues) enum Command {
+    SyncConsumers {
         from: NodeId,
         attachment: Attachment,
         all: bool,
-        consumers: Vec<Attendant>,
+        consumers: Vec<ConsumerState>,
         gone: Vec<u64>,
-        told: Teller,
+        responder: ReplySender,
     },
     Settle {
         from: NodeId,
         settled: Vec<Settled>,
-        told: Teller,
+        responder: ReplySender,
     },
     Get {
         from: NodeId,
         attachment: Attachment,
         consumer: u64,
-        told: Teller,
+        responder: ReplySender,
     },
     /// These records are not in the log any more.
     Missing(Vec<i64>),
-    Purge(Teller),
-    Count(Teller),
+    Purge(ReplySender),
+    Count(ReplySender),
     Peek {
         from: i64,
         count: usize,
-        told: Teller,
+        responder: ReplySender,
     },
     Seek {
         to: i64,
-        told: Teller,
+        responder: ReplySender,
     },
 }
 
@@ -82,15 +82,15 @@ impl Handle {
         queue: Arc<Queue>,
         rules: Arguments,
         local: Arc<LocalPartition>,
-    ) -> (Arc<Self>, mpsc::Receiver<Visit>) {
-        let (visits, taken) = mpsc::channel(VISITS_MAX);
+    ) -> (Arc<Self>, mpsc::Receiver<Command>) {
+        let (commands, taken) = mpsc::channel(COMMANDS_MAX);
         let open = AtomicBool::new(false);
         let shown = Mutex::default();
         let meter = Mutex::default();
         let rules = watch::Sender::new(Arc::new(rules));
         let recent = Mutex::default();
         let missing = Mutex::default();
-        (Arc::new(Self { queue, rules, local, visits, open, recent, missing, shown, meter }), taken)
+        (Arc::new(Self { queue, rules, local, commands, open, recent, missing, shown, meter }), taken)
     }
 
     /// The effective arguments of a queue: its own merged with its policy's.
@@ -142,16 +142,16 @@ impl Handle {
     }
 
     /// Queues a command before it returns; the future yields the response.
-    pub(in crate::queues) fn visit(&self, visit: impl FnOnce(Teller) -> Visit) -> BoxFuture<'static, Heard> {
-        let (told, answer) = oneshot::channel();
-        let queued = self.visits.try_send(visit(told)).is_ok();
-        Box::pin(async move { if queued { answer.await.unwrap_or(Heard::NotHere) } else { Heard::NotHere } })
+    pub(in crate::queues) fn ask(&self, command: impl FnOnce(ReplySender) -> Command) -> BoxFuture<'static, Response> {
+        let (responder, answer) = oneshot::channel();
+        let queued = self.commands.try_send(command(responder)).is_ok();
+        Box::pin(async move { if queued { answer.await.unwrap_or(Response::NotHere) } else { Response::NotHere } })
     }
 
     /// Tells that records are not in the log any more.
     pub(in crate::queues) fn missing(&self, offsets: Vec<i64>) {
         if !offsets.is_empty() {
-            let _asked_again = self.visits.try_send(Visit::Missing(offsets));
+            let _asked_again = self.commands.try_send(Command::Missing(offsets));
         }
     }
 
@@ -223,17 +223,17 @@ impl Handle {
     }
 }
 
-impl Visit {
+impl Command {
     pub(super) fn refuse(self) {
         match self {
-            Visit::Attend { told, .. }
-            | Visit::Settle { told, .. }
-            | Visit::Get { told, .. }
-            | Visit::Peek { told, .. }
-            | Visit::Seek { told, .. }
-            | Visit::Purge(told)
-            | Visit::Count(told) => drop(told.send(Heard::NotHere)),
-            Visit::Missing(_) => {}
+            Command::SyncConsumers { responder, .. }
+            | Command::Settle { responder, .. }
+            | Command::Get { responder, .. }
+            | Command::Peek { responder, .. }
+            | Command::Seek { responder, .. }
+            | Command::Purge(responder)
+            | Command::Count(responder) => drop(responder.send(Response::NotHere)),
+            Command::Missing(_) => {}
         }
     }
 }

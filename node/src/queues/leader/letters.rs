@@ -11,8 +11,8 @@ use wire::amqp::ShortStr;
 
 use super::{CURSOR, Handle};
 use crate::base::message::{Content, Death};
-use crate::peer::queues::{DeadLetter, Heard, Saying, Told};
-use crate::queues::said::Said;
+use crate::peer::queues::{DeadLetter, PublishOptions, Request, Response};
+use crate::queues::headers::MessageHeaders;
 use crate::queues::{Queues, STRAY};
 
 /// Messages that a round routes, and dead letters that it sends to one target.
@@ -79,8 +79,8 @@ impl Queues {
             Some(key) => vec![key],
             None => own.iter().filter_map(ShortStr::to_str).collect(),
         };
-        let said = Said(content.properties.read());
-        let route = self.route(&handle.queue.vhost, exchange, &Routed { keys: &keys, headers: &said, waits: false });
+        let headers = MessageHeaders(content.properties.read());
+        let route = self.route(&handle.queue.vhost, exchange, &Routed { keys: &keys, headers: &headers, waits: false });
         let mut targets = route.unwrap_or_default().queues;
         targets.sort_by_key(|target| target.partition_group);
         let straight = targets.iter().filter(|target| !content.goes_in_a_circle(death, &target.name));
@@ -106,11 +106,11 @@ impl Queues {
         let numbers: Vec<u64> = letters.iter().map(|letter| letter.number).collect();
         let leader = self.router.leader(target.group).node;
         let answer = match leader {
-            Some(leader) => self.tell_queue(leader, target.group, Told::Letters(letters), batches).await,
-            None => Ok((Heard::NotHere, Vec::new())),
+            Some(leader) => self.send_request(leader, target.group, Request::Letters(letters), batches).await,
+            None => Ok((Response::NotHere, Vec::new())),
         };
         let arrived = match answer {
-            Ok((Heard::Published(each), _)) => each.iter().take_while(|outcome| outcome.is_ok()).count(),
+            Ok((Response::Published(each), _)) => each.iter().take_while(|outcome| outcome.is_ok()).count(),
             _ if planted::is(Bug::DeadLetterOnce) => numbers.len(),
             _ => 0,
         };
@@ -145,8 +145,8 @@ impl Queues {
             let content = content.and_then(|(_, batch)| Content::from_batch(batch, sending.offset, &handle.queue.name));
             let Some(content) = content else { break };
             let Some(batch) = dead(handle, &content, sending.offset, at_ms) else { break };
-            let saying = Saying { priority: content.properties.read().priority, ..Saying::default() };
-            letters.push(DeadLetter { source, number: sending.number, lowest: sending.lowest, saying });
+            let options = PublishOptions { priority: content.properties.read().priority, ..PublishOptions::default() };
+            letters.push(DeadLetter { source, number: sending.number, lowest: sending.lowest, options });
             batches.push(batch);
         }
         let is_later = sendings.first().is_some_and(|first| first.offset >= found.upto);

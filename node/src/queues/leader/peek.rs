@@ -2,10 +2,10 @@
 use model::cursor::ackset::AckSet;
 
 use super::Now;
-use super::soft::Soft;
+use super::deliveries::Deliveries;
 use crate::peer::queues::{PeekState, Peeked};
 
-impl Soft {
+impl Deliveries {
     /// Up to `count` messages from `from` on, in the order of the log.
     pub(super) fn peek(&self, cursor: &AckSet, from: i64, count: usize, now: Now) -> Vec<Peeked> {
         let there = cursor.pinned(from, cursor.state().next).flat_map(|(from, to)| from..to);

@@ -9,21 +9,21 @@ use model::NodeId;
 use tokio::time::sleep;
 
 use super::Handle;
-use super::soft::{Outgoing, Push};
-use crate::peer::queues::{Attachment, Heard, Item, Told};
+use super::deliveries::{Outgoing, Push};
+use crate::peer::queues::{Attachment, Item, Request, Response};
 use crate::queues::Queues;
 
 /// Bytes of one push, unless one message has more.
 const PUSH_BYTES: usize = 1 << 20;
 /// The time that a gateway gets to replace a stale attachment.
-const ATTENDS: Duration = Duration::from_millis(500);
+const REATTACH: Duration = Duration::from_millis(500);
 /// The pause after a failure.
 const AGAIN: Duration = Duration::from_millis(50);
 
 /// A push that is ready to be sent.
 pub(super) struct Sent {
     to: NodeId,
-    told: Told,
+    request: Request,
     parts: Vec<Bytes>,
     missing: Vec<i64>,
     left: Vec<Outgoing>,
@@ -83,27 +83,27 @@ pub(super) async fn run(queues: Queues, handle: Arc<Handle>, push: Push) -> Push
         }
     }
     let missing = found.missing;
-    let told = Told::Deliver { attachment, push: number, items: sent };
-    again(queues, handle, Sent { to, told, parts, missing, left }).await
+    let request = Request::Deliver { attachment, push: number, items: sent };
+    again(queues, handle, Sent { to, request, parts, missing, left }).await
 }
 
 /// Whether the gateway is idle. Any other gateway attaches again soon and may bring settlements, so it keeps its messages until
 /// it does or dies.
 async fn is_deserted(queues: &Queues, gateway: NodeId, handle: &Handle) -> bool {
-    let nobody = queues.tell_queue(gateway, handle.local.group(), Told::Call, Vec::new()).await;
-    matches!(nobody, Ok((Heard::Done, _)))
+    let nobody = queues.send_request(gateway, handle.local.group(), Request::Call, Vec::new()).await;
+    matches!(nobody, Ok((Response::Done, _)))
 }
 
 /// Makes one attempt to send a prepared push.
 pub(super) async fn again(queues: Queues, handle: Arc<Handle>, sent: Sent) -> Pushed {
-    let Told::Deliver { attachment, .. } = sent.told else { unreachable!("a push delivers") };
+    let Request::Deliver { attachment, .. } = sent.request else { unreachable!("a push delivers") };
     let to = sent.to;
-    let answer = queues.tell_queue(to, handle.local.group(), sent.told.clone(), sent.parts.clone()).await;
+    let answer = queues.send_request(to, handle.local.group(), sent.request.clone(), sent.parts.clone()).await;
     let outcome = match answer {
-        Ok((Heard::Done, _)) => Outcome::Taken,
+        Ok((Response::Done, _)) => Outcome::Taken,
         Ok(_) if is_deserted(&queues, to, &handle).await => Outcome::Stale,
         answer => {
-            sleep(if answer.is_ok() { ATTENDS } else { AGAIN }).await;
+            sleep(if answer.is_ok() { REATTACH } else { AGAIN }).await;
             let outcome = Outcome::Lost(sent);
             return Pushed { to, attachment, missing: Vec::new(), left: Vec::new(), outcome };
         }

@@ -41,7 +41,7 @@ impl Strays {
     }
 
     /// The node is back, and none of its consumers lost anything.
-    pub(super) fn is_back(&mut self, node: NodeId) {
+    pub(super) fn mark_back(&mut self, node: NodeId) {
         if self.nodes.remove(&node) && self.nodes.is_empty() {
             *self = Self::default();
         }

@@ -4,26 +4,26 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{Leader, Teller};
-use crate::peer::queues::Heard;
+use super::{Leader, ReplySender};
+use crate::peer::queues::Response;
 use crate::queues::STRAY;
 
 impl Leader {
     /// Answers a gateway that reported its consumers.
-    pub(super) fn answer_consumers(&mut self, told: Teller, answer: Heard) {
-        self.had_consumers |= self.soft.has_consumers();
+    pub(super) fn answer_consumers(&mut self, responder: ReplySender, answer: Response) {
+        self.had_consumers |= self.deliveries.has_consumers();
         let spec = &self.handle.queue.spec;
         // An exclusive queue has no next leader.
         if spec.auto_delete && spec.exclusive.is_none() && self.other_config().is_some() {
-            self.orders.answer_after_commit(told, answer);
+            self.pending.answer_after_commit(responder, answer);
         } else {
-            let _gone = told.send(answer);
+            let _gone = responder.send(answer);
         }
     }
 
     pub(super) fn end_if_unused(&mut self) {
-        if self.soft.has_consumers() {
-            self.moments.used = Instant::now();
+        if self.deliveries.has_consumers() {
+            self.timers.used = Instant::now();
         }
         let unused = self.is_unused_since().is_some_and(|time| time <= Instant::now());
         let expired = self.expires_at().is_some_and(|time| time <= Instant::now());
@@ -35,13 +35,13 @@ impl Leader {
     /// When to delete an auto-delete queue that has lost its consumers. A new leader waits for `STRAY` while a node has not
     /// reported.
     pub(super) fn is_unused_since(&self) -> Option<Instant> {
-        let is_over = self.handle.queue.spec.auto_delete && self.had_consumers && !self.soft.has_consumers();
-        let all_known = self.roll.is_over() && !self.soft.has_strays();
-        is_over.then(|| if all_known { self.moments.led } else { self.moments.led + STRAY })
+        let is_over = self.handle.queue.spec.auto_delete && self.had_consumers && !self.deliveries.has_consumers();
+        let all_known = self.discovery.is_over() && !self.deliveries.has_strays();
+        is_over.then(|| if all_known { self.timers.led } else { self.timers.led + STRAY })
     }
 
     pub(super) fn expires_at(&self) -> Option<Instant> {
         let expires = u64::try_from(self.handle.rules().expires_ms?).ok()?;
-        Some(self.moments.used + Duration::from_millis(expires))
+        Some(self.timers.used + Duration::from_millis(expires))
     }
 }

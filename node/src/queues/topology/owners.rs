@@ -26,7 +26,7 @@ impl Queues {
                 continue;
             }
             looked = Some(image.version);
-            for (vhost, node, but) in self.bereft(&image, leads) {
+            for (vhost, node, but) in self.orphaned(&image, leads) {
                 let dropped = self.change_topology(&vhost, TopologyChange::DropOwned { node, but }).await;
                 match dropped {
                     Ok(()) => tracing::info!(node = node.0, vhost, "exclusive queues of ended connections are deleted"),
@@ -40,18 +40,18 @@ impl Queues {
     }
 
     /// The virtual hosts and nodes with orphaned queues, each with the boot id whose queues stay.
-    fn bereft(&self, image: &Image, leads_controller: bool) -> BTreeSet<(String, NodeId, Option<u64>)> {
+    fn orphaned(&self, image: &Image, leads_controller: bool) -> BTreeSet<(String, NodeId, Option<u64>)> {
         let here = self.owner(0);
-        let mut bereft = BTreeSet::new();
+        let mut orphaned = BTreeSet::new();
         for (name, vhost) in image.topology.vhosts.iter() {
             for (node, boot) in vhost.owning_processes() {
                 if node == here.node && boot != here.boot {
-                    bereft.insert((name.to_string(), node, Some(here.boot)));
+                    orphaned.insert((name.to_string(), node, Some(here.boot)));
                 } else if leads_controller && self.router.is_gone(node) {
-                    bereft.insert((name.to_string(), node, None));
+                    orphaned.insert((name.to_string(), node, None));
                 }
             }
         }
-        bereft
+        orphaned
     }
 }

@@ -8,7 +8,7 @@ use utoipa::ToSchema;
 use wire::amqp::{Array, Table, Value};
 
 use crate::queues::fields::{from_json, to_json};
-use crate::queues::said::argument;
+use crate::queues::headers::argument;
 
 /// Arguments by name.
 pub type Values = BTreeMap<String, Scalar>;

@@ -13,7 +13,7 @@ use super::pace::Pace;
 use super::shown::Shown;
 use super::strays::Strays;
 use crate::peer::channels::ConsumerKey;
-use crate::peer::queues::{Attachment, Attendant, Hold, Settled, Unattended};
+use crate::peer::queues::{Attachment, ConsumerRefused, ConsumerState, Hold, Settled};
 use crate::queues::types::CREDIT_MAX;
 
 /// Messages that were given to consumers and did not leave for their gateways yet.
@@ -83,13 +83,13 @@ pub(super) struct ConsumerUpdate<'a> {
     pub(super) attachment: Attachment,
     /// `consumers` is the gateway's full list.
     pub(super) all: bool,
-    pub(super) consumers: &'a [Attendant],
+    pub(super) consumers: &'a [ConsumerState],
 }
 
 /// The attachment has ended; the gateway must start a new one.
 pub(super) struct StaleAttachment;
 
-pub(super) struct Soft {
+pub(super) struct Deliveries {
     dispatch: Dispatch,
     gateways: BTreeMap<NodeId, Gateway>,
     /// The last attachment of each dropped gateway. It must not be reused, since its push numbers would repeat.
@@ -115,7 +115,7 @@ pub(super) struct Soft {
     pace: Option<Pace>,
 }
 
-impl Soft {
+impl Deliveries {
     /// An earlier leader may have delivered offsets below `old_below`.
     pub(super) fn new(old_below: i64, rules: &Arguments) -> Self {
         let mut dispatch = Dispatch::default();
@@ -185,12 +185,12 @@ impl Soft {
     }
 
     /// Updates the consumers of one gateway, and returns those that are refused.
-    pub(super) fn attend(
+    pub(super) fn sync_consumers(
         &mut self,
         cursor: &AckSet,
         update: ConsumerUpdate<'_>,
         deadline: i64,
-    ) -> Result<Vec<(u64, Unattended)>, StaleAttachment> {
+    ) -> Result<Vec<(u64, ConsumerRefused)>, StaleAttachment> {
         let ConsumerUpdate { from, attachment, all, consumers } = update;
         let known = self.gateways.get(&from).map(|gateway| gateway.attachment);
         let is_over = |by: &Attachment, from: u64| by.session == attachment.session && by.number >= from;
@@ -204,21 +204,21 @@ impl Soft {
             self.open(from, attachment);
         }
         let mut refused = Vec::new();
-        for attendant in consumers {
-            if let Err(why) = self.welcome(cursor, from, attendant, deadline) {
-                refused.push((attendant.consumer, why));
+        for state in consumers {
+            if let Err(why) = self.admit(cursor, from, state, deadline) {
+                refused.push((state.consumer, why));
             }
         }
         if all && refused.is_empty() {
-            self.strays.is_back(from);
+            self.strays.mark_back(from);
         }
         if all {
-            let named: BTreeSet<u64> = consumers.iter().map(|attendant| attendant.consumer).collect();
+            let named: BTreeSet<u64> = consumers.iter().map(|state| state.consumer).collect();
             let gateway = self.gateways.get(&from).into_iter();
             let others: Vec<u64> = gateway.flat_map(|gateway| gateway.consumers.keys().copied()).collect();
             self.gone(from, others.into_iter().filter(|consumer| !named.contains(consumer)));
         }
-        self.look_over();
+        self.recount();
         Ok(refused)
     }
 
@@ -229,15 +229,15 @@ impl Soft {
         self.gateways.insert(node, gateway);
     }
 
-    fn welcome(
+    fn admit(
         &mut self,
         cursor: &AckSet,
         from: NodeId,
-        attendant: &Attendant,
+        state: &ConsumerState,
         deadline: i64,
-    ) -> Result<(), Unattended> {
-        let Attendant { consumer: number, priority, exclusive, max_rate, gets, .. } = *attendant;
-        let credit = attendant.credit.min(CREDIT_MAX) as usize;
+    ) -> Result<(), ConsumerRefused> {
+        let ConsumerState { consumer: number, priority, exclusive, max_rate, gets, .. } = *state;
+        let credit = state.credit.min(CREDIT_MAX) as usize;
         if let Some(id) = self.id(from, number) {
             self.set_credit(id, credit);
             if let Some(known) = self.consumers.get_mut(&id) {
@@ -248,17 +248,17 @@ impl Soft {
         }
         // The peer format has no refusal for lost messages. The gateway infers the loss, since it knows that the consumer was
         // accepted.
-        if self.strays.has_lost(from, &attendant.holds) {
-            return Err(Unattended::Exclusive);
+        if self.strays.has_lost(from, &state.holds) {
+            return Err(ConsumerRefused::Exclusive);
         }
         let mut others = self.consumers.values().filter(|other| !other.gets && !gets);
         if others.any(|other| other.exclusive || exclusive) {
-            return Err(Unattended::Exclusive);
+            return Err(ConsumerRefused::Exclusive);
         }
         let pace = max_rate.map(Pace::new);
         let id = self.add(Consumer { gateway: from, number, credit, priority, exclusive, pace, gets });
         let open = |hold: &Hold| hold.first.max(cursor.state().floor)..hold.end.min(cursor.state().next);
-        let held = attendant.holds.iter().flat_map(|hold| open(hold).map(|offset| (offset, hold.failures)));
+        let held = state.holds.iter().flat_map(|hold| open(hold).map(|offset| (offset, hold.failures)));
         let is_held = |(offset, failures): &(i64, u32)| {
             cursor.is_live(*offset) && cursor.exception(*offset).failures == *failures
         };
@@ -308,7 +308,7 @@ impl Soft {
             gateway.outbox.retain(|outgoing| outgoing.consumer != number);
             self.forget(id);
         }
-        self.look_over();
+        self.recount();
     }
 
     /// Removes a gateway with its consumers.
@@ -316,7 +316,7 @@ impl Soft {
         let Some(gateway) = self.gateways.remove(&node) else { return };
         self.ended.insert(node, gateway.attachment);
         gateway.consumers.into_values().for_each(|id| self.forget(id));
-        self.look_over();
+        self.recount();
     }
 
     fn forget(&mut self, id: ConsumerId) {
@@ -328,7 +328,7 @@ impl Soft {
 
     /// Recounts the consumers and picks the single active one. It prefers one that holds messages, then the current one, then
     /// the highest priority, then the oldest.
-    fn look_over(&mut self) {
+    fn recount(&mut self) {
         let consuming = self.consumers.values().filter(|consumer| !consumer.gets);
         self.consuming = consuming.clone().count() as u64;
         let mut levels = consuming.map(|consumer| consumer.priority);
@@ -347,7 +347,7 @@ impl Soft {
     }
 
     /// Records the gateway's boot id, unless one is known.
-    pub(super) fn is_of(&mut self, node: NodeId, boot: Option<u64>) {
+    pub(super) fn set_boot(&mut self, node: NodeId, boot: Option<u64>) {
         if let Some(gateway) = self.gateways.get_mut(&node) {
             gateway.boot = gateway.boot.or(boot);
         }
@@ -550,7 +550,7 @@ impl Soft {
     }
 
     /// Drops the gateway if `attachment` is still its current one.
-    pub(super) fn is_stale(&mut self, to: NodeId, attachment: Attachment) {
+    pub(super) fn drop_stale(&mut self, to: NodeId, attachment: Attachment) {
         if self.gateways.get(&to).is_some_and(|gateway| gateway.attachment == attachment) {
             self.leave(to);
         }

@@ -3,9 +3,9 @@ use model::exchange::{ArgValue, Headers};
 use wire::amqp::{Properties, ShortStr, Value};
 
 /// Properties that routing may read.
-pub struct Said(pub Properties);
+pub struct MessageHeaders(pub Properties);
 
-impl Headers for Said {
+impl Headers for MessageHeaders {
     fn get(&self, name: &str) -> Option<ArgValue> {
         self.0.headers.as_ref()?.get(name).map(|value| argument(&value))
     }

@@ -12,8 +12,8 @@ use model::planted::{self, Bug};
 use raft::{ProposeError, Proposed};
 use storage::codec;
 
-use super::{CURSOR, Teller};
-use crate::peer::queues::Heard;
+use super::{CURSOR, ReplySender};
+use crate::peer::queues::Response;
 
 /// Settlements in one entry; below the limit of a cursor command.
 const SETTLED_MAX: usize = model::limits::CURSOR_SETTLE_MAX / 2;
@@ -26,18 +26,18 @@ pub(super) enum Change {
 }
 
 #[derive(Default)]
-pub(super) struct Orders {
+pub(super) struct PendingCommit {
     settlements: Vec<(Verdict, BTreeSet<i64>)>,
     count: usize,
     /// Answers that are sent after the commit.
-    tellers: Vec<(Teller, Heard)>,
+    waiters: Vec<(ReplySender, Response)>,
     commands: Vec<CursorCommand>,
-    changes: Vec<(Change, Teller)>,
+    changes: Vec<(Change, ReplySender)>,
 }
 
-pub(super) struct Flight {
+pub(super) struct InFlight {
     decided: BoxFuture<'static, Result<Vec<Result<Reply, CursorRefusal>>, String>>,
-    orders: Orders,
+    pending: PendingCommit,
     /// The index of the first [`Change`] among the entry's commands.
     first_change: usize,
 }
@@ -49,17 +49,17 @@ pub(super) enum Decided {
         /// The lowest offset that a seek moved to.
         rewind: Option<i64>,
         /// Settlements that a full cursor refused; the leader proposes them again later.
-        refused: Orders,
+        refused: PendingCommit,
         /// Another command was refused, so dead letters pause.
         strained: bool,
     },
     /// The proposal may not be committed: its changes, and the reason.
-    Failed(Orders, String),
+    Failed(PendingCommit, String),
 }
 
-impl Orders {
+impl PendingCommit {
     pub(super) fn is_empty(&self) -> bool {
-        let settles = self.count > 0 || !self.tellers.is_empty();
+        let settles = self.count > 0 || !self.waiters.is_empty();
         !settles && self.commands.is_empty() && self.changes.is_empty()
     }
 
@@ -91,47 +91,57 @@ impl Orders {
     }
 
     /// Replies `Done` once all settlements so far are committed.
-    pub(super) fn tell(&mut self, told: Teller) {
-        if self.count == 0 && self.tellers.is_empty() || planted::is(Bug::SettledBeforeCommit) {
-            let _gone = told.send(Heard::Done);
+    pub(super) fn reply_when_committed(&mut self, responder: ReplySender) {
+        if self.count == 0 && self.waiters.is_empty() || planted::is(Bug::SettledBeforeCommit) {
+            let _gone = responder.send(Response::Done);
         } else {
-            self.answer_after_commit(told, Heard::Done);
+            self.answer_after_commit(responder, Response::Done);
         }
     }
 
     /// Sends `answer` when the next entry is committed.
-    pub(super) fn answer_after_commit(&mut self, told: Teller, answer: Heard) {
-        self.tellers.push((told, answer));
+    pub(super) fn answer_after_commit(&mut self, responder: ReplySender, answer: Response) {
+        self.waiters.push((responder, answer));
     }
 
     pub(super) fn add(&mut self, command: CursorCommand) {
         self.commands.push(command);
     }
 
-    pub(super) fn change(&mut self, change: Change, told: Teller) {
-        self.changes.push((change, told));
+    pub(super) fn change(&mut self, change: Change, responder: ReplySender) {
+        self.changes.push((change, responder));
     }
 
     /// Puts earlier changes back in front of these.
-    pub(super) fn put_back(&mut self, before: Orders) {
+    pub(super) fn put_back(&mut self, before: PendingCommit) {
         let later = std::mem::replace(self, before);
         for (verdict, offsets) in later.settlements {
             offsets.into_iter().for_each(|offset| self.settle(offset, verdict));
         }
-        self.tellers.extend(later.tellers);
+        self.waiters.extend(later.waiters);
         self.commands.extend(later.commands);
         self.changes.extend(later.changes);
     }
 
     /// Answers all waiting callers with `NotHere`.
     pub(super) fn dismiss(&mut self) {
-        let changes = self.changes.drain(..).map(|(_, told)| told);
-        self.tellers.drain(..).map(|(told, _)| told).chain(changes).for_each(|told| drop(told.send(Heard::NotHere)));
+        let changes = self.changes.drain(..).map(|(_, responder)| responder);
+        self.waiters
+            .drain(..)
+            .map(|(responder, _)| responder)
+            .chain(changes)
+            .for_each(|responder| drop(responder.send(Response::NotHere)));
     }
 
     /// Proposes one entry, and returns it with the settlements that did not fit. A purge drops the messages below `end` except
     /// `keep`.
-    pub(super) fn propose(mut self, raft: &raft::Group, now_ms: i64, end: i64, keep: Ranges) -> (Flight, Orders) {
+    pub(super) fn propose(
+        mut self,
+        raft: &raft::Group,
+        now_ms: i64,
+        end: i64,
+        keep: Ranges,
+    ) -> (InFlight, PendingCommit) {
         let rest = self.split();
         let run = |command| CursorCommand::Run { cursor: CURSOR, command };
         let settlement = |(verdict, offsets): &(Verdict, BTreeSet<i64>)| Settlement {
@@ -155,7 +165,7 @@ impl Orders {
         commands.extend(others);
         let payload = Payload::command(Tag::CursorBatch, now_ms, codec::encode(&Batch(commands)));
         let decided = Box::pin(commit(raft.clone(), payload));
-        (Flight { decided, orders: self, first_change }, rest)
+        (InFlight { decided, pending: self, first_change }, rest)
     }
 
     /// Answers the waiting callers; the replies to changes begin at `first_change`. Callers do not wait for settlements that a
@@ -163,7 +173,7 @@ impl Orders {
     fn committed(mut self, mut replies: Vec<Result<Reply, CursorRefusal>>, first_change: usize) -> Decided {
         let changed = replies.split_off(first_change.min(replies.len()));
         let strained = changed.iter().skip(self.changes.len()).any(Result::is_err);
-        let mut refused = Orders::default();
+        let mut refused = PendingCommit::default();
         if let Some(Ok(Reply::Settled(each))) = replies.last() {
             let mut each = each.iter();
             let full = |_: &mut (Verdict, BTreeSet<i64>)| matches!(each.next(), Some(Err(Refusal::Full)));
@@ -171,26 +181,26 @@ impl Orders {
                 offsets.into_iter().for_each(|offset| refused.settle(offset, verdict));
             }
         }
-        self.tellers.into_iter().for_each(|(told, answer)| drop(told.send(answer)));
+        self.waiters.into_iter().for_each(|(responder, answer)| drop(responder.send(answer)));
         let mut rewind = None;
-        for ((change, told), reply) in self.changes.into_iter().zip(changed) {
-            let heard = match (change, reply) {
-                (Change::Purge, Ok(Reply::Changed(count))) => Heard::Purged(count),
+        for ((change, responder), reply) in self.changes.into_iter().zip(changed) {
+            let response = match (change, reply) {
+                (Change::Purge, Ok(Reply::Changed(count))) => Response::Purged(count),
                 (Change::Seek(to), Ok(Reply::Changed(count))) => {
                     rewind = rewind.into_iter().chain([to]).min();
-                    Heard::Sought(count)
+                    Response::Sought(count)
                 }
-                _ => Heard::NotHere,
+                _ => Response::NotHere,
             };
-            let _gone = told.send(heard);
+            let _gone = responder.send(response);
         }
         let offsets = self.settlements.into_iter().flat_map(|(_, offsets)| offsets);
         Decided::Committed { ranges: offsets.map(|offset| (offset, offset + 1)).collect(), rewind, refused, strained }
     }
 
     /// Splits off the settlements that do not fit into one entry. All waiting replies move with them.
-    fn split(&mut self) -> Orders {
-        let mut rest = Orders::default();
+    fn split(&mut self) -> PendingCommit {
+        let mut rest = PendingCommit::default();
         if self.count <= SETTLED_MAX {
             return rest;
         }
@@ -207,7 +217,7 @@ impl Orders {
             later.into_iter().for_each(|offset| rest.settle(offset, verdict));
         }
         self.count -= rest.count;
-        rest.tellers = std::mem::take(&mut self.tellers);
+        rest.waiters = std::mem::take(&mut self.waiters);
         rest
     }
 }
@@ -226,30 +236,30 @@ async fn commit(raft: raft::Group, payload: Payload) -> Result<Vec<Result<Reply,
 }
 
 /// Waits for the proposal that is under way.
-pub(super) async fn decided(flight: &mut Option<Flight>) -> Decided {
-    let Some(under_way) = flight else { return std::future::pending().await };
+pub(super) async fn decided(in_flight: &mut Option<InFlight>) -> Decided {
+    let Some(under_way) = in_flight else { return std::future::pending().await };
     let outcome = (&mut under_way.decided).await;
-    let Some(Flight { orders, first_change, .. }) = flight.take() else { return std::future::pending().await };
+    let Some(InFlight { pending, first_change, .. }) = in_flight.take() else { return std::future::pending().await };
     match outcome {
-        Ok(replies) => orders.committed(replies, first_change),
-        Err(why) => Decided::Failed(orders, why),
+        Ok(replies) => pending.committed(replies, first_change),
+        Err(why) => Decided::Failed(pending, why),
     }
 }
 
-impl Flight {
+impl InFlight {
     /// Whether any settlement has a matching verdict.
     pub(super) fn settles(&self, verdict: impl Fn(Verdict) -> bool) -> bool {
-        self.orders.settles(verdict)
+        self.pending.settles(verdict)
     }
 
     /// Replies `Done` once all settlements so far are committed.
-    pub(super) fn tell(&mut self, told: Teller) {
-        self.orders.answer_after_commit(told, Heard::Done);
+    pub(super) fn reply_when_committed(&mut self, responder: ReplySender) {
+        self.pending.answer_after_commit(responder, Response::Done);
     }
 
     /// Answers all waiting callers with `NotHere`.
     pub(super) fn refuse(mut self) {
-        self.orders.dismiss();
+        self.pending.dismiss();
     }
 }
 
@@ -266,27 +276,27 @@ mod tests {
 
     #[test]
     fn what_was_not_committed_is_wanted_again_with_those_who_wait_for_it() {
-        let (told, mut answer) = oneshot::channel();
-        let (mut failed, mut later) = (Orders::default(), Orders::default());
+        let (responder, mut answer) = oneshot::channel();
+        let (mut failed, mut later) = (PendingCommit::default(), PendingCommit::default());
         failed.settle(3, Verdict::Accept);
-        failed.tell(told);
+        failed.reply_when_committed(responder);
         later.settle(5, Verdict::Accept);
         later.put_back(failed);
         assert_eq!(later.settlements(), 2);
         assert!(answer.try_recv().is_err(), "nothing is committed yet");
         later.dismiss();
-        assert_eq!(answer.try_recv(), Ok(Heard::NotHere));
+        assert_eq!(answer.try_recv(), Ok(Response::NotHere));
         let Decided::Committed { ranges, .. } = later.committed(Vec::new(), 0) else { panic!("it is committed") };
         assert_eq!(ranges, [(3, 4), (5, 6)]);
     }
 
     #[test]
     fn what_there_is_no_room_for_is_wanted_again() {
-        let mut orders = Orders::default();
-        orders.settle(3, Verdict::Accept);
-        orders.settle(5, Verdict::Expire);
+        let mut pending = PendingCommit::default();
+        pending.settle(3, Verdict::Accept);
+        pending.settle(5, Verdict::Expire);
         let replies = vec![Ok(Reply::Settled(vec![Ok(1), Err(Refusal::Full)]))];
-        let Decided::Committed { ranges, refused, .. } = orders.committed(replies, 1) else {
+        let Decided::Committed { ranges, refused, .. } = pending.committed(replies, 1) else {
             panic!("it is committed")
         };
         assert_eq!(ranges, [(3, 4)]);

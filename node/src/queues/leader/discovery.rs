@@ -10,7 +10,7 @@ use futures::stream::FuturesUnordered;
 use model::{GroupId, NodeId};
 use tokio::time::Instant;
 
-use crate::peer::queues::{Heard, Told};
+use crate::peer::queues::{Request, Response};
 use crate::queues::Queues;
 use crate::router::Router;
 
@@ -19,7 +19,7 @@ const GRACE: Duration = Duration::from_secs(1);
 /// How often the nodes that are waited for are looked at.
 pub(super) const LOOK: Duration = Duration::from_millis(50);
 
-pub(super) struct Roll {
+pub(super) struct ConsumerDiscovery {
     pub(super) until: Instant,
     /// Nodes that have not reported yet, with their boot id when they were asked.
     silent: BTreeMap<NodeId, Option<u64>>,
@@ -27,14 +27,14 @@ pub(super) struct Roll {
     answers: FuturesUnordered<BoxFuture<'static, Option<NodeId>>>,
 }
 
-impl Roll {
+impl ConsumerDiscovery {
     /// A discovery that is already complete.
     pub(super) fn over() -> Self {
         Self { until: Instant::now(), silent: BTreeMap::new(), answers: FuturesUnordered::new() }
     }
 
     /// Asks all nodes that may be alive, including those not heard from since this node started.
-    pub(super) fn call(queues: &Queues, group: GroupId) -> Self {
+    pub(super) fn start(queues: &Queues, group: GroupId) -> Self {
         let image = queues.image();
         let router = &queues.router;
         let may_live = |node: &NodeId| !router.is_given_up(*node) || router.is_paused(*node);
@@ -42,8 +42,8 @@ impl Roll {
         let silent: BTreeMap<NodeId, _> = asked.map(|node| (node, router.heard_last(node))).collect();
         let ask = |node: &NodeId| -> BoxFuture<'static, Option<NodeId>> {
             let node = *node;
-            let answer = queues.tell_queue(node, group, Told::Call, Vec::new());
-            Box::pin(async move { matches!(answer.await, Ok((Heard::Done, _))).then_some(node) })
+            let answer = queues.send_request(node, group, Request::Call, Vec::new());
+            Box::pin(async move { matches!(answer.await, Ok((Response::Done, _))).then_some(node) })
         };
         let answers = silent.keys().map(ask).collect();
         Self { until: Instant::now() + GRACE, silent, answers }
@@ -52,12 +52,12 @@ impl Roll {
     /// Waits for the next answer; `None` if there is none to come.
     pub(super) async fn answered(&mut self) -> Option<()> {
         let nobody = self.answers.next().await?;
-        nobody.into_iter().for_each(|node| self.attended(node));
+        nobody.into_iter().for_each(|node| self.synced(node));
         Some(())
     }
 
     /// All consumers of this node are known.
-    pub(super) fn attended(&mut self, node: NodeId) {
+    pub(super) fn synced(&mut self, node: NodeId) {
         self.silent.remove(&node);
     }
 
@@ -86,16 +86,21 @@ mod tests {
         let nodes = [NodeId(1), NodeId(2), NodeId(3)];
         let nobody = |node: NodeId| -> BoxFuture<'static, Option<NodeId>> { Box::pin(async move { Some(node) }) };
         let answers = [nobody(nodes[1]), Box::pin(async { None })].into_iter().collect();
-        let mut roll = Roll { until: Instant::now() + GRACE, silent: nodes.map(|node| (node, None)).into(), answers };
-        while roll.answered().await.is_some() {}
-        assert!(roll.silent.keys().eq([&nodes[0], &nodes[2]]));
-        roll.attended(nodes[0]);
-        assert!(!roll.is_over());
-        let mut known = Roll { until: roll.until, silent: roll.silent.clone(), answers: FuturesUnordered::new() };
-        known.attended(nodes[2]);
+        let mut discovery =
+            ConsumerDiscovery { until: Instant::now() + GRACE, silent: nodes.map(|node| (node, None)).into(), answers };
+        while discovery.answered().await.is_some() {}
+        assert!(discovery.silent.keys().eq([&nodes[0], &nodes[2]]));
+        discovery.synced(nodes[0]);
+        assert!(!discovery.is_over());
+        let mut known = ConsumerDiscovery {
+            until: discovery.until,
+            silent: discovery.silent.clone(),
+            answers: FuturesUnordered::new(),
+        };
+        known.synced(nodes[2]);
         assert!(known.is_over());
         tokio::time::advance(GRACE).await;
-        assert!(roll.is_over());
+        assert!(discovery.is_over());
     }
 
     #[tokio::test(start_paused = true)]
@@ -107,24 +112,31 @@ mod tests {
         beat(dead);
         tokio::time::advance(dead_after).await;
         let asked = [(still, Some(7)), (dead, Some(7))];
-        let call = || Roll { until: Instant::now() + GRACE, silent: asked.into(), answers: FuturesUnordered::new() };
-        let mut roll = call();
+        let start = || ConsumerDiscovery {
+            until: Instant::now() + GRACE,
+            silent: asked.into(),
+            answers: FuturesUnordered::new(),
+        };
+        let mut discovery = start();
         router.refused(dead, Instant::now());
         tokio::time::advance(2 * GRACE).await;
-        assert!(roll.look(&router).is_empty() && !roll.is_over());
-        assert!(roll.silent.keys().eq([&still]));
+        assert!(discovery.look(&router).is_empty() && !discovery.is_over());
+        assert!(discovery.silent.keys().eq([&still]));
         beat(still);
-        assert!(roll.look(&router).is_empty() && !roll.is_over(), "it is about to say what its consumers hold");
+        assert!(
+            discovery.look(&router).is_empty() && !discovery.is_over(),
+            "it is about to say what its consumers hold"
+        );
         tokio::time::advance(GRACE).await;
         beat(still);
-        assert_eq!(roll.look(&router), BTreeSet::from([still]));
-        let mut roll = call();
+        assert_eq!(discovery.look(&router), BTreeSet::from([still]));
+        let mut discovery = start();
         router.heard(still, PeerState::now(8, true, 0, true, false), None);
-        assert!(roll.look(&router).is_empty() && roll.is_over(), "another process has nobody's messages");
-        let mut roll = call();
+        assert!(discovery.look(&router).is_empty() && discovery.is_over(), "another process has nobody's messages");
+        let mut discovery = start();
         beat(still);
         tokio::time::advance(5 * GRACE).await;
-        roll.look(&router);
-        assert!(roll.is_over(), "it is gone");
+        discovery.look(&router);
+        assert!(discovery.is_over(), "it is gone");
     }
 }
