@@ -1,6 +1,6 @@
-//! The actors of a node (ractor): a root that supervises the controller actor and one actor per local partition replica.
-//! Owns starting, restarting and ending them. One partition's failure restarts that partition only.
-//! Names carry the node id, nobody is looked up by name: many nodes share one process in the simulation.
+//! The actors of a node (ractor): a root that supervises the controller actor and one actor per local replica.
+//! A failure of one partition restarts only that partition.
+//! Actor names carry the node id and are never looked up, because the simulation runs many nodes in one process.
 mod controller;
 mod partition;
 mod root;
@@ -18,14 +18,14 @@ use crate::cluster::failover;
 use crate::log::{quiesce, retention};
 use crate::router::Router;
 
-/// A failed actor is started again after this, doubled with each failure up to the second value.
+/// The first and the longest delay before a failed actor restarts. The delay doubles with each failure.
 const RESTART: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(5));
 /// How long stopping the tree may take.
 const STOP: Duration = Duration::from_secs(10);
-/// With this reason an actor ends for good.
+/// The stop reason of an actor that must not be restarted.
 const DESTROYED: &str = "destroyed";
 
-/// Rafts of partitions that open at a time: thousands of elections at once time each other out, in order they take seconds.
+/// How many Raft groups may open at a time. Thousands of simultaneous elections time each other out.
 pub const OPENINGS: usize = 256;
 
 /// The running tree.
@@ -39,7 +39,7 @@ pub struct Tree {
 }
 
 impl Tree {
-    /// Starts the root, the controller actor, and from now on what the image says.
+    /// Starts the root and the controller actor. The root then starts the replicas that the image places here.
     ///
     /// # Errors
     /// The controller's replica cannot be opened.
@@ -97,14 +97,14 @@ impl Tree {
         self.ended.clone()
     }
 
-    /// Hands the leaderships of this node over, as far as others take them. From then on it takes no dead node's place either: where all
-    /// nodes stop, the others' leaders go on after the start.
+    /// Transfers this node's leaderships where possible, and stops campaigning in place of dead nodes: if all nodes are
+    /// stopping, the other leaders can then resume their terms after the restart.
     pub async fn leave(&self) {
         self.failover.abort();
         failover::leave(&self.router).await;
     }
 
-    /// Stops everything. What the node led and may lead on, if all rafts are closed, and all that they wrote is on disk.
+    /// Stops all actors. Returns the terms that this node may resume, if every Raft group is closed and synced.
     pub async fn stop(self) -> Option<raft::Terms> {
         self.end_helpers();
         let _already_stopped = self.root.stop_and_wait(None, Some(STOP)).await;
@@ -112,8 +112,8 @@ impl Tree {
     }
 }
 
-/// A raft may end by itself (a panic within it); then its actor fails, and both begin anew. One in quarantine stays, and so does one
-/// that has met an entry that this build does not understand: it would meet that again.
+/// Fails if the Raft group has ended by itself (a panic), so that actor and group restart together. A restart would not
+/// help a group that is quarantined or has met an entry that this build does not understand.
 fn check_runs(raft: &raft::Group) -> Result<(), String> {
     match raft.status_now().stopped {
         Some(why) if raft.quarantined().is_none() && raft.unknown_entry().is_none() => {

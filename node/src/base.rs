@@ -26,37 +26,31 @@ pub use error::{Error, Leader};
 /// Whether this node belongs to a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// It looks for one; the words say what it waits for.
+    /// The node is looking for its cluster; the text says what it waits for.
     Seeking(String),
-    /// It may not take part; the words say why and what to do.
+    /// The cluster refuses the node; the text says why and what to do.
     Refused(String),
-    /// It does.
     Member,
 }
 
 /// One partition of one incarnation of a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PartitionRef {
-    /// The topic's UUID.
     pub topic: TopicId,
     /// The partition's number, from 0.
     pub index: PartitionIndex,
 }
 
 pub struct Base {
-    /// Settings.
     pub(crate) config: Config,
-    /// Metrics.
     pub(crate) metrics: Arc<Metrics>,
-    /// Time.
     pub(crate) clock: Arc<dyn Clock>,
     /// Where every group is.
     pub(crate) router: Arc<Router>,
-    /// The other nodes.
     pub(crate) peers: Arc<Peers>,
     /// The log.
     pub(crate) reader: storage::Reader,
-    /// Bytes that may be in flight.
+    /// Limits the bytes of appends in flight.
     pub(crate) budget: Arc<AppendBudget>,
     /// The controller's image.
     pub(crate) image: watch::Receiver<Arc<Image>>,
@@ -65,28 +59,25 @@ pub struct Base {
     pub(crate) conditions: Conditions,
 }
 
-/// Why this node may refuse, for a while or for good.
+/// Conditions under which this node refuses work.
 #[derive(Default)]
 pub(crate) struct Conditions {
     disk_full: AtomicBool,
     disk_low: AtomicBool,
-    /// So is the disk of another node.
+    /// The disk of another live node is nearly full.
     others_low: AtomicBool,
     stopping: AtomicBool,
 }
 
 impl Base {
-    /// The configuration of this node.
     pub fn config(&self) -> &Config {
         &self.config
     }
 
-    /// The metrics of this node.
     pub fn metrics(&self) -> &Arc<Metrics> {
         &self.metrics
     }
 
-    /// Time.
     pub fn clock(&self) -> &Arc<dyn Clock> {
         &self.clock
     }
@@ -101,7 +92,6 @@ impl Base {
         self.image.clone()
     }
 
-    /// This node.
     pub fn node_id(&self) -> NodeId {
         self.router.node()
     }
@@ -116,18 +106,18 @@ impl Base {
         self.router.leader(GroupId::CONTROLLER).node
     }
 
-    /// Who leads `group`: from this node's own raft, else from the leaders' heartbeats.
+    /// The leader of `group`, from the local replica or from other nodes' heartbeats.
     pub fn leader(&self, group: GroupId) -> Leader {
         let found = self.router.leader(group);
         Leader { node: found.node, epoch: epoch_of(found.term) }
     }
 
-    /// Whether `node` beats.
+    /// Whether `node` is this node or has sent a heartbeat recently.
     pub fn is_alive(&self, node: NodeId) -> bool {
         self.router.is_alive(node)
     }
 
-    /// Whether to name `node` to clients: it beats, or this node stood still and cannot know yet.
+    /// Whether to list `node` to clients: it is alive, or this process was suspended and cannot know yet.
     pub fn is_presumed_alive(&self, node: NodeId) -> bool {
         self.router.is_presumed_alive(node)
     }
@@ -137,8 +127,8 @@ impl Base {
         self.conditions.disk_full.load(Ordering::Relaxed)
     }
 
-    /// Why a partition led here takes no appends for now: this disk is full, or too few of its replicas have space. While a majority
-    /// has, a node whose disk is full is not waited for, as if it had died; what the last ones keep free lets them go on.
+    /// Why a partition led here refuses appends: this disk is full, or no majority of its voters has space. A minority
+    /// with full disks is treated like a dead one.
     pub(crate) fn lacks_space(&self, local: &LocalPartition) -> Option<&'static str> {
         if self.is_disk_full() {
             return Some("the disk of the leader is full");
@@ -151,12 +141,12 @@ impl Base {
         (with_space <= voters.len() / 2).then_some("too few replicas have space left on their disks")
     }
 
-    /// Whether `node` is silent for so long that what was its own may be given away.
+    /// Whether `node` has been silent long enough that its node id and its exclusive queues may be released.
     pub fn has_gone(&self, node: NodeId) -> bool {
         self.router.is_gone(node)
     }
 
-    /// Whether that is near: who would not hear of a refusal has to stop before.
+    /// Whether the disk is nearly full. Publishers that would not notice a refusal must be blocked from here on.
     pub fn is_disk_low(&self) -> bool {
         self.conditions.disk_low.load(Ordering::Relaxed)
     }
@@ -171,17 +161,16 @@ impl Base {
         image.nodes.keys().copied().filter(alarmed).collect()
     }
 
-    /// Says from now on that this node does not serve: it is about to hand its leaderships over and to stop.
+    /// Marks the node as not ready, before it transfers its leaderships and stops.
     pub fn stop(&self) {
         self.conditions.stopping.store(true, Ordering::Relaxed);
     }
 
-    /// Whether it is about to stop.
     pub fn is_stopping(&self) -> bool {
         self.conditions.stopping.load(Ordering::Relaxed)
     }
 
-    /// Looks how much space is left; says so when that begins or ends to be too little.
+    /// Updates the disk conditions from the free space, and logs when the disk becomes full or recovers.
     pub fn look_at_disk(&self) {
         let Ok(free) = self.reader.disk_free() else { return };
         self.metrics.storage.disk_free_bytes.set(i64::try_from(free).unwrap_or(i64::MAX));
@@ -198,7 +187,7 @@ impl Base {
         }
     }
 
-    /// Counts what the store takes, file by file.
+    /// Updates the metric of used disk space, which reads the size of every file.
     pub fn look_at_disk_use(&self) {
         let Ok(usage) = self.reader.disk_usage() else { return };
         self.metrics.storage.disk_used_bytes.set(i64::try_from(usage.used).unwrap_or(i64::MAX));

@@ -46,9 +46,9 @@ struct Inner {
     control: control::Control,
     wishes: auto_create::Wishes,
     connections: connections::Connections,
-    /// A replica that did not serve yet when somebody asked.
+    /// The group at which the last readiness check failed. The next check starts there.
     lagged: AtomicU32,
-    /// Why messages were refused lately, for the log.
+    /// Throttles the log lines about refused messages.
     nacks: Throttle,
 }
 

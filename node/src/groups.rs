@@ -1,5 +1,5 @@
-//! Consumer groups, asked by their protocol: finds the shard that coordinates a group, and its replica if that leads here.
-//! Reads look at the replicated machine behind a proof of leadership; the rest goes to the shard's actor.
+//! Consumer groups: finds the shard that coordinates a group, and its replica if this node leads it.
+//! Reads use the replicated machine after a quorum has confirmed the leader. Other requests go to the shard's actor.
 pub(crate) mod coordinator;
 mod lag;
 
@@ -25,7 +25,7 @@ pub use crate::router::desk::{Beating, Denied, Joined, Joining, Synced};
 
 /// How long making the shards, and finding their leaders, may take before the client is told to ask again.
 const MAKING: Duration = Duration::from_secs(5);
-/// Between two looks at whether a shard is led.
+/// How often the router is polled for a shard's leader.
 const LOOK: Duration = Duration::from_millis(10);
 /// How long a quorum may take to confirm the leader that is read from.
 const PROOF: Duration = Duration::from_secs(2);
@@ -33,13 +33,11 @@ const PROOF: Duration = Duration::from_secs(2);
 /// Why a group was not made to rebalance.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotRebalanced {
-    /// There is none.
     #[error("there is no such group")]
     Unknown,
-    /// Nobody would notice.
     #[error("the group has no members: nobody could share its partitions anew")]
     Empty,
-    /// The coordinator cannot be asked, or not now; in words.
+    /// The coordinator could not be reached, or failed.
     #[error("the group was not made to rebalance: {0}")]
     Failed(String),
 }
@@ -84,17 +82,17 @@ impl Groups {
         Self(Arc::new(Inner { log, cluster, making: Default::default(), lags: Default::default() }))
     }
 
-    /// The node that coordinates a group. The first to ask makes the shards.
+    /// The node that coordinates a group. The first call in a cluster creates the shards.
     ///
     /// # Errors
-    /// `Unavailable`: there are no shards yet, or nobody leads this one.
+    /// `Unavailable`: there are no shards yet, or the group's shard has no leader.
     pub async fn coordinator(&self, group: &str) -> Result<NodeId, Denied> {
         let deadline = Instant::now() + MAKING;
         if self.shard(group).is_none() {
             let _late = timeout(MAKING, self.make_shards()).await;
         }
-        // A broken connection is the first sign of a killed node, and franz-go gives its partitions up if it is sent to one.
-        // A leader that still beats after this time lives: only the way from here to it is closed.
+        // A broken connection is the first sign of a killed node, and franz-go gives up its partitions if it is sent to
+        // one. A leader whose heartbeats still arrive after this time is alive, and only unreachable from here.
         let doubt_until = deadline.min(Instant::now() + self.config.raft.node_dead_after);
         loop {
             let doubts = Instant::now() < doubt_until;
@@ -116,7 +114,7 @@ impl Groups {
         self.peers.is_connected(node)
     }
 
-    /// Several may ask at once: one topic is made, and the others find it.
+    /// Creates the topic of the coordinator shards once, however many callers ask at the same time.
     async fn make_shards(&self) {
         let _one = self.0.making.lock().await;
         if self.image().topic(CONSUMER_OFFSETS).is_some() {
@@ -140,40 +138,40 @@ impl Groups {
         self.router.local(shard).filter(|local| self.router.leads_on(local)).ok_or(Denied::NotCoordinator)
     }
 
-    /// A member joins; waits for the generation.
+    /// JoinGroup: waits for the next generation.
     ///
     /// # Errors
-    /// As [`Denied`] says.
+    /// See [`Denied`].
     pub async fn join_group(&self, joining: Joining) -> Result<Joined, Denied> {
         let local = self.coordinated(&joining.join.who.group)?;
         let desk = local.desk().ok_or(Denied::NotCoordinator)?;
         desk.visit(|told| Visit::Join(joining, told)).await
     }
 
-    /// A member asks for its assignment, or brings everybody's; waits for it.
+    /// SyncGroup: waits for the member's assignment. The group's leader supplies all assignments.
     ///
     /// # Errors
-    /// As [`Denied`] says.
+    /// See [`Denied`].
     pub async fn sync_group(&self, sync: Sync) -> Result<Synced, Denied> {
         let local = self.coordinated(&sync.who.group)?;
         let desk = local.desk().ok_or(Denied::NotCoordinator)?;
         desk.visit(|told| Visit::Sync(sync, told)).await
     }
 
-    /// A member lives.
+    /// A heartbeat of the classic protocol.
     ///
     /// # Errors
-    /// As [`Denied`] says.
+    /// See [`Denied`].
     pub async fn group_heartbeat(&self, who: Who) -> Result<(), Denied> {
         let local = self.coordinated(&who.group)?;
         let desk = local.desk().ok_or(Denied::NotCoordinator)?;
         desk.visit(|told| Visit::Heartbeat(who, told)).await
     }
 
-    /// A member of the consumer protocol lives, joins, leaves or has given partitions up. Gives its id too.
+    /// A heartbeat of the consumer protocol. Returns the member's id with the response.
     ///
     /// # Errors
-    /// As [`Denied`] says.
+    /// See [`Denied`].
     pub async fn consumer_heartbeat(&self, beating: Beating) -> Result<(String, Beaten), Denied> {
         let local = self.coordinated(&beating.beat.who.group)?;
         let desk = local.desk().ok_or(Denied::NotCoordinator)?;
@@ -190,10 +188,10 @@ impl Groups {
         desk.visit(|told| Visit::Run(command, told)).await
     }
 
-    /// Makes a group rebalance, whichever node coordinates it. With `dry_run` only says how it stands.
+    /// Makes a group rebalance, whichever node coordinates it. With `dry_run` only reports the group's state.
     ///
     /// # Errors
-    /// Why not.
+    /// See [`NotRebalanced`].
     pub async fn rebalance_group(&self, group: &str, dry_run: bool) -> Result<Rebalanced, NotRebalanced> {
         let shard = self.shard(group).ok_or(NotRebalanced::Unknown)?;
         let late = || NotRebalanced::Failed("its coordinator is not known, or does not answer in time".to_owned());
@@ -208,7 +206,7 @@ impl Groups {
         }
     }
 
-    /// The same of a group that is coordinated here; inside, the group's own refusal.
+    /// Rebalances a group that is coordinated here. The inner error is the group's own refusal.
     pub(super) async fn rebalance_here(&self, group: &str, dry_run: bool) -> Result<Result<Rebalanced, Code>, Denied> {
         let before = match self.read_group(group, |group| group.map(standing)).await? {
             None => return Ok(Err(Code::GroupIdNotFound)),
@@ -238,7 +236,7 @@ impl Groups {
     /// Reads every shard that this node leads.
     ///
     /// # Errors
-    /// `Loading`, `NotCoordinator`: of one of them.
+    /// `Loading` or `NotCoordinator`, if any shard fails.
     pub async fn read_shards<R>(&self, mut read: impl FnMut(&CoordinatorMachine) -> R) -> Result<Vec<R>, Denied> {
         let mut all = Vec::new();
         for local in self.router.locals() {
@@ -260,14 +258,14 @@ fn standing(group: &Group) -> GroupStanding {
     GroupStanding { state: group.kind.state().to_owned(), generation, members }
 }
 
-/// Whether the replica leads, by the word of a quorum, and knows all that was committed.
+/// Has a quorum confirm that the replica leads and has applied all committed entries.
 async fn confirm(local: &LocalPartition) -> Result<(), Denied> {
     if !local.raft().knows_end() {
         return Err(Denied::Loading);
     }
     match timeout(PROOF, local.raft().linearize()).await {
         Ok(Ok(_)) => Ok(()),
-        // Its quorum is late, and it leads on. librdkafka asks for offsets again after this answer, and after no other.
+        // The quorum is slow, but this replica still leads. librdkafka retries an offset fetch only after this error.
         _ if local.role().is_leader => Err(Denied::Loading),
         _ => Err(Denied::NotCoordinator),
     }

@@ -1,6 +1,6 @@
-//! What every listener for clients does: accepts connections, gives each a task of its own, and holds them to the node's bounds.
-//! Owns what becomes of connections beyond the node's bound (`refusals`) and the memory budget of requests.
-//! Invariant: after `serve` returns no connection task is left. Never a word of a protocol.
+//! The accept loop of every client listener: one task per connection, within the node's limits.
+//! Owns the handling of connections over the limit (`refusals`) and the memory budget of requests.
+//! Invariant: after `serve` returns, no connection task is left. Knows no protocol.
 mod budget;
 mod refusals;
 
@@ -17,7 +17,7 @@ use crate::seams::{Listener, Stop, Stream};
 pub use budget::{Allowance, Budget, Held, Taken};
 use refusals::Refusals;
 
-/// While the machine lacks files or memory for another connection, it is asked for one so often.
+/// The delay after `accept` fails for lack of files or memory.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// How long connections may take to answer what they have read when the node stops.
 const STOP_GRACE: Duration = Duration::from_secs(5);
@@ -26,16 +26,15 @@ const JOIN_GRACE: Duration = Duration::from_secs(5);
 
 /// One bound listener of a node.
 pub struct Listening {
-    /// Where connections come from.
     pub listener: Box<dyn Listener>,
     /// The protocol, for logs and metrics.
     pub label: ListenerLabel,
-    /// The node's: whether it takes part, where connections are counted, how many there may be.
+    /// Provides the node's standing, its metrics and the connection limit.
     pub cluster: Cluster,
 }
 
 impl Listening {
-    /// Serves until `stop`, then lets connections finish what they have begun; `connection` is one from begin to end.
+    /// Runs `connection` for each client until `stop`, then lets the connections finish their requests.
     pub async fn serve<F>(self, stop: Stop, connection: impl Fn(Stream) -> F)
     where
         F: Future<Output = ()> + Send + 'static,
@@ -43,7 +42,7 @@ impl Listening {
         self.serve_or_refuse(stop, connection, |_closed_at_once| None).await;
     }
 
-    /// The same of a protocol that has words for one connection too many: `refusal` says them.
+    /// Like [`Self::serve`], but `refusal` tells a client over the connection limit why it is refused.
     pub async fn serve_or_refuse<F>(
         mut self,
         stop: Stop,
@@ -89,8 +88,8 @@ impl Listening {
         }
     }
 
-    /// Serves a connection once the node is a member. Before, it knows of no topic, and a client that hears so often enough gives up
-    /// what it wanted to write.
+    /// Serves a connection once the node is a member. Until then the node knows no topic, and a producer that is told
+    /// so repeatedly drops its records.
     fn admit<F: Future<Output = ()>>(
         &self,
         stop: &Stop,

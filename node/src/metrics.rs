@@ -37,32 +37,26 @@ pub struct ApiLabel {
 /// Label: one topic, or `other`.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct TopicLabel {
-    /// Topic name.
     pub topic: String,
 }
 
-/// Label: one raft of this node.
+/// Label: one Raft group of this node.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct GroupLabel {
-    /// Group number.
     pub group: u32,
 }
 
 /// Label: one consumer group.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct ConsumerGroupLabel {
-    /// Its id.
     pub group: String,
 }
 
 /// Label: one partition that a consumer group reads.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct LagLabel {
-    /// Group id.
     pub group: String,
-    /// Topic name.
     pub topic: String,
-    /// Partition number.
     pub partition: i32,
 }
 
@@ -118,11 +112,10 @@ pub struct Metrics {
     pub connections: Family<ListenerLabel, Gauge>,
     /// Connections closed at once, over the bound, by listener.
     pub connections_refused: Family<ListenerLabel, Counter>,
-    /// Connections closed for what came on them, by listener.
+    /// Connections closed for invalid input, by listener.
     pub connections_failed: Family<ListenerLabel, Counter>,
     /// Produced and fetched bytes and records.
     pub traffic: Traffic,
-    /// Fetch sessions.
     pub sessions: Sessions,
     /// Durability: commits, fsyncs, group commit.
     pub storage: Storage,
@@ -159,13 +152,13 @@ pub struct Sessions {
 }
 
 impl Sessions {
-    /// How many there are, and how many partitions they have together.
+    /// Sets the number of sessions and of their partitions.
     pub fn show(&self, sessions: usize, partitions: usize) {
         self.kept.set(i64::try_from(sessions).unwrap_or(i64::MAX));
         self.partitions.set(i64::try_from(partitions).unwrap_or(i64::MAX));
     }
 
-    /// So many made room for another.
+    /// Counts evicted sessions.
     pub fn evicted(&self, sessions: usize) {
         self.evictions.inc_by(sessions as u64);
     }
@@ -249,7 +242,7 @@ pub struct Storage {
 }
 
 impl Raft {
-    /// Drops the labels of a raft that exists no longer.
+    /// Drops the labels of a Raft group that exists no longer.
     pub fn forget(&self, group: GroupId) {
         let label = GroupLabel { group: group.0 };
         for family in [&self.term, &self.leader, &self.is_leader] {
@@ -263,9 +256,8 @@ impl Raft {
 pub struct Lags {
     /// Records to read.
     pub records: Family<LagLabel, Gauge>,
-    /// For how long the next record to read has been there.
+    /// The age of the next record to read.
     pub seconds: Family<LagLabel, Gauge<f64, AtomicU64>>,
-    /// Members.
     pub members: Family<ConsumerGroupLabel, Gauge>,
 }
 
@@ -294,7 +286,7 @@ pub struct Raft {
     pub under_replicated: Gauge,
     /// Replicas of idle partitions here that sleep: no ticks, no heartbeats of their own.
     pub quiescent: Gauge,
-    /// Replicas here that take no part any more: their log differs from their leader's, or their disk contradicts itself.
+    /// Quarantined replicas: their log differs from the leader's, or their data on disk is inconsistent.
     pub quarantined: Gauge,
     /// Replicas here whose state is too large for a snapshot.
     pub outgrown: Gauge,
@@ -362,7 +354,7 @@ impl Metrics {
         TopicLabel { topic: name.to_owned() }
     }
 
-    /// The counters of a topic, for whoever counts often.
+    /// The counters of a topic, for callers that want to avoid a lookup per update.
     pub fn traffic_of(&self, topic: &str) -> TopicTraffic {
         let label = self.topic(topic);
         TopicTraffic {

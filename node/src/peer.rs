@@ -1,6 +1,6 @@
-//! Nodes talking to nodes: one listener, up to four outgoing connections (lanes) per other node, heartbeats, visits.
-//! Owns the connections and the directory of who may speak. Implements `raft::Transport`.
-//! Never decodes a Raft message, never retries one.
+//! Communication between nodes: one listener, up to four outgoing connections (lanes) per node, heartbeats, and visits
+//! (single requests for founding or joining a cluster, each on its own connection).
+//! Owns the connections and the directory of members. Implements `raft::Transport`; never decodes or retries its messages.
 pub mod channels;
 pub mod clock;
 pub mod connector;
@@ -42,7 +42,7 @@ use questions::Question;
 /// How long a visit waits for its answer: a join includes a controller commit.
 const VISIT_DEADLINE: Duration = Duration::from_secs(5);
 
-/// The other nodes. Links are made when a node is first spoken to and stay for ever.
+/// The links to other nodes. A link is created on first use and never removed.
 pub struct Peers {
     connector: Arc<Connector>,
     stop: Stop,
@@ -52,18 +52,16 @@ pub struct Peers {
 struct Pair {
     append: Link,
     control: Link,
-    /// Made when they are first needed.
+    /// This lane and the next are created on first use.
     queue: OnceLock<Link>,
     snapshot: OnceLock<Link>,
 }
 
 impl Peers {
-    /// Knows nobody but whom `directory` names.
     pub fn new(directory: Arc<Directory>, net: Arc<dyn Net>, stop: Stop) -> Self {
         Self { connector: Arc::new(Connector::new(net, directory)), stop, links: Mutex::default() }
     }
 
-    /// Who is who.
     pub fn directory(&self) -> &Arc<Directory> {
         self.connector.directory()
     }
@@ -82,13 +80,13 @@ impl Peers {
         links.entry(to).or_insert_with(make).clone()
     }
 
-    /// Whether the control connection to `node` stands.
+    /// Whether the control connection to `node` is up.
     pub fn is_connected(&self, node: NodeId) -> bool {
         let links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
         links.get(&node).is_some_and(|pair| pair.control.is_up())
     }
 
-    /// The nodes at whose address nobody listened, and when that was.
+    /// The nodes that refused a TCP connection, each with the time of the last refusal.
     pub fn refusals(&self) -> Vec<(NodeId, Instant)> {
         let links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
         links.iter().filter_map(|(node, pair)| Some((*node, pair.control.refused_at()?))).collect()
@@ -122,7 +120,8 @@ impl Peers {
         Box::pin(async move { answer.await.map(|frame| frame.head) })
     }
 
-    /// Sends something about the queue in `group` to `to`: it is on its way, in the order of the calls, when this returns.
+    /// Sends a request about the queue in `group`. The request is queued before this returns, so calls keep their
+    /// order.
     pub fn queue(
         &self,
         to: NodeId,
@@ -136,11 +135,10 @@ impl Peers {
         Box::pin(async move { answer.await.map(|frame| (frame.head, frame.body)) })
     }
 
-    /// One question to whoever listens at `address`, on a connection of its own. Also tells which of this node's own
-    /// addresses leads there.
+    /// Sends one bootstrap request to `address` on a new connection. Also returns that connection's local address.
     ///
     /// # Errors
-    /// The connection's, a refusal in words, or no answer in time.
+    /// The connection fails, the node refuses, or the deadline passes.
     pub async fn visit(&self, address: &str, visit: &Visit) -> io::Result<(Hello, Visited, IpAddr)> {
         let late = |_| io::Error::from(io::ErrorKind::TimedOut);
         let (mut stream, other) = self.connector.connect(address, hello::Lane::Visit, None).await?;

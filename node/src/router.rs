@@ -1,5 +1,5 @@
-//! Where every Raft group is: the replicas that run here, and what other nodes say they lead.
-//! Owns the table of local partitions and of peers' heartbeats; actors fill it, the broker reads it.
+//! Where every Raft group is: the replicas that run here, and the groups that other nodes report leading.
+//! Owns the tables of local partitions and of peers' heartbeats. Actors fill them and the rooms read them.
 //! Invariant: reading never waits. Never starts or stops anything.
 pub mod budget;
 mod cursors;
@@ -23,7 +23,7 @@ pub use inbox::{AppendJob, Committed, Inbox, Refused};
 pub use leads::{Leads, Led};
 pub use partition::{LocalPartition, Role};
 
-/// A node that is silent for so long is gone. For less it may only have been paused, or not have had time to beat since this one started.
+/// A node that is silent this long is gone. A shorter silence may be a pause, or this node may have just started.
 const GONE: Duration = Duration::from_secs(5);
 /// A reader of [`Router::changes`] that is further behind is told that it lagged.
 const CHANGES_KEPT: usize = 4_096;
@@ -40,27 +40,27 @@ pub struct Leadership {
 /// What a node's heartbeats say.
 #[derive(Clone, Debug)]
 pub struct PeerState {
-    /// Changes with every start of its process.
+    /// The boot id, which changes with every start of the node's process.
     pub boot: u64,
-    /// Whether it hears this start of this node.
+    /// Whether the peer receives the heartbeats of this process.
     pub hears_us: bool,
-    /// Version of its controller image.
+    /// The version of the peer's controller image.
     pub image_version: u64,
-    /// Its disk takes writes.
+    /// The peer's disk takes writes.
     pub disk_ok: bool,
-    /// It takes no leadership over.
+    /// The peer is stopping and accepts no leadership.
     pub stopping: bool,
-    /// The groups it leads.
+    /// The groups that the peer leads.
     pub leads: Arc<BTreeMap<GroupId, Led>>,
     /// The terms of `leads`, which change less often.
     terms: Arc<BTreeMap<GroupId, u64>>,
     seen: Instant,
-    /// Its process has ended.
+    /// The peer's process has ended.
     ended: bool,
 }
 
 impl PeerState {
-    /// What a heartbeat says now, but for the groups.
+    /// The state from a heartbeat that has just arrived, without the led groups.
     pub fn now(boot: u64, hears_us: bool, image_version: u64, disk_ok: bool, stopping: bool) -> Self {
         let (leads, terms) = (Arc::default(), Arc::default());
         Self { boot, hears_us, image_version, disk_ok, stopping, leads, terms, seen: Instant::now(), ended: false }
@@ -71,14 +71,13 @@ impl PeerState {
     }
 }
 
-/// The tables.
 pub struct Router {
     node: NodeId,
     dead_after: Duration,
     started: Instant,
     pauses: Mutex<pause::Pauses>,
     local: RwLock<BTreeMap<GroupId, Arc<LocalPartition>>>,
-    /// Replicas that take no part any more because of what is on disk, found when they opened or while they ran, and why.
+    /// The quarantined replicas, each with the reason.
     quarantined: RwLock<BTreeMap<GroupId, String>>,
     /// Why replicas could not be opened the last time.
     unopened: RwLock<BTreeMap<GroupId, String>>,
@@ -114,7 +113,6 @@ impl Router {
         }
     }
 
-    /// This node.
     pub fn node(&self) -> NodeId {
         self.node
     }
@@ -139,7 +137,7 @@ impl Router {
         lock(&self.local).values().cloned().collect()
     }
 
-    /// A replica runs now.
+    /// Adds a replica that has started.
     pub fn insert(&self, partition: Arc<LocalPartition>) {
         let group = partition.group();
         lock_mut(&self.quarantined).remove(&group);
@@ -148,12 +146,12 @@ impl Router {
         self.changed(group);
     }
 
-    /// A replica takes no part any more because of what is on disk.
+    /// Records that a replica is quarantined.
     pub fn quarantine(&self, group: GroupId, reason: String) {
         lock_mut(&self.quarantined).insert(group, reason);
     }
 
-    /// A replica could not be opened; it is tried again.
+    /// Records why a replica could not be opened.
     pub fn failed_to_open(&self, group: GroupId, reason: String) {
         lock_mut(&self.unopened).insert(group, reason);
     }
@@ -163,7 +161,7 @@ impl Router {
         lock(&self.unopened).get(&group).cloned()
     }
 
-    /// Why the replica of `group` on this node takes no part, if so: found on disk, or while it ran.
+    /// Why the local replica of `group` is quarantined, if it is.
     pub fn quarantined(&self, group: GroupId) -> Option<String> {
         match self.local(group) {
             Some(local) => local.raft().quarantined(),
@@ -171,12 +169,12 @@ impl Router {
         }
     }
 
-    /// The groups whose replica here takes no part any more, and those whose replica did when it was taken away.
+    /// The groups whose local replica is quarantined, or was when it was removed.
     pub fn all_quarantined(&self) -> Vec<GroupId> {
         lock(&self.quarantined).keys().copied().collect()
     }
 
-    /// A replica runs no longer. Those who wait for it are woken.
+    /// Removes a replica that has stopped, and wakes its readers.
     pub fn remove(&self, group: GroupId) {
         if let Some(gone) = lock_mut(&self.local).remove(&group) {
             gone.pulse();
@@ -184,12 +182,12 @@ impl Router {
         self.changed(group);
     }
 
-    /// The controller's raft, once it runs here.
+    /// The controller's Raft group, once it runs here.
     pub fn controller(&self) -> Option<raft::Group> {
         lock(&self.controller).clone()
     }
 
-    /// The controller's raft runs now, or no longer.
+    /// Sets the controller's replica when it starts, and clears it when it stops.
     pub fn set_controller(&self, group: Option<raft::Group>) {
         *lock_mut(&self.controller) = group;
     }
@@ -204,8 +202,7 @@ impl Router {
         let _no_reader = self.changes.send(group);
     }
 
-    /// Notes a heartbeat, with the groups that `from` leads if they may have changed; true if the node's process is another one
-    /// than before.
+    /// Records a heartbeat; `leads` is `None` if the led groups are unchanged. Returns whether the node has restarted.
     pub fn heard(&self, from: NodeId, said: PeerState, leads: Option<BTreeMap<GroupId, Led>>) -> bool {
         let mut peers = lock_mut(&self.peers);
         let state = peers.entry(from).or_insert_with(|| said.clone());
@@ -224,18 +221,18 @@ impl Router {
         restarted
     }
 
-    /// The start of another node's process that is heard now.
+    /// The boot id of another node, if it is alive.
     pub fn hears(&self, node: NodeId) -> Option<u64> {
         let peers = lock(&self.peers);
         peers.get(&node).filter(|peer| peer.lives(self.dead_after)).map(|peer| peer.boot)
     }
 
-    /// The start of another node's process that was heard last, whether it lives or not.
+    /// The last known boot id of another node, alive or not.
     pub fn heard_last(&self, node: NodeId) -> Option<u64> {
         lock(&self.peers).get(&node).map(|peer| peer.boot)
     }
 
-    /// The other nodes that live, for the sleep of rafts.
+    /// The state of the other nodes, from which `raft` decides which groups may sleep.
     pub fn around(&self) -> raft::ClusterView {
         let peers = lock(&self.peers);
         let living = peers.iter().filter(|(_, peer)| peer.lives(self.dead_after));
@@ -247,13 +244,13 @@ impl Router {
         raft::ClusterView { living: living.map(neighbour).collect(), ended: ended.collect() }
     }
 
-    /// Whether `node` is this one or has beaten lately.
+    /// Whether `node` is this node or has sent a heartbeat recently.
     pub fn is_alive(&self, node: NodeId) -> bool {
         node == self.node || lock(&self.peers).get(&node).is_some_and(|peer| peer.lives(self.dead_after))
     }
 
-    /// Nobody listened at `node`'s address `at` that time. If it has not beaten since, and should have, its process has ended: it is
-    /// dead at once.
+    /// Records that `node` refused a TCP connection at `at`. If no heartbeat has arrived since and one is overdue, its
+    /// process has ended, and it counts as dead at once.
     pub fn refused(&self, node: NodeId, at: Instant) {
         if let Some(peer) = lock_mut(&self.peers).get_mut(&node) {
             peer.ended |= at > peer.seen && peer.seen.elapsed() >= self.dead_after / 2;
@@ -265,31 +262,31 @@ impl Router {
         lock(&self.peers).get(&node).is_some_and(|peer| peer.ended)
     }
 
-    /// Whether `node` lives, and not for another moment only.
+    /// Whether `node` is alive and not stopping.
     pub fn stays(&self, node: NodeId) -> bool {
         self.is_alive(node) && !lock(&self.peers).get(&node).is_some_and(|peer| peer.stopping)
     }
 
-    /// Whether new replicas should rather not go to `node`: it stopped beating, or never began.
+    /// Whether to avoid `node` for new replicas: its heartbeats have stopped, or never began.
     pub fn is_given_up(&self, node: NodeId) -> bool {
         let heard = lock(&self.peers).contains_key(&node);
         !self.is_alive(node) && (heard || self.started.elapsed() >= GONE)
     }
 
-    /// Whether `node` has beaten and stopped, and may go on: its process has not ended, as far as can be known from here, and it is not gone.
+    /// Whether `node` is silent but may resume: its process is not known to have ended, and it is not gone.
     pub fn is_paused(&self, node: NodeId) -> bool {
         let paused = |peer: &PeerState| !peer.ended && !peer.lives(self.dead_after);
         lock(&self.peers).get(&node).is_some_and(paused) && !self.is_gone(node)
     }
 
-    /// Whether `node` is silent for so long that what was its own may be given away.
+    /// Whether `node` has been silent long enough that its node id and its exclusive queues may be released.
     pub fn is_gone(&self, node: NodeId) -> bool {
         let silent = lock(&self.peers).get(&node).map_or(self.started.elapsed(), |peer| peer.seen.elapsed());
         node != self.node && silent >= GONE.max(self.dead_after)
     }
 
-    /// Whether a replica leads here and may go on: most of its voters live. One that is cut off from them thinks for ever that it leads, if
-    /// nobody tells it of the next leader.
+    /// Whether the replica leads and a majority of its voters is alive. A leader that is cut off keeps its role until
+    /// it hears of a newer term.
     pub fn leads_on(&self, local: &LocalPartition) -> bool {
         let voters = local.raft().status_now().voters;
         let living = voters.iter().filter(|voter| self.is_alive(voter.node())).count();
@@ -301,7 +298,7 @@ impl Router {
         self.is_alive(node) && lock(&self.peers).get(&node).is_none_or(|peer| peer.disk_ok)
     }
 
-    /// What `node` said last.
+    /// The state from the last heartbeat of `node`.
     pub fn peer(&self, node: NodeId) -> Option<PeerState> {
         lock(&self.peers).get(&node).cloned()
     }
@@ -320,7 +317,7 @@ impl Router {
         claims.max_by_key(|claim| claim.term)
     }
 
-    /// Who leads `group`: the newest term wins among this node's raft and the heartbeats of living nodes.
+    /// Who leads `group`: the newest term wins among this node's Raft group and the heartbeats of living nodes.
     pub fn leader(&self, group: GroupId) -> Leadership {
         let own = self.role(group).map(|role| Leadership { node: role.leader, term: role.term });
         let claimed = self.claim(group).unwrap_or(Leadership { node: None, term: 0 });
@@ -338,7 +335,7 @@ impl Router {
         self.local(group).map(|local| local.role())
     }
 
-    /// Whether some node that has beaten before is silent now.
+    /// Whether the heartbeats of any node have stopped.
     pub fn has_dead(&self) -> bool {
         lock(&self.peers).values().any(|peer| !peer.lives(self.dead_after))
     }
@@ -358,7 +355,7 @@ impl Router {
         })
     }
 
-    /// Nodes whose replica of `group` is not in sync, as its leader says. Whether they live is another question.
+    /// The nodes whose replica of `group` is out of sync, according to its leader. Does not check that nodes are alive.
     pub fn behind(&self, group: GroupId) -> BTreeSet<NodeId> {
         match self.leader(group).node {
             Some(node) if node == self.node => self.local(group).map(|local| local.behind()),
@@ -368,7 +365,7 @@ impl Router {
         .unwrap_or_default()
     }
 
-    /// Looks how far the replicas of the partitions led here are behind.
+    /// Updates the in-sync replicas of the partitions led here.
     pub fn look_at_lag(&self, max: Duration) {
         for (group, led) in self.leads().iter() {
             let Some(local) = self.local(*group) else { continue };

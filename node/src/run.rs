@@ -29,13 +29,13 @@ use crate::{admin, amqp, kafka};
 
 /// Between two attempts to register this node.
 const REGISTER_RETRY: Duration = Duration::from_millis(200);
-/// Between two looks for leaderships while the last clients are answered.
+/// How often a stopping node transfers leaderships again while it answers its last requests.
 const LEAVE_AGAIN: Duration = Duration::from_millis(100);
-/// How often gauges that nobody pushes are looked at.
+/// How often polled gauges and the free disk space are updated.
 const SURVEY: Duration = Duration::from_secs(1);
-/// So many times as long as a look took nobody looks again: a fifth of a percent of a core.
+/// The pause after a survey, as a multiple of its duration. Keeps surveys at 0.2% of a core.
 const SURVEY_REST: u32 = 500;
-/// However long it took: a node that is short of time may have been kept from it.
+/// The longest pause, since a survey may have been slow only because the node was busy.
 const SURVEY_MAX: Duration = Duration::from_secs(10);
 
 /// Why a node does not start, or stopped.
@@ -47,11 +47,8 @@ pub enum Error {
     /// A listener cannot be bound.
     #[error("cannot listen for {what} on {address}: {error}")]
     Bind {
-        /// Which listener.
         what: &'static str,
-        /// Its address.
         address: SocketAddr,
-        /// What the system said.
         error: std::io::Error,
     },
     /// Founding or joining failed for good.
@@ -68,13 +65,9 @@ pub enum Error {
 /// Where a running node listens.
 #[derive(Clone, Copy, Debug)]
 pub struct Addresses {
-    /// Kafka clients.
     pub kafka: SocketAddr,
-    /// HTTP.
     pub admin: SocketAddr,
-    /// Other nodes.
     pub peer: SocketAddr,
-    /// AMQP clients.
     pub amqp: Option<SocketAddr>,
 }
 
@@ -124,7 +117,7 @@ pub async fn run(config: Config, seams: Seams, stop: impl Future<Output = ()>) -
     };
     match &ended {
         Ok(()) => node.stop().await,
-        // A store that failed completes nothing any more: closing in order would only wait for it.
+        // A failed store completes no write, so a clean shutdown would hang.
         Err(_) => node.kill().await,
     }
     ended
@@ -212,12 +205,10 @@ impl Node {
         Ok(start.go(listeners, addresses, [stopper, peers_stopper], closed))
     }
 
-    /// The facade.
     pub fn rooms(&self) -> &Rooms {
         &self.rooms
     }
 
-    /// Where it listens.
     pub fn addresses(&self) -> Addresses {
         self.addresses
     }
@@ -245,7 +236,7 @@ impl Node {
         }
     }
 
-    /// Ends at once, as a crash would: nobody is answered, nothing is closed.
+    /// Ends at once, as a crash would: no request is answered and nothing is closed.
     pub async fn kill(mut self) {
         self.peers_stopper.stop();
         self.stopper.stop();
@@ -257,10 +248,11 @@ impl Node {
         self.background.shutdown().await;
     }
 
-    /// Stops cleanly: readiness ends, leaderships are handed over, clients are answered and let go, then the rafts close, then the store.
+    /// Stops cleanly: readiness ends, leaderships are handed over, clients are answered and let go, then the Raft groups close, then the store.
     pub async fn stop(mut self) {
         self.rooms.stop();
-        // The others say the same if they stop too: then nothing is handed over, and whoever leads goes on when all are back.
+        // Wait for a round of heartbeats. If the other nodes are stopping too, no leadership is transferred, and the
+        // leaders resume after the restart.
         tokio::time::sleep(self.rooms.config().raft.node_heartbeat * 3 / 2).await;
         self.let_clients_go().await;
         self.life.abort();
@@ -282,8 +274,8 @@ impl Node {
         tracing::info!(in_order, "the node has stopped");
     }
 
-    /// Hands over what it leads, then closes the listeners and answers what was read. Who is elected meanwhile, since the others were
-    /// away, hands over too: clients do not get to this leader any more.
+    /// Transfers leaderships, closes the listeners and answers the requests already read. Leaderships won meanwhile are
+    /// transferred too, since clients cannot reach this node.
     async fn let_clients_go(&mut self) {
         let tree = self.tree.lock().await;
         let leave = async || {
@@ -378,7 +370,7 @@ impl Start {
         background.spawn(async move { queues.keep_queues().await });
         let serve = admin::serve(self.rooms.clone(), listeners.admin, self.stop.clone());
         serving.spawn(async move { note("admin", serve.await) });
-        // One for each protocol: publishers that wait for space on a disk keep no consumer from its requests.
+        // Each protocol has its own budget, so that publishers blocked by a full disk do not starve the other protocol.
         let budget = || Budget::new(limits.request_memory_bytes);
         let rooms = kafka::Rooms {
             log: self.rooms.log.clone(),
@@ -420,7 +412,7 @@ impl Start {
         })
     }
 
-    /// Lives until it is stopped, until a peer has reason to refuse its data folder for ever, or until an actor finds that it must end.
+    /// Runs until the node is stopped, a peer refuses its data folder permanently, or an actor ends the node.
     async fn live(self) -> Result<(), Error> {
         let (peers, bootstrap) = (self.peers.clone(), self.bootstrap.clone());
         let context = self.context.clone();
@@ -455,7 +447,7 @@ impl Start {
         }
     }
 
-    /// Tells the controller where this node is, as often as it takes.
+    /// Registers this node with the controller, retrying until the controller answers.
     async fn register(&self, roster: &Roster) {
         let founders = u32::try_from(roster.founders.len()).unwrap_or(u32::MAX);
         let found = Command::Found { cluster_id: roster.cluster.clone(), founders };
@@ -520,7 +512,7 @@ async fn bind(config: &Config, seams: &Seams) -> Result<(Listeners, Addresses), 
     Ok((Listeners { kafka, admin, peer, amqp }, addresses))
 }
 
-/// Learns the members and their addresses from the image, and what the cluster stores.
+/// Follows the image for members, their addresses and the storage level.
 async fn learn(peers: Arc<Peers>, bootstrap: Arc<Bootstrap>, mut image: watch::Receiver<Arc<Image>>) {
     loop {
         let now = image.borrow_and_update().clone();
@@ -540,7 +532,7 @@ async fn learn(peers: Arc<Peers>, bootstrap: Arc<Bootstrap>, mut image: watch::R
     }
 }
 
-/// Keeps gauges current that follow from several rooms. With thousands of partitions a look takes long, and the next one waits.
+/// Updates the in-sync replicas and the polled gauges. With thousands of partitions that is slow, and runs less often.
 async fn survey(rooms: Rooms) {
     let mut took = Duration::ZERO;
     loop {
@@ -555,7 +547,7 @@ async fn survey(rooms: Rooms) {
     }
 }
 
-/// A disk fills in seconds: nothing keeps a node from looking.
+/// Checks the free space at a fixed rate, apart from the survey, because a disk can fill in seconds.
 async fn watch_disk(rooms: Rooms) {
     loop {
         tokio::time::sleep(SURVEY).await;

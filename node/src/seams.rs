@@ -20,16 +20,15 @@ use tokio::sync::{SetOnce, watch};
 use crate::config;
 use formats::Formats;
 
-/// What a node needs from the world; see DESIGN.md section 8.
+/// A node's access to the outside world.
 #[derive(Clone)]
 pub struct Seams {
-    /// Sockets.
     pub net: Arc<dyn Net>,
     /// Time of day and monotonic time.
     pub clock: Arc<dyn Clock>,
     /// Opens the storage engine of a data folder.
     pub engine: Arc<dyn EngineFactory>,
-    /// What the node speaks and reads: in the simulation it may be another build.
+    /// The peer and storage formats. The simulation sets those of other builds.
     pub formats: Formats,
 }
 
@@ -43,8 +42,8 @@ pub trait Net: Send + Sync + 'static {
 
 /// One bound socket.
 pub trait Listener: Send + 'static {
-    /// The next connection. Cancel safe. An error is the listener's: the machine lacks files or memory for any connection. One that ended
-    /// before it was accepted is passed over.
+    /// The next connection, skipping those that ended before they were accepted. An error means that the machine lacks
+    /// files or memory. Cancel safe.
     fn accept(&mut self) -> BoxFuture<'_, io::Result<Stream>>;
     /// The address it is bound to.
     fn local_addr(&self) -> io::Result<SocketAddr>;
@@ -52,13 +51,13 @@ pub trait Listener: Send + 'static {
 
 /// What a connection must be able to do.
 pub trait Io: AsyncRead + AsyncWrite + Send + Unpin {
-    /// Whether its end shall be a reset, even if the process dies. Ignored where there is no such thing.
+    /// Sets whether closing sends a TCP reset, even if the process dies. Does nothing on other transports.
     fn end_by_reset(&self, _yes: bool) {}
 
-    /// Ends the connection soon after the other side's machine is gone, also if nothing is sent. Ignored where there is no such thing.
+    /// Ends the connection soon after the remote machine is gone, even if it is idle. Does nothing without TCP.
     fn notice_death(&self) {}
 
-    /// The same within minutes, of another side that may take nothing for as long as it lives. Ignored where there is no such thing.
+    /// Like `notice_death`, but takes minutes and tolerates a live peer that does not read. Does nothing without TCP.
     fn keep_alive(&self) {}
 }
 
@@ -67,11 +66,12 @@ impl<R: AsyncRead + Send + Unpin, W: AsyncWrite + Send + Unpin> Io for tokio::io
 impl Io for tokio::net::TcpStream {
     #[expect(deprecated, reason = "only a time above zero blocks")]
     fn end_by_reset(&self, yes: bool) {
-        // A socket that cannot be told so is closed the ordinary way.
+        // If setting the option fails, the socket closes normally.
         drop(self.set_linger(yes.then_some(Duration::ZERO)));
     }
 
-    /// A machine without power sends no end of the connection. The defaults find that out after two hours, or a quarter of one.
+    /// A machine without power does not close its connections. Linux's defaults notice that after 15 minutes to two
+    /// hours.
     fn notice_death(&self) {
         use rustix::net::sockopt;
         let set = || {
@@ -103,7 +103,7 @@ impl Io for tokio::net::TcpStream {
 
 /// Another node's machine that acknowledges nothing for so long is gone.
 const DEAD_AFTER: Duration = Duration::from_secs(15);
-/// An idle client's machine is asked whether it lives after `PROBE_AFTER`, then every `PROBE_EVERY`; `PROBES` without an answer: it is gone.
+/// TCP keepalive for clients: the idle time before the first probe, the interval, and the number of probes.
 const PROBE_AFTER: Duration = Duration::from_secs(60);
 const PROBE_EVERY: Duration = Duration::from_secs(30);
 const PROBES: u32 = 8;
@@ -113,7 +113,7 @@ pub struct Stream {
     io: Box<dyn Io>,
     local: SocketAddr,
     peer: SocketAddr,
-    /// Set once the connection may end in good order.
+    /// Set once the connection may close normally instead of by a reset.
     good: Option<Arc<SetOnce<()>>>,
 }
 
@@ -204,7 +204,7 @@ pub trait Clock: Send + Sync + 'static {
     fn wall_ms(&self) -> i64;
     /// Never goes back; for durations that protect a lease or a lock.
     fn monotonic(&self) -> Duration;
-    /// How long the machine runs, the time that it sleeps included.
+    /// Time since the machine booted, including suspension.
     fn uptime(&self) -> Duration {
         self.monotonic()
     }
@@ -293,7 +293,7 @@ impl Listener for TcpBound {
     }
 }
 
-/// Whether this is about all connections: accept(2) also tells errors of the one that it would have returned.
+/// Whether the machine lacks resources. accept(2) also returns errors that concern only the one new connection.
 fn is_shortage(error: &io::Error) -> bool {
     use rustix::io::Errno;
     let shortages = [Errno::MFILE, Errno::NFILE, Errno::NOBUFS, Errno::NOMEM];
@@ -359,7 +359,8 @@ impl EngineFactory for Rocks {
     fn open(&self, data: &Path, options: &config::Storage) -> Result<Arc<dyn storage::Engine>, storage::Error> {
         use storage::engine::rocks::{RocksEngine, RocksOptions};
         let defaults = RocksOptions::default();
-        // The nodes of a cluster take in the same bytes: with the same bounds all of them would flush, and hold writers up, at once.
+        // All nodes take in the same bytes. With equal limits they would all flush, and stall writers, at the same
+        // time.
         let share = |bytes: usize| bytes / 100 * rand::random_range(75..=100);
         let (memtable_bytes, wal_bytes_max) =
             (share(options.memtable_bytes), share(defaults.wal_bytes_max as usize) as u64);

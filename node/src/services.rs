@@ -1,4 +1,4 @@
-//! What this node does for its peers: one object behind the peer listener, made of the rooms that do it.
+//! Dispatches the requests of other nodes from the peer listener to the rooms.
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -17,11 +17,10 @@ use crate::router::{PeerState, Router};
 
 /// The services of one node.
 pub struct NodeServices {
-    /// This start of it.
+    /// The boot id, which changes with every start of the node's process.
     pub boot: u64,
-    /// Its time, and that of the others.
+    /// Receives the times that heartbeats report.
     pub clock: Arc<SharedClock>,
-    /// Its rafts.
     pub groups: raft::Groups,
     /// Where heartbeats are noted.
     pub router: Arc<Router>,

@@ -1,6 +1,6 @@
-//! The controller actor: runs this node's replica of the controller's raft and publishes its image.
-//! On the leader it also takes registered nodes in: as learners first, then as voters while there are few.
-//! Never decides metadata: that is `model::controller`.
+//! The controller actor: runs this node's replica of the controller and publishes its image.
+//! On the leader it also adds registered nodes: as learners first, then as voters up to `VOTERS`.
+//! Never decides metadata: `model::controller` does.
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,25 +17,22 @@ use crate::router::Router;
 
 /// Voters that the controller grows to by itself.
 const VOTERS: usize = 3;
-/// How often the leader looks for nodes to take in.
+/// How often the leader checks for nodes to add.
 const RECRUIT: Duration = Duration::from_millis(300);
 
-/// What the actor is told.
 pub enum Message {
-    /// Look for nodes to take in.
+    /// Check for nodes to add.
     Recruit,
 }
 
-/// The actor; its arguments say how the raft begins.
 pub struct Controller {
-    /// What every actor needs.
     pub context: Arc<Context>,
 }
 
 /// The running replica.
 pub struct State {
     group: raft::Group,
-    /// End with the actor, however it ends.
+    /// Tasks that end with the actor, even if it fails.
     watches: JoinSet<()>,
 }
 
@@ -62,7 +59,7 @@ impl Actor for Controller {
         state: &mut State,
     ) -> Result<(), ActorProcessingErr> {
         let Message::Recruit = message;
-        // The node would go on with an image that the others have left behind.
+        // The node must end, or it would keep serving from a stale image.
         if let Some(words) = state.group.unknown_entry() {
             self.context.end.send_replace(Some(words));
         }
@@ -115,8 +112,8 @@ fn publish(group: &raft::Group, context: &Arc<Context>) -> impl Future<Output = 
     }
 }
 
-/// Who should be a member: every registered node, with the replica of its present data folder. Those who vote go on, learners
-/// that have caught up are added while there are few, or in the place of who leaves.
+/// The wanted membership: every registered node, with the replica of its current data folder. Voters stay unless their
+/// node is leaving. Learners that have caught up fill the free seats.
 fn goal(image: &Image, status: &raft::Status, is_caught_up: impl Fn(ReplicaId) -> bool) -> Goal {
     let present: BTreeMap<NodeId, ReplicaId> = image.nodes.values().map(|node| (node.id, node.controller())).collect();
     let now = |voter: &ReplicaId| present.get(&voter.node()).copied().unwrap_or(*voter);
@@ -130,7 +127,7 @@ fn goal(image: &Image, status: &raft::Status, is_caught_up: impl Fn(ReplicaId) -
         voters.remove(&leaving);
     }
     while voters.len() < VOTERS {
-        // To an odd number: of two voters neither may be lost, and the second may only have been tried out.
+        // Grow only to an odd number: two voters tolerate no failure, and the second node may be just a trial.
         let more = 1 + voters.len() % 2;
         let next: Vec<ReplicaId> = ripe.by_ref().take(more).collect();
         if next.len() < more {
@@ -142,7 +139,7 @@ fn goal(image: &Image, status: &raft::Status, is_caught_up: impl Fn(ReplicaId) -
     Goal { voters, learners }
 }
 
-/// Takes one step towards the members that there should be.
+/// Takes one step towards the wanted membership.
 async fn recruit(group: &raft::Group, router: &Router) -> Result<(), raft::Error> {
     let image = group.image().unwrap_or_default();
     let is_fit = |replica: ReplicaId| router.is_alive(replica.node()) && group.is_caught_up(replica).unwrap_or(false);
@@ -176,7 +173,7 @@ mod tests {
         ids.iter().map(|(node, incarnation)| ReplicaId::new(NodeId(*node), *incarnation)).collect()
     }
 
-    /// (Node, incarnation) of those who vote, and of those who do not.
+    /// (Node, incarnation) of the voters and of the learners.
     type Members<'a> = (&'a [(u32, u32)], &'a [(u32, u32)]);
 
     fn check(incarnations: &[u32], (voters, learners): Members<'_>, goal_is: Members<'_>) {

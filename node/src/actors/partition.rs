@@ -1,4 +1,4 @@
-//! The actor of one partition replica: opens its raft, admits appends, proposes all that waits in one turn.
+//! The actor of one partition replica: opens its Raft group, admits appends, proposes all that waits in one turn.
 //! Owns the replica's entry in the router. Bounded by the node's append budget, which is taken before proposing.
 //! Invariant: jobs are proposed in the order of the inbox; every job is answered, whatever happens.
 use std::panic::AssertUnwindSafe;
@@ -27,53 +27,52 @@ use crate::router::{Inbox, LocalPartition, Refused, Router};
 /// Bytes and batches of one turn: several entries in one proposal.
 const TURN_BYTES: usize = 4 << 20;
 const TURN_BATCHES: usize = 2048;
-/// A proposal undecided for so long gives its bytes back, so that a raft without a quorum does not starve the others.
+/// A proposal that stays undecided this long releases its budget, so that a group without a quorum does not starve
+/// other groups.
 const BUDGET_HELD_MAX: Duration = Duration::from_secs(5);
 
-/// A raft without a living quorum that knows no leader so long after it opened waits for something else than the processor: the
-/// next may open.
+/// How long an opened group without a live quorum holds its opening permit.
 const OPENING: Duration = Duration::from_millis(300);
-/// One with a living quorum has its turn for so long at most. Were it less than an election takes on a busy machine, thousands of
-/// elections would run at once and time each other out for ever.
+/// How long an opened group with a live quorum holds its opening permit while it has no leader. Must exceed an election
+/// on a busy machine, or thousands of elections run at once and never finish.
 const ELECTING: Duration = Duration::from_secs(10);
-/// How often one that has its turn is looked at.
+/// How often a group that holds an opening permit is checked.
 const LOOK: Duration = Duration::from_millis(100);
-/// One that is elected goes to sleep within so long if nobody uses it; the awake ones are what a node can have only so many of.
+/// How long a group keeps its opening permit after the election, waiting to fall asleep. A node can carry only a
+/// limited number of awake groups.
 const SETTLING: Duration = Duration::from_secs(1);
 
 /// One replica to run.
 #[derive(Clone)]
 pub struct Assignment {
-    /// Which partition it is of.
     pub placement: Placement,
-    /// Its Raft group.
     pub group: GroupId,
-    /// What it replicates: a log, or the groups of a coordinator shard.
+    /// A log or a coordinator shard.
     pub kind: Kind,
     /// This node's replica.
     pub replica: ReplicaId,
     /// All replicas of the first placement, while the group may be new; the first is the preferred leader and founds it.
     pub founders: Option<Vec<ReplicaId>>,
-    /// The only replica of a new queue waits for no turn among the openings: a client waits for it, and its election cannot time out.
+    /// Set for the only replica of a new queue, which needs no opening permit: a client is waiting, and the election
+    /// cannot time out.
     pub opens_at_once: bool,
 }
 
-/// What the actor is told.
 pub enum Message {
     /// Appends wait in the inbox.
     Work,
     /// A proposal is decided.
     Decided {
-        /// What it held.
+        /// The size of the proposal.
         bytes: usize,
-        /// Since it was made.
+        /// Time from proposal to decision.
         took: Duration,
-        /// Bytes that waited then, before anybody was answered.
+        /// Bytes in the inbox at the decision, before any caller got its reply.
         waiting: usize,
     },
-    /// Appends have waited for others for as long as is worth it.
+    /// The linger time is over.
     Lingered,
-    /// A quorum answers again a leader that slept, or does not.
+    /// The result of waking a sleeping leader.
     Roused(Result<(), ProposeError>),
     /// The role may have changed.
     Role,
@@ -83,11 +82,9 @@ pub enum Message {
     Destroy,
 }
 
-/// The actor; its arguments are the assignment.
 pub struct Partition {
-    /// What every actor needs.
     pub context: Arc<Context>,
-    /// Where appends wait; it outlives this actor.
+    /// Outlives this actor, so a restart loses no queued append.
     pub inbox: Arc<Inbox>,
 }
 
@@ -95,14 +92,14 @@ pub struct Partition {
 pub struct State {
     local: Arc<LocalPartition>,
     linger: Linger,
-    /// `Lingered` is on its way.
+    /// A timer will send `Lingered`.
     timed: bool,
-    /// The raft slept, and is being woken; appends wait.
+    /// The Raft group is being woken; appends wait.
     rousing: bool,
     term: u64,
-    /// The last term in which the log was told that this replica leads.
+    /// The last term for which this replica's leadership was logged.
     led_term: u64,
-    /// End with the actor, however it ends.
+    /// Tasks that end with the actor, even if it fails.
     watches: JoinSet<()>,
 }
 
@@ -184,14 +181,14 @@ impl Actor for Partition {
 
     async fn post_stop(&self, _: ActorRef<Message>, state: &mut State) -> Result<(), ActorProcessingErr> {
         self.leave(state, "the node is stopping");
-        // Not open any more if it was destroyed.
+        // A destroyed group is closed already.
         let _closed = self.context.groups.close(state.local.group()).await;
         Ok(())
     }
 }
 
 impl Partition {
-    /// Opens the raft; after a failure of this actor it may be open still, and begins anew.
+    /// Opens the Raft group. Closes it first, since a failed actor may have left it open.
     async fn open(
         &self,
         assignment: &Assignment,
@@ -201,7 +198,7 @@ impl Partition {
         let _not_open = self.context.groups.close(group).await;
         let founders = assignment.founders.clone();
         let opened = self.context.groups.open(group, assignment.kind, assignment.replica, founders).await;
-        // One that somebody leads already needs no election.
+        // A group that has a leader needs no election, and releases its permit at once.
         if let Ok(raft) = &opened
             && let Some(turn) = turn
             && self.context.router.leader(group).node.is_none()
@@ -218,7 +215,7 @@ impl Partition {
         })
     }
 
-    /// Puts the actor of a coordinator shard behind its replica: both fail together, and begin anew together.
+    /// Starts the coordinator of a shard. The coordinator and this actor fail and restart together.
     fn coordinate(
         &self,
         local: LocalPartition,
@@ -242,14 +239,14 @@ impl Partition {
         self.refuse(&Refused::Stopped(why.to_owned()));
     }
 
-    /// Refuses all that waits.
+    /// Refuses every append in the inbox.
     fn refuse(&self, why: &Refused) {
         for job in self.inbox.drain() {
             let _gone = job.reply.send(Err(why.clone()));
         }
     }
 
-    /// Wakes a raft that slept, if appends wait for it; they wait until a quorum has answered it.
+    /// Wakes a sleeping group if appends are queued. They stay queued until a quorum has answered.
     fn rouse(&self, myself: &ActorRef<Message>, state: &mut State) {
         if self.inbox.is_empty() || std::mem::replace(&mut state.rousing, true) {
             return;
@@ -281,7 +278,7 @@ impl Partition {
         state.local.pulse();
     }
 
-    /// What waits for others is looked at again when these are late.
+    /// Sets the timer that ends the linger time of queued appends.
     fn linger(&self, myself: &ActorRef<Message>, state: &mut State) {
         let Some(until) = state.linger.until() else { return };
         if self.inbox.is_empty() || std::mem::replace(&mut state.timed, true) {
@@ -294,7 +291,7 @@ impl Partition {
         });
     }
 
-    /// Proposes what waits as soon as it is worth an entry.
+    /// Proposes the queued appends once [`Linger`] finds them large or old enough.
     async fn propose(&self, myself: &ActorRef<Message>, state: &mut State) {
         loop {
             if state.local.role().leads && !state.local.raft().can_propose() {
@@ -342,8 +339,8 @@ impl Partition {
     }
 }
 
-/// Keeps the turn of a raft that opened until somebody leads it and it has gone to sleep again, or cannot. The leader that the disk
-/// remembers is none until its node says so, unless it is this one.
+/// Holds the opening permit until the group has a leader and is asleep, or a timeout passes. A remote leader that the
+/// disk remembers counts only once its heartbeats confirm it.
 async fn until_settled(router: Arc<Router>, raft: raft::Group, turn: OwnedSemaphorePermit) {
     let (mut status, opened, started) = (raft.status(), raft.mark().term, Instant::now());
     let led = |status: &raft::Status| {

@@ -1,6 +1,6 @@
-//! The root actor: keeps the controller actor and exactly the partition actors that the image places on this node.
-//! Owns their inboxes, which outlive a failed actor, so that nothing that waits is lost by its restart.
-//! Invariant: one failure restarts one actor, after a pause that grows with failures in a row.
+//! The root actor: runs the controller actor and exactly the partition actors that the image places on this node.
+//! Owns their inboxes, which outlive a failed actor, so that a restart loses no queued append.
+//! Invariant: one failure restarts one actor, after a delay that grows with consecutive failures.
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,18 +20,16 @@ use crate::cluster::bootstrap::ControllerStart;
 use crate::router::Inbox;
 use crate::router::partition::Placement;
 
-/// An actor that ran for so long had recovered from its last failure.
+/// An actor that runs this long has its failure count reset.
 const HEALTHY: Duration = Duration::from_secs(60);
-/// How long the actors may take to close their rafts.
+/// How long the actors may take to close their Raft groups.
 const STOP: Duration = Duration::from_secs(5);
 
-/// What the root is told.
 pub enum Message {
-    /// The image changed.
     Image(Arc<Image>),
     /// The pause after a failure is over.
     Restart(GroupId),
-    /// What a replica whose actor failed had on disk is gone.
+    /// The root has deleted the data of a replica whose actor had failed.
     Destroyed(GroupId, ReplicaId),
     /// An actor failed before it ran.
     NotStarted(ActorId),
@@ -39,17 +37,14 @@ pub enum Message {
     Panic(GroupId),
 }
 
-/// The actor; its arguments say how the controller's raft begins.
 pub struct Root {
-    /// What every actor needs.
     pub context: Arc<Context>,
 }
 
-/// The children.
 pub struct State {
     controller: ControllerStart,
     image: Arc<Image>,
-    /// What the disk held at the start and nobody has asked for yet.
+    /// Replicas found on disk at startup that no image has placed here yet.
     strays: BTreeMap<GroupId, ReplicaId>,
     partitions: BTreeMap<GroupId, Child>,
     running: BTreeMap<ActorId, GroupId>,
@@ -103,8 +98,8 @@ impl Actor for Root {
     ) -> Result<(), ActorProcessingErr> {
         match message {
             Message::Image(image) => {
-                // An image from before this data folder was registered names replicas that were lost with the one before:
-                // to open such a one anew would be to forget what it has acknowledged.
+                // An image from before this data folder was registered names replicas that were lost with the previous
+                // folder. Opening such a replica empty would forget the writes that it acknowledged.
                 if image.nodes.get(&self.context.node).is_none_or(|me| me.store != self.context.store) {
                     return Ok(());
                 }
@@ -153,12 +148,12 @@ impl Actor for Root {
     }
 
     async fn post_stop(&self, myself: ActorRef<Message>, state: &mut State) -> Result<(), ActorProcessingErr> {
-        // Who waits for its turn to open does not get it.
+        // Fails the actors that still wait for an opening permit.
         self.context.openings.close();
         let partitions: Vec<_> = state.partitions.values().filter_map(|child| child.actor.as_ref()).collect();
         partitions.iter().for_each(|actor| actor.stop(None));
         myself.stop_children_and_wait(None, Some(STOP)).await;
-        // That waits for nobody who was told to stop before.
+        // `stop_children_and_wait` does not wait for actors that were already told to stop.
         let _in_time_or_not = timeout(STOP, join_all(partitions.iter().map(|actor| actor.wait(None)))).await;
         Ok(())
     }
@@ -175,7 +170,7 @@ impl Root {
         Ok(())
     }
 
-    /// The groups that `image` may place otherwise than the image before it.
+    /// The groups whose placement may differ between `image` and the previous image.
     fn changed_groups(&self, image: &Image, state: &State) -> BTreeSet<GroupId> {
         if let Some(changed) = image.changed_since(state.image.version) {
             return changed.into_keys().collect();
@@ -217,14 +212,14 @@ impl Root {
         Some(Assignment { placement, group, kind, replica, founders: partition.founders(), opens_at_once })
     }
 
-    /// Kafka's tools set this for the time of a reassignment, and take it away at its end.
+    /// Applies the throttle that Kafka's tools set for the duration of a reassignment.
     fn limit_catch_up(&self, image: &Image) {
         let asked = image.broker_value("leader.replication.throttled.rate", Some(self.context.node)).parse();
         self.context.groups.limit_catch_up(asked.ok().filter(|rate| *rate < i64::MAX as u64).unwrap_or(0));
     }
 
-    /// Removes what the disk holds of replicas that were taken away while this node was down. An image that is older than such a
-    /// replica says nothing about it.
+    /// Deletes the data of replicas that were removed while this node was down. Replicas that are newer than the image
+    /// stay.
     fn sweep(&self, state: &mut State) {
         let image = state.image.clone();
         let is_over = |group: GroupId, replica: ReplicaId| match image.partition_of_group(group) {
@@ -296,7 +291,7 @@ impl Root {
         self.restart_later(myself, group, state);
     }
 
-    /// Removes what a replica has on disk whose actor failed before it could: it may be quarantined.
+    /// Deletes the data of a replica whose actor cannot, for example because the replica is quarantined.
     fn destroy(&self, myself: &ActorRef<Message>, group: GroupId, replica: ReplicaId) {
         let (context, root) = (self.context.clone(), myself.clone());
         tokio::spawn(async move {

@@ -10,38 +10,34 @@ use crate::peer::Peers;
 use crate::router::{AppendBudget, Router};
 use crate::seams::Clock;
 
-/// What every actor needs.
 pub struct Context {
-    /// This node.
     pub node: NodeId,
     /// Its data folder.
     pub store: StoreId,
-    /// This start of it: names in ractor's registry are never used twice.
+    /// Identifies this start of the node, so that names in ractor's registry are never reused.
     pub boot: u64,
-    /// The rafts of this node.
+    /// The Raft groups of this node.
     pub groups: raft::Groups,
     /// Where running replicas are announced.
     pub router: Arc<Router>,
-    /// The other nodes.
     pub peers: Arc<Peers>,
-    /// Bytes that may be in flight.
+    /// Limits the bytes of appends in flight.
     pub budget: Arc<AppendBudget>,
-    /// What a coordinator shard that is led here may hold.
+    /// The limits of a coordinator shard that is led here.
     pub shard_bounds: model::coordinator::Bounds,
     /// Time of day for the entries.
     pub clock: Arc<dyn Clock>,
-    /// Counters.
     pub metrics: Arc<Metrics>,
-    /// Rafts of partitions that open at a time, until they know a leader.
+    /// Permits that limit how many Raft groups open and elect at a time.
     pub openings: Arc<Semaphore>,
     /// Where the controller actor publishes the image.
     pub image: watch::Sender<Arc<Image>>,
-    /// Why the node must end, once an actor has found that it must.
+    /// An actor stores a reason here to end the node.
     pub end: watch::Sender<Option<String>>,
 }
 
 impl Context {
-    /// Waits until the node must end; why.
+    /// Waits until an actor ends the node, and returns the reason.
     pub async fn must_end(&self) -> String {
         let mut end = self.end.subscribe();
         let words = end.wait_for(Option::is_some).await.ok().and_then(|words| words.clone());

@@ -1,5 +1,4 @@
-//! Why the facade refuses: each variant is something a caller can act on, protocols map it to their own codes.
-//! Carries no protocol number.
+//! Why a room refuses a request. A caller can act on each variant; protocols map the variants to their own codes.
 use model::NodeId;
 use model::machine::AppendError;
 
@@ -12,7 +11,6 @@ pub struct Leader {
     pub epoch: i32,
 }
 
-/// One error type for the whole facade.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum Error {
     /// Ask `leader` instead.

@@ -1,5 +1,5 @@
-//! The trace switch: a log line for each operation on a topic or a queue, for the share of messages that the topic's `flotilla.trace` says.
-//! Invariants: all lines of a message that has an id or a trace, or none, on whatever node; never a payload.
+//! Tracing: one log line per operation on a topic or queue, for the share of messages that `flotilla.trace` sets.
+//! Invariant: a message with a message id or trace id is traced on all nodes or on none. Payloads are never logged.
 use bytes::Bytes;
 use model::controller::topology::Queue;
 use model::exchange::share_of;
@@ -11,27 +11,25 @@ use wire::amqp::{Properties, Value};
 use super::message::Content;
 use super::{Base, PartitionRef};
 
-/// The config key.
 pub const SHARE: &str = "flotilla.trace";
 
 /// A message, or a request, whose operations are logged.
 #[derive(Clone, Debug)]
 pub struct Traced {
-    /// Of the topic or the queue.
+    /// The name of the partition or queue.
     name: String,
     message_id: String,
     trace_id: String,
     since: Instant,
 }
 
-/// What happened.
 #[derive(Clone, Copy, Debug)]
 pub struct Operation<'a> {
     /// `publish`, `deliver`, `settle`, `produce` or `fetch`.
     pub op: &'a str,
-    /// Where in the log, where that is known.
+    /// The offset in the log, if known.
     pub offset: Option<i64>,
-    /// In a word, or the error.
+    /// One word, or the text of the error.
     pub result: &'a str,
 }
 
@@ -46,7 +44,7 @@ impl Traced {
         Self { name: name.to_owned(), message_id, trace_id, since: Instant::now() }
     }
 
-    /// Whether it is one of this share: of those that have no name, by chance.
+    /// Samples by message id or trace id, and at random if the message has neither.
     fn is_chosen(&self, share: f64) -> bool {
         match [&self.message_id, &self.trace_id].into_iter().find(|name| !name.is_empty()) {
             Some(name) => share_of(name.as_bytes()) < share,
@@ -54,12 +52,12 @@ impl Traced {
         }
     }
 
-    /// Logs an operation that began with this.
+    /// Logs an operation, with the time since this value was created as its latency.
     pub fn log(&self, operation: Operation<'_>) {
         self.log_after(operation, i64::try_from(self.since.elapsed().as_millis()).unwrap_or(i64::MAX));
     }
 
-    /// Logs an operation that took so long.
+    /// Logs an operation with the given latency.
     pub fn log_after(&self, operation: Operation<'_>, latency_ms: i64) {
         let Self { name, message_id, trace_id, .. } = self;
         let Operation { op, offset, result } = operation;
@@ -73,7 +71,7 @@ fn trace_id(traceparent: &[u8]) -> Option<String> {
     (id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit())).then(|| id.to_owned())
 }
 
-/// How old the records of a batch are at least, ms.
+/// The age of the newest record of a batch.
 pub fn age_ms(batch: &Bytes, now_ms: i64) -> i64 {
     BatchFacts::read(batch).map_or(0, |facts| now_ms.saturating_sub(facts.max_timestamp).max(0))
 }
@@ -85,7 +83,7 @@ impl Base {
         Some(Traced::new(&queue.name, &properties())).filter(|traced| traced.is_chosen(share))
     }
 
-    /// Batches of a partition that are appended, or read, if that is traced; by the headers of the first record.
+    /// The trace of an append or read, if the headers of its first record are sampled.
     pub(crate) fn traced_batch(&self, partition: PartitionRef, batch: Option<&Bytes>) -> Option<Traced> {
         let (share, topic) = self.trace_share(partition.topic)?;
         let is_plain = |batch: &&Bytes| BatchFacts::read(batch).is_ok_and(|facts| facts.compression() == 0);
@@ -94,7 +92,7 @@ impl Base {
         Some(Traced::new(&format!("{topic}/{}", partition.index), &properties)).filter(|traced| traced.is_chosen(share))
     }
 
-    /// The share that is traced of a topic, and its name; none if nothing is.
+    /// The traced share of a topic and the topic's name; `None` if tracing is off.
     fn trace_share(&self, topic: TopicId) -> Option<(f64, String)> {
         let image = self.image();
         let topic = image.topic_by_id(topic)?;

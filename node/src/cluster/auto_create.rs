@@ -1,5 +1,5 @@
-//! Topics made by their first use, bounded: names are merged, at most 64 go into one controller entry, and a token
-//! bucket per connection and one for the node limit the rate. Nobody waits: the client asks again.
+//! Creates topics on their first use. Duplicate names are merged, at most 64 go into one controller entry, and token buckets
+//! per connection and per node limit the rate. The caller never waits: the client retries.
 //! Bounded by `WAITING_MAX` names of at most 249 bytes.
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
@@ -16,12 +16,12 @@ use crate::seams::Stop;
 
 /// Names that wait for the controller.
 const WAITING_MAX: usize = 1024;
-/// New topics a second and at once: for a connection, for the node.
+/// The limits on new topics for one connection and for the node.
 const CONNECTION: (f64, f64) = (20.0, 100.0);
 const NODE: (f64, f64) = (100.0, 500.0);
-/// A refused name is not tried again for so long.
+/// How long a refused name is not tried again.
 const REFUSED_FOR: Duration = Duration::from_secs(5);
-/// After the controller could not be reached.
+/// The delay after the controller could not be reached.
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// How many topics one connection, or the node, may still create.
@@ -52,7 +52,7 @@ impl TokenBucket {
     }
 }
 
-/// The names that wait.
+/// The names of topics that wait for their creation.
 pub(super) struct Wishes {
     node: TokenBucket,
     names: Mutex<Names>,
@@ -130,7 +130,7 @@ impl Cluster {
         TokenBucket::new(CONNECTION)
     }
 
-    /// Creates what was wished for, until `stop`.
+    /// Creates the pending topics until `stop`.
     pub async fn create_wished(&self, stop: Stop) {
         let working = async {
             loop {

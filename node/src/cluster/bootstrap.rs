@@ -1,7 +1,7 @@
-//! How a node comes to belong to a cluster (DESIGN.md section 9): founded by the expected founders, or joined later.
-//! Owns the roster, the durable memory of that one decision; it is on disk before anybody is told.
-//! Invariants: a folder takes part in one founding only; a node whose id is registered with another folder starts no
-//! raft. Never formats, never guesses: what it waits for or why it refuses is said in words.
+//! How a node becomes a member of a cluster: as one of the expected founders, or by joining later.
+//! Owns the roster, the record of that decision, which is on disk before another node learns of it.
+//! Invariants: a folder takes part in one founding only; a node whose id is registered with another folder starts no Raft
+//! group. Never erases a folder; `Standing` says what the node waits for or why it is refused.
 mod roster;
 mod seek;
 mod visits;
@@ -26,17 +26,13 @@ pub use roster::{ControllerStart, Roster};
 /// The ports this node listens on.
 #[derive(Clone, Copy, Debug)]
 pub struct Ports {
-    /// Kafka clients.
     pub kafka: u16,
-    /// HTTP.
     pub admin: u16,
-    /// Other nodes.
     pub peer: u16,
-    /// AMQP clients, if it does.
     pub amqp: Option<u16>,
 }
 
-/// The way of one node into its cluster.
+/// Founds or joins a cluster for one node.
 pub struct Bootstrap {
     config: Config,
     ports: Ports,
@@ -51,17 +47,17 @@ pub struct Bootstrap {
 #[derive(Default)]
 struct State {
     roster: Option<Roster>,
-    /// Who answered the last probes, without this node.
+    /// The other nodes that answered the last round of probes.
     sees: BTreeMap<NodeId, Seen>,
-    /// This node's address on the way to its seeds, for a listener bound to all addresses.
+    /// The local address of this node's connections to its seeds. Used if the listener is bound to all addresses.
     my_ip: Option<IpAddr>,
 }
 
 impl Bootstrap {
-    /// Reads what the folder remembers.
+    /// Reads the roster, if the folder has one.
     ///
     /// # Errors
-    /// What the engine says.
+    /// The storage engine fails.
     pub fn new(
         config: Config,
         ports: Ports,
@@ -83,7 +79,7 @@ impl Bootstrap {
         Ok(bootstrap)
     }
 
-    /// Every hello of this node carries its address from now on, if it is known how others reach it.
+    /// Puts this node's peer address into its hellos, once the address is known.
     fn tell_address(&self) {
         let is_unknown = self.peer_endpoint().0.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
         if !is_unknown {
@@ -91,7 +87,7 @@ impl Bootstrap {
         }
     }
 
-    /// Joins are carried out through this facade.
+    /// Sets the handle through which joining nodes are registered.
     pub fn attach(&self, cluster: Cluster) {
         let _attached_once = self.cluster.set(cluster);
     }

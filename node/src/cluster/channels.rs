@@ -16,7 +16,6 @@ pub(super) struct ChannelList(BTreeMap<u16, Weak<Mutex<ChannelReport>>>);
 pub struct ListedChannel(Arc<Mutex<ChannelReport>>);
 
 impl ListedChannel {
-    /// Locks the entry.
     pub fn report(&self) -> MutexGuard<'_, ChannelReport> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

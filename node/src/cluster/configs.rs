@@ -20,60 +20,60 @@ pub use intake::{ConfigIntake, unknown_setting};
 /// One setting of the cluster.
 #[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
 pub struct Setting {
-    /// Its name, as in Kafka.
+    /// The name of the setting, as in Kafka.
     pub key: String,
-    /// What holds on nodes that set nothing of their own.
+    /// The value on nodes that do not override it.
     pub value: Option<String>,
-    /// What holds where nobody set anything; nothing for what stands in a node's config file.
+    /// The default value. Null for a setting that comes from the node's config file.
     pub default: Option<String>,
-    /// Somebody set it for the whole cluster.
+    /// Whether the value was set for the whole cluster.
     pub set: bool,
-    /// What nodes have set for themselves alone.
+    /// The overrides of single nodes, by node id.
     pub nodes: BTreeMap<u32, String>,
-    /// It stands in the config file of each node and cannot be changed here.
+    /// Whether the setting comes from each node's config file and cannot be changed here.
     pub read_only: bool,
     /// The value is kept and shown, and has no effect; the documentation says why.
     #[serde(default)]
     pub hint: bool,
-    /// What it does.
+    /// What the setting does.
     pub documentation: String,
 }
 
-/// Keys to change, together or not at all.
+/// A change of settings. Either all keys change or none does.
 #[derive(Clone, Debug, Default, Deserialize, Serialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct SettingsChange {
-    /// On this node alone.
+    /// The node to change the settings for. If absent, they change for the whole cluster.
     pub node: Option<u32>,
-    /// Values by key.
+    /// The new values by key.
     pub set: BTreeMap<String, String>,
-    /// Keys that go back to what holds without them.
+    /// The keys to reset to their inherited or default value.
     pub unset: Vec<String>,
-    /// Only say what would change.
+    /// If true, the change is checked and reported but not made.
     pub dry_run: bool,
 }
 
 /// A key that was changed.
 #[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
 pub struct SettingChanged {
-    /// When, milliseconds since 1970.
+    /// The time of the change, in milliseconds since 1970.
     pub at_ms: i64,
     /// `cluster`, `node N`, `topic NAME`, `group NAME` or `client-metrics NAME`.
     pub of: String,
-    /// The key.
+    /// The name of the setting.
     pub key: String,
-    /// What was set; nothing if the default held.
+    /// The value before the change. Null if the key was not set.
     pub before: Option<String>,
-    /// What is set since.
+    /// The value after the change. Null if the key was unset.
     pub after: Option<String>,
 }
 
-/// Why settings stay as they are.
+/// Why a change of settings failed.
 #[derive(Debug)]
 pub enum NotSet {
     /// The controller refuses.
     Refused(controller::Error),
-    /// Nobody could be asked.
+    /// The controller could not be reached in time.
     Controller(Error),
 }
 
@@ -113,10 +113,10 @@ impl Cluster {
         self.image().settings.changes.iter().rev().map(told).collect()
     }
 
-    /// Changes settings; tells which are not what they were.
+    /// Changes settings, and returns those whose value differs from before.
     ///
     /// # Errors
-    /// A key or a value is refused, or the controller cannot be reached; then nothing is changed.
+    /// A key or a value is refused, or the controller cannot be reached.
     pub async fn change_settings(&self, change: SettingsChange) -> Result<Vec<SettingChanged>, NotSet> {
         if let Some(key) = change.unset.iter().find(|key| change.set.contains_key(*key)) {
             let message = format!("{key} is to be set and unset");

@@ -1,5 +1,6 @@
-//! The client connections of this node: how many there may be, whatever they speak, and those that operators see by name and can end.
-//! Owns the places and the list. A connection is on the list as long as its [`Registered`] lives, and has a place before.
+//! The client connections of this node: the limit across all protocols, and the list that operators see and close
+//! connections from.
+//! A connection takes a permit first, and is listed as long as its [`Registered`] lives.
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,12 +15,11 @@ use super::channels::{ChannelList, ListedChannel};
 use crate::base::Ask;
 use crate::peer::questions::{Answered, Channels, ConnectionReport, Question};
 
-/// How often virtual hosts are looked for.
+/// How often connections are checked for deleted virtual hosts.
 const LOOK: Duration = Duration::from_secs(1);
 /// How long a node may take to answer.
 const DEADLINE: Duration = Duration::from_secs(2);
 
-/// See the file header.
 pub(super) struct Connections {
     places: Arc<Semaphore>,
     last: AtomicU64,
@@ -32,17 +32,14 @@ struct Open {
     close: oneshot::Sender<String>,
 }
 
-/// Who has connected.
+/// A client that has logged in.
 pub struct Connected {
-    /// Where from.
     pub peer: SocketAddr,
-    /// The address it reached.
+    /// The address that the client connected to.
     pub local: SocketAddr,
-    /// Whose login it was.
     pub user: String,
-    /// Its virtual host.
     pub vhost: String,
-    /// What the client says of itself.
+    /// The client properties.
     pub client: BTreeMap<String, String>,
 }
 
@@ -60,7 +57,7 @@ impl Registered {
         open.get_mut(&self.number).map(|open| open.channels.add(number)).unwrap_or_default()
     }
 
-    /// Why an operator ends it; comes once. Cancel safe.
+    /// Waits until the node closes the connection, and returns the reason. Completes once. Cancel safe.
     pub async fn closed(&mut self) -> String {
         (&mut self.closed).await.unwrap_or_default()
     }
@@ -73,7 +70,6 @@ impl Drop for Registered {
 }
 
 impl Connections {
-    /// None yet, and so many at most.
     pub(super) fn new(max: usize) -> Self {
         let places = Arc::new(Semaphore::new(max.min(Semaphore::MAX_PERMITS)));
         Self { places, last: AtomicU64::default(), open: Mutex::default() }
@@ -91,7 +87,7 @@ impl Cluster {
         (self.0.connections.last.load(Ordering::Relaxed).max(open), open)
     }
 
-    /// A place for one more client, unless there are `limits.connections_max`; given back on drop.
+    /// A permit for one more client connection; `None` at `limits.connections_max`.
     pub fn place_for_client(&self) -> Option<OwnedSemaphorePermit> {
         self.0.connections.places.clone().try_acquire_owned().ok()
     }
@@ -149,7 +145,7 @@ impl Cluster {
         Channels { by_connection, single_active: self.0.single_active_here(queue) }
     }
 
-    /// Ends the connections to virtual hosts that are no more, for ever.
+    /// Closes the connections to deleted virtual hosts. Never returns.
     pub async fn end_lost_connections(&self) {
         loop {
             tokio::time::sleep(LOOK).await;
@@ -174,14 +170,14 @@ impl Cluster {
         all
     }
 
-    /// Ends the connection of this name, wherever it is; whether there was one.
+    /// Closes the named connection on whichever node has it. Returns whether it existed.
     pub async fn close_connection(&self, name: &str, why: &str) -> bool {
         let question = Question::CloseConnection { name: name.to_owned(), why: why.to_owned() };
         let answers = self.ask_all(question, DEADLINE).await;
         answers.iter().any(|answer| matches!(answer, Answered::Closed(true)))
     }
 
-    /// The same of a connection of this node.
+    /// Closes the named connection if this node has it.
     pub(super) fn close_connection_here(&self, name: &str, why: &str) -> bool {
         let mut open = self.0.connections.open();
         let number = open.iter().find(|(_, open)| open.report.name == name).map(|(number, _)| *number);

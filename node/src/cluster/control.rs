@@ -1,5 +1,5 @@
-//! Controller commands: proposed here if this node leads the controller, else sent to the node that does.
-//! Owns blocks of producer ids. Invariant: what a caller is told is in this node's image already.
+//! Controller commands: proposed here if this node leads the controller, else forwarded to the leader.
+//! Owns this node's block of producer ids. Invariant: when a caller gets a reply, this node's image has the change.
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -39,7 +39,7 @@ pub(super) struct Control {
     room: Arc<Mutex<Room>>,
 }
 
-/// Bytes of the image, as the controller's leader counts them while it leads.
+/// The size of the image, as the controller's leader counts it during one term.
 #[derive(Default)]
 struct Room {
     term: u64,
@@ -50,13 +50,13 @@ struct Room {
 enum Attempt {
     /// Nothing was done: try again.
     Again,
-    /// It may have been done.
+    /// The command may have been applied.
     Unknown(String),
 }
 
 impl Cluster {
-    /// Runs a controller command on the controller's leader, wherever it is, and waits until this node's image has it.
-    /// A command that may be repeated is, when its outcome was lost with a leader.
+    /// Runs a command on the controller's leader and waits until this node's image has it. An idempotent command is
+    /// retried if its outcome is lost.
     ///
     /// # Errors
     /// No leader within the deadline, or the outcome is unknown. A refusal is in the reply.
@@ -134,7 +134,7 @@ impl Cluster {
         let body = storage::codec::encode(&command);
         let payload = Payload::command(Tag::Controller, self.clock.wall_ms(), body);
         let (proposing, room) = (group.propose(vec![payload]), self.0.control.room.clone());
-        // It is counted until it is decided, also where nobody waits for it any more.
+        // The growth counts until the command is decided, even if the caller stops waiting.
         let decided = tokio::spawn(async move {
             let decided = proposing.await;
             lock(&room).tally.landed(growth);
@@ -151,7 +151,7 @@ impl Cluster {
         }
     }
 
-    /// Lets a command in for which the image has room; gives the bytes that it adds at most, or what its proposer is told.
+    /// Admits a command if the image has room for it. Returns the most bytes that it can add, or the refusal.
     fn admit(&self, command: &Command, bytes: usize, image: &Image, term: u64) -> Result<usize, Outcome> {
         if bytes > limits::COMMAND_BYTES_MAX {
             let most = limits::COMMAND_BYTES_MAX >> 20;
@@ -172,8 +172,8 @@ impl Cluster {
         Terms { dead, replicas_per_node_max }
     }
 
-    /// Waits until the image of every node that lives has this version, but for nodes that do not answer within `SPREAD`. Who hears of a
-    /// change from its maker may be a client of any node.
+    /// Waits up to `SPREAD` until the image of every live node has `version`, because the client that made a change may
+    /// tell a client of any other node about it.
     pub async fn spread(&self, version: u64) {
         let _known = self.ask_all(Question::Image(version), SPREAD).await;
     }
@@ -208,10 +208,10 @@ fn lock(room: &Mutex<Room>) -> MutexGuard<'_, Room> {
     room.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Whether doing it twice is as good as once.
+/// Whether the command is idempotent.
 fn may_repeat(command: &Command) -> bool {
     match command {
-        // What was deleted may be there again by then.
+        // A retry could delete an object that was declared again in the meantime.
         Command::Topology(command) => !matches!(
             command.change,
             TopologyChange::DeleteQueue { topic: None, .. }

@@ -1,8 +1,7 @@
-//! Fast failover and gentle leaving, for all rafts of the node at once.
-//! A node that stopped beating is replaced sooner than each raft's own timeout would: one of the living voters, the same
-//! in everybody's eyes, asks for votes. Where its process has ended, nobody waits for the lease of its leaders (docs/adr/015).
-//! A node that leaves hands its leaderships over first.
-//! Never decides an election: votes, logs and leases do.
+//! Fast failover and graceful shutdown for all Raft groups of the node. Never decides an election.
+//! When a node's heartbeats stop, one live voter per group, chosen alike on all nodes, campaigns before Raft's timeout.
+//! If the node's process has ended, its leases are not awaited (docs/adr/015).
+//! A node that stops transfers its leaderships first.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,21 +14,21 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::peer::Peers;
 use crate::router::Router;
 
-/// How often the leaders' lives are looked at.
+/// How often groups are checked for dead leaders.
 const LOOK: Duration = Duration::from_millis(50);
-/// One raft is not urged again before this: voters refuse until the lease of the dead leader is over.
+/// The least time between two campaigns of one group. Voters refuse until the dead leader's lease expires.
 const URGE: Duration = Duration::from_millis(100);
-/// From the death of a leader that may live until its lease is over: nobody gets votes before. The lease counts from the last entry or
-/// group heartbeat, the death from the last heartbeat of the node, after which it counts as dead.
+/// How long the lease of a silent leader may outlast the moment at which its node counts as dead. No candidate gets
+/// votes during that time.
 const LEASE_LEFT: Duration = Duration::from_millis(500);
-/// Then every living voter has its turn for so long: one whose log is shorter than another's asks in vain.
+/// How long each live voter is the candidate. Voters take turns, since one with a shorter log cannot win.
 const TURN: Duration = Duration::from_millis(250);
-/// Rafts urged at one look, so that the death of a node with thousands of leaders does not stop the others.
+/// Limits the campaigns per check, so that the death of a node with thousands of leaders does not stall this one.
 const URGED_PER_LOOK: usize = 128;
-/// Handing over all leaderships takes no longer.
+/// The time limit for transferring all leaderships.
 const LEAVE: Duration = Duration::from_millis(700);
 
-/// Looks after the rafts for ever.
+/// Campaigns in groups whose leader is dead. Never returns.
 pub async fn run(router: Arc<Router>, peers: Arc<Peers>) {
     let mut orphans: BTreeMap<GroupId, Orphan> = BTreeMap::new();
     loop {
@@ -67,9 +66,9 @@ pub async fn run(router: Arc<Router>, peers: Arc<Peers>) {
     }
 }
 
-/// A raft whose leader's node is dead.
+/// A Raft group whose leader's node is dead.
 struct Orphan {
-    /// Votes are given from then on.
+    /// When the dead leader's lease expires.
     votes_from: Instant,
     urged: Option<Instant>,
 }
@@ -99,7 +98,8 @@ fn rafts(router: &Router) -> Vec<raft::Group> {
     router.controller().into_iter().chain(partitions).collect()
 }
 
-/// The voter that lives and stays, other than the leader, whose turn it is: leaders of one dead node spread over the others.
+/// The candidate of this turn among the live followers that are not stopping. The group id spreads the leaderships of
+/// one node over the others.
 fn candidate(router: &Router, group: GroupId, status: &raft::Status, turn: usize) -> Option<NodeId> {
     let voters = status.voters.iter().map(|replica| replica.node());
     let living: Vec<NodeId> = voters.filter(|node| Some(*node) != status.leader && router.stays(*node)).collect();

@@ -21,26 +21,26 @@ const RETRY: Duration = Duration::from_millis(200);
 /// How long a request waits for the image to reach the level of the data folder.
 const LEVEL_WAIT: Duration = Duration::from_secs(5);
 
-/// Something that is switched for the whole cluster.
+/// A feature whose level applies to the whole cluster.
 #[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
 pub struct FeatureReport {
-    /// As Kafka's tools name it.
+    /// The name of the feature, as in Kafka's tools.
     pub name: String,
-    /// At which it is now; 0 is off.
+    /// The current level; 0 means off.
     pub level: i16,
-    /// The lowest that this version can work at.
+    /// The lowest level that this version supports.
     pub min: i16,
-    /// The highest.
+    /// The highest level that this version supports.
     pub max: i16,
 }
 
-/// Levels to set, together or not at all.
+/// A change of feature levels. Either all levels change or none does.
 #[derive(Clone, Debug, Default, Deserialize, Serialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct FeatureChange {
-    /// By name; they may be lower than now.
+    /// The new levels by feature name. A level may be lower than the current one.
     pub set: BTreeMap<String, i16>,
-    /// Only check.
+    /// If true, the change is checked but not made.
     pub dry_run: bool,
 }
 
@@ -57,10 +57,10 @@ impl Cluster {
         FEATURES.into_iter().map(report).collect()
     }
 
-    /// Sets levels, and tells what they are.
+    /// Sets feature levels and returns all features.
     ///
     /// # Errors
-    /// A feature or a level is refused, or the controller cannot be reached; then nothing is changed.
+    /// A feature or a level is refused, or the controller cannot be reached.
     pub async fn change_features(&self, change: FeatureChange) -> Result<Vec<FeatureReport>, NotSet> {
         let update = |(name, level)| FeatureUpdate { name, level, may_lower: true };
         let updates = change.set.into_iter().map(update).collect();

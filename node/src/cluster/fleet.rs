@@ -1,5 +1,5 @@
-//! The cluster as plans see it: image, lives, lags, and the bytes that each node says its replicas have.
-//! Only reads; a node that does not answer is planned with as if its replicas had the bytes that others say.
+//! The input of the rebalance planner: placements, live nodes, in-sync replicas and replica sizes. Only reads.
+//! If a node does not answer, the sizes that the other replicas report are used.
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -13,13 +13,13 @@ use super::Cluster;
 use crate::base::Ask;
 use crate::peer::questions::{Answered, Question};
 
-/// A node that does not say its sizes by then is planned without.
+/// How long a node may take to report its sizes.
 const SIZES: Duration = Duration::from_secs(2);
-/// Kafka's name for the controller's log: a partition among those that a node is needed for.
+/// Kafka's name for the controller's log, used in the list of partitions at risk.
 const CONTROLLER: &str = "__cluster_metadata";
 
 impl Cluster {
-    /// The cluster now.
+    /// The current state of the cluster, for the planner.
     pub async fn fleet(&self) -> Fleet {
         let image = self.image();
         let sizes = self.sizes(&image).await;
@@ -64,7 +64,7 @@ impl Cluster {
         sizes
     }
 
-    /// A plan that levels what nodes carry, or only who leads.
+    /// A plan that balances replicas and leaders, or only leaders.
     pub async fn plan_rebalance(&self, leaders_only: bool) -> Plan {
         let fleet = self.fleet().await;
         let mut plan = if leaders_only { balance::plan_leaders(&fleet) } else { balance::plan(&fleet) };
@@ -118,7 +118,7 @@ impl Cluster {
     /// The partitions that would have no majority any more if `node` stopped now, the controller's among them.
     pub async fn stop_risks(&self, node: NodeId) -> Vec<Risk> {
         let mut fleet = self.fleet().await;
-        // What ends with its connection is not lost by a node that stops: its clients go.
+        // Exclusive queues are no risk: they end with their connection when the node stops.
         let image = self.image();
         let ends = |topic: &str| {
             let queue = image.topic(topic).and_then(|topic| image.queue_of_topic(topic.id));
@@ -129,7 +129,7 @@ impl Cluster {
         balance::quorum_lost(&fleet, node)
     }
 
-    /// The controller's group; nobody is well in it while nobody leads.
+    /// The controller's group as a partition. Without a leader, no replica counts as in sync.
     async fn controller_piece(&self) -> Option<Piece> {
         let known = self.router.controller()?.status_now();
         let quorum = self.quorum(GroupId::CONTROLLER).await.ok();

@@ -1,6 +1,6 @@
-//! Leaderships in their places, without being asked: a node that is drained hands over what it leads as long as it is so, and what
-//! fell to another node while its preferred leader was away goes back (Kafka's `auto.leader.rebalance.enable`).
-//! Bounded: `AT_ONCE` transfers at a time, each of which stops its partition for some milliseconds.
+//! Moves leaderships automatically: a drained node transfers all that it gets, and a preferred leader gets its partitions
+//! back (Kafka's `auto.leader.rebalance.enable`).
+//! Bounded: `AT_ONCE` transfers at a time, each of which pauses its partition for some milliseconds.
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -17,7 +17,7 @@ use crate::peer::questions::Question;
 const LOOK: Duration = Duration::from_millis(500);
 /// Transfers at a time.
 const AT_ONCE: usize = 16;
-/// Who does not take over by then went away as it was asked: somebody else may be able to.
+/// The time limit of one transfer. The target may have died, and the next attempt can choose another.
 const PATIENCE: Duration = Duration::from_secs(2);
 /// An undrain answers after this time at the latest; the periodic check hands over the rest.
 const GIVE_BACK: Duration = Duration::from_secs(15);
@@ -64,7 +64,7 @@ impl Cluster {
         image.duty(node).is_none() && self.is_alive(node) && !self.behind(group).contains(&node)
     }
 
-    /// Of every partition led here somebody else who may lead it: they spread by group.
+    /// A successor for each partition led here. The group id spreads the partitions over the eligible nodes.
     fn successions(&self, image: &Image) -> Vec<(GroupId, NodeId)> {
         let successor = |partition: &Partition| {
             let group = partition.group;
@@ -82,7 +82,7 @@ impl Cluster {
         able.next().filter(|_| status.is_leader).map(|node| (GroupId::CONTROLLER, node))
     }
 
-    /// What is led here although its preferred leader could lead it.
+    /// The partitions led here whose preferred leader could take over.
     fn preferences(&self, image: &Image) -> Vec<(GroupId, NodeId)> {
         let preferred = |partition: &Partition| Some((partition.group, self.better_leader(image, partition)?));
         self.led_here(image).filter_map(preferred).collect()
@@ -105,7 +105,7 @@ impl Cluster {
             }
         }
         let handing = async {
-            // A node that still takes itself for drained would hand them on.
+            // Wait for the node's image: a node that still believes it is drained would pass the leaderships on.
             if !wanted.is_empty() && self.ask(node, Question::Image(image.version)).await.is_ok() {
                 self.hand_over(wanted).await;
             }

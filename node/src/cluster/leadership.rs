@@ -1,5 +1,5 @@
-//! Who leads: hands leaderships over on demand, whichever node is asked, and tells how far the members of a group are.
-//! Never elects anybody who is not alive and in sync: a majority decides, so nothing that was acknowledged can be lost by it.
+//! Transfers leaderships on request, from any node, and reports the replication progress of a group.
+//! Never transfers to a replica that is dead or out of sync. A majority elects, so no acknowledged write is lost.
 use std::time::Duration;
 
 use model::{GroupId, NodeId, ReplicaId};
@@ -10,42 +10,37 @@ use crate::base::{Ask, PartitionRef};
 use crate::peer::questions::{Answered, Question, Quorum};
 use crate::router::Leadership;
 
-/// A leadership that is not handed over by then stays where it is, or goes where the members elect it.
+/// How long a caller waits for a leadership transfer.
 const HAND_OVER: Duration = Duration::from_secs(5);
-/// How often it is looked whether this node knows of the new leader.
+/// How often the router is polled for the new leader.
 const LOOK: Duration = Duration::from_millis(10);
 
 /// Why a leadership was not handed over.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unmoved {
-    /// No such partition.
     #[error("no such topic or partition")]
     UnknownPartition,
-    /// It is there already.
     #[error("node {0} leads it already")]
     NotNeeded(NodeId),
-    /// Nobody leads, so nobody can hand anything over.
     #[error("it has no leader")]
     Leaderless,
-    /// That node holds no replica that could lead now; the words say why.
+    /// The node has no replica that could lead now.
     #[error("node {node} cannot lead it: {why}")]
     Ineligible {
-        /// Who should have led.
         node: NodeId,
-        /// In words.
         why: &'static str,
     },
-    /// The leader did not answer, or refused in these words.
+    /// The leader refused or did not answer, or the target was not elected.
     #[error("it was not handed over: {0}")]
     Failed(String),
 }
 
 impl Cluster {
-    /// Makes the replica on `to` lead a partition, or its preferred leader if no node is given. Returns who leads once this
-    /// node knows it.
+    /// Transfers the leadership of a partition to `to`, or to its preferred leader. Returns the new leader once this
+    /// node knows of it.
     ///
     /// # Errors
-    /// Why the leadership stays.
+    /// See [`Unmoved`].
     pub async fn transfer(&self, partition: PartitionRef, to: Option<NodeId>) -> Result<NodeId, Unmoved> {
         let (group, to) = {
             let image = self.image.borrow();
@@ -95,10 +90,10 @@ impl Cluster {
         }
     }
 
-    /// The members of a group, as its leader sees them; of the controller's group the node's own view if nobody leads.
+    /// The members of a group, as its leader sees them.
     ///
     /// # Errors
-    /// Nobody leads, or the leader does not answer; in words.
+    /// The group has no leader, or the leader does not answer.
     pub async fn quorum(&self, group: GroupId) -> Result<Quorum, String> {
         let leader = self.router.leader(group).node.ok_or_else(|| Unmoved::Leaderless.to_string())?;
         match self.ask(leader, Question::Quorum(group)).await? {

@@ -1,6 +1,6 @@
-//! Operations: long work that the controller's leader carries out, step by step, from what the image says; another leader goes on
-//! where it finds things. Verbs to plan, begin, steer and watch them.
-//! Bounded: `MOVES_AT_ONCE` partitions change at a time. Never decides where replicas may be: that is `model`.
+//! Operations: long work that the controller's leader carries out step by step. Progress is in the image, so a new leader
+//! resumes it. Also the methods that plan, start, pause and cancel operations.
+//! Bounded: `MOVES_AT_ONCE` partitions change at a time. Never decides where replicas may be: `model` does.
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -17,9 +17,9 @@ use tokio::time::{sleep, timeout};
 use super::Cluster;
 use crate::base::Error;
 
-/// Between two looks at the operations.
+/// How often operations are advanced.
 const LOOK: Duration = Duration::from_millis(250);
-/// A leader that does not tell how far it is by then is not waited for.
+/// How long a partition's leader may take to report its progress.
 const ANSWER: Duration = Duration::from_millis(500);
 /// Partitions that change at a time, of all operations.
 const MOVES_AT_ONCE: usize = 8;
@@ -36,19 +36,19 @@ pub enum NotBegun {
     /// The node is still in use, in these ways.
     #[error("node {0} cannot be removed")]
     InUse(NodeId, Vec<String>),
-    /// The controller refused it in these words.
+    /// The controller's refusal.
     #[error("{0}")]
     Refused(String),
-    /// No controller, or not in time.
+    /// The controller could not be reached in time.
     #[error(transparent)]
     Controller(#[from] Error),
 }
 
 impl Cluster {
-    /// Begins to level what nodes carry; nothing is begun if there is nothing to do.
+    /// Starts a rebalance and returns its id, or `None` if the cluster is balanced.
     ///
     /// # Errors
-    /// Why not.
+    /// See [`NotBegun`].
     pub async fn rebalance(&self, leaders_only: bool) -> Result<Option<u64>, NotBegun> {
         let mut moves = self.plan_rebalance(leaders_only).await.moves;
         moves.truncate(limits::OPERATION_MOVES_MAX);
@@ -58,10 +58,10 @@ impl Cluster {
         }
     }
 
-    /// Begins to move the replicas of one partition.
+    /// Starts moving the replicas of one partition.
     ///
     /// # Errors
-    /// Why not.
+    /// See [`NotBegun`].
     pub async fn move_partition(&self, topic: &str, index: PartitionIndex, to: Vec<NodeId>) -> Result<u64, NotBegun> {
         let fleet = self.fleet().await;
         let piece = fleet.pieces.iter().find(|piece| piece.topic == topic && piece.index == index);
@@ -76,7 +76,7 @@ impl Cluster {
     /// Takes all leaderships from a node, and gives it none until it is restored. With `dry_run` only checks.
     ///
     /// # Errors
-    /// Why not: above all when its stop would cost a majority.
+    /// Stopping the node would cost a partition its majority, or the controller fails.
     pub async fn drain(&self, node: NodeId, dry_run: bool) -> Result<Option<u64>, NotBegun> {
         let risks = self.stop_risks(node).await;
         if !risks.is_empty() {
@@ -88,10 +88,10 @@ impl Cluster {
         }
     }
 
-    /// What leaves a node when it is decommissioned.
+    /// The moves that decommission a node.
     ///
     /// # Errors
-    /// The replicas that have no other place.
+    /// Some replicas have no other node to go to.
     pub async fn plan_leaving(&self, node: NodeId) -> Result<Vec<Move>, NotBegun> {
         let mut fleet = self.fleet().await;
         if let Some(carrier) = fleet.nodes.get_mut(&node) {
@@ -106,24 +106,24 @@ impl Cluster {
         if stays.is_empty() { Ok(plan.moves) } else { Err(NotBegun::NoPlace(stays)) }
     }
 
-    /// Takes all replicas from a node.
+    /// Starts moving all replicas off a node.
     ///
     /// # Errors
-    /// Why not.
+    /// See [`NotBegun`].
     pub async fn decommission(&self, node: NodeId) -> Result<u64, NotBegun> {
         let mut moves = self.plan_leaving(node).await?;
         moves.truncate(limits::OPERATION_MOVES_MAX);
         self.begin(OperationKind::Decommission(node), moves, 0).await
     }
 
-    /// Takes a decommissioned node out of the books that is dead and votes no more. With `dry_run` only checks.
+    /// Unregisters a decommissioned node that is dead and is no voter. With `dry_run` only checks.
     ///
     /// # Errors
-    /// What stands against it, or no controller.
+    /// The node is still in use, or the controller cannot be reached.
     pub async fn remove_node(&self, node: NodeId, dry_run: bool) -> Result<(), NotBegun> {
         let quorum = self.quorum(GroupId::CONTROLLER).await.map_err(Error::Unavailable)?;
         let mut against = self.image().stands_against_removal(node, self.router.is_given_up(node));
-        // Who is decommissioned gets no vote again: what holds now holds when the controller decides.
+        // A decommissioned node never becomes a voter, so this check still holds when the controller decides.
         if quorum.members.iter().any(|member| member.node == node && member.votes) {
             against.push("it votes in the controller's group".to_owned());
         }
@@ -151,10 +151,10 @@ impl Cluster {
         Ok(())
     }
 
-    /// Pauses, resumes or cancels an operation. What a cancelled one is copying goes back to where it was.
+    /// Pauses, resumes or cancels an operation. Cancelling reverts the moves that are still copying.
     ///
     /// # Errors
-    /// There is none, it has ended, or no controller.
+    /// The operation does not exist or has ended, or the controller cannot be reached.
     pub async fn steer(&self, id: u64, to: OperationState) -> Result<(), NotBegun> {
         let before = self.image().operations.get(&id).cloned();
         let note = if to.is_end() { "on demand" } else { "" };
@@ -167,7 +167,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// What the controller would refuse, said before anything is begun.
+    /// Refuses, before an operation starts, the targets that the controller would refuse later.
     fn check_targets(&self, to: &[NodeId]) -> Result<(), NotBegun> {
         let refuse = |words: String| Err(NotBegun::Refused(words));
         let image = self.image();
@@ -297,7 +297,7 @@ impl Cluster {
         self.conclude(operation, progress).await
     }
 
-    /// All that was planned is done: is that all there is?
+    /// Finishes an operation whose moves are done. A decommission plans more moves if its node still has replicas.
     async fn conclude(&self, operation: &Operation, mut progress: Progress) -> Result<(), NotBegun> {
         if let OperationKind::Decommission(node) = operation.kind
             && self.image().is_used(node)
@@ -348,7 +348,7 @@ impl Cluster {
         self.operate(Operate::Steer { id, to, note }).await.map(drop)
     }
 
-    /// Asks for changes of replicas; of each the words of its refusal.
+    /// Requests changes of replicas. Returns the refusal of each change, if any.
     async fn alter(&self, changes: Vec<ReplicaChange>) -> Result<Vec<Option<String>>, NotBegun> {
         if changes.is_empty() {
             return Ok(Vec::new());
@@ -361,7 +361,7 @@ impl Cluster {
     }
 }
 
-/// A change that holds only if nobody has changed the placement since.
+/// A change that applies only if the placement still has the revision that `image` shows.
 fn change(image: &Image, one: &Move, to: Wanted) -> ReplicaChange {
     let partition = image.topic(&one.topic).and_then(|topic| topic.partition(one.index));
     let revision = partition.map(|partition| partition.revision);

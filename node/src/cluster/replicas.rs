@@ -1,7 +1,7 @@
-//! Changes of replicas, carried out by the partition's leader: step by step towards what the image wants, from whatever members it
-//! finds, so that a leader that dies leaves nothing to tidy up. `raft` decides the steps, `model::controller` what is wanted.
-//! Invariants: a leader acts on no image older than its own election, else it could undo what an earlier one has finished; nothing is
-//! wiped here: that follows from the image once the controller knows that the change is finished.
+//! Changes of replicas. The partition's leader steps from the current members towards those that the image wants, so a
+//! leader that dies leaves nothing to clean up. `raft` decides the steps, `model::controller` the goal.
+//! Invariants: a leader acts on no image older than its election, or it could undo a finished change.
+//! No data is deleted here: that follows from the image once the controller knows that the change is finished.
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,12 +19,12 @@ use super::Cluster;
 use crate::base::Error;
 use crate::router::LocalPartition;
 
-/// Between two looks at a change that is under way.
+/// How often a running change is advanced.
 const TICK: Duration = Duration::from_millis(100);
 /// How often quarantined replicas are looked for, and how many are replaced at a time.
 const RENEW: Duration = Duration::from_secs(2);
 const RENEWED_AT_ONCE: usize = 16;
-/// A step that is not committed by then is looked at anew.
+/// A step that is not committed within this time is planned again.
 const STEP_MAX: Duration = Duration::from_secs(5);
 
 impl Cluster {
@@ -56,8 +56,8 @@ impl Cluster {
         }
     }
 
-    /// Asks for a new replica in the place of each quarantined one of this node, for ever: while all others are well, since what
-    /// a quarantined replica holds may be the last resort.
+    /// Requests a replacement for each quarantined replica of this node, but only while all other replicas are in sync:
+    /// otherwise the quarantined data may be the last copy. Never returns.
     pub async fn renew_replicas(&self) {
         loop {
             sleep(RENEW).await;
@@ -98,7 +98,7 @@ impl Cluster {
             let raft = local.raft();
             let term = raft.status_now().term;
             if confirmed != Some(term) {
-                // Nobody is finished by that, but the image is new enough afterwards.
+                // An empty report finishes nothing, but afterwards the image is newer than this leader's election.
                 if self.report(&partition, BTreeSet::new()).await.is_ok() {
                     confirmed = Some(term);
                 }

@@ -4,18 +4,15 @@ use model::ids::{GroupId, NodeId, PartitionIndex};
 /// Which address of a node is asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ListenerKind {
-    /// The Kafka listener.
     Kafka,
-    /// The HTTP listener.
     Admin,
-    /// The inter-node listener.
     Peer,
 }
 
-/// One raft of this node, for operators.
+/// One Raft group, as its replica on this node sees it.
 #[derive(Clone, Debug, serde::Serialize, utoipa::ToSchema)]
 pub struct GroupReport {
-    /// Raft group.
+    /// The id of the Raft group.
     #[schema(value_type = u32)]
     pub group: GroupId,
     /// `controller` or `topic-partition`.
@@ -23,22 +20,22 @@ pub struct GroupReport {
     /// The leader this replica knows.
     #[schema(value_type = Option<u32>)]
     pub leader: Option<NodeId>,
-    /// Raft term = leader epoch.
+    /// The Raft term, which is also the leader epoch.
     pub term: u64,
     /// `leader`, `follower`, `learner`, `candidate`, `stopped` or `quarantined`.
     pub role: &'static str,
-    /// An idle partition that sleeps: it neither ticks nor beats until it is needed.
+    /// Whether the partition is idle and sends no Raft heartbeats until it is used again.
     pub asleep: bool,
     /// Last log index on this node.
     pub last_index: u64,
     /// Committed index known here.
     pub committed: u64,
-    /// Applied index.
+    /// The index of the last entry that this replica has applied.
     pub applied: u64,
-    /// Voting nodes.
+    /// The nodes whose replicas vote.
     #[schema(value_type = Vec<u32>)]
     pub voters: Vec<NodeId>,
-    /// Learning nodes.
+    /// The nodes whose replicas receive the log but do not vote.
     #[schema(value_type = Vec<u32>)]
     pub learners: Vec<NodeId>,
 }
@@ -57,15 +54,15 @@ pub struct NodeReport {
     pub peer: String,
     /// Rack, if set.
     pub rack: Option<String>,
-    /// Heartbeats arrive (always true for this node).
+    /// Whether the node's heartbeats arrive. Always true for the answering node.
     pub alive: bool,
-    /// Partitions it leads.
+    /// The number of partitions that the node leads.
     pub leads: usize,
-    /// Whether it leads the controller.
+    /// Whether the node leads the controller.
     pub controller: bool,
     /// `serving`, `drained` (it leads nothing) or `leaving` (it holds nothing).
     pub duty: &'static str,
-    /// What the node's build speaks and reads; null if the answering node has not heard from it yet.
+    /// The peer and storage formats of the node's build. Null if the answering node has not heard from it yet.
     pub formats: Option<crate::seams::formats::Formats>,
     /// Only in `/v1/nodes`. Absent if the node does not answer, or its newest peer format is below 16.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -75,9 +72,7 @@ pub struct NodeReport {
 /// Bytes on disk of one local replica.
 #[derive(Clone, Debug)]
 pub struct DirEntry {
-    /// The partition.
     pub topic: String,
-    /// Its number.
     pub index: PartitionIndex,
     /// Bytes in the log.
     pub bytes: u64,
@@ -85,20 +80,20 @@ pub struct DirEntry {
     pub lag: i64,
 }
 
-/// What one local replica of a partition holds, and why.
+/// The disk use of one replica on this node.
 #[derive(Clone, Debug, serde::Serialize, utoipa::ToSchema)]
 pub struct PartitionReport {
-    /// The topic.
+    /// The name of the topic.
     pub topic: String,
-    /// Its number.
+    /// The number of the partition.
     #[schema(value_type = i32)]
     pub partition: PartitionIndex,
     /// The node of this replica.
     #[schema(value_type = u32)]
     pub node: NodeId,
-    /// As in [`GroupReport`].
+    /// `leader`, `follower`, `learner`, `candidate`, `stopped` or `quarantined`.
     pub role: &'static str,
-    /// Bytes of its log.
+    /// The size of the replica's log in bytes.
     pub bytes: u64,
     /// Offset of the first record that may be read.
     pub log_start: i64,
@@ -110,7 +105,7 @@ pub struct PartitionReport {
     pub purged: Option<u64>,
     /// Raft index of the newest checkpoint: the log can be purged to a checkpoint only.
     pub checkpoint: Option<u64>,
-    /// Bytes that the records from the log start on need.
+    /// The bytes needed for the records from the log start on.
     pub retained_bytes: u64,
     /// What holds the bytes: `retention` (not reached), `checkpoint` (none at the log start), `slow follower on node
     /// N`, `purge under way` or `nothing`.
@@ -130,14 +125,14 @@ pub struct LogDir {
     pub replicas: Vec<DirEntry>,
 }
 
-/// What came of a client's first use of a topic name.
+/// The result of a client's first use of a topic name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AutoCreation {
-    /// It will exist soon: the client asks again.
+    /// The topic will exist soon; the client retries.
     Pending,
     /// Over the rate of the connection or the node: nothing was queued, and the client asks again.
     Later,
-    /// The controller refused it lately, or the node holds as many replicas as it may.
+    /// The controller refused the name recently, or the node is at its limit of replicas.
     Refused,
     /// Auto-creation is switched off.
     Disabled,
@@ -146,8 +141,8 @@ pub enum AutoCreation {
 /// Whether the node serves.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
 pub struct Readiness {
-    /// Caught up on every assigned raft.
+    /// Caught up on every assigned Raft group.
     pub ready: bool,
-    /// If not, what is missing.
+    /// Why the node is not ready.
     pub reason: String,
 }

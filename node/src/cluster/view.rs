@@ -1,5 +1,4 @@
-//! What this node tells of the cluster and itself: nodes, addresses, rafts, directories, readiness.
-//! Only reads.
+//! Reports about the cluster and this node: nodes, addresses, Raft groups, directories, readiness. Only reads.
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -17,7 +16,7 @@ const RECOVERY: &str =
     "it is replaced by a new one from its peers once all of those are alive and in sync, so keep them running";
 
 impl ListenerKind {
-    /// Its name in a registration.
+    /// The listener's name in a node's registration.
     pub const fn name(self) -> &'static str {
         match self {
             ListenerKind::Kafka => "kafka",
@@ -28,9 +27,9 @@ impl ListenerKind {
 }
 
 impl Cluster {
-    /// Host and port of `node` for a client that reached this node at its address `via`: the registered host if there
-    /// is one (`advertise`, or a listener bound to one address), else the host the client itself used (DESIGN.md
-    /// section 7); for a node on another machine the host its peers use.
+    /// Host and port of `node` for a client that reached this node at `via`. The host is the registered one if there is
+    /// one (`advertise`, or a listener bound to one address). Otherwise it is the peer host for a node on another
+    /// machine, and the address of `via` for a node on this one.
     pub fn node_address(&self, node: NodeId, kind: ListenerKind, via: SocketAddr) -> Option<(String, u16)> {
         let image = self.image.borrow();
         let listeners = &image.nodes.get(&node)?.listeners;
@@ -80,14 +79,14 @@ impl Cluster {
         image.nodes.values().map(|node| report(node)).collect()
     }
 
-    /// The rafts of this node, the controller's first.
+    /// The Raft groups of this node, the controller's first.
     pub fn groups(&self) -> Vec<GroupReport> {
         let controller = self.router.controller().map(|group| report(&group, "controller".to_owned()));
         let partitions = self.router.locals().into_iter().map(|local| report(local.raft(), local.name()));
         controller.into_iter().chain(partitions).chain(self.unopened()).collect()
     }
 
-    /// What the replicas of this node hold, and why.
+    /// The disk use of this node's replicas.
     pub fn partitions(&self) -> Vec<PartitionReport> {
         let report = |local: Arc<crate::router::LocalPartition>| {
             let (placement, space) = (local.placement(), local.raft().space().unwrap_or_default());
@@ -132,8 +131,7 @@ impl Cluster {
         closed.map(report).collect()
     }
 
-    /// The raft replicas of this node themselves, the controller's first: for whoever looks on from outside, the
-    /// simulation above all. Reading them changes nothing.
+    /// This node's Raft groups, the controller's first, for observers such as the simulation.
     pub fn rafts(&self) -> Vec<raft::Group> {
         let partitions = self.router.locals();
         self.router.controller().into_iter().chain(partitions.iter().map(|local| local.raft().clone())).collect()
@@ -165,7 +163,7 @@ impl Cluster {
         vec![LogDir { path: self.config.data.display().to_string(), total_bytes, usable_bytes, replicas }]
     }
 
-    /// Whether this node serves: a member, and caught up on every assigned raft.
+    /// Whether this node serves: a member, and caught up on every assigned Raft group.
     pub fn readiness(&self) -> Readiness {
         let reason = match &*self.standing.borrow() {
             _ if self.is_stopping() => Some("this node is stopping".to_owned()),
@@ -186,7 +184,7 @@ impl Cluster {
         if let Some(what) = unready(&controller) {
             return Some(format!("controller: {what}"));
         }
-        // Thousands open in the order of their groups: nearly every answer is found where the last one was, or soon behind.
+        // Replicas open in the order of their groups, so the search starts where the last one found an unready replica.
         let (me, last) = (self.node_id(), GroupId(self.0.lagged.load(Ordering::Relaxed)));
         let before = image.groups_of_node(me).take_while(|(_, _, partition)| partition.group < last);
         image.groups_of_node_from(me, last).chain(before).find_map(|(topic, index, partition)| {
@@ -212,7 +210,7 @@ impl Cluster {
         unready(local.raft()).map(|what| format!("{}: {what}", name()))
     }
 
-    /// Counts the replicas of this node that take no part any more because of what is on their disk.
+    /// Counts the quarantined replicas that the image places on this node.
     pub fn count_quarantined(&self) -> i64 {
         let (image, me) = (self.image(), self.node_id());
         let is_placed_here = |group: &GroupId| image.placed(*group).is_some_and(|partition| partition.is_on(me));
@@ -234,7 +232,7 @@ impl Cluster {
         self.router.behind(group)
     }
 
-    /// Looks how far the replicas of the partitions led here are behind.
+    /// Updates the in-sync replicas of the partitions led here.
     pub fn look_at_lag(&self) {
         self.router.look_at_lag(self.config.raft.replica_lag_max);
     }
@@ -242,7 +240,7 @@ impl Cluster {
     /// Counts the partitions led here with fewer replicas alive and in sync than placed, for the metrics.
     pub fn count_under_replicated(&self) -> i64 {
         let (image, router) = (self.image(), &self.router);
-        // While all nodes live, which is nearly always, nobody looks where partitions are.
+        // Usually all nodes are alive, and the nodes of each partition need no check.
         let all_live = image.nodes.keys().all(|node| router.is_alive(*node));
         let under = |(group, led): &&(GroupId, Led)| {
             let has_dead = |partition: &Partition| partition.nodes().iter().any(|node| !router.is_alive(*node));

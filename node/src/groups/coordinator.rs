@@ -1,7 +1,7 @@
-//! The actor of a coordinator shard that is led here: proposes what members ask, all that waits in one turn, and answers when
-//! it is committed; holds joins and syncs until their generation is there; expires who is silent.
-//! Bounded: visits by the desk, those who wait by the connections, sessions by `MEMBERS_MAX`.
-//! Never decides for a group: whether a member fits, leads or is fenced is the replicated machine's to say.
+//! The actor of a coordinator shard: proposes members' requests in batches and replies after the commit, holds joins and
+//! syncs until their generation is ready, and expires silent members.
+//! Bounded: queued requests by the shard's handle, held requests by the connections, sessions by `MEMBERS_MAX`.
+//! Never decides for a group: the replicated machine admits members, picks leaders and fences.
 mod answers;
 mod beats;
 mod soft;
@@ -33,19 +33,19 @@ use crate::router::desk::{Denied, Joined, Joining, Synced, Told, Visit};
 /// Commands and bytes of one proposal.
 const TURN_COMMANDS: usize = 1024;
 const TURN_BYTES: usize = 4 << 20;
-/// Members of all groups of a shard, and ids promised to members: what a flood of joins may use of memory.
+/// Limits the members and promised member ids of a shard, and so the memory that a flood of joins can use.
 const MEMBERS_MAX: usize = 50_000;
 
-/// What follows once a command is decided.
+/// What to do once a command is decided.
 enum After {
     Join(Who, Told<Joined>),
     Sync(Who, Told<Synced>),
-    /// The version of the image in which its topics were looked up, too.
+    /// Also holds the version of the image in which the member's topics were resolved.
     Beat(Who, Told<(String, Beaten)>, u64),
     Run(Option<Who>, Told<Reply>),
-    /// Topics were looked up for a group as it was then.
+    /// The group's subscriptions were resolved, and the group may have changed since.
     Refresh,
-    /// Nobody waits.
+    /// No caller waits.
     Nothing,
 }
 
@@ -57,11 +57,10 @@ struct Flight {
     growth: usize,
 }
 
-/// The actor.
 pub struct Coordinator {
     context: Arc<Context>,
     local: Arc<LocalPartition>,
-    /// The Raft term in which this node coordinates; `None` while it does not, or does not know all yet.
+    /// The Raft term in which this node coordinates; `None` while it is a follower or still loading.
     term: Option<u64>,
     groups: BTreeMap<String, Soft>,
     alarms: Alarms,
@@ -69,21 +68,20 @@ pub struct Coordinator {
     flight: Option<Flight>,
     /// Bytes of the shard.
     tally: Tally,
-    /// The deletion of a topic that was looked at last.
+    /// The last deleted topic that this actor has handled.
     deletion: Option<model::TopicId>,
     /// The version of the image that subscriptions were last compared with. Without one, the next image is compared with all groups.
     refreshed: Option<u64>,
 }
 
 impl Coordinator {
-    /// The actor of the shard whose replica this is.
     pub fn new(context: Arc<Context>, local: Arc<LocalPartition>) -> Self {
         let (groups, alarms, queue) = (BTreeMap::new(), Alarms::default(), VecDeque::new());
         let tally = Tally::default();
         Self { context, local, term: None, groups, alarms, queue, flight: None, tally, deletion: None, refreshed: None }
     }
 
-    /// Serves until the raft is gone.
+    /// Serves until the Raft group is gone.
     pub async fn run(mut self, mut visits: mpsc::Receiver<Visit>) {
         let (mut status, mut applied) = (self.local.raft().status(), self.local.raft().applied());
         let mut image = self.context.image.subscribe();
@@ -110,8 +108,8 @@ impl Coordinator {
         self.local.raft().coordinator(read)
     }
 
-    /// Takes over when this node leads and knows all that was committed; lets go when it does not lead any more. What it proposed before
-    /// may still be committed, in the same term even, and nobody would look after it: it takes over when that is decided.
+    /// Takes over when this node leads and has applied all committed entries, and steps down when it stops leading. An
+    /// earlier proposal may still commit, and its members would get no timers, so taking over waits for its outcome.
     fn follow_role(&mut self) {
         let raft = self.local.raft();
         let term = raft.knows_end().then(|| raft.status_now().term);
@@ -125,7 +123,7 @@ impl Coordinator {
         }
     }
 
-    /// Sends away all who wait.
+    /// Fails all waiting requests with `NotCoordinator` and drops the timers.
     fn let_go(&mut self) {
         let flying = self.flight.as_mut().map(|flight| std::mem::take(&mut flight.afters)).unwrap_or_default();
         let queued = std::mem::take(&mut self.queue);
@@ -139,7 +137,7 @@ impl Coordinator {
         self.alarms = Alarms::default();
     }
 
-    /// Takes a visit and those behind it.
+    /// Handles `first` and the requests queued behind it.
     fn welcome(&mut self, first: Visit, visits: &mut mpsc::Receiver<Visit>) {
         self.take(first);
         while self.queue.len() < TURN_COMMANDS
@@ -186,7 +184,7 @@ impl Coordinator {
         self.groups.values().map(|soft| soft.sessions.len()).sum::<usize>() >= MEMBERS_MAX
     }
 
-    /// A member without an id gets one; one that comes again is known by it.
+    /// Queues a join, after giving the member an id if it has none (KIP-394).
     fn take_join(&mut self, joining: Joining, told: Told<Joined>) {
         let Joining { mut join, comes_again } = joining;
         let timeout = Duration::from_millis(u64::try_from(join.member.session_timeout_ms).unwrap_or(0));
@@ -214,7 +212,7 @@ impl Coordinator {
         self.queue.push_back((Command::Join(join), After::Join(who, told)));
     }
 
-    /// Proposes what waits, unless a proposal is under way: meanwhile the next one gathers.
+    /// Proposes the queued commands. Only one proposal is in flight at a time.
     fn propose(&mut self) {
         if self.flight.is_some() || self.queue.is_empty() || self.term.is_none() {
             return;
@@ -241,7 +239,7 @@ impl Coordinator {
         }
     }
 
-    /// A command as it is proposed, with the bytes that it adds to the shard at most.
+    /// Encodes a command if the shard has room for it. Also returns the most bytes that it can add to the shard.
     fn admit(&mut self, command: &Command) -> Result<(Bytes, usize), Refusal> {
         let tally = &mut self.tally;
         let admitted = self.local.raft().coordinator(|machine| machine.admit(command, tally));
@@ -266,7 +264,7 @@ impl Coordinator {
         }
         let joins = matches!(after, After::Join(..));
         after.deny(why);
-        // Of a group that does not begin nothing is kept.
+        // Drops the volatile state of a group whose first join was refused.
         if joins {
             self.look(group, true, Instant::now());
         }
@@ -276,10 +274,10 @@ impl Coordinator {
         let Some(Flight { afters, growth, .. }) = self.flight.take() else { return };
         self.tally.landed(growth);
         let now = Instant::now();
-        // Whether more than joins came of it: then somebody who waits may have been sent away.
+        // By group: whether all commands were joins of dynamic members, which cannot evict a waiting member.
         let mut touched = BTreeMap::<String, bool>::new();
         let image = self.context.image.borrow().version;
-        // Groups that may lack topics which came meanwhile.
+        // Groups that may have missed topics created while the proposal was in flight.
         let mut outdated = BTreeSet::new();
         for ((group, after), outcome) in afters.into_iter().zip(outcomes) {
             let only_joins = matches!(&after, After::Join(who, _) if who.instance.is_none());
@@ -347,7 +345,8 @@ impl Visit {
 }
 
 impl After {
-    /// Whether topics were looked up for it in an older image than this one, or for a group that may have changed before it was decided.
+    /// Whether the command's topics were resolved in an image older than `image`, or for a group that may have changed
+    /// since.
     fn is_outdated(&self, image: u64) -> bool {
         matches!(self, After::Refresh) || matches!(self, After::Beat(.., looked_up_in) if *looked_up_in < image)
     }
@@ -363,7 +362,7 @@ impl After {
     }
 }
 
-/// The outcomes of the proposal under way; never, without one. Cancel safe.
+/// The outcomes of the proposal in flight. Stays pending if there is none. Cancel safe.
 async fn decided(flight: &mut Option<Flight>) -> Vec<Result<Proposed, ProposeError>> {
     match flight {
         Some(flight) => (&mut flight.decided).await,
@@ -371,7 +370,7 @@ async fn decided(flight: &mut Option<Flight>) -> Vec<Result<Proposed, ProposeErr
     }
 }
 
-/// An id that nobody else has: what the client calls itself, as far as there is room for it, and a random UUID.
+/// A unique member id: the client's name, truncated to fit, and a random UUID.
 fn member_id(client: &str) -> String {
     let uuid = uuid();
     let named = client.floor_char_boundary(GROUP_ID_BYTES_MAX - uuid.len() - 1);

@@ -1,6 +1,6 @@
-//! Lag: how far what consumer groups have committed is behind the ends of partitions, in records and in seconds.
-//! A coordinator knows what was committed, a partition's leader its end and the timestamp at an offset: the one asks the others.
-//! Never guesses: a leader that does not answer leaves the lag unknown.
+//! Consumer lag: how far committed offsets are behind the ends of their partitions, in records and in seconds.
+//! The coordinator asks each partition's leader for the end and for the timestamp at the committed offset.
+//! Never guesses: if a leader does not answer, the lag is unknown.
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -23,10 +23,10 @@ use crate::peer::questions::{Answered, Place, Question};
 const DEADLINE: Duration = Duration::from_secs(2);
 /// Offsets in one question, far below what a frame may hold.
 const PLACES_MAX: usize = 2_000;
-/// Growth is measured over so long at least.
+/// The shortest interval over which the growth of a lag is measured.
 const GROWTH: Duration = Duration::from_secs(5);
 
-/// What lags were when they were looked at last, and how they grew.
+/// The last sample of each lag.
 pub(super) type Lags = Mutex<Looks>;
 type Looks = BTreeMap<(String, Spot), Look>;
 
@@ -37,10 +37,10 @@ pub(super) struct Look {
     growth: Option<f64>,
 }
 
-/// A partition that a group has committed something of or reads, and the member that reads it.
+/// A partition that is assigned or has a committed offset, and the member that owns it.
 type Row = (Spot, Option<String>);
 
-/// A group, and what its partitions are of.
+/// A group's report, and one row for each of its `partitions`.
 struct Seen {
     group: ConsumerGroup,
     rows: Vec<Row>,
@@ -97,7 +97,7 @@ impl Groups {
         groups.into_iter().map(|seen| seen.group).collect()
     }
 
-    /// The same for one id: one group, or none.
+    /// The report of one group coordinated here; empty if the group does not exist.
     pub(super) async fn group_coordinated_here(&self, id: &str) -> Result<Vec<ConsumerGroup>, String> {
         let seen = self.read_group(id, |group| group.map(|group| self.seen(id, group))).await;
         let mut seen = seen.map_err(|denied| denied.to_string())?;
@@ -117,7 +117,7 @@ impl Groups {
         }
     }
 
-    /// What is committed or assigned, and to whom.
+    /// The group's partitions that are assigned or have a committed offset.
     fn rows(&self, group: &Group) -> Vec<Row> {
         let mut rows: BTreeMap<Spot, Option<String>> = group.offsets.keys().map(|spot| (*spot, None)).collect();
         match &group.kind {
@@ -179,7 +179,7 @@ impl Groups {
         Seen { group, rows }
     }
 
-    /// Asks the leaders, each about all that is wanted of it, and fills the rows in.
+    /// Queries the partitions' leaders and fills in the ends and lags.
     async fn look_up(&self, groups: &mut [Seen]) {
         let mut by_leader = BTreeMap::<NodeId, Vec<Wanted>>::new();
         for (index, Seen { group, rows }) in groups.iter().enumerate() {

@@ -1,8 +1,6 @@
-//! Memory of requests and responses on the wire: one byte budget per node, taken before bytes are read or fetched.
-//! Owns the bound "client requests being read or answered, all connections together" of the configuration.
-//! Invariant: small frames never wait behind large ones, so a peer that claims 100 MB cannot stall everybody; nor does any Fetch
-//! behind a batch that is larger than its part. One such batch at a time is beside the budget, and what one request has more than all large
-//! ones may have together.
+//! The memory budget of requests and responses (`limits.request_memory_bytes`), taken before bytes are read or fetched.
+//! Invariant: small frames never wait behind large ones, and no ordinary Fetch waits behind an oversized batch.
+//! Two things exceed the budget: one oversized batch at a time, and a request larger than the whole large share.
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
@@ -20,7 +18,7 @@ pub struct Budget {
     small: Share,
     large: Share,
     fetch: Share,
-    /// Of one unit: whose turn it is to fetch a batch larger than a part.
+    /// A single permit for fetching an oversized batch.
     whole: Share,
 }
 
@@ -47,14 +45,14 @@ impl Budget {
         share.take(bytes).await
     }
 
-    /// The same for the requests of one connection, which are answered in order.
+    /// The allowance of one connection, whose requests are answered in order.
     pub fn connection(&self) -> Allowance {
         let own = |share: &Share| Own { share: share.clone(), held: Arc::default() };
         Allowance { small: own(&self.small), large: own(&self.large) }
     }
 
-    /// Room for up to `bytes` of fetched records: at once, a part of what is free, else waits for a little.
-    /// The second value is how many bytes may be read.
+    /// Takes budget for up to `bytes` of fetched records: a fraction of the free budget at once, or else waits for
+    /// `FETCH_LITTLE_BYTES`. Also returns how many bytes may be read.
     pub async fn fetch(&self, bytes: usize) -> (Taken, usize) {
         let share = self.fetch.permits.available_permits() / PARTS * UNIT_BYTES;
         let bytes = bytes.clamp(1, share.max(FETCH_LITTLE_BYTES));
@@ -64,8 +62,8 @@ impl Budget {
         }
     }
 
-    /// Room for a batch of `bytes` that is larger than what was granted. One that no grant could hold waits for its turn, and
-    /// not for room: it would keep all others out until its reader has taken it.
+    /// Takes budget for a batch that is larger than its grant. A batch that no grant could hold takes the single
+    /// `whole` permit instead, or it would block all fetches until its client has read it.
     pub async fn fetch_whole(&self, bytes: usize) -> Taken {
         let part = self.fetch.units / PARTS * UNIT_BYTES;
         let share = if bytes <= part.max(FETCH_LITTLE_BYTES) { &self.fetch } else { &self.whole };
@@ -73,14 +71,14 @@ impl Budget {
     }
 }
 
-/// One Fetch takes at most this part of what is free, so that readers that do not read leave room for others; likewise one
-/// connection's requests.
+/// A Fetch, or the requests of one connection, take at most 1/`PARTS` of the free budget, so that stalled clients leave
+/// room for others.
 const PARTS: usize = 8;
-/// What a Fetch waits for rather than doing with less.
+/// The smallest grant: a Fetch waits for this much rather than take less.
 const FETCH_LITTLE_BYTES: usize = 64 << 10;
 
-/// What one connection may hold of a [`Budget`]. One whose requests stay without an answer, since a quorum is gone, say, stops
-/// itself: the more of them there are the less each takes, and something is left for all others.
+/// One connection's part of a [`Budget`]. A connection whose requests get no response, for example without a quorum,
+/// stops reading. Each further such connection takes less, so budget remains for the others.
 pub struct Allowance {
     small: Own,
     large: Own,
@@ -104,8 +102,8 @@ struct Holder {
 }
 
 impl Allowance {
-    /// Waits for room for a frame of `bytes`: first for answers, while the connection holds more than its part of what is free.
-    /// One frame is always possible. For one caller at a time.
+    /// Waits for budget for a frame. A connection that holds more than its part first waits for its own responses. One
+    /// frame is always allowed. Only one caller may wait at a time.
     pub async fn frame(&self, bytes: usize) -> Held {
         let Own { share, held } = if bytes <= SMALL_BYTES { &self.small } else { &self.large };
         while held.units.load(Relaxed) > share.permits.available_permits() / PARTS {
@@ -166,7 +164,7 @@ mod tests {
 
     use super::*;
 
-    /// What `connection` gets at once; the runtime would make a loop of these pause.
+    /// Takes budget without waiting. `unconstrained` keeps tokio from forcing a yield.
     fn at_once(connection: &Allowance, bytes: usize) -> Option<Held> {
         unconstrained(connection.frame(bytes)).now_or_never()
     }

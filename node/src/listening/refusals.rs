@@ -1,15 +1,14 @@
-//! Connections beyond the node's bound: a few at a time hear why in the words of their protocol, the others are closed at once.
-//! All are counted, and the log tells of them once in a while.
+//! Connections over the node's limit: a few at a time get an error in their protocol, the rest are closed at once.
+//! All are counted, and logged at a limited rate.
 use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::throttle::Throttle;
 
-/// Who is refused in words takes a file meanwhile.
+/// How many connections may be getting an error response at a time. Each holds a file descriptor.
 const IN_WORDS_MAX: usize = 16;
 
-/// Those of one listener.
 pub(super) struct Refusals {
     in_words: Arc<Semaphore>,
     logged: Throttle,
@@ -20,12 +19,12 @@ impl Refusals {
         Self { in_words: Arc::new(Semaphore::new(IN_WORDS_MAX)), logged: Throttle::default() }
     }
 
-    /// Counts one more; how many there were since the log was told, if it is time to tell it again.
+    /// Counts a refusal. If a log line is due, returns the number of refusals since the last one.
     pub(super) fn count(&self) -> Option<u64> {
         self.logged.count("refused")
     }
 
-    /// A place for one that is refused in words.
+    /// A permit to send one connection an error response.
     pub(super) fn place(&self) -> Option<OwnedSemaphorePermit> {
         self.in_words.clone().try_acquire_owned().ok()
     }

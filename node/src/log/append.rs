@@ -16,7 +16,7 @@ use crate::router::{AppendJob, Committed, LocalPartition, Refused};
 type Outcome = oneshot::Receiver<Result<Committed, Refused>>;
 
 impl Log {
-    /// Whether an append can enter the log here: nothing need be checked or copied for one that cannot.
+    /// Checks that this node leads the partition, so that callers can skip validating and copying batches.
     ///
     /// # Errors
     /// Not the leader, or no such partition.
@@ -32,7 +32,7 @@ impl Log {
         let records: u64 = request.batches.iter().map(records_in).sum();
         let traced = self.traced_batch(partition, request.batches.first());
         let queued = self.enqueue(request, bytes);
-        // From now, not from when somebody first waits.
+        // The timeout starts with this call, not with the first poll.
         let deadline = Instant::now() + timeout;
         Box::pin(async move {
             let (outcome, local) = queued?;
@@ -77,7 +77,7 @@ impl Log {
     pub(super) fn refusal(&self, partition: PartitionRef, refused: Refused) -> Error {
         let leader = |hint| {
             let known = self.group(partition).map(|group| self.leader(group)).unwrap_or_default();
-            // The hint comes from the raft itself; the heartbeats may know better by now.
+            // The hint comes from the Raft group itself; the heartbeats may know better by now.
             Leader { node: known.node.or(hint), ..known }
         };
         match refused {

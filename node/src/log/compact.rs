@@ -1,7 +1,7 @@
-//! Compact: frees the logs of compacted topics that this node leads from records that a newer one of the same key replaced, and those
-//! of other topics from what only old messages hold that a cursor still needs. One pass at a time, the dirtiest log first, at a bounded rate. A pass may end anywhere: what it has moved stays readable.
-//! Never moves more bytes than it frees, unless `min.cleanable.dirty.ratio` or `max.compaction.lag.ms` says that it must, or new keys are more
-//! than fit into memory.
+//! Compaction of the logs led here. In compacted topics it drops superseded records; in other topics it drops the expired
+//! records around those that a cursor still needs. One pass at a time, dirtiest log first, at a bounded rate.
+//! A pass may stop anywhere. It moves more bytes than it frees only if `min.cleanable.dirty.ratio` or
+//! `max.compaction.lag.ms` demands it, or the new keys do not fit into memory.
 mod keys;
 mod pass;
 
@@ -18,24 +18,24 @@ use self::pass::{Outcome, Pass, Task};
 use super::Log;
 use crate::router::LocalPartition;
 
-/// A log that was not worth a pass is looked into again when it has grown by this part of what must go for one.
+/// A log that was not worth a pass is tried again after growing by this fraction of the bytes that a pass must free.
 const GROWTH_PART: f64 = 0.25;
 /// How often logs are looked at, unless `storage.retention_check` is shorter: Kafka's `log.cleaner.backoff.ms`.
 const LOOK: Duration = Duration::from_secs(15);
 
-/// A log to look into.
+/// A candidate for a pass.
 struct Job {
     local: Arc<LocalPartition>,
     task: Task,
     work: Work,
-    /// Bytes of appends ever.
+    /// Total bytes ever appended.
     log_bytes: u64,
 }
 
 impl Log {
-    /// Compacts what is worth it, for ever.
+    /// Runs the passes that are due. Never returns.
     pub async fn compact(self) {
-        // Logs that were looked into in vain, by the size at which they may be worth it.
+        // Logs that were not worth a pass, with the `log_bytes` at which to try again.
         let mut later: BTreeMap<GroupId, u64> = BTreeMap::new();
         loop {
             sleep(self.config.storage.retention_check.min(LOOK)).await;
@@ -60,7 +60,7 @@ impl Log {
         }
     }
 
-    /// What is to do for a partition that this node leads, if its topic is compacted, or a cursor holds back what would be deleted.
+    /// The job for a partition led here, if its topic is compacted or a cursor holds back its retention.
     fn job(&self, local: Arc<LocalPartition>) -> Option<Job> {
         let (raft, now_ms) = (local.raft(), self.clock.wall_ms());
         if !raft.knows_end() || !local.role().leads {
@@ -77,8 +77,8 @@ impl Log {
         Some(Job { local, task, work, log_bytes })
     }
 
-    /// How the topic of a partition is compacted, if it is. Whatever the configs say, a queue's is not: messages have no keys, and each
-    /// is somebody's.
+    /// The compaction rules of a partition's topic. A queue is never compacted by key, whatever its configs say: every
+    /// message must be delivered.
     fn compaction_of(&self, local: &LocalPartition) -> Option<Rules> {
         let rules = |image: &Image, topic: &Topic| {
             let is_queue = image.queue_of_topic(topic.id).is_some();

@@ -92,7 +92,7 @@ fn stamp(job: &mut AppendJob, now_ms: i64) -> Option<i64> {
     Some(now_ms)
 }
 
-/// Tells every job of an entry what became of it.
+/// Sends each job of an entry its outcome.
 pub fn answer(jobs: Packed, outcome: Result<Proposed, ProposeError>) {
     let replies = match outcome.map(|proposed| proposed.reply) {
         Ok(Reply::Append(replies)) => Ok(replies),

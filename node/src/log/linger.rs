@@ -1,45 +1,46 @@
-//! When what waits for a log is worth an entry. Pure: the partition's actor says what it proposed and what was decided, and asks.
-//! An entry costs three logs, two peers and a commit whatever it holds, so that fewer and fuller ones are faster.
-//!
-//! While a proposal is on its way, small appends wait for company. When it is decided, its clients are answered, and those that keep a
-//! number of requests on their way send the next ones at once: all that was on its way or waited (the crowd) will soon wait together, and
-//! goes as one entry instead of two halves in turns. Whether it comes is found out by waiting; in vain less and less often.
+//! Decides when queued appends are proposed. Pure. Every entry has a fixed cost, so fewer and fuller ones are faster.
+//! While a proposal is in flight, small appends wait. After the commit, pipelining clients send their next requests at once,
+//! so the bytes that were in flight or queued (the burst) soon queue up again and can share one entry.
+//! If the burst does not arrive, waiting backs off exponentially.
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// So many bytes are worth an entry of their own, whatever else is on its way.
+/// This many bytes are proposed even while another proposal is in flight. 256 KiB and 1 MiB are no faster.
 const COMPANY_BYTES: usize = 64 << 10;
-/// A crowd of fewer bytes saves less than the wait costs; one of more fills entries anyway.
+/// The burst sizes worth waiting for: a smaller burst saves less than the wait costs, a larger one fills entries
+/// anyway.
+/// Waiting for bursts of any size costs six partitions 8% of their throughput, because clients come back to other
+/// partitions, and adds half a millisecond for clients with one request in flight.
 const CROWD_BYTES: RangeInclusive<usize> = 16 << 10..=256 << 10;
-/// One part in so many of a crowd is not waited for.
+/// The last 1/`STRAGGLERS` of a burst is not awaited.
 const STRAGGLERS: usize = 16;
-/// Nobody waits for longer than the last proposal took, nor for longer than this.
+/// The wait is as long as the last proposal took, up to this limit.
 const LINGER_MAX: Duration = Duration::from_millis(4);
-/// A crowd that did not come counts as much as so many that came.
+/// A missed burst raises `backoff` by this much; a burst that arrives lowers it by one.
 const DOUBTS: u32 = 2;
-/// Two to the power of this many proposals go without waiting, at most.
+/// The limit of `backoff`.
 const DOUBT_MAX: u32 = 10;
 
-/// What is on its way to a log, and what may come.
+/// The proposals in flight for one log, and the burst that is expected.
 #[derive(Default)]
 pub struct Linger {
     proposals: usize,
     /// Bytes proposed and not decided.
     flying: usize,
-    /// Bytes that flew or waited when a proposal was decided last.
+    /// Bytes that were in flight or queued at the last decision.
     crowd: usize,
-    /// The crowd is waited for until then.
+    /// When the wait for the burst ends.
     until: Option<Instant>,
-    /// Two to this power proposals go without waiting when the crowd does not come.
+    /// After a missed burst, 2^`backoff` proposals skip the wait.
     doubt: u32,
-    /// So many still do.
+    /// How many more proposals skip the wait.
     rest: u32,
 }
 
 impl Linger {
-    /// Bytes that have to wait at `now` before they are proposed; at least one.
+    /// How many bytes must be queued at `now` for a proposal; at least one.
     pub fn wanted(&self, now: Instant) -> usize {
         let worth = if self.waits() { self.most() } else { 1 };
         match self.proposals {
@@ -49,12 +50,12 @@ impl Linger {
         }
     }
 
-    /// When less than that has to go.
+    /// When the queued appends must be proposed, however few they are.
     pub fn until(&self) -> Option<Instant> {
         self.until
     }
 
-    /// So many bytes are proposed.
+    /// Records a proposal.
     pub fn proposed(&mut self, bytes: usize) {
         self.rest = self.rest.saturating_sub(1);
         if self.until.take().is_some() {
@@ -69,7 +70,7 @@ impl Linger {
         self.flying += bytes;
     }
 
-    /// At `now` it is known what became of so many bytes, which took so long, while others waited.
+    /// Records that a proposal of `bytes` was decided after `took`, with `waiting` bytes queued.
     pub fn decided(&mut self, bytes: usize, took: Duration, waiting: usize, now: Instant) {
         self.crowd = self.flying + waiting;
         self.flying = self.flying.saturating_sub(bytes);
@@ -95,7 +96,7 @@ mod tests {
     const TOOK: Duration = Duration::from_millis(2);
     const CROWD: usize = 64 << 10;
 
-    /// Half of the crowd is on its way and decided at `now` while the other half waits.
+    /// Half of the burst is decided at `now` while the other half is queued.
     fn half_decided(now: Instant) -> Linger {
         let mut linger = Linger::default();
         linger.proposed(CROWD / 2);

@@ -38,7 +38,7 @@ impl Log {
         Ok(local)
     }
 
-    /// Whether somebody leads a partition.
+    /// Whether the partition has a live leader.
     pub fn is_led(&self, partition: PartitionRef) -> bool {
         self.group(partition).is_ok_and(|group| self.leader(group).node.is_some())
     }

@@ -103,7 +103,7 @@ impl Log {
             return Ok(NOTHING);
         }
         let known = local.raft().partition(|machine| machine.max_timestamp()).ok_or(Error::UnknownPartition)?;
-        // What was moved may lack the record that had it.
+        // Compaction may have dropped the record with the largest timestamp.
         let kept = known.1 >= bounds.log_start.max(bounds.clean_end);
         let begin = if kept { known.1 } else { bounds.log_start };
         let mut best: Option<(i64, LiveBatch)> = None;
@@ -150,7 +150,7 @@ impl Log {
         let bounds = bounds(&local)?;
         let out_of_range =
             Error::OffsetOutOfRange { log_start: bounds.log_start, high_watermark: bounds.high_watermark };
-        // Whether it lies behind the end only the machine knows: a new leader has not applied all yet.
+        // Only the machine can check the upper bound: a new leader may not have applied all entries yet.
         if before < -1 {
             return Err(out_of_range);
         }

@@ -1,5 +1,5 @@
-//! Lets the idle partitions of the node sleep and wakes them (docs/adr/006): looks at all of them, again and again.
-//! Never decides: that is `raft`'s, by what the heartbeats between nodes say.
+//! Periodically lets idle partitions sleep and wakes them (docs/adr/006).
+//! Never decides: `raft` does, from the heartbeats between nodes.
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,10 +7,10 @@ use tokio::time::sleep;
 
 use crate::base::Context;
 
-/// How often the partitions are looked at: half of a node's heartbeat, so that its death is seen as soon as it counts.
+/// Half of a node's heartbeat interval, so that sleeping groups learn promptly of a dead node.
 const LOOK: Duration = Duration::from_millis(50);
 
-/// Looks after the sleepers for ever.
+/// Never returns.
 pub async fn run(context: Arc<Context>) {
     loop {
         sleep(LOOK).await;

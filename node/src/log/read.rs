@@ -10,18 +10,18 @@ use crate::base::Error;
 use crate::base::trace::Operation;
 use crate::router::LocalPartition;
 
-/// An answer with less room than this part of it is full: the batch that might still fit is not worth the search.
+/// A response counts as full when at most 1/`FULL_PART` of it is free; another batch is unlikely to fit.
 const FULL_PART: usize = 64;
 /// How long a read beyond the known end may ask the quorum.
 const END_DEADLINE: std::time::Duration = std::time::Duration::from_millis(500);
 
-/// What the machine knows of its bounds.
+/// The offsets of a log, read from its machine at one moment.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Bounds {
     pub(super) log_start: i64,
     pub(super) high_watermark: i64,
     pub(super) applied: u64,
-    /// Records below were moved, if they are there at all.
+    /// Compaction has moved or dropped the records below this offset.
     pub(super) clean_end: i64,
 }
 
@@ -54,8 +54,8 @@ impl Log {
         Ok(ReadResult { high_watermark, log_start, leader, batches, is_full })
     }
 
-    /// The bounds, if `offset` lies within. Beyond the end the quorum is asked, since a leader that was just replaced
-    /// must not send a reader back.
+    /// The bounds, if `offset` lies within them. An offset past the end needs a quorum's confirmation, because a
+    /// deposed leader must not make a reader reset its position.
     async fn check_offset(&self, local: &LocalPartition, offset: i64) -> Result<Bounds, Error> {
         let mut bounds = bounds(local)?;
         if offset > bounds.high_watermark {
@@ -99,7 +99,7 @@ impl Log {
             })
             .await;
         let resume = match ended {
-            // What comes next was deleted meanwhile: whoever asks for it is told.
+            // The following records were deleted during the read. The next read reports that.
             Err(Error::OffsetOutOfRange { .. }) if !batches.is_empty() => None,
             ended => ended?,
         };
@@ -119,7 +119,7 @@ pub(super) fn bounds(local: &LocalPartition) -> Result<Bounds, Error> {
         applied: machine.applied().0,
         clean_end: machine.clean().end,
     });
-    // What a coordinator shard holds are no records: as a log it is empty.
+    // A coordinator shard holds no records, and reads as an empty log.
     let empty = Bounds { log_start: 0, high_watermark: 0, applied: 0, clean_end: 0 };
     read.or_else(|| local.desk().map(|_| empty)).ok_or(Error::UnknownPartition)
 }

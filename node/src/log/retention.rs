@@ -1,7 +1,6 @@
-//! Retention: moves the log starts of the partitions that this node leads, as their topics' configs say, and lets every local
-//! replica free what its log start has passed.
-//! Bounded: a look every `storage.retention_check`, `MOVES_AT_ONCE` proposals at a time; one that finds nothing writes nothing.
-//! Never deletes by itself: the log start is replicated, and each replica purges up to its own checkpoint below it.
+//! Retention: advances the log starts of the partitions led here, and lets every local replica purge up to its log start.
+//! Bounded: one check every `storage.retention_check`, `MOVES_AT_ONCE` proposals at a time.
+//! Never deletes directly: the log start is replicated, and each replica purges up to its own checkpoint below it.
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,13 +16,13 @@ use crate::router::partition::Placement;
 
 /// Log starts proposed at the same time.
 const MOVES_AT_ONCE: usize = 8;
-/// A proposal undecided for so long is left to its raft; the next look asks again.
+/// How long a check waits for its proposal. The next check proposes again.
 const DEADLINE: Duration = Duration::from_secs(5);
 
-/// A wall clock that gained so much on the steady one has been set, or its machine has slept, ms.
+/// A wall clock that gains this much on the monotonic clock was set, or its machine was suspended.
 const JUMP_MS: i64 = 60_000;
 
-/// Looks for ever, but not right after the wall clock has jumped: the other nodes have not told yet whether it is right.
+/// Never returns. Skips the check after a jump of the wall clock, until other nodes have confirmed the time.
 pub async fn run(context: Arc<Context>, every: Duration) {
     let steady_ms = || i64::try_from(context.clock.monotonic().as_millis()).unwrap_or(i64::MAX);
     let ahead_of_steady = || context.clock.wall_ms().saturating_sub(steady_ms());
@@ -41,8 +40,8 @@ pub async fn run(context: Arc<Context>, every: Duration) {
     }
 }
 
-/// Tells a replica how far apart its topic wants checkpoints: one that does not know takes few, and nothing that is written until it does can
-/// be deleted or compacted.
+/// Gives a replica its topic's checkpoint interval, and returns the retention rules. Without the interval a replica
+/// takes few checkpoints, and its log cannot be purged or compacted.
 pub fn space_checkpoints(context: &Context, image: &Image, placement: &Placement, raft: &raft::Group) -> Option<Rules> {
     let topic = image.topic(&placement.topic).filter(|topic| topic.id == placement.id)?;
     let rules = image.retention(topic, Some(context.node));
@@ -58,7 +57,7 @@ async fn look(context: &Context, image: &Image, local: Arc<LocalPartition>) {
         return;
     }
     let now_ms = context.clock.wall_ms();
-    // What one entry did not forget of a large part that was deleted, the next ones do: none may come by itself.
+    // One entry cleans up only part of a large deletion. An idle log needs extra entries for the rest.
     let unread = || raft.partition(|machine| machine.has_unread().then(|| machine.log_start())).flatten();
     let Some(log_start) = raft.expired(&rules, now_ms).or_else(unread) else { return };
     let proposed = timeout(DEADLINE, raft.propose(vec![Payload::log_start(now_ms, log_start)])).await;

@@ -1,6 +1,6 @@
-//! Scan: the live batches of a log in the order of their offsets, in their first place or where compaction moved them to.
-//! Invariants: a place that was found before the log changed under the reader is found anew; no batch comes twice; a scan that ends
-//! well has come to its end, however much was deleted meanwhile.
+//! Scans the live batches of a log in offset order, whether they are in their original entry or compaction moved them.
+//! Invariants: if the log changes during a scan, the position is looked up again; no batch is visited twice; a successful
+//! scan has reached its end, however much was deleted meanwhile.
 use model::command::Payload;
 use model::partition::{PartitionMachine, Place, moved_batches};
 use model::record::LiveBatch;
@@ -20,28 +20,28 @@ const STEP_BYTES_MAX: usize = 1 << 20;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     Next,
-    /// At most so many bytes more are wanted.
+    /// Continue, for at most this many more bytes.
     Within(usize),
-    /// The batch was not wanted any more.
+    /// Stop; the visitor did not take this batch.
     Stop,
-    /// The batch was the last one wanted.
+    /// Stop; the visitor took this batch.
     StopAfter,
 }
 
 /// How far a scan is.
 struct Scan {
-    /// Everything below was visited.
+    /// The next offset to visit.
     want: i64,
     place: Place,
     step_bytes: usize,
 }
 
 impl Log {
-    /// Visits the live batches from the one that holds `from` on, to the entry `upto` until `visit` stops
-    /// it, reading about `max_bytes` at first. Returns where to go on, if that is worth remembering.
+    /// Visits the live batches from offset `from` up to the entry `upto`, or until `visit` stops. The first read is
+    /// about `max_bytes`. Returns the place to resume from, unless it lies in the compacted part.
     ///
     /// # Errors
-    /// `OffsetOutOfRange` when the log start has passed `from`, or meanwhile what comes next; or the log cannot be read.
+    /// `OffsetOutOfRange` if the log start passes the scan's position; or the log cannot be read.
     pub(super) async fn scan(
         &self,
         local: &LocalPartition,
@@ -69,7 +69,7 @@ impl Log {
         Ok(scan.place.end.is_none().then_some(scan.place))
     }
 
-    /// As `scan`, for who wants whatever is still there: what is deleted, before or meanwhile, is passed over.
+    /// Like `scan`, but skips records that are deleted before or during the scan.
     ///
     /// # Errors
     /// The log cannot be read.
@@ -94,7 +94,7 @@ impl Log {
         }
     }
 
-    /// The entries at the place of `scan`, or none if they are gone: purged, since the place was found.
+    /// The entries at the scan's place; `None` if they were purged after the place was looked up.
     async fn entries(&self, local: &LocalPartition, scan: &Scan, upto: u64) -> Result<Option<Vec<LogEntry>>, Error> {
         let index = scan.place.index;
         let end = if scan.place.end.is_some() { index } else { upto } + 1;
@@ -110,7 +110,7 @@ impl Log {
 }
 
 impl Scan {
-    /// Visits what `entries` hold; whether the scan goes on.
+    /// Visits the batches in `entries`. Returns whether the scan continues.
     fn walk(
         &mut self,
         machine: &PartitionMachine,
@@ -126,7 +126,7 @@ impl Scan {
         Ok(entries.iter().all(|entry| self.in_place(machine, entry, visit)))
     }
 
-    /// Finds where what comes next is; whether there is anything.
+    /// Looks up the place of the next offset. Returns whether there is one.
     fn find(&mut self, machine: &PartitionMachine) -> Result<bool, Error> {
         let (log_start, high_watermark) = (machine.log_start(), machine.high_watermark());
         if self.want < log_start {
@@ -135,7 +135,7 @@ impl Scan {
         let Some(place) = machine.place(self.want) else { return Ok(false) };
         self.place = place;
         if place.end.is_none() {
-            // Nothing is left of what was moved, from here to where records are in their first place.
+            // The compacted part has no more records, so skip to its end.
             self.want = self.want.max(machine.clean().end);
         }
         Ok(true)
@@ -206,7 +206,8 @@ fn nowhere(local: &LocalPartition, offset: i64) -> Error {
     }
 }
 
-/// A replica with a damaged entry must not lead, since nobody could read past it: its peers have the entry.
+/// Quarantines a replica with a corrupt entry: no client could read past it here, and the other replicas have the
+/// entry.
 fn unreadable(local: &LocalPartition, error: &storage::Error) -> Error {
     if let storage::Error::Corrupt(what) = error {
         local.raft().quarantine(&format!("its log cannot be read: {what}"));

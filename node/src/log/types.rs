@@ -8,7 +8,6 @@ use crate::base::{Leader, PartitionRef};
 /// Record batches for one partition.
 #[derive(Clone, Debug)]
 pub struct AppendRequest {
-    /// Where to.
     pub partition: PartitionRef,
     /// Verified v2 batches (length, magic, CRC, counts: the caller's admission), verbatim, in order.
     pub batches: Vec<Bytes>,
@@ -30,7 +29,6 @@ pub struct Appended {
 /// What to read.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadRequest {
-    /// Where from.
     pub partition: PartitionRef,
     /// The first wanted offset; the batch that contains it is returned whole.
     pub offset: i64,
@@ -53,7 +51,7 @@ pub struct ReadResult {
     pub leader: Leader,
     /// Batches in offset order; may be empty at the high watermark.
     pub batches: Vec<StoredBatch>,
-    /// Whether it ended for want of room, and not at the high watermark.
+    /// Whether the read stopped at `max_bytes` rather than at the high watermark.
     pub is_full: bool,
 }
 
@@ -81,7 +79,6 @@ pub enum Position {
 /// The answer to [`Position`]; offset and timestamp are -1 where nothing matches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OffsetAt {
-    /// The offset.
     pub offset: i64,
     /// Its timestamp, where the question was about time.
     pub timestamp: i64,

@@ -1,5 +1,5 @@
-//! Waiting for news of partitions without polling: a higher high watermark, another leader, the end of a replica.
-//! Invariant: what changed after the waiter was made is never missed.
+//! Waits without polling for changes of partitions: a higher high watermark, a new leader, the end of a replica.
+//! Invariant: no change after the creation of the waiter is missed.
 use futures::future::select_all;
 use tokio::sync::watch;
 
@@ -12,8 +12,8 @@ pub struct Wake {
 }
 
 impl Log {
-    /// A waiter on these partitions. Make it before reading: changes since its making count. Partitions that have no
-    /// replica here are waited for in vain.
+    /// A waiter on these partitions. Create it before reading, so that no change is missed. Partitions without a local
+    /// replica never wake it.
     pub fn wake(&self, partitions: &[PartitionRef]) -> Wake {
         let local = |partition: &PartitionRef| self.router.local(self.group(*partition).ok()?);
         Wake { news: partitions.iter().filter_map(local).map(|local| local.news()).collect() }
@@ -32,7 +32,7 @@ impl Wake {
             outcome.is_err().then_some(place)
         };
         if let Some(place) = gone {
-            // The replica is gone: told once.
+            // Report the end of a replica only once.
             self.news.swap_remove(place);
         }
     }

@@ -9,9 +9,9 @@ use prometheus_client::registry::{Registry, Unit};
 #[derive(Default)]
 pub struct Compaction {
     passes: Counter,
-    /// Passes that could not go on: another leader, another setting.
+    /// Passes that stopped early, for example after a change of leader or config.
     pub abandoned: Counter,
-    /// Logs that were looked into and would move more than they free.
+    /// Passes skipped because they would move more than they free.
     pub not_worth: Counter,
     moved_bytes: Counter,
     freed_bytes: Counter,

@@ -1,5 +1,5 @@
-//! The queues that this node leads, as rows that are taken when somebody scrapes: the rows of all nodes together are each queue's once,
-//! and a queue that goes leaves the page. Bounded: `QUEUES_LABELLED_MAX` queues have a row of their own, the others share one.
+//! Metrics of the queues that this node leads, collected at each scrape. Each queue appears on one node only, and a deleted
+//! queue disappears. Bounded: `QUEUES_LABELLED_MAX` queues get their own label, the rest share one.
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Error;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,26 +15,24 @@ use prometheus_client::registry::{Registry, Unit};
 pub const QUEUES_LABELLED_MAX: usize = 200;
 const OTHERS: &str = "other";
 
-/// One queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct QueueRow {
-    /// To be delivered.
+    /// Messages ready for delivery.
     pub ready: u64,
-    /// With consumers.
+    /// Messages delivered and not yet acknowledged.
     pub unacked: u64,
-    /// Waiting for their time.
+    /// Messages whose delay has not ended.
     pub delayed: u64,
-    /// Who consumes.
     pub consumers: u64,
-    /// For how long the oldest delivery is out; 0 if none is.
+    /// The age of the oldest unacknowledged delivery; 0 if there is none.
     pub oldest_unacked_seconds: f64,
-    /// Ever published.
+    /// Messages published since the queue was created.
     pub published: u64,
     /// Delivered by this leader.
     pub delivered: u64,
-    /// Those that may have been delivered before.
+    /// Deliveries marked as redelivered.
     pub redelivered: u64,
-    /// Ever dead, by reason.
+    /// Dead letters since the queue was created, by reason.
     pub dead: [(&'static str, u64); 4],
 }
 
@@ -56,10 +54,9 @@ impl QueueRow {
 
 /// Virtual host and name of a queue.
 pub type QueueLabel = (String, String);
-/// By label.
 type Rows = BTreeMap<QueueLabel, QueueRow>;
 
-/// The queues led here, and what reached none.
+/// Metrics of the queues led here, and of unroutable messages.
 #[derive(Default)]
 pub struct Queues {
     rows: Arc<Mutex<Rows>>,
@@ -68,7 +65,7 @@ pub struct Queues {
 }
 
 impl Queues {
-    /// The queues that are led here now. Those that had a row keep it; the rest get one while there is room.
+    /// Replaces all rows. Queues keep their labels, and new queues get one up to the limit.
     pub fn show(&self, all: BTreeMap<QueueLabel, QueueRow>) {
         let mut rows = lock(&self.rows);
         let others = (String::new(), OTHERS.to_owned());

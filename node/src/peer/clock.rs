@@ -1,6 +1,6 @@
-//! The time of day that a node goes by: its own wall clock without its jumps, or the median of the living nodes' where its own is far off.
-//! Records are deleted, and messages expire and come due, by what one leader's clock says. One machine whose clock is days ahead would
-//! delete fresh records on all replicas; one that is set back while messages wait would hold them back.
+//! The node's time of day: its wall clock with jumps smoothed out, or the median of the live nodes if its own is far off.
+//! Retention, expiry and delays follow the leader's clock. A clock that is days ahead would delete fresh records on all
+//! replicas, and a clock that is set back would hold delayed messages too long.
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -11,13 +11,13 @@ use tokio::time::Instant;
 
 use crate::seams::Clock;
 
-/// Clocks that differ by less are left as they are, ms: NTP keeps machines within a fraction of it.
+/// The node uses its own clock while that is this close to the median. NTP keeps machines far closer.
 const TOLERANCE_MS: i64 = 60_000;
-/// A node that told its time so long ago does not count.
+/// A time report older than this is ignored.
 const HEARD_WITHIN: Duration = Duration::from_secs(10);
-/// A clock that was set by at most so much is followed little by little, ms. One that was set by more was never right.
+/// A jump of the wall clock up to this size is followed gradually. A larger jump is followed at once.
 const FOLLOWED_MS_MAX: i64 = 86_400_000;
-/// By what part time runs faster or slower meanwhile: a second is never less than 0.875 s, or more than 1.125 s.
+/// While following a jump, time runs faster or slower by 1/`FOLLOWED_PART`.
 const FOLLOWED_PART: i64 = 8;
 
 /// The clock of one node among others.
@@ -26,12 +26,12 @@ pub struct SharedClock {
     known: Mutex<Known>,
 }
 
-/// Times of day as what they are ahead of this node's uptime, ms: none changes when a clock is set.
+/// Times of day as offsets from this machine's uptime, in ms, so that setting the wall clock does not change them.
 struct Known {
     own: i64,
     /// When `own` last followed the wall clock, by the uptime, ms.
     followed: i64,
-    /// What other nodes said, and when.
+    /// The offset that each other node reported, and when.
     others: BTreeMap<NodeId, (i64, Instant)>,
     /// The median of all, where `own` is far from it.
     median: Option<i64>,
@@ -44,7 +44,7 @@ impl Known {
         let may = (uptime - self.followed) / FOLLOWED_PART;
         let was_wrong = behind.abs() > FOLLOWED_MS_MAX;
         self.own += if was_wrong { behind } else { behind.clamp(-may, may) };
-        // What is less than a millisecond adds up.
+        // Leave `followed` alone until the allowed correction reaches a millisecond.
         if was_wrong || may > 0 || behind == 0 {
             self.followed = uptime;
         }
@@ -53,12 +53,12 @@ impl Known {
         }
     }
 
-    /// Asks all who told their time lately.
+    /// Computes the median of the recent reports, and uses it if this node's clock is far off.
     fn vote(&mut self) {
         self.others.retain(|_, (_, at)| at.elapsed() <= HEARD_WITHIN);
         let mut all: Vec<i64> = self.others.values().map(|(ahead, _)| *ahead).chain([self.own]).collect();
         all.sort_unstable();
-        // Of two the earlier one: what is not deleted now can be deleted later.
+        // With an even count take the earlier time: deleting late is safer than deleting early.
         let median = all[(all.len() - 1) / 2];
         let ahead = self.own - median;
         let before = std::mem::replace(&mut self.median, (ahead.abs() > TOLERANCE_MS).then_some(median));
@@ -74,14 +74,14 @@ impl Known {
 }
 
 impl SharedClock {
-    /// Goes by `own` until others tell their time.
+    /// Uses `own` until other nodes report their time.
     pub fn new(own: Arc<dyn Clock>) -> Self {
         let uptime = millis(own.uptime());
         let known = Known { own: own.wall_ms() - uptime, followed: uptime, others: BTreeMap::new(), median: None };
         Self { own, known: Mutex::new(known) }
     }
 
-    /// What this node tells the others: its own clock, right or wrong.
+    /// The time that this node reports in heartbeats: its own clock, not the median.
     pub fn own_ms(&self) -> i64 {
         let (known, uptime) = self.now();
         uptime + known.own
@@ -94,7 +94,7 @@ impl SharedClock {
         (known, uptime)
     }
 
-    /// Another node's own clock says `wall_ms` now.
+    /// Records the time that another node reports.
     pub fn heard(&self, node: NodeId, wall_ms: i64) {
         let (mut known, uptime) = self.now();
         known.others.insert(node, (wall_ms.saturating_sub(uptime), Instant::now()));
@@ -193,7 +193,7 @@ mod tests {
         assert_eq!(clock.wall_ms(), NOON);
     }
 
-    /// What four seconds by the machine are by the node's clock.
+    /// How far the node's clock advances in four seconds of the machine.
     fn four_seconds(machine: &Machine, clock: &SharedClock) -> i64 {
         let before = clock.wall_ms();
         (0..4_000).for_each(|_| {

@@ -1,5 +1,5 @@
-//! Connects to other nodes and says hello, in the newest peer format that each speaks.
-//! Owns the memory of who speaks peer format 14 only: such a node refuses any other before it reads further.
+//! Connects to other nodes and runs the handshake in the newest format that each supports.
+//! Remembers the nodes that support only peer format 14, since they refuse any other hello.
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,7 +16,7 @@ use crate::seams::{Net, Stream};
 pub struct Connector {
     net: Arc<dyn Net>,
     directory: Arc<Directory>,
-    /// The start of the process that speaks peer format 14 only, by its address: the next start may be of a newer build.
+    /// By address, the boot id of a process that supports only peer format 14. After a restart it may be a newer build.
     baseline: Mutex<BTreeMap<String, u64>>,
 }
 
@@ -26,15 +26,14 @@ impl Connector {
         Self { net, directory, baseline: Mutex::default() }
     }
 
-    /// Who is who.
     pub fn directory(&self) -> &Arc<Directory> {
         &self.directory
     }
 
-    /// A connection to whoever listens at `address`, and its hello. `expected`: the node that is meant, where the caller knows.
+    /// Connects to `address` and returns the other node's hello. With `expected`, any other node is refused.
     ///
     /// # Errors
-    /// The connection's, or a refusal in words (`PermissionDenied`).
+    /// The connection fails, or either side refuses (`PermissionDenied`).
     pub async fn connect(&self, address: &str, lane: Lane, expected: Option<NodeId>) -> io::Result<(Stream, Hello)> {
         if self.directory.formats().newest < HELLO {
             return self.connect_in(BASELINE, address, lane, expected).await;

@@ -1,7 +1,6 @@
-//! Who may speak, and where they are: this node, and the members it knows from registrations, hellos and heartbeats.
-//! Invariants: Raft traffic passes only from a (node id, store id) that is registered; a disk never forgets what it synced:
-//! who comes back with less than it told of is refused, since it may vote twice and lacks what was confirmed.
-//! Never connects.
+//! The members that may connect and their addresses, learned from registrations, hellos and heartbeats. Never connects.
+//! Invariants: Raft traffic passes only from a registered (node id, store id). A node that returns with less synced data
+//! than it reported is refused, since it could vote twice and lacks acknowledged writes.
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};
 
@@ -16,23 +15,21 @@ use super::hello::{Hello, Lane};
 use crate::config::Secret;
 use crate::seams::formats::{BASELINE, Formats};
 
-/// Why somebody may not speak, in words for the operators of both sides.
+/// Why a node's connection is refused. Operators of both nodes read the text.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
-    /// Not now, or not here.
+    /// The node may be accepted later.
     #[error("{0}")]
     Stranger(String),
-    /// Never again with this data folder.
+    /// The node's data folder is refused permanently.
     #[error("{0}")]
     OldCopy(String),
 }
 
-/// A node that may speak: its data folder and peer address.
+/// A member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// Its node id.
     pub node: NodeId,
-    /// Its data folder.
     pub store: StoreId,
     /// `host:port` of its peer listener.
     pub address: String,
@@ -41,15 +38,15 @@ pub struct Member {
 /// This node and all it knows of others.
 pub struct Directory {
     me: (NodeId, StoreId, u64),
-    /// What this node speaks and reads.
+    /// The peer and storage formats of this node's build.
     formats: Formats,
-    /// This node's own disk; `None` tells of nothing synced.
+    /// This node's disk. Without one, the node reports sync position 0.
     disk: Option<Arc<dyn storage::Engine>>,
     secret: Secret,
     known: RwLock<Known>,
     /// Why this node's folder must not be used, once a peer has said so.
     condemned: watch::Sender<Option<String>>,
-    /// The level of `storage.version` that is in force: who does not know it may not speak.
+    /// The current level of `storage.version`. Nodes whose build does not support it are refused.
     storage: watch::Sender<i16>,
 }
 
@@ -61,19 +58,19 @@ struct Known {
     members: BTreeMap<NodeId, Entry>,
     /// Nodes that were removed from the cluster.
     retired: Arc<Retirements>,
-    /// The disks of others, by what they told before this node started.
+    /// The sync positions that other nodes reported before this node started.
     recalled: Disks,
 }
 
 struct Entry {
     member: Member,
-    /// The address comes from the member itself, since this node started: a registration may be older.
+    /// The member reported its address itself, so a registration, which may be older, does not replace it.
     told: bool,
-    /// The start of its process that it last said hello in.
+    /// The boot id in the member's last hello.
     boot: u64,
-    /// How far its disk was synced, by all that it told since this node started.
+    /// The highest sync position that the member has reported.
     synced: u64,
-    /// What its build speaks and reads, if it said hello since this node started.
+    /// The formats of the member's build, if it has sent a hello since this node started.
     formats: Option<Formats>,
 }
 
@@ -91,25 +88,24 @@ impl Directory {
         Self { me: (node, store, boot), formats, disk: None, secret, known, condemned, storage }
     }
 
-    /// Speaks and reads what another build does.
+    /// Announces these formats instead of this build's.
     #[must_use]
     pub fn with_formats(self, formats: Formats) -> Self {
         Self { formats, ..self }
     }
 
-    /// Tells the others how far `disk` is synced.
+    /// Reports the sync position of `disk` to other nodes.
     #[must_use]
     pub fn with_disk(self, disk: Arc<dyn storage::Engine>) -> Self {
         Self { disk: Some(disk), ..self }
     }
 
-    /// Speaks only to those who know `secret`.
+    /// Accepts only nodes that know `secret`.
     #[must_use]
     pub fn with_secret(self, secret: Secret) -> Self {
         Self { secret, ..self }
     }
 
-    /// This node's id.
     pub fn node(&self) -> NodeId {
         self.me.0
     }
@@ -119,17 +115,17 @@ impl Directory {
         self.me.1
     }
 
-    /// This start of this node.
+    /// The boot id, which changes with every start of the node's process.
     pub fn boot(&self) -> u64 {
         self.me.2
     }
 
-    /// What this node speaks and reads.
+    /// The peer and storage formats of this node's build.
     pub fn formats(&self) -> Formats {
         self.formats
     }
 
-    /// The peer format of a connection to whoever said `hello`.
+    /// The peer format of a connection with the sender of `hello`.
     pub(super) fn format_with(&self, hello: &Hello) -> u16 {
         self.formats.common(hello.formats).unwrap_or(BASELINE)
     }
@@ -139,7 +135,7 @@ impl Directory {
         self.formats_of(node, store).map(|formats| formats.storage)
     }
 
-    /// What the build of a member speaks and reads, by its last hello.
+    /// The formats of a member's build, from its last hello.
     pub fn formats_of(&self, node: NodeId, store: StoreId) -> Option<Formats> {
         if (node, store) == (self.me.0, self.me.1) {
             return Some(self.formats);
@@ -154,19 +150,18 @@ impl Directory {
         *self.storage.borrow()
     }
 
-    /// This level of `storage.version` is in force from now on.
+    /// Raises the current level of `storage.version`; never lowers it.
     pub fn set_storage(&self, level: i16) {
         self.storage.send_if_modified(|now| std::mem::replace(now, level.max(*now)) < level);
     }
 
-    /// Ends when the cluster stores what the build that said `hello` does not know; why it may not speak any more, in words.
+    /// Waits until the storage level exceeds what the sender of `hello` supports, and returns the refusal's text.
     pub(super) async fn outgrown(&self, hello: &Hello) -> String {
         let mut storage = self.storage.subscribe();
         let level = storage.wait_for(|level| *level > hello.formats.storage).await.map_or(0, |level| *level);
         too_old(hello, level)
     }
 
-    /// The cluster's secret.
     pub(super) fn secret(&self) -> &Secret {
         &self.secret
     }
@@ -191,15 +186,15 @@ impl Directory {
         self.write().address = address;
     }
 
-    /// Forgets who was removed from the cluster, and refuses their data folders from now on.
+    /// Forgets the nodes that were removed from the cluster, and refuses their data folders.
     pub fn retire(&self, retired: Arc<Retirements>) {
         let mut known = self.write();
         known.members.retain(|node, entry| !retired.has(*node, entry.member.store));
         known.retired = retired;
     }
 
-    /// Learns members from registrations. Whoever is not named stays known: only a removal takes a registration back. An
-    /// address that the member itself has told is newer than its registration and stays.
+    /// Adds or updates members from registrations; never removes one. An address that a member reported itself is newer
+    /// than its registration, and stays.
     pub fn learn(&self, members: impl IntoIterator<Item = Member>) {
         let mut known = self.write();
         for member in members {
@@ -218,7 +213,7 @@ impl Directory {
         }
     }
 
-    /// A member is at the address that it is called at, or that it tells itself. Nobody becomes a member by that.
+    /// Updates the address of a known member. Never adds a member.
     pub fn hear(&self, node: NodeId, store: StoreId, address: String) {
         let mut known = self.write();
         if let Some(entry) = known.members.get_mut(&node).filter(|entry| entry.member.store == store)
@@ -229,34 +224,35 @@ impl Directory {
         }
     }
 
-    /// A member has said hello and was admitted.
+    /// Records the hello of an admitted member.
     pub(super) fn met(&self, hello: &Hello) {
         self.hear(hello.node, hello.store, hello.address.clone());
         if let Some(entry) = self.write().members.get_mut(&hello.node).filter(|entry| entry.member.store == hello.store)
         {
             entry.synced = entry.synced.max(hello.synced);
-            // A build says hello in peer format 14 to find out whether the other side has been exchanged, and knows no less for that.
+            // A newer build also sends hellos in format 14, to probe for an upgrade. Such a hello must not lower its
+            // formats.
             let restarted = entry.boot != hello.boot;
             let known = entry.formats.filter(|known| !restarted && known.newest > hello.formats.newest);
             (entry.boot, entry.formats) = (hello.boot, known.or(Some(hello.formats)));
         }
     }
 
-    /// A member's disk is synced so far.
+    /// Records the sync position that a member reports.
     pub fn told_synced(&self, node: NodeId, store: StoreId, synced: u64) {
         if let Some(entry) = self.write().members.get_mut(&node).filter(|entry| entry.member.store == store) {
             entry.synced = entry.synced.max(synced);
         }
     }
 
-    /// Knows of the disks of others what they told before this node started.
+    /// Loads the sync positions that other nodes reported before this node started.
     pub fn recall(&self, disks: Disks) {
         if !planted::is(Bug::RestoredUnasked) {
             self.write().recalled = disks;
         }
     }
 
-    /// The disks of others, by all that they told.
+    /// The highest sync position that each other node has reported.
     pub fn disks(&self) -> Disks {
         let known = self.read();
         let told = known.members.iter().filter(|(_, entry)| entry.synced > 0);
@@ -265,12 +261,12 @@ impl Directory {
         disks
     }
 
-    /// A peer refuses this node's folder for ever.
+    /// Records that a peer refuses this node's folder permanently.
     pub(super) fn condemn(&self, words: String) {
         self.condemned.send_replace(Some(words));
     }
 
-    /// Waits until a peer refuses this node's folder for ever; why.
+    /// Waits until a peer refuses this node's folder permanently, and returns the reason.
     pub async fn condemned(&self) -> String {
         let mut condemned = self.condemned.subscribe();
         let words = condemned.wait_for(Option::is_some).await.ok().and_then(|words| words.clone());
@@ -282,7 +278,7 @@ impl Directory {
         self.read().members.get(&node).map(|entry| entry.member.address.clone())
     }
 
-    /// Everybody known, this node included if registered.
+    /// All known members, including this node if it is registered.
     pub fn members(&self) -> Vec<Member> {
         self.read().members.values().map(|entry| entry.member.clone()).collect()
     }
@@ -295,10 +291,10 @@ impl Directory {
         Hello { cluster, node, store, boot, lane, address, synced: self.synced(), formats: self.formats }
     }
 
-    /// Whether the speaker may go on. The words of a refusal are for the operator of either side.
+    /// Checks whether the sender of `hello` may use the connection.
     ///
     /// # Errors
-    /// The refusal.
+    /// See [`Refusal`].
     pub fn admit(&self, hello: &Hello) -> Result<(), Refusal> {
         let known = self.read();
         if known.retired.has(hello.node, hello.store) {
@@ -366,7 +362,7 @@ fn too_old(hello: &Hello, level: i16) -> String {
     )
 }
 
-/// In another start of its process, a disk has at least what it told of in the last one.
+/// The refusal of a restarted node whose disk is behind the sync position that it reported earlier.
 fn went_back(entry: &Entry, hello: &Hello) -> Option<String> {
     let (node, told, now) = (hello.node, entry.synced, hello.synced);
     (hello.boot != entry.boot && now < told).then(|| {

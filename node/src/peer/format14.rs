@@ -1,4 +1,4 @@
-//! What nodes of peer format 14 say and hear: their structs, and what these are in today's. They never change.
+//! The messages of peer format 14, and their conversions to and from the current ones. These structs never change.
 use model::{GroupId, NodeId, StoreId};
 use serde::{Deserialize, Serialize};
 

@@ -11,27 +11,26 @@ use tokio::time::timeout;
 
 /// The longest frame between members: a whole entry of the model and its header.
 pub const FRAME_BYTES_MAX: usize = model::limits::ENTRY_BYTES_MAX + (1 << 20);
-/// The longest frame of someone who is no member yet.
+/// The longest frame from a node that is not a member yet.
 pub const VISITOR_FRAME_BYTES_MAX: usize = 256 << 10;
-/// No pause within a frame is longer, unless its sender is gone.
+/// A sender that pauses longer than this within a frame counts as gone.
 const STALL_MAX: Duration = Duration::from_secs(10);
 /// Bytes of the fixed fields after the length.
 const FIXED_BYTES: usize = 22;
 
-/// What a frame is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// Wants an answer with the same id.
     Request,
     /// The answer.
     Answer,
-    /// No answer; the head is the reason in words.
+    /// An error response; the head is the error's text.
     Failure,
     /// Wants no answer.
     Notice,
 }
 
-/// Whom a frame is for.
+/// The service that handles a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Service {
     /// A Raft group.
@@ -42,18 +41,16 @@ pub enum Service {
     Heartbeat,
     /// Founding and joining.
     Bootstrap,
-    /// A question about the rafts of a member.
+    /// A `Question` from a member.
     Ask,
-    /// Messages of a queue, and what becomes of them.
+    /// Requests between a queue's gateways and its leader.
     Queue,
 }
 
 /// One frame.
 #[derive(Clone, Debug)]
 pub struct Frame {
-    /// What it is.
     pub kind: Kind,
-    /// Whom it is for.
     pub service: Service,
     /// Pairs requests with answers on one connection.
     pub id: u64,
@@ -133,7 +130,7 @@ fn service(byte: u8) -> io::Result<Service> {
 /// Reads the length of the next frame, or `None` at a clean end. Not cancel safe.
 ///
 /// # Errors
-/// The connection's, or `InvalidData` for a length above `max`.
+/// The connection fails, or `InvalidData` for a length above `max`.
 pub async fn read_length(io: &mut (impl AsyncRead + Unpin), max: usize) -> io::Result<Option<usize>> {
     let mut length = [0; 4];
     let first = io.read(&mut length).await?;
@@ -148,11 +145,11 @@ pub async fn read_length(io: &mut (impl AsyncRead + Unpin), max: usize) -> io::R
     Ok(Some(length))
 }
 
-/// Reads the `length` bytes that [`read_length`] announced, growing with what really arrives. Not cancel safe.
+/// Reads the `length` bytes that [`read_length`] announced. The buffer grows as bytes arrive. Not cancel safe.
 ///
 /// # Errors
-/// The connection's, or what [`Frame::decode`] finds. `TimedOut` when nothing arrives for [`STALL_MAX`]: whoever reads holds memory for
-/// the whole frame that others wait for.
+/// The connection or [`Frame::decode`] fails. `TimedOut` if nothing arrives for [`STALL_MAX`], since the reader holds
+/// budget that other connections wait for.
 pub async fn read_rest(io: &mut (impl AsyncRead + Unpin), length: usize) -> io::Result<Frame> {
     let mut bytes = BytesMut::with_capacity(length.min(1 << 20));
     let mut limited = io.take(length as u64);
@@ -179,10 +176,10 @@ impl Slices {
         self.parts.extend(slices);
     }
 
-    /// Writes everything, many slices at a time, and flushes. Not cancel safe.
+    /// Writes all slices with vectored writes, and flushes. Not cancel safe.
     ///
     /// # Errors
-    /// The connection's.
+    /// The connection fails.
     pub async fn write_to(&mut self, io: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
         io.write_all_buf(self).await?;
         io.flush().await

@@ -1,6 +1,5 @@
-//! One heartbeat from this node to every other, whatever it hosts: alive, which start of the process, what it leads.
-//! Owns the rhythm and what each node was told last. The list of led groups travels only when it changed, on a new
-//! connection, and once in a while.
+//! Sends one heartbeat to every other node per interval, however many groups they share.
+//! The list of led groups is included only after a change, on a new connection, and every `REPEAT_BEATS` heartbeats.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +12,7 @@ use super::frame::{Frame, Kind, Service};
 use super::messages::Heartbeat;
 use crate::router::Leads;
 
-/// The list is repeated every so many beats, in case one was lost.
+/// The list is repeated after this many heartbeats, in case one was lost.
 const REPEAT_BEATS: u64 = 20;
 
 #[derive(Default)]
@@ -22,8 +21,8 @@ struct Told {
     leads: Leads,
 }
 
-/// Beats for ever; `now` gives the current heartbeat without the list, `leads` the list,
-/// and `hears` the start of another node's process that this one hears.
+/// Never returns. `now` builds the heartbeat without the list of led groups, `leads` builds that list, and `hears`
+/// gives the boot id of another node if its heartbeats arrive.
 pub async fn run(
     peers: Arc<Peers>,
     every: Duration,

@@ -1,6 +1,5 @@
-//! The first words on a connection between nodes: who is calling, from which cluster and data folder, and yes or no.
-//! Opening, opening with the proof of the called side, proof of the caller, verdict. A refusal always says why, in words.
-//! Owns the hello's format. Invariant: who does not know the cluster's secret learns nothing but a hello.
+//! The handshake between nodes: the caller's opening, the called node's opening and proof, the caller's proof, the verdict.
+//! A refusal carries its reason. Invariant: a node without the cluster's secret learns nothing but a hello.
 use std::io;
 use std::time::Duration;
 
@@ -20,7 +19,7 @@ use crate::seams::formats::{BASELINE, Formats, HELLO};
 const MAGIC: &[u8; 4] = b"FLTP";
 /// Bytes of a hello or its answer, at most.
 const HELLO_BYTES_MAX: usize = 4096;
-/// How long either side takes for all of it.
+/// The time limit of the whole handshake.
 pub const HELLO_DEADLINE: Duration = Duration::from_secs(2);
 
 /// What a connection is for.
@@ -30,32 +29,29 @@ pub enum Lane {
     Append,
     /// Votes, heartbeats, forwarded commands; never paused.
     Control,
-    /// Founding and joining, by someone who may be no member.
+    /// Founding and joining; the caller need not be a member.
     Visit,
-    /// Messages of queues on their way between the nodes of clients and leaders; the receiver may pause it.
+    /// Queue messages between gateways and leaders; the receiver may pause it.
     Queue,
     /// Snapshots, which may take minutes. Since peer format 15.
     Snapshot,
 }
 
-/// Who speaks.
+/// The identity of one side of a connection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
-    /// The cluster the speaker belongs to, if it does.
+    /// The sender's cluster, if it has one.
     pub cluster: Option<String>,
-    /// Its node id.
     pub node: NodeId,
-    /// Its data folder.
     pub store: StoreId,
-    /// Changes with every start of its process.
+    /// The boot id, which changes with every start of the node's process.
     pub boot: u64,
-    /// What the connection is for.
     pub lane: Lane,
-    /// `host:port` of its peer listener; empty while it does not know how others see it.
+    /// `host:port` of the sender's peer listener; empty while the sender does not know it.
     pub address: String,
-    /// How far its disk is synced ([`storage::Engine::synced`]).
+    /// The sync position of the sender's disk ([`storage::Engine::synced`]).
     pub synced: u64,
-    /// What its build speaks and reads.
+    /// The peer and storage formats of the sender's build.
     pub formats: Formats,
 }
 
@@ -66,9 +62,8 @@ pub(super) struct Opening {
     pub(super) nonce: [u8; 32],
 }
 
-/// An opening as a peer format has it.
+/// The encoding of an [`Opening`] in one peer format.
 trait Said: Clone + Serialize + DeserializeOwned + From<Opening> + Into<Opening> {
-    /// The peer format.
     const FORMAT: u16;
 
     fn of(directory: &Directory, lane: Lane) -> Self {
@@ -97,7 +92,6 @@ const OTHER_SECRET: &str = "the two nodes have different secrets: cluster.secret
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error("the other node speaks peer format {theirs}, this one {ours}")]
 pub struct OtherFormat {
-    /// The other side's.
     pub theirs: u16,
     ours: u16,
 }
@@ -109,10 +103,10 @@ impl OtherFormat {
     }
 }
 
-/// The caller's side: says hello in the given peer format, checks the answer. `expected` is whom it means to call, where it knows.
+/// The caller's side of the handshake, in the given peer format. With `expected`, any other node is refused.
 ///
 /// # Errors
-/// The connection's, [`OtherFormat`], a refusal (its words), or an answer from somebody else.
+/// The connection fails, [`OtherFormat`], or either side refuses.
 pub async fn call<S: AsyncRead + AsyncWrite + Unpin>(
     io: &mut S,
     directory: &Directory,
@@ -160,10 +154,10 @@ async fn introduce<O: Said, S: AsyncRead + AsyncWrite + Unpin>(
     Ok(theirs.hello)
 }
 
-/// The called side: hears the hello and answers in its format.
+/// The called side of the handshake, in the caller's format.
 ///
 /// # Errors
-/// The connection's, bytes that are no hello, or the refusal that was sent.
+/// The connection fails, the bytes are no hello, or this node refuses the caller.
 pub async fn answer<S: AsyncRead + AsyncWrite + Unpin>(io: &mut S, directory: &Directory) -> io::Result<Hello> {
     in_time(async {
         let (format, body) = read_any(io).await?;

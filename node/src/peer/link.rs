@@ -24,7 +24,7 @@ use crate::seams::{Stop, Stream};
 
 /// Bytes waiting to be written to one node on one lane. Above it, requests fail at once.
 const QUEUE_BYTES_MAX: usize = 256 << 20;
-/// Notices (heartbeats) are dropped while so many bytes wait: a frozen node is told nothing that the next one does not say.
+/// Notices (heartbeats) are dropped while more bytes than this are queued. The next heartbeat replaces a dropped one.
 const QUEUE_BYTES_FOR_NOTICES: usize = 4 << 20;
 /// Bytes handed to the socket in one go before answers get their turn again.
 const WRITE_BYTES: usize = 1 << 20;
@@ -32,17 +32,17 @@ const WRITE_BYTES: usize = 1 << 20;
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
 /// The id of frames that want no answer; requests count from 1.
 const NOTICE: u64 = 0;
-/// A connection with requests waiting is dropped when for so long no answer came and the other side took no bytes.
+/// A connection with pending requests is dropped if the other node neither answers nor reads for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 /// How a request ended without an answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// It never left.
+    /// The request was not sent.
     Unreachable(String),
-    /// It may have arrived.
+    /// The request may have arrived.
     Broken(String),
-    /// The other side refused it in words.
+    /// The other node answered with this error.
     Refused(String),
 }
 
@@ -56,7 +56,7 @@ struct State {
     to: NodeId,
     lane: Lane,
     up: AtomicBool,
-    /// When nobody listened there, the last time.
+    /// When the other node last refused a TCP connection.
     refused: Mutex<Option<Instant>>,
     /// Counts connections made: a change tells that the other side may have forgotten everything.
     generation: AtomicU64,
@@ -74,7 +74,7 @@ struct Outgoing {
     queued: Queued,
 }
 
-/// Bytes that count as waiting for as long as this lives: until they are written, or lost with their connection.
+/// Counts bytes as queued until they are written, or lost with their connection.
 struct Queued {
     state: Arc<State>,
     bytes: usize,
@@ -134,12 +134,11 @@ impl Link {
         self.state.format.load(Ordering::Acquire)
     }
 
-    /// Whether a connection stands.
     pub fn is_up(&self) -> bool {
         self.state.up.load(Ordering::Acquire)
     }
 
-    /// When the node was last dialled and nobody listened at its address.
+    /// When the other node last refused a TCP connection.
     pub fn refused_at(&self) -> Option<Instant> {
         *self.state.refused.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -151,8 +150,8 @@ impl Link {
         }
     }
 
-    /// Queues a request now and returns what waits for its answer. Dropping that forgets the request, which does not leave any more if it
-    /// has not left yet.
+    /// Queues a request at once and returns a future for its response. Dropping the future cancels a request that has
+    /// not been sent yet.
     pub fn request(&self, mut frame: Frame) -> impl Future<Output = Result<Frame, Failure>> + Send + 'static {
         let id = self.state.next_id.fetch_add(1, Ordering::Relaxed);
         frame.id = id;
@@ -265,8 +264,8 @@ impl Dialler {
         Ok(met)
     }
 
-    /// Waits out the pause; frames that were queued while the connection broke are dropped, their requests have failed.
-    /// False when nobody holds the link any more.
+    /// Waits for `pause`, and fails the requests that were queued while the connection broke. Returns false once all
+    /// handles of the link are dropped.
     async fn rest(&mut self, pause: Duration) -> bool {
         let until = Instant::now() + pause;
         loop {
@@ -348,7 +347,7 @@ async fn write_frames(
     while let Some(first) = frames.recv().await {
         let mut next = Some(first);
         while let Some(frame) = next {
-            // A request that was given up would only hold up those behind it.
+            // Skip cancelled requests, which would only delay later ones.
             if frame.id == NOTICE || state.waiting().contains_key(&frame.id) {
                 slices.push(frame.slices);
                 queued.push(frame.queued);
@@ -364,7 +363,7 @@ async fn write_frames(
     Ok(())
 }
 
-/// Writes what the socket has room for. Room that it had to wait for was made by the other side, which took bytes.
+/// Writes as much as the socket takes. If the write had to wait, the other node has read bytes and so is alive.
 async fn write_some(slices: &mut Slices, writer: &mut (impl AsyncWrite + Unpin), alive: &Alive) -> io::Result<()> {
     let (mut write, mut waited) = (pin!(writer.write_buf(slices)), false);
     let written = poll_fn(|context| {

@@ -26,9 +26,9 @@ use crate::seams::files::Files;
 use crate::seams::{Listener, Stop, Stream};
 use crate::throttle::Throttle;
 
-/// Visitors at a time: whoever founds or joins asks again.
+/// Limits concurrent bootstrap connections. A refused node retries.
 pub const VISITORS_MAX: usize = 64;
-/// A visitor's connection ends after so long.
+/// The time limit of a bootstrap connection.
 const VISIT_MAX: Duration = Duration::from_secs(10);
 /// After a failed accept.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -46,7 +46,7 @@ pub trait Services: Send + Sync + 'static {
     fn control(&self, from: NodeId, command: Bytes) -> BoxFuture<'static, Result<Bytes, String>>;
     /// A question of a member, and its answer.
     fn ask(&self, from: NodeId, question: Question) -> BoxFuture<'static, Result<Answered, String>>;
-    /// Something about the queue in this raft, and the answer, both with payload bytes. Carried out in the order of the calls.
+    /// A request about the queue in `group`. Requests are carried out in the order of the calls.
     fn queue(
         &self,
         from: NodeId,
@@ -54,29 +54,26 @@ pub trait Services: Send + Sync + 'static {
         head: Bytes,
         body: Vec<Bytes>,
     ) -> BoxFuture<'static, Result<(Bytes, Vec<Bytes>), String>>;
-    /// A node lives.
     fn heartbeat(&self, from: NodeId, heartbeat: Heartbeat);
-    /// Somebody asks to found or to join.
+    /// A request to found or join the cluster.
     fn visit(&self, from: Hello, visit: Visit) -> BoxFuture<'static, Result<Visited, String>>;
 }
 
-/// The newest connection of each node and lane: what takes its place ends the one before. A node that lost its power, or was cut off,
-/// leaves connections behind whose end nobody tells.
+/// The newest connection of each node and lane. Replacing an entry ends the previous connection, which a node that lost
+/// power or was cut off cannot close itself.
 type Newest = Mutex<BTreeMap<(NodeId, Lane), oneshot::Sender<Infallible>>>;
 
 /// What all connections share.
 pub struct Server {
-    /// Who may speak.
     pub directory: Arc<Directory>,
-    /// What is done for them.
     pub services: Arc<dyn Services>,
     /// Bytes of append frames being read or worked on, all connections together.
     pub append_budget: Arc<Semaphore>,
     /// Visitors at a time.
     pub visitors: Arc<Semaphore>,
-    /// The same of frames of queues: those wait for commits, which the other frames bring about.
+    /// The budget of queue frames. It is separate because they wait for commits, which need append frames.
     pub queue_budget: Arc<Semaphore>,
-    /// The same of snapshots, which come slowly over slow links.
+    /// The budget of snapshot frames, which a slow link holds for a long time.
     pub snapshot_budget: Arc<Semaphore>,
     /// The size of each budget.
     pub append_budget_bytes: usize,

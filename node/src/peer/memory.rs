@@ -1,6 +1,5 @@
-//! What the other nodes told of their disks, written down: when all nodes have stopped, an old copy of a data folder is known as one
-//! by whoever heard more of it (docs/adr/005).
-//! Owns the rhythm. Must never wait for a disk on a thread that others need.
+//! Stores the sync positions that other nodes report, so that an old copy of a data folder is recognised even after all
+//! nodes have stopped (docs/adr/005). Must never block a runtime thread on the disk.
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,10 +8,10 @@ use storage::{Engine, Error};
 
 use super::directory::Directory;
 
-/// A copy that is older than this is known as one, also if this node dies. After a stop in order any is.
+/// After a crash this node recognises copies older than this interval. After a clean shutdown it recognises all.
 const EVERY: Duration = Duration::from_secs(5);
 
-/// Writes down what has changed, for ever.
+/// Stores the positions whenever they have changed. Never returns.
 pub async fn keep(directory: Arc<Directory>, engine: Arc<dyn Engine>) {
     let mut written = Disks::new();
     loop {
@@ -31,10 +30,10 @@ pub async fn keep(directory: Arc<Directory>, engine: Arc<dyn Engine>) {
     }
 }
 
-/// Writes down all that is known, before a node stops.
+/// Stores the positions at shutdown.
 ///
 /// # Errors
-/// What the engine says.
+/// The storage engine fails.
 pub fn write(directory: &Directory, engine: &dyn Engine) -> Result<(), Error> {
     peers::write(engine, &directory.disks())
 }

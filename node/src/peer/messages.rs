@@ -1,5 +1,5 @@
-//! What nodes tell each other outside of Raft: heartbeats, and the visits of those who found or join a cluster.
-//! Encoded by `storage::codec`, for a node of peer format 14 as [`format14`] has it. Plain data, no behaviour.
+//! Messages between nodes outside of Raft: heartbeats, and the requests that found or join a cluster.
+//! Plain data, encoded by `storage::codec`; `format14` has the encoding for nodes of peer format 14.
 use std::io;
 
 use bytes::Bytes;
@@ -17,55 +17,52 @@ const VISIT_BYTES_MAX: usize = 256 << 10;
 /// The version of messages in peer format 15.
 const VERSION: u8 = 2;
 
-/// A node lives.
+/// Shows that the sender is alive.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heartbeat {
-    /// Changes with every start of its process.
+    /// The boot id, which changes with every start of the node's process.
     pub boot: u64,
-    /// The start of the receiver's process that it hears, if it hears it.
+    /// The receiver's boot id, if the receiver's heartbeats reach the sender.
     pub hears: Option<u64>,
-    /// Version of its controller image.
+    /// The version of the sender's controller image.
     pub image_version: u64,
-    /// How far its disk is synced ([`storage::Engine::synced`]).
+    /// The sync position of the sender's disk ([`storage::Engine::synced`]).
     pub synced: u64,
-    /// Its disk takes writes.
+    /// The sender's disk takes writes.
     pub disk_ok: bool,
-    /// It is about to stop: it takes no leadership over.
+    /// The sender is stopping and accepts no leadership.
     pub stopping: bool,
-    /// The groups it leads: all of them, or `None` when nothing changed since the last full list.
+    /// All groups that the sender leads, or `None` if the list has not changed.
     pub leads: Option<Vec<(GroupId, Led)>>,
-    /// Its wall clock; `None` of a node of peer format 14.
+    /// The sender's wall clock; `None` in peer format 14.
     pub wall_ms: Option<i64>,
 }
 
-/// What somebody without a cluster asks.
+/// A bootstrap request. The sender need not be a member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Visit {
-    /// Who are you, and whom do you see?
+    /// Asks for the node's identity and the nodes that it sees.
     Probe,
-    /// The cluster is founded so; take part.
+    /// Announces the founding to another founder.
     Found(Founding),
-    /// Take me in.
+    /// Asks to join the cluster.
     Join(Joining),
 }
 
 /// The answer to a [`Visit`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Visited {
-    /// To a probe.
     Seen(Seen),
-    /// To a founding: it is on disk.
+    /// The founding is on disk.
     Founded,
-    /// To a join.
     Joined(Joined),
-    /// To a join: never, in words for the operator.
+    /// The join is refused; the text is for the operator.
     Never(String),
 }
 
 /// What a probed node says of itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Seen {
-    /// Itself.
     pub me: Member,
     /// Its cluster, if it belongs to one.
     pub cluster: Option<String>,
@@ -84,7 +81,6 @@ pub struct Seen {
 pub struct Founding {
     /// The new cluster's id.
     pub cluster: String,
-    /// Its founders.
     pub founders: Vec<Member>,
     /// The level of `storage.version` that it begins with: the highest that all founders know.
     pub storage: i16,
@@ -93,16 +89,14 @@ pub struct Founding {
 /// A node that wants to join.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Joining {
-    /// Itself.
     pub me: Member,
-    /// Its registration, an encoded controller command.
+    /// The node's encoded `Registration`.
     pub registration: Vec<u8>,
 }
 
 /// What a joined node needs to know.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Joined {
-    /// The cluster.
     pub cluster: String,
     /// Its replica of the controller.
     pub replica: ReplicaId,
@@ -144,7 +138,7 @@ impl Message<Visit14> for Visit {}
 impl Message<Visited14> for Visited {}
 
 impl Heartbeat {
-    /// For a connection of this peer format.
+    /// Encodes the message for a connection of this peer format.
     pub fn encode(&self, format: u16) -> Bytes {
         self.encode_for(format)
     }
@@ -157,7 +151,7 @@ impl Heartbeat {
 }
 
 impl Visit {
-    /// For a connection of this peer format.
+    /// Encodes the message for a connection of this peer format.
     pub fn encode(&self, format: u16) -> Bytes {
         self.encode_for(format)
     }
@@ -170,7 +164,7 @@ impl Visit {
 }
 
 impl Visited {
-    /// For a connection of this peer format.
+    /// Encodes the message for a connection of this peer format.
     pub fn encode(&self, format: u16) -> Bytes {
         self.encode_for(format)
     }

@@ -1,26 +1,24 @@
-//! Proof that the other side of a connection knows the cluster's secret, without telling it: HMAC-SHA256 over what both
-//! sides have said, their random numbers included, so that a proof is good for one connection and one direction.
-//! Proves who speaks; encrypts nothing, and does not protect what is said later from someone on the way.
+//! Proves knowledge of the cluster's secret without revealing it: HMAC-SHA256 over both openings and their nonces, so a
+//! proof is valid for one connection and one direction.
+//! It authenticates the nodes. It neither encrypts later traffic nor protects it from tampering.
 use hmac::{Hmac, Mac};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use crate::config::Secret;
 
-/// Which side proves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Side {
-    /// Who connected.
+    /// The node that connected.
     Caller,
-    /// Who listens.
+    /// The node that accepted.
     Called,
 }
 
-/// A proof.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Proof([u8; 32]);
 
-/// What both sides have said, the caller first.
+/// Both openings, the caller's first.
 pub(super) fn transcript(caller: &impl Serialize, called: &impl Serialize) -> Vec<u8> {
     [storage::codec::encode(caller), storage::codec::encode(called)].concat()
 }
@@ -31,7 +29,7 @@ impl Proof {
         Self(mac(secret, side, transcript).finalize().into_bytes().into())
     }
 
-    /// Whether it is the proof of that side. Takes the same time wherever it differs.
+    /// Verifies the proof in constant time.
     pub(super) fn holds(&self, secret: &Secret, side: Side, transcript: &[u8]) -> bool {
         mac(secret, side, transcript).verify_slice(&self.0).is_ok()
     }

@@ -1,4 +1,4 @@
-//! What members ask each other about the rafts they run, outside of Raft itself. Encoded by `storage::codec`.
+//! What members ask each other about the Raft groups they run, outside of Raft itself. Encoded by `storage::codec`.
 //! Plain data, no behaviour.
 use std::collections::BTreeMap;
 use std::io;
@@ -21,35 +21,33 @@ const ANSWER_BYTES_MAX: usize = storage::codec::LIMIT_MAX;
 pub enum Question {
     /// Hand the leadership of `group` to the voter on `to`, and answer when another replica leads.
     HandOver {
-        /// The group, led by whom is asked.
+        /// A group that the receiver leads.
         group: GroupId,
-        /// Who shall lead it.
+        /// The new leader.
         to: NodeId,
     },
-    /// How far the members of a group are that whom is asked leads.
+    /// The replication progress of a group that the receiver leads.
     Quorum(GroupId),
     /// How many bytes the log of each partition here has.
     Sizes,
-    /// Where an offset is in each of these partitions that whom is asked leads.
+    /// The bounds of these partitions, and the timestamp at each given offset.
     Places(Vec<(GroupId, i64)>),
-    /// The consumer groups that whom is asked coordinates.
+    /// The consumer groups that the receiver coordinates.
     ConsumerGroups,
-    /// Make a consumer group rebalance that whom is asked coordinates.
+    /// Rebalance a consumer group that the receiver coordinates.
     Rebalance {
-        /// Its id.
         group: String,
-        /// Only say how it stands, and whether it could.
+        /// Only check, and report the group's state.
         dry_run: bool,
     },
-    /// How the queues stand that whom is asked leads: all of them, or that of this group.
+    /// The state of the queues that the receiver leads: all, or the one in this group.
     Queues(Option<GroupId>),
-    /// The AMQP connections to whom is asked.
+    /// The receiver's AMQP connections.
     Connections,
-    /// End an AMQP connection to whom is asked.
+    /// Close one of the receiver's AMQP connections.
     CloseConnection {
-        /// Its name.
         name: String,
-        /// What its client is told.
+        /// The reason that the client gets.
         why: String,
     },
     /// Answer when the controller's image here has this version.
@@ -71,23 +69,21 @@ pub enum Answered {
     Quorum(Quorum),
     /// In order of the groups.
     Sizes(Vec<(GroupId, u64)>),
-    /// In the order asked; none where it does not lead, or does not know the end.
+    /// In the order asked; `None` where the node does not lead or does not know the end yet.
     Places(Vec<Option<Place>>),
     /// By group id.
     ConsumerGroups(Vec<ConsumerGroup>),
-    /// How it stands, or the group's own refusal.
+    /// The group's state, or its refusal.
     Rebalance(Result<Rebalanced, Code>),
     /// In order of the groups.
     Queues(Vec<(GroupId, QueueStanding)>),
-    /// As they came.
+    /// Oldest first.
     Connections(Vec<ConnectionReport>),
-    /// Whether there was one.
+    /// Whether the connection existed.
     Closed(bool),
-    /// It has.
+    /// The image has reached the version.
     Image,
-    /// Of the node that answers.
     State(NodeState),
-    /// Of the node that answers.
     Channels(Channels),
 }
 
@@ -119,28 +115,28 @@ pub struct NodeState {
 /// A client's AMQP connection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct ConnectionReport {
-    /// Where from and where to.
+    /// The name of the connection, made of the client's and the node's address.
     pub name: String,
-    /// The node that it is to.
+    /// The node that the client is connected to.
     #[schema(value_type = u32)]
     pub node: NodeId,
-    /// Whose login it was.
+    /// The user that logged in.
     pub user: String,
-    /// Its virtual host.
+    /// The virtual host of the connection.
     pub vhost: String,
-    /// Where it comes from.
+    /// The client's IP address.
     pub peer_host: String,
-    /// Its port there.
+    /// The client's port.
     pub peer_port: u16,
-    /// The address it reached.
+    /// The IP address that the client connected to.
     pub host: String,
-    /// The port.
+    /// The port that the client connected to.
     pub port: u16,
-    /// Since when, ms since 1970.
+    /// When the client connected, in milliseconds since 1970.
     pub connected_ms: i64,
-    /// What the client says of itself: product, version, platform, its name for the connection.
+    /// The client's properties, such as product, version, platform and connection name.
     pub client: BTreeMap<String, String>,
-    /// Open channels.
+    /// The number of open channels.
     pub channels: usize,
 }
 
@@ -156,20 +152,20 @@ pub struct Channels {
 /// A consumer group that was made to rebalance.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct Rebalanced {
-    /// How it was.
+    /// The group before the request.
     pub before: GroupStanding,
-    /// How it is; its members have yet to hear of it. As before in a dry run.
+    /// The group after the request, which its members may not have noticed yet. In a dry run it equals `before`.
     pub after: GroupStanding,
 }
 
-/// How a consumer group stands.
+/// The state of a consumer group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct GroupStanding {
-    /// Kafka's name of its state.
+    /// The state of the group, as Kafka names it.
     pub state: String,
-    /// Its generation, of the classic protocol; its epoch, of the consumer protocol.
+    /// The generation of a classic group, or the epoch of a consumer-protocol group.
     pub generation: i32,
-    /// How many members it has.
+    /// The number of members.
     pub members: usize,
 }
 
@@ -187,88 +183,88 @@ pub struct Place {
 /// A consumer group, as its coordinator sees it. Also a row of `/v1/groups`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct ConsumerGroup {
-    /// Its id.
+    /// The id of the group.
     pub group: String,
     /// `classic` or `consumer`.
     pub protocol: String,
-    /// Kafka's name of its state.
+    /// The state of the group, as Kafka names it.
     pub state: String,
-    /// The node that coordinates it.
+    /// The node that coordinates the group.
     #[schema(value_type = u32)]
     pub coordinator: NodeId,
-    /// By member id.
+    /// The members, ordered by id.
     pub members: Vec<GroupMember>,
-    /// Records to read, of all partitions together that are known.
+    /// The number of unread records, summed over the partitions whose lag is known.
     pub lag: i64,
-    /// What was committed or is assigned, by topic and partition.
+    /// The partitions that are assigned or have a committed offset.
     pub partitions: Vec<PartitionLag>,
 }
 
-/// One member of a [`ConsumerGroup`].
+/// One member of a consumer group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct GroupMember {
-    /// Its id.
+    /// The id of the member.
     pub id: String,
     /// `group.instance.id` of a static member.
     pub instance: Option<String>,
-    /// Its `client.id`.
+    /// The member's `client.id`.
     pub client_id: String,
-    /// Where it connects from.
+    /// The host that the member connects from.
     pub host: String,
-    /// How many partitions it has.
+    /// The number of partitions assigned to the member.
     pub partitions: usize,
 }
 
 /// How far a group is behind in one partition.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct PartitionLag {
-    /// Topic name.
+    /// The name of the topic.
     pub topic: String,
-    /// Partition number.
+    /// The number of the partition.
     pub partition: i32,
-    /// Of the record to read next; none if nothing was committed.
+    /// The committed offset, which is the next one to read. Null if the group has committed none.
     pub committed: Option<i64>,
-    /// Offset after the last record; none if its leader does not answer.
+    /// The offset after the last record. Null if the partition's leader does not answer.
     pub end: Option<i64>,
     /// Records to read: from the committed offset to the end; from the log start if that is higher, or nothing is committed.
     pub lag: Option<i64>,
-    /// For how long the next record to read has been there, s; 0 at the end.
+    /// The age of the next record to read, in seconds. It is 0 if the group has read everything.
     pub lag_seconds: Option<f64>,
-    /// Records that the lag has grown by in a second, lately.
+    /// The recent growth of the lag, in records per second.
     pub growth_per_second: Option<f64>,
-    /// The member that reads it.
+    /// The id of the member that the partition is assigned to.
     pub owner: Option<String>,
-    /// Where that connects from.
+    /// The host that the owner connects from.
     pub host: Option<String>,
 }
 
 /// The members of a group as its leader sees them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct Quorum {
-    /// The leader.
+    /// The node that leads the group.
     #[schema(value_type = u32)]
     pub leader: NodeId,
-    /// Its Raft term.
+    /// The leader's Raft term.
     pub term: u64,
     /// Last entry known to be on a majority.
     pub committed: u64,
-    /// Voters first, each kind by node.
+    /// The voters and then the learners, each ordered by node.
     pub members: Vec<Member>,
 }
 
-/// One member of a [`Quorum`].
+/// One replica of a Raft group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct Member {
-    /// Its node.
+    /// The node of the replica.
     #[schema(value_type = u32)]
     pub node: NodeId,
-    /// Whether it votes.
+    /// Whether the replica is a voter.
     pub votes: bool,
-    /// The last entry that it is known to hold.
+    /// The index of the last entry that the replica is known to hold.
     pub matched: Option<u64>,
-    /// How long ago it answered the leader last; 0 for the leader itself.
+    /// Milliseconds since the replica last answered the leader; 0 for the leader itself.
     pub heard_ms_ago: Option<u64>,
-    /// Whether it holds all that the leader holds.
+    /// Whether the replica holds the leader's whole log.
     pub is_caught_up: bool,
 }
 
@@ -281,7 +277,6 @@ impl Question {
         }
     }
 
-    /// For the wire.
     pub fn encode(&self) -> Bytes {
         storage::codec::encode(self)
     }
@@ -294,7 +289,6 @@ impl Question {
 }
 
 impl Answered {
-    /// For the wire.
     pub fn encode(&self) -> Bytes {
         storage::codec::encode(self)
     }

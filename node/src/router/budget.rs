@@ -22,7 +22,6 @@ pub struct Admission {
 }
 
 impl AppendBudget {
-    /// A budget of `bytes`.
     pub fn new(bytes: usize) -> Self {
         let bytes = bytes.clamp(1, u32::MAX as usize);
         Self { permits: Arc::new(Semaphore::new(bytes)), bytes, admitted: Arc::default() }

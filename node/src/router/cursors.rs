@@ -1,12 +1,10 @@
 //! Where recent readers of one log stopped, so that their next read need not search from the sparse index.
-//! Bound: `CURSORS_MAX` places. The one not used for longest makes room, whatever its offset: a reader far behind keeps its
-//! place beside many at the end.
+//! Holds `CURSORS_MAX` places and evicts the least recently used, so a lagging reader keeps its place.
 use std::collections::BTreeMap;
 
 /// Places remembered.
 const CURSORS_MAX: usize = 64;
 
-/// See the file header.
 #[derive(Debug, Default)]
 pub struct Cursors {
     /// By offset.

@@ -1,6 +1,6 @@
-//! The queue in front of a partition actor: whoever appends pushes here, the actor takes all that waits in one turn.
-//! Invariant: jobs leave in the order they came; the actor is signalled when the first job comes and again when as
-//! much waits as it wants. Bounded in bytes by the admission that every job carries.
+//! The queue of appends in front of a partition actor. Bounded in bytes by the admission that every job carries.
+//! Invariant: jobs leave in arrival order. The actor is woken by the first job, and again when the queued bytes reach the
+//! threshold that it has set.
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
 
@@ -16,7 +16,7 @@ use super::budget::Admission;
 pub struct AppendJob {
     /// Verified batches.
     pub batches: Vec<Bytes>,
-    /// What the first of them says of itself, as a message of a queue.
+    /// The metadata of the first batch, if that is a queue message.
     pub note: Option<MessageMeta>,
     /// Stamp the leader's time on each batch (`message.timestamp.type=LogAppendTime`).
     pub stamp: bool,
@@ -24,7 +24,6 @@ pub struct AppendJob {
     pub bytes: usize,
     /// Held until the outcome is known.
     pub admission: Admission,
-    /// Who waits.
     pub reply: oneshot::Sender<Result<Committed, Refused>>,
 }
 
@@ -42,11 +41,11 @@ pub struct Committed {
 pub enum Refused {
     /// This replica does not lead; the leader if known.
     NotLeader(Option<NodeId>),
-    /// It entered the log, then leadership went: it may commit or not.
+    /// Leadership was lost after the job entered the log. The job may still commit.
     Unknown(Option<NodeId>),
-    /// The machine took no offset for it.
+    /// The partition's machine rejected a batch.
     Rejected(AppendError),
-    /// Too much waits.
+    /// Too many proposals are pending.
     Busy,
     /// The replica does not run.
     Stopped(String),
@@ -55,7 +54,6 @@ pub enum Refused {
 /// Wakes the actor.
 type Signal = Box<dyn Fn() + Send + Sync>;
 
-/// The queue.
 #[derive(Default)]
 pub struct Inbox {
     inner: Mutex<Inner>,
@@ -65,14 +63,14 @@ pub struct Inbox {
 struct Inner {
     jobs: VecDeque<AppendJob>,
     bytes: usize,
-    /// Bytes of which the actor wants to know when they wait.
+    /// The actor is woken when the queued bytes reach this threshold.
     wanted: usize,
     signalled: bool,
     signal: Option<Signal>,
 }
 
 impl Inbox {
-    /// Queues a job and wakes the actor if it is not awake, or if as much waits now as it wants.
+    /// Queues a job. Wakes the actor if it has not been signalled yet, or if the job reaches the threshold.
     pub fn push(&self, job: AppendJob) {
         let mut inner = self.lock();
         let before = inner.bytes;
@@ -94,7 +92,6 @@ impl Inbox {
         }
     }
 
-    /// Whether nothing waits.
     pub fn is_empty(&self) -> bool {
         self.lock().jobs.is_empty()
     }
@@ -104,7 +101,7 @@ impl Inbox {
         self.lock().bytes
     }
 
-    /// Whether so many bytes wait; if not, the push that makes them so many wakes the actor.
+    /// Whether at least `bytes` are queued. Also sets `bytes` as the threshold for waking the actor.
     pub fn has(&self, bytes: usize) -> bool {
         let mut inner = self.lock();
         inner.wanted = bytes;

@@ -1,6 +1,6 @@
-//! Which followers of a led partition are in sync, by Kafka's rule (`replica.lag.time.max.ms`): those that were at the end
-//! of their leader's log not long ago, and answered since. Entries behind are no lag: under load every follower is a few
-//! behind. Pure: time is given. A new leader counts everybody as in sync at first; the dead are for others to judge.
+//! Which followers are in sync, by Kafka's rule (`replica.lag.time.max.ms`): those that recently held the leader's whole
+//! log. The distance in entries does not count, since under load every follower is a few behind.
+//! Pure. A new leader starts with all voters in sync. Callers check separately whether a node is alive.
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -15,19 +15,18 @@ pub struct Lag {
 }
 
 struct Follower {
-    /// The end of the leader's log at an earlier look, not reached when last seen.
+    /// The end of the leader's log at an earlier check, and the time of that check. The follower must reach it next.
     goal: (u64, Instant),
     /// When the follower held all that the leader had.
     caught_up: Instant,
 }
 
 impl Lag {
-    /// Whether it is of this term.
     pub fn is_of(&self, term: u64) -> bool {
         self.term == term
     }
 
-    /// Looks where the followers stand at `now`; names those that were not at the end for longer than `max`.
+    /// Updates the followers' progress, and returns those that have been behind for longer than `max`.
     pub fn look(&mut self, metrics: &raft::Metrics, now: Instant, max: Duration) -> BTreeSet<NodeId> {
         if self.term != metrics.status.term || !metrics.status.is_leader {
             *self = Lag { term: metrics.status.term, followers: BTreeMap::new() };
@@ -50,7 +49,7 @@ impl Lag {
         }
         let late = |follower: &Follower| now.duration_since(follower.caught_up) > max;
         let late = self.followers.iter().filter(|(_, follower)| late(follower)).map(|(node, _)| *node);
-        // Who does not vote yet catches up.
+        // Learners are still catching up.
         late.chain(metrics.status.learners.iter().map(|learner| learner.node())).collect()
     }
 }

@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 /// What a leader says of a group it leads.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Led {
-    /// Its Raft term.
     pub term: u64,
     /// Nodes whose replica is not in sync ([`super::lag`]).
     pub behind: BTreeSet<NodeId>,

@@ -1,6 +1,5 @@
-//! One replica of a topic partition that runs on this node: its raft, its queue of appends, who waits for news of it.
-//! Owns the read cursors: where in the log recent readers stopped, so that the next read need not search.
-//! Never appends, never reads the log itself.
+//! One running replica on this node: its Raft group, its queue of appends, and the signal that wakes its readers.
+//! Owns the read cursors, which remember where recent readers stopped. Never appends or reads the log itself.
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -18,24 +17,20 @@ use crate::metrics::TopicTraffic;
 /// Which partition a replica is of.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Placement {
-    /// Topic name.
     pub topic: Arc<str>,
-    /// Topic id.
     pub id: TopicId,
-    /// Partition number.
     pub index: PartitionIndex,
 }
 
-/// What a replica is to its group, in short.
+/// A summary of a replica's Raft status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Role {
-    /// The leader it knows.
+    /// The leader that the replica knows.
     pub leader: Option<NodeId>,
     /// The Raft term: the leader epoch.
     pub term: u64,
-    /// Whether it is the leader.
     pub is_leader: bool,
-    /// Whether it may serve clients as the leader: a quorum answers it.
+    /// Whether the replica may serve clients: it is the leader and a quorum answers it.
     pub leads: bool,
 }
 
@@ -67,17 +62,15 @@ impl LocalPartition {
         Self { placement, raft, status, traffic, inbox, desk: None, pulse, cursors, lag }
     }
 
-    /// It is a coordinator shard, asked through this desk.
+    /// Makes the replica a coordinator shard with this handle.
     pub fn with_desk(self, desk: Desk) -> Self {
         Self { desk: Some(desk), ..self }
     }
 
-    /// Its Raft group.
     pub fn group(&self) -> GroupId {
         self.raft.id()
     }
 
-    /// Which partition it is of.
     pub fn placement(&self) -> &Placement {
         &self.placement
     }
@@ -87,7 +80,6 @@ impl LocalPartition {
         format!("{}-{}", self.placement().topic, self.placement().index)
     }
 
-    /// Its raft.
     pub fn raft(&self) -> &raft::Group {
         &self.raft
     }
@@ -97,25 +89,24 @@ impl LocalPartition {
         &self.traffic
     }
 
-    /// Where appends wait for it.
+    /// The queue of appends.
     pub fn inbox(&self) -> &Arc<Inbox> {
         &self.inbox
     }
 
-    /// Where a coordinator shard is asked; `None` of a log.
+    /// The handle of the coordinator shard; `None` for a log.
     pub fn desk(&self) -> Option<&Desk> {
         self.desk.as_ref()
     }
 
-    /// Its role now.
     pub fn role(&self) -> Role {
         Role::of(&self.status.borrow())
     }
 
-    /// Looks which replicas were not at the end of this leader's log for longer than `max`.
+    /// Updates the set of followers that have been behind for longer than `max`.
     pub fn look_at_lag(&self, max: Duration) {
         let mut lag = self.lag();
-        // Who sleeps has said that it holds all that its leader has; its answers are not counted meanwhile.
+        // Sleeping followers have confirmed that they hold the whole log, and send no answers while they sleep.
         lag.1 = match self.role().is_leader && !self.raft.is_asleep() {
             true => lag.0.look(&self.raft.metrics(), Instant::now(), max),
             false => {
@@ -125,7 +116,7 @@ impl LocalPartition {
         };
     }
 
-    /// Nodes whose replica was not in sync at the last look, if this node led then as it does now.
+    /// The nodes that were out of sync at the last check, if that check was in the current term.
     pub fn behind(&self) -> BTreeSet<NodeId> {
         let term = self.role().term;
         let lag = self.lag();
@@ -136,12 +127,12 @@ impl LocalPartition {
         self.lag.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Wakes all that wait for news: new records, a new leader, the end of the replica.
+    /// Wakes the readers after new records, a new leader, or the end of the replica.
     pub fn pulse(&self) {
         self.pulse.send_modify(|count| *count += 1);
     }
 
-    /// Follows the news.
+    /// A receiver that changes with every [`Self::pulse`].
     pub fn news(&self) -> watch::Receiver<u64> {
         self.pulse.subscribe()
     }

@@ -1,5 +1,5 @@
-//! Who may have how many of the files that this process may open. A connection is a file, and a store that cannot open one more ends the
-//! node: so the store's share comes first, and clients get what is left.
+//! Divides the process's limit of open files. A store that cannot open a file ends the node, so the store's share comes
+//! first and clients get the rest.
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// HTTP connections at a time: operators, scrapes and health checks.
@@ -10,22 +10,22 @@ const NODES_MAX: u64 = 1_024;
 /// Tables that the store keeps open. More cost memory; fewer are opened again and again.
 const TABLES_MAX: u64 = 512;
 const TABLES_MIN: u64 = 64;
-/// What else the store reads and writes, connections to other nodes, connections that are being refused, and the process's own.
+/// Reserved for the store's other files, outgoing connections, connections being refused, and the process itself.
 const OTHERS: u64 = 192;
 /// A node with fewer clients is of no use, whatever the limit.
 const CLIENTS_MIN: u64 = 8;
 
-/// So many files may be open at a time.
+/// A limit of open files.
 #[derive(Clone, Copy, Debug)]
 pub struct Files(u64);
 
 impl Files {
-    /// What holds for this process.
+    /// The current limit of this process.
     pub fn allowed() -> Self {
         Self(getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX))
     }
 
-    /// The same after the limit was raised as far as this process may: the usual one is 1,024.
+    /// Raises the soft limit, usually 1,024, to the hard limit, and returns the result.
     pub fn raise() -> Self {
         let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
         if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
@@ -34,7 +34,6 @@ impl Files {
         Self::allowed()
     }
 
-    /// How many that are.
     pub fn count(self) -> u64 {
         self.0
     }

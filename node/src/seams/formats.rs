@@ -1,5 +1,5 @@
-//! Which formats a build speaks with other nodes and can read on disk, and what two builds have in common.
-//! Every hello of peer format 15 and later carries them; who says hello in format 14 is a build of [`Formats::BASELINE`].
+//! The peer and storage formats that a build supports, and those that two builds have in common.
+//! Hellos carry them from peer format 15 on. A hello in format 14 stands for [`Formats::BASELINE`].
 use model::controller::STORAGE_VERSION;
 use serde::{Deserialize, Serialize};
 
@@ -12,7 +12,7 @@ pub const NODE_STATE: u16 = 16;
 /// The newest peer format.
 const NEWEST: u16 = 16;
 
-/// What one build speaks with other nodes, and reads on disk.
+/// The formats that a build supports between nodes and on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct Formats {
     /// The oldest peer format.
@@ -24,9 +24,9 @@ pub struct Formats {
 }
 
 impl Formats {
-    /// Those of the first release.
+    /// The formats of the first release.
     pub const BASELINE: Self = Self { oldest: BASELINE, newest: BASELINE, storage: 1 };
-    /// Those of this build.
+    /// The formats of this build.
     pub const OURS: Self = Self { oldest: BASELINE, newest: NEWEST, storage: STORAGE_VERSION.max };
 
     /// The newest peer format that both speak.

@@ -6,7 +6,7 @@ use super::Bootstrap;
 use crate::peer::directory::Member;
 use crate::peer::messages::{Founding, Joined};
 
-/// How the controller's raft begins on this node.
+/// How the controller's Raft group begins on this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ControllerStart {
     /// This node's replica.
@@ -18,13 +18,12 @@ pub struct ControllerStart {
 /// What a folder remembers of its cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Roster {
-    /// The cluster's id.
     pub cluster: String,
     /// This node's replica of the controller.
     pub replica: ReplicaId,
     /// The founders, if this node is one of them.
     pub founders: Vec<Member>,
-    /// Whom it knew then: where to look for the others before the image is there.
+    /// The members at founding or joining. Their addresses serve until the image arrives.
     pub members: Vec<Member>,
 }
 
@@ -43,7 +42,7 @@ impl Roster {
         Self { cluster, replica, founders: Vec::new(), members }
     }
 
-    /// How the controller's raft begins on this node.
+    /// How the controller's Raft group begins on this node.
     pub fn start(&self) -> ControllerStart {
         let mut founders: Vec<ReplicaId> =
             self.founders.iter().map(|founder| ReplicaId::new(founder.node, 1)).collect();
@@ -58,10 +57,11 @@ impl Bootstrap {
         storage::identity::condemn(self.engine.as_ref(), words)
     }
 
-    /// The folder holds what is stored at this level of `storage.version`: older builds refuse it, and their nodes may not speak.
+    /// Records in the folder that it uses this level of `storage.version`. Older builds then refuse the folder, and
+    /// this node refuses their connections.
     ///
     /// # Errors
-    /// What the engine says.
+    /// The storage engine fails.
     pub fn raise_storage(&self, level: i16) -> Result<(), storage::Error> {
         if level > self.directory().storage() {
             storage::identity::raise(self.engine.as_ref(), u32::try_from(level).unwrap_or(0))?;
@@ -70,7 +70,7 @@ impl Bootstrap {
         Ok(())
     }
 
-    /// Remembers `roster` for good, if the folder remembers none.
+    /// Stores `roster` durably. Fails if the folder has a different one.
     pub(super) fn decide(&self, roster: Roster) -> Result<(), String> {
         let mut state = self.state();
         match &state.roster {

@@ -1,6 +1,6 @@
-//! The calling side: looks for a cluster through the seeds until this node belongs to one.
-//! The lowest of the expected founders decides, once all of them see exactly each other with empty folders; everybody
-//! else waits to be told. Restarts anywhere are harmless: a decision is on disk before it is told.
+//! The calling side of bootstrap: probes the seeds until this node belongs to a cluster.
+//! The founder with the lowest id decides, once all expected founders see exactly each other with empty folders.
+//! Any node may restart at any point, because a decision is on disk before it is announced.
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
@@ -17,16 +17,17 @@ use crate::peer::messages::{Founding, Joining, Seen, Visit, Visited};
 
 /// Between two rounds of probes.
 const ROUND: Duration = Duration::from_millis(150);
-/// After a refusal. Most are for the operator to change; but a node whose folder is lost is taken in as soon as its old self counts as dead.
+/// The delay after a refusal. Most refusals need an operator, but a node that lost its folder is accepted as soon as
+/// its previous process counts as gone.
 const REFUSED_ROUND: Duration = Duration::from_secs(1);
-/// Addresses of members are looked up again so often while there is no controller.
+/// How often the members' addresses are refreshed while the controller has no leader.
 const REFRESH: Duration = Duration::from_secs(1);
 
 impl Bootstrap {
-    /// Ends when this node belongs to a cluster, with the memory of how.
+    /// Waits until this node belongs to a cluster, and returns its roster.
     ///
     /// # Errors
-    /// The store failed, or the configuration contradicts the folder; in words.
+    /// The store failed, or the configuration contradicts the folder.
     pub async fn settle(self: &Arc<Self>) -> Result<Roster, String> {
         loop {
             let decided = self.decided.notified();
@@ -35,7 +36,7 @@ impl Bootstrap {
                 return Ok(roster);
             }
             let round = match self.round().await {
-                // Somebody else told this node meanwhile.
+                // The deciding founder reached this node during the round.
                 Err(_) if self.state().roster.is_some() => continue,
                 round => round?,
             };
@@ -56,7 +57,7 @@ impl Bootstrap {
         }
     }
 
-    /// One look around.
+    /// Probes the seeds once and acts on their answers.
     async fn round(&self) -> Result<Standing, String> {
         let others = self.others();
         if others.is_empty() && self.config.bootstrap_expect == 1 {
@@ -69,11 +70,11 @@ impl Bootstrap {
         })
     }
 
-    /// What the answers of the seeds come to.
+    /// Joins, founds or keeps waiting, depending on the answers of the seeds.
     async fn weigh(&self, answers: Vec<(String, Seen)>) -> Result<Standing, String> {
         if let Some((address, seen)) = answers.iter().find(|(_, seen)| seen.cluster.is_some()) {
             return match seen.founding.as_ref().filter(|founding| self.is_founder(founding)) {
-                // Decided already: the one who decides has not come round to this node yet.
+                // The cluster is founded, but the deciding founder has not reached this node yet.
                 Some(founding) => self.take_part(founding).map(|()| Standing::Member),
                 None => self.join(address, seen).await,
             };
@@ -99,14 +100,14 @@ impl Bootstrap {
         self.config.seeds.iter().filter(|seed| **seed != me && **seed != bound).cloned().collect()
     }
 
-    /// Who answers, and why one of the others does not: a refusal comes before silence.
+    /// Returns the answers, and the error of one seed that failed. A refusal is preferred to silence.
     async fn probe(&self, addresses: &[String]) -> (Vec<(String, Seen)>, Option<String>) {
         let asked = addresses.iter().map(|address| async move {
             match self.peers.visit(address, &Visit::Probe).await {
                 Ok((hello, Visited::Seen(mut seen), mine)) if hello.node != self.directory().node() => {
                     self.state().my_ip = Some(mine);
                     self.tell_address();
-                    // It knows best who it is, its seed address how to reach it.
+                    // The identity comes from the hello; the seed address is known to work.
                     seen.me = Member { node: hello.node, store: hello.store, address: address.clone() };
                     Ok(Some((address.clone(), seen)))
                 }
@@ -157,7 +158,7 @@ impl Bootstrap {
         self.begin(&Founding { cluster, founders, storage })
     }
 
-    /// Tells the other founders until each has it on disk. Only the lowest founder does: it decided.
+    /// Announces the founding until every other founder has it on disk. Only the deciding founder does this.
     pub async fn tell_founders(self: Arc<Self>, roster: Roster) {
         let me = self.directory().node();
         if roster.founders.iter().map(|founder| founder.node).min() != Some(me) {

@@ -9,10 +9,10 @@ use crate::peer::messages::{Founding, Joined, Joining, Seen, Visit, Visited};
 const REGISTRATION_BYTES_MAX: usize = 64 << 10;
 
 impl Bootstrap {
-    /// Answers a visitor.
+    /// Answers a bootstrap request.
     ///
     /// # Errors
-    /// Not now, or not here, in words.
+    /// This node cannot serve the request, or not yet.
     pub async fn visit(&self, from: Hello, visit: Visit) -> Result<Visited, String> {
         match visit {
             Visit::Probe => Ok(Visited::Seen(self.seen())),
@@ -39,7 +39,7 @@ impl Bootstrap {
         Seen { me, cluster, expect: self.config.bootstrap_expect, sees, founding, storage }
     }
 
-    /// Takes part in a founding by somebody else. The answer is given once it is on disk.
+    /// Accepts a founding that another node decided. Returns once the roster is on disk.
     pub(super) fn take_part(&self, founding: &Founding) -> Result<(), String> {
         let me = self.me();
         if self.config.cluster_id.as_ref().is_some_and(|configured| *configured != founding.cluster) {
@@ -56,13 +56,13 @@ impl Bootstrap {
         self.begin(founding)
     }
 
-    /// The folder is at the founding's level before it belongs to the cluster: what it stores may be of that level from the first entry on.
+    /// Raises the folder's storage level before it stores the roster, since the first entry may need that level.
     pub(super) fn begin(&self, founding: &Founding) -> Result<(), String> {
         self.raise_storage(founding.storage).map_err(|error| error.to_string())?;
         self.decide(Roster::founded(&self.me(), founding))
     }
 
-    /// Registers a joiner in the controller. What is refused there is refused for good.
+    /// Registers a joining node with the controller. A refusal of the controller becomes [`Visited::Never`].
     async fn take_in(&self, joining: Joining) -> Result<Visited, String> {
         let not_yet = || "this node belongs to no cluster yet".to_owned();
         let cluster = self.directory().cluster().ok_or_else(not_yet)?;
@@ -75,7 +75,7 @@ impl Bootstrap {
         let node = registration.id;
         let what = Placing::ReplaceStore(registration.clone());
         let mut refusal = register(cluster, Command::RegisterNode(registration)).await?;
-        // A folder that asks to join has never been part of anything: what the node had is lost.
+        // Only an empty folder asks to join, so the node has lost its previous data.
         if refusal.as_ref().is_some_and(|refusal| refusal.code == Code::DuplicateRegistration) {
             if !cluster.has_gone(node) {
                 return Ok(Visited::Never(format!("node {node} was heard of a moment ago, from another data folder")));
@@ -94,7 +94,7 @@ impl Bootstrap {
     }
 }
 
-/// What the controller refuses it for, if it does.
+/// Runs `command` and returns the controller's refusal, if any.
 async fn register(cluster: &Cluster, command: Command) -> Result<Option<controller::Error>, String> {
     match cluster.control(command).await.map_err(|error| error.to_string())?.outcome {
         Outcome::Node(registered) => Ok(registered.err()),

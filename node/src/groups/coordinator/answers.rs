@@ -1,4 +1,4 @@
-//! Answers those who wait, once the replicated machine has an answer for them.
+//! Answers held JoinGroup and SyncGroup requests once the replicated machine has their responses.
 use std::collections::BTreeMap;
 
 use model::coordinator::{self, CoordinatorMachine, Group, Who};
@@ -10,12 +10,13 @@ use super::timers::Glance;
 use crate::router::desk::{Denied, Joined, Synced};
 
 impl Coordinator {
-    /// Looks at a group that has changed; `only_joined` says that nobody who waits can have been sent away.
+    /// Updates the timers of a changed group and answers its held requests. `only_joined` means that no waiting member
+    /// can have been evicted.
     pub(super) fn look(&mut self, group: &str, only_joined: bool, now: Instant) {
         let glance = self.read(|machine| machine.group(group).and_then(Group::classic).map(Glance::of)).flatten();
         let goes_on = self.set_turn(group, glance.as_ref(), now);
         self.set_revocations(group, now);
-        // What members of the classic protocol said was looked up elsewhere, maybe a while ago.
+        // The subscriptions of classic members were resolved outside this actor, possibly in an older image.
         self.refresh_group(group, |consumer| consumer.members.values().any(|member| member.classic.is_some()));
         let in_vain = only_joined && goes_on && glance.as_ref().is_some_and(Glance::is_preparing);
         let Some(soft) = self.groups.get_mut(group) else { return };
@@ -31,7 +32,7 @@ impl Coordinator {
         }
     }
 
-    /// Answers whom there is an answer for; gives back who has to wait on.
+    /// Answers the requests that have a response, and returns the others.
     fn settle<T>(
         &mut self,
         waiting: BTreeMap<String, Waiting<T>>,

@@ -32,8 +32,8 @@ impl Coordinator {
                 let _gone = told.send(answer.map(|beaten| (who.member, beaten)).map_err(Denied::from));
             }
             None => {
-                // Its session lasts until this is committed: else its end could come right behind, and it would be told that it has
-                // what others get then.
+                // The session must not expire before this commits. Otherwise the expiry could follow directly, and the
+                // member would be told that it owns partitions that other members get.
                 self.session(&who).into_iter().for_each(|session| session.beats = true);
                 self.queue.push_back((Command::Beat(beat), After::Beat(who, told, looked_up_in)));
             }
@@ -87,7 +87,7 @@ impl Coordinator {
         Ok(beat)
     }
 
-    /// The topics that members of the classic protocol subscribe to, who are taken along if the group changes its protocol.
+    /// The topics of the group's classic members, needed if the group converts to the consumer protocol.
     fn names_of_classic(&self, group: &str) -> BTreeSet<String> {
         let names = self.read(|machine| {
             let members = machine.group(group)?.classic()?.members.values();
@@ -96,7 +96,7 @@ impl Coordinator {
         names.flatten().unwrap_or_default()
     }
 
-    /// A heartbeat is committed.
+    /// Renews the session and replies, after a heartbeat is committed.
     pub(super) fn follow_beat(
         &mut self,
         who: Who,
@@ -104,7 +104,7 @@ impl Coordinator {
         beaten: Result<Beaten, Code>,
         now: Instant,
     ) {
-        // A static member that is away for a while has its session's time to come back.
+        // A static member that leaves temporarily has one session timeout to return.
         let is_member = beaten.is_ok()
             && self
                 .read(|machine| machine.group(&who.group)?.consumer()?.members.get(&who.member).map(drop))
@@ -117,7 +117,7 @@ impl Coordinator {
         let _gone = told.send(beaten.map(|beaten| (who.member, beaten)).map_err(Denied::from));
     }
 
-    /// Gives members that have to give partitions up, or to join again, their time for it.
+    /// Starts the timers of members that must revoke partitions or rejoin.
     pub(super) fn set_revocations(&mut self, group: &str, now: Instant) {
         let revoking = self.read(|machine| {
             let owing = machine.group(group).and_then(Group::consumer).into_iter().flat_map(|group| group.owing());
@@ -134,8 +134,8 @@ impl Coordinator {
         }
     }
 
-    /// A member of the classic protocol that joined a group of the consumer protocol has its rebalance timeout to fetch what it was
-    /// given: it might never read it, and beat all the same (Kafka's consumer group sync timeout).
+    /// Gives a classic member of a consumer-protocol group its rebalance timeout to fetch its assignment. Without this
+    /// timer it could send heartbeats and never consume (Kafka's consumer group sync timeout).
     pub(super) fn await_fetch(&mut self, who: &Who, now: Instant) {
         let timeout = self.read(|machine| {
             let member = machine.group(&who.group)?.consumer()?.members.get(&who.member)?;
@@ -148,10 +148,10 @@ impl Coordinator {
         }
     }
 
-    /// Removes a member that did not fetch what it was given in time.
+    /// Removes a member that did not fetch its assignment in time.
     pub(super) fn end_fetch(&mut self, group: String, member: String, now: Instant) {
         let Some(soft) = self.groups.get_mut(&group) else { return };
-        // One that has joined once more since has an alarm of its own.
+        // A member that has rejoined has a later alarm.
         if soft.fetching.get(&member).is_none_or(|due| *due > now) {
             return;
         }
@@ -164,7 +164,7 @@ impl Coordinator {
         }
     }
 
-    /// Removes a member that did not give up in time what others wait for.
+    /// Removes a member that did not revoke its partitions or rejoin in time.
     pub(super) fn end_revocation(&mut self, group: String, member: String, now: Instant) {
         let Some(due) = self.groups.get_mut(&group).and_then(|soft| soft.revoking.get(&member).copied()) else {
             return;

@@ -1,6 +1,6 @@
-//! What a coordinator knows of its groups and replicates nowhere: who waits, until when a member's session lasts, when a phase
-//! of a rebalance ends. A new coordinator begins with full sessions and phases, as Kafka's does.
-//! Invariant: whoever waits or has a session has an alarm, or is answered by the next change of its group.
+//! The coordinator's state that is not replicated: held requests, session deadlines and rebalance timers.
+//! A new coordinator restarts all timers, as Kafka's does.
+//! Invariant: every session and held request has an alarm, or is answered by the next change of its group.
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -9,14 +9,14 @@ use tokio::time::Instant;
 
 use crate::router::desk::{Joined, Synced, Told};
 
-/// What is known of one group.
+/// The volatile state of one group.
 #[derive(Default)]
 pub struct Soft {
     /// By member id.
     pub sessions: BTreeMap<String, Session>,
-    /// Who waits for the generation, by member id.
+    /// Held JoinGroup requests, by member id.
     pub joins: BTreeMap<String, Waiting<Joined>>,
-    /// Who waits for its assignment, by member id.
+    /// Held SyncGroup requests, by member id.
     pub syncs: BTreeMap<String, Waiting<Synced>>,
     /// Members of the consumer protocol that have to give partitions up, and until when.
     pub revoking: BTreeMap<String, Instant>,
@@ -28,43 +28,38 @@ pub struct Soft {
 
 /// How long a member may be silent.
 pub struct Session {
-    /// It is expired then.
     pub deadline: Instant,
-    /// Its session timeout.
     pub timeout: Duration,
-    /// It is no member yet: it was told this id and will come again (KIP-394).
+    /// The client got this member id and has not joined with it yet (KIP-394).
     pub promised: bool,
-    /// A heartbeat of its waits to be committed.
+    /// A heartbeat of the member waits for its commit.
     pub beats: bool,
 }
 
 /// A request that waits.
 pub struct Waiting<T> {
-    /// Who asked.
     pub who: Who,
-    /// Where the answer goes.
     pub told: Told<T>,
 }
 
-/// The end of a phase.
+/// The timer of one phase of a rebalance.
 pub struct Turn {
     /// The phase, and the generation in which it began.
     pub of: (Phase, i32),
-    /// When it ends.
     pub due: Instant,
-    /// A group that gathers members waits no longer than this, however many come.
+    /// The latest `due` to which new members can extend the initial rebalance delay.
     pub last: Instant,
     /// Members when the wait began, or was last prolonged.
     pub size: usize,
 }
 
 impl Soft {
-    /// Whether nothing is known of the group that a new entry would not say.
+    /// Whether this state can be dropped.
     pub fn is_idle(&self) -> bool {
         self.sessions.is_empty() && self.joins.is_empty() && self.syncs.is_empty() && self.turn.is_none()
     }
 
-    /// Whether a member waits for an answer, and its connection lives: then it need not beat.
+    /// Whether the member is waiting for a response. Its session does not expire meanwhile.
     pub fn waits(&self, member: &str) -> bool {
         let beats = self.sessions.get(member).is_some_and(|session| session.beats);
         let joins = self.joins.get(member).is_some_and(|waiting| !waiting.told.is_closed());
@@ -72,7 +67,7 @@ impl Soft {
     }
 }
 
-/// What may be due.
+/// A timer, with its group id and member id.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Alarm {
     /// A member's session.
@@ -83,26 +78,25 @@ pub enum Alarm {
     Fetch(String, String),
     /// A group's phase.
     Turn(String),
-    /// Looking for offsets that nobody needs.
+    /// The periodic check for expired offsets.
     Retention,
 }
 
-/// The alarms, soonest first. One that rings looks whether its reason is still there, so that none is ever taken back.
+/// The alarms, soonest first. Alarms are never cancelled: each handler checks whether its alarm still applies.
 #[derive(Default)]
 pub struct Alarms(BTreeSet<(Instant, Alarm)>);
 
 impl Alarms {
-    /// Rings at `at`.
     pub fn set(&mut self, at: Instant, alarm: Alarm) {
         self.0.insert((at, alarm));
     }
 
-    /// When the next one rings.
+    /// When the next alarm is due.
     pub fn next(&self) -> Option<Instant> {
         self.0.first().map(|(at, _)| *at)
     }
 
-    /// The next one that is due.
+    /// Removes and returns the next alarm that is due.
     pub fn due(&mut self, now: Instant) -> Option<Alarm> {
         match self.next() {
             Some(at) if at <= now => self.0.pop_first().map(|(_, alarm)| alarm),

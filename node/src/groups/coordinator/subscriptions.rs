@@ -21,13 +21,13 @@ pub(super) struct Lookup<'a> {
     patterns: BTreeMap<String, Option<Regex>>,
 }
 
-/// The expression, which has to match a name as a whole.
+/// Compiles a regular expression that must match a whole topic name.
 ///
 /// # Errors
-/// It is none, or too large; in words.
+/// The expression is invalid or too large.
 pub(super) fn compile(pattern: &str) -> Result<Regex, String> {
     let build = |pattern: &str| RegexBuilder::new(pattern).size_limit(PATTERN_BYTES_MAX).build();
-    // Alone first: `a)|(?:b` is none, though it would be one in the parentheses of the whole.
+    // Compile the bare pattern first: `a)|(?:b` is invalid, but becomes valid inside the added parentheses.
     build(pattern).and_then(|_| build(&format!("^(?:{pattern})$"))).map_err(|error| error.to_string())
 }
 
@@ -36,7 +36,7 @@ impl<'a> Lookup<'a> {
         Self { image, patterns: BTreeMap::new() }
     }
 
-    /// The topics that exist of a subscription.
+    /// The existing topics that a subscription names or matches.
     pub(super) fn topics(&mut self, subscription: &Subscription) -> BTreeSet<TopicId> {
         let named = subscription.names.iter().filter_map(|name| self.image.topic(name));
         let mut topics: BTreeSet<TopicId> = named.map(|topic| topic.id).collect();
@@ -74,7 +74,7 @@ impl<'a> Lookup<'a> {
         topics.iter().filter_map(count).collect()
     }
 
-    /// What a group subscribes to now, if that is not what it knows.
+    /// The group's partition counts and topics per member, if the image differs from what the group has stored.
     fn news(&mut self, group: &Consumer) -> Option<(Vec<(TopicId, i32)>, Subscribed)> {
         let members: Subscribed =
             group.members.iter().map(|(id, member)| (id.clone(), self.topics(&member.subscription))).collect();
@@ -88,7 +88,7 @@ impl<'a> Lookup<'a> {
 }
 
 impl Coordinator {
-    /// Tells a group which topics it subscribes to by now, if these are others than it knows and it is one that `matters`.
+    /// Queues a refresh of the group's topics if they have changed and `matters` accepts the group.
     pub(super) fn refresh_group(&mut self, group: &str, matters: impl Fn(&Consumer) -> bool) {
         let image = self.context.image.borrow().clone();
         let news = self.read(|machine| {
@@ -101,7 +101,7 @@ impl Coordinator {
         }
     }
 
-    /// Tells the groups that subscribe to a changed topic which topics they subscribe to by now.
+    /// Queues a refresh for each group that subscribes to a changed topic.
     pub(super) fn refresh(&mut self, image: &Image) {
         let changed = self.refreshed.replace(image.version).and_then(|version| image.changed_since(version));
         let names: Option<BTreeSet<&str>> = changed.as_ref().map(|all| all.values().map(|name| &**name).collect());

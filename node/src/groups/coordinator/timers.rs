@@ -1,4 +1,5 @@
-//! Time in a coordinator: sessions, phases of a rebalance, the retention of offsets. What is over is proposed, never done here.
+//! The coordinator's timers: sessions, rebalance phases and offset retention.
+//! An expired timer only proposes a command; the replicated machine makes the change.
 use std::time::Duration;
 
 use model::coordinator::{Classic, Command, Group, Kind, Phase, Retention, Turn as Ends, Who};
@@ -10,7 +11,7 @@ use super::{After, Coordinator};
 
 /// Offsets that one command forgets at most.
 const OFFSETS_PER_COMMAND: u32 = 1_000;
-/// What was proposed because its time was over is proposed again after this, should it have been lost.
+/// The delay before a timer proposes its command again, in case the proposal was lost.
 const RETRY: Duration = Duration::from_secs(5);
 
 /// What a group's timers depend on.
@@ -31,7 +32,7 @@ impl Glance {
         }
     }
 
-    /// Whether nobody who waits for the generation can be told anything yet.
+    /// Whether the group still collects joins, so that none can be answered yet.
     pub(super) fn is_preparing(&self) -> bool {
         self.of.0 == Phase::Preparing
     }
@@ -42,13 +43,13 @@ pub(super) fn milliseconds(value: i64) -> Duration {
 }
 
 impl Coordinator {
-    /// The value of a broker's key here.
+    /// The value of a numeric broker config on this node.
     pub(super) fn number(&self, key: &str) -> i64 {
         let image = self.context.image.borrow();
         image.broker_value(key, Some(self.context.node)).parse().unwrap_or(0)
     }
 
-    /// The session of a group's members that speak the consumer protocol.
+    /// The session timeout of a group's consumer-protocol members.
     pub(super) fn session_timeout(&self, group: &str) -> Duration {
         let image = self.context.image.borrow();
         milliseconds(
@@ -56,7 +57,7 @@ impl Coordinator {
         )
     }
 
-    /// Begins with full sessions and phases, and holds the shard to this node's settings.
+    /// Restarts all session and phase timers, and proposes this node's limits for the shard.
     pub(super) fn take_over(&mut self, now: Instant) {
         let of = |group: &Group| -> Vec<(String, Option<i32>)> {
             match &group.kind {
@@ -101,7 +102,7 @@ impl Coordinator {
     pub(super) fn set_session(&mut self, group: &str, member: &str, timeout: Duration, now: Instant) {
         let soft = self.groups.entry(group.to_owned()).or_default();
         let deadline = now + timeout;
-        // An alarm that is set already rings no later than is needed, unless the timeout has become shorter.
+        // The existing alarm is early enough, unless the timeout has become shorter.
         let rings = soft.sessions.get(member).is_some_and(|session| session.deadline <= deadline);
         soft.sessions.insert(member.to_owned(), Session { deadline, timeout, promised: false, beats: false });
         if !rings {
@@ -109,7 +110,7 @@ impl Coordinator {
         }
     }
 
-    /// A member was heard of.
+    /// Extends the member's session.
     pub(super) fn touch(&mut self, who: &Who) {
         if let Some(session) = self.session(who) {
             session.deadline = Instant::now() + session.timeout;
@@ -120,7 +121,7 @@ impl Coordinator {
         self.groups.get_mut(&who.group)?.sessions.get_mut(&who.member)
     }
 
-    /// Keeps the end of a group's phase in step with its phase. Gives whether it is the same phase that goes on.
+    /// Sets or clears the timer of the group's rebalance phase. Returns whether the same phase is still running.
     pub(super) fn set_turn(&mut self, group: &str, glance: Option<&Glance>, now: Instant) -> bool {
         let glance = glance.filter(|glance| matches!(glance.of.0, Phase::Preparing | Phase::Completing));
         let Some(glance) = glance else {
@@ -158,7 +159,7 @@ impl Coordinator {
         }
     }
 
-    /// Expires a member, unless it was heard of, waits for us, or is none any more.
+    /// Expires a member, unless its session was extended, it waits for a response, or it has left.
     fn end_session(&mut self, group: String, member: String, now: Instant) {
         let is_member = |group: &Group| match &group.kind {
             Kind::Classic(classic) => classic.members.contains_key(&member),
@@ -187,7 +188,7 @@ impl Coordinator {
         }
     }
 
-    /// Ends a phase, unless the group gathers and more have come since it was looked at last.
+    /// Ends a phase, unless new members extend the initial rebalance delay.
     fn end_turn(&mut self, group: String, now: Instant) {
         let glance = self.read(|machine| machine.group(&group).and_then(Group::classic).map(Glance::of)).flatten();
         let delay = milliseconds(self.number("group.initial.rebalance.delay.ms"));
@@ -209,7 +210,7 @@ impl Coordinator {
         self.queue.push_back((command, After::Nothing));
     }
 
-    /// Forgets offsets that nobody needs, if there are any.
+    /// Queues the removal of expired offsets, if there are any.
     pub(super) fn expire_offsets(&mut self) {
         let ms = self.number("offsets.retention.minutes").saturating_mul(60_000);
         let now_ms = self.context.clock.wall_ms();
@@ -219,7 +220,7 @@ impl Coordinator {
         }
     }
 
-    /// Forgets the offsets of topics that were deleted.
+    /// Refreshes subscriptions, and queues the removal of the offsets of deleted topics.
     pub(super) fn follow_image(&mut self) {
         let image = self.context.image.borrow().clone();
         self.refresh(&image);

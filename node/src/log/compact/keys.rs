@@ -8,7 +8,6 @@ use model::planted::{self, Bug};
 /// Memory of one key: hash, offset, and its share of a tree's node.
 const KEY_BYTES: usize = 48;
 
-/// See the file header.
 pub(super) struct Keys {
     newest: BTreeMap<u128, i64>,
     keys_max: usize,
@@ -20,12 +19,11 @@ impl Keys {
         Self { newest: BTreeMap::new(), keys_max: (bytes / KEY_BYTES).max(1) }
     }
 
-    /// Whether there is no room for another key.
     pub(super) fn is_full(&self) -> bool {
         self.newest.len() >= self.keys_max
     }
 
-    /// A record of `key` is at `offset`, above those noted before.
+    /// Records the newest offset of `key`. Call it in offset order.
     pub(super) fn note(&mut self, key: &[u8], offset: i64) {
         self.newest.insert(hash(key), offset);
     }

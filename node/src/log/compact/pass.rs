@@ -1,6 +1,6 @@
-//! One pass over one log: learns what stays of it (the newest record of each key in the part that was never compacted, or what cursors
-//! still need), then moves what is left of all before its end, in the order of offsets, one committed entry after the other.
-//! Invariant: a tombstone goes only when no older record of its key is left before it, and its time is over.
+//! One compaction pass over one log: finds the records to keep (the newest of each key, or those that cursors need), then
+//! moves them in offset order, one committed entry at a time.
+//! Invariant: a tombstone is dropped only when it has expired and no older record of its key is left.
 //! Bounded: `storage.compaction_memory` for keys, `CHUNK_BYTES` of batches, `storage.compaction_bytes_per_second`.
 use std::time::Duration;
 
@@ -18,12 +18,12 @@ use crate::log::read::{bounds, bytes_of};
 use crate::log::scan::Step;
 use crate::router::LocalPartition;
 
-/// Bytes of batches that become one entry, at least and at most: an eighth of what may be done in a second.
+/// The least and most bytes of batches per entry. Between these, a chunk is an eighth of the rate limit per second.
 const CHUNK_BYTES: (u64, u64) = (4 << 10, 256 << 10);
 /// Batches that become one entry.
 const CHUNK_BATCHES: usize = 512;
 const _: () = assert!(CHUNK_BATCHES < model::limits::BATCHES_PER_ENTRY_MAX);
-/// Decompressed bytes of one batch; what has more stays as it is.
+/// A batch that decompresses to more than this is kept whole.
 const RECORDS_BYTES_MAX: usize = 128 << 20;
 /// An entry undecided for so long ends the pass.
 const DEADLINE: Duration = Duration::from_secs(5);
@@ -31,16 +31,16 @@ const DEADLINE: Duration = Duration::from_secs(5);
 /// How a pass ended.
 #[derive(Debug)]
 pub(super) enum Outcome {
-    /// All before its end is clean.
+    /// The log is compacted up to the end of the pass.
     Finished {
         /// Bytes of batches that were moved.
         moved: u64,
-        /// Bytes of batches that stood there before.
+        /// Bytes of the same range before the pass.
         read: u64,
     },
     /// More bytes would be moved than freed.
     NotWorth,
-    /// It cannot go on; why.
+    /// The pass cannot continue, for this reason.
     Abandoned(String),
 }
 
@@ -49,12 +49,12 @@ pub(super) enum Outcome {
 pub(super) enum Task {
     /// The newest of each key.
     Newest(Rules),
-    /// What a cursor still needs: the others are older than their topic keeps them.
+    /// The records that a cursor still needs. The others are past their retention.
     Needed,
 }
 
 impl Task {
-    /// Whether work that was found is worth a look.
+    /// Whether `work` justifies starting a pass.
     pub(super) fn is_due(&self, work: &Work) -> bool {
         match self {
             Task::Newest(rules) => rules.is_due(work),
@@ -62,7 +62,7 @@ impl Task {
         }
     }
 
-    /// Which share of a log must go for a pass to be worth it.
+    /// The share of a log that a pass must free.
     pub(super) fn freed_share_min(&self) -> f64 {
         match self {
             Task::Newest(rules) => rules.freed_share_min(),
@@ -71,14 +71,13 @@ impl Task {
     }
 }
 
-/// Batches that follow each other, and the range of offsets that they are all of.
+/// All batches in the offset range `from..to`.
 struct Chunk {
     from: i64,
     to: i64,
     batches: Vec<LiveBatch>,
 }
 
-/// See the file header.
 pub(super) struct Pass<'a> {
     log: &'a Log,
     local: &'a LocalPartition,
@@ -114,8 +113,8 @@ impl<'a> Pass<'a> {
             }
             self.learn().await?;
         }
-        // Where the keys of a part fill the memory, the part alone says nothing: it is the first of a log that is dirty enough, and the next
-        // pass goes on behind it.
+        // If the keys filled the memory, this pass covers only the first part of a log that is dirty enough. It runs
+        // whatever it frees, so that the next pass can continue after it.
         let is_part = self.end < self.work.end;
         if !self.work.overdue && !is_part && !self.is_worth_it().await? {
             return Ok(Outcome::NotWorth);
@@ -123,7 +122,7 @@ impl<'a> Pass<'a> {
         self.move_all().await
     }
 
-    /// Ends the pass before the last batch of the log, by which readers know where that ends. Whether anything is left to do.
+    /// Excludes the log's last batch, from which readers learn where the log ends. Returns whether work is left.
     async fn leave_last_batch(&mut self) -> Result<bool, Error> {
         let bounds = bounds(self.local)?;
         let mut end = self.end;
@@ -138,7 +137,7 @@ impl<'a> Pass<'a> {
         Ok(end > bounds.clean_end.max(bounds.log_start))
     }
 
-    /// Notes the keys of what was never compacted, as far as memory goes: there the pass ends.
+    /// Collects the keys of the dirty part of the log. If memory runs out, the pass ends at that offset.
     async fn learn(&mut self) -> Result<(), Error> {
         let bounds = bounds(self.local)?;
         let begin = bounds.clean_end.max(bounds.log_start);
@@ -168,7 +167,7 @@ impl<'a> Pass<'a> {
         }
     }
 
-    /// Whether enough of what is there would be freed.
+    /// Whether the pass would free enough bytes.
     async fn is_worth_it(&mut self) -> Result<bool, Error> {
         let (mut at, mut before, mut left) = (bounds(self.local)?.log_start, 0, 0);
         let now_ms = self.log.clock.wall_ms();
@@ -182,7 +181,7 @@ impl<'a> Pass<'a> {
             self.pace(bytes_of(&chunk.batches)).await;
             at = chunk.to;
         }
-        // Of a queue's log much else goes: what became of its messages is in entries too.
+        // A queue's log also holds the entries that settle messages, and these are freed too.
         Ok(match self.task {
             Task::Newest(rules) => rules.is_worth_it(before, left),
             Task::Needed => 2 * left <= self.work.bytes(),
@@ -212,7 +211,7 @@ impl<'a> Pass<'a> {
             if matches!(self.task, Task::Newest(_)) && self.log.compaction_of(self.local).is_none() {
                 return Ok(Outcome::Abandoned("its topic is not compacted any more".to_owned()));
             }
-            // What frees space takes some first.
+            // Moving records uses space before it frees any.
             if let Some(why) = self.log.lacks_space(self.local) {
                 return Ok(Outcome::Abandoned(why.to_owned()));
             }
@@ -284,8 +283,8 @@ impl<'a> Pass<'a> {
         Ok(chunk)
     }
 
-    /// Whether a record stays: one that a cursor needs; or the newest of its key, and no tombstone whose time is over. Records
-    /// without a key go then, as Kafka has it.
+    /// Whether a record is kept: a cursor needs it, or it is the newest of its key and not an expired tombstone.
+    /// Compaction by key drops records without a key, as in Kafka.
     fn keeps(&self, record: &Record, horizon_ms: i64, now_ms: i64) -> bool {
         if let Task::Needed = self.task {
             let after = self.needed.partition_point(|(from, _)| *from <= record.offset);
@@ -295,8 +294,8 @@ impl<'a> Pass<'a> {
         record.key.as_ref().is_some_and(|key| self.keys.is_newest(key, record.offset)) && !expired
     }
 
-    /// What is left of a batch. One whose records cannot be read stays whole, and one that is no batch ends the pass: nothing is
-    /// dropped on doubt.
+    /// Removes the dropped records from a batch. A batch with unreadable records is kept whole, and bytes that are no
+    /// batch end the pass.
     fn thin(&self, batch: &LiveBatch, now_ms: i64) -> Result<Option<MovedBatch>, String> {
         let (view, _) = view(batch).ok_or_else(|| format!("what is at offset {} is no batch", batch.base_offset))?;
         let mut tombstones = false;
@@ -332,7 +331,7 @@ impl<'a> Pass<'a> {
     }
 }
 
-/// A batch to look into, and the base offset that its header has.
+/// Parses a batch, and returns it with the base offset in its stored header.
 fn view(batch: &LiveBatch) -> Option<(Batch, i64)> {
     let view = Batch::take(&mut batch.bytes.clone()).ok()?;
     let stored = view.header().base_offset;
