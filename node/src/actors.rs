@@ -53,11 +53,11 @@ impl Tree {
         let (router, groups) = (context.router.clone(), context.groups.clone());
         let retaining = retention::run(context.clone(), retention_check);
         let (root, running) = Actor::spawn(Some(name), root::Root { context: context.clone() }, controller).await?;
-        let told = root.clone();
+        let root_ref = root.clone();
         let following = async move {
             loop {
                 let now = image.borrow_and_update().clone();
-                if told.cast(root::Message::Image(now)).is_err() || image.changed().await.is_err() {
+                if root_ref.cast(root::Message::Image(now)).is_err() || image.changed().await.is_err() {
                     return;
                 }
             }

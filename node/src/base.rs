@@ -171,7 +171,7 @@ impl Base {
     }
 
     /// Updates the disk conditions from the free space, and logs when the disk becomes full or recovers.
-    pub fn look_at_disk(&self) {
+    pub fn check_free_space(&self) {
         let Ok(free) = self.reader.disk_free() else { return };
         self.metrics.storage.disk_free_bytes.set(i64::try_from(free).unwrap_or(i64::MAX));
         let least = self.config.storage.disk_free_bytes_min;
@@ -188,7 +188,7 @@ impl Base {
     }
 
     /// Updates the metric of used disk space, which reads the size of every file.
-    pub fn look_at_disk_use(&self) {
+    pub fn measure_disk_use(&self) {
         let Ok(usage) = self.reader.disk_usage() else { return };
         self.metrics.storage.disk_used_bytes.set(i64::try_from(usage.used).unwrap_or(i64::MAX));
     }

@@ -44,7 +44,7 @@ pub struct Cluster(Arc<Inner>);
 struct Inner {
     base: Arc<Base>,
     control: control::Control,
-    wishes: auto_create::Wishes,
+    pending_topics: auto_create::PendingTopics,
     connections: connections::Connections,
     /// The group at which the last readiness check failed. The next check starts there.
     lagged: AtomicU32,
@@ -54,12 +54,12 @@ struct Inner {
 
 impl Cluster {
     pub(crate) fn new(base: Arc<Base>) -> Self {
-        let wishes = auto_create::Wishes::new();
+        let pending_topics = auto_create::PendingTopics::new();
         let connections = connections::Connections::new(base.config.limits.connections_max);
         Self(Arc::new(Inner {
             base,
             control: control::Control::default(),
-            wishes,
+            pending_topics,
             connections,
             lagged: AtomicU32::default(),
             nacks: Throttle::default(),

@@ -18,17 +18,17 @@ use crate::cluster::{Cluster, random_topic_id};
 use crate::log::Log;
 use crate::peer::questions::{Answered, Question};
 use crate::router::LocalPartition;
-use crate::router::desk::Visit;
+use crate::router::shard::GroupRequest;
 
 pub use crate::peer::questions::{ConsumerGroup, GroupMember, GroupStanding, PartitionLag, Rebalanced};
-pub use crate::router::desk::{Beating, Denied, Joined, Joining, Synced};
+pub use crate::router::shard::{Beating, Denied, Joined, Joining, Synced};
 
 /// How long making the shards, and finding their leaders, may take before the client is told to ask again.
-const MAKING: Duration = Duration::from_secs(5);
+const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the router is polled for a shard's leader.
-const LOOK: Duration = Duration::from_millis(10);
+const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// How long a quorum may take to confirm the leader that is read from.
-const PROOF: Duration = Duration::from_secs(2);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why a group was not made to rebalance.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -87,9 +87,9 @@ impl Groups {
     /// # Errors
     /// `Unavailable`: there are no shards yet, or the group's shard has no leader.
     pub async fn coordinator(&self, group: &str) -> Result<NodeId, Denied> {
-        let deadline = Instant::now() + MAKING;
+        let deadline = Instant::now() + COORDINATOR_TIMEOUT;
         if self.shard(group).is_none() {
-            let _late = timeout(MAKING, self.make_shards()).await;
+            let _late = timeout(COORDINATOR_TIMEOUT, self.make_shards()).await;
         }
         // A broken connection is the first sign of a killed node, and franz-go gives up its partitions if it is sent to
         // one. A leader whose heartbeats still arrive after this time is alive, and only unreachable from here.
@@ -104,7 +104,7 @@ impl Groups {
             match leader.filter(serves) {
                 Some(leader) => return Ok(leader),
                 None if Instant::now() >= deadline || self.shard(group).is_none() => return Err(Denied::Unavailable),
-                None => sleep(LOOK).await,
+                None => sleep(CHECK_INTERVAL).await,
             }
         }
     }
@@ -144,8 +144,8 @@ impl Groups {
     /// See [`Denied`].
     pub async fn join_group(&self, joining: Joining) -> Result<Joined, Denied> {
         let local = self.coordinated(&joining.join.who.group)?;
-        let desk = local.desk().ok_or(Denied::NotCoordinator)?;
-        desk.visit(|told| Visit::Join(joining, told)).await
+        let handle = local.shard().ok_or(Denied::NotCoordinator)?;
+        handle.request(|reply_to| GroupRequest::Join(joining, reply_to)).await
     }
 
     /// SyncGroup: waits for the member's assignment. The group's leader supplies all assignments.
@@ -154,8 +154,8 @@ impl Groups {
     /// See [`Denied`].
     pub async fn sync_group(&self, sync: Sync) -> Result<Synced, Denied> {
         let local = self.coordinated(&sync.who.group)?;
-        let desk = local.desk().ok_or(Denied::NotCoordinator)?;
-        desk.visit(|told| Visit::Sync(sync, told)).await
+        let handle = local.shard().ok_or(Denied::NotCoordinator)?;
+        handle.request(|reply_to| GroupRequest::Sync(sync, reply_to)).await
     }
 
     /// A heartbeat of the classic protocol.
@@ -164,8 +164,8 @@ impl Groups {
     /// See [`Denied`].
     pub async fn group_heartbeat(&self, who: Who) -> Result<(), Denied> {
         let local = self.coordinated(&who.group)?;
-        let desk = local.desk().ok_or(Denied::NotCoordinator)?;
-        desk.visit(|told| Visit::Heartbeat(who, told)).await
+        let handle = local.shard().ok_or(Denied::NotCoordinator)?;
+        handle.request(|reply_to| GroupRequest::Heartbeat(who, reply_to)).await
     }
 
     /// A heartbeat of the consumer protocol. Returns the member's id with the response.
@@ -174,8 +174,8 @@ impl Groups {
     /// See [`Denied`].
     pub async fn consumer_heartbeat(&self, beating: Beating) -> Result<(String, Beaten), Denied> {
         let local = self.coordinated(&beating.beat.who.group)?;
-        let desk = local.desk().ok_or(Denied::NotCoordinator)?;
-        desk.visit(|told| Visit::Beat(beating, told)).await
+        let handle = local.shard().ok_or(Denied::NotCoordinator)?;
+        handle.request(|reply_to| GroupRequest::Beat(beating, reply_to)).await
     }
 
     /// Runs a command of a group and waits until it is committed.
@@ -184,8 +184,8 @@ impl Groups {
     /// As [`Denied`] says, but for the group's own refusal, which is in the reply.
     pub async fn group_command(&self, group: &str, command: Command) -> Result<Reply, Denied> {
         let local = self.coordinated(group)?;
-        let desk = local.desk().ok_or(Denied::NotCoordinator)?;
-        desk.visit(|told| Visit::Run(command, told)).await
+        let handle = local.shard().ok_or(Denied::NotCoordinator)?;
+        handle.request(|reply_to| GroupRequest::Run(command, reply_to)).await
     }
 
     /// Makes a group rebalance, whichever node coordinates it. With `dry_run` only reports the group's state.
@@ -197,7 +197,7 @@ impl Groups {
         let late = || NotRebalanced::Failed("its coordinator is not known, or does not answer in time".to_owned());
         let coordinator = self.leader(shard).node.ok_or_else(late)?;
         let question = Question::Rebalance { group: group.to_owned(), dry_run };
-        let asked = timeout(MAKING, self.ask(coordinator, question)).await.map_err(|_elapsed| late())?;
+        let asked = timeout(COORDINATOR_TIMEOUT, self.ask(coordinator, question)).await.map_err(|_elapsed| late())?;
         match asked.map_err(NotRebalanced::Failed)? {
             Answered::Rebalance(Ok(rebalanced)) => Ok(rebalanced),
             Answered::Rebalance(Err(Code::GroupIdNotFound)) => Err(NotRebalanced::Unknown),
@@ -240,7 +240,7 @@ impl Groups {
     pub async fn read_shards<R>(&self, mut read: impl FnMut(&CoordinatorMachine) -> R) -> Result<Vec<R>, Denied> {
         let mut all = Vec::new();
         for local in self.router.locals() {
-            if local.desk().is_none() || !local.role().is_leader {
+            if local.shard().is_none() || !local.role().is_leader {
                 continue;
             }
             confirm(&local).await?;
@@ -263,7 +263,7 @@ async fn confirm(local: &LocalPartition) -> Result<(), Denied> {
     if !local.raft().knows_end() {
         return Err(Denied::Loading);
     }
-    match timeout(PROOF, local.raft().linearize()).await {
+    match timeout(CONFIRM_TIMEOUT, local.raft().linearize()).await {
         Ok(Ok(_)) => Ok(()),
         // The quorum is slow, but this replica still leads. librdkafka retries an offset fetch only after this error.
         _ if local.role().is_leader => Err(Denied::Loading),

@@ -3,12 +3,12 @@
 //! Invariant: reading never waits. Never starts or stops anything.
 pub mod budget;
 mod cursors;
-pub mod desk;
 pub mod inbox;
 pub mod lag;
 mod leads;
 pub mod partition;
 mod pause;
+pub mod shard;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
@@ -203,11 +203,11 @@ impl Router {
     }
 
     /// Records a heartbeat; `leads` is `None` if the led groups are unchanged. Returns whether the node has restarted.
-    pub fn heard(&self, from: NodeId, said: PeerState, leads: Option<BTreeMap<GroupId, Led>>) -> bool {
+    pub fn heard(&self, from: NodeId, reported: PeerState, leads: Option<BTreeMap<GroupId, Led>>) -> bool {
         let mut peers = lock_mut(&self.peers);
-        let state = peers.entry(from).or_insert_with(|| said.clone());
-        let restarted = state.boot != said.boot;
-        let before = std::mem::replace(state, said);
+        let state = peers.entry(from).or_insert_with(|| reported.clone());
+        let restarted = state.boot != reported.boot;
+        let before = std::mem::replace(state, reported);
         if !restarted {
             (state.leads, state.terms) = (before.leads, before.terms);
         }
@@ -233,7 +233,7 @@ impl Router {
     }
 
     /// The state of the other nodes, from which `raft` decides which groups may sleep.
-    pub fn around(&self) -> raft::ClusterView {
+    pub fn cluster_view(&self) -> raft::ClusterView {
         let peers = lock(&self.peers);
         let living = peers.iter().filter(|(_, peer)| peer.lives(self.dead_after));
         let neighbour = |(node, peer): (&NodeId, &PeerState)| {
@@ -366,10 +366,10 @@ impl Router {
     }
 
     /// Updates the in-sync replicas of the partitions led here.
-    pub fn look_at_lag(&self, max: Duration) {
+    pub fn update_in_sync(&self, max: Duration) {
         for (group, led) in self.leads().iter() {
             let Some(local) = self.local(*group) else { continue };
-            local.look_at_lag(max);
+            local.update_in_sync(max);
             if local.behind() != led.behind {
                 self.role_changed(*group);
             }
@@ -385,14 +385,14 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn who_refuses_connections_and_does_not_beat_is_dead_at_once() {
-        const LOOK: Duration = Duration::from_millis(10);
+        const CHECK_INTERVAL: Duration = Duration::from_millis(10);
         let (dead_after, other) = (Duration::from_millis(500), NodeId(2));
         let router = Router::new(NodeId(1), dead_after);
         let beat = || router.heard(other, PeerState::now(7, true, 0, true, false), None);
         let before = Instant::now();
-        advance(LOOK).await;
+        advance(CHECK_INTERVAL).await;
         beat();
-        advance(LOOK).await;
+        advance(CHECK_INTERVAL).await;
         let refused = Instant::now();
         router.refused(other, refused);
         assert!(router.is_alive(other) && !router.has_dead(), "it can be heard: only the way there is closed");

@@ -46,11 +46,7 @@ pub enum Error {
     Storage(#[from] storage::Error),
     /// A listener cannot be bound.
     #[error("cannot listen for {what} on {address}: {error}")]
-    Bind {
-        what: &'static str,
-        address: SocketAddr,
-        error: std::io::Error,
-    },
+    Bind { what: &'static str, address: SocketAddr, error: std::io::Error },
     /// Founding or joining failed for good.
     #[error("cannot take part in a cluster: {0}")]
     Bootstrap(String),
@@ -355,7 +351,7 @@ impl Start {
         background.spawn(learn(self.peers.clone(), self.bootstrap.clone(), self.context.image.subscribe()));
         background.spawn(self.bootstrap.clone().refresh_addresses());
         let (rooms, stop) = (self.rooms.clone(), self.stop.clone());
-        background.spawn(async move { rooms.cluster.create_wished(stop).await });
+        background.spawn(async move { rooms.cluster.create_pending_topics(stop).await });
         let cluster = self.rooms.cluster.clone();
         background.spawn(async move { cluster.change_replicas().await });
         let cluster = self.rooms.cluster.clone();
@@ -538,11 +534,11 @@ async fn survey(rooms: Rooms) {
     loop {
         tokio::time::sleep((took * SURVEY_REST).clamp(SURVEY, SURVEY_MAX)).await;
         let began = Instant::now();
-        rooms.cluster.look_at_lag();
+        rooms.cluster.update_in_sync();
         rooms.metrics().raft.quarantined.set(rooms.cluster.count_quarantined());
         rooms.metrics().raft.outgrown.set(rooms.cluster.count_outgrown());
         rooms.metrics().raft.under_replicated.set(rooms.cluster.count_under_replicated());
-        rooms.look_at_disk_use();
+        rooms.measure_disk_use();
         took = began.elapsed();
     }
 }
@@ -551,6 +547,6 @@ async fn survey(rooms: Rooms) {
 async fn watch_disk(rooms: Rooms) {
     loop {
         tokio::time::sleep(SURVEY).await;
-        rooms.look_at_disk();
+        rooms.check_free_space();
     }
 }

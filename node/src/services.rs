@@ -83,8 +83,8 @@ impl Services for NodeServices {
         if let Some(wall_ms) = wall_ms {
             self.clock.heard(from, wall_ms);
         }
-        let said = PeerState::now(boot, hears == Some(self.boot), image_version, disk_ok, stopping);
-        if self.router.heard(from, said, leads) {
+        let reported = PeerState::now(boot, hears == Some(self.boot), image_version, disk_ok, stopping);
+        if self.router.heard(from, reported, leads) {
             tracing::info!(node = from.0, "a node has restarted");
         }
     }

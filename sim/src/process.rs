@@ -74,7 +74,7 @@ impl Process {
         self.runtime.spawn(work);
     }
 
-    /// The node's facade, once it has started; for looking only.
+    /// The node's rooms, once it has started. The simulation only reads them.
     pub fn rooms(&self) -> Option<Rooms> {
         self.rooms.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }

@@ -118,18 +118,19 @@ fn goal(image: &Image, status: &raft::Status, is_caught_up: impl Fn(ReplicaId) -
     let present: BTreeMap<NodeId, ReplicaId> = image.nodes.values().map(|node| (node.id, node.controller())).collect();
     let now = |voter: &ReplicaId| present.get(&voter.node()).copied().unwrap_or(*voter);
     let mut voters: BTreeSet<ReplicaId> = status.voters.iter().map(now).collect();
-    let ripe = status.learners.iter().filter(|learner| present.get(&learner.node()) == Some(learner));
+    let candidates = status.learners.iter().filter(|learner| present.get(&learner.node()) == Some(learner));
     let leaves = |replica: &ReplicaId| image.duty(replica.node()) == Some(Duty::Leaving);
-    let ripe: Vec<ReplicaId> = ripe.copied().filter(|learner| !voters.contains(learner) && !leaves(learner)).collect();
-    let mut ripe = ripe.into_iter().filter(|learner| is_caught_up(*learner)).peekable();
-    let leaving = voters.iter().copied().find(leaves).filter(|_| voters.len() > 1 || ripe.peek().is_some());
+    let candidates: Vec<ReplicaId> =
+        candidates.copied().filter(|learner| !voters.contains(learner) && !leaves(learner)).collect();
+    let mut candidates = candidates.into_iter().filter(|learner| is_caught_up(*learner)).peekable();
+    let leaving = voters.iter().copied().find(leaves).filter(|_| voters.len() > 1 || candidates.peek().is_some());
     if let Some(leaving) = leaving {
         voters.remove(&leaving);
     }
     while voters.len() < VOTERS {
         // Grow only to an odd number: two voters tolerate no failure, and the second node may be just a trial.
         let more = 1 + voters.len() % 2;
-        let next: Vec<ReplicaId> = ripe.by_ref().take(more).collect();
+        let next: Vec<ReplicaId> = candidates.by_ref().take(more).collect();
         if next.len() < more {
             break;
         }

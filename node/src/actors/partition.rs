@@ -20,8 +20,8 @@ use crate::log::entries::{answer, pack};
 use crate::log::linger::Linger;
 use crate::log::retention;
 use crate::metrics::GroupLabel;
-use crate::router::desk::Desk;
 use crate::router::partition::Placement;
+use crate::router::shard::ShardHandle;
 use crate::router::{Inbox, LocalPartition, Refused, Router};
 
 /// Bytes and batches of one turn: several entries in one proposal.
@@ -37,7 +37,7 @@ const OPENING: Duration = Duration::from_millis(300);
 /// on a busy machine, or thousands of elections run at once and never finish.
 const ELECTING: Duration = Duration::from_secs(10);
 /// How often a group that holds an opening permit is checked.
-const LOOK: Duration = Duration::from_millis(100);
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a group keeps its opening permit after the election, waiting to fall asleep. A node can carry only a
 /// limited number of awake groups.
 const SETTLING: Duration = Duration::from_secs(1);
@@ -73,7 +73,7 @@ pub enum Message {
     /// The linger time is over.
     Lingered,
     /// The result of waking a sleeping leader.
-    Roused(Result<(), ProposeError>),
+    Woken(Result<(), ProposeError>),
     /// The role may have changed.
     Role,
     /// Fail, to show that only this partition restarts (tests and fault drills).
@@ -95,7 +95,7 @@ pub struct State {
     /// A timer will send `Lingered`.
     timed: bool,
     /// The Raft group is being woken; appends wait.
-    rousing: bool,
+    waking: bool,
     term: u64,
     /// The last term for which this replica's leadership was logged.
     led_term: u64,
@@ -109,11 +109,11 @@ impl Actor for Partition {
     type Arguments = Assignment;
 
     async fn pre_start(&self, myself: ActorRef<Message>, assignment: Assignment) -> Result<State, ActorProcessingErr> {
-        let turn = match assignment.opens_at_once {
+        let opening_permit = match assignment.opens_at_once {
             true => None,
             false => Some(self.context.openings.clone().acquire_owned().await?),
         };
-        let raft = self.open(&assignment, turn).await?;
+        let raft = self.open(&assignment, opening_permit).await?;
         let image = self.context.image.borrow().clone();
         retention::space_checkpoints(&self.context, &image, &assignment.placement, &raft);
         let traffic = self.context.metrics.traffic_of(&assignment.placement.topic);
@@ -129,7 +129,7 @@ impl Actor for Partition {
             let _stopping = myself.cast(Message::Work);
         }));
         self.context.router.insert(local.clone());
-        Ok(State { local, linger: Linger::default(), timed: false, rousing: false, term: 0, led_term: 0, watches })
+        Ok(State { local, linger: Linger::default(), timed: false, waking: false, term: 0, led_term: 0, watches })
     }
 
     async fn handle(
@@ -148,8 +148,8 @@ impl Actor for Partition {
                 state.timed = false;
                 self.propose(&myself, state).await;
             }
-            Message::Roused(outcome) => {
-                state.rousing = false;
+            Message::Woken(outcome) => {
+                state.waking = false;
                 if let Err(error) = outcome {
                     let leader = match error {
                         ProposeError::NotLeader { leader } | ProposeError::Lost { leader } => leader,
@@ -192,7 +192,7 @@ impl Partition {
     async fn open(
         &self,
         assignment: &Assignment,
-        turn: Option<OwnedSemaphorePermit>,
+        opening_permit: Option<OwnedSemaphorePermit>,
     ) -> Result<raft::Group, raft::Error> {
         let group = assignment.group;
         let _not_open = self.context.groups.close(group).await;
@@ -200,10 +200,10 @@ impl Partition {
         let opened = self.context.groups.open(group, assignment.kind, assignment.replica, founders).await;
         // A group that has a leader needs no election, and releases its permit at once.
         if let Ok(raft) = &opened
-            && let Some(turn) = turn
+            && let Some(opening_permit) = opening_permit
             && self.context.router.leader(group).node.is_none()
         {
-            tokio::spawn(until_settled(self.context.router.clone(), raft.clone(), turn));
+            tokio::spawn(until_settled(self.context.router.clone(), raft.clone(), opening_permit));
         }
         opened.inspect_err(|error| {
             let Placement { topic, index, .. } = &assignment.placement;
@@ -222,11 +222,11 @@ impl Partition {
         watches: &mut JoinSet<()>,
         myself: ActorRef<Message>,
     ) -> Arc<LocalPartition> {
-        let (desk, visits) = Desk::new();
-        let local = Arc::new(local.with_desk(desk));
+        let (shard, requests) = ShardHandle::new();
+        let local = Arc::new(local.with_shard(shard));
         let coordinator = Coordinator::new(self.context.clone(), local.clone());
         watches.spawn(async move {
-            if AssertUnwindSafe(coordinator.run(visits)).catch_unwind().await.is_err() {
+            if AssertUnwindSafe(coordinator.run(requests)).catch_unwind().await.is_err() {
                 let _stopping = myself.cast(Message::Panic);
             }
         });
@@ -247,14 +247,14 @@ impl Partition {
     }
 
     /// Wakes a sleeping group if appends are queued. They stay queued until a quorum has answered.
-    fn rouse(&self, myself: &ActorRef<Message>, state: &mut State) {
-        if self.inbox.is_empty() || std::mem::replace(&mut state.rousing, true) {
+    fn wake(&self, myself: &ActorRef<Message>, state: &mut State) {
+        if self.inbox.is_empty() || std::mem::replace(&mut state.waking, true) {
             return;
         }
         let (myself, raft) = (myself.clone(), state.local.raft().clone());
         tokio::spawn(async move {
             let outcome = raft.wake().await;
-            let _stopping = myself.cast(Message::Roused(outcome));
+            let _stopping = myself.cast(Message::Woken(outcome));
         });
     }
 
@@ -295,7 +295,7 @@ impl Partition {
     async fn propose(&self, myself: &ActorRef<Message>, state: &mut State) {
         loop {
             if state.local.role().leads && !state.local.raft().can_propose() {
-                return self.rouse(myself, state);
+                return self.wake(myself, state);
             }
             if !self.inbox.has(state.linger.wanted(Instant::now())) {
                 return self.linger(myself, state);
@@ -341,7 +341,7 @@ impl Partition {
 
 /// Holds the opening permit until the group has a leader and is asleep, or a timeout passes. A remote leader that the
 /// disk remembers counts only once its heartbeats confirm it.
-async fn until_settled(router: Arc<Router>, raft: raft::Group, turn: OwnedSemaphorePermit) {
+async fn until_settled(router: Arc<Router>, raft: raft::Group, opening_permit: OwnedSemaphorePermit) {
     let (mut status, opened, started) = (raft.status(), raft.mark().term, Instant::now());
     let led = |status: &raft::Status| {
         let elected = status.leader.is_some() && status.term > opened;
@@ -351,17 +351,17 @@ async fn until_settled(router: Arc<Router>, raft: raft::Group, turn: OwnedSemaph
         let living = status.voters.iter().filter(|voter| router.is_alive(voter.node())).count();
         living * 2 > status.voters.len()
     };
-    while timeout(LOOK, status.wait_for(led)).await.is_err() {
+    while timeout(CHECK_INTERVAL, status.wait_for(led)).await.is_err() {
         let hopeless = started.elapsed() >= OPENING && !quorum_lives(&status.borrow());
         if hopeless || started.elapsed() >= ELECTING {
-            return drop(turn);
+            return drop(opening_permit);
         }
     }
     let elected = Instant::now();
     while !raft.is_asleep() && elected.elapsed() < SETTLING {
-        sleep(LOOK).await;
+        sleep(CHECK_INTERVAL).await;
     }
-    drop(turn);
+    drop(opening_permit);
 }
 
 /// Tells the node and the actor when role or members change.

@@ -53,7 +53,7 @@ impl TokenBucket {
 }
 
 /// The names of topics that wait for their creation.
-pub(super) struct Wishes {
+pub(super) struct PendingTopics {
     node: TokenBucket,
     names: Mutex<Names>,
     arrived: Notify,
@@ -66,7 +66,7 @@ struct Names {
     refused: BTreeMap<String, Instant>,
 }
 
-impl Wishes {
+impl PendingTopics {
     pub(super) fn new() -> Self {
         Self { node: TokenBucket::new(NODE), names: Mutex::default(), arrived: Notify::new() }
     }
@@ -75,7 +75,7 @@ impl Wishes {
         self.names.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn wish(&self, topic: &str, connection: &TokenBucket) -> AutoCreation {
+    fn request(&self, topic: &str, connection: &TokenBucket) -> AutoCreation {
         let mut names = self.names();
         if names.waiting.contains(topic) || names.under_way.contains(topic) {
             return AutoCreation::Pending;
@@ -122,7 +122,7 @@ impl Cluster {
         if self.router.replicas() >= self.config.limits.partitions_max {
             return AutoCreation::Refused;
         }
-        self.0.wishes.wish(topic, bucket)
+        self.0.pending_topics.request(topic, bucket)
     }
 
     /// A bucket for one connection.
@@ -131,12 +131,12 @@ impl Cluster {
     }
 
     /// Creates the pending topics until `stop`.
-    pub async fn create_wished(&self, stop: Stop) {
+    pub async fn create_pending_topics(&self, stop: Stop) {
         let working = async {
             loop {
-                self.0.wishes.arrived.notified().await;
+                self.0.pending_topics.arrived.notified().await;
                 loop {
-                    let names = self.0.wishes.take();
+                    let names = self.0.pending_topics.take();
                     if names.is_empty() {
                         break;
                     }
@@ -165,7 +165,7 @@ impl Cluster {
                 Vec::new()
             }
         };
-        self.0.wishes.settle(refused);
+        self.0.pending_topics.settle(refused);
     }
 }
 
@@ -183,18 +183,18 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn ten_thousand_names_are_bounded() {
-        let wishes = Wishes::new();
+        let pending_topics = PendingTopics::new();
         let bucket = TokenBucket::new(CONNECTION);
-        let wished: Vec<_> = (0..10_000).map(|name| wishes.wish(&format!("t{name}"), &bucket)).collect();
-        let pending = wished.iter().filter(|wish| **wish == AutoCreation::Pending).count();
+        let requested: Vec<_> = (0..10_000).map(|name| pending_topics.request(&format!("t{name}"), &bucket)).collect();
+        let pending = requested.iter().filter(|request| **request == AutoCreation::Pending).count();
         assert_eq!(pending, 100);
-        assert!(wished[100..].iter().all(|wish| *wish == AutoCreation::Later));
-        assert_eq!(wishes.wish("t0", &bucket), AutoCreation::Pending, "merged, at no cost");
-        assert_eq!(wishes.take().len(), AUTO_CREATED_PER_ENTRY_MAX);
-        assert_eq!(wishes.wish("t0", &bucket), AutoCreation::Pending, "under way");
-        wishes.settle(vec!["t0".to_owned()]);
-        assert_eq!(wishes.wish("t0", &bucket), AutoCreation::Refused);
+        assert!(requested[100..].iter().all(|request| *request == AutoCreation::Later));
+        assert_eq!(pending_topics.request("t0", &bucket), AutoCreation::Pending, "merged, at no cost");
+        assert_eq!(pending_topics.take().len(), AUTO_CREATED_PER_ENTRY_MAX);
+        assert_eq!(pending_topics.request("t0", &bucket), AutoCreation::Pending, "under way");
+        pending_topics.settle(vec!["t0".to_owned()]);
+        assert_eq!(pending_topics.request("t0", &bucket), AutoCreation::Refused);
         tokio::time::sleep(Duration::from_secs(6)).await;
-        assert_eq!(wishes.wish("t0", &bucket), AutoCreation::Pending);
+        assert_eq!(pending_topics.request("t0", &bucket), AutoCreation::Pending);
     }
 }

@@ -103,14 +103,14 @@ impl Cluster {
 
     /// The changes that are remembered, of topics too; the latest first.
     pub fn settings_changes(&self) -> Vec<SettingChanged> {
-        let told = |change: &controller::ConfigChange| SettingChanged {
+        let report = |change: &controller::ConfigChange| SettingChanged {
             at_ms: change.at_ms,
             of: change.resource.to_string(),
             key: change.key.clone(),
             before: change.before.clone(),
             after: change.after.clone(),
         };
-        self.image().settings.changes.iter().rev().map(told).collect()
+        self.image().settings.changes.iter().rev().map(report).collect()
     }
 
     /// Changes settings, and returns those whose value differs from before.
@@ -146,13 +146,13 @@ impl Cluster {
             other => return Err(NotSet::Controller(Error::Unavailable(format!("unexpected outcome {other:?}")))),
         }
         let at_ms = self.clock.wall_ms();
-        let told = |op: ConfigOp| SettingChanged {
+        let report = |op: ConfigOp| SettingChanged {
             at_ms,
             of: resource.to_string(),
             before: before.get(&op.key).cloned(),
             key: op.key,
             after: op.value,
         };
-        Ok(changed.into_iter().map(told).collect())
+        Ok(changed.into_iter().map(report).collect())
     }
 }

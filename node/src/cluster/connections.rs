@@ -16,7 +16,7 @@ use crate::base::Ask;
 use crate::peer::questions::{Answered, Channels, ConnectionReport, Question};
 
 /// How often connections are checked for deleted virtual hosts.
-const LOOK: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a node may take to answer.
 const DEADLINE: Duration = Duration::from_secs(2);
 
@@ -148,7 +148,7 @@ impl Cluster {
     /// Closes the connections to deleted virtual hosts. Never returns.
     pub async fn end_lost_connections(&self) {
         loop {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(CHECK_INTERVAL).await;
             let image = self.image();
             let is_lost = |_: &u64, open: &mut Open| image.topology.vhost(&open.report.vhost).is_none();
             for (_, Open { report, close, .. }) in self.0.connections.open().extract_if(.., is_lost) {

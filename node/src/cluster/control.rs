@@ -36,12 +36,12 @@ const NOT_LEADER: &str = "this node does not lead the controller";
 pub(super) struct Control {
     /// Ids that are left of this node's block.
     producer_ids: tokio::sync::Mutex<Range<i64>>,
-    room: Arc<Mutex<Room>>,
+    image_size: Arc<Mutex<ImageSize>>,
 }
 
 /// The size of the image, as the controller's leader counts it during one term.
 #[derive(Default)]
-struct Room {
+struct ImageSize {
     term: u64,
     tally: Tally,
 }
@@ -133,11 +133,11 @@ impl Cluster {
         };
         let body = storage::codec::encode(&command);
         let payload = Payload::command(Tag::Controller, self.clock.wall_ms(), body);
-        let (proposing, room) = (group.propose(vec![payload]), self.0.control.room.clone());
+        let (proposing, image_size) = (group.propose(vec![payload]), self.0.control.image_size.clone());
         // The growth counts until the command is decided, even if the caller stops waiting.
         let decided = tokio::spawn(async move {
             let decided = proposing.await;
-            lock(&room).tally.landed(growth);
+            lock(&image_size).tally.landed(growth);
             decided
         });
         match decided.await.unwrap_or_default().into_iter().next() {
@@ -158,11 +158,11 @@ impl Cluster {
             return Err(command
                 .refused(&format!("one request may change {most} MiB of the cluster's metadata: send it in parts")));
         }
-        let mut room = lock(&self.0.control.room);
-        if room.term != term {
-            *room = Room { term, tally: Tally::default() };
+        let mut image_size = lock(&self.0.control.image_size);
+        if image_size.term != term {
+            *image_size = ImageSize { term, tally: Tally::default() };
         }
-        image.admit(command, &mut room.tally)
+        image.admit(command, &mut image_size.tally)
     }
 
     /// What this node, as the controller's leader, adds to a command that places replicas.
@@ -204,8 +204,8 @@ impl Cluster {
     }
 }
 
-fn lock(room: &Mutex<Room>) -> MutexGuard<'_, Room> {
-    room.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(image_size: &Mutex<ImageSize>) -> MutexGuard<'_, ImageSize> {
+    image_size.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Whether the command is idempotent.

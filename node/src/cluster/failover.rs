@@ -15,16 +15,16 @@ use crate::peer::Peers;
 use crate::router::Router;
 
 /// How often groups are checked for dead leaders.
-const LOOK: Duration = Duration::from_millis(50);
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// The least time between two campaigns of one group. Voters refuse until the dead leader's lease expires.
-const URGE: Duration = Duration::from_millis(100);
+const CAMPAIGN_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the lease of a silent leader may outlast the moment at which its node counts as dead. No candidate gets
 /// votes during that time.
 const LEASE_LEFT: Duration = Duration::from_millis(500);
 /// How long each live voter is the candidate. Voters take turns, since one with a shorter log cannot win.
 const TURN: Duration = Duration::from_millis(250);
 /// Limits the campaigns per check, so that the death of a node with thousands of leaders does not stall this one.
-const URGED_PER_LOOK: usize = 128;
+const CAMPAIGNS_PER_CHECK: usize = 128;
 /// The time limit for transferring all leaderships.
 const LEAVE: Duration = Duration::from_millis(700);
 
@@ -32,13 +32,13 @@ const LEAVE: Duration = Duration::from_millis(700);
 pub async fn run(router: Arc<Router>, peers: Arc<Peers>) {
     let mut orphans: BTreeMap<GroupId, Orphan> = BTreeMap::new();
     loop {
-        sleep(LOOK).await;
+        sleep(CHECK_INTERVAL).await;
         peers.refusals().into_iter().for_each(|(node, at)| router.refused(node, at));
         if !router.has_dead() {
             orphans.clear();
             continue;
         }
-        let mut left = URGED_PER_LOOK;
+        let mut left = CAMPAIGNS_PER_CHECK;
         for raft in rafts(&router) {
             let status = raft.status_now();
             let noticed = !(planted::is(Bug::DeathUnnoticed) && raft.is_asleep());
@@ -47,16 +47,16 @@ pub async fn run(router: Arc<Router>, peers: Arc<Peers>) {
                 continue;
             };
             let (now, ended) = (Instant::now(), router.has_ended(dead));
-            let orphan = orphans.entry(raft.id()).or_insert(Orphan { votes_from: now + LEASE_LEFT, urged: None });
+            let orphan = orphans.entry(raft.id()).or_insert(Orphan { votes_from: now + LEASE_LEFT, campaigned: None });
             if ended {
                 orphan.votes_from = orphan.votes_from.min(now);
             }
             if left > 0
                 && candidate(&router, raft.id(), &status, orphan.turn()) == Some(router.node())
-                && orphan.urged.is_none_or(|at| at.elapsed() >= URGE)
+                && orphan.campaigned.is_none_or(|at| at.elapsed() >= CAMPAIGN_INTERVAL)
             {
                 left -= 1;
-                orphan.urged = Some(Instant::now());
+                orphan.campaigned = Some(Instant::now());
                 let campaign = if ended { raft.succeed(dead).await } else { raft.elect().await };
                 if let Err(error) = campaign {
                     tracing::debug!(group = raft.id().0, %error, "no campaign");
@@ -70,7 +70,7 @@ pub async fn run(router: Arc<Router>, peers: Arc<Peers>) {
 struct Orphan {
     /// When the dead leader's lease expires.
     votes_from: Instant,
-    urged: Option<Instant>,
+    campaigned: Option<Instant>,
 }
 
 impl Orphan {

@@ -55,8 +55,8 @@ impl Cluster {
         let asked = living.map(|node| timeout(SIZES, self.ask(node, Question::Sizes)));
         let mut sizes = BTreeMap::new();
         for answer in join_all(asked).await {
-            let Ok(Ok(Answered::Sizes(told))) = answer else { continue };
-            for (group, bytes) in told {
+            let Ok(Ok(Answered::Sizes(reported))) = answer else { continue };
+            for (group, bytes) in reported {
                 let known = sizes.entry(group).or_insert(0);
                 *known = bytes.max(*known);
             }
@@ -136,8 +136,9 @@ impl Cluster {
         let voters = quorum.iter().flat_map(|quorum| &quorum.members).filter(|member| member.votes);
         let well: BTreeSet<NodeId> =
             voters.clone().filter(|member| self.is_alive(member.node)).map(|member| member.node).collect();
-        let told: Vec<NodeId> = voters.map(|member| member.node).collect();
-        let replicas = if told.is_empty() { known.voters.iter().map(|voter| voter.node()).collect() } else { told };
+        let reported: Vec<NodeId> = voters.map(|member| member.node).collect();
+        let replicas =
+            if reported.is_empty() { known.voters.iter().map(|voter| voter.node()).collect() } else { reported };
         let (topic, index) = (CONTROLLER.to_owned(), PartitionIndex(0));
         Some(Piece { topic, index, bytes: 0, replicas, well, is_changing: false })
     }

@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use super::Cluster;
 use crate::throttle::Throttle;
 
-const LOOK: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Cluster {
     /// Runs until the node stops.
@@ -20,7 +20,7 @@ impl Cluster {
         let mut minority = None;
         let mut was_ready = false;
         loop {
-            sleep(LOOK).await;
+            sleep(CHECK_INTERVAL).await;
             if self.is_stopping() {
                 return;
             }

@@ -14,11 +14,11 @@ use crate::base::Ask;
 use crate::peer::questions::Question;
 
 /// How often a drained node looks for leaderships.
-const LOOK: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Transfers at a time.
 const AT_ONCE: usize = 16;
 /// The time limit of one transfer. The target may have died, and the next attempt can choose another.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 /// An undrain answers after this time at the latest; the periodic check hands over the rest.
 const GIVE_BACK: Duration = Duration::from_secs(15);
 
@@ -28,7 +28,7 @@ impl Cluster {
         let every = self.config.raft.leader_balance_check;
         let mut looked = Instant::now();
         loop {
-            sleep(LOOK).await;
+            sleep(CHECK_INTERVAL).await;
             let image = self.image();
             if image.duty(self.node_id()).is_some() {
                 self.hand_over(self.successions(&image)).await;
@@ -43,7 +43,7 @@ impl Cluster {
     /// Hands leaderships over to these nodes, as far as that succeeds.
     pub(super) async fn hand_over(&self, wanted: impl IntoIterator<Item = (GroupId, NodeId)>) {
         let transfers = wanted.into_iter().map(async |(group, to)| {
-            let moved = timeout(PATIENCE, self.transfer_group(group, to)).await;
+            let moved = timeout(TRANSFER_TIMEOUT, self.transfer_group(group, to)).await;
             if let Err(unmoved) = moved.unwrap_or_else(|_| Err(Unmoved::Failed("not in time".to_owned()))) {
                 tracing::debug!(group = group.0, %unmoved, "a leadership stays for now");
             }

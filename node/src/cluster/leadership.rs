@@ -13,7 +13,7 @@ use crate::router::Leadership;
 /// How long a caller waits for a leadership transfer.
 const HAND_OVER: Duration = Duration::from_secs(5);
 /// How often the router is polled for the new leader.
-const LOOK: Duration = Duration::from_millis(10);
+const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Why a leadership was not handed over.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -26,10 +26,7 @@ pub enum Unmoved {
     Leaderless,
     /// The node has no replica that could lead now.
     #[error("node {node} cannot lead it: {why}")]
-    Ineligible {
-        node: NodeId,
-        why: &'static str,
-    },
+    Ineligible { node: NodeId, why: &'static str },
     /// The leader refused or did not answer, or the target was not elected.
     #[error("it was not handed over: {0}")]
     Failed(String),
@@ -85,7 +82,7 @@ impl Cluster {
                     return Err(Unmoved::Failed(format!("node {now} was elected")));
                 }
                 _ if Instant::now() >= deadline => return Err(Unmoved::Failed("nobody else was elected".to_owned())),
-                _ => sleep(LOOK).await,
+                _ => sleep(CHECK_INTERVAL).await,
             }
         }
     }

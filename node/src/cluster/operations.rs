@@ -18,7 +18,7 @@ use super::Cluster;
 use crate::base::Error;
 
 /// How often operations are advanced.
-const LOOK: Duration = Duration::from_millis(250);
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a partition's leader may take to report its progress.
 const ANSWER: Duration = Duration::from_millis(500);
 /// Partitions that change at a time, of all operations.
@@ -205,7 +205,7 @@ impl Cluster {
     /// Carries operations out while this node leads the controller, for ever.
     pub async fn run_operations(&self) {
         loop {
-            sleep(LOOK).await;
+            sleep(CHECK_INTERVAL).await;
             if self.controller() != Some(self.node_id()) {
                 continue;
             }

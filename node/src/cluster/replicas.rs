@@ -32,7 +32,7 @@ impl Cluster {
     pub async fn change_replicas(&self) {
         let mut image = self.image_watch();
         let mut known: BTreeMap<GroupId, u32> = BTreeMap::new();
-        let mut attended: BTreeMap<GroupId, AbortHandle> = BTreeMap::new();
+        let mut drivers: BTreeMap<GroupId, AbortHandle> = BTreeMap::new();
         let mut running = JoinSet::new();
         let mut version = 0;
         loop {
@@ -42,14 +42,14 @@ impl Cluster {
             };
             for (group, revision) in &changing {
                 let is_old = known.get(group) == Some(revision) && planted::is(Bug::ChangeForgotten);
-                if !is_old && self.leads(*group) && !attended.contains_key(group) {
+                if !is_old && self.leads(*group) && !drivers.contains_key(group) {
                     let (cluster, group) = (self.clone(), *group);
-                    attended.insert(group, running.spawn(async move { cluster.attend(group).await }));
+                    drivers.insert(group, running.spawn(async move { cluster.drive_change(group).await }));
                 }
             }
             known = changing;
             tokio::select! {
-                Some(_ended) = running.join_next() => attended.retain(|_, attending| !attending.is_finished()),
+                Some(_ended) = running.join_next() => drivers.retain(|_, driver| !driver.is_finished()),
                 changed = image.changed() => if changed.is_err() { return },
                 () = sleep(TICK), if !known.is_empty() => {}
             }
@@ -92,7 +92,7 @@ impl Cluster {
     }
 
     /// Carries out the change of one partition, until it is finished or another node leads.
-    async fn attend(&self, group: GroupId) {
+    async fn drive_change(&self, group: GroupId) {
         let mut confirmed = None;
         while let Some((local, partition)) = self.led_change(group) {
             let raft = local.raft();

@@ -221,7 +221,7 @@ impl Cluster {
     /// Counts the replicas of this node whose state is too large for a snapshot.
     pub fn count_outgrown(&self) -> i64 {
         let shards = self.router.locals();
-        let shards = shards.iter().filter(|local| local.desk().is_some() && local.raft().outgrown().is_some());
+        let shards = shards.iter().filter(|local| local.shard().is_some() && local.raft().outgrown().is_some());
         let controller = self.router.controller().is_some_and(|group| group.outgrown().is_some());
         i64::try_from(shards.count()).unwrap_or(i64::MAX) + i64::from(controller)
     }
@@ -233,8 +233,8 @@ impl Cluster {
     }
 
     /// Updates the in-sync replicas of the partitions led here.
-    pub fn look_at_lag(&self) {
-        self.router.look_at_lag(self.config.raft.replica_lag_max);
+    pub fn update_in_sync(&self) {
+        self.router.update_in_sync(self.config.raft.replica_lag_max);
     }
 
     /// Counts the partitions led here with fewer replicas alive and in sync than placed, for the metrics.

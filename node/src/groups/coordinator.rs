@@ -4,9 +4,9 @@
 //! Never decides for a group: the replicated machine admits members, picks leaders and fences.
 mod answers;
 mod beats;
-mod soft;
 mod subscriptions;
 mod timers;
+mod volatile;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -25,10 +25,10 @@ use storage::codec;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
-use self::soft::{Alarm, Alarms, Session, Soft, Waiting};
+use self::volatile::{Alarm, Alarms, Session, VolatileGroup, Waiting};
 use crate::base::Context;
 use crate::router::LocalPartition;
-use crate::router::desk::{Denied, Joined, Joining, Synced, Told, Visit};
+use crate::router::shard::{Denied, GroupRequest, Joined, Joining, ReplySender, Synced};
 
 /// Commands and bytes of one proposal.
 const TURN_COMMANDS: usize = 1024;
@@ -38,11 +38,11 @@ const MEMBERS_MAX: usize = 50_000;
 
 /// What to do once a command is decided.
 enum After {
-    Join(Who, Told<Joined>),
-    Sync(Who, Told<Synced>),
+    Join(Who, ReplySender<Joined>),
+    Sync(Who, ReplySender<Synced>),
     /// Also holds the version of the image in which the member's topics were resolved.
-    Beat(Who, Told<(String, Beaten)>, u64),
-    Run(Option<Who>, Told<Reply>),
+    Beat(Who, ReplySender<(String, Beaten)>, u64),
+    Run(Option<Who>, ReplySender<Reply>),
     /// The group's subscriptions were resolved, and the group may have changed since.
     Refresh,
     /// No caller waits.
@@ -50,7 +50,7 @@ enum After {
 }
 
 /// A proposal under way, with what follows each of its commands.
-struct Flight {
+struct InFlight {
     decided: BoxFuture<'static, Vec<Result<Proposed, ProposeError>>>,
     afters: Vec<(String, After)>,
     /// Bytes that the commands add to the shard at most.
@@ -62,10 +62,10 @@ pub struct Coordinator {
     local: Arc<LocalPartition>,
     /// The Raft term in which this node coordinates; `None` while it is a follower or still loading.
     term: Option<u64>,
-    groups: BTreeMap<String, Soft>,
+    groups: BTreeMap<String, VolatileGroup>,
     alarms: Alarms,
     queue: VecDeque<(Command, After)>,
-    flight: Option<Flight>,
+    in_flight: Option<InFlight>,
     /// Bytes of the shard.
     tally: Tally,
     /// The last deleted topic that this actor has handled.
@@ -78,11 +78,22 @@ impl Coordinator {
     pub fn new(context: Arc<Context>, local: Arc<LocalPartition>) -> Self {
         let (groups, alarms, queue) = (BTreeMap::new(), Alarms::default(), VecDeque::new());
         let tally = Tally::default();
-        Self { context, local, term: None, groups, alarms, queue, flight: None, tally, deletion: None, refreshed: None }
+        Self {
+            context,
+            local,
+            term: None,
+            groups,
+            alarms,
+            queue,
+            in_flight: None,
+            tally,
+            deletion: None,
+            refreshed: None,
+        }
     }
 
     /// Serves until the Raft group is gone.
-    pub async fn run(mut self, mut visits: mpsc::Receiver<Visit>) {
+    pub async fn run(mut self, mut requests: mpsc::Receiver<GroupRequest>) {
         let (mut status, mut applied) = (self.local.raft().status(), self.local.raft().applied());
         let mut image = self.context.image.subscribe();
         loop {
@@ -92,12 +103,12 @@ impl Coordinator {
             tokio::select! {
                 biased;
                 changed = status.changed() => if changed.is_err() { return },
-                outcomes = decided(&mut self.flight) => self.decided(outcomes),
-                () = sleep_until(next.unwrap_or(idle)), if next.is_some() => self.ring(Instant::now()),
+                outcomes = decided(&mut self.in_flight) => self.decided(outcomes),
+                () = sleep_until(next.unwrap_or(idle)), if next.is_some() => self.fire_alarms(Instant::now()),
                 changed = applied.changed(), if self.term.is_none() => if changed.is_err() { return },
                 changed = image.changed(), if self.term.is_some() => if changed.is_err() { return } else { self.follow_image() },
-                visit = visits.recv() => match visit {
-                    Some(visit) => self.welcome(visit, &mut visits),
+                request = requests.recv() => match request {
+                    Some(request) => self.take_requests(request, &mut requests),
                     None => return,
                 },
             }
@@ -116,105 +127,106 @@ impl Coordinator {
         if term == self.term {
             return;
         }
-        self.let_go();
-        self.term = term.filter(|_| self.flight.is_none());
+        self.step_down();
+        self.term = term.filter(|_| self.in_flight.is_none());
         if self.term.is_some() {
             self.take_over(Instant::now());
         }
     }
 
     /// Fails all waiting requests with `NotCoordinator` and drops the timers.
-    fn let_go(&mut self) {
-        let flying = self.flight.as_mut().map(|flight| std::mem::take(&mut flight.afters)).unwrap_or_default();
+    fn step_down(&mut self) {
+        let proposed =
+            self.in_flight.as_mut().map(|in_flight| std::mem::take(&mut in_flight.afters)).unwrap_or_default();
         let queued = std::mem::take(&mut self.queue);
-        for after in flying.into_iter().map(|(_, after)| after).chain(queued.into_iter().map(|(_, after)| after)) {
+        for after in proposed.into_iter().map(|(_, after)| after).chain(queued.into_iter().map(|(_, after)| after)) {
             after.deny(&Denied::NotCoordinator);
         }
-        for soft in std::mem::take(&mut self.groups).into_values() {
-            soft.joins.into_values().for_each(|waiting| drop(waiting.told.send(Err(Denied::NotCoordinator))));
-            soft.syncs.into_values().for_each(|waiting| drop(waiting.told.send(Err(Denied::NotCoordinator))));
+        for volatile in std::mem::take(&mut self.groups).into_values() {
+            volatile.joins.into_values().for_each(|waiting| drop(waiting.reply_to.send(Err(Denied::NotCoordinator))));
+            volatile.syncs.into_values().for_each(|waiting| drop(waiting.reply_to.send(Err(Denied::NotCoordinator))));
         }
         self.alarms = Alarms::default();
     }
 
     /// Handles `first` and the requests queued behind it.
-    fn welcome(&mut self, first: Visit, visits: &mut mpsc::Receiver<Visit>) {
+    fn take_requests(&mut self, first: GroupRequest, requests: &mut mpsc::Receiver<GroupRequest>) {
         self.take(first);
         while self.queue.len() < TURN_COMMANDS
-            && let Ok(next) = visits.try_recv()
+            && let Ok(next) = requests.try_recv()
         {
             self.take(next);
         }
     }
 
-    fn take(&mut self, visit: Visit) {
+    fn take(&mut self, request: GroupRequest) {
         if self.term.is_none() {
             let leads = self.local.role().is_leader;
-            return visit.deny(if leads { &Denied::Loading } else { &Denied::NotCoordinator });
+            return request.deny(if leads { &Denied::Loading } else { &Denied::NotCoordinator });
         }
-        match visit {
-            Visit::Join(joining, told) => self.take_join(joining, told),
-            Visit::Sync(sync, told) => {
+        match request {
+            GroupRequest::Join(joining, reply_to) => self.take_join(joining, reply_to),
+            GroupRequest::Sync(sync, reply_to) => {
                 let who = sync.who.clone();
-                self.queue.push_back((Command::Sync(sync), After::Sync(who, told)));
+                self.queue.push_back((Command::Sync(sync), After::Sync(who, reply_to)));
             }
-            Visit::Heartbeat(who, told) => {
+            GroupRequest::Heartbeat(who, reply_to) => {
                 let answer = self.read(|machine| machine.heartbeat(&who)).unwrap_or(Err(Code::UnknownMemberId));
                 if matches!(answer, Ok(()) | Err(Code::RebalanceInProgress)) {
                     self.touch(&who);
                 }
-                let _gone = told.send(answer.map_err(Denied::from));
+                let _gone = reply_to.send(answer.map_err(Denied::from));
             }
-            Visit::Beat(beating, told) => self.take_beat(beating, told),
-            Visit::Run(command @ Command::Commit(_), told) if planted::is(Bug::CommitUncommitted) => {
-                let _gone = told.send(Ok(Reply::Done(Ok(()))));
+            GroupRequest::Beat(beating, reply_to) => self.take_beat(beating, reply_to),
+            GroupRequest::Run(command @ Command::Commit(_), reply_to) if planted::is(Bug::CommitUncommitted) => {
+                let _gone = reply_to.send(Ok(Reply::Done(Ok(()))));
                 self.queue.push_back((command, After::Nothing));
             }
-            Visit::Run(command, told) => {
+            GroupRequest::Run(command, reply_to) => {
                 let who = match &command {
                     Command::Commit(commit) => Some(commit.who.clone()),
                     _ => None,
                 };
-                self.queue.push_back((command, After::Run(who, told)));
+                self.queue.push_back((command, After::Run(who, reply_to)));
             }
         }
     }
 
-    fn is_crowded(&self) -> bool {
-        self.groups.values().map(|soft| soft.sessions.len()).sum::<usize>() >= MEMBERS_MAX
+    fn is_full(&self) -> bool {
+        self.groups.values().map(|volatile| volatile.sessions.len()).sum::<usize>() >= MEMBERS_MAX
     }
 
     /// Queues a join, after giving the member an id if it has none (KIP-394).
-    fn take_join(&mut self, joining: Joining, told: Told<Joined>) {
+    fn take_join(&mut self, joining: Joining, reply_to: ReplySender<Joined>) {
         let Joining { mut join, comes_again } = joining;
         let timeout = Duration::from_millis(u64::try_from(join.member.session_timeout_ms).unwrap_or(0));
         let checked = self.read(|machine| machine.check_ids(&join.who, join.who.member.is_empty()));
         if let Some(Err(refusal)) = checked {
-            return drop(told.send(Err(refusal.into())));
+            return drop(reply_to.send(Err(refusal.into())));
         }
-        if self.session(&join.who).is_none() && self.is_crowded() {
-            return drop(told.send(Err(Code::GroupMaxSizeReached.into())));
+        if self.session(&join.who).is_none() && self.is_full() {
+            return drop(reply_to.send(Err(Code::GroupMaxSizeReached.into())));
         }
-        let soft = self.groups.entry(join.who.group.clone()).or_default();
-        join.is_new = soft.sessions.get(&join.who.member).is_some_and(|session| session.promised);
+        let volatile = self.groups.entry(join.who.group.clone()).or_default();
+        join.is_new = volatile.sessions.get(&join.who.member).is_some_and(|session| session.promised);
         if join.who.member.is_empty() {
             join.who.member = member_id(join.who.instance.as_deref().unwrap_or(&join.member.client_id));
             join.is_new = true;
             if comes_again && join.who.instance.is_none() {
                 let deadline = Instant::now() + timeout;
                 let id = join.who.member;
-                soft.sessions.insert(id.clone(), Session { deadline, timeout, promised: true, beats: false });
+                volatile.sessions.insert(id.clone(), Session { deadline, timeout, promised: true, beats: false });
                 self.alarms.set(deadline, Alarm::Session(join.who.group, id.clone()));
-                return drop(told.send(Err(Denied::MemberIdRequired(id))));
+                return drop(reply_to.send(Err(Denied::MemberIdRequired(id))));
             }
         }
         let who = join.who.clone();
-        self.queue.push_back((Command::Join(join), After::Join(who, told)));
+        self.queue.push_back((Command::Join(join), After::Join(who, reply_to)));
     }
 
     /// Proposes the queued commands. Only one proposal is in flight at a time.
     fn propose(&mut self) {
-        if self.flight.is_some() || self.queue.is_empty() || self.term.is_none() {
+        if self.in_flight.is_some() || self.queue.is_empty() || self.term.is_none() {
             return;
         }
         let (now_ms, mut bytes, mut growth) = (self.context.clock.wall_ms(), 0, 0);
@@ -235,7 +247,7 @@ impl Coordinator {
             }
         }
         if !payloads.is_empty() {
-            self.flight = Some(Flight { decided: self.local.raft().propose(payloads), afters, growth });
+            self.in_flight = Some(InFlight { decided: self.local.raft().propose(payloads), afters, growth });
         }
     }
 
@@ -266,12 +278,12 @@ impl Coordinator {
         after.deny(why);
         // Drops the volatile state of a group whose first join was refused.
         if joins {
-            self.look(group, true, Instant::now());
+            self.group_changed(group, true, Instant::now());
         }
     }
 
     fn decided(&mut self, outcomes: Vec<Result<Proposed, ProposeError>>) {
-        let Some(Flight { afters, growth, .. }) = self.flight.take() else { return };
+        let Some(InFlight { afters, growth, .. }) = self.in_flight.take() else { return };
         self.tally.landed(growth);
         let now = Instant::now();
         // By group: whether all commands were joins of dynamic members, which cannot evict a waiting member.
@@ -299,32 +311,32 @@ impl Coordinator {
             }
         }
         for (group, only_joined) in touched {
-            self.look(&group, only_joined, now);
+            self.group_changed(&group, only_joined, now);
         }
         outdated.iter().for_each(|group| self.refresh_group(group, |_| true));
     }
 
     fn follow_up(&mut self, after: After, reply: Reply, now: Instant) {
         match (after, reply) {
-            (After::Join(who, told), Reply::Done(Ok(()))) => {
+            (After::Join(who, reply_to), Reply::Done(Ok(()))) => {
                 self.begin_session(&who, now);
                 self.await_fetch(&who, now);
-                let soft = self.groups.entry(who.group.clone()).or_default();
-                soft.joins.insert(who.member.clone(), Waiting { who, told });
+                let volatile = self.groups.entry(who.group.clone()).or_default();
+                volatile.joins.insert(who.member.clone(), Waiting { who, reply_to });
             }
-            (After::Sync(who, told), Reply::Done(Ok(()))) => {
+            (After::Sync(who, reply_to), Reply::Done(Ok(()))) => {
                 self.touch(&who);
-                let soft = self.groups.entry(who.group.clone()).or_default();
-                soft.fetching.remove(&who.member);
-                soft.syncs.insert(who.member.clone(), Waiting { who, told });
+                let volatile = self.groups.entry(who.group.clone()).or_default();
+                volatile.fetching.remove(&who.member);
+                volatile.syncs.insert(who.member.clone(), Waiting { who, reply_to });
             }
-            (After::Beat(who, told, _), Reply::Beaten(beaten)) => self.follow_beat(who, told, beaten, now),
-            (After::Run(who, told), reply) => {
+            (After::Beat(who, reply_to, _), Reply::Beaten(beaten)) => self.follow_beat(who, reply_to, beaten, now),
+            (After::Run(who, reply_to), reply) => {
                 who.iter().filter(|_| reply == Reply::Done(Ok(()))).for_each(|who| self.touch(who));
-                let _gone = told.send(Ok(reply));
+                let _gone = reply_to.send(Ok(reply));
             }
-            (After::Join(_, told), Reply::Done(Err(code))) => drop(told.send(Err(code.into()))),
-            (After::Sync(_, told), Reply::Done(Err(code))) => drop(told.send(Err(code.into()))),
+            (After::Join(_, reply_to), Reply::Done(Err(code))) => drop(reply_to.send(Err(code.into()))),
+            (After::Sync(_, reply_to), Reply::Done(Err(code))) => drop(reply_to.send(Err(code.into()))),
             (After::Nothing, Reply::Forgotten(count)) if count > 0 => self.expire_offsets(),
             (After::Nothing | After::Refresh, _) => {}
             (after, _) => after.deny(&Denied::Unavailable),
@@ -332,14 +344,14 @@ impl Coordinator {
     }
 }
 
-impl Visit {
+impl GroupRequest {
     fn deny(self, why: &Denied) {
         match self {
-            Visit::Join(_, told) => After::Join(Who::default(), told).deny(why),
-            Visit::Sync(_, told) => After::Sync(Who::default(), told).deny(why),
-            Visit::Heartbeat(_, told) => drop(told.send(Err(why.clone()))),
-            Visit::Beat(_, told) => After::Beat(Who::default(), told, 0).deny(why),
-            Visit::Run(_, told) => After::Run(None, told).deny(why),
+            GroupRequest::Join(_, reply_to) => After::Join(Who::default(), reply_to).deny(why),
+            GroupRequest::Sync(_, reply_to) => After::Sync(Who::default(), reply_to).deny(why),
+            GroupRequest::Heartbeat(_, reply_to) => drop(reply_to.send(Err(why.clone()))),
+            GroupRequest::Beat(_, reply_to) => After::Beat(Who::default(), reply_to, 0).deny(why),
+            GroupRequest::Run(_, reply_to) => After::Run(None, reply_to).deny(why),
         }
     }
 }
@@ -353,19 +365,19 @@ impl After {
 
     fn deny(self, why: &Denied) {
         match self {
-            After::Join(_, told) => drop(told.send(Err(why.clone()))),
-            After::Sync(_, told) => drop(told.send(Err(why.clone()))),
-            After::Beat(_, told, _) => drop(told.send(Err(why.clone()))),
-            After::Run(_, told) => drop(told.send(Err(why.clone()))),
+            After::Join(_, reply_to) => drop(reply_to.send(Err(why.clone()))),
+            After::Sync(_, reply_to) => drop(reply_to.send(Err(why.clone()))),
+            After::Beat(_, reply_to, _) => drop(reply_to.send(Err(why.clone()))),
+            After::Run(_, reply_to) => drop(reply_to.send(Err(why.clone()))),
             After::Refresh | After::Nothing => {}
         }
     }
 }
 
 /// The outcomes of the proposal in flight. Stays pending if there is none. Cancel safe.
-async fn decided(flight: &mut Option<Flight>) -> Vec<Result<Proposed, ProposeError>> {
-    match flight {
-        Some(flight) => (&mut flight.decided).await,
+async fn decided(in_flight: &mut Option<InFlight>) -> Vec<Result<Proposed, ProposeError>> {
+    match in_flight {
+        Some(in_flight) => (&mut in_flight.decided).await,
         None => std::future::pending().await,
     }
 }

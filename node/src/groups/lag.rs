@@ -27,11 +27,11 @@ const PLACES_MAX: usize = 2_000;
 const GROWTH: Duration = Duration::from_secs(5);
 
 /// The last sample of each lag.
-pub(super) type Lags = Mutex<Looks>;
-type Looks = BTreeMap<(String, Spot), Look>;
+pub(super) type Lags = Mutex<Samples>;
+type Samples = BTreeMap<(String, Spot), Sample>;
 
 #[derive(Clone, Copy)]
-pub(super) struct Look {
+pub(super) struct Sample {
     at: Instant,
     lag: i64,
     growth: Option<f64>,
@@ -41,7 +41,7 @@ pub(super) struct Look {
 type Row = (Spot, Option<String>);
 
 /// A group's report, and one row for each of its `partitions`.
-struct Seen {
+struct Report {
     group: ConsumerGroup,
     rows: Vec<Row>,
 }
@@ -88,24 +88,27 @@ impl Groups {
     /// The groups that this node coordinates.
     pub async fn groups_coordinated_here(&self) -> Vec<ConsumerGroup> {
         let mut groups = Vec::new();
-        for local in self.router.locals().into_iter().filter(|local| local.desk().is_some() && local.role().is_leader) {
-            local.raft().coordinator(|machine| groups.extend(machine.groups().map(|(id, group)| self.seen(id, group))));
+        for local in self.router.locals().into_iter().filter(|local| local.shard().is_some() && local.role().is_leader)
+        {
+            local
+                .raft()
+                .coordinator(|machine| groups.extend(machine.groups().map(|(id, group)| self.report(id, group))));
         }
         self.look_up(&mut groups).await;
         let mut lags = self.0.lags.lock().unwrap_or_else(PoisonError::into_inner);
         *lags = grow(&mut groups, &lags);
-        groups.into_iter().map(|seen| seen.group).collect()
+        groups.into_iter().map(|report| report.group).collect()
     }
 
     /// The report of one group coordinated here; empty if the group does not exist.
     pub(super) async fn group_coordinated_here(&self, id: &str) -> Result<Vec<ConsumerGroup>, String> {
-        let seen = self.read_group(id, |group| group.map(|group| self.seen(id, group))).await;
-        let mut seen = seen.map_err(|denied| denied.to_string())?;
-        self.look_up(seen.as_mut_slice()).await;
+        let report = self.read_group(id, |group| group.map(|group| self.report(id, group))).await;
+        let mut report = report.map_err(|denied| denied.to_string())?;
+        self.look_up(report.as_mut_slice()).await;
         let mut lags = self.0.lags.lock().unwrap_or_else(PoisonError::into_inner);
-        let looks = grow(seen.as_mut_slice(), &lags);
-        lags.extend(looks);
-        Ok(seen.into_iter().map(|seen| seen.group).collect())
+        let samples = grow(report.as_mut_slice(), &lags);
+        lags.extend(samples);
+        Ok(report.into_iter().map(|report| report.group).collect())
     }
 
     /// The offset behind the last record of a log, if its leader answers.
@@ -146,7 +149,7 @@ impl Groups {
         Some(Wanted { leader, log, offset: offset.unwrap_or(0), row })
     }
 
-    fn seen(&self, id: &str, group: &Group) -> Seen {
+    fn report(&self, id: &str, group: &Group) -> Report {
         let rows = self.rows(group);
         let image = self.image();
         let members = members(group, &rows);
@@ -176,13 +179,13 @@ impl Groups {
             lag: 0,
             partitions,
         };
-        Seen { group, rows }
+        Report { group, rows }
     }
 
     /// Queries the partitions' leaders and fills in the ends and lags.
-    async fn look_up(&self, groups: &mut [Seen]) {
+    async fn look_up(&self, groups: &mut [Report]) {
         let mut by_leader = BTreeMap::<NodeId, Vec<Wanted>>::new();
-        for (index, Seen { group, rows }) in groups.iter().enumerate() {
+        for (index, Report { group, rows }) in groups.iter().enumerate() {
             for (row, (spot, _)) in rows.iter().enumerate() {
                 if let Some(wanted) = self.wanted(*spot, group.partitions[row].committed, (index, row)) {
                     by_leader.entry(wanted.leader).or_default().push(wanted);
@@ -234,23 +237,23 @@ impl Groups {
 }
 
 /// Fills in how the lags have grown since `before`, and gives what to compare with next time.
-fn grow(groups: &mut [Seen], before: &Looks) -> Looks {
-    let mut lags = Looks::new();
+fn grow(groups: &mut [Report], before: &Samples) -> Samples {
+    let mut lags = Samples::new();
     let now = Instant::now();
-    for Seen { group, rows } in groups {
+    for Report { group, rows } in groups {
         for (row, (spot, _)) in group.partitions.iter_mut().zip(rows) {
             let Some(lag) = row.lag else { continue };
             let key = (group.group.clone(), *spot);
-            let look = match before.get(&key) {
-                None => Look { at: now, lag, growth: None },
-                Some(look) if now - look.at < GROWTH => *look,
-                Some(look) => {
-                    let growth = (lag - look.lag) as f64 / (now - look.at).as_secs_f64();
-                    Look { at: now, lag, growth: Some(growth) }
+            let sample = match before.get(&key) {
+                None => Sample { at: now, lag, growth: None },
+                Some(sample) if now - sample.at < GROWTH => *sample,
+                Some(sample) => {
+                    let growth = (lag - sample.lag) as f64 / (now - sample.at).as_secs_f64();
+                    Sample { at: now, lag, growth: Some(growth) }
                 }
             };
-            row.growth_per_second = look.growth;
-            lags.insert(key, look);
+            row.growth_per_second = sample.growth;
+            lags.insert(key, sample);
         }
     }
     lags

@@ -7,16 +7,16 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::throttle::Throttle;
 
 /// How many connections may be getting an error response at a time. Each holds a file descriptor.
-const IN_WORDS_MAX: usize = 16;
+const RESPONDING_MAX: usize = 16;
 
 pub(super) struct Refusals {
-    in_words: Arc<Semaphore>,
+    responding: Arc<Semaphore>,
     logged: Throttle,
 }
 
 impl Refusals {
     pub(super) fn new() -> Self {
-        Self { in_words: Arc::new(Semaphore::new(IN_WORDS_MAX)), logged: Throttle::default() }
+        Self { responding: Arc::new(Semaphore::new(RESPONDING_MAX)), logged: Throttle::default() }
     }
 
     /// Counts a refusal. If a log line is due, returns the number of refusals since the last one.
@@ -26,6 +26,6 @@ impl Refusals {
 
     /// A permit to send one connection an error response.
     pub(super) fn place(&self) -> Option<OwnedSemaphorePermit> {
-        self.in_words.clone().try_acquire_owned().ok()
+        self.responding.clone().try_acquire_owned().ok()
     }
 }

@@ -60,7 +60,7 @@ impl Log {
         if let Some(why) = self.lacks_space(&local) {
             return Err(Error::Unavailable(why.to_owned()));
         }
-        if request.batches.is_empty() || local.desk().is_some() {
+        if request.batches.is_empty() || local.shard().is_some() {
             return Err(Error::Rejected(model::machine::AppendError::InvalidRecord));
         }
         let image = self.image();

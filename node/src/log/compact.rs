@@ -21,7 +21,7 @@ use crate::router::LocalPartition;
 /// A log that was not worth a pass is tried again after growing by this fraction of the bytes that a pass must free.
 const GROWTH_PART: f64 = 0.25;
 /// How often logs are looked at, unless `storage.retention_check` is shorter: Kafka's `log.cleaner.backoff.ms`.
-const LOOK: Duration = Duration::from_secs(15);
+const CHECK_INTERVAL: Duration = Duration::from_secs(15);
 
 /// A candidate for a pass.
 struct Job {
@@ -38,7 +38,7 @@ impl Log {
         // Logs that were not worth a pass, with the `log_bytes` at which to try again.
         let mut later: BTreeMap<GroupId, u64> = BTreeMap::new();
         loop {
-            sleep(self.config.storage.retention_check.min(LOOK)).await;
+            sleep(self.config.storage.retention_check.min(CHECK_INTERVAL)).await;
             let mut jobs: Vec<Job> = self.router.locals().into_iter().filter_map(|local| self.job(local)).collect();
             let metrics = &self.metrics.compaction;
             let compacted = jobs.iter().filter(|job| matches!(job.task, Task::Newest(_)));

@@ -8,35 +8,35 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// This many bytes are proposed even while another proposal is in flight. 256 KiB and 1 MiB are no faster.
-const COMPANY_BYTES: usize = 64 << 10;
+const FULL_ENTRY_BYTES: usize = 64 << 10;
 /// The burst sizes worth waiting for: a smaller burst saves less than the wait costs, a larger one fills entries
 /// anyway.
 /// Waiting for bursts of any size costs six partitions 8% of their throughput, because clients come back to other
 /// partitions, and adds half a millisecond for clients with one request in flight.
-const CROWD_BYTES: RangeInclusive<usize> = 16 << 10..=256 << 10;
+const BURST_BYTES: RangeInclusive<usize> = 16 << 10..=256 << 10;
 /// The last 1/`STRAGGLERS` of a burst is not awaited.
 const STRAGGLERS: usize = 16;
 /// The wait is as long as the last proposal took, up to this limit.
 const LINGER_MAX: Duration = Duration::from_millis(4);
 /// A missed burst raises `backoff` by this much; a burst that arrives lowers it by one.
-const DOUBTS: u32 = 2;
+const BACKOFF_STEP: u32 = 2;
 /// The limit of `backoff`.
-const DOUBT_MAX: u32 = 10;
+const BACKOFF_MAX: u32 = 10;
 
 /// The proposals in flight for one log, and the burst that is expected.
 #[derive(Default)]
 pub struct Linger {
     proposals: usize,
     /// Bytes proposed and not decided.
-    flying: usize,
+    in_flight: usize,
     /// Bytes that were in flight or queued at the last decision.
-    crowd: usize,
+    burst: usize,
     /// When the wait for the burst ends.
     until: Option<Instant>,
     /// After a missed burst, 2^`backoff` proposals skip the wait.
-    doubt: u32,
+    backoff: u32,
     /// How many more proposals skip the wait.
-    rest: u32,
+    skips: u32,
 }
 
 impl Linger {
@@ -46,7 +46,7 @@ impl Linger {
         match self.proposals {
             0 if self.until.is_some_and(|until| now < until) => worth,
             0 => 1,
-            _ => worth.max(COMPANY_BYTES),
+            _ => worth.max(FULL_ENTRY_BYTES),
         }
     }
 
@@ -57,23 +57,23 @@ impl Linger {
 
     /// Records a proposal.
     pub fn proposed(&mut self, bytes: usize) {
-        self.rest = self.rest.saturating_sub(1);
+        self.skips = self.skips.saturating_sub(1);
         if self.until.take().is_some() {
             if bytes >= self.most() {
-                self.doubt = self.doubt.saturating_sub(1);
+                self.backoff = self.backoff.saturating_sub(1);
             } else {
-                self.doubt = (self.doubt + DOUBTS).min(DOUBT_MAX);
-                self.rest = 1 << self.doubt;
+                self.backoff = (self.backoff + BACKOFF_STEP).min(BACKOFF_MAX);
+                self.skips = 1 << self.backoff;
             }
         }
         self.proposals += 1;
-        self.flying += bytes;
+        self.in_flight += bytes;
     }
 
     /// Records that a proposal of `bytes` was decided after `took`, with `waiting` bytes queued.
     pub fn decided(&mut self, bytes: usize, took: Duration, waiting: usize, now: Instant) {
-        self.crowd = self.flying + waiting;
-        self.flying = self.flying.saturating_sub(bytes);
+        self.burst = self.in_flight + waiting;
+        self.in_flight = self.in_flight.saturating_sub(bytes);
         self.proposals = self.proposals.saturating_sub(1);
         if self.proposals == 0 && self.waits() {
             self.until = Some(now + took.min(LINGER_MAX));
@@ -81,11 +81,11 @@ impl Linger {
     }
 
     fn waits(&self) -> bool {
-        self.rest == 0 && CROWD_BYTES.contains(&self.crowd)
+        self.skips == 0 && BURST_BYTES.contains(&self.burst)
     }
 
     fn most(&self) -> usize {
-        self.crowd - self.crowd / STRAGGLERS
+        self.burst - self.burst / STRAGGLERS
     }
 }
 
@@ -94,70 +94,70 @@ mod tests {
     use super::*;
 
     const TOOK: Duration = Duration::from_millis(2);
-    const CROWD: usize = 64 << 10;
+    const BURST: usize = 64 << 10;
 
     /// Half of the burst is decided at `now` while the other half is queued.
     fn half_decided(now: Instant) -> Linger {
         let mut linger = Linger::default();
-        linger.proposed(CROWD / 2);
-        linger.decided(CROWD / 2, TOOK, CROWD / 2, now);
+        linger.proposed(BURST / 2);
+        linger.decided(BURST / 2, TOOK, BURST / 2, now);
         linger
     }
 
     #[test]
-    fn a_crowd_is_waited_for_and_goes_together() {
+    fn a_burst_is_waited_for_and_goes_together() {
         let now = Instant::now();
         assert_eq!(Linger::default().wanted(now), 1, "nobody is expected: at once");
         let mut linger = half_decided(now);
-        assert_eq!((linger.wanted(now), linger.until()), (CROWD - CROWD / STRAGGLERS, Some(now + TOOK)));
-        linger.proposed(CROWD);
-        assert_eq!((linger.wanted(now), linger.until()), (CROWD.max(COMPANY_BYTES), None));
-        linger.decided(CROWD, TOOK, 0, now);
-        assert_eq!(linger.wanted(now), CROWD - CROWD / STRAGGLERS, "who is answered comes again");
+        assert_eq!((linger.wanted(now), linger.until()), (BURST - BURST / STRAGGLERS, Some(now + TOOK)));
+        linger.proposed(BURST);
+        assert_eq!((linger.wanted(now), linger.until()), (BURST.max(FULL_ENTRY_BYTES), None));
+        linger.decided(BURST, TOOK, 0, now);
+        assert_eq!(linger.wanted(now), BURST - BURST / STRAGGLERS, "who is answered comes again");
         assert_eq!(linger.wanted(now + TOOK), 1, "nobody waits for longer than the last proposal took");
-        linger.proposed(CROWD);
-        linger.decided(CROWD, 10 * LINGER_MAX, 0, now);
+        linger.proposed(BURST);
+        linger.decided(BURST, 10 * LINGER_MAX, 0, now);
         assert_eq!(linger.until(), Some(now + LINGER_MAX));
     }
 
     #[test]
-    fn a_crowd_that_does_not_come_is_waited_for_less_and_less() {
+    fn a_burst_that_does_not_come_is_waited_for_less_and_less() {
         let now = Instant::now();
         let mut linger = Linger::default();
         let mut waits = 0;
         for _ in 0..4000 {
-            linger.proposed(CROWD / 2);
-            linger.decided(CROWD / 2, TOOK, CROWD / 2, now);
+            linger.proposed(BURST / 2);
+            linger.decided(BURST / 2, TOOK, BURST / 2, now);
             waits += u32::from(linger.until().is_some());
         }
         assert!((5..12).contains(&waits), "{waits} of 4,000");
-        while linger.doubt > 0 {
-            linger.proposed(CROWD);
-            linger.decided(CROWD, TOOK, 0, now);
+        while linger.backoff > 0 {
+            linger.proposed(BURST);
+            linger.decided(BURST, TOOK, 0, now);
         }
-        assert!(linger.rest == 0 && linger.until().is_some(), "it comes again, and is waited for again");
+        assert!(linger.skips == 0 && linger.until().is_some(), "it comes again, and is waited for again");
     }
 
     #[test]
     fn few_bytes_and_many_are_not_waited_for() {
         let now = Instant::now();
-        for bytes in [CROWD_BYTES.start() - 1, CROWD_BYTES.end() + 1] {
+        for bytes in [BURST_BYTES.start() - 1, BURST_BYTES.end() + 1] {
             let mut linger = Linger::default();
             linger.proposed(bytes);
-            assert_eq!(linger.wanted(now), COMPANY_BYTES, "while one is on its way, company is");
+            assert_eq!(linger.wanted(now), FULL_ENTRY_BYTES, "while one is on its way, company is");
             linger.decided(bytes, TOOK, 0, now);
             assert_eq!((linger.wanted(now), linger.until()), (1, None));
         }
     }
 
     #[test]
-    fn with_several_on_their_way_the_rest_of_the_crowd_is_waited_for_when_the_last_is_decided() {
+    fn with_several_on_their_way_the_rest_of_the_burst_is_waited_for_when_the_last_is_decided() {
         let now = Instant::now();
         let mut linger = Linger::default();
-        (0..2).for_each(|_| linger.proposed(COMPANY_BYTES));
-        linger.decided(COMPANY_BYTES, TOOK, 0, now);
-        assert_eq!((linger.wanted(now), linger.until()), (2 * COMPANY_BYTES * 15 / 16, None));
-        linger.decided(COMPANY_BYTES, TOOK, COMPANY_BYTES, now);
-        assert_eq!((linger.wanted(now), linger.until()), (2 * COMPANY_BYTES * 15 / 16, Some(now + TOOK)));
+        (0..2).for_each(|_| linger.proposed(FULL_ENTRY_BYTES));
+        linger.decided(FULL_ENTRY_BYTES, TOOK, 0, now);
+        assert_eq!((linger.wanted(now), linger.until()), (2 * FULL_ENTRY_BYTES * 15 / 16, None));
+        linger.decided(FULL_ENTRY_BYTES, TOOK, FULL_ENTRY_BYTES, now);
+        assert_eq!((linger.wanted(now), linger.until()), (2 * FULL_ENTRY_BYTES * 15 / 16, Some(now + TOOK)));
     }
 }

@@ -8,13 +8,13 @@ use tokio::time::sleep;
 use crate::base::Context;
 
 /// Half of a node's heartbeat interval, so that sleeping groups learn promptly of a dead node.
-const LOOK: Duration = Duration::from_millis(50);
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Never returns.
 pub async fn run(context: Arc<Context>) {
     loop {
-        sleep(LOOK).await;
-        let asleep = context.groups.check_idle(context.router.around());
+        sleep(CHECK_INTERVAL).await;
+        let asleep = context.groups.check_idle(context.router.cluster_view());
         context.metrics.raft.quiescent.set(i64::try_from(asleep).unwrap_or(i64::MAX));
     }
 }

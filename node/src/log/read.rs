@@ -121,7 +121,7 @@ pub(super) fn bounds(local: &LocalPartition) -> Result<Bounds, Error> {
     });
     // A coordinator shard holds no records, and reads as an empty log.
     let empty = Bounds { log_start: 0, high_watermark: 0, applied: 0, clean_end: 0 };
-    read.or_else(|| local.desk().map(|_| empty)).ok_or(Error::UnknownPartition)
+    read.or_else(|| local.shard().map(|_| empty)).ok_or(Error::UnknownPartition)
 }
 
 /// Total bytes of batches.

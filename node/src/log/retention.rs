@@ -36,7 +36,7 @@ pub async fn run(context: Arc<Context>, every: Duration) {
         }
         let image = context.image.borrow().clone();
         let locals = futures::stream::iter(context.router.locals());
-        locals.for_each_concurrent(MOVES_AT_ONCE, |local| look(&context, &image, local)).await;
+        locals.for_each_concurrent(MOVES_AT_ONCE, |local| check(&context, &image, local)).await;
     }
 }
 
@@ -49,7 +49,7 @@ pub fn space_checkpoints(context: &Context, image: &Image, placement: &Placement
     Some(rules)
 }
 
-async fn look(context: &Context, image: &Image, local: Arc<LocalPartition>) {
+async fn check(context: &Context, image: &Image, local: Arc<LocalPartition>) {
     let raft = local.raft();
     let Some(rules) = space_checkpoints(context, image, local.placement(), raft) else { return };
     raft.purge();

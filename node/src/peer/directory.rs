@@ -239,7 +239,7 @@ impl Directory {
     }
 
     /// Records the sync position that a member reports.
-    pub fn told_synced(&self, node: NodeId, store: StoreId, synced: u64) {
+    pub fn record_synced(&self, node: NodeId, store: StoreId, synced: u64) {
         if let Some(entry) = self.write().members.get_mut(&node).filter(|entry| entry.member.store == store) {
             entry.synced = entry.synced.max(synced);
         }

@@ -16,7 +16,7 @@ use crate::router::Leads;
 const REPEAT_BEATS: u64 = 20;
 
 #[derive(Default)]
-struct Told {
+struct LastSent {
     generation: u64,
     leads: Leads,
 }
@@ -32,28 +32,28 @@ pub async fn run(
 ) {
     let mut ticks = tokio::time::interval(every);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-    let mut told: BTreeMap<NodeId, Told> = BTreeMap::new();
+    let mut last_sent: BTreeMap<NodeId, LastSent> = BTreeMap::new();
     for beat in 0_u64.. {
         ticks.tick().await;
         let (mut heartbeat, leads) = (now(), leads());
         let me = peers.directory().node();
         for member in peers.directory().members().into_iter().filter(|member| member.node != me) {
             heartbeat.hears = hears(member.node);
-            let told = told.entry(member.node).or_default();
-            peers.beat(member.node, told, &heartbeat, &leads, beat % REPEAT_BEATS == 0);
+            let last_sent = last_sent.entry(member.node).or_default();
+            peers.beat(member.node, last_sent, &heartbeat, &leads, beat % REPEAT_BEATS == 0);
         }
     }
 }
 
 impl Peers {
-    fn beat(&self, to: NodeId, told: &mut Told, heartbeat: &Heartbeat, leads: &Leads, repeat: bool) {
+    fn beat(&self, to: NodeId, last_sent: &mut LastSent, heartbeat: &Heartbeat, leads: &Leads, repeat: bool) {
         let pair = self.pair(to);
         let generation = pair.control.generation();
-        let has_changed = !Arc::ptr_eq(leads, &told.leads) && *leads != told.leads;
+        let has_changed = !Arc::ptr_eq(leads, &last_sent.leads) && *leads != last_sent.leads;
         let mut beat = heartbeat.clone();
-        if repeat || has_changed || generation != told.generation {
+        if repeat || has_changed || generation != last_sent.generation {
             beat.leads = Some(leads.to_vec());
-            *told = Told { generation, leads: leads.clone() };
+            *last_sent = LastSent { generation, leads: leads.clone() };
         }
         let head = beat.encode(pair.control.format());
         pair.control.notify(Frame {

@@ -63,7 +63,7 @@ pub(super) struct Opening {
 }
 
 /// The encoding of an [`Opening`] in one peer format.
-trait Said: Clone + Serialize + DeserializeOwned + From<Opening> + Into<Opening> {
+trait OpeningFormat: Clone + Serialize + DeserializeOwned + From<Opening> + Into<Opening> {
     const FORMAT: u16;
 
     fn of(directory: &Directory, lane: Lane) -> Self {
@@ -71,11 +71,11 @@ trait Said: Clone + Serialize + DeserializeOwned + From<Opening> + Into<Opening>
     }
 }
 
-impl Said for Opening {
+impl OpeningFormat for Opening {
     const FORMAT: u16 = HELLO;
 }
 
-impl Said for Opening14 {
+impl OpeningFormat for Opening14 {
     const FORMAT: u16 = BASELINE;
 }
 
@@ -131,7 +131,7 @@ pub async fn call<S: AsyncRead + AsyncWrite + Unpin>(
     Ok(other)
 }
 
-async fn introduce<O: Said, S: AsyncRead + AsyncWrite + Unpin>(
+async fn introduce<O: OpeningFormat, S: AsyncRead + AsyncWrite + Unpin>(
     io: &mut S,
     directory: &Directory,
     lane: Lane,
@@ -139,11 +139,11 @@ async fn introduce<O: Said, S: AsyncRead + AsyncWrite + Unpin>(
     let mine = O::of(directory, lane);
     write(io, O::FORMAT, &mine).await?;
     let (theirs, proof) = read::<Answer<O>>(io, O::FORMAT).await?.map_err(|words| refused(&words))?;
-    let said = transcript(&mine, &theirs);
-    if !proof.holds(directory.secret(), Side::Called, &said) {
+    let openings = transcript(&mine, &theirs);
+    if !proof.holds(directory.secret(), Side::Called, &openings) {
         return Err(refused(OTHER_SECRET));
     }
-    write(io, O::FORMAT, &Proof::of(directory.secret(), Side::Caller, &said)).await?;
+    write(io, O::FORMAT, &Proof::of(directory.secret(), Side::Caller, &openings)).await?;
     read::<Verdict>(io, O::FORMAT).await?.map_err(|refusal| {
         if let Refusal::OldCopy(words) = &refusal {
             directory.condemn(words.clone());
@@ -175,7 +175,7 @@ pub async fn answer<S: AsyncRead + AsyncWrite + Unpin>(io: &mut S, directory: &D
     .await
 }
 
-async fn receive<O: Said, S: AsyncRead + AsyncWrite + Unpin>(
+async fn receive<O: OpeningFormat, S: AsyncRead + AsyncWrite + Unpin>(
     io: &mut S,
     directory: &Directory,
     opening: &[u8],
@@ -183,8 +183,8 @@ async fn receive<O: Said, S: AsyncRead + AsyncWrite + Unpin>(
     let theirs: O = decode(opening)?;
     let hello = Into::<Opening>::into(theirs.clone()).hello;
     let mine = O::of(directory, hello.lane);
-    let said = transcript(&theirs, &mine);
-    let proof = Proof::of(directory.secret(), Side::Called, &said);
+    let openings = transcript(&theirs, &mine);
+    let proof = Proof::of(directory.secret(), Side::Called, &openings);
     write(io, O::FORMAT, &Answer::Ok((mine, proof))).await?;
     let proof = read::<Proof>(io, O::FORMAT).await.map_err(|error| match error.kind() {
         // The caller checks this node's proof first, and hangs up without a word if the proof is wrong.
@@ -193,7 +193,7 @@ async fn receive<O: Said, S: AsyncRead + AsyncWrite + Unpin>(
         }
         _ => error,
     })?;
-    let verdict = match proof.holds(directory.secret(), Side::Caller, &said) {
+    let verdict = match proof.holds(directory.secret(), Side::Caller, &openings) {
         true => directory.admit(&hello),
         false => Err(Refusal::Stranger(OTHER_SECRET.to_owned())),
     };
@@ -356,7 +356,7 @@ mod tests {
         disk.backup();
         assert!(meet(&start(1)).await.is_ok());
         write(2);
-        called.told_synced(NodeId(1), StoreId(10), disk.open().synced());
+        called.record_synced(NodeId(1), StoreId(10), disk.open().synced());
         assert!(meet(&start(2)).await.is_ok(), "a restart has all that was synced");
         assert!(disk.restore());
         let old = start(3);

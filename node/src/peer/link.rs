@@ -65,7 +65,7 @@ struct State {
     next_id: AtomicU64,
     queued_bytes: AtomicUsize,
     waiting: Mutex<BTreeMap<u64, oneshot::Sender<Result<Frame, Failure>>>>,
-    trouble: Mutex<String>,
+    last_error: Mutex<String>,
 }
 
 struct Outgoing {
@@ -118,7 +118,7 @@ impl Link {
             next_id: AtomicU64::new(1),
             queued_bytes: AtomicUsize::new(0),
             waiting: Mutex::default(),
-            trouble: Mutex::new("not connected yet".to_owned()),
+            last_error: Mutex::new("not connected yet".to_owned()),
         });
         let task = Dialler { state: state.clone(), connector, frames };
         (Self { state, queue }, task)
@@ -164,13 +164,13 @@ impl Link {
         let forget = Forget { state, id };
         async move {
             queued?;
-            receiver.await.unwrap_or_else(|_| Err(Failure::Broken(forget.state.trouble())))
+            receiver.await.unwrap_or_else(|_| Err(Failure::Broken(forget.state.last_error())))
         }
     }
 
     fn admit(&self) -> Result<(), Failure> {
         if !self.is_up() {
-            return Err(Failure::Unreachable(self.state.trouble()));
+            return Err(Failure::Unreachable(self.state.last_error()));
         }
         if self.state.queued_bytes.load(Ordering::Relaxed) > QUEUE_BYTES_MAX {
             return Err(Failure::Unreachable("too many bytes wait for this node".to_owned()));
@@ -204,19 +204,19 @@ impl State {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn trouble(&self) -> String {
-        self.trouble.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    fn last_error(&self) -> String {
+        self.last_error.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Notes why there is no connection; says so in the log when the reason is new.
     fn down(&self, reason: String) {
         self.up.store(false, Ordering::Release);
-        let mut trouble = self.trouble.lock().unwrap_or_else(PoisonError::into_inner);
-        if *trouble != reason {
+        let mut last_error = self.last_error.lock().unwrap_or_else(PoisonError::into_inner);
+        if *last_error != reason {
             tracing::info!(node = self.to.0, lane = ?self.lane, reason, "no connection to a node");
-            trouble.clone_from(&reason);
+            last_error.clone_from(&reason);
         }
-        drop(trouble);
+        drop(last_error);
         let waiting = std::mem::take(&mut *self.waiting());
         for (_, sender) in waiting {
             let _gone = sender.send(Err(Failure::Broken(reason.clone())));
@@ -279,7 +279,7 @@ impl Dialler {
 
     fn drop_frame(&self, lost: &Outgoing) {
         if let Some(sender) = self.state.waiting().remove(&lost.id) {
-            let _gone = sender.send(Err(Failure::Unreachable(self.state.trouble())));
+            let _gone = sender.send(Err(Failure::Unreachable(self.state.last_error())));
         }
     }
 

@@ -246,7 +246,7 @@ impl Server {
             }
             (Service::Heartbeat, Kind::Notice) if member => {
                 let heartbeat = Heartbeat::decode(&frame.head)?;
-                self.directory.told_synced(from, hello.store, heartbeat.synced);
+                self.directory.record_synced(from, hello.store, heartbeat.synced);
                 services.heartbeat(from, heartbeat);
                 return Ok(None);
             }

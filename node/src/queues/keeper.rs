@@ -98,7 +98,7 @@ impl Queues {
     /// Runs a leader's loop for `group` exactly if it has a queue and a replica on this node.
     fn match_queue(&self, group: GroupId, kept: &mut Kept) {
         self.end_link(group);
-        let Some(local) = self.router.local(group).filter(|local| local.desk().is_none()) else {
+        let Some(local) = self.router.local(group).filter(|local| local.shard().is_none()) else {
             kept.stray.remove(&group);
             return self.end_leader(group, kept);
         };

@@ -27,7 +27,7 @@ impl Lag {
     }
 
     /// Updates the followers' progress, and returns those that have been behind for longer than `max`.
-    pub fn look(&mut self, metrics: &raft::Metrics, now: Instant, max: Duration) -> BTreeSet<NodeId> {
+    pub fn update(&mut self, metrics: &raft::Metrics, now: Instant, max: Duration) -> BTreeSet<NodeId> {
         if self.term != metrics.status.term || !metrics.status.is_leader {
             *self = Lag { term: metrics.status.term, followers: BTreeMap::new() };
         }
@@ -76,7 +76,7 @@ mod tests {
         let (mut lag, start) = (Lag::default(), Instant::now());
         for second in 0..100 {
             let end = 1_000 * (second + 1);
-            let behind = lag.look(&metrics(7, end, end - 900, 500), start + Duration::from_secs(second), MAX);
+            let behind = lag.update(&metrics(7, end, end - 900, 500), start + Duration::from_secs(second), MAX);
             let expected = if second > 30 { vec![NodeId(3)] } else { vec![] };
             assert_eq!(behind.into_iter().collect::<Vec<_>>(), expected, "second {second}");
         }
@@ -87,7 +87,7 @@ mod tests {
         let (mut lag, start) = (Lag::default(), Instant::now());
         let behind: Vec<_> = (0..100)
             .map(|second| {
-                lag.look(
+                lag.update(
                     &metrics(7, 1_000 * second, 500 * second, 1_000 * second),
                     start + Duration::from_secs(second),
                     MAX,
@@ -100,23 +100,23 @@ mod tests {
     #[test]
     fn who_does_not_answer_is_not_in_sync_though_the_log_is_idle() {
         let (mut lag, start) = (Lag::default(), Instant::now());
-        assert!(lag.look(&metrics(7, 50, 50, 50), start, MAX).is_empty());
+        assert!(lag.update(&metrics(7, 50, 50, 50), start, MAX).is_empty());
         let later = start + Duration::from_secs(40);
         let mut silent = metrics(7, 50, 50, 50);
         silent.heard_ago.insert(ReplicaId::new(NodeId(2), 1), Some(Duration::from_secs(35)));
         silent.heard_ago.insert(ReplicaId::new(NodeId(3), 1), None);
-        assert_eq!(lag.look(&silent, later, MAX), BTreeSet::from([NodeId(2), NodeId(3)]));
-        assert!(lag.look(&metrics(7, 50, 50, 50), later, MAX).is_empty());
+        assert_eq!(lag.update(&silent, later, MAX), BTreeSet::from([NodeId(2), NodeId(3)]));
+        assert!(lag.update(&metrics(7, 50, 50, 50), later, MAX).is_empty());
     }
 
     #[test]
     fn who_reaches_the_end_is_in_sync_again_and_an_idle_log_makes_nobody_late() {
         let (mut lag, start) = (Lag::default(), Instant::now());
-        let mut look = |second, metrics| lag.look(&metrics, start + Duration::from_secs(second), MAX);
-        assert!(look(0, metrics(7, 50, 10, 50)).is_empty());
-        assert_eq!(look(60, metrics(7, 50, 49, 50)), BTreeSet::from([NodeId(2)]));
-        assert!(look(61, metrics(7, 50, 50, 50)).is_empty());
-        assert!(look(1_000, metrics(7, 50, 50, 50)).is_empty());
-        assert!(look(1_001, metrics(8, 90, 50, 50)).is_empty(), "a new term begins anew");
+        let mut update = |second, metrics| lag.update(&metrics, start + Duration::from_secs(second), MAX);
+        assert!(update(0, metrics(7, 50, 10, 50)).is_empty());
+        assert_eq!(update(60, metrics(7, 50, 49, 50)), BTreeSet::from([NodeId(2)]));
+        assert!(update(61, metrics(7, 50, 50, 50)).is_empty());
+        assert!(update(1_000, metrics(7, 50, 50, 50)).is_empty());
+        assert!(update(1_001, metrics(8, 90, 50, 50)).is_empty(), "a new term begins anew");
     }
 }

@@ -9,9 +9,9 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::cursors::Cursors;
-use super::desk::Desk;
 use super::inbox::Inbox;
 use super::lag::Lag;
+use super::shard::ShardHandle;
 use crate::metrics::TopicTraffic;
 
 /// Which partition a replica is of.
@@ -48,7 +48,7 @@ pub struct LocalPartition {
     status: watch::Receiver<raft::Status>,
     traffic: TopicTraffic,
     inbox: Arc<Inbox>,
-    desk: Option<Desk>,
+    shard: Option<ShardHandle>,
     pulse: watch::Sender<u64>,
     cursors: Mutex<Cursors>,
     lag: Mutex<(Lag, BTreeSet<NodeId>)>,
@@ -59,12 +59,12 @@ impl LocalPartition {
     pub fn new(placement: Placement, raft: raft::Group, inbox: Arc<Inbox>, traffic: TopicTraffic) -> Self {
         let status = raft.status();
         let (pulse, cursors, lag) = (watch::Sender::new(0), Mutex::default(), Mutex::default());
-        Self { placement, raft, status, traffic, inbox, desk: None, pulse, cursors, lag }
+        Self { placement, raft, status, traffic, inbox, shard: None, pulse, cursors, lag }
     }
 
     /// Makes the replica a coordinator shard with this handle.
-    pub fn with_desk(self, desk: Desk) -> Self {
-        Self { desk: Some(desk), ..self }
+    pub fn with_shard(self, shard: ShardHandle) -> Self {
+        Self { shard: Some(shard), ..self }
     }
 
     pub fn group(&self) -> GroupId {
@@ -95,8 +95,8 @@ impl LocalPartition {
     }
 
     /// The handle of the coordinator shard; `None` for a log.
-    pub fn desk(&self) -> Option<&Desk> {
-        self.desk.as_ref()
+    pub fn shard(&self) -> Option<&ShardHandle> {
+        self.shard.as_ref()
     }
 
     pub fn role(&self) -> Role {
@@ -104,11 +104,11 @@ impl LocalPartition {
     }
 
     /// Updates the set of followers that have been behind for longer than `max`.
-    pub fn look_at_lag(&self, max: Duration) {
+    pub fn update_in_sync(&self, max: Duration) {
         let mut lag = self.lag();
         // Sleeping followers have confirmed that they hold the whole log, and send no answers while they sleep.
         lag.1 = match self.role().is_leader && !self.raft.is_asleep() {
-            true => lag.0.look(&self.raft.metrics(), Instant::now(), max),
+            true => lag.0.update(&self.raft.metrics(), Instant::now(), max),
             false => {
                 lag.0 = Lag::default();
                 BTreeSet::new()

@@ -1,4 +1,4 @@
-//! What operators do to queues, through the facade of any node: peek, purge, seek, redrive.
+//! What operators do to queues, through any node: peek, purge, seek, redrive.
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

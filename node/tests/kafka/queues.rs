@@ -1,4 +1,4 @@
-//! Queues through the facade: any node is a gateway to any queue, whoever leads it.
+//! Queues through `Queues`: any node is a gateway to any queue, whoever leads it.
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

@@ -64,14 +64,14 @@ impl Bootstrap {
             return self.found(vec![self.me()], self.directory().formats().storage).map(|()| Standing::Member);
         }
         let (answers, refusal) = self.probe(&others).await;
-        Ok(match (self.weigh(answers).await?, refusal) {
+        Ok(match (self.act_on_probes(answers).await?, refusal) {
             (Standing::Seeking(words), Some(refusal)) => Standing::Seeking(format!("{words}; {refusal}")),
             (standing, _) => standing,
         })
     }
 
     /// Joins, founds or keeps waiting, depending on the answers of the seeds.
-    async fn weigh(&self, answers: Vec<(String, Seen)>) -> Result<Standing, String> {
+    async fn act_on_probes(&self, answers: Vec<(String, Seen)>) -> Result<Standing, String> {
         if let Some((address, seen)) = answers.iter().find(|(_, seen)| seen.cluster.is_some()) {
             return match seen.founding.as_ref().filter(|founding| self.is_founder(founding)) {
                 // The cluster is founded, but the deciding founder has not reached this node yet.

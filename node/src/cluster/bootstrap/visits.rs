@@ -18,7 +18,7 @@ impl Bootstrap {
             Visit::Probe => Ok(Visited::Seen(self.seen())),
             Visit::Found(founding) => self.take_part(&founding).map(|()| Visited::Founded),
             Visit::Join(joining) if joining.me.node == from.node && joining.me.store == from.store => {
-                self.take_in(joining).await
+                self.register_joiner(joining).await
             }
             Visit::Join(_) => Err("a node can join for itself only".to_owned()),
         }
@@ -63,7 +63,7 @@ impl Bootstrap {
     }
 
     /// Registers a joining node with the controller. A refusal of the controller becomes [`Visited::Never`].
-    async fn take_in(&self, joining: Joining) -> Result<Visited, String> {
+    async fn register_joiner(&self, joining: Joining) -> Result<Visited, String> {
         let not_yet = || "this node belongs to no cluster yet".to_owned();
         let cluster = self.directory().cluster().ok_or_else(not_yet)?;
         let cluster = self.cluster.0.get().ok_or_else(not_yet)?;

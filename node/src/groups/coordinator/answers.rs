@@ -5,35 +5,36 @@ use model::coordinator::{self, CoordinatorMachine, Group, Who};
 use tokio::time::Instant;
 
 use super::Coordinator;
-use super::soft::Waiting;
-use super::timers::Glance;
-use crate::router::desk::{Denied, Joined, Synced};
+use super::timers::PhaseSummary;
+use super::volatile::Waiting;
+use crate::router::shard::{Denied, Joined, Synced};
 
 impl Coordinator {
     /// Updates the timers of a changed group and answers its held requests. `only_joined` means that no waiting member
     /// can have been evicted.
-    pub(super) fn look(&mut self, group: &str, only_joined: bool, now: Instant) {
-        let glance = self.read(|machine| machine.group(group).and_then(Group::classic).map(Glance::of)).flatten();
-        let goes_on = self.set_turn(group, glance.as_ref(), now);
+    pub(super) fn group_changed(&mut self, group: &str, only_joined: bool, now: Instant) {
+        let summary =
+            self.read(|machine| machine.group(group).and_then(Group::classic).map(PhaseSummary::of)).flatten();
+        let same_phase = self.set_phase_timer(group, summary.as_ref(), now);
         self.set_revocations(group, now);
         // The subscriptions of classic members were resolved outside this actor, possibly in an older image.
         self.refresh_group(group, |consumer| consumer.members.values().any(|member| member.classic.is_some()));
-        let in_vain = only_joined && goes_on && glance.as_ref().is_some_and(Glance::is_preparing);
-        let Some(soft) = self.groups.get_mut(group) else { return };
-        let joins = if in_vain { BTreeMap::new() } else { std::mem::take(&mut soft.joins) };
-        let syncs = std::mem::take(&mut soft.syncs);
-        let joined = self.settle(joins, joined);
-        let synced = self.settle(syncs, synced);
-        let Some(soft) = self.groups.get_mut(group) else { return };
-        soft.joins.extend(joined);
-        soft.syncs.extend(synced);
-        if soft.is_idle() {
+        let still_collecting = only_joined && same_phase && summary.as_ref().is_some_and(PhaseSummary::is_preparing);
+        let Some(volatile) = self.groups.get_mut(group) else { return };
+        let joins = if still_collecting { BTreeMap::new() } else { std::mem::take(&mut volatile.joins) };
+        let syncs = std::mem::take(&mut volatile.syncs);
+        let joined = self.answer_ready(joins, joined);
+        let synced = self.answer_ready(syncs, synced);
+        let Some(volatile) = self.groups.get_mut(group) else { return };
+        volatile.joins.extend(joined);
+        volatile.syncs.extend(synced);
+        if volatile.is_idle() {
             self.groups.remove(group);
         }
     }
 
     /// Answers the requests that have a response, and returns the others.
-    fn settle<T>(
+    fn answer_ready<T>(
         &mut self,
         waiting: BTreeMap<String, Waiting<T>>,
         answer: impl Fn(&CoordinatorMachine, &Who) -> Option<Result<T, coordinator::Code>>,
@@ -51,7 +52,7 @@ impl Coordinator {
                 continue;
             };
             self.touch(&waiting.who);
-            let _gone = waiting.told.send(answer.map_err(Denied::from));
+            let _gone = waiting.reply_to.send(answer.map_err(Denied::from));
         }
         rest
     }

@@ -7,19 +7,19 @@ use model::coordinator::consumer::JOINS;
 use model::coordinator::{Beat, Beaten, Code, Command, Group, Subscription, Who};
 use tokio::time::Instant;
 
-use super::soft::Alarm;
 use super::subscriptions::{Lookup, compile};
 use super::timers::milliseconds;
+use super::volatile::Alarm;
 use super::{After, Coordinator, uuid};
-use crate::router::desk::{Beating, Denied, Told};
+use crate::router::shard::{Beating, Denied, ReplySender};
 
 impl Coordinator {
     /// A heartbeat: looks up what the member subscribes to, and sees whether anything changes.
-    pub(super) fn take_beat(&mut self, beating: Beating, told: Told<(String, Beaten)>) {
+    pub(super) fn take_beat(&mut self, beating: Beating, reply_to: ReplySender<(String, Beaten)>) {
         let looked_up_in = self.context.image.borrow().version;
         let mut beat = match self.prepare(beating) {
             Ok(beat) => beat,
-            Err(denied) => return drop(told.send(Err(denied))),
+            Err(denied) => return drop(reply_to.send(Err(denied))),
         };
         beat.members_max = u32::try_from(self.number("group.consumer.max.size")).unwrap_or(u32::MAX);
         let who = beat.who.clone();
@@ -29,13 +29,13 @@ impl Coordinator {
                 if answer.is_ok() {
                     self.renew_session(&who);
                 }
-                let _gone = told.send(answer.map(|beaten| (who.member, beaten)).map_err(Denied::from));
+                let _gone = reply_to.send(answer.map(|beaten| (who.member, beaten)).map_err(Denied::from));
             }
             None => {
                 // The session must not expire before this commits. Otherwise the expiry could follow directly, and the
                 // member would be told that it owns partitions that other members get.
                 self.session(&who).into_iter().for_each(|session| session.beats = true);
-                self.queue.push_back((Command::Beat(beat), After::Beat(who, told, looked_up_in)));
+                self.queue.push_back((Command::Beat(beat), After::Beat(who, reply_to, looked_up_in)));
             }
         }
     }
@@ -56,7 +56,7 @@ impl Coordinator {
         if joins && beat.who.member.is_empty() {
             beat.who.member = uuid();
         }
-        if joins && self.is_crowded() {
+        if joins && self.is_full() {
             return Err(Code::GroupMaxSizeReached.into());
         }
         let says_more = names.is_some() || pattern.is_some() || assignor.is_some();
@@ -100,7 +100,7 @@ impl Coordinator {
     pub(super) fn follow_beat(
         &mut self,
         who: Who,
-        told: Told<(String, Beaten)>,
+        reply_to: ReplySender<(String, Beaten)>,
         beaten: Result<Beaten, Code>,
         now: Instant,
     ) {
@@ -114,7 +114,7 @@ impl Coordinator {
             let timeout = self.session_timeout(&who.group);
             self.set_session(&who.group, &who.member, timeout, now);
         }
-        let _gone = told.send(beaten.map(|beaten| (who.member, beaten)).map_err(Denied::from));
+        let _gone = reply_to.send(beaten.map(|beaten| (who.member, beaten)).map_err(Denied::from));
     }
 
     /// Starts the timers of members that must revoke partitions or rejoin.
@@ -124,11 +124,11 @@ impl Coordinator {
             owing.map(|(id, timeout_ms)| (id.clone(), milliseconds(timeout_ms.into()))).collect()
         });
         let revoking: BTreeMap<String, Duration> = revoking.unwrap_or_default();
-        let Some(soft) = self.groups.get_mut(group) else { return };
-        soft.revoking.retain(|member, _| revoking.contains_key(member));
+        let Some(volatile) = self.groups.get_mut(group) else { return };
+        volatile.revoking.retain(|member, _| revoking.contains_key(member));
         for (member, timeout) in revoking {
-            if !soft.revoking.contains_key(&member) {
-                soft.revoking.insert(member.clone(), now + timeout);
+            if !volatile.revoking.contains_key(&member) {
+                volatile.revoking.insert(member.clone(), now + timeout);
                 self.alarms.set(now + timeout, Alarm::Revocation(group.to_owned(), member));
             }
         }
@@ -142,22 +142,22 @@ impl Coordinator {
             member.classic.as_ref().map(|_| milliseconds(member.rebalance_timeout_ms.into()))
         });
         if let Some(timeout) = timeout.flatten() {
-            let soft = self.groups.entry(who.group.clone()).or_default();
-            soft.fetching.insert(who.member.clone(), now + timeout);
+            let volatile = self.groups.entry(who.group.clone()).or_default();
+            volatile.fetching.insert(who.member.clone(), now + timeout);
             self.alarms.set(now + timeout, Alarm::Fetch(who.group.clone(), who.member.clone()));
         }
     }
 
     /// Removes a member that did not fetch its assignment in time.
     pub(super) fn end_fetch(&mut self, group: String, member: String, now: Instant) {
-        let Some(soft) = self.groups.get_mut(&group) else { return };
+        let Some(volatile) = self.groups.get_mut(&group) else { return };
         // A member that has rejoined has a later alarm.
-        if soft.fetching.get(&member).is_none_or(|due| *due > now) {
+        if volatile.fetching.get(&member).is_none_or(|due| *due > now) {
             return;
         }
-        soft.fetching.remove(&member);
-        let is_taken_along = |group: &Group| group.consumer()?.members.get(&member)?.classic.as_ref().map(drop);
-        if self.read(|machine| machine.group(&group).and_then(is_taken_along)).flatten().is_some() {
+        volatile.fetching.remove(&member);
+        let is_classic = |group: &Group| group.consumer()?.members.get(&member)?.classic.as_ref().map(drop);
+        if self.read(|machine| machine.group(&group).and_then(is_classic)).flatten().is_some() {
             tracing::info!(group, member, "a group member did not fetch its assignment in time");
             let who = Who { group, member, instance: None, generation: -1 };
             self.queue.push_back((Command::Expire(who), After::Nothing));
@@ -166,7 +166,7 @@ impl Coordinator {
 
     /// Removes a member that did not revoke its partitions or rejoin in time.
     pub(super) fn end_revocation(&mut self, group: String, member: String, now: Instant) {
-        let Some(due) = self.groups.get_mut(&group).and_then(|soft| soft.revoking.get(&member).copied()) else {
+        let Some(due) = self.groups.get_mut(&group).and_then(|volatile| volatile.revoking.get(&member).copied()) else {
             return;
         };
         if due > now {

@@ -75,7 +75,7 @@ impl<'a> Lookup<'a> {
     }
 
     /// The group's partition counts and topics per member, if the image differs from what the group has stored.
-    fn news(&mut self, group: &Consumer) -> Option<(Vec<(TopicId, i32)>, Subscribed)> {
+    fn changes(&mut self, group: &Consumer) -> Option<(Vec<(TopicId, i32)>, Subscribed)> {
         let members: Subscribed =
             group.members.iter().map(|(id, member)| (id.clone(), self.topics(&member.subscription))).collect();
         let all: BTreeSet<TopicId> = members.iter().flat_map(|(_, topics)| topics).copied().collect();
@@ -91,11 +91,11 @@ impl Coordinator {
     /// Queues a refresh of the group's topics if they have changed and `matters` accepts the group.
     pub(super) fn refresh_group(&mut self, group: &str, matters: impl Fn(&Consumer) -> bool) {
         let image = self.context.image.borrow().clone();
-        let news = self.read(|machine| {
+        let changes = self.read(|machine| {
             let consumer = machine.group(group)?.consumer()?;
-            matters(consumer).then(|| Lookup::new(&image).news(consumer)).flatten()
+            matters(consumer).then(|| Lookup::new(&image).changes(consumer)).flatten()
         });
-        if let Some((topics, members)) = news.flatten() {
+        if let Some((topics, members)) = changes.flatten() {
             let refresh = Command::Refresh { group: group.to_owned(), topics, members };
             self.queue.push_back((refresh, After::Refresh));
         }
@@ -116,7 +116,7 @@ impl Coordinator {
             {
                 return None;
             }
-            let (topics, members) = lookup.news(group)?;
+            let (topics, members) = lookup.changes(group)?;
             Some(Command::Refresh { group: id.clone(), topics, members })
         };
         let commands = self.read(|machine| machine.groups().filter_map(refresh).collect::<Vec<_>>());

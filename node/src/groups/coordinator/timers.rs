@@ -2,11 +2,11 @@
 //! An expired timer only proposes a command; the replicated machine makes the change.
 use std::time::Duration;
 
-use model::coordinator::{Classic, Command, Group, Kind, Phase, Retention, Turn as Ends, Who};
+use model::coordinator::{Classic, Command, Group, Kind, Phase, PhaseTimer as Ends, Retention, Who};
 use model::tally::Tally;
 use tokio::time::Instant;
 
-use super::soft::{Alarm, Session, Turn};
+use super::volatile::{Alarm, PhaseTimer, Session};
 use super::{After, Coordinator};
 
 /// Offsets that one command forgets at most.
@@ -15,14 +15,14 @@ const OFFSETS_PER_COMMAND: u32 = 1_000;
 const RETRY: Duration = Duration::from_secs(5);
 
 /// What a group's timers depend on.
-pub(super) struct Glance {
+pub(super) struct PhaseSummary {
     of: (Phase, i32),
     gathers: bool,
     size: usize,
     rebalance_timeout: Duration,
 }
 
-impl Glance {
+impl PhaseSummary {
     pub(super) fn of(group: &Classic) -> Self {
         Self {
             of: (group.phase, group.generation),
@@ -75,7 +75,7 @@ impl Coordinator {
                 let timeout = timeout_ms.map_or_else(|| self.session_timeout(&group), |ms| milliseconds(ms.into()));
                 self.set_session(&group, &member, timeout, now);
             }
-            self.look(&group, false, now);
+            self.group_changed(&group, false, now);
         }
         let bounds = self.context.shard_bounds;
         if self.read(|machine| machine.bounds() != bounds).unwrap_or(false) {
@@ -100,12 +100,12 @@ impl Coordinator {
     }
 
     pub(super) fn set_session(&mut self, group: &str, member: &str, timeout: Duration, now: Instant) {
-        let soft = self.groups.entry(group.to_owned()).or_default();
+        let volatile = self.groups.entry(group.to_owned()).or_default();
         let deadline = now + timeout;
         // The existing alarm is early enough, unless the timeout has become shorter.
-        let rings = soft.sessions.get(member).is_some_and(|session| session.deadline <= deadline);
-        soft.sessions.insert(member.to_owned(), Session { deadline, timeout, promised: false, beats: false });
-        if !rings {
+        let has_alarm = volatile.sessions.get(member).is_some_and(|session| session.deadline <= deadline);
+        volatile.sessions.insert(member.to_owned(), Session { deadline, timeout, promised: false, beats: false });
+        if !has_alarm {
             self.alarms.set(deadline, Alarm::Session(group.to_owned(), member.to_owned()));
         }
     }
@@ -122,34 +122,34 @@ impl Coordinator {
     }
 
     /// Sets or clears the timer of the group's rebalance phase. Returns whether the same phase is still running.
-    pub(super) fn set_turn(&mut self, group: &str, glance: Option<&Glance>, now: Instant) -> bool {
-        let glance = glance.filter(|glance| matches!(glance.of.0, Phase::Preparing | Phase::Completing));
-        let Some(glance) = glance else {
-            if let Some(soft) = self.groups.get_mut(group) {
-                soft.turn = None;
+    pub(super) fn set_phase_timer(&mut self, group: &str, summary: Option<&PhaseSummary>, now: Instant) -> bool {
+        let summary = summary.filter(|summary| matches!(summary.of.0, Phase::Preparing | Phase::Completing));
+        let Some(summary) = summary else {
+            if let Some(volatile) = self.groups.get_mut(group) {
+                volatile.phase_timer = None;
             }
             return false;
         };
         let delay = milliseconds(self.number("group.initial.rebalance.delay.ms"));
-        let soft = self.groups.entry(group.to_owned()).or_default();
-        if soft.turn.as_ref().is_some_and(|turn| turn.of == glance.of) {
+        let volatile = self.groups.entry(group.to_owned()).or_default();
+        if volatile.phase_timer.as_ref().is_some_and(|phase_timer| phase_timer.of == summary.of) {
             return true;
         }
-        let last = now + glance.rebalance_timeout;
-        let due = if glance.gathers { last.min(now + delay) } else { last };
-        soft.turn = Some(Turn { of: glance.of, due, last, size: glance.size });
-        self.alarms.set(due, Alarm::Turn(group.to_owned()));
+        let last = now + summary.rebalance_timeout;
+        let due = if summary.gathers { last.min(now + delay) } else { last };
+        volatile.phase_timer = Some(PhaseTimer { of: summary.of, due, last, size: summary.size });
+        self.alarms.set(due, Alarm::PhaseTimer(group.to_owned()));
         false
     }
 
     /// Acts on every alarm that is due.
-    pub(super) fn ring(&mut self, now: Instant) {
+    pub(super) fn fire_alarms(&mut self, now: Instant) {
         while let Some(alarm) = self.alarms.due(now) {
             match alarm {
                 Alarm::Session(group, member) => self.end_session(group, member, now),
                 Alarm::Revocation(group, member) => self.end_revocation(group, member, now),
                 Alarm::Fetch(group, member) => self.end_fetch(group, member, now),
-                Alarm::Turn(group) => self.end_turn(group, now),
+                Alarm::PhaseTimer(group) => self.end_phase(group, now),
                 Alarm::Retention => {
                     self.expire_offsets();
                     let every = milliseconds(self.number("offsets.retention.check.interval.ms"));
@@ -166,13 +166,13 @@ impl Coordinator {
             Kind::Consumer(consumer) => consumer.members.contains_key(&member),
         };
         let is_member = self.read(|machine| machine.group(&group).is_some_and(is_member)).unwrap_or(false);
-        let Some(soft) = self.groups.get_mut(&group) else { return };
-        let waits = soft.waits(&member);
-        let Some(session) = soft.sessions.get_mut(&member) else { return };
+        let Some(volatile) = self.groups.get_mut(&group) else { return };
+        let waits = volatile.waits(&member);
+        let Some(session) = volatile.sessions.get_mut(&member) else { return };
         let silent = session.deadline <= now;
         if silent && !is_member {
-            soft.sessions.remove(&member);
-            if soft.is_idle() {
+            volatile.sessions.remove(&member);
+            if volatile.is_idle() {
                 self.groups.remove(&group);
             }
             return;
@@ -189,22 +189,23 @@ impl Coordinator {
     }
 
     /// Ends a phase, unless new members extend the initial rebalance delay.
-    fn end_turn(&mut self, group: String, now: Instant) {
-        let glance = self.read(|machine| machine.group(&group).and_then(Group::classic).map(Glance::of)).flatten();
+    fn end_phase(&mut self, group: String, now: Instant) {
+        let summary =
+            self.read(|machine| machine.group(&group).and_then(Group::classic).map(PhaseSummary::of)).flatten();
         let delay = milliseconds(self.number("group.initial.rebalance.delay.ms"));
-        let turn = self.groups.get_mut(&group).and_then(|soft| soft.turn.as_mut());
-        let (Some(turn), Some(glance)) = (turn, glance) else { return };
-        if turn.due > now || turn.of != glance.of {
+        let phase_timer = self.groups.get_mut(&group).and_then(|volatile| volatile.phase_timer.as_mut());
+        let (Some(phase_timer), Some(summary)) = (phase_timer, summary) else { return };
+        if phase_timer.due > now || phase_timer.of != summary.of {
             return;
         }
-        let prolonged = glance.gathers && glance.size > turn.size && now < turn.last;
-        turn.size = glance.size;
-        turn.due = if prolonged { turn.last.min(now + delay) } else { now + RETRY };
-        self.alarms.set(turn.due, Alarm::Turn(group.clone()));
+        let prolonged = summary.gathers && summary.size > phase_timer.size && now < phase_timer.last;
+        phase_timer.size = summary.size;
+        phase_timer.due = if prolonged { phase_timer.last.min(now + delay) } else { now + RETRY };
+        self.alarms.set(phase_timer.due, Alarm::PhaseTimer(group.clone()));
         if prolonged {
             return;
         }
-        let (phase, generation) = glance.of;
+        let (phase, generation) = summary.of;
         let ends = Ends { group, generation };
         let command = if phase == Phase::Preparing { Command::EndJoin(ends) } else { Command::EndSync(ends) };
         self.queue.push_back((command, After::Nothing));

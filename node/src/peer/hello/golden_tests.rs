@@ -17,7 +17,7 @@ fn pin<T: Debug + Serialize + DeserializeOwned>((golden, format): (&mut Golden, 
     assert_eq!(format!("{:?}", read.expect("a message")), format!("{message:?}"), "{name}");
 }
 
-fn opening<O: Said>(node: u32, lane: Lane) -> O {
+fn opening<O: OpeningFormat>(node: u32, lane: Lane) -> O {
     let hello = Hello {
         cluster: Some("flotilla-test".to_owned()),
         node: NodeId(node),
@@ -55,23 +55,23 @@ fn lanes() {
     });
 }
 
-fn a_whole_talk_in<O: Said + Debug>(golden: &mut Golden) {
-    fn pin<O: Said, T: Debug + Serialize + DeserializeOwned>(golden: &mut Golden, name: &str, message: &T) {
+fn a_whole_talk_in<O: OpeningFormat + Debug>(golden: &mut Golden) {
+    fn pin<O: OpeningFormat, T: Debug + Serialize + DeserializeOwned>(golden: &mut Golden, name: &str, message: &T) {
         self::pin((golden, O::FORMAT), name, message);
     }
     let (caller, called): (O, O) = (opening(1, Lane::Append), opening(2, Lane::Append));
-    let (secret, said) = (Secret::new("a shared secret"), transcript(&caller, &called));
+    let (secret, openings) = (Secret::new("a shared secret"), transcript(&caller, &called));
     let mut stranger: Opening = caller.clone().into();
     (stranger.hello.cluster, stranger.hello.address) = (None, String::new());
     pin::<O, O>(golden, "Opening", &caller);
     pin::<O, O>(golden, "Opening of a stranger", &stranger.into());
-    pin::<O, _>(golden, "Answer", &Answer::Ok((called, Proof::of(&secret, Side::Called, &said))));
-    pin::<O, _>(golden, "Proof", &Proof::of(&secret, Side::Caller, &said));
+    pin::<O, _>(golden, "Answer", &Answer::Ok((called, Proof::of(&secret, Side::Called, &openings))));
+    pin::<O, _>(golden, "Proof", &Proof::of(&secret, Side::Caller, &openings));
     pin::<O, _>(golden, "Verdict", &Verdict::Ok(()));
     pin::<O, _>(golden, "Verdict, a stranger", &Verdict::Err(Refusal::Stranger("not registered".to_owned())));
     pin::<O, _>(golden, "Verdict, an old copy", &Verdict::Err(Refusal::OldCopy("an old copy".to_owned())));
     pin::<O, _>(golden, "Answer to another format", &Answer::<O>::Err("peer format 13 is not spoken here".to_owned()));
-    pin::<O, _>(golden, "Proof without a secret", &Proof::of(&Secret::default(), Side::Caller, &said));
+    pin::<O, _>(golden, "Proof without a secret", &Proof::of(&Secret::default(), Side::Caller, &openings));
 }
 
 #[test]

@@ -7,11 +7,11 @@ use std::time::Duration;
 use model::coordinator::{Phase, Who};
 use tokio::time::Instant;
 
-use crate::router::desk::{Joined, Synced, Told};
+use crate::router::shard::{Joined, ReplySender, Synced};
 
 /// The volatile state of one group.
 #[derive(Default)]
-pub struct Soft {
+pub struct VolatileGroup {
     /// By member id.
     pub sessions: BTreeMap<String, Session>,
     /// Held JoinGroup requests, by member id.
@@ -23,7 +23,7 @@ pub struct Soft {
     /// Members of the classic protocol in a group of the consumer protocol that were told to fetch their assignment, and until when.
     pub fetching: BTreeMap<String, Instant>,
     /// When the phase of a rebalance ends.
-    pub turn: Option<Turn>,
+    pub phase_timer: Option<PhaseTimer>,
 }
 
 /// How long a member may be silent.
@@ -39,11 +39,11 @@ pub struct Session {
 /// A request that waits.
 pub struct Waiting<T> {
     pub who: Who,
-    pub told: Told<T>,
+    pub reply_to: ReplySender<T>,
 }
 
 /// The timer of one phase of a rebalance.
-pub struct Turn {
+pub struct PhaseTimer {
     /// The phase, and the generation in which it began.
     pub of: (Phase, i32),
     pub due: Instant,
@@ -53,17 +53,17 @@ pub struct Turn {
     pub size: usize,
 }
 
-impl Soft {
+impl VolatileGroup {
     /// Whether this state can be dropped.
     pub fn is_idle(&self) -> bool {
-        self.sessions.is_empty() && self.joins.is_empty() && self.syncs.is_empty() && self.turn.is_none()
+        self.sessions.is_empty() && self.joins.is_empty() && self.syncs.is_empty() && self.phase_timer.is_none()
     }
 
     /// Whether the member is waiting for a response. Its session does not expire meanwhile.
     pub fn waits(&self, member: &str) -> bool {
         let beats = self.sessions.get(member).is_some_and(|session| session.beats);
-        let joins = self.joins.get(member).is_some_and(|waiting| !waiting.told.is_closed());
-        beats || joins || self.syncs.get(member).is_some_and(|waiting| !waiting.told.is_closed())
+        let joins = self.joins.get(member).is_some_and(|waiting| !waiting.reply_to.is_closed());
+        beats || joins || self.syncs.get(member).is_some_and(|waiting| !waiting.reply_to.is_closed())
     }
 }
 
@@ -77,7 +77,7 @@ pub enum Alarm {
     /// A member that has to fetch its assignment.
     Fetch(String, String),
     /// A group's phase.
-    Turn(String),
+    PhaseTimer(String),
     /// The periodic check for expired offsets.
     Retention,
 }

@@ -7,7 +7,7 @@ use model::limits::GROUP_ID_BYTES_MAX;
 use tokio::sync::{mpsc, oneshot};
 
 /// How many requests may wait for the actor.
-const VISITS_MAX: usize = 4096;
+const REQUESTS_MAX: usize = 4096;
 
 /// Why a group's request is not carried out.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -48,7 +48,7 @@ impl From<Refusal> for Denied {
     }
 }
 
-pub type Told<T> = oneshot::Sender<Result<T, Denied>>;
+pub type ReplySender<T> = oneshot::Sender<Result<T, Denied>>;
 
 /// A JoinGroup request.
 #[derive(Clone, Debug)]
@@ -100,37 +100,37 @@ pub struct Synced {
     pub share: Share,
 }
 
-pub enum Visit {
+pub enum GroupRequest {
     /// JoinGroup: answered when the generation is made.
-    Join(Joining, Told<Joined>),
+    Join(Joining, ReplySender<Joined>),
     /// SyncGroup: answered when the leader has assigned.
-    Sync(Sync, Told<Synced>),
+    Sync(Sync, ReplySender<Synced>),
     /// Heartbeat: answered at once.
-    Heartbeat(Who, Told<()>),
+    Heartbeat(Who, ReplySender<()>),
     /// ConsumerGroupHeartbeat: answered as soon as it is committed, at once if it changes nothing. With the member's id.
-    Beat(Beating, Told<(String, Beaten)>),
+    Beat(Beating, ReplySender<(String, Beaten)>),
     /// Anything that is answered as soon as it is committed.
-    Run(Command, Told<Reply>),
+    Run(Command, ReplySender<Reply>),
 }
 
 /// Sends requests to a shard's actor; cheap to clone.
 #[derive(Clone)]
-pub struct Desk(mpsc::Sender<Visit>);
+pub struct ShardHandle(mpsc::Sender<GroupRequest>);
 
-impl Desk {
+impl ShardHandle {
     /// Returns the handle and the actor's end of the queue.
-    pub fn new() -> (Self, mpsc::Receiver<Visit>) {
-        let (sender, visits) = mpsc::channel(VISITS_MAX);
-        (Self(sender), visits)
+    pub fn new() -> (Self, mpsc::Receiver<GroupRequest>) {
+        let (sender, requests) = mpsc::channel(REQUESTS_MAX);
+        (Self(sender), requests)
     }
 
     /// Queues a request and waits for its response.
     ///
     /// # Errors
     /// The actor's refusal, or `Unavailable` if the queue is full or the actor is gone.
-    pub async fn visit<T>(&self, visit: impl FnOnce(Told<T>) -> Visit) -> Result<T, Denied> {
-        let (told, answer) = oneshot::channel();
-        self.0.try_send(visit(told)).map_err(|_| Denied::Unavailable)?;
+    pub async fn request<T>(&self, request: impl FnOnce(ReplySender<T>) -> GroupRequest) -> Result<T, Denied> {
+        let (reply_to, answer) = oneshot::channel();
+        self.0.try_send(request(reply_to)).map_err(|_| Denied::Unavailable)?;
         answer.await.unwrap_or(Err(Denied::Unavailable))
     }
 }
