@@ -378,7 +378,9 @@ impl Start {
             let rooms = amqp::Rooms { queues: self.rooms.queues.clone(), cluster: self.rooms.cluster.clone() };
             serving.spawn(amqp::serve(rooms, budget(), listener, self.stop.clone()));
         }
-        let (rooms, engine, tree) = (self.rooms.clone(), self.engine.clone(), self.tree.clone());
+        let rooms = self.rooms.clone();
+        let engine = self.engine.clone();
+        let tree = self.tree.clone();
         let directory = self.peers.directory().clone();
         let life = tokio::spawn(self.live());
         Node { rooms, addresses, stopper, peers_stopper, serving, background, life, directory, engine, closed, tree }

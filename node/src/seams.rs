@@ -382,7 +382,9 @@ impl EngineFactory for Rocks {
 impl Seams {
     /// The real world: TCP, the machine's clocks, RocksDB.
     pub fn real() -> Self {
-        let (net, clock, engine) = (Arc::new(TcpNet), Arc::new(SystemClock::new()), Arc::new(Rocks));
+        let net = Arc::new(TcpNet);
+        let clock = Arc::new(SystemClock::new());
+        let engine = Arc::new(Rocks);
         Self { net, clock, engine, formats: Formats::OURS }
     }
 }

@@ -161,7 +161,9 @@ mod tests {
 
     fn image(incarnations: &[u32]) -> Image {
         let node = |(id, incarnation): (u32, &u32)| {
-            let (id, store, incarnation) = (NodeId(id), StoreId(u64::from(id)), *incarnation);
+            let id = NodeId(id);
+            let store = StoreId(u64::from(id));
+            let incarnation = *incarnation;
             let node = Node { id, store, listeners: BTreeMap::new(), rack: None, epoch: 1, incarnation };
             (id, Arc::new(node))
         };

@@ -317,7 +317,9 @@ impl Partition {
             let (payloads, entries): (Vec<_>, Vec<_>) = entries.into_iter().unzip();
             let decided = state.local.raft().propose(payloads);
             state.linger.proposed(bytes);
-            let (myself, metrics, proposed_at) = (myself.clone(), self.context.metrics.clone(), Instant::now());
+            let myself = myself.clone();
+            let metrics = self.context.metrics.clone();
+            let proposed_at = Instant::now();
             let inbox = self.inbox.clone();
             tokio::spawn(async move {
                 tokio::pin!(decided);
@@ -342,7 +344,9 @@ impl Partition {
 /// Holds the opening permit until the group has a leader and is asleep, or a timeout passes. A remote leader that the
 /// disk remembers counts only once its heartbeats confirm it.
 async fn until_settled(router: Arc<Router>, raft: raft::Group, opening_permit: OwnedSemaphorePermit) {
-    let (mut status, opened, started) = (raft.status(), raft.mark().term, Instant::now());
+    let mut status = raft.status();
+    let opened = raft.mark().term;
+    let started = Instant::now();
     let led = |status: &raft::Status| {
         let elected = status.leader.is_some() && status.term > opened;
         status.is_leader || elected || router.is_led_elsewhere(raft.id())

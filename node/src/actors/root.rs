@@ -82,7 +82,9 @@ impl Actor for Root {
         myself: ActorRef<Message>,
         controller: ControllerStart,
     ) -> Result<State, ActorProcessingErr> {
-        let (partitions, running, failures) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        let partitions = BTreeMap::new();
+        let running = BTreeMap::new();
+        let failures = BTreeMap::new();
         let on_disk = self.context.groups.on_disk()?;
         let strays = on_disk.into_iter().filter(|(group, _)| group.is_partition()).collect();
         let mut state = State { controller, image: Arc::default(), strays, partitions, running, failures };

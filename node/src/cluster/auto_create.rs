@@ -17,12 +17,19 @@ use crate::seams::Stop;
 /// Names that wait for the controller.
 const WAITING_MAX: usize = 1024;
 /// The limits on new topics for one connection and for the node.
-const CONNECTION: (f64, f64) = (20.0, 100.0);
-const NODE: (f64, f64) = (100.0, 500.0);
+const CONNECTION: Limit = Limit { rate: 20.0, burst: 100.0 };
+const NODE: Limit = Limit { rate: 100.0, burst: 500.0 };
 /// How long a refused name is not tried again.
 const REFUSED_FOR: Duration = Duration::from_secs(5);
 /// The delay after the controller could not be reached.
 const PAUSE: Duration = Duration::from_millis(200);
+
+#[derive(Clone, Copy)]
+struct Limit {
+    /// Topics per second.
+    rate: f64,
+    burst: f64,
+}
 
 /// How many topics one connection, or the node, may still create.
 pub struct TokenBucket(Mutex<Bucket>);
@@ -35,7 +42,7 @@ struct Bucket {
 }
 
 impl TokenBucket {
-    fn new((rate, burst): (f64, f64)) -> Self {
+    fn new(Limit { rate, burst }: Limit) -> Self {
         Self(Mutex::new(Bucket { rate, burst, tokens: burst, filled: Instant::now() }))
     }
 

@@ -74,7 +74,9 @@ impl Cluster {
     }
 
     fn renewable(&self) -> Vec<ReplicaChange> {
-        let (image, me, router) = (self.image(), self.node_id(), &self.router);
+        let image = self.image();
+        let me = self.node_id();
+        let router = &self.router;
         let change = |group| {
             let (topic, index) = image.partition_of_group(group)?;
             let partition = topic.partition(index).filter(|partition| partition.is_on(me) && !partition.is_changing)?;

@@ -76,7 +76,9 @@ pub struct Coordinator {
 
 impl Coordinator {
     pub fn new(context: Arc<Context>, local: Arc<LocalPartition>) -> Self {
-        let (groups, alarms, queue) = (BTreeMap::new(), Alarms::default(), VecDeque::new());
+        let groups = BTreeMap::new();
+        let alarms = Alarms::default();
+        let queue = VecDeque::new();
         let tally = Tally::default();
         Self {
             context,
@@ -229,7 +231,9 @@ impl Coordinator {
         if self.in_flight.is_some() || self.queue.is_empty() || self.term.is_none() {
             return;
         }
-        let (now_ms, mut bytes, mut growth) = (self.context.clock.wall_ms(), 0, 0);
+        let now_ms = self.context.clock.wall_ms();
+        let mut bytes = 0;
+        let mut growth = 0;
         let (mut payloads, mut afters) = (Vec::new(), Vec::new());
         while payloads.len() < TURN_COMMANDS
             && bytes < TURN_BYTES

@@ -27,7 +27,9 @@ impl Log {
     /// Appends batches; they are enqueued by this call, in call order, and the future only waits for the commit.
     /// Dropping the future takes nothing back.
     pub fn append(&self, request: AppendRequest) -> BoxFuture<'static, Result<Appended, Error>> {
-        let (partition, timeout, log) = (request.partition, request.timeout, self.clone());
+        let partition = request.partition;
+        let timeout = request.timeout;
+        let log = self.clone();
         let bytes: usize = request.batches.iter().map(Bytes::len).sum();
         let records: u64 = request.batches.iter().map(records_in).sum();
         let traced = self.traced_batch(partition, request.batches.first());

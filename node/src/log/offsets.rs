@@ -10,7 +10,7 @@ use raft::ProposeError;
 use wire::kafka::Batch;
 
 use super::read::bounds;
-use super::scan::Step;
+use super::types::Step;
 use super::{Log, OffsetAt, Position};
 use crate::base::{Error, PartitionRef};
 use crate::router::{LocalPartition, Refused};

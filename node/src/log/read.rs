@@ -4,7 +4,7 @@ use bytes::Bytes;
 use model::record::LiveBatch;
 use tokio::time::Instant;
 
-use super::scan::Step;
+use super::types::Step;
 use super::{Log, ReadRequest, ReadResult};
 use crate::base::Error;
 use crate::base::trace::Operation;

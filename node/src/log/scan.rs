@@ -8,6 +8,7 @@ use storage::LogEntry;
 
 use super::Log;
 use super::read::{Bounds, bounds};
+use super::types::Step;
 use crate::base::Error;
 use crate::router::LocalPartition;
 
@@ -15,18 +16,6 @@ use crate::router::LocalPartition;
 const STEP_BYTES: usize = 256 << 10;
 /// Bytes read from the log in one step, at most.
 const STEP_BYTES_MAX: usize = 1 << 20;
-
-/// Whether a scan goes on.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Step {
-    Next,
-    /// Continue, for at most this many more bytes.
-    Within(usize),
-    /// Stop; the visitor did not take this batch.
-    Stop,
-    /// Stop; the visitor took this batch.
-    StopAfter,
-}
 
 /// How far a scan is.
 struct Scan {

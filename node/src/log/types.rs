@@ -85,3 +85,15 @@ pub struct OffsetAt {
     /// The leader epoch of the record at the offset, -1 if unknown.
     pub leader_epoch: i32,
 }
+
+/// Whether a scan goes on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Step {
+    Next,
+    /// Continue, for at most this many more bytes.
+    Within(usize),
+    /// Stop; the visitor did not take this batch.
+    Stop,
+    /// Stop; the visitor took this batch.
+    StopAfter,
+}

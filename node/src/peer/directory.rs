@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use storage::peers::{Disk, Disks};
 use tokio::sync::watch;
 
-use super::hello::{Hello, Lane};
+use super::opening::{Hello, Lane};
 use crate::config::Secret;
 use crate::seams::formats::{BASELINE, Formats};
 
@@ -83,7 +83,9 @@ impl Entry {
 impl Directory {
     /// Knows only this node.
     pub fn new(node: NodeId, store: StoreId, boot: u64) -> Self {
-        let (secret, known, condemned) = (Secret::default(), RwLock::default(), watch::Sender::new(None));
+        let secret = Secret::default();
+        let known = RwLock::default();
+        let condemned = watch::Sender::new(None);
         let (formats, storage) = (Formats::OURS, watch::Sender::new(Formats::BASELINE.storage));
         Self { me: (node, store, boot), formats, disk: None, secret, known, condemned, storage }
     }
@@ -364,7 +366,9 @@ fn too_old(hello: &Hello, level: i16) -> String {
 
 /// The refusal of a restarted node whose disk is behind the sync position that it reported earlier.
 fn went_back(entry: &Entry, hello: &Hello) -> Option<String> {
-    let (node, told, now) = (hello.node, entry.synced, hello.synced);
+    let node = hello.node;
+    let told = entry.synced;
+    let now = hello.synced;
     (hello.boot != entry.boot && now < told).then(|| {
         format!(
             "the disk of node {node} was synced up to write {told} and comes back with {now}: it is an old copy of itself or has \

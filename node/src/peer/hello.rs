@@ -4,16 +4,19 @@ use std::io;
 use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
-use model::{NodeId, StoreId};
+use model::NodeId;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 
 use super::directory::{Directory, Refusal};
-use super::format14::Opening14;
+use super::messages::format14::Opening14;
+use super::opening::Opening;
 use super::proof::{Proof, Side, transcript};
-use crate::seams::formats::{BASELINE, Formats, HELLO};
+use crate::seams::formats::{BASELINE, HELLO};
+
+pub use super::opening::{Hello, Lane};
 
 /// Opens every hello.
 const MAGIC: &[u8; 4] = b"FLTP";
@@ -21,46 +24,6 @@ const MAGIC: &[u8; 4] = b"FLTP";
 const HELLO_BYTES_MAX: usize = 4096;
 /// The time limit of the whole handshake.
 pub const HELLO_DEADLINE: Duration = Duration::from_secs(2);
-
-/// What a connection is for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Lane {
-    /// Ordered appends, and snapshots of nodes of peer format 14; the receiver may pause it.
-    Append,
-    /// Votes, heartbeats, forwarded commands; never paused.
-    Control,
-    /// Founding and joining; the caller need not be a member.
-    Visit,
-    /// Queue messages between gateways and leaders; the receiver may pause it.
-    Queue,
-    /// Snapshots, which may take minutes. Since peer format 15.
-    Snapshot,
-}
-
-/// The identity of one side of a connection.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Hello {
-    /// The sender's cluster, if it has one.
-    pub cluster: Option<String>,
-    pub node: NodeId,
-    pub store: StoreId,
-    /// The boot id, which changes with every start of the node's process.
-    pub boot: u64,
-    pub lane: Lane,
-    /// `host:port` of the sender's peer listener; empty while the sender does not know it.
-    pub address: String,
-    /// The sync position of the sender's disk ([`storage::Engine::synced`]).
-    pub synced: u64,
-    /// The peer and storage formats of the sender's build.
-    pub formats: Formats,
-}
-
-/// A hello and a random number, so that no two connections begin alike.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Opening {
-    pub(super) hello: Hello,
-    pub(super) nonce: [u8; 32],
-}
 
 /// The encoding of an [`Opening`] in one peer format.
 trait OpeningFormat: Clone + Serialize + DeserializeOwned + From<Opening> + Into<Opening> {
@@ -262,12 +225,14 @@ mod golden_tests;
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use model::StoreId;
     use storage::engine::sim::SimDisk;
     use storage::{Engine, Op, Table};
 
     use super::super::directory::Member;
     use super::*;
     use crate::config::Secret;
+    use crate::seams::formats::Formats;
 
     fn directory(node: u32, store: u64, cluster: Option<&str>) -> Directory {
         let directory = Directory::new(NodeId(node), StoreId(store), 1);

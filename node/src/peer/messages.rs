@@ -1,5 +1,7 @@
 //! Messages between nodes outside of Raft: heartbeats, and the requests that found or join a cluster.
 //! Plain data, encoded by `storage::codec`; `format14` has the encoding for nodes of peer format 14.
+pub(super) mod format14;
+
 use std::io;
 
 use bytes::Bytes;
@@ -7,8 +9,8 @@ use model::{GroupId, NodeId, ReplicaId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use self::format14::{Heartbeat14, Visit14, Visited14};
 use super::directory::Member;
-use super::format14::{Heartbeat14, Visit14, Visited14};
 use crate::router::Led;
 use crate::seams::formats::BASELINE;
 

@@ -5,9 +5,9 @@ use bytes::{Bytes, BytesMut};
 
 use super::Queues;
 use crate::base::Error;
+use crate::log::Step;
 use crate::log::StoredBatch;
 use crate::log::read::bounds;
-use crate::log::scan::Step;
 use crate::router::LocalPartition;
 
 /// A scan reads through gaps of up to this many records rather than start again.

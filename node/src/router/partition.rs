@@ -58,7 +58,9 @@ impl LocalPartition {
     /// The replica of `placement` behind `raft`, fed through `inbox`.
     pub fn new(placement: Placement, raft: raft::Group, inbox: Arc<Inbox>, traffic: TopicTraffic) -> Self {
         let status = raft.status();
-        let (pulse, cursors, lag) = (watch::Sender::new(0), Mutex::default(), Mutex::default());
+        let pulse = watch::Sender::new(0);
+        let cursors = Mutex::default();
+        let lag = Mutex::default();
         Self { placement, raft, status, traffic, inbox, shard: None, pulse, cursors, lag }
     }
 

@@ -15,7 +15,7 @@ use super::keys::Keys;
 use crate::base::Error;
 use crate::log::Log;
 use crate::log::read::{bounds, bytes_of};
-use crate::log::scan::Step;
+use crate::log::types::Step;
 use crate::router::LocalPartition;
 
 /// The least and most bytes of batches per entry. Between these, a chunk is an eighth of the rate limit per second.
@@ -169,7 +169,9 @@ impl<'a> Pass<'a> {
 
     /// Whether the pass would free enough bytes.
     async fn is_worth_it(&mut self) -> Result<bool, Error> {
-        let (mut at, mut before, mut left) = (bounds(self.local)?.log_start, 0, 0);
+        let mut at = bounds(self.local)?.log_start;
+        let mut before = 0;
+        let mut left = 0;
         let now_ms = self.log.clock.wall_ms();
         while at < self.end {
             let chunk = self.chunk(at).await?;
@@ -234,7 +236,10 @@ impl<'a> Pass<'a> {
             if let Err(why) = self.propose(moves, bytes, now_ms).await {
                 return Ok(Outcome::Abandoned(why));
             }
-            (after, moved, read, at) = (after + 1, moved + bytes as u64, read + before as u64, chunk.to);
+            after += 1;
+            moved += bytes as u64;
+            read += before as u64;
+            at = chunk.to;
             self.pace(before + bytes).await;
         }
         Ok(Outcome::Finished { moved, read })

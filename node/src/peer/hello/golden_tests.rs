@@ -2,11 +2,13 @@
 use std::fmt::Debug;
 
 use futures::FutureExt;
+use model::StoreId;
 use serde::de::DeserializeOwned;
 
 use super::*;
 use crate::config::Secret;
 use crate::golden_tests::{Golden, check, variants};
+use crate::seams::formats::Formats;
 
 /// A message as it is on the connection.
 fn pin<T: Debug + Serialize + DeserializeOwned>((golden, format): (&mut Golden, u16), name: &str, message: &T) {

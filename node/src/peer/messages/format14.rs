@@ -2,9 +2,9 @@
 use model::{GroupId, NodeId, StoreId};
 use serde::{Deserialize, Serialize};
 
-use super::directory::Member;
-use super::hello::{Hello, Lane, Opening};
-use super::messages::{self, Founding, Joined, Joining};
+use crate::peer::directory::Member;
+use crate::peer::messages::{self, Founding, Joined, Joining};
+use crate::peer::opening::{Hello, Lane, Opening};
 use crate::router::Led;
 use crate::seams::formats::Formats;
 
@@ -20,7 +20,7 @@ pub(super) struct Hello14 {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Opening14 {
+pub(in crate::peer) struct Opening14 {
     pub(super) hello: Hello14,
     pub(super) nonce: [u8; 32],
 }
