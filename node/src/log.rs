@@ -18,6 +18,7 @@ use std::sync::Arc;
 
 use crate::base::Base;
 
+pub(crate) use read::bounds;
 pub use read::bytes_of;
 pub use types::*;
 pub use wake::Wake;

@@ -346,7 +346,7 @@ impl Start {
         background.spawn(self.beat(closed.clone()));
         background.spawn(memory::keep(self.peers.directory().clone(), self.engine.clone()));
         background.spawn(survey(self.rooms.clone()));
-        background.spawn(self.rooms.clone().log_health());
+        background.spawn(self.rooms.cluster.clone().log_health());
         background.spawn(watch_disk(self.rooms.clone()));
         background.spawn(learn(self.peers.clone(), self.bootstrap.clone(), self.context.image.subscribe()));
         background.spawn(self.bootstrap.clone().refresh_addresses());

@@ -53,12 +53,11 @@ impl Services for NodeServices {
                 | Question::ConsumerGroups
                 | Question::ConsumerGroup(_)
                 | Question::Rebalance { .. } => rooms.groups.answer(question).await,
-                Question::Queues(_) => rooms.queues.answer(question).await,
+                Question::Queues(_) | Question::Channels(_) => rooms.queues.answer(question).await,
                 Question::HandOver { .. }
                 | Question::Quorum(_)
                 | Question::Sizes
                 | Question::State
-                | Question::Channels(_)
                 | Question::Connections
                 | Question::Image(_)
                 | Question::CloseConnection { .. } => rooms.cluster.answer(question).await,

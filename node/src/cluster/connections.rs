@@ -13,7 +13,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use super::Cluster;
 use super::channels::{ChannelList, ListedChannel};
 use crate::base::Ask;
-use crate::peer::questions::{Answered, Channels, ConnectionReport, Question};
+use crate::peer::channels::ChannelReport;
+use crate::peer::questions::{Answered, ConnectionReport, Question};
 
 /// How often connections are checked for deleted virtual hosts.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -122,19 +123,7 @@ impl Cluster {
         open.values().map(report).collect()
     }
 
-    /// The channels of all nodes that answer: all, or those that consume from `queue`.
-    pub async fn channels(&self, queue: Option<GroupId>) -> Channels {
-        let mut all = Channels::default();
-        for answer in self.ask_all(Question::Channels(queue), DEADLINE).await {
-            if let Answered::Channels(of_node) = answer {
-                all.by_connection.extend(of_node.by_connection);
-                all.single_active.extend(of_node.single_active);
-            }
-        }
-        all
-    }
-
-    pub(super) fn channels_here(&self, queue: Option<GroupId>) -> Channels {
+    pub(crate) fn channels_here(&self, queue: Option<GroupId>) -> Vec<(ConnectionReport, Vec<ChannelReport>)> {
         let mut by_connection = Vec::new();
         for open in self.0.connections.open().values() {
             let channels = open.channels.reports(queue);
@@ -142,7 +131,7 @@ impl Cluster {
                 by_connection.push((open.report.clone(), channels));
             }
         }
-        Channels { by_connection, single_active: self.0.single_active_here(queue) }
+        by_connection
     }
 
     /// Closes the connections to deleted virtual hosts. Never returns.

@@ -25,7 +25,6 @@ impl Ask for Cluster {
                 Ok(Answered::Sizes(self.router.locals().iter().map(size).collect()))
             }
             Question::State => Ok(Answered::State(self.state_here())),
-            Question::Channels(queue) => Ok(Answered::Channels(self.channels_here(queue))),
             Question::Connections => Ok(Answered::Connections(self.connections_here())),
             Question::Image(version) => {
                 self.catch_up(version, Instant::now() + SPREAD).await.map_err(|error| error.to_string())?;

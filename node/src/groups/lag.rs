@@ -16,7 +16,7 @@ use wire::kafka::subscription;
 
 use super::{ConsumerGroup, GroupMember, Groups, PartitionLag};
 use crate::base::Ask;
-use crate::log::read::bounds;
+use crate::log::bounds;
 use crate::peer::questions::{Answered, Place, Question};
 
 /// How long another node may take to answer.

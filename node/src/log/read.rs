@@ -17,12 +17,12 @@ const END_DEADLINE: std::time::Duration = std::time::Duration::from_millis(500);
 
 /// The offsets of a log, read from its machine at one moment.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Bounds {
-    pub(super) log_start: i64,
-    pub(super) high_watermark: i64,
-    pub(super) applied: u64,
+pub(crate) struct Bounds {
+    pub(crate) log_start: i64,
+    pub(crate) high_watermark: i64,
+    pub(crate) applied: u64,
     /// Compaction has moved or dropped the records below this offset.
-    pub(super) clean_end: i64,
+    pub(crate) clean_end: i64,
 }
 
 impl Log {
@@ -112,7 +112,7 @@ impl Log {
     }
 }
 
-pub(super) fn bounds(local: &LocalPartition) -> Result<Bounds, Error> {
+pub(crate) fn bounds(local: &LocalPartition) -> Result<Bounds, Error> {
     let read = local.raft().partition(|machine| Bounds {
         log_start: machine.log_start(),
         high_watermark: machine.high_watermark(),

@@ -394,6 +394,6 @@ mod tests {
             assert!(words.contains("build of node 1 knows levels up to 1: start a newer build there"), "{words}");
         }
         meet(&directory_of(1), &second, HELLO).await.expect("it has been upgraded");
-        assert_eq!(second.storage_known_by(NodeId(1), StoreId(10)), Some(2));
+        assert_eq!(second.storage_known_by(NodeId(1), StoreId(10)), Some(Formats::OURS.storage));
     }
 }

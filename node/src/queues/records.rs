@@ -7,7 +7,7 @@ use super::Queues;
 use crate::base::Error;
 use crate::log::Step;
 use crate::log::StoredBatch;
-use crate::log::read::bounds;
+use crate::log::bounds;
 use crate::router::LocalPartition;
 
 /// A scan reads through gaps of up to this many records rather than start again.

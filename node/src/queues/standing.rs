@@ -12,7 +12,7 @@ use super::leader::Now;
 use super::types::QueueStanding;
 use crate::base::Ask;
 use crate::peer::channels::ConsumerKey;
-use crate::peer::questions::{Answered, Question};
+use crate::peer::questions::{Answered, Channels, Question};
 
 /// How long a node may take to answer.
 const DEADLINE: Duration = Duration::from_secs(2);
@@ -24,6 +24,10 @@ impl Ask for Queues {
                 let led = self.queues_led_here(of).into_iter();
                 Ok(Answered::Queues(led.map(|(queue, standing)| (queue.partition_group, standing)).collect()))
             }
+            Question::Channels(queue) => Ok(Answered::Channels(Channels {
+                by_connection: self.0.cluster.channels_here(queue),
+                single_active: self.single_active_here(queue),
+            })),
             other => Err(format!("{other:?} is no question about queues")),
         }
     }
@@ -54,8 +58,20 @@ impl Queues {
         handles.into_iter().filter_map(|handle| Some((handle.queue.clone(), handle.standing(now)?))).collect()
     }
 
+    /// The channels of all nodes that answer: all, or those that consume from `queue`.
+    pub async fn channels(&self, queue: Option<GroupId>) -> Channels {
+        let mut all = Channels::default();
+        for answer in self.ask_all(Question::Channels(queue), DEADLINE).await {
+            if let Answered::Channels(of_node) = answer {
+                all.by_connection.extend(of_node.by_connection);
+                all.single_active.extend(of_node.single_active);
+            }
+        }
+        all
+    }
+
     /// The single active consumers of the queues that are led here: of all, or of that of one group.
-    pub(crate) fn single_active_here(&self, of: Option<GroupId>) -> BTreeMap<GroupId, ConsumerKey> {
+    fn single_active_here(&self, of: Option<GroupId>) -> BTreeMap<GroupId, ConsumerKey> {
         let leaders = self.0.leaders();
         let wanted = of.map_or_else(|| leaders.range(..), |of| leaders.range(of..=of));
         wanted.filter_map(|(group, handle)| Some((*group, handle.single_active()?))).collect()

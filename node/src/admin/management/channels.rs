@@ -11,16 +11,16 @@ use crate::cluster::{ChannelReport, Channels, ConnectionReport, ConsumerKey, Con
 use crate::rooms::Rooms;
 
 pub async fn list(State(rooms): State<Rooms>, scope: Scope) -> Json<Value> {
-    Json(views(&rooms.cluster.channels(None).await, |connection| scope.has(&connection.vhost)))
+    Json(views(&rooms.queues.channels(None).await, |connection| scope.has(&connection.vhost)))
 }
 
 pub async fn of_connection(State(rooms): State<Rooms>, Path(name): Path<String>) -> Result<Json<Value>, Refusal> {
     connections::find(&rooms, &name).await?;
-    Ok(Json(views(&rooms.cluster.channels(None).await, |connection| connection.name == name)))
+    Ok(Json(views(&rooms.queues.channels(None).await, |connection| connection.name == name)))
 }
 
 pub async fn one(State(rooms): State<Rooms>, Path(wanted): Path<String>) -> Result<Json<Value>, Refusal> {
-    let all = rooms.cluster.channels(None).await;
+    let all = rooms.queues.channels(None).await;
     let is_wanted = |connection: &ConnectionReport, channel: &ChannelReport| name(connection, channel) == wanted;
     let found = each(&all).find(|(connection, channel)| is_wanted(connection, channel));
     let (connection, channel) = found.ok_or_else(Refusal::not_found)?;
@@ -30,12 +30,12 @@ pub async fn one(State(rooms): State<Rooms>, Path(wanted): Path<String>) -> Resu
 }
 
 pub async fn consumers(State(rooms): State<Rooms>, scope: Scope) -> Json<Value> {
-    let all = rooms.cluster.channels(None).await;
+    let all = rooms.queues.channels(None).await;
     Json(consumer_views(&rooms, &all, |connection, _| scope.has(&connection.vhost)))
 }
 
 pub async fn consumers_of(rooms: &Rooms, queue: GroupId) -> Value {
-    consumer_views(rooms, &rooms.cluster.channels(Some(queue)).await, |_, _| true)
+    consumer_views(rooms, &rooms.queues.channels(Some(queue)).await, |_, _| true)
 }
 
 fn each(all: &Channels) -> impl Iterator<Item = (&ConnectionReport, &ChannelReport)> {

@@ -54,7 +54,7 @@ pub async fn ready(State(rooms): State<Rooms>) -> Answer {
 
 /// Readiness, under the path that the oldest clients use.
 pub async fn aliveness(state: State<Rooms>, Path(vhost): Path<String>) -> Result<Answer, Refusal> {
-    if state.has_vhost(&vhost) { Ok(ready(state).await) } else { Err(Refusal::not_found()) }
+    if state.queues.has_vhost(&vhost) { Ok(ready(state).await) } else { Err(Refusal::not_found()) }
 }
 
 /// Whether this node has room for another client.

@@ -209,7 +209,7 @@ impl Bootstrap {
     pub async fn refresh_addresses(self: Arc<Self>) {
         loop {
             sleep(REFRESH).await;
-            let settled = self.cluster.0.get().is_some_and(|cluster| cluster.controller().is_some());
+            let settled = self.cluster.get().is_some_and(|cluster| cluster.controller().is_some());
             if settled {
                 continue;
             }

@@ -65,8 +65,8 @@ impl Bootstrap {
     /// Registers a joining node with the controller. A refusal of the controller becomes [`Visited::Never`].
     async fn register_joiner(&self, joining: Joining) -> Result<Visited, String> {
         let not_yet = || "this node belongs to no cluster yet".to_owned();
-        let cluster = self.directory().cluster().ok_or_else(not_yet)?;
-        let cluster = self.cluster.0.get().ok_or_else(not_yet)?;
+        let cluster_id = self.directory().cluster().ok_or_else(not_yet)?;
+        let cluster = self.cluster.get().ok_or_else(not_yet)?;
         let registration: Registration =
             storage::codec::decode(&joining.registration, REGISTRATION_BYTES_MAX).map_err(|error| error.to_string())?;
         if registration.id != joining.me.node || registration.store != joining.me.store {
@@ -90,7 +90,7 @@ impl Bootstrap {
         tracing::info!(node = node.0, %replica, "a node joins");
         self.directory().learn([joining.me]);
         let members = self.directory().members();
-        Ok(Visited::Joined(Joined { cluster, replica, members }))
+        Ok(Visited::Joined(Joined { cluster: cluster_id, replica, members }))
     }
 }
 
