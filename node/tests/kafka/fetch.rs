@@ -341,7 +341,7 @@ async fn deleted_records_are_gone() {
     let delete = |offset| {
         let partitions = vec![DeleteRecordsPartition { offset, ..Default::default() }];
         let topics = vec![DeleteRecordsTopic { name: Str::from_static(TOPIC), partitions, ..Default::default() }];
-        DeleteRecordsRequest { topics, timeout_ms: 10_000, ..Default::default() }
+        DeleteRecordsRequest { topics, timeout_ms: 0, ..Default::default() }
     };
     for (offset, low_watermark, code) in [
         (4, 4, ErrorCode::None),

@@ -18,9 +18,12 @@ const PATIENCE_MAX: Duration = Duration::from_secs(300);
 /// How often a new partition's leader is looked for.
 const LEADER_TICK: Duration = Duration::from_millis(2);
 
-/// A client's `timeout_ms`. Zero and less still mean one attempt.
+/// A client's `timeout_ms`. Clients that send zero or less still expect the change to be made, which takes a commit.
 pub(super) fn patience(timeout_ms: i32) -> Duration {
-    Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0).max(1)).min(PATIENCE_MAX)
+    match u64::try_from(timeout_ms) {
+        Ok(ms @ 1..) => Duration::from_millis(ms).min(PATIENCE_MAX),
+        _ => PATIENCE,
+    }
 }
 
 /// Proposes the items that were not refused; `command` makes the command of them, `results` takes its outcome apart.
@@ -149,7 +152,7 @@ mod tests {
 
     #[test]
     fn patience_is_never_zero_and_never_endless() {
-        assert_eq!(patience(-1), Duration::from_millis(1));
+        assert_eq!([-1, 0].map(patience), [PATIENCE; 2]);
         assert_eq!(patience(5000), Duration::from_secs(5));
         assert_eq!(patience(i32::MAX), PATIENCE_MAX);
     }

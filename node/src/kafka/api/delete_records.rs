@@ -9,13 +9,14 @@ use wire::kafka::messages::delete_records::{
 use wire::kafka::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 use wire::kafka::{ErrorCode, Str};
 
+use super::control::patience;
 use super::partition_of;
 use crate::kafka::Call;
 use crate::kafka::errors::Verb;
 
 /// Answers every version.
 pub(in crate::kafka) async fn answer(call: Call, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
-    let patience = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
+    let patience = patience(request.timeout_ms);
     let topics = join_all(request.topics.into_iter().map(|topic| answer_topic(&call, topic, patience))).await;
     DeleteRecordsResponse { topics, ..Default::default() }
 }
