@@ -234,7 +234,7 @@ fn describe(format: Format, group: &ConsumerGroup) -> anyhow::Result<()> {
         let members = counted(group.members.len() as u64, "member");
         let title =
             format!("{}: {}, {} protocol, {members}, lag {}\n", group.group, group.state, group.protocol, lag(group));
-        title + &table(head, &group.partitions.iter().map(row).collect::<Vec<_>>())
+        title + &super::terminal::table(head, &group.partitions.iter().map(row).collect::<Vec<_>>(), &["GROWTH/S"])
     })
 }
 

@@ -221,7 +221,7 @@ async fn ls(at: At<'_>) -> anyhow::Result<()> {
             "KIND",
             "ARGUMENTS",
         ];
-        table(head, &queues.iter().map(row).collect::<Vec<_>>())
+        super::terminal::table(head, &queues.iter().map(row).collect::<Vec<_>>(), &["TOPIC", "ARGUMENTS", "KIND"])
     })
 }
 
