@@ -25,9 +25,10 @@ use super::Refusal;
 use super::request::{Scope, switch};
 use crate::broker::{Broker, TopologyFailure};
 
-/// Changes in flight. A queue counts until it has a leader, which keeps the nodes from starting thousands of Raft groups at once.
-const QUEUES_AT_ONCE: usize = 64;
-const OTHERS_AT_ONCE: usize = 256;
+/// New queues that have no leader yet. Each keeps its Raft timers running for some seconds more, and too many of them make nodes miss
+/// heartbeats. With few at once the import slows down as soon as elections do.
+const QUEUES_AT_ONCE: usize = 8;
+const OTHERS_AT_ONCE: usize = 64;
 /// Between two lines of progress in the log.
 const LOG_EVERY: Duration = Duration::from_secs(5);
 

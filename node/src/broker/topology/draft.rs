@@ -13,8 +13,8 @@ use crate::broker::{Broker, random_topic_id};
 /// How often one change is proposed, each time with the deadline of a controller command.
 const ATTEMPTS: usize = 6;
 /// How long a new queue is given to elect a leader.
-const LED_WITHIN: Duration = Duration::from_secs(5);
-const LOOK: Duration = Duration::from_millis(20);
+const LED_WITHIN: Duration = Duration::from_secs(30);
+const LOOK: Duration = Duration::from_millis(10);
 
 /// Something that is to be in the topology.
 #[derive(Debug)]
