@@ -24,11 +24,17 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
     if plain.replace(", ", " ").contains([':', ',']) {
         return Err(expected());
     }
-    // A span ends at 20,000 years, and "99999999d" is a way to say "never".
-    let whole_days = plain.strip_suffix('d').and_then(|days| days.trim().parse::<i64>().ok()?.checked_mul(86_400));
-    let signed = match whole_days.map(SignedDuration::from_secs).or_else(|| plain.parse().ok()) {
-        Some(signed) => signed,
-        None => {
+    // A huge number such as "99999999d" is a way to say "never", and is beyond jiff's range.
+    for (symbol, _, size) in UNITS {
+        if let Some(Ok(count)) = plain.strip_suffix(symbol).map(|number| number.trim().parse::<u64>())
+            && let Ok(millis) = u64::try_from(u128::from(count) * size)
+        {
+            return Ok(Duration::from_millis(millis));
+        }
+    }
+    let signed = match plain.parse::<SignedDuration>() {
+        Ok(signed) => signed,
+        Err(_) => {
             let span: Span = plain.parse().map_err(|_| expected())?;
             let uneven = |_| format!("months and years differ in length: write \"{text}\" in days, such as 30d");
             span.to_duration(SpanRelativeTo::days_are_24_hours()).map_err(uneven)?
