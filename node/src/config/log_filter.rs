@@ -33,9 +33,11 @@ mod tests {
         for typo in ["warning", "verbose", "info,debgu", "raft=loud", "info raft"] {
             assert!(parse(typo).is_err_and(|why| why.contains("error, warn, info")), "{typo}");
         }
-        for (text, level) in [("ERROR", "error"), ("info, raft=debug", "debug"), ("raft=error", "warn"), ("off", "off")]
+        for (text, level) in [("ERROR", "error"), ("info, raft=debug", "info"), ("raft=error", "warn"), ("off", "off")]
         {
-            assert_eq!(parse(text).unwrap().max_level_hint(), level.parse().ok(), "{text}");
+            let filter = parse(text).unwrap().to_string();
+            let general: Vec<&str> = filter.split(',').filter(|directive| !directive.contains('=')).collect();
+            assert_eq!(general, [level], "{text}");
         }
     }
 }
