@@ -17,7 +17,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
-use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use model::controller::topology::{EntityKind, TopologyError};
 use model::exchange::Args;
@@ -69,6 +68,8 @@ pub struct Channel {
     unacked: Unacked,
     /// Of each subscription: why its messages are others' now, if they are.
     losses: FuturesUnordered<oneshot::Receiver<String>>,
+    /// One for each subscription, cancelled ones too: resolves once it has ended and its messages are requeued or settled.
+    departures: FuturesUnordered<oneshot::Receiver<()>>,
     replies: Option<Replies>,
     listed: ListedChannel,
 }
@@ -91,7 +92,20 @@ impl Channel {
         let (confirms, consumers, unacked) = (Confirms::default(), Consumers::default(), Unacked::default());
         let (last_queue, mode, replies) = (String::new(), Mode::Plain, None);
         let losses = FuturesUnordered::new();
-        Self { number, session, commands, last_queue, mode, confirms, consumers, unacked, losses, replies, listed }
+        Self {
+            number,
+            session,
+            commands,
+            last_queue,
+            mode,
+            confirms,
+            consumers,
+            unacked,
+            losses,
+            departures: FuturesUnordered::new(),
+            replies,
+            listed,
+        }
     }
 
     /// From open-ok to close-ok.
@@ -103,9 +117,9 @@ impl Channel {
         let ended = self.live().await;
         let (number, session) = (self.number, self.session.clone());
         let mut commands = std::mem::replace(&mut self.commands, mpsc::channel(1).1);
-        let departures = self.departures();
+        let departures = std::mem::take(&mut self.departures);
         drop(self);
-        let _as_far_as_it_goes = timeout(GIVEN_BACK_WITHIN, join_all(departures)).await;
+        let _as_far_as_it_goes = timeout(GIVEN_BACK_WITHIN, departures.count()).await;
         match ended {
             Ok(Over::Closed) => session.outbox.put_method(number, channel::CloseOk {}),
             Ok(Over::Left) => {}
@@ -123,15 +137,10 @@ impl Channel {
         Ok(())
     }
 
-    /// Hears when what each subscription held is back in its queue.
-    fn departures(&self) -> Vec<oneshot::Receiver<()>> {
-        let subscriptions = self.consumers.subscriptions().chain(self.unacked.subscriptions());
-        subscriptions.filter_map(Subscription::departure).collect()
-    }
-
     /// Ends the channel if messages of this subscription are given to others before the client has settled them.
-    fn heed_loss(&mut self, subscription: &Subscription) {
+    fn watch(&mut self, subscription: &Subscription) {
         self.losses.push(subscription.loss());
+        self.departures.extend(subscription.departure());
     }
 
     /// Updates what operators see of the channel.
@@ -165,6 +174,7 @@ impl Channel {
                     drop(self.unacked.take_all());
                     return Err(failure!(PreconditionFailed, "{why}"));
                 },
+                Some(_departed) = self.departures.next() => {}
                 reply = replies::next(&mut self.replies, &self.session.outbox) => self.deliver_reply(&reply),
             }
         }

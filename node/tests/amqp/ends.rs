@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use tokio::time::{Instant, sleep};
 use wire::amqp::frame;
-use wire::amqp::method::{Method, basic, confirm, connection};
+use wire::amqp::method::{Method, basic, channel, confirm, connection};
 
 use crate::frames::{Frames, listening, short, start};
 use crate::node::{start_with, until};
@@ -25,6 +25,25 @@ async fn a_close_is_answered_though_the_client_still_sends() {
         }
         assert_eq!(client.method(0).await, connection::CloseOk {}.into());
         assert_eq!(client.frame().await, None);
+    }
+}
+
+/// pika cancels a channel's consumers before it closes the channel.
+#[tokio::test]
+async fn what_a_cancelled_consumer_gave_back_is_in_its_queue_before_close_ok() {
+    let node = start().await;
+    let mut other = Frames::channel(&node).await;
+    other.declare("jobs", Default::default()).await;
+    other.publish_to("jobs", b"job").await;
+    for _ in 0..20 {
+        let mut client = Frames::channel(&node).await;
+        client.ask(1, basic::Consume { queue: short("jobs"), consumer_tag: short("me"), ..Default::default() }).await;
+        let (delivery_tag, ..) = client.delivery().await;
+        client.ask(1, basic::Cancel { consumer_tag: short("me"), no_wait: false }).await;
+        client.send(1, basic::Reject { delivery_tag, requeue: true }).await;
+        client.ask(1, basic::Qos::default()).await;
+        client.ask(1, channel::Close { reply_code: 200, ..Default::default() }).await;
+        assert_eq!(other.declare("jobs", Default::default()).await.message_count, 1);
     }
 }
 

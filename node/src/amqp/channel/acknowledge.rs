@@ -76,11 +76,6 @@ impl Unacked {
         self.held.extend(held);
     }
 
-    /// What they came from.
-    pub(super) fn subscriptions(&self) -> impl Iterator<Item = &Subscription> {
-        self.held.values().map(|held| &*held.subscription)
-    }
-
     /// All of them: nobody can settle them any more.
     pub(super) fn take_all(&mut self) -> Vec<Held> {
         std::mem::take(&mut self.held).into_values().collect()

@@ -106,7 +106,7 @@ impl Channel {
         let number = subscription.number();
         let report = ConsumerReport { queue: queue.partition_group, number, no_ack, exclusive, priority, max_rate };
         self.listed.report().consumers.insert(tag.to_string_lossy().into_owned(), report);
-        self.heed_loss(&subscription);
+        self.watch(&subscription);
         self.answer(basic::ConsumeOk { consumer_tag: tag.clone() }, consume.no_wait);
         self.consumers.insert(tag, Consumer { queue, subscription, events: inbox, backlog, no_ack });
         Ok(())
@@ -137,7 +137,7 @@ impl Channel {
             if get.no_ack {
                 held.settle(Verdict::Accept);
             } else {
-                self.heed_loss(&held.subscription);
+                self.watch(&held.subscription);
                 self.unacked.hold(delivery_tag, held);
             }
             return Ok(());

@@ -94,11 +94,6 @@ impl Consumers {
         }
     }
 
-    /// What they get their messages from, cancelled ones included.
-    pub(super) fn subscriptions(&self) -> impl Iterator<Item = &Subscription> {
-        self.by_tag.values().chain(&self.retired).map(|consumer| &*consumer.subscription)
-    }
-
     /// Gives all of them the credit that holds now.
     pub(super) fn set_credit(&self, of_channel: u16) {
         for consumer in self.by_tag.values() {
