@@ -73,10 +73,6 @@ impl Unacked {
         self.held.extend(held);
     }
 
-    pub(super) fn subscriptions(&self) -> impl Iterator<Item = &Subscription> {
-        self.held.values().map(|held| &*held.subscription)
-    }
-
     pub(super) fn take_all(&mut self) -> Vec<Held> {
         std::mem::take(&mut self.held).into_values().collect()
     }

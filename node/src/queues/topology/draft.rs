@@ -14,8 +14,8 @@ use crate::queues::Queues;
 /// How often one change is proposed, each time with the deadline of a controller command.
 const ATTEMPTS: usize = 6;
 /// How long a new queue is given to elect a leader.
-const LED_WITHIN: Duration = Duration::from_secs(5);
-const LOOK: Duration = Duration::from_millis(20);
+const LED_WITHIN: Duration = Duration::from_secs(30);
+const LOOK: Duration = Duration::from_millis(10);
 
 #[derive(Debug)]
 pub enum Declaration {
