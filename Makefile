@@ -7,7 +7,7 @@ ROCKS = export ROCKSDB_LIB_DIR=$$(deploy/rocksdb-static) &&
 # `sim` is built by itself: cargo unifies features across a workspace build, and the simulation must not link RocksDB.
 PRODUCT = --workspace --exclude sim
 
-.PHONY: dev build test test-long verify fix bench bench-growth bench-peers sim sim-seed sim-shrink bootstrap sim-mutants
+.PHONY: dev build check unit test test-long verify fix bench bench-growth bench-peers sim sim-seed sim-shrink bootstrap sim-mutants
 
 bootstrap:
 	@deploy/bootstrap build
@@ -18,22 +18,28 @@ build: bootstrap
 dev: build
 	@$(TARGET)/release/flotilla dev $(ARGS)
 
+# The formatter, the linter and the laws of tests/tidy. Changes nothing.
+check: bootstrap
+	cargo fmt --all --check
+	@$(ROCKS) cargo clippy --locked $(PRODUCT) --all-targets -- -D warnings
+	cargo clippy --locked -p sim --all-targets -- -D warnings
+	cargo test --locked --quiet -p tests --test tidy
+
+# The tests inside the crates: no process is started, and no client is needed.
+unit: bootstrap
+	@$(ROCKS) cargo test --locked --quiet $(PRODUCT) --lib -- $(T)
+
+# `make test T=groups::` runs only the product's tests whose names hold that text.
 # The whole proof with short counts; `make test-long` runs the full counts of the acceptance lines, with the build that users have.
 test:
 	@deploy/bootstrap test
-	@$(ROCKS) deploy/test
+	@$(ROCKS) deploy/test $(T)
 
 test-long: build
 	@deploy/bootstrap test
 	@$(ROCKS) FLOTILLA_LONG=1 FLOTILLA_BIN=$(abspath $(TARGET))/release/flotilla deploy/test
 
-# Reads only.
-verify:
-	@deploy/bootstrap test
-	cargo fmt --all --check
-	@$(ROCKS) cargo clippy --locked $(PRODUCT) --all-targets -- -D warnings
-	cargo clippy --locked -p sim --all-targets -- -D warnings
-	@$(ROCKS) deploy/test
+verify: check test
 
 fix:
 	cargo fmt --all
