@@ -1,6 +1,6 @@
-//! Server-side assignors (KIP-848): which member of a group reads which partition. Pure functions of who subscribes to what and
-//! who has what. Invariants: every partition that somebody subscribes to has exactly one member, who subscribes to it; `uniform`
-//! moves a partition only to make loads equal, so that what need not move stays.
+//! Server-side assignors (KIP-848): pure functions from subscriptions and current owners to a target assignment.
+//! Invariants: every partition of a subscribed topic goes to exactly one subscriber; `uniform` moves a partition
+//! only to balance the load.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,9 +11,7 @@ use crate::ids::{PartitionIndex, TopicId};
 /// A partition of a topic by its id: a topic made anew under an old name is another one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Spot {
-    /// Which topic.
     pub topic: TopicId,
-    /// Which partition of it.
     pub partition: PartitionIndex,
 }
 
@@ -23,17 +21,17 @@ pub enum Assignor {
     /// Equal counts, and as few moves as that allows.
     #[default]
     Uniform,
-    /// Of each topic a run of neighbouring partitions; the same runs of topics with as many partitions.
+    /// A contiguous range of each topic; topics with equal partition counts and subscribers get the same ranges.
     Range,
 }
 
-/// What there is to assign, and to whom.
+/// The input of an assignor.
 pub struct Case<'a> {
     /// What each member subscribes to.
     pub members: BTreeMap<&'a str, &'a BTreeSet<TopicId>>,
     /// How many partitions each topic has.
     pub topics: &'a BTreeMap<TopicId, i32>,
-    /// Who reads what at this moment: rather than these, partitions move that nobody has got yet.
+    /// The current owners. Partitions that have not reached their target member yet are moved first.
     pub owners: &'a BTreeMap<Spot, String>,
 }
 
@@ -58,7 +56,7 @@ impl Assignor {
         }
     }
 
-    /// Who reads what; `before` is who was to read what until now.
+    /// Computes the target assignment. `before` is the previous target.
     pub fn assign(self, case: &Case<'_>, before: &Assignment) -> Assignment {
         match self {
             Assignor::Uniform => uniform(case, before),
@@ -160,7 +158,7 @@ impl Loads<'_> {
         })
     }
 
-    /// Always from who has most, so that nothing moves twice. Each move makes the sum of squared loads smaller, so this ends.
+    /// Moves partitions from the most loaded member first. Each move lowers the sum of squared loads, so the loop ends.
     fn balance(&mut self) {
         while let Some((from, spot, to)) = self.next_move() {
             self.take(from, spot);

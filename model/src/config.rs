@@ -26,7 +26,6 @@ pub const FIXED_BELOW_LEVEL3: [&str; 3] =
 pub enum Kind {
     /// `true` or `false`.
     Boolean,
-    /// Text.
     String,
     /// 32 bits.
     Int,
@@ -76,7 +75,7 @@ pub enum Rule {
 /// What Flotilla does with a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Support {
-    /// It has its effect.
+    /// The value takes effect.
     Honoured,
     /// It is kept and reported, and has no effect; the text says why that is harmless.
     Kept(&'static str),
@@ -91,13 +90,11 @@ pub enum Support {
 pub struct Key {
     /// As in Kafka.
     pub name: &'static str,
-    /// Type of the value.
     pub kind: Kind,
     /// Value when nothing is set; none where Kafka has null.
     pub default: Option<&'static str>,
     /// Legal values.
     pub rule: Rule,
-    /// What we do with it.
     pub support: Support,
     /// Of a topic or group key: the broker key that gives its default. Of a broker key: empty.
     pub broker_name: &'static str,
@@ -135,7 +132,7 @@ pub fn broker_key(name: &str) -> Option<&'static Key> {
     })
 }
 
-/// Broker keys that the image keeps by another name than Kafka's, which nodes of every build can read.
+/// Pairs of Kafka's name for a broker key and the name in the image, which nodes of every build know.
 const KEPT_AS: [(&str, &str); 1] = [("offset.metadata.max.bytes", "offsets.metadata.max.bytes")];
 
 /// The name by which the image keeps the broker key that a client calls `name`.

@@ -1,6 +1,6 @@
 //! The metadata of the cluster: nodes, topics, placement, configs, producer-id blocks.
 //! Owns the image; every accepted command makes a new version of it, copy-on-write, so readers keep theirs.
-//! Invariant: a command carries what would be random or clock; a refused one changes nothing but is answered.
+//! Invariant: commands carry all random values and times; a refused command changes nothing.
 
 pub mod configs;
 pub mod describe;
@@ -49,22 +49,19 @@ pub use topology::{TopologyCommand, TopologyError};
 /// What may be asked of the controller. Variants are only ever added at the end: their order is on disk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// Names the cluster, once; later ones are told the name it has. Random, chosen by the founder.
+    /// Sets the cluster id, which the founder draws at random. Later attempts get the existing id.
     Found {
         /// Kafka's cluster id.
         cluster_id: String,
-        /// Nodes that found it: topics get their default replicas only once so many are registered.
+        /// The number of founding nodes. They count for the default replication factor even before they register.
         founders: u32,
     },
-    /// A node says where it is; on every start.
+    /// A node registers its addresses, on every start.
     RegisterNode(Registration),
     /// A registered node has new addresses.
     UpdateNode(Registration),
-    /// Kafka's CreateTopics, and auto-creation.
     CreateTopics(CreateTopics),
-    /// Kafka's DeleteTopics.
     DeleteTopics(DeleteTopics),
-    /// Kafka's CreatePartitions.
     CreatePartitions(CreatePartitions),
     /// Kafka's AlterConfigs: what is not given returns to its default.
     AlterConfigs(AlterConfigs),
@@ -72,16 +69,14 @@ pub enum Command {
     IncrementalAlterConfigs(IncrementalAlterConfigs),
     /// A block of producer ids for one node (KIP-730).
     AllocateProducerIds(AllocateProducerIds),
-    /// What places replicas, on the terms of the leader that proposes it. The plain forms above are on default terms.
+    /// A command that places replicas, with the proposing leader's [`Terms`]. The plain forms use default terms.
     Place {
-        /// What the leader knows and the log does not.
         terms: Terms,
-        /// The command.
         what: Placing,
     },
-    /// The leader of a partition tells who its members are.
+    /// The leader of a partition reports its voters.
     ReportReplicas(ReportReplicas),
-    /// Long work: begun, steered, advanced.
+    /// Starts, steers or advances a long-running operation.
     Operate(Operate),
     /// Kafka's UpdateFeatures (KIP-584).
     UpdateFeatures(UpdateFeatures),
@@ -94,7 +89,7 @@ pub enum Command {
 /// What the proposer is told.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reply {
-    /// Version of the image after the command: who waits for its effect waits for this version.
+    /// The version of the image after the command. A caller waits for this version to see the effect.
     pub version: u64,
     /// One result per item of the command, in its order.
     pub outcome: Outcome,
@@ -125,7 +120,6 @@ pub enum Outcome {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
 pub struct Error {
-    /// What kind.
     pub code: Code,
     /// In words that name the value refused.
     pub message: String,
@@ -141,35 +135,23 @@ impl Error {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[repr(i16)]
 pub enum Code {
-    /// UNKNOWN_TOPIC_OR_PARTITION.
     UnknownTopic = 3,
-    /// INVALID_TOPIC_EXCEPTION.
     InvalidTopic = 17,
-    /// TOPIC_ALREADY_EXISTS.
     TopicAlreadyExists = 36,
-    /// INVALID_PARTITIONS.
     InvalidPartitions = 37,
-    /// INVALID_REPLICATION_FACTOR.
     InvalidReplicationFactor = 38,
-    /// INVALID_REPLICA_ASSIGNMENT.
     InvalidReplicaAssignment = 39,
-    /// INVALID_CONFIG.
     InvalidConfig = 40,
-    /// INVALID_REQUEST.
     InvalidRequest = 42,
     /// POLICY_VIOLATION: a limit of the cluster.
     PolicyViolation = 44,
-    /// TOPIC_DELETION_DISABLED.
     TopicDeletionDisabled = 73,
-    /// NO_REASSIGNMENT_IN_PROGRESS.
     NoReassignmentInProgress = 85,
     /// INVALID_UPDATE_VERSION: the placement has changed since, or a feature has no such level.
     InvalidUpdateVersion = 95,
-    /// UNKNOWN_TOPIC_ID.
     UnknownTopicId = 100,
     /// DUPLICATE_BROKER_REGISTRATION: the node id belongs to another data folder.
     DuplicateRegistration = 101,
-    /// BROKER_ID_NOT_REGISTERED.
     NodeNotRegistered = 102,
 }
 
@@ -192,7 +174,6 @@ impl ControllerMachine {
         Self::default()
     }
 
-    /// Applies one command.
     pub fn apply(&mut self, at: At, command: Command, out: &mut Out) -> Reply {
         let before = self.image.version;
         let mut draft = (*self.image).clone();
@@ -228,7 +209,8 @@ impl ControllerMachine {
 }
 
 impl Command {
-    /// The command in the form that is right for its content: builds of storage level 1 know no `storage.version`, and read no [`Command::Upgrade`].
+    /// Turns an update of `storage.version` into [`Command::Upgrade`]. Other updates keep the form that builds of storage
+    /// level 1 can decode.
     #[must_use]
     pub fn in_its_form(self) -> Self {
         match self {
@@ -237,7 +219,7 @@ impl Command {
         }
     }
 
-    /// The command as its leader proposes it: on the leader's terms, if it places replicas.
+    /// Attaches the proposing leader's `terms` to a command that places replicas.
     #[must_use]
     pub fn on(self, terms: Terms) -> Self {
         match self {

@@ -1,7 +1,7 @@
 //! A coordinator shard: consumer groups and their committed offsets, replicated. Leaders, generations and fencing are decided
-//! in apply, so that a new coordinator goes on where the old one was, in the middle of a rebalance too.
-//! Soft, and not here: heartbeats, session and rebalance timers, requests that wait. Their outcome comes in as a command.
-//! Invariant: a refused command changes nothing; what a member may be told is a question to the state (`answers`).
+//! in apply, so that a new coordinator continues from the same state, even in the middle of a rebalance.
+//! Heartbeats, timers and waiting requests are not replicated: only their outcomes arrive here, as commands.
+//! Invariant: a refused command changes nothing. Responses to members are derived from the state (`answers`).
 
 pub mod answers;
 pub mod bounds;
@@ -35,20 +35,19 @@ use crate::ids::TopicId;
 pub enum Command {
     /// Kafka's JoinGroup, by a member whose id the coordinator knows or has made.
     Join(Join),
-    /// Everybody who will rejoin has: the initial delay or the rebalance timeout is over.
+    /// Ends the join phase: the initial delay or the rebalance timeout has passed.
     EndJoin(Turn),
     /// Kafka's SyncGroup.
     Sync(Sync),
-    /// Everybody who will ask for the assignment has: the rebalance timeout is over since the join ended.
+    /// Ends the sync phase: the rebalance timeout has passed since the join ended.
     EndSync(Turn),
     /// Kafka's LeaveGroup.
     Leave {
-        /// Which group.
         group: String,
-        /// Who leaves; the generation is not looked at.
+        /// The members that leave. Their generation is ignored.
         members: Vec<Who>,
     },
-    /// A member has not been heard of for its session timeout.
+    /// A member's session has timed out.
     Expire(Who),
     /// Kafka's OffsetCommit.
     Commit(Commit),
@@ -56,36 +55,33 @@ pub enum Command {
     DeleteGroup(String),
     /// Kafka's OffsetDelete (KIP-496): one result per partition.
     DeleteOffsets {
-        /// Which group.
         group: String,
         /// The offsets, each with the name that members subscribe to.
         spots: Vec<(Spot, String)>,
     },
-    /// Forgets offsets that nobody needs (KIP-211), and groups without members and offsets.
+    /// Deletes expired offsets (KIP-211), and groups without members and offsets.
     ExpireOffsets(Retention),
-    /// Topics are deleted: so are their offsets.
+    /// Deletes the offsets of deleted topics.
     ForgetTopics(Vec<TopicId>),
-    /// Kafka's ConsumerGroupHeartbeat, of a member that something changes for.
+    /// A ConsumerGroupHeartbeat that changes the group's state.
     Beat(Beat),
-    /// The topics of the cluster have changed: what a group of the consumer protocol subscribes to now.
+    /// Updates the subscribed topics of a consumer-protocol group after the cluster's topics changed.
     Refresh {
-        /// Which group.
         group: String,
         /// All topics that its members subscribe to, with their partitions.
         topics: Vec<(TopicId, i32)>,
-        /// Which of them each member does.
+        /// The subscribed topics of each member.
         members: Vec<(String, BTreeSet<TopicId>)>,
     },
     /// An operator wants this group to rebalance, though nothing has changed in it.
     Rebalance(String),
-    /// How much the shard may hold from now on, by the settings of the node that leads it.
+    /// Sets the shard's limits, from the settings of its leader's node.
     Bound(Bounds),
 }
 
 /// One rebalance of one group: a timer that comes late finds another generation and changes nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Turn {
-    /// Which group.
     pub group: String,
     /// Its generation when the timer was set.
     pub generation: i32,
@@ -94,24 +90,22 @@ pub struct Turn {
 /// Kafka's SyncGroup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sync {
-    /// Who asks.
     pub who: Who,
     /// The type that the member believes the group has (KIP-559).
     pub protocol_type: Option<String>,
     /// The protocol that it believes was chosen.
     pub protocol: Option<String>,
-    /// Of the leader: each member's assignment.
+    /// Each member's assignment. Only the group's leader sends them.
     pub assignments: Vec<Part>,
 }
 
 /// What the leader assigns to one member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Part {
-    /// Whom.
     pub member: String,
-    /// In the leader's own words.
+    /// The assignment as the leader encoded it.
     pub bytes: Vec<u8>,
-    /// The same, if they are the words of consumers and say nothing more.
+    /// The decoded partitions, if `bytes` is a consumer assignment that holds nothing else.
     pub spots: Option<BTreeSet<Spot>>,
 }
 
@@ -132,45 +126,33 @@ pub enum Reply {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[repr(i16)]
 pub enum Code {
-    /// ILLEGAL_GENERATION.
     #[error("the generation is not the group's current one")]
     IllegalGeneration = 22,
-    /// INCONSISTENT_GROUP_PROTOCOL.
     #[error("the group has another protocol type, or no protocol that all members know")]
     InconsistentGroupProtocol = 23,
-    /// UNKNOWN_MEMBER_ID.
     #[error("the group has no such member")]
     UnknownMemberId = 25,
-    /// REBALANCE_IN_PROGRESS.
     #[error("the group is rebalancing")]
     RebalanceInProgress = 27,
     /// INVALID_COMMIT_OFFSET_SIZE: Kafka's answer to a commit that cannot be kept; clients give up rather than ask again.
     #[error("the coordinator holds as many groups or offsets as it may")]
     InvalidCommitOffsetSize = 28,
-    /// NON_EMPTY_GROUP.
     #[error("the group has members")]
     NonEmptyGroup = 68,
-    /// GROUP_ID_NOT_FOUND.
     #[error("there is no such group")]
     GroupIdNotFound = 69,
-    /// GROUP_MAX_SIZE_REACHED.
     #[error(
         "the group has as many members as it may, they say as much as they may, or the coordinator has no room for the group"
     )]
     GroupMaxSizeReached = 81,
-    /// FENCED_INSTANCE_ID.
     #[error("another member has this group.instance.id")]
     FencedInstanceId = 82,
-    /// GROUP_SUBSCRIBED_TO_TOPIC.
     #[error("the group is subscribed to the topic")]
     GroupSubscribedToTopic = 86,
-    /// FENCED_MEMBER_EPOCH.
     #[error("the member has another epoch: it must give up all partitions and join again")]
     FencedMemberEpoch = 110,
-    /// UNRELEASED_INSTANCE_ID.
     #[error("another member has this group.instance.id and has not left")]
     UnreleasedInstanceId = 111,
-    /// STALE_MEMBER_EPOCH.
     #[error("the member has a newer epoch by now")]
     StaleMemberEpoch = 113,
 }
@@ -187,16 +169,15 @@ impl Code {
 pub struct Group {
     /// Its members, by the protocol that they speak.
     pub kind: Kind,
-    /// What was committed.
     pub offsets: BTreeMap<Spot, Offset>,
 }
 
-/// What protocol the members of a group speak. One without members becomes what the next one speaks.
+/// The protocol of a group. An empty group takes the protocol of the next member that joins.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Kind {
     /// JoinGroup and SyncGroup: a member assigns.
     Classic(Classic),
-    /// ConsumerGroupHeartbeat (KIP-848): the group assigns.
+    /// ConsumerGroupHeartbeat (KIP-848): the coordinator assigns.
     Consumer(Consumer),
 }
 
@@ -232,7 +213,6 @@ impl Kind {
 }
 
 impl Group {
-    /// Whether it has no members.
     pub fn is_empty(&self) -> bool {
         self.kind.is_empty()
     }
@@ -264,7 +244,6 @@ pub struct CoordinatorMachine {
 }
 
 impl CoordinatorMachine {
-    /// Applies one command.
     pub fn apply(&mut self, at: At, command: Command) -> Reply {
         match command {
             Command::Join(join) => Reply::Done(self.join(at, join)),
@@ -290,7 +269,6 @@ impl CoordinatorMachine {
         }
     }
 
-    /// The group of this id, if it exists.
     pub fn group(&self, id: &str) -> Option<&Group> {
         self.groups.get(id)
     }
@@ -337,8 +315,8 @@ impl CoordinatorMachine {
         Ok(())
     }
 
-    /// A group without members becomes one of the consumer protocol; epochs begin anew, since nobody is left to have one. One of
-    /// consumers that speak the classic protocol takes them along.
+    /// Applies a ConsumerGroupHeartbeat. An empty classic group becomes a consumer-protocol group with fresh epochs; a
+    /// classic group of consumers is upgraded with its members.
     fn beat(&mut self, at: At, beat: Beat) -> Result<Beaten, Code> {
         let id = beat.who.group.clone();
         let (joins, has_room) = (beat.who.generation == consumer::JOINS, self.has_room(&id));
@@ -346,7 +324,7 @@ impl CoordinatorMachine {
             Some(Group { kind: kind @ Kind::Consumer(_), .. }) => kind.beat(at, beat),
             Some(Group { kind: Kind::Classic(group), .. }) if !group.members.is_empty() => {
                 let mut taken = Consumer::of(group, &beat).ok_or(Code::GroupIdNotFound)?;
-                // One that was sent away, and with which the group's last member of its protocol went, has to come again.
+                // The group may have been downgraded when this member was expelled: the member must rejoin.
                 joins.then_some(()).ok_or(Code::UnknownMemberId)?;
                 let beaten = taken.beat(at, beat)?;
                 self.groups.entry(id).or_default().kind = Kind::Consumer(taken);

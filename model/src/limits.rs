@@ -5,15 +5,14 @@
 pub const TOPIC_NAME_BYTES_MAX: usize = 249;
 /// Topics in one cluster. The image is cloned (by pointers) for each change, about 1 ms at this size.
 pub const TOPICS_MAX: usize = 20_000;
-/// Deleted topics that the controller remembers, so that a creation repeated after a lost answer does not make one again: more than
-/// are deleted within the ten seconds that a command is repeated for.
+/// Deleted topics that the controller remembers, so that a retried creation does not bring a topic back. Covers the ten
+/// seconds during which a command is retried.
 pub const DELETED_TOPICS_KEPT: usize = 256;
 /// Changes of partitions that an image remembers. A reader that is further behind walks all partitions once.
 pub const JOURNAL_ENTRIES_KEPT: usize = 4_096;
 /// Debug builds check every topic, queue and binding after each command while there are at most so many.
 pub const CHECKED_IN_FULL_MAX: usize = 64;
-/// Exchanges of one virtual host, and bindings of all of them: about 300 bytes each on every node. A binding more or less copies the
-/// pointers of its exchange.
+/// Exchanges of one virtual host. An exchange or a binding takes about 300 bytes on every node.
 pub const EXCHANGES_MAX: usize = 10_000;
 /// See [`EXCHANGES_MAX`].
 pub const BINDINGS_MAX: usize = 100_000;
@@ -25,38 +24,35 @@ pub const PARTITIONS_PER_TOPIC_MAX: i32 = 10_000;
 pub const REPLICAS_PER_NODE_MAX: usize = 20_000;
 /// Topics that one auto-creation entry may make, so that a Metadata request with 10,000 names stays cheap.
 pub const AUTO_CREATED_PER_ENTRY_MAX: usize = 64;
-/// Default partitions of a topic created without a count (reference/kafka.md section 2.2).
+/// Default partitions of a topic created without a count.
 pub const DEFAULT_PARTITIONS: i32 = 4;
 /// Default replicas of a partition, if there are so many nodes.
 pub const DEFAULT_REPLICATION: usize = 3;
 /// Coordinator shards, unless the cluster is told otherwise before the first consumer group: enough to spread groups over a few
 /// nodes, few enough for their heartbeats to cost nothing.
 pub const SHARDS: i32 = 8;
-/// Groups of one shard, unless the coordinator's node is told otherwise: as many as it has sessions for.
+/// Default limit on the groups of one shard.
 pub const GROUPS_PER_SHARD: u32 = 50_000;
-/// Committed offsets of one shard, unless the coordinator's node is told otherwise. They are in memory and in the snapshot, up to
-/// 100 bytes each.
+/// Default limit on the committed offsets of one shard. Each takes up to 100 bytes in memory and in the snapshot.
 pub const OFFSETS_PER_SHARD: u32 = 1_000_000;
 /// A committed offset counts once more for so many bytes of its topic's name and of its metadata.
 pub const BYTES_PER_OFFSET: usize = 64;
-/// Bytes that the members of one group say of themselves (protocols with their metadata, subscriptions): the leader of a classic
-/// group is sent all of it in one answer, and all of it is in the snapshot. A member of a few topics says about 200 bytes.
-/// What the leader assigns to all of them may be as much again.
+/// Bytes of the protocols and subscriptions of one group's members, typically 200 for each. The leader of a classic group
+/// gets them all in one response. The same limit applies separately to the leader's assignments.
 pub const GROUP_METADATA_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Bytes of an id that a client gives a group, or a member of one: Kafka has no rule for groups, and 249 for `group.instance.id`. In a
-/// group that assigns by itself the id of a member stands behind each of its partitions.
+/// Bytes of a group id, member id or instance id. Kafka limits only `group.instance.id`, to 249. A consumer-protocol
+/// group stores a member's id once for each of its partitions.
 pub const GROUP_ID_BYTES_MAX: usize = 1_024;
-/// Bytes of a coordinator shard above which nothing new begins: no group. Offsets and groups at their usual limits, with names of 30
-/// bytes, stay below it. A shard is one snapshot, see [`SNAPSHOT_BYTES_MAX`].
+/// Bytes of a shard above which no group is created. The default limits on offsets and groups stay below it with names of
+/// 30 bytes. A shard is one snapshot, see [`SNAPSHOT_BYTES_MAX`].
 pub const SHARD_BYTES_MAX: usize = 96 * 1024 * 1024;
-/// Bytes of a coordinator shard above which nothing grows: until here the groups that are there go on, with new members, offsets and
-/// assignments.
+/// Bytes of a shard above which existing groups stop growing too.
 pub const SHARD_BYTES_LAST: usize = 112 * 1024 * 1024;
 /// Bytes of the cluster's metadata above which clients add nothing: 100,000 bindings, or a million partitions. They are in memory on every
 /// node, and one snapshot, see [`SNAPSHOT_BYTES_MAX`].
 pub const IMAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Bytes of the cluster's metadata above which replicas are not moved and no operation begins: what repairs a cluster has room where clients
-/// have none.
+/// Bytes of metadata above which reassignments and operations are refused too. The margin over [`IMAGE_BYTES_MAX`] leaves
+/// room to repair a full cluster.
 pub const IMAGE_BYTES_LAST: usize = 96 * 1024 * 1024;
 /// Nodes of one cluster.
 pub const NODES_MAX: usize = 1_000;
@@ -85,7 +81,7 @@ pub const PRODUCER_ID_BLOCK_MAX: i64 = 1_000_000;
 pub const OPERATION_MOVES_MAX: usize = 10_000;
 /// Operations that have not ended: each is looked at several times a second.
 pub const OPERATIONS_OPEN_MAX: usize = 64;
-/// Operations that have ended and are remembered, for whoever comes back to see.
+/// Ended operations that operators can still look up.
 pub const OPERATIONS_KEPT: usize = 64;
 /// Moves that an ended operation keeps: those of all kept operations together are no more than one running operation may have.
 pub const OPERATION_MOVES_KEPT: usize = 150;
@@ -107,13 +103,13 @@ pub const FORGET_PER_APPLY_MAX: usize = 2 * BATCHES_PER_ENTRY_MAX;
 
 /// Bytes of entries between two checkpoints of a partition, at most: what a DeleteRecords in between leaves on disk.
 pub const SEGMENT_BYTES_MAX: u64 = 16 * 1024 * 1024;
-/// And at least, whatever `segment.bytes` says: a checkpoint is a few hundred bytes and a sync.
+/// Fewest bytes between two checkpoints, whatever `segment.bytes` says: each costs a few hundred bytes and a sync.
 pub const SEGMENT_BYTES_MIN: u64 = 4 * 1024;
 /// Time between two checkpoints at least, ms, for the same reason.
 pub const SEGMENT_MS_MIN: i64 = 1_000;
-/// A checkpoint is taken only behind so many times its own bytes of entries, so that checkpoints stay a tenth of a log.
+/// The entries between two checkpoints are at least this many times the size of a checkpoint.
 pub const CHECKPOINT_SHARE: u64 = 10;
-/// And, in a log that keeps much, behind this part of it: about so many checkpoints exist.
+/// A long log spaces its checkpoints so that about this many exist.
 pub const CHECKPOINTS_KEPT: u64 = 256;
 
 /// Batches of one producer that a retry is compared with. Kafka's NUM_BATCHES_TO_RETAIN: clients keep at
@@ -126,14 +122,14 @@ pub const PRODUCERS_PER_PARTITION_MAX: usize = 10_000;
 /// Expired producers dropped by one apply, so that no single apply stalls.
 pub const PRODUCER_EXPIRE_PER_APPLY_MAX: usize = 64;
 
-/// Bytes of what one cursor remembers of single messages: eight million with a time each. Beyond it nothing more may be said of any;
-/// accepting goes on. All of it is in a checkpoint, which is one value and one frame between nodes, and encoded half as large again at most.
+/// Bytes of a cursor's per-message state: eight million messages with a time each. Beyond it no state is added, but
+/// messages can still be acknowledged. A checkpoint holds it all, encoded at most 1.5 times as large.
 pub const CURSOR_BYTES_MAX: usize = 80 * 1024 * 1024;
-/// What one message can add to that, at most: a chunk and two blocks of its own, or a letter.
+/// The most that one message adds to a cursor's state: a chunk and two blocks, or a dead letter.
 pub const CURSOR_MESSAGE_BYTES: usize = 448;
 /// Cursors on one log: a queue has one. More need checkpoints in parts, or less for each.
 pub const CURSORS_PER_LOG_MAX: usize = 1;
-/// Records of one publish that say something of themselves: so many fit into an entry's batches of usual size.
+/// Records of one publish that carry per-message metadata: as many as fit into an entry of usual batches.
 pub const CURSOR_FACTS_MAX: usize = 64 * 1024;
 /// Messages that one settlement releases or sends to dead letters, so that no apply stalls. Accepting has no bound: it is cheap.
 pub const CURSOR_SETTLE_MAX: usize = 64 * 1024;
@@ -144,17 +140,17 @@ pub const CONSUMER_HELD_SHARE: usize = 20_000;
 /// Unacknowledged messages of a queue from which no consumer gets more than its share. A gateway names all that it holds to a new
 /// leader in one request of 16 MiB, with up to 23 bytes for a message.
 pub const QUEUE_HELD_MAX: usize = 500_000;
-/// Times that have come and are forgotten by one apply, for the same reason.
+/// Elapsed delays that one apply clears, so that no apply stalls.
 pub const CURSOR_WAKE_PER_APPLY_MAX: usize = 1_024;
 /// Virtual hosts of a cluster.
 pub const VHOSTS_MAX: usize = 1_000;
-/// Policies of a virtual host: each is held against each of its queues when the topology changes.
+/// Policies of a virtual host: each is matched against each of its queues.
 pub const POLICIES_MAX: usize = 100;
-/// Keys of messages that shall come once, of one log: about 100 bytes each.
+/// Deduplication keys of one log, about 100 bytes each.
 pub const RECENT_KEYS_MAX: usize = 64 * 1024;
-/// Targets of one dead message: an exchange may route it to many queues, and each is a letter in the state.
+/// Target queues of one dead-lettered message: the state holds a dead letter for each.
 pub const DEAD_TARGETS_MAX: usize = 1_000;
-/// Targets of all dead messages of a cursor, and sources of those that come to a queue, about 100 bytes each.
+/// Dead-letter targets of a cursor, and dead-letter sources of a queue, about 100 bytes each.
 pub const TARGETS_MAX: usize = 10_000;
 /// See [`TARGETS_MAX`].
 pub const SOURCES_MAX: usize = 10_000;
@@ -178,7 +174,7 @@ const _: () = assert!(
 const _: () = assert!(COMMAND_BYTES_MAX < ENTRY_BYTES_MAX);
 const _: () = assert!(SHARD_BYTES_MAX < SHARD_BYTES_LAST && IMAGE_BYTES_MAX < IMAGE_BYTES_LAST);
 const _: () = assert!(SHARD_BYTES_LAST < SNAPSHOT_BYTES_MAX);
-// One group whose members and leader say as much as they may leaves room for others.
+// A group with the largest allowed metadata and assignments leaves room for other groups.
 const _: () = assert!(2 * GROUP_METADATA_BYTES_MAX < SHARD_BYTES_MAX);
 // What is never refused, and bounded by number: nodes with their listeners, removed nodes, deleted topics, changed config keys.
 const _: () = assert!(

@@ -32,41 +32,33 @@ pub enum ConfigResource {
     ClientMetrics(String),
 }
 
-/// The command: each resource has these values and no others afterwards.
+/// Replaces all configs of each resource.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AlterConfigs {
-    /// Values by resource.
     pub changes: Vec<(ConfigResource, Configs)>,
-    /// Only check.
     pub validate_only: bool,
 }
 
-/// The command: each resource is changed by these steps.
+/// Changes single keys of each resource.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IncrementalAlterConfigs {
-    /// Steps by resource.
     pub changes: Vec<IncrementalChange>,
-    /// Only check.
     pub validate_only: bool,
 }
 
 /// Steps for one resource.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IncrementalChange {
-    /// Which.
     pub resource: ConfigResource,
     /// In order.
     pub ops: Vec<ConfigOp>,
 }
 
-/// One step.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigOp {
-    /// The key.
     pub key: String,
-    /// What to do.
     pub kind: OpKind,
-    /// With what; not needed to delete.
+    /// Ignored by `Delete`.
     pub value: Option<String>,
 }
 
@@ -77,9 +69,7 @@ pub struct ConfigChange {
     pub version: u64,
     /// When, ms since 1970.
     pub at_ms: i64,
-    /// Whose.
     pub resource: ConfigResource,
-    /// The key.
     pub key: String,
     /// What the resource had set; none if nothing.
     pub before: Option<String>,
@@ -91,7 +81,6 @@ pub struct ConfigChange {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[repr(i8)]
 pub enum OpKind {
-    /// The value is this.
     Set = 0,
     /// Back to the default.
     Delete = 1,
@@ -272,7 +261,7 @@ impl Image {
         Ok(())
     }
 
-    /// Notes each key that is not what it was; the oldest notes go.
+    /// Records each changed key in the history, and drops the oldest records beyond the limit.
     fn remember_changes(&mut self, resource: &ConfigResource, before: &Configs, after: &Configs, now_ms: i64) {
         let version = self.version + 1;
         let changes = &mut Arc::make_mut(&mut self.settings).changes;

@@ -25,7 +25,6 @@ pub enum Source {
     Cluster = 3,
     /// In the node's own config file.
     Static = 4,
-    /// Nobody set it.
     Default = 5,
     /// Set on the subscription to client metrics.
     ClientMetrics = 7,
@@ -33,7 +32,7 @@ pub enum Source {
     Group = 8,
 }
 
-/// One value that stands behind another.
+/// The value of a key at one source, as in Kafka's config synonyms.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Synonym<'a> {
     /// The key it is set by.
@@ -186,7 +185,7 @@ impl Image {
         })
     }
 
-    /// Whether naming a topic makes it.
+    /// Whether a topic is created when a client first names it.
     pub fn auto_creates_topics(&self, node: Option<NodeId>) -> bool {
         self.broker_value("auto.create.topics.enable", node) == "true"
     }

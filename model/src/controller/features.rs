@@ -1,5 +1,5 @@
 //! UpdateFeatures (KIP-584): which features of the cluster are final, and at which level.
-//! Invariant: a level is one that this table has; what nobody has set is at the level that every cluster was founded with, which never changes.
+//! Invariant: a feature is at a supported level. An unset feature is at its `founded` level, which no build may change.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,38 +15,32 @@ pub struct Feature {
     pub name: &'static str,
     /// The lowest level that this version of Flotilla can work at; 0 is off.
     pub min: i16,
-    /// The highest.
     pub max: i16,
-    /// The level of a cluster that was never told another.
+    /// The level until an operator sets another.
     pub founded: i16,
 }
 
 /// Groups of the consumer protocol (KIP-848).
 pub const GROUP_VERSION: Feature = Feature { name: "group.version", min: 0, max: 1, founded: 1 };
-/// Which Kafka this is like, for clients and tools that ask: 25 is 4.0. Nothing here depends on it, so that it has one level.
+/// The Kafka version reported to clients and tools: 25 is 4.0. No behaviour depends on it.
 pub const METADATA_VERSION: Feature = Feature { name: "metadata.version", min: 25, max: 25, founded: 25 };
 /// What the cluster stores. A level is the number of the data folders' format, and of all that is written first at that level: commands,
 /// rows, snapshots. Raised when all nodes know the new level; never lowered, since an older build cannot read what was written since.
 pub const STORAGE_VERSION: Feature = Feature { name: "storage.version", min: 1, max: 3, founded: 1 };
-/// All, by name.
 pub const FEATURES: [Feature; 3] = [GROUP_VERSION, METADATA_VERSION, STORAGE_VERSION];
 
-/// Levels by feature, where somebody set one.
+/// The levels that were set, by feature name.
 pub type Levels = BTreeMap<String, i16>;
 
-/// The command: all of it or nothing.
+/// Applies all updates or none.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UpdateFeatures {
-    /// Which features get which levels.
     pub updates: Vec<FeatureUpdate>,
-    /// Only check.
     pub validate_only: bool,
 }
 
-/// One of them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FeatureUpdate {
-    /// Its name.
     pub name: String,
     /// The new level.
     pub level: i16,
@@ -75,7 +69,7 @@ impl Image {
             levels.extend(update.updates.into_iter().map(|update| (update.name, update.level)));
             return results;
         }
-        // One that is refused takes the others with it, as in Kafka.
+        // One refused update fails the whole request, as in Kafka.
         let spoiled = || Error::new(Code::InvalidUpdateVersion, "another feature of the request was refused");
         results.into_iter().map(|result| result.and_then(|()| Err(spoiled()))).collect()
     }

@@ -1,6 +1,6 @@
-//! What a command would add to the cluster's metadata, and whether there is room for it: the controller's leader asks before it proposes.
-//! Never asked by apply: replicas of other versions would decide otherwise.
-//! Invariant: what does not grow is always let in, and so is what a node needs to take part.
+//! Estimates how much a command adds to the metadata. The controller's leader checks for room before it proposes.
+//! Apply never checks this: replicas of other builds could decide differently.
+//! Invariant: node registrations, and commands that add nothing, are always admitted.
 
 use super::{
     AlterReplicas, Code, Command, ConfigOp, ConfigResource, CreatePartitions, CreateTopics, Error, Image,
@@ -20,10 +20,10 @@ const FRAME_BYTES: usize = 256;
 const REPLICA_BYTES: usize = 3 * 9;
 
 impl Image {
-    /// Lets a command in, which is to be proposed; gives the bytes that it adds at most.
+    /// Admits a command for proposal. Returns an upper bound of the bytes that it adds.
     ///
     /// # Errors
-    /// What the client is told: there is no room.
+    /// The refusal for the client, if the metadata has no room.
     pub fn admit(&self, command: &Command, tally: &mut Tally) -> Result<usize, Outcome> {
         let growth = self.growth(command);
         let max = match command {
@@ -89,7 +89,7 @@ impl Image {
             Command::Operate(Operate::Steer { note, .. }) => stored(note),
             Command::Operate(Operate::Restore(_)) => NAME_BYTES_MAX,
             Command::Found { cluster_id, .. } => cluster_id.len(),
-            // Bounded by their number, and needed.
+            // The cluster cannot work without these commands, and limits on counts bound their size.
             Command::RegisterNode(_)
             | Command::UpdateNode(_)
             | Command::DeleteTopics(_)
@@ -146,7 +146,7 @@ impl Image {
             match (op.kind, known) {
                 (OpKind::Delete | OpKind::Subtract, Some(_)) | (OpKind::Delete, None) => 0,
                 (OpKind::Set, Some(known)) => given.saturating_sub(stored(known)),
-                // The length of what is there may become longer, too.
+                // The length prefix of the value may grow too.
                 (OpKind::Append, Some(_)) => given + 4,
                 (_, None) => {
                     let inherited = change.resource.key(&op.key).map(|key| self.inherited(&change.resource, key));
@@ -247,7 +247,7 @@ impl Vhost {
 }
 
 impl Command {
-    /// What the proposer is told of a command that was not proposed.
+    /// The outcome of a command that is refused before it is proposed.
     pub fn refused(&self, why: &str) -> Outcome {
         let error = || Error::new(Code::PolicyViolation, why);
         let each = |count: usize| Outcome::Each((0..count).map(|_| Err(error())).collect());

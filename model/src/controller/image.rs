@@ -33,21 +33,19 @@ pub struct Settings {
     pub nodes: BTreeMap<NodeId, Configs>,
     /// The config keys that were changed last, of topics too, oldest first.
     pub changes: VecDeque<ConfigChange>,
-    /// Levels of features, where somebody set one.
+    /// The feature levels that were set.
     pub features: Levels,
     /// Configs of groups and of subscriptions to client metrics; no entry is empty. Stored in [`Level3`].
     #[serde(skip)]
     pub named: Arc<BTreeMap<ConfigResource, Configs>>,
 }
 
-/// One registered node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Node {
-    /// Its number.
     pub id: NodeId,
     /// Its data folder.
     pub store: StoreId,
-    /// Where it is, by listener name ("kafka", "peer", "admin", ...).
+    /// The node's addresses, by listener name ("kafka", "peer", "admin", ...).
     pub listeners: BTreeMap<String, Endpoint>,
     /// Its rack, if its operator named one.
     pub rack: Option<String>,
@@ -64,14 +62,11 @@ impl Node {
     }
 }
 
-/// One topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Topic {
-    /// Its UUID.
     pub id: TopicId,
-    /// Its name.
     pub name: String,
-    /// What was set on it; the rest are defaults.
+    /// The configs that override defaults.
     pub configs: Configs,
     /// By partition index.
     pub partitions: Vec<Partition>,
@@ -90,15 +85,14 @@ pub struct Image {
     pub nodes: BTreeMap<NodeId, Arc<Node>>,
     /// Topics by name.
     pub topics: SharedMap<Arc<str>, Arc<Topic>>,
-    /// What was set for the cluster and its nodes.
     pub settings: Arc<Settings>,
     /// The next partition gets this group.
     pub next_group: GroupId,
     /// The next block of producer ids begins here.
     pub next_producer_id: i64,
-    /// What nodes are meant to do that do not simply serve.
+    /// The nodes that are drained or leaving.
     pub duties: BTreeMap<NodeId, Duty>,
-    /// Long work that goes on, or has ended lately.
+    /// Open and recently ended operations.
     pub operations: BTreeMap<u64, Arc<Operation>>,
     /// Nodes that were removed.
     pub retired: Arc<Retirements>,
@@ -113,31 +107,18 @@ pub struct Image {
 /// An image without its indexes, as stored in a Raft snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Snapshot {
-    /// See [`Image`].
     pub cluster_id: String,
-    /// See [`Image`].
     pub founders: u32,
-    /// See [`Image`].
     pub version: u64,
-    /// See [`Image`].
     pub nodes: Vec<Node>,
-    /// See [`Image`].
     pub topics: Vec<Topic>,
-    /// See [`Image`].
     pub settings: Settings,
-    /// See [`Image`].
     pub next_group: GroupId,
-    /// See [`Image`].
     pub next_producer_id: i64,
-    /// See [`Image`].
     pub deleted: Vec<CreatedTopic>,
-    /// See [`Image`].
     pub duties: BTreeMap<NodeId, Duty>,
-    /// See [`Image`].
     pub operations: Vec<Operation>,
-    /// See [`Image`].
     pub retired: Retirements,
-    /// See [`Image`].
     pub topology: Vec<VhostSnapshot>,
     /// Present from storage level 3 on. Version 2 of the snapshot stores it behind the other fields.
     #[serde(skip)]
@@ -186,17 +167,15 @@ impl Topic {
 }
 
 impl Image {
-    /// The topic of this name.
     pub fn topic(&self, name: &str) -> Option<&Arc<Topic>> {
         self.topics.get(name)
     }
 
-    /// The topic of this id.
     pub fn topic_by_id(&self, id: TopicId) -> Option<&Arc<Topic>> {
         self.indexes.by_id.get(&id)
     }
 
-    /// What came of an earlier attempt to create the topic of this id, also if it has been deleted since.
+    /// The result of an earlier creation of this topic id, even if the topic was recently deleted.
     pub(super) fn made(&self, id: TopicId) -> Option<CreatedTopic> {
         let deleted = self.deleted.iter().find(|topic| topic.id == id).map(|topic| (**topic).clone());
         self.topic_by_id(id).map(|topic| CreatedTopic::from(&**topic)).or(deleted)
@@ -231,7 +210,7 @@ impl Image {
         self.groups_of_node_from(node, GroupId(0))
     }
 
-    /// Those whose group is `first` or later.
+    /// Like [`Self::groups_of_node`], starting at group `first`.
     pub fn groups_of_node_from(
         &self,
         node: NodeId,
@@ -367,7 +346,7 @@ impl Image {
     }
 }
 
-/// Whether a check after a command may walk so many things.
+/// Whether the check after a command visits all `count` items.
 pub(super) fn is_checked_in_full(count: usize) -> bool {
     cfg!(debug_assertions) && count <= limits::CHECKED_IN_FULL_MAX
 }

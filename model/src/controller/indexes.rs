@@ -74,7 +74,7 @@ impl Indexes {
         }
     }
 
-    /// Neighbours share a block.
+    /// Consecutive groups of consecutive partitions share a block.
     fn add_group(&mut self, group: GroupId, topic: TopicId, index: i32) {
         let before = self.by_group.range(..=group).next_back();
         if let Some((&first, &block)) = before {

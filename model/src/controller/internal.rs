@@ -1,5 +1,5 @@
-//! The topic that clients do not own: each partition of `__consumer_offsets` is a coordinator shard. It is a topic so that
-//! placement, failover and moves of a shard are those of partitions; its rafts replicate another machine.
+//! The internal topic `__consumer_offsets`, whose partitions are the coordinator shards. Shards are placed, moved
+//! and failed over like other partitions, but their Raft groups replicate the coordinator's machine.
 //! Invariant: the number of its partitions never changes, since a group's shard follows from it.
 
 use crate::balance::Move;
@@ -8,7 +8,6 @@ use crate::controller::{Code, Error, Image, Partition, Topic};
 use crate::ids::{PartitionIndex, TopicId};
 use crate::limits;
 
-/// Kafka's name of it.
 pub const CONSUMER_OFFSETS: &str = "__consumer_offsets";
 const REPLICATION: &str = "offsets.topic.replication.factor";
 
@@ -18,7 +17,6 @@ pub fn is_internal(name: &str) -> bool {
 }
 
 impl Topic {
-    /// See [`is_internal`].
     pub fn is_internal(&self) -> bool {
         is_internal(&self.name)
     }
@@ -46,7 +44,7 @@ impl Image {
         }
     }
 
-    /// What gives shards the replicas that they would get now: they were made when there were fewer nodes.
+    /// The moves that add replicas to shards which were created while the cluster had fewer nodes.
     pub fn thin_shards(&self, terms: &Terms) -> Vec<Move> {
         let shards = self.topic(CONSUMER_OFFSETS).map(|topic| &topic.partitions);
         let wanted = self.default_replication_of(CONSUMER_OFFSETS);
@@ -69,7 +67,7 @@ impl Image {
     pub(super) fn default_replication_of(&self, name: &str) -> usize {
         match is_internal(name) {
             true => match self.replication_by(REPLICATION) {
-                // Of two replicas neither may be lost: a second node that is only tried out would take all groups with it.
+                // Round down to an odd count: with two replicas, losing either node would stop all groups.
                 fewer if fewer < self.replication_wanted(REPLICATION) => (fewer - 1) | 1,
                 all => all,
             },

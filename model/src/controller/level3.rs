@@ -40,7 +40,7 @@ impl Command {
         }
     }
 
-    /// What the proposer is told of such a command while the cluster stores at a lower level.
+    /// The outcome of a command that needs level 3 while the cluster stores at a lower level.
     pub fn refused_below_level3(&self) -> Outcome {
         self.refused(&format!(
             "this change needs level {LEVEL} of {}: upgrade every node, then run `flotilla cluster features finalize`",

@@ -1,6 +1,6 @@
 //! RegisterNode, UpdateNode and the founding of the cluster.
-//! Invariant: a node id belongs to one data folder, and a data folder to one node id. A lost one is replaced by an empty one only
-//! when its node is dead and no partition loses its majority; it never comes back.
+//! Invariant: node ids and data folders map one to one. An empty folder replaces a lost folder only while the node
+//! is dead and every partition keeps its majority. The lost folder can never register again under that id.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +23,6 @@ pub struct Endpoint {
     pub port: u16,
 }
 
-/// What a node says of itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Registration {
     /// Its number, from 1.
@@ -32,7 +31,6 @@ pub struct Registration {
     pub store: StoreId,
     /// By listener name.
     pub listeners: BTreeMap<String, Endpoint>,
-    /// Its rack.
     pub rack: Option<String>,
 }
 
@@ -78,7 +76,7 @@ impl Image {
         (changed, Outcome::Node(result.map(|(_, epoch)| epoch)))
     }
 
-    /// A registered node whose data folder is lost comes back with an empty one: it gets new replicas for all it had.
+    /// Registers the empty data folder of a node that lost its old folder, and renews all of the node's replicas.
     pub(super) fn replace_store(&mut self, registration: Registration, terms: &Terms) -> (bool, Outcome) {
         let result = self.try_replace(registration, terms);
         (result.is_ok(), Outcome::Node(result))

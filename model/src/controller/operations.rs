@@ -1,6 +1,6 @@
-//! Long work on the cluster as data: what is to be moved, how far it is, and what nodes are meant to do. The controller's leader
-//! carries it out, whoever that is; here is only what is wanted and what is done.
-//! Invariants: an operation that has ended never changes again; of ended ones a bounded number is kept, with their first moves.
+//! Long-running operations: their planned moves, their progress, and the duties of nodes.
+//! The controller's current leader carries them out; this file only records them.
+//! Invariants: an ended operation never changes; a bounded number of ended operations is kept, with their first moves.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,28 +20,26 @@ pub use standing::Standing;
 /// The first level of `storage.version` at which an ended operation keeps moves.
 const KEEPS_MOVES: i16 = 3;
 
-/// Long work, and how far it is.
+/// A long-running operation and its progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operation {
     /// Its number, from 1.
     pub id: u64,
-    /// Chosen by who asked for it, so that it is not begun twice when an answer was lost.
+    /// An idempotency token from the requester: a retry does not start a second operation.
     pub token: u64,
-    /// What it is.
     pub kind: OperationKind,
-    /// How it stands.
     pub state: OperationState,
     /// When it was begun, ms since 1970.
     pub started_ms: i64,
     /// When it changed last, ms since 1970.
     pub changed_ms: i64,
-    /// Partitions that change; only the first ones once it has ended.
+    /// The planned moves. An ended operation keeps at most the first few.
     pub moves: Vec<Move>,
-    /// Which of them are done, by place.
+    /// The indexes of the finished `moves`.
     pub done: BTreeSet<u32>,
-    /// How many there are, or were; of a drain the leaderships that there were at first.
+    /// The number of moves; for a drain, the number of leaderships at its start.
     pub total: u32,
-    /// How many of them are done.
+    /// The finished part of `total`.
     pub finished: u32,
     /// Bytes to copy in all.
     pub bytes: u64,
@@ -51,12 +49,11 @@ pub struct Operation {
     pub note: String,
 }
 
-/// What an operation is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OperationKind {
-    /// Levels what nodes carry.
+    /// Evens out the load of the nodes.
     Rebalance,
-    /// Moves partitions to where somebody wants them.
+    /// Moves partitions to given nodes.
     Move,
     /// Takes all leaderships from a node; its replicas stay.
     Drain(NodeId),
@@ -65,7 +62,6 @@ pub enum OperationKind {
 }
 
 impl OperationKind {
-    /// The node that it is about.
     pub fn node(self) -> Option<NodeId> {
         match self {
             OperationKind::Drain(node) | OperationKind::Decommission(node) => Some(node),
@@ -74,85 +70,71 @@ impl OperationKind {
     }
 }
 
-/// How an operation stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OperationState {
-    /// It is carried out.
     Running,
-    /// Nothing new is begun.
+    /// No further move starts.
     Paused,
     /// Ended on demand.
     Cancelled,
-    /// All is done.
     Finished,
     /// It cannot be done; the note says why.
     Failed,
 }
 
 impl OperationState {
-    /// Whether nothing comes after it.
+    /// Whether the state is final.
     pub fn is_end(self) -> bool {
         !matches!(self, OperationState::Running | OperationState::Paused)
     }
 }
 
-/// What a node is meant to do besides serving; nodes without one serve.
+/// A restriction on a node. A node without a duty serves normally.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Duty {
-    /// It leads nothing.
+    /// The node gives up its leaderships.
     Drained,
-    /// It leads and holds nothing.
+    /// The node gives up its leaderships and its replicas.
     Leaving,
 }
 
-/// The commands.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Operate {
-    /// Begins an operation.
     Start {
-        /// See [`Operation`].
         token: u64,
-        /// See [`Operation`].
         kind: OperationKind,
-        /// See [`Operation`].
         moves: Vec<Move>,
-        /// See [`Operation`].
         total: u32,
     },
-    /// Pauses, resumes or ends one.
+    /// Pauses, resumes or ends an operation.
     Steer {
-        /// Which.
         id: u64,
         /// `Running`, `Paused`, or how it ends.
         to: OperationState,
-        /// The new note.
         note: String,
     },
-    /// What was done since.
     Progress(Progress),
-    /// Lets a node serve again, and ends the operation that took something from it.
+    /// Clears a node's duty and cancels its open drain or decommission.
     Restore(NodeId),
 }
 
 /// What the controller's leader did for an operation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
-    /// Of which operation.
     pub id: u64,
-    /// Moves that are done now, by place.
+    /// The indexes of newly finished moves.
     pub done: BTreeSet<u32>,
     /// Moves that go elsewhere, because a node died.
     pub changed: BTreeMap<u32, Vec<NodeId>>,
-    /// More moves, of what came meanwhile.
+    /// Moves to append to the plan.
     pub more: Vec<Move>,
     /// Of a drain: leaderships handed over so far.
     pub handed_over: Option<u32>,
-    /// The new note.
     pub note: String,
 }
 
 impl Operation {
-    /// The moves that are left, with their places.
+    /// The unfinished moves, with their indexes.
     pub fn left(&self) -> impl Iterator<Item = (u32, &Move)> {
         (0..).zip(&self.moves).filter(|(place, _)| !self.done.contains(place))
     }
@@ -188,7 +170,6 @@ impl Operation {
 }
 
 impl Image {
-    /// What a node is meant to do besides serving.
     pub fn duty(&self, node: NodeId) -> Option<Duty> {
         self.duties.get(&node).copied()
     }
@@ -268,7 +249,7 @@ impl Image {
         Ok(id)
     }
 
-    /// A partition on `node` that none of its other nodes is meant to lead: a drain would never end.
+    /// A partition that no other node may lead, so that a drain of `node` would never end.
     fn left_without_leader(&self, node: NodeId) -> Option<String> {
         let leads = |other: NodeId| other != node && self.duty(other).is_none();
         let led = |partition: &Partition| partition.wanted().map(|replica| replica.node()).any(leads);
@@ -276,7 +257,7 @@ impl Image {
         left.next().map(|(topic, index, _)| format!("{}-{index}", topic.name))
     }
 
-    /// Drops the oldest that have ended; the newest stays in any case, so that no number is given twice.
+    /// Drops the oldest ended operations. The newest always stays, so that no id is reused.
     fn forget_operations(&mut self) {
         let ended = self.operations.values().filter(|operation| operation.state.is_end());
         let ended: Vec<u64> = ended.map(|operation| operation.id).collect();

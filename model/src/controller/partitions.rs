@@ -10,19 +10,15 @@ use crate::controller::topology::refuse_growth;
 use crate::controller::{Code, Error, Image, Topic};
 use crate::ids::NodeId;
 
-/// The command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreatePartitions {
-    /// Which topics grow.
     pub topics: Vec<MorePartitions>,
-    /// Only check.
     pub validate_only: bool,
 }
 
 /// A topic to grow.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MorePartitions {
-    /// Its name.
     pub topic: String,
     /// Partitions afterwards.
     pub count: i32,

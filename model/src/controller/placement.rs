@@ -1,6 +1,6 @@
-//! Where new replicas go: on living nodes first, those with the fewest, on racks not used yet; leaders balanced likewise.
-//! Deterministic: ties go to the lower node id; who lives is what the proposing leader says in the command's terms.
-//! Invariant: the nodes held for dead are never a majority of a placed partition, and never its preferred leader.
+//! Places new replicas: live nodes first, then unused racks, then the least loaded nodes. Balances preferred leaders too.
+//! Deterministic: ties go to the lower node id, and the command's [`Terms`] say which nodes are dead.
+//! Invariant: dead nodes are never a majority of a placed partition, and never its preferred leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,10 +14,10 @@ use crate::controller::{
 use crate::ids::NodeId;
 use crate::limits;
 
-/// What the proposing leader knows and the log does not, as far as placement depends on it.
+/// The inputs of placement that only the proposing leader knows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Terms {
-    /// Nodes held for dead: at most as many as are registered, unknown ones mean nothing.
+    /// The nodes that the leader considers dead. Unregistered ids are ignored.
     pub dead: BTreeSet<NodeId>,
     /// No node gets more replicas than this, nor than [`limits::REPLICAS_PER_NODE_MAX`].
     pub replicas_per_node_max: u32,
@@ -29,18 +29,17 @@ impl Default for Terms {
     }
 }
 
-/// The commands that place replicas, or depend on who lives.
+/// The commands that place replicas, or depend on which nodes are alive.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Placing {
     /// Kafka's CreateTopics, and auto-creation.
     CreateTopics(CreateTopics),
-    /// Kafka's CreatePartitions.
     CreatePartitions(CreatePartitions),
     /// Kafka's AlterPartitionReassignments.
     AlterReplicas(AlterReplicas),
     /// A node has lost its data folder and comes back with an empty one.
     ReplaceStore(Registration),
-    /// A decommissioned node that is dead is to be forgotten.
+    /// Removes a node that is decommissioned and dead.
     RemoveNode(NodeId),
     /// Exchanges, queues and bindings.
     Topology(Box<TopologyCommand>),
@@ -127,7 +126,7 @@ impl Loads {
         Ok(chosen)
     }
 
-    /// Chooses more nodes beside those given, up to so many replicas, of which so many may be dead.
+    /// Extends `chosen` to `replication` nodes, with at most `dead_max` dead nodes.
     pub(super) fn fill(
         &self,
         mut chosen: Vec<NodeId>,
@@ -191,7 +190,7 @@ impl Loads {
         Ok(())
     }
 
-    /// Checks the nodes that the replicas of a partition shall move to, which are on `known` nodes now.
+    /// Checks the target `nodes` of a reassignment. `known` are the partition's current nodes.
     pub(super) fn check_wanted(&self, nodes: &[NodeId], known: &[NodeId]) -> Result<(), Error> {
         let refuse = |message: String| Err(Error::new(Code::InvalidReplicaAssignment, message));
         let old = |node: &NodeId| known.contains(node);

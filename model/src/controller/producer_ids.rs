@@ -9,10 +9,8 @@ use crate::ids::NodeId;
 use crate::limits;
 use crate::planted::{self, Bug};
 
-/// The command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AllocateProducerIds {
-    /// Who asks.
     pub node: NodeId,
     /// How many; [`limits::PRODUCER_ID_BLOCK`] is usual.
     pub count: i64,
@@ -21,9 +19,7 @@ pub struct AllocateProducerIds {
 /// Ids `first .. first + count`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProducerIdBlock {
-    /// The first id.
     pub first: i64,
-    /// How many.
     pub count: i64,
 }
 

@@ -1,5 +1,5 @@
-//! Changing the replicas of a partition: what is wanted beside what there is, in the words of KRaft's PartitionRecord (replicas,
-//! adding, removing). The partition's leader moves its members towards what is wanted and reports; then those removed are gone.
+//! Reassigns the replicas of a partition, with the fields of KRaft's PartitionRecord (replicas, adding, removing).
+//! The partition's leader changes its Raft membership and reports the result, which finishes the reassignment.
 //! Invariants: a replica id is given once in a group; no replica is dropped before the change that removes it is finished.
 
 use std::collections::BTreeSet;
@@ -22,12 +22,12 @@ pub struct Partition {
     pub revision: u32,
     /// Every replica: first those wanted, the preferred leader before all, then those being removed.
     pub replicas: Vec<ReplicaId>,
-    /// Those of them that came since the last change was finished.
+    /// The replicas added since the last finished change.
     pub adding: BTreeSet<ReplicaId>,
-    /// Those of them that are not wanted; they stay until the change is finished.
+    /// The replicas that are dropped when the change finishes.
     pub removing: BTreeSet<ReplicaId>,
-    /// Whether a change was asked for that is not finished. A change that was cancelled is not before its leader says so: it may
-    /// have gone on meanwhile, though nothing is added or removed any more.
+    /// Whether a change is in progress. A cancelled change stays in progress until the leader reports, since the leader
+    /// may already have changed the membership.
     pub is_changing: bool,
     /// Whether a change was ever finished: until then the first replicas may still have to found the group.
     pub is_settled: bool,
@@ -46,7 +46,7 @@ impl Partition {
         distinct(self.replicas.iter().copied())
     }
 
-    /// The replicas that there are once no change is under way.
+    /// The target replicas.
     pub fn wanted(&self) -> impl Iterator<Item = ReplicaId> {
         self.replicas.iter().copied().filter(|replica| !self.removing.contains(replica))
     }
@@ -66,12 +66,12 @@ impl Partition {
         self.replicas.iter().copied().filter(|replica| replica.node() == node).max()
     }
 
-    /// Who founds the group, if that may be necessary still.
+    /// The replicas that initialize the Raft group; `None` once a change has finished.
     pub fn founders(&self) -> Option<Vec<ReplicaId>> {
         (!self.is_settled).then(|| self.before().filter(|replica| replica.revision() == 1).collect())
     }
 
-    /// Wants exactly `wanted` from now on, and keeps the others until that is so.
+    /// Sets the target replicas. The other replicas stay until the change finishes.
     fn want(&mut self, wanted: Vec<ReplicaId>) {
         let before: BTreeSet<ReplicaId> = self.before().collect();
         let others: Vec<ReplicaId> = self.replicas.iter().copied().filter(|old| !wanted.contains(old)).collect();
@@ -82,7 +82,7 @@ impl Partition {
         self.revision += 1;
     }
 
-    /// The id of a new replica on `node`, in the revision that comes.
+    /// The id of a new replica on `node`, in the next revision.
     fn fresh(&self, node: NodeId) -> ReplicaId {
         let revision = if planted::is(Bug::ReplicaIdReused) { 1 } else { self.revision + 1 };
         let replica = ReplicaId::new(node, revision);
@@ -105,14 +105,14 @@ impl Partition {
         true
     }
 
-    /// Whether the replicas of before are a majority without those on `node`, and without those that are being renewed.
+    /// Whether the original replicas keep a majority without `node` and without the replicas that are being renewed.
     pub(super) fn outlives(&self, node: NodeId) -> bool {
         let is_there = |replica: &ReplicaId| self.replica_on(replica.node()) == Some(*replica);
         let others = self.before().filter(|replica| replica.node() != node && is_there(replica));
         others.count() > self.before().count() / 2
     }
 
-    /// Whether a replica on `node` still votes that is not wanted there any more.
+    /// Whether `node` holds a replica but is not among the targets.
     pub(super) fn leaves(&self, node: NodeId) -> bool {
         self.is_on(node) && self.wanted().all(|replica| replica.node() != node)
     }
@@ -131,22 +131,17 @@ fn distinct(replicas: impl Iterator<Item = ReplicaId>) -> Vec<NodeId> {
 /// The command: Kafka's AlterPartitionReassignments (KIP-455), and repairs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AlterReplicas {
-    /// Which partitions, and how.
     pub changes: Vec<ReplicaChange>,
     /// Whether the number of replicas may change (KIP-860).
     pub may_change_count: bool,
 }
 
-/// A partition whose replicas are to change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaChange {
-    /// Topic name.
     pub topic: String,
-    /// Partition.
     pub index: PartitionIndex,
-    /// The revision that whoever asks has seen; another one is refused.
+    /// If given, the change is refused unless the placement has this revision.
     pub revision: Option<u32>,
-    /// What is asked for.
     pub to: Wanted,
 }
 
@@ -155,19 +150,19 @@ pub struct ReplicaChange {
 pub enum Wanted {
     /// One on each of these nodes, the preferred leader first. Takes the place of a change under way.
     On(Vec<NodeId>),
-    /// Those of before the change under way.
+    /// Cancels the change in progress.
     Before,
-    /// The same, but a new one on this node, whose replica will never be well again.
+    /// Replaces the broken replica on this node with a new replica on the same node.
     Renewed(NodeId),
 }
 
-/// The command: the leader of a partition tells who its members are, committed. If they are those wanted, the change is
-/// finished; else nothing happens, and the reply tells the leader how new its image must be before it acts on it.
+/// A partition's leader reports its committed voters. If they are the target replicas, the change finishes. Otherwise
+/// nothing changes, and the reply names the image version that the leader must wait for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportReplicas {
     /// The partition's Raft group.
     pub group: GroupId,
-    /// The revision that it worked on.
+    /// The placement revision that the leader acted on.
     pub revision: u32,
     /// Its voters; there are no other members.
     pub voters: BTreeSet<ReplicaId>,

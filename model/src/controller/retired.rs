@@ -1,6 +1,6 @@
-//! Nodes that were taken out of the books: decommissioned, empty and dead. Their ids may be used again, their data folders never.
-//! Invariant: whoever registers under a removed node's id has an incarnation that no node of that id had; of those removed a bounded
-//! number is known by name, of all before them only how high their incarnations went.
+//! Removed nodes. Their ids may be used again, but only with a new data folder.
+//! Invariant: a reused id gets an incarnation that it never had. Recent removals are kept in full; of older removals
+//! only the highest incarnation is kept.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,7 +16,6 @@ use crate::limits::RETIRED_NODES_KEPT;
 /// One removed node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retired {
-    /// Its number.
     pub node: NodeId,
     /// Its last data folder.
     pub store: StoreId,
@@ -27,9 +26,9 @@ pub struct Retired {
 /// All removed nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retirements {
-    /// Those removed last, oldest first.
+    /// The latest removals, oldest first.
     known: VecDeque<Retired>,
-    /// The highest incarnation of those that are not known any more.
+    /// The highest incarnation dropped from `known`.
     forgotten: u32,
 }
 
@@ -58,7 +57,7 @@ impl Retirements {
 }
 
 impl Image {
-    /// What stands against taking a node out of the books, in words; whether it votes for the controller is not in the image.
+    /// The reasons why `node` cannot be removed. Does not check the controller's voters, which the image lacks.
     pub fn stands_against_removal(&self, node: NodeId, is_dead: bool) -> Vec<String> {
         let mut against = Vec::new();
         if !is_dead {

@@ -14,21 +14,17 @@ use crate::ids::{GroupId, NodeId, TopicId};
 use crate::limits;
 use crate::planted::{self, Bug};
 
-/// The command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateTopics {
     /// At most [`limits::AUTO_CREATED_PER_ENTRY_MAX`] when `auto`.
     pub topics: Vec<NewTopic>,
-    /// Only check.
     pub validate_only: bool,
-    /// Made because a client named it, not because one asked for it.
+    /// Whether this is an auto-creation.
     pub auto: bool,
 }
 
-/// A topic to be made.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewTopic {
-    /// Its name.
     pub name: String,
     /// Random, chosen by the proposer.
     pub id: TopicId,
@@ -53,11 +49,8 @@ impl NewTopic {
 /// A topic made, or that would be made.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreatedTopic {
-    /// Its name.
     pub name: String,
-    /// Its id.
     pub id: TopicId,
-    /// Its partitions.
     pub partitions: i32,
     /// Replicas of each.
     pub replication: i16,
@@ -66,25 +59,18 @@ pub struct CreatedTopic {
 /// A topic named in a command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TopicRef {
-    /// By name.
     Name(String),
-    /// By id.
     Id(TopicId),
 }
 
-/// The command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteTopics {
-    /// Which.
     pub topics: Vec<TopicRef>,
 }
 
-/// A topic that is gone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeletedTopic {
-    /// Its name.
     pub name: String,
-    /// Its id.
     pub id: TopicId,
 }
 
@@ -129,7 +115,7 @@ impl Image {
     }
 
     fn create_topic(&mut self, new: NewTopic, loads: &mut Loads) -> Result<CreatedTopic, Error> {
-        // The command is repeated when its answer was lost, under the same id: it has one effect.
+        // A retry after a lost reply carries the same id, and gets the first result.
         let made = self.made(new.id).filter(|made| made.name == new.name && !planted::is(Bug::CreationForgotten));
         if let Some(made) = made {
             return Ok(made);
@@ -211,19 +197,19 @@ impl Image {
         self.broker_value("num.partitions", None).parse().unwrap_or(limits::DEFAULT_PARTITIONS)
     }
 
-    /// Replicas of a topic made without a number: what is configured, but not more than there are nodes. While founders
-    /// are missing they count as well: a topic must not be weaker for ever because it was made a second too early.
+    /// The configured replication factor, capped at the number of nodes. Founders count before they register, so that a
+    /// topic created during startup does not stay under-replicated.
     pub fn default_replication(&self) -> usize {
         self.replication_by("default.replication.factor")
     }
 
-    /// The same, where another key says how many.
+    /// The replication factor in `key`, capped as in [`Self::default_replication`].
     pub(super) fn replication_by(&self, key: &str) -> usize {
         let nodes = self.nodes.len().max(self.founders as usize);
         self.replication_wanted(key).min(nodes).max(1)
     }
 
-    /// What is configured, however many nodes there are.
+    /// The replication factor in `key`, without the cap.
     pub(super) fn replication_wanted(&self, key: &str) -> usize {
         self.broker_value(key, None).parse().unwrap_or(limits::DEFAULT_REPLICATION)
     }

@@ -1,5 +1,5 @@
-//! What a member may be told now: JoinGroup and SyncGroup wait until there is an answer, Heartbeat never waits.
-//! Level-triggered, so that a new coordinator needs to remember nothing: whoever waits asks again after each change.
+//! Derives the responses to JoinGroup, SyncGroup and Heartbeat from the state. The first two may have to wait.
+//! A waiting request asks again after each change, so a new coordinator needs no state of the old coordinator.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use crate::planted::{self, Bug};
 /// An answer, a refusal, or `None`: not yet.
 pub type Answer<T> = Option<Result<T, Code>>;
 
-/// What a member that has joined is told.
+/// The response to JoinGroup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Joined<'a> {
     /// The generation, or its epoch in a group of the consumer protocol.
@@ -19,9 +19,9 @@ pub struct Joined<'a> {
     pub protocol_type: Option<&'a str>,
     /// The protocol that was chosen.
     pub protocol: Option<&'a str>,
-    /// The member's id, which may be newer than the one that asks.
+    /// The member's current id.
     pub member: String,
-    /// The group in which a member assigns; `None` where the group does.
+    /// The classic group; `None` if the coordinator assigns, or the generation is already over.
     pub group: Option<&'a Classic>,
 }
 
@@ -31,19 +31,19 @@ impl<'a> Joined<'a> {
         Joined { generation: group.generation, protocol_type, protocol, member, group: Some(group) }
     }
 
-    /// It joined a generation that was over before it could be told: it hears so when it asks for its assignment.
+    /// The generation ended before the member got its response. Its SyncGroup tells it to rejoin.
     fn over(group: &'a Classic, member: String) -> Self {
         let of_member = group.members.get(&member).and_then(|member| member.protocols.first());
         let protocol = group.protocol.as_deref().or(of_member.map(|protocol| protocol.name.as_str()));
         Joined { protocol, group: None, ..Joined::of(group, member) }
     }
 
-    /// Who assigns.
+    /// The member that computes the assignment.
     pub fn leader(&self) -> Option<&'a String> {
         self.group.and_then(|group| group.leader.as_ref())
     }
 
-    /// Whether the member assigns. It gets everybody's metadata, also when nothing has changed (KIP-814).
+    /// Whether this member is the leader, which gets all members' metadata even if nothing changed (KIP-814).
     pub fn leads(&self) -> bool {
         self.leader() == Some(&self.member)
     }
@@ -61,17 +61,17 @@ impl<'a> Joined<'a> {
     }
 }
 
-/// A member's part of its group's partitions.
+/// A member's assignment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Share {
-    /// In the words of the member that assigned.
+    /// As the group's leader encoded it.
     Bytes(Vec<u8>),
-    /// As the group assigned.
+    /// As the coordinator computed it.
     Spots(BTreeSet<Spot>),
 }
 
 impl CoordinatorMachine {
-    /// What a member that asked to join is told.
+    /// The response to JoinGroup.
     pub fn join_answer(&self, who: &Who) -> Answer<Joined<'_>> {
         let group = match self.kind(who) {
             Ok(Kind::Classic(group)) => group,
@@ -89,7 +89,7 @@ impl CoordinatorMachine {
         }
     }
 
-    /// What a member that asked for its assignment is told.
+    /// The response to SyncGroup.
     pub fn sync_answer(&self, who: &Who) -> Answer<Share> {
         let group = match self.kind(who) {
             Ok(Kind::Classic(group)) => group,
@@ -109,7 +109,7 @@ impl CoordinatorMachine {
         }
     }
 
-    /// What a heartbeat is told.
+    /// The response to Heartbeat.
     ///
     /// # Errors
     /// `UnknownMemberId`, `FencedInstanceId`, `IllegalGeneration`; `RebalanceInProgress`: the member should join again.

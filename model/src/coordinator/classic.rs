@@ -19,24 +19,23 @@ pub enum Phase {
     Preparing,
     /// The generation is made; its leader assigns.
     Completing,
-    /// Everybody may have its assignment.
+    /// The leader has sent the assignment.
     Stable,
 }
 
-/// Who speaks, as every request of a member says it.
+/// The identity that a member sends with every request.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Who {
-    /// Which group.
     pub group: String,
     /// The member id; empty where an instance id is enough (LeaveGroup).
     pub member: String,
     /// `group.instance.id` of a static member (KIP-345).
     pub instance: Option<String>,
-    /// The generation it believes in; -1 for none.
+    /// The generation that the member knows; -1 for none.
     pub generation: i32,
 }
 
-/// A way to assign that a member knows, and what it says to those who assign so.
+/// An assignor that a member supports, with the member's metadata for it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Protocol {
     /// Such as `range` or `cooperative-sticky`.
@@ -45,20 +44,16 @@ pub struct Protocol {
     pub metadata: Vec<u8>,
 }
 
-/// A member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
     /// `group.instance.id` of a static member.
     pub instance: Option<String>,
-    /// Its `client.id`.
     pub client_id: String,
-    /// Where it connects from.
     pub client_host: String,
-    /// Silent for longer, it is expired.
     pub session_timeout_ms: i32,
     /// How long it may take to rejoin.
     pub rebalance_timeout_ms: i32,
-    /// Best first.
+    /// In order of preference.
     pub protocols: Vec<Protocol>,
     /// Topics that it subscribes to, if its metadata is that of a consumer.
     pub topics: Vec<String>,
@@ -66,15 +61,14 @@ pub struct Member {
     pub assignment: Vec<u8>,
     /// Whether it has rejoined (Preparing), or asked for its assignment (Completing).
     pub ready: bool,
-    /// What it may be reading: what it said so of when it joined last, and what it was assigned since; `None` if it does not say of
-    /// itself what consumers do, or was assigned more than partitions.
+    /// The partitions that the member may be reading: those it owned at its last join and those assigned since. `None` if
+    /// its metadata is not a consumer's, or its assignment holds more than partitions.
     pub owns: Option<BTreeSet<Spot>>,
 }
 
 /// A group of the classic protocol.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Classic {
-    /// Where it is.
     pub phase: Phase,
     /// Raised by the end of each join.
     pub generation: i32,
@@ -82,13 +76,13 @@ pub struct Classic {
     pub protocol_type: Option<String>,
     /// The protocol of this generation.
     pub protocol: Option<String>,
-    /// Who assigns.
+    /// The member that computes the assignment.
     pub leader: Option<String>,
     /// By member id.
     pub members: BTreeMap<String, Member>,
-    /// When it got into this phase, the leader's wall clock, ms since 1970.
+    /// When the group entered this phase, by the shard leader's clock, ms since 1970.
     pub since_ms: i64,
-    /// It was Empty, and more members may come within `group.initial.rebalance.delay.ms`: only EndJoin ends the join.
+    /// Whether the group waits out `group.initial.rebalance.delay.ms`. If so, only `EndJoin` ends the join.
     pub gathers: bool,
 }
 
@@ -149,13 +143,12 @@ impl Classic {
 }
 
 impl Member {
-    /// Whether it knows the protocol.
     pub(super) fn knows(&self, protocol: &str) -> bool {
         self.protocols.iter().any(|known| known.name == protocol)
     }
 
-    /// Whether it asks for the same as `other`. A consumer's metadata has its last generation and what it owned, too, which are none
-    /// once its process has started again: its topics count.
+    /// Whether both members have the same subscription. Consumers are compared by topics and assignor names, since their
+    /// metadata also holds a generation and owned partitions, which a restart resets.
     pub(super) fn is_alike(&self, other: &Member) -> bool {
         let names = |member: &Member| member.protocols.iter().map(|known| known.name.clone()).collect::<Vec<_>>();
         let topics = |member: &Member| member.topics.iter().cloned().collect::<BTreeSet<_>>();
@@ -163,13 +156,13 @@ impl Member {
         same_topics || self.protocols == other.protocols
     }
 
-    /// What it says of itself, in bytes.
+    /// The size of the member's protocols and topic names.
     pub(super) fn bytes(&self) -> usize {
         let protocols = self.protocols.iter().map(|protocol| protocol.name.len() + protocol.metadata.len());
         protocols.sum::<usize>() + self.topics.iter().map(String::len).sum::<usize>()
     }
 
-    /// What it says to those who assign by `protocol`.
+    /// The member's metadata for `protocol`.
     pub fn metadata(&self, protocol: &str) -> Vec<u8> {
         let of = self.protocols.iter().find(|known| known.name == protocol);
         of.map(|known| known.metadata.clone()).unwrap_or_default()

@@ -1,6 +1,6 @@
-//! A group of the consumer protocol (KIP-848): members say what they subscribe to, the group has a target, and each member is
-//! brought to its part of it by its heartbeats, without stopping the others.
-//! Invariants: a partition has at most one owner, which is who must give it up before the next one gets it; epochs only rise.
+//! A group of the consumer protocol (KIP-848). The coordinator computes a target assignment, and each member
+//! reconciles with it through its heartbeats, without stopping the other members.
+//! Invariants: a partition has at most one owner, which must revoke it before another member gets it; epochs only rise.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,34 +28,31 @@ pub struct Subscription {
     pub names: Vec<String>,
     /// A regular expression of topic names.
     pub pattern: Option<String>,
-    /// The topics that exist of these, as the coordinator's image has them.
+    /// The existing topics that match `names` or `pattern`, by the coordinator's image.
     pub topics: BTreeSet<TopicId>,
-    /// How it wants the group to assign.
+    /// The member's preferred assignor.
     pub assignor: Option<Assignor>,
 }
 
-/// Kafka's ConsumerGroupHeartbeat. What is `None` is as it was.
+/// Kafka's ConsumerGroupHeartbeat. A request field that is `None` is unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Beat {
-    /// Who; the generation is the member epoch, or one of [`JOINS`], [`LEAVES`], [`LEAVES_FOR_NOW`].
+    /// The generation is the member epoch, or one of [`JOINS`], [`LEAVES`], [`LEAVES_FOR_NOW`].
     pub who: Who,
-    /// Its `client.id`.
     pub client_id: String,
-    /// Where it connects from.
     pub client_host: String,
-    /// How long it may take to give partitions up.
+    /// How long the member may take to revoke partitions.
     pub rebalance_timeout_ms: Option<i32>,
-    /// What it subscribes to.
     pub subscription: Option<Subscription>,
-    /// Partitions of the topics that it subscribes to.
+    /// The partition counts of the subscribed topics.
     pub topics: Vec<(TopicId, i32)>,
-    /// What it has.
+    /// The partitions that the member reports as owned.
     pub owned: Option<BTreeSet<Spot>>,
     /// `group.consumer.max.size` of the proposing coordinator.
     pub members_max: u32,
-    /// Its side of the classic protocol, if it speaks that.
+    /// Set if the member speaks the classic protocol.
     pub classic: Option<ClassicSide>,
-    /// Of a member that joins a group of the classic protocol: topics that the members there subscribe to.
+    /// For the upgrade of a classic group: the ids of the topics that its members subscribe to.
     pub named: Vec<(String, TopicId)>,
     /// `group.consumer.migration.policy` of the proposing coordinator.
     pub migration: Migration,
@@ -66,56 +63,51 @@ pub struct Beat {
 pub struct Beaten {
     /// The member's epoch from now on.
     pub epoch: i32,
-    /// What it should have; `None`: it leaves. Said each time, and not only when it is news: a heartbeat that was not answered in
-    /// time may come again word for word (librdkafka does that after one interval), and its member would never hear of the news.
+    /// The member's assignment; `None` if it leaves. Every response carries it: after a lost response a client may repeat
+    /// the same heartbeat (librdkafka does), and would otherwise miss the change.
     pub assigned: Option<BTreeSet<Spot>>,
 }
 
-/// A member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConsumerMember {
     /// `group.instance.id` of a static member.
     pub instance: Option<String>,
-    /// Its `client.id`.
     pub client_id: String,
-    /// Where it connects from.
     pub client_host: String,
-    /// How long it may take to give partitions up.
+    /// How long the member may take to revoke partitions.
     pub rebalance_timeout_ms: i32,
-    /// What it subscribes to.
     pub subscription: Subscription,
     /// The group epoch that it has reached; [`LEAVES_FOR_NOW`] while it is away.
     pub epoch: i32,
-    /// The one before: an answer may have been lost.
+    /// The previous epoch, still accepted because a response may have been lost.
     pub epoch_before: i32,
-    /// What it may read.
+    /// The partitions that the member may read.
     pub assigned: BTreeSet<Spot>,
-    /// What it must give up before it gets more.
+    /// The partitions that the member must revoke before it gets more.
     pub revoking: BTreeSet<Spot>,
     /// Of a member that speaks the classic protocol.
     pub classic: Option<ClassicSide>,
 }
 
-/// A group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Consumer {
     /// Raised by each change of members, subscriptions or partitions; the target is of this epoch.
     pub epoch: i32,
     /// By member id.
     pub members: BTreeMap<String, ConsumerMember>,
-    /// Partitions of what is subscribed to.
+    /// The partition counts of the subscribed topics.
     pub topics: BTreeMap<TopicId, i32>,
-    /// Who should have what.
+    /// The target assignment.
     pub target: Assignment,
-    /// Who may still be reading what.
+    /// The member that may still be reading each partition.
     pub owners: BTreeMap<Spot, String>,
     /// When the last member left, the leader's wall clock, ms since 1970.
     pub since_ms: i64,
-    /// With how many members, all of the classic protocol, it becomes a group of that protocol; 0: it does not.
+    /// The group is downgraded when only classic members remain, and at most this many. 0 forbids a downgrade.
     pub downgrade_max: u32,
 }
 
-/// Where a member goes next.
+/// A member's next step of reconciliation.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Move {
     assigned: BTreeSet<Spot>,
@@ -124,7 +116,7 @@ pub(super) struct Move {
 }
 
 impl Consumer {
-    /// The target is made in the moment the group changes, so that a group is never seen assigning.
+    /// Never `Assigning`: the command that changes the group also computes the target.
     pub(super) fn state(&self) -> &'static str {
         if self.members.is_empty() {
             return "Empty";
@@ -182,14 +174,14 @@ impl Consumer {
             self.topics.extend(beat.topics.iter().copied());
             self.retarget();
         }
-        // Giving up what it does not have any more may be followed by getting something else at once.
+        // A member that has revoked partitions may get new partitions in the same heartbeat.
         while let Some(next) = self.next(&beat.who.member, beat.owned.as_ref()) {
             self.go(&beat.who.member, next);
         }
         Ok(self.answer(&beat.who.member))
     }
 
-    /// The topics of the image have changed: what each member's subscription means now.
+    /// Updates the topics that each subscription matches, after the cluster's topics changed.
     pub(super) fn refresh(&mut self, topics: &[(TopicId, i32)], members: Vec<(String, BTreeSet<TopicId>)>) {
         let topics = topics.iter().copied().collect();
         let mut changed = self.topics != topics;
@@ -205,7 +197,7 @@ impl Consumer {
         }
     }
 
-    /// Removes a member and frees what it had. Those who go back to the classic protocol keep their epoch as generation.
+    /// Removes a member and frees its partitions. Before a downgrade the epoch stays, and becomes the generation.
     pub(super) fn remove(&mut self, at: At, id: &str) {
         self.members.remove(id);
         self.owners.retain(|_, owner| owner != id);
@@ -226,7 +218,7 @@ impl Consumer {
         id.cloned().ok_or(Code::UnknownMemberId)
     }
 
-    /// Whether the group may keep what the member says of itself, in place of what it said before.
+    /// Whether the group's metadata stays within its limit with the member's new subscription.
     fn has_room(&self, beat: &Beat) -> bool {
         let Some(subscription) = &beat.subscription else { return true };
         let bytes = |subscription: &Subscription, classic: &Option<ClassicSide>| {
@@ -241,7 +233,7 @@ impl Consumer {
         topics.iter().all(|(topic, count)| self.topics.get(topic) == Some(count))
     }
 
-    /// The member, if the request is of its current epoch, or of the one before by a member that has nothing but what it may.
+    /// The member, if the request has its current epoch, or has its previous epoch and claims only its own partitions.
     ///
     /// # Errors
     /// `UnknownMemberId`, `FencedInstanceId`, `FencedMemberEpoch`.
@@ -286,7 +278,7 @@ impl Consumer {
         self.members.iter().find_map(|(id, member)| has(member).then_some(id))
     }
 
-    /// A static member came back under a new id: it has what the old one had.
+    /// Moves the state of a static member to its new member id.
     fn rename(&mut self, from: &str, to: &str) {
         if let Some(member) = self.members.remove(from) {
             self.members.insert(to.to_owned(), member);
@@ -328,7 +320,7 @@ impl Consumer {
         if ranges * 2 > asked.count() { Assignor::Range } else { Assignor::Uniform }
     }
 
-    /// Where the member goes next, given what it says that it has; `None` while it must wait, or is where it should be.
+    /// The member's next step, given the partitions that it reports; `None` if it must wait or has reached its target.
     pub(super) fn next(&self, id: &str, owned: Option<&BTreeSet<Spot>>) -> Option<Move> {
         let (member, target) = (self.members.get(id)?, self.target.get(id)?);
         let gave_up = |spots: &BTreeSet<Spot>| owned.is_some_and(|owned| owned.is_disjoint(spots));

@@ -1,11 +1,11 @@
-//! Ten thousand members, storms of joins, members that say too much: Kafka's codes, and a group that grows no further.
+//! Tests of limits: huge groups, floods of joins and oversized metadata get Kafka's codes and leave the group unchanged.
 
 use super::*;
 use crate::ids::PartitionIndex;
 use crate::limits::{BYTES_PER_OFFSET, GROUP_METADATA_BYTES_MAX};
 
 const CROWD: u32 = 10_000;
-/// Of these, so many come one by one.
+/// The members of the crowd that join by a command.
 const JOINING: u32 = 100;
 const MEBIBYTE: usize = 1 << 20;
 
@@ -63,7 +63,7 @@ const BEATEN_FULL: Reply = Reply::Beaten(Err(Code::GroupMaxSizeReached));
 fn ten_thousand_members_share_a_group_and_a_storm_stays_outside() {
     let mut machine = CoordinatorMachine::default();
     assert_eq!(machine.apply(at(0), join("m0", true, 64)), OK);
-    // Each join looks at all members, which takes a debug build minutes: most are put in as the first one was left.
+    // Each join visits all members, which is slow in a debug build, so most members are copies of the first.
     if let Some(Kind::Classic(group)) = machine.groups.get_mut("g").map(|group| &mut group.kind) {
         let first = group.members["m0"].clone();
         group.members.extend((1..CROWD - JOINING).map(|member| (format!("m{member}"), first.clone())));
@@ -91,7 +91,7 @@ fn ten_thousand_members_share_a_group_and_a_storm_stays_outside() {
             let unknown = Reply::Done(Err(Code::UnknownMemberId));
             assert_eq!(machine.apply(at(200 * round), join(&name, false, 64)), unknown);
         }
-        // Followers whose answer was lost ask again: they are told what is, and begin no rebalance.
+        // A follower that retries after a lost response starts no rebalance.
         let follower = if leader == "m1" { "m2" } else { "m1" };
         assert_eq!(machine.apply(at(200 * round), join(follower, false, 64)), OK);
     }

@@ -1,6 +1,6 @@
-//! What a command would add to a shard, and whether the shard has room for it: its leader asks before it proposes. Never asked by apply:
-//! replicas of other versions would decide otherwise.
-//! Invariant: what neither begins nor grows is always let in: commits again, heartbeats, deletions, members that leave.
+//! Estimates how much a command adds to a shard. The shard's leader checks for room before it proposes.
+//! Apply never checks this: replicas of other builds could decide differently.
+//! Invariant: commands that add nothing are always admitted: repeated commits, heartbeats, deletions, leaves.
 
 use std::collections::BTreeSet;
 
@@ -28,12 +28,12 @@ pub enum Refusal {
     Full(Code),
     /// The id of the group is longer than [`GROUP_ID_BYTES_MAX`].
     GroupId,
-    /// The id of the member is, or its `group.instance.id`.
+    /// The member id or `group.instance.id` is longer than [`GROUP_ID_BYTES_MAX`].
     MemberId,
 }
 
 impl CoordinatorMachine {
-    /// Lets a command in, which is to be proposed; gives the bytes that it adds at most.
+    /// Admits a command for proposal. Returns an upper bound of the bytes that it adds.
     ///
     /// # Errors
     /// As [`Refusal`] says.
@@ -56,13 +56,13 @@ impl CoordinatorMachine {
         }
     }
 
-    /// Bytes of the shard as it is stored, at most, now and while its groups go on as they are.
+    /// An upper bound of the shard's stored size, which also covers rebalances among the current members.
     pub fn stored_bytes(&self) -> usize {
         let of_group = |(id, group): (&String, &Group)| stored(id) + stored(&group.offsets) + group.kind.stored_bytes();
         FRAME_BYTES + self.groups.iter().map(of_group).sum::<usize>()
     }
 
-    /// Whether the ids are short enough, of a group that is not there yet, and of a member that is new.
+    /// Checks the length of the ids of a new group and of a new member.
     ///
     /// # Errors
     /// `GroupId`, `MemberId`.
@@ -143,7 +143,7 @@ impl CoordinatorMachine {
                 let says = stored(&join.member) + if known.owns.is_some() { LENGTH_BYTES } else { 0 };
                 says.saturating_sub(stored(known) - kept) + name + claimed.saturating_sub(owned) * SPOT_BYTES
             }
-            // It may be chosen to lead, and what it knows as the group's protocol.
+            // The group may store the new member's id as its leader, and one of its protocols as the chosen protocol.
             None => {
                 let named = longest_name(&join.member.protocols) + stored(&join.protocol_type);
                 3 * (FRAME_BYTES + stored(&join.who)) + stored(&join.member) + named
@@ -184,13 +184,13 @@ fn longest_name(protocols: &[Protocol]) -> usize {
     protocols.iter().map(|protocol| protocol.name.len()).max().unwrap_or(0)
 }
 
-/// What a generation takes by its choice of a leader and a protocol.
+/// Bytes of a generation's leader id and protocol name.
 fn chosen_bytes(id: usize, name: usize) -> usize {
     2 * (1 + LENGTH_BYTES) + id + name
 }
 
 impl Kind {
-    /// Bytes as it is stored, at most, also of the other kind that it may become by itself.
+    /// An upper bound of the stored size, also after a downgrade.
     fn stored_bytes(&self) -> usize {
         match self {
             Kind::Classic(group) => group.stored_bytes(),
@@ -211,7 +211,7 @@ impl Classic {
         FRAME_BYTES + stored(&self.protocol_type) + chosen + members.sum::<usize>()
     }
 
-    /// What its members are more than they were, once the group assigns by itself: they have topics and partitions by their ids.
+    /// Bytes that an upgrade to the consumer protocol adds: the members' topic ids and partitions.
     fn taken_bytes(&self) -> usize {
         let longest = self.longest_id();
         let member = |(id, member): (&String, &Member)| {
@@ -223,7 +223,7 @@ impl Classic {
 }
 
 impl Consumer {
-    /// What a partition takes: target, owner and what the owner has, under the longest id of a member.
+    /// Bytes of one partition in `target`, `owners` and its owner's `assigned`.
     fn partition_bytes(id_bytes: usize) -> usize {
         3 * SPOT_BYTES + LENGTH_BYTES + id_bytes
     }
@@ -232,7 +232,7 @@ impl Consumer {
         self.members.keys().map(String::len).max().unwrap_or(0)
     }
 
-    /// What is added by these topics, with their partitions, and by a member of this id to whom all may go.
+    /// Bytes that `topics` add, assuming that `member` may get all their partitions.
     fn partitions_growth(&self, topics: &[(TopicId, i32)], member: &str) -> usize {
         let (known, longest) = (self.longest_id(), self.longest_id().max(member.len()));
         let count = |count: i32| usize::try_from(count).unwrap_or(0);
@@ -245,7 +245,7 @@ impl Consumer {
         topics.iter().map(growth).sum()
     }
 
-    /// As if every partition had its reader, the member with the longest id.
+    /// Assumes that the member with the longest id owns every partition.
     fn stored_bytes(&self) -> usize {
         let member = |(id, member): (&String, &ConsumerMember)| {
             let ConsumerMember { instance, client_id, client_host, subscription, classic, .. } = member;
@@ -266,7 +266,7 @@ impl Consumer {
 }
 
 impl Command {
-    /// The group that it is about; `None` where it is about the whole shard.
+    /// The group that the command addresses; `None` if it addresses the whole shard.
     pub fn group(&self) -> Option<&str> {
         match self {
             Command::Join(Join { who, .. }) | Command::Expire(who) => Some(&who.group),

@@ -1,4 +1,4 @@
-//! JoinGroup: who may be a member, who replaces whom, and when that begins a rebalance (KIP-62, 345, 394, 559, 814).
+//! JoinGroup: admits, replaces and rejoins members, and starts rebalances (KIP-62, 345, 394, 559, 814).
 
 use std::collections::BTreeSet;
 
@@ -11,11 +11,11 @@ use crate::limits::GROUP_METADATA_BYTES_MAX;
 /// Kafka's JoinGroup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Join {
-    /// Who joins, with the instance id of `member`; the generation is not looked at.
+    /// Has the same instance id as `member`. The generation is ignored.
     pub who: Who,
-    /// The coordinator has just made the member id, or made it before and told the member to come again with it (KIP-394).
+    /// Whether the coordinator generated the member id for this join, or for a MEMBER_ID_REQUIRED reply (KIP-394).
     pub is_new: bool,
-    /// What it says of itself; it has no assignment yet.
+    /// The member as the request describes it, without an assignment.
     pub member: Member,
     /// Such as `consumer`.
     pub protocol_type: String,
@@ -23,7 +23,7 @@ pub struct Join {
     pub members_max: u32,
     /// Whether a group that was empty waits for more members (`group.initial.rebalance.delay.ms` above 0).
     pub gathers: bool,
-    /// What its metadata says, if it is that of a consumer.
+    /// The decoded metadata, if the member is a consumer.
     pub embedded: Option<Embedded>,
     /// `group.consumer.migration.policy` of the proposing coordinator.
     pub migration: Migration,
@@ -50,7 +50,7 @@ impl CoordinatorMachine {
 }
 
 impl Kind {
-    /// A member of the classic protocol joins a group of the consumer protocol, which may be one of the classic protocol then.
+    /// A classic member joins a consumer-protocol group, which may downgrade the group.
     fn join(&mut self, at: At, join: Join) -> Result<(), Code> {
         let Kind::Consumer(group) = self else { return Err(Code::InconsistentGroupProtocol) };
         let id = group.join(at, join)?;
@@ -93,7 +93,7 @@ impl Classic {
         self.members.iter().filter(move |(id, member)| !same(id, member)).map(|(_, member)| member)
     }
 
-    /// Whether the group can go on with this member in it.
+    /// Whether the member has the group's protocol type and shares a protocol with all other members.
     fn fits(&self, join: &Join) -> bool {
         if join.member.protocols.is_empty() || join.protocol_type.is_empty() {
             return false;
@@ -112,14 +112,14 @@ impl Classic {
             self.protocol_type = Some(join.protocol_type.clone());
         }
         let id = join.who.member.clone();
-        // Whatever it says that it owns, it was not assigned here.
+        // A new member owns no partition of this group, whatever it claims.
         let owns = join.member.owns.as_ref().map(|_| BTreeSet::new());
         self.members.insert(id.clone(), Member { owns, ..join.member });
         self.prepare(at, &id);
     }
 
-    /// A static member came back under a new id, which gets the old one's place. Nothing changes for the others if it says the
-    /// same as before, so it gets its old assignment.
+    /// Replaces a static member that returns under a new id. If the group is stable and the subscription is unchanged,
+    /// the member keeps its assignment and no rebalance starts.
     fn replace(&mut self, at: At, holder: &str, join: Join) {
         let id = join.who.member.clone();
         let Some(old) = self.members.remove(holder) else { return };
@@ -144,12 +144,12 @@ impl Classic {
         let (owned, owns) = (join.member.owns.take(), member.owns.take());
         *member = Member { assignment, ready, owns: owned.clone().and(owns), ..join.member };
         match self.phase {
-            // Its answer was lost, and it asks again.
+            // The member retries after a lost response.
             Phase::Completing if same => {}
-            // A follower that has heard of nothing; a leader that joins wants everybody assigned anew.
+            // An unchanged follower starts no rebalance; a leader that rejoins does.
             Phase::Stable if same && !leads => {}
             _ => {
-                // An eager one has given up all, a cooperative one what it does not name any more.
+                // An eager member has revoked all partitions, a cooperative member those that it does not list.
                 member.owns = match (owned, member.owns.take()) {
                     (Some(owned), Some(owns)) => Some(owned.intersection(&owns).copied().collect()),
                     (owned, _) => owned,

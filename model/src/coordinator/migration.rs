@@ -1,6 +1,6 @@
-//! Members of the classic protocol in a group of the consumer protocol (KIP-848): the group takes them along when the first
-//! member of its protocol joins, assigns to them through JoinGroup and SyncGroup, and goes back when its last one has left.
-//! Invariant: what a member may be reading counts as its own on the way there and back, until it says that it gave it up.
+//! Online migration between the protocols (KIP-848). The first consumer-protocol member upgrades a classic group, and
+//! the last to leave downgrades it. In between, classic members get their assignments through JoinGroup and SyncGroup.
+//! Invariant: across both changes a member owns the partitions that it may be reading, until it reports them revoked.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,25 +23,24 @@ pub const CONSUMER: &str = "consumer";
 pub struct Migration {
     /// Whether a classic group may become one of the consumer protocol.
     pub upgrades: bool,
-    /// With how many members a group of the consumer protocol may become a classic one (`group.max.size`); 0: it may not.
+    /// The most members that a group may have to be downgraded (`group.max.size`). 0 forbids a downgrade.
     pub downgrade_max: u32,
 }
 
-/// What a member of the classic protocol says to those who assign, if it is a consumer: decoded by those who know bytes.
+/// The subscription embedded in a classic consumer's metadata. The proposer decodes it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Embedded {
-    /// The topics that exist of those that it subscribes to, with their partitions.
+    /// The subscribed topics that exist, with their partition counts.
     pub topics: Vec<(TopicId, i32)>,
-    /// What it goes on reading while it joins; nothing, if its assignors are eager.
+    /// The partitions that the member keeps reading while it joins; empty with eager assignors.
     pub owned: BTreeSet<Spot>,
 }
 
-/// What a member of the classic protocol needs to be one again.
+/// The state of a classic member in a consumer-protocol group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClassicSide {
-    /// Silent for longer, it is expired.
     pub session_timeout_ms: i32,
-    /// Best first.
+    /// In order of preference.
     pub protocols: Vec<Protocol>,
 }
 
@@ -50,14 +49,14 @@ impl ClassicSide {
         self.protocols.iter().any(|known| known.name == protocol)
     }
 
-    /// What it says of itself, in bytes.
+    /// The size of the member's protocols.
     pub(super) fn bytes(&self) -> usize {
         self.protocols.iter().map(|protocol| protocol.name.len() + protocol.metadata.len()).sum()
     }
 }
 
 impl Kind {
-    /// A heartbeat in a group of the consumer protocol, by which its last member of that protocol may leave.
+    /// Applies a heartbeat, then downgrades the group if its last consumer-protocol member has left.
     pub(super) fn beat(&mut self, at: At, beat: Beat) -> Result<Beaten, Code> {
         let Kind::Consumer(group) = self else { return Err(Code::GroupIdNotFound) };
         let beaten = group.beat(at, beat)?;
@@ -65,7 +64,7 @@ impl Kind {
         Ok(beaten)
     }
 
-    /// Becomes a classic group, in which everybody must join, if that is due.
+    /// Downgrades the group to the classic protocol if that is due. All members must then rejoin.
     pub(super) fn go_back(&mut self, at: At) {
         if let Kind::Consumer(group) = self
             && group.goes_back()
@@ -76,14 +75,14 @@ impl Kind {
 }
 
 impl Consumer {
-    /// The group that the classic one becomes when this member joins; `None`: not all are consumers, or it must not.
+    /// Upgrades a classic group; `None` if policy or size forbids that, or a member is not a consumer.
     pub(super) fn of(classic: &Classic, beat: &Beat) -> Option<Consumer> {
         let fits = beat.migration.upgrades && classic.members.len() <= beat.members_max as usize;
         if !fits || classic.protocol_type.as_deref() != Some(CONSUMER) {
             return None;
         }
         let named: BTreeMap<&str, TopicId> = beat.named.iter().map(|(name, topic)| (name.as_str(), *topic)).collect();
-        // Nobody was told of a generation before the first, and 0 is not an epoch that one can have.
+        // Epoch 0 means "joining", and no member has seen a generation below 1.
         let mut group = Consumer { epoch: classic.generation.max(1), ..Consumer::default() };
         for (id, member) in &classic.members {
             let member = ConsumerMember::taken(member, group.epoch, &named)?;
@@ -92,7 +91,7 @@ impl Consumer {
         Some(group)
     }
 
-    /// Takes a member with what it may be reading, but for what an assignment gave to two.
+    /// Adds a member with its partitions, except those that another member already owns.
     fn take(&mut self, id: &str, mut member: ConsumerMember) {
         member.assigned.retain(|spot| !self.owners.contains_key(spot));
         self.owners.extend(member.assigned.iter().map(|spot| (*spot, id.to_owned())));
@@ -106,7 +105,7 @@ impl Consumer {
         !self.members.is_empty() && all_classic && self.members.len() <= self.downgrade_max as usize
     }
 
-    /// The classic group of its members. They rejoin by the epoch that they know as its generation.
+    /// The downgraded group, whose generation is this group's epoch.
     fn classic(&self, at: At) -> Classic {
         let members = self.members.iter().filter_map(|(id, member)| Some((id.clone(), member.given_back()?)));
         Classic {
@@ -151,7 +150,7 @@ impl Consumer {
         Ok(id)
     }
 
-    /// Whether it could go on as a classic group with this member.
+    /// Whether the member is a consumer and shares a protocol with all other classic members.
     fn fits(&self, join: &Join) -> bool {
         let same = |id: &String, member: &ConsumerMember| {
             *id == join.who.member || (join.who.instance.is_some() && member.instance == join.who.instance)
@@ -173,13 +172,13 @@ impl Consumer {
         member.classic.as_ref().map(|side| (side, member)).ok_or(Code::UnknownMemberId)
     }
 
-    /// The same, if the request is of its epoch.
+    /// Like `classic_member`, but also checks the epoch.
     fn current_classic(&self, who: &Who) -> Result<(&ClassicSide, &ConsumerMember), Code> {
         let (side, member) = self.classic_member(who)?;
         if who.generation == member.epoch { Ok((side, member)) } else { Err(Code::IllegalGeneration) }
     }
 
-    /// What a member that asked to join is told.
+    /// The response to JoinGroup.
     pub(super) fn joined(&self, who: &Who) -> Result<Joined<'_>, Code> {
         let (side, member) = self.classic_member(who)?;
         let protocol = side.protocols.first().map(|protocol| protocol.name.as_str());
@@ -187,7 +186,7 @@ impl Consumer {
         Ok(Joined { generation, protocol_type, protocol, member: who.member.clone(), group: None })
     }
 
-    /// SyncGroup: whether the member may ask.
+    /// Validates a SyncGroup.
     pub(super) fn synced(&self, sync: &Sync) -> Result<(), Code> {
         let (side, _) = self.current_classic(&sync.who)?;
         let same_type = sync.protocol_type.as_deref().is_none_or(|said| said == CONSUMER);
@@ -197,7 +196,7 @@ impl Consumer {
         self.share(&sync.who).map(drop)
     }
 
-    /// What a member that asked for its assignment is told: what it may read in its epoch, or to join again for the next one.
+    /// The response to SyncGroup: the member's partitions, or `RebalanceInProgress` if it must rejoin first.
     pub(super) fn share(&self, who: &Who) -> Result<Share, Code> {
         let (_, member) = self.current_classic(who)?;
         if member.epoch < self.epoch && member.revoking.is_empty() {
@@ -206,19 +205,18 @@ impl Consumer {
         Ok(Share::Spots(member.assigned.clone()))
     }
 
-    /// What a heartbeat of the classic protocol is told.
+    /// The response to a classic Heartbeat.
     pub(super) fn classic_heartbeat(&self, who: &Who) -> Result<(), Code> {
         self.current_classic(who)?;
         if self.must_join(&who.member) { Err(Code::RebalanceInProgress) } else { Ok(()) }
     }
 
-    /// Whether only its joining again brings the member of the classic protocol on: to the group's epoch, to what has become
-    /// free, or to say that it gave up what it must.
+    /// Whether a classic member must rejoin: to reach the group's epoch, get freed partitions or confirm a revocation.
     fn must_join(&self, id: &str) -> bool {
         self.members.get(id).is_some_and(|member| !member.revoking.is_empty()) || self.next(id, None).is_some()
     }
 
-    /// Who has to give partitions up, or to join again, and how long that may take, ms.
+    /// The members that must revoke partitions or rejoin, each with its rebalance timeout in ms.
     pub fn owing(&self) -> impl Iterator<Item = (&String, i32)> {
         let owes = |(id, member): &(&String, &ConsumerMember)| {
             !member.revoking.is_empty() || (member.classic.is_some() && self.must_join(id))
@@ -228,7 +226,7 @@ impl Consumer {
 }
 
 impl ConsumerMember {
-    /// The session timeout that it asks for; `None`: it speaks the consumer protocol, and has that of the coordinator.
+    /// A classic member's own session timeout; `None` for other members, whose timeout the coordinator sets.
     pub fn session_timeout_ms(&self) -> Option<i32> {
         self.classic.as_ref().map(|side| side.session_timeout_ms)
     }

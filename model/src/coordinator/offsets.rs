@@ -1,5 +1,5 @@
-//! Committed offsets: who may commit, what is forgotten when (KIP-211, KIP-496).
-//! Invariant: a commit by a member counts only in the member's own, current generation (no zombie moves a cursor).
+//! Committed offsets: fencing of commits, expiry and deletion (KIP-211, KIP-496).
+//! Invariant: a member's commit is accepted only in its current generation.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,9 +32,8 @@ pub struct Offset {
 /// Kafka's OffsetCommit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Commit {
-    /// Who commits. Without member, instance and generation: a client outside of the group's management.
+    /// Has no member id, instance id or generation if the client assigns its partitions manually.
     pub who: Who,
-    /// What.
     pub offsets: Vec<(Spot, Offset)>,
 }
 
@@ -43,12 +42,12 @@ pub struct Commit {
 pub struct Retention {
     /// `offsets.retention.minutes`, in ms.
     pub ms: i64,
-    /// At most so many offsets go in one apply, so that none stalls.
+    /// The most offsets that one apply deletes, so that it does not stall.
     pub offsets_max: u32,
 }
 
 impl Offset {
-    /// For how many it counts in what a shard may hold: all its bytes are in the snapshot, which can be read back up to a limit.
+    /// How much this offset counts against the shard's limit. Long texts count extra, since a snapshot's size is limited.
     fn weight(&self) -> usize {
         1 + (self.name.len() + self.metadata.len()) / BYTES_PER_OFFSET
     }
@@ -114,7 +113,7 @@ impl CoordinatorMachine {
         self.groups.values().any(old)
     }
 
-    /// The topics that offsets are kept of.
+    /// The topics that have committed offsets.
     pub fn topics(&self) -> BTreeSet<TopicId> {
         self.groups.values().flat_map(|group| group.offsets.keys()).map(|spot| spot.topic).collect()
     }
@@ -132,7 +131,7 @@ impl CoordinatorMachine {
 }
 
 impl Group {
-    /// For how many its offsets count.
+    /// The total weight of the group's offsets.
     pub(super) fn weight(&self) -> usize {
         self.offsets.values().map(Offset::weight).sum()
     }
@@ -146,7 +145,7 @@ impl Group {
             _ if planted::is(Bug::ZombieCommit) => Ok(()),
             Kind::Classic(group) => {
                 group.current(who)?;
-                // It may have lost what it read: it learns so when it asks for its assignment.
+                // The member may have lost partitions, which it learns only from SyncGroup.
                 if group.phase == Phase::Completing { Err(Code::RebalanceInProgress) } else { Ok(()) }
             }
             Kind::Consumer(group) => {
@@ -167,13 +166,13 @@ impl Group {
         }
     }
 
-    /// Whether it has had neither members nor offsets for so long that nobody will miss it.
+    /// Whether the group has no offsets and has been empty for the retention time.
     fn is_over(&self, now_ms: i64, retention_ms: i64) -> bool {
         let idle = self.is_empty() && self.offsets.is_empty();
         idle && now_ms.saturating_sub(self.since_ms()) >= retention_ms
     }
 
-    /// Since when it is what it is, ms since 1970.
+    /// When the group entered its phase or became empty, ms since 1970.
     fn since_ms(&self) -> i64 {
         match &self.kind {
             Kind::Classic(group) => group.since_ms,
@@ -181,9 +180,9 @@ impl Group {
         }
     }
 
-    /// Offsets that nobody needs (KIP-211): of an empty group all, once it has been empty for long; in a group of consumers those of
-    /// topics that no member subscribes to; where there never were members, each by its own age. What a client asked to keep for a
-    /// while goes after that while instead, counted from its commit, as Kafka still has it.
+    /// The expired offsets (KIP-211). In an empty group, retention counts from the commit or from when the last member
+    /// left, whichever is later. In an active group of consumers only offsets of unsubscribed topics expire. A retention
+    /// time given by the client counts from the commit, as in Kafka.
     fn expired(&self, now_ms: i64, retention_ms: i64, at_most: usize) -> Vec<Spot> {
         let had_members = self.classic().is_none_or(|group| group.protocol_type.is_some());
         let settled = self.classic().is_none_or(|group| group.phase == Phase::Stable);

@@ -16,7 +16,7 @@ impl Classic {
         check!(empty || phase == Phase::Preparing, GroupPhase, "{phase:?} with {} members", self.members.len());
     }
 
-    /// `joins` has joined: a rebalance begins, or goes on with it.
+    /// Marks the member `joins` as joined, and starts a rebalance if none is being prepared.
     pub(super) fn prepare(&mut self, at: At, joins: &str) {
         self.begin(at);
         if let Some(member) = self.members.get_mut(joins) {
@@ -25,7 +25,7 @@ impl Classic {
         self.complete_if_all_joined(at);
     }
 
-    /// Everybody must join again.
+    /// Enters `Preparing`, in which all members must rejoin.
     fn begin(&mut self, at: At) {
         if self.phase == Phase::Preparing {
             return;
@@ -45,7 +45,7 @@ impl Classic {
         }
     }
 
-    /// Ends the join with those who have rejoined. A static member keeps its place; if nobody else came, all wait on.
+    /// Ends the join and drops the dynamic members that did not rejoin. If only absent static members remain, waits on.
     pub(super) fn complete_join(&mut self, at: At) {
         self.gathers = false;
         self.members.retain(|_, member| member.ready || member.instance.is_some());
@@ -69,7 +69,7 @@ impl Classic {
         self.enter(at, Phase::Completing);
     }
 
-    /// Of the protocols that all know, the one that most members like best; among equals the first by name.
+    /// The protocol that most members prefer, among those that all support. Ties go to the first name.
     fn vote(&self) -> Option<String> {
         let all_know = |name: &&String| self.members.values().all(|member| member.knows(name));
         let of_one = self.members.values().next().into_iter().flat_map(|member| &member.protocols);
@@ -88,7 +88,7 @@ impl Classic {
     pub(super) fn sync(&mut self, at: At, sync: Sync) -> Result<(), Code> {
         let id = self.named(&sync.who)?;
         self.current(&sync.who)?;
-        // A group that has just come back from the consumer protocol has chosen none.
+        // A group that was just downgraded has no protocol yet.
         let differs = |said: &Option<String>, is: &Option<String>| said.is_some() && is.is_some() && said != is;
         if differs(&sync.protocol_type, &self.protocol_type) || differs(&sync.protocol, &self.protocol) {
             return Err(Code::InconsistentGroupProtocol);
@@ -107,7 +107,7 @@ impl Classic {
             for part in sync.assignments {
                 if let Some(member) = self.members.get_mut(&part.member) {
                     member.assignment = part.bytes;
-                    // Until it asks, it reads what it went on reading when it joined.
+                    // Until the member syncs, it still reads the partitions that it owned when it joined.
                     member.owns = part.spots.zip(member.owns.take()).map(|(spots, owns)| &spots | &owns);
                 }
             }
@@ -116,7 +116,7 @@ impl Classic {
         Ok(())
     }
 
-    /// Removes those who have not asked for their assignment, which begins a rebalance.
+    /// Removes the members that sent no SyncGroup, and starts a rebalance.
     pub(super) fn complete_sync(&mut self, at: At) {
         self.members.retain(|_, member| member.ready);
         self.rebalance(at);
@@ -131,7 +131,7 @@ impl Classic {
         }
     }
 
-    /// Everybody must join again, whatever has become of the members; a join that waits for nobody ends.
+    /// Starts a rebalance, and ends its join at once if no member is missing.
     pub(super) fn rebalance(&mut self, at: At) {
         self.begin(at);
         match self.members.is_empty() {

@@ -1,24 +1,22 @@
-//! How far a move is, read from the image alone: nobody need remember what was begun.
+//! Derives the state of a move from the image alone, so that a new leader of the controller can continue it.
 
 use crate::balance::Move;
 use crate::controller::Image;
 use crate::ids::NodeId;
 
-/// Where a move stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// Its partition is as it was.
+    /// The reassignment has not started.
     Waiting,
-    /// Its replicas are on their way.
+    /// The reassignment is in progress.
     Copying,
     /// Its replicas are where they should be.
     Done,
-    /// Its partition is gone, or somebody wants its replicas elsewhere: nothing is left to do.
+    /// The partition was deleted or reassigned elsewhere: nothing is left to do.
     Overtaken,
 }
 
 impl Image {
-    /// Where a move stands.
     pub fn standing(&self, one: &Move) -> Standing {
         let Some(partition) = self.topic(&one.topic).and_then(|topic| topic.partition(one.index)) else {
             return Standing::Overtaken;
