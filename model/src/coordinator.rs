@@ -311,7 +311,7 @@ impl CoordinatorMachine {
                 group.remove(at, &member);
             }
         }
-        kind.go_back(at);
+        kind.downgrade_if_due(at);
         Ok(())
     }
 

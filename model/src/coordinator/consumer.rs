@@ -201,7 +201,7 @@ impl Consumer {
     pub(super) fn remove(&mut self, at: At, id: &str) {
         self.members.remove(id);
         self.owners.retain(|_, owner| owner != id);
-        if !self.goes_back() {
+        if !self.is_downgrade_due() {
             self.retarget();
         }
         if self.members.is_empty() {

@@ -171,7 +171,7 @@ impl CoordinatorMachine {
             Some(_) => 0,
             None => 3 * (FRAME_BYTES + stored(&beat.who)) + stored(&beat.client_id) + stored(&beat.client_host),
         };
-        let taken = group.and_then(Group::classic).map_or(0, Classic::taken_bytes);
+        let taken = group.and_then(Group::classic).map_or(0, Classic::upgrade_bytes);
         self.group_growth(&beat.who.group)
             + says.saturating_sub(said)
             + member
@@ -212,7 +212,7 @@ impl Classic {
     }
 
     /// Bytes that an upgrade to the consumer protocol adds: the members' topic ids and partitions.
-    fn taken_bytes(&self) -> usize {
+    fn upgrade_bytes(&self) -> usize {
         let longest = self.longest_id();
         let member = |(id, member): (&String, &Member)| {
             let owned = member.owns.as_ref().map_or(0, BTreeSet::len) * Consumer::partition_bytes(longest);

@@ -54,7 +54,7 @@ impl Kind {
     fn join(&mut self, at: At, join: Join) -> Result<(), Code> {
         let Kind::Consumer(group) = self else { return Err(Code::InconsistentGroupProtocol) };
         let id = group.join(at, join)?;
-        self.go_back(at);
+        self.downgrade_if_due(at);
         if let Kind::Classic(group) = self {
             group.prepare(at, &id);
         }

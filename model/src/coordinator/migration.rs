@@ -60,14 +60,14 @@ impl Kind {
     pub(super) fn beat(&mut self, at: At, beat: Beat) -> Result<Beaten, Code> {
         let Kind::Consumer(group) = self else { return Err(Code::GroupIdNotFound) };
         let beaten = group.beat(at, beat)?;
-        self.go_back(at);
+        self.downgrade_if_due(at);
         Ok(beaten)
     }
 
     /// Downgrades the group to the classic protocol if that is due. All members must then rejoin.
-    pub(super) fn go_back(&mut self, at: At) {
+    pub(super) fn downgrade_if_due(&mut self, at: At) {
         if let Kind::Consumer(group) = self
-            && group.goes_back()
+            && group.is_downgrade_due()
         {
             *self = Kind::Classic(group.classic(at));
         }
@@ -85,7 +85,7 @@ impl Consumer {
         // Epoch 0 means "joining", and no member has seen a generation below 1.
         let mut group = Consumer { epoch: classic.generation.max(1), ..Consumer::default() };
         for (id, member) in &classic.members {
-            let member = ConsumerMember::taken(member, group.epoch, &named)?;
+            let member = ConsumerMember::upgraded(member, group.epoch, &named)?;
             group.take(id, member);
         }
         Some(group)
@@ -100,14 +100,14 @@ impl Consumer {
     }
 
     /// Whether only members of the classic protocol are left, and may be a group of that protocol.
-    pub(super) fn goes_back(&self) -> bool {
+    pub(super) fn is_downgrade_due(&self) -> bool {
         let all_classic = self.members.values().all(|member| member.classic.is_some());
         !self.members.is_empty() && all_classic && self.members.len() <= self.downgrade_max as usize
     }
 
     /// The downgraded group, whose generation is this group's epoch.
     fn classic(&self, at: At) -> Classic {
-        let members = self.members.iter().filter_map(|(id, member)| Some((id.clone(), member.given_back()?)));
+        let members = self.members.iter().filter_map(|(id, member)| Some((id.clone(), member.downgraded()?)));
         Classic {
             phase: Phase::Preparing,
             generation: self.epoch,
@@ -231,7 +231,7 @@ impl ConsumerMember {
         self.classic.as_ref().map(|side| side.session_timeout_ms)
     }
 
-    fn taken(member: &Member, epoch: i32, named: &BTreeMap<&str, TopicId>) -> Option<Self> {
+    fn upgraded(member: &Member, epoch: i32, named: &BTreeMap<&str, TopicId>) -> Option<Self> {
         let topics = member.topics.iter().filter_map(|name| named.get(name.as_str()).copied()).collect();
         Some(ConsumerMember {
             instance: member.instance.clone(),
@@ -250,7 +250,7 @@ impl ConsumerMember {
         })
     }
 
-    fn given_back(&self) -> Option<Member> {
+    fn downgraded(&self) -> Option<Member> {
         let side = self.classic.clone()?;
         Some(Member {
             instance: self.instance.clone(),
