@@ -198,7 +198,9 @@ impl Image {
                 let mut words: Vec<&str> = config::split(&current).collect();
                 for word in config::split(value) {
                     words.retain(|known| *known != word);
-                    words.extend((op.kind == OpKind::Append).then_some(word));
+                    if op.kind == OpKind::Append {
+                        words.push(word);
+                    }
                 }
                 words.join(",")
             }

@@ -181,7 +181,7 @@ impl Image {
 
     pub(super) fn operate(&mut self, operate: Operate, now_ms: i64) -> Result<u64, Error> {
         match operate {
-            Operate::Start { token, kind, moves, total } => self.start_operation((token, kind), moves, total, now_ms),
+            Operate::Start { token, kind, moves, total } => self.start_operation(token, kind, moves, total, now_ms),
             Operate::Steer { id, to, note } => self.change_operation(id, now_ms, |operation| {
                 operation.note = note;
                 if to.is_end() { operation.end(to) } else { operation.state = to }
@@ -195,7 +195,8 @@ impl Image {
 
     fn start_operation(
         &mut self,
-        (token, kind): (u64, OperationKind),
+        token: u64,
+        kind: OperationKind,
         moves: Vec<Move>,
         total: u32,
         started_ms: i64,
