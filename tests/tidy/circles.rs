@@ -13,10 +13,36 @@ struct Exception {
     reason: &'static str,
 }
 
-const EXCEPTIONS: &[Exception] = &[Exception {
-    files: &["storage/src/committer.rs", "storage/src/tail.rs", "storage/src/writer.rs"],
-    reason: "the write path is one mechanism in three files",
-}];
+const EXCEPTIONS: &[Exception] = &[
+    Exception {
+        files: &["storage/src/committer.rs", "storage/src/tail.rs", "storage/src/writer.rs"],
+        reason: "the write path is one mechanism in three files",
+    },
+    Exception {
+        files: &[
+            "model/src/controller/configs.rs",
+            "model/src/controller/features.rs",
+            "model/src/controller/image.rs",
+            "model/src/controller/indexes.rs",
+            "model/src/controller/internal.rs",
+            "model/src/controller/level3.rs",
+            "model/src/controller/nodes.rs",
+            "model/src/controller/operations.rs",
+            "model/src/controller/partitions.rs",
+            "model/src/controller/placement.rs",
+            "model/src/controller/replicas.rs",
+            "model/src/controller/retired.rs",
+            "model/src/controller/topics.rs",
+            "model/src/controller/topology.rs",
+            "model/src/controller/topology/declared.rs",
+            "model/src/controller/topology/name.rs",
+            "model/src/controller/topology/policies.rs",
+            "model/src/controller/topology/queues.rs",
+            "model/src/controller/topology/vhosts.rs",
+        ],
+        reason: "the image holds the types of each subject, and each subject's commands change the whole image",
+    },
+];
 
 type Files<'a> = BTreeSet<&'a str>;
 

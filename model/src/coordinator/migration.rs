@@ -2,9 +2,11 @@
 //! the last to leave downgrades it. In between, classic members get their assignments through JoinGroup and SyncGroup.
 //! Invariant: across both changes a member owns the partitions that it may be reading, until it reports them revoked.
 
+mod types;
+
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::{Deserialize, Serialize};
+pub use types::{ClassicSide, Embedded, Migration};
 
 use super::consumer::JOINS;
 use super::{
@@ -12,48 +14,10 @@ use super::{
     Subscription, Sync, Who,
 };
 use crate::apply::At;
-use crate::assign::Spot;
 use crate::ids::TopicId;
 
 /// The type of protocol whose metadata the coordinator understands.
 pub const CONSUMER: &str = "consumer";
-
-/// What the coordinator may do to a group in which both protocols meet (`group.consumer.migration.policy`).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Migration {
-    /// Whether a classic group may become one of the consumer protocol.
-    pub upgrades: bool,
-    /// The most members that a group may have to be downgraded (`group.max.size`). 0 forbids a downgrade.
-    pub downgrade_max: u32,
-}
-
-/// The subscription embedded in a classic consumer's metadata. The proposer decodes it.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Embedded {
-    /// The subscribed topics that exist, with their partition counts.
-    pub topics: Vec<(TopicId, i32)>,
-    /// The partitions that the member keeps reading while it joins; empty with eager assignors.
-    pub owned: BTreeSet<Spot>,
-}
-
-/// The state of a classic member in a consumer-protocol group.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ClassicSide {
-    pub session_timeout_ms: i32,
-    /// In order of preference.
-    pub protocols: Vec<Protocol>,
-}
-
-impl ClassicSide {
-    fn knows(&self, protocol: &str) -> bool {
-        self.protocols.iter().any(|known| known.name == protocol)
-    }
-
-    /// The size of the member's protocols.
-    pub(super) fn bytes(&self) -> usize {
-        self.protocols.iter().map(|protocol| protocol.name.len() + protocol.metadata.len()).sum()
-    }
-}
 
 impl Kind {
     /// Applies a heartbeat, then downgrades the group if its last consumer-protocol member has left.

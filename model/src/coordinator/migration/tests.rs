@@ -6,6 +6,7 @@ use proptest::prelude::*;
 use super::super::growth::tests::counted;
 use super::super::{Command, CoordinatorMachine, Part, Reply};
 use super::*;
+use crate::assign::Spot;
 use crate::ids::PartitionIndex;
 
 const PARTITIONS: i32 = 6;
