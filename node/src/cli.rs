@@ -134,7 +134,7 @@ pub fn main() -> ExitCode {
         return on_one_thread(completion::candidates(definition(), words[1..].to_vec())).unwrap_or(ExitCode::FAILURE);
     }
     let cli = parse(words).unwrap_or_else(|error| grammar::exit(&error));
-    // What asks no cluster runs whatever stands in the file of contexts.
+    // Commands that contact no cluster run even if the contexts file is broken.
     let asks_nobody = matches!(
         cli.command,
         Command::Dev(_) | Command::Server(_) | Command::Check(_) | Command::Completion { .. } | Command::Context(_)
@@ -187,7 +187,7 @@ fn on_runtime(command: impl Future<Output = anyhow::Result<ExitCode>>) -> anyhow
     to_its_end(tokio::runtime::Builder::new_multi_thread().worker_threads(2), command)
 }
 
-/// The same on this thread alone: a load generator that hands nothing from thread to thread measures less of itself.
+/// Runs a command on this thread, so that hand-offs between threads do not distort a benchmark.
 fn on_one_thread(command: impl Future<Output = anyhow::Result<ExitCode>>) -> anyhow::Result<ExitCode> {
     to_its_end(&mut tokio::runtime::Builder::new_current_thread(), command)
 }

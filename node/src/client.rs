@@ -53,7 +53,7 @@ struct View {
     leaders: BTreeMap<(String, i32), i32>,
 }
 
-/// Waits that grow, until a deadline.
+/// A growing delay between retries, with a deadline.
 pub struct Patience {
     until: Instant,
     next: Duration,
@@ -186,7 +186,7 @@ impl Client {
         }
     }
 
-    /// Sends to any broker, again on another one after a disconnect or an error that passes.
+    /// Sends to any broker, and retries after a disconnect or a retriable error.
     pub async fn call<R: RequestBody>(
         &self,
         request: &R,

@@ -45,7 +45,7 @@ pub struct Config {
     pub insecure: bool,
     /// Topics made by a client's first use.
     pub auto_create: AutoCreate,
-    /// Names by which browsers and proxies reach the HTTP listener. Without any, on loopback it is the names of this machine, else all.
+    /// Host names that the HTTP listener accepts. If empty: this machine's names on loopback, any name otherwise.
     pub admin_hosts: Vec<String>,
 }
 
@@ -91,8 +91,9 @@ pub struct Limits {
     pub peer_append_bytes: usize,
     /// The node-wide cache of recent log entries.
     pub tail_cache_bytes: usize,
-    /// Client requests being read or answered, all connections together; half of it for large requests. One that is longer than that takes
-    /// all of it, and what it has more is beside the budget. Not above `append_bytes`, so that producers wait rather than hear "busy".
+    /// Memory for requests in progress, per protocol; half of it is for large requests. A request longer than that half
+    /// takes the whole half and exceeds the budget by the rest. At most `append_bytes`, so that producers wait and are
+    /// not refused.
     pub request_memory_bytes: usize,
     /// The longest request frame (`socket.request.max.bytes`).
     pub request_bytes_max: usize,
@@ -127,14 +128,15 @@ pub struct Storage {
     pub compaction_bytes_per_second: u64,
     /// Bytes of memory for the keys of one pass (`log.cleaner.dedupe.buffer.size`).
     pub compaction_memory: usize,
-    /// Who reads old records while others write pauses up to so many times as long as each read took; 0: no pauses.
+    /// During writes, a reader of old records pauses up to this multiple of each read's duration; 0 disables pauses.
     pub old_reads_pause: u32,
 }
 
-/// What nodes agree on among themselves: timers, and the secret they share. The timers of a group are constants of crate `raft` (docs/adr/003): all nodes must agree on them.
+/// Timers between nodes, and their shared secret. The timers of a Raft group are constants (docs/adr/003), since all
+/// nodes must agree on them.
 #[derive(Clone, Debug)]
 pub struct Raft {
-    /// Whoever speaks to the peer port proves that it knows this; empty: nobody need prove anything.
+    /// Authenticates connections to the peer port, unless empty.
     pub secret: Secret,
     /// Node-to-node heartbeat.
     pub node_heartbeat: Duration,
@@ -142,7 +144,7 @@ pub struct Raft {
     pub node_dead_after: Duration,
     /// A replica that was not at the end of its leader's log for so long is not in sync (`replica.lag.time.max.ms`).
     pub replica_lag_max: Duration,
-    /// A partition that took no entry for so long falls asleep: its raft neither ticks nor beats. Zero: never.
+    /// A partition that is idle for this long stops its Raft ticks and heartbeats. Zero: never.
     pub quiesce_after: Duration,
     /// How often leaderships are given back to their preferred leaders (`leader.imbalance.check.interval.seconds`). Zero: never.
     pub leader_balance_check: Duration,

@@ -1,6 +1,5 @@
-//! The Kafka listener: translates the Kafka protocol to the broker's verbs.
-//! Owns connections, their memory budget and the table of APIs; one file per API in `api`.
-//! Never names another protocol, never reaches below the broker.
+//! The Kafka listener: translates requests into calls of the log, the groups and the cluster. Owns the connections and
+//! the table of APIs, with one file for each API in `api`. Never names another protocol.
 use std::net::SocketAddr;
 use std::ops::Deref;
 use std::sync::Arc;
@@ -78,13 +77,13 @@ impl Shared {
 
 /// One connection's other side.
 struct Client {
-    /// The address the client connected to: what it is told about this node.
+    /// The address that the client connected to, which the node advertises unless another is configured.
     via: SocketAddr,
     peer: SocketAddr,
-    /// How many topics it may still create by naming them.
+    /// Limits how many topics this connection may auto-create.
     topics: TokenBucket,
-    /// Set by the first answer that is more than a greeting. A client may take the end of a connection before it for a refusal and
-    /// give up what it wanted to write (franz-go does: it could be a login that failed), so until then the end is a reset.
+    /// Set by the first response other than ApiVersions. Until then the connection ends with a reset: franz-go takes an
+    /// orderly close without a response for a failed login, and drops its records.
     answered: Arc<SetOnce<()>>,
 }
 

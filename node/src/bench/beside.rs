@@ -1,4 +1,4 @@
-//! What something cost those who produced beside it: how long they waited before, and meanwhile.
+//! Producer latency before and during other work, such as a rebalance.
 
 use serde::Serialize;
 
@@ -6,7 +6,7 @@ use super::cluster::Target;
 use super::meter::{Interval, Meter};
 use super::report::{Latency, round};
 
-/// Records a second of those who produce, unless the load says how many.
+/// The default rate, in records per second.
 pub const RATE: u64 = 10_000;
 
 /// Two measurements of one load.
@@ -16,17 +16,15 @@ pub struct Beside {
     pub before: Latency,
     /// Latencies from its start to its end.
     pub meanwhile: Latency,
-    /// The 99th percentile meanwhile by that before.
+    /// The p99 of `meanwhile` divided by the p99 of `before`.
     pub p99_ratio: f64,
 }
 
 impl Beside {
-    /// Of both.
     pub fn new(before: Latency, meanwhile: Latency) -> Self {
         Self { before, meanwhile, p99_ratio: round(meanwhile.p99_ms / before.p99_ms.max(1e-9)) }
     }
 
-    /// For people.
     pub fn rows(&self) -> [(&'static str, String); 2] {
         let waits = |Latency { p50_ms, p99_ms, max_ms, .. }: &Latency| {
             format!("p50 {p50_ms} ms, p99 {p99_ms} ms, max {max_ms} ms")

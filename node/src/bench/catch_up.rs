@@ -1,5 +1,5 @@
-//! `bench catch-up`: consumers read what was filled in while producers go on at a rate. What producers wait meanwhile, beside what
-//! they waited before. Owns the phases. The consumers have a thread of their own, so that they do not hold up the producers' clock.
+//! `bench catch-up`: producer latency before and while consumers read a backlog. The consumers have their own thread,
+//! so that they do not delay the producers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,15 +17,14 @@ use super::{Topic, consume, produce};
 use crate::cli::output::bytes;
 use crate::client::Position;
 
-/// What the end of the filling leaves to do is over by then.
+/// Time for background work to finish after the topics are filled.
 const SETTLE: Duration = Duration::from_secs(5);
 
-/// What consumers of old records cost those who produced meanwhile.
+/// The effect of backlog reads on producers.
 #[derive(Clone, Debug, Serialize)]
 pub struct CatchUp {
     /// Bytes of values that were read, by all consumers together.
     pub read_bytes: u64,
-    /// How long it took.
     pub took_s: f64,
     /// 10^6 bytes of values a second.
     pub read_mb_per_s: f64,
@@ -35,14 +34,12 @@ pub struct CatchUp {
 }
 
 impl CatchUp {
-    /// For people.
     pub fn rows(&self) -> Vec<(&'static str, String)> {
         let read = format!("{} in {} s, {} MB/s", bytes(self.read_bytes), self.took_s, self.read_mb_per_s);
         [("read", read)].into_iter().chain(self.beside.rows()).collect()
     }
 }
 
-/// Runs it.
 pub async fn run(load: &Load, target: &Target, topics: &[Topic]) -> anyhow::Result<Report> {
     let ends = consume::fill(load, None, target, topics).await?;
     sleep(SETTLE).await;
@@ -56,7 +53,7 @@ pub async fn run(load: &Load, target: &Target, topics: &[Topic]) -> anyhow::Resu
     Ok(Report { bench: "catch-up", settings, special, retries, intervals, ..Report::default() })
 }
 
-/// What came out, and the seconds of the reading.
+/// Returns the result, and the measurements taken during the reads.
 async fn measure(
     load: &Load,
     target: &Target,

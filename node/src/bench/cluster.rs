@@ -33,9 +33,7 @@ pub struct Target {
 
 /// What a run used and counted.
 pub struct Window {
-    /// How long it took.
     pub seconds: f64,
-    /// All of it.
     pub counts: Counts,
     /// By the second.
     pub intervals: Vec<Interval>,
@@ -86,7 +84,6 @@ impl Target {
         self.nodes.len()
     }
 
-    /// A look at all of them.
     pub async fn sample(&self) -> Sample {
         Sample::of(&self.nodes).await
     }
@@ -108,7 +105,7 @@ impl Target {
                 () = sleep_until(last + INTERVAL) => false,
             };
             let now = Instant::now();
-            // A short rest at the end would be a wild point of the curve.
+            // A very short last interval would be an outlier.
             if !ended || now - last > INTERVAL / 2 {
                 meter.cut(now - started, now - last);
                 memory = memory.max(sample::memory(&self.nodes));
@@ -145,7 +142,7 @@ async fn admin_of(id: i32, pid: Option<u32>) -> Option<String> {
 fn dev_options(settings: &[String]) -> anyhow::Result<DevOptions> {
     const FIRST: u16 = 31_000;
     const LAST: u16 = 32_000;
-    /// Of each kind, one for a node that joins later among them.
+    /// Ports for three nodes, and for one that joins later.
     const NODES: u16 = 4;
     const PORTS: u16 = 4 * NODES;
     let spread = (std::process::id() % 100) as u16 * PORTS;

@@ -18,7 +18,6 @@ use crate::client::{Client, Error, Fetched, PATIENCE, Patience, Position, Start}
 const WAIT: Duration = Duration::from_millis(100);
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
-/// Runs it.
 pub async fn run(load: &Load, target: &Target, topics: &[Topic]) -> anyhow::Result<Report> {
     let ends = fill(load, load.pace.rate, target, topics).await?;
     let meter = Arc::new(Meter::default());
@@ -103,8 +102,7 @@ pub async fn groups(client: &Client, topics: &[Topic]) -> Result<Vec<Vec<Positio
     Ok(groups)
 }
 
-/// One fetch from each leader of these positions, which are of one topic. A failure that passes gives nothing, and has the
-/// leaders looked up anew.
+/// Fetches once from each leader of one topic's positions. After a retriable error the leaders are looked up again.
 pub async fn round(client: &Client, positions: &[Position], wait: Duration) -> Result<Vec<Fetched>, Error> {
     let fetch = async {
         let mut fetched = Vec::new();

@@ -1,6 +1,5 @@
-//! What the disk does without us, in the same run: three processes append and sync, each to a file of its own, at the same
-//! time; first 1 MiB each for bytes a second, then one process alone 4 KiB for the time of a sync.
-//! A hidden command of this program is such a process. The files are removed.
+//! Measures the bare disk: throughput with three processes that append and sync 1 MiB at a time, then sync latency with
+//! one process and 4 KiB. Each process is a hidden command of this program. The files are removed.
 
 use std::fs::OpenOptions;
 use std::io::Write;
@@ -38,7 +37,6 @@ pub struct Speed {
     pub disk_mb_per_s: f64,
     /// One file, 4 KiB appends, each synced: median.
     pub disk_sync_p50_ms: f64,
-    /// The same, 99%.
     pub disk_sync_p99_ms: f64,
 }
 

@@ -22,7 +22,6 @@ use crate::config::units::ByteSize;
 const RATE: u64 = 200;
 const WAIT: Duration = Duration::from_millis(500);
 
-/// Runs it.
 pub async fn run(load: &Load, target: &Target, topics: &[Topic]) -> anyhow::Result<Report> {
     let mut load = load.clone();
     load.shape.batch.get_or_insert(ByteSize(0));

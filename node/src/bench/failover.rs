@@ -54,7 +54,6 @@ pub struct Failover {
     pub round_p99_ms: f64,
 }
 
-/// Runs it.
 pub async fn run(options: &Options, target: &mut Target, topics: &[Topic]) -> anyhow::Result<Report> {
     let mut load = options.load.clone();
     load.pace.in_flight = load.pace.in_flight.max(IN_FLIGHT_MIN);

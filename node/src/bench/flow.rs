@@ -177,7 +177,7 @@ async fn free_slot(schedule: &Schedule, slots: &Semaphore) -> Result<bool, Error
 }
 
 impl Form {
-    /// Asks the cluster, once for all partitions. Where nobody answers, jobs fail and this is asked again.
+    /// Refreshes the leaders of all partitions. If that fails, the next failed job causes another refresh.
     async fn ask_who_leads(&self, client: &Client) {
         let mut topics: Vec<&str> = self.places.iter().map(|(topic, _)| topic.as_str()).collect();
         topics.dedup();

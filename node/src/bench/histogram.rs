@@ -25,7 +25,6 @@ impl Histogram {
         self.0.saturating_record_n(us, count);
     }
 
-    /// Forgets all.
     pub fn clear(&mut self) {
         self.0.reset();
     }

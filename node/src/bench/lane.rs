@@ -20,7 +20,7 @@ use super::meter::Meter;
 use super::payload::Payload;
 use crate::client::{Connection, Error};
 
-/// Jobs done again, by why.
+/// Counts of retries, by reason.
 pub type Retries = BTreeMap<String, u64>;
 
 const CLIENT_ID: &str = "flotilla-bench";
@@ -28,7 +28,7 @@ const TIMEOUT_MS: i32 = 30_000;
 /// What one write gathers at most.
 const WRITE_BYTES: usize = 256 << 10;
 const ANSWER_BYTES_MAX: usize = 1 << 20;
-/// Why jobs are done again whose connection has ended.
+/// The reason for a retry after a disconnect.
 pub const CLOSED: &str = "the connection ended";
 /// Where a request has its correlation id: behind length, API key and version.
 const CORRELATION: std::ops::Range<usize> = 8..12;
@@ -42,15 +42,13 @@ pub struct Job {
     pub intended: Instant,
 }
 
-/// Where jobs go in the end: one for each client.
+/// Takes the outcome of each job of one client.
 pub struct Sink {
-    /// What is counted.
     pub meter: Arc<Meter>,
     /// Requests that may still be sent; closed at the end and after a failure.
     pub slots: Semaphore,
     /// Jobs to be done again; at most as many as slots.
     pub again: mpsc::UnboundedSender<Job>,
-    /// How many those were.
     pub retries: Mutex<Retries>,
     /// Why the client stopped.
     pub failure: Mutex<Option<Error>>,
@@ -70,7 +68,7 @@ impl Sink {
         }
     }
 
-    /// Has a job done again.
+    /// Queues a job for a retry.
     pub fn redo(&self, job: Job, why: &str) {
         *self.retries.lock().unwrap_or_else(PoisonError::into_inner).entry(why.to_owned()).or_default() += 1;
         // The receiver ends with the run only, when nothing is to be done any more.
@@ -90,7 +88,6 @@ pub struct Form {
     pub places: Vec<(String, i32)>,
     /// The acks field.
     pub acks: i16,
-    /// The batches.
     pub payload: Payload,
 }
 
@@ -166,7 +163,7 @@ impl Line {
         Ok(!buffer.is_empty())
     }
 
-    /// Settles what the buffer holds answers to.
+    /// Completes the jobs whose responses are in the buffer.
     fn settle(&self, buffer: &mut BytesMut, version: i16, sink: &Sink) -> Result<(), Error> {
         let now = Instant::now();
         while let Some(frame) = frame::next_response(buffer, ANSWER_BYTES_MAX)? {
@@ -220,7 +217,7 @@ async fn read(line: Arc<Line>, mut socket: OwnedReadHalf, version: i16, sink: Ar
     line.close(&sink);
 }
 
-/// Requests of each place but for the batch and the correlation id: the bytes before and behind the batch.
+/// The encoded request of each partition, without its batch and correlation id.
 struct Frames {
     form: Arc<Form>,
     version: i16,

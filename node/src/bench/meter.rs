@@ -25,14 +25,13 @@ struct State {
     expected: Option<Expected>,
 }
 
-/// Places that have yet to acknowledge something that was due after a moment.
+/// Partitions that have not yet acknowledged a request scheduled after a given moment.
 struct Expected {
     since: Instant,
     missing: BTreeSet<usize>,
     times: Vec<Duration>,
 }
 
-/// Sums.
 #[derive(Clone, Default)]
 pub struct Counts {
     /// Records acknowledged, or read.
@@ -54,9 +53,7 @@ pub struct Interval {
     pub records_per_s: f64,
     /// Median latency.
     pub p50_ms: f64,
-    /// 99%.
     pub p99_ms: f64,
-    /// The largest.
     pub max_ms: f64,
 }
 
@@ -82,12 +79,12 @@ impl Meter {
         (std::mem::take(&mut state.total), std::mem::take(&mut state.intervals))
     }
 
-    /// Looks out for a request of each of these places that was due after `since`.
+    /// Starts waiting for each partition in `missing` to acknowledge a request scheduled after `since`.
     pub fn expect(&self, since: Instant, missing: BTreeSet<usize>) {
         self.state().expected = Some(Expected { since, missing, times: Vec::new() });
     }
 
-    /// Once all of them were acknowledged: how long after that moment each was.
+    /// The recovery time of each expected partition, once all have recovered.
     pub fn all_back(&self) -> Option<Vec<Duration>> {
         let mut state = self.state();
         state.expected.take_if(|expected| expected.missing.is_empty()).map(|expected| expected.times)
@@ -110,7 +107,7 @@ impl Meter {
         self.state().count(records, bytes, latency);
     }
 
-    /// Ends an interval `at` after the start that took `long`.
+    /// Ends an interval of length `long`; `at` is the time since the start.
     pub fn cut(&self, at: Duration, long: Duration) {
         let mut state = self.state();
         let (counts, seconds) = (&state.interval, long.as_secs_f64().max(1e-6));

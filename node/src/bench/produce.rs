@@ -14,7 +14,6 @@ use super::payload::Payload;
 use super::report::Report;
 use super::{Topic, disk};
 
-/// Runs it.
 pub async fn run(load: &Load, target: &Target, topics: &[Topic]) -> anyhow::Result<Report> {
     let disk_before = disk::measure(target).await?;
     let meter = Arc::new(Meter::default());

@@ -1,5 +1,4 @@
-//! `bench rebalance`: a node joins under a load at a rate, and the replicas are spread anew. What clients wait meanwhile, beside what they
-//! waited before. Owns the phases.
+//! `bench rebalance`: producer latency before a node joins, and while replicas move to it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,19 +19,17 @@ use crate::cli::output::bytes;
 use crate::cli::post;
 use crate::cli::rebalance::Plan;
 
-/// Between two looks at what goes on.
 const POLL: Duration = Duration::from_millis(200);
-/// What a node that has just started does is over by then.
+/// Time for a new node to finish starting.
 const SETTLE: Duration = Duration::from_secs(5);
 
-/// What a rebalance cost those who produced meanwhile.
+/// The effect of a rebalance on producers.
 #[derive(Clone, Debug, Serialize)]
 pub struct Rebalance {
     /// Partitions that got another replica or leader.
     pub moves: u32,
     /// Bytes copied, as planned.
     pub moved_bytes: u64,
-    /// How long it took.
     pub took_s: f64,
     /// Before the node came, and from the start of the rebalance to its end.
     #[serde(flatten)]
@@ -44,7 +41,6 @@ pub struct Rebalance {
 }
 
 impl Rebalance {
-    /// For people.
     pub fn rows(&self) -> Vec<(&'static str, String)> {
         let [before, meanwhile] = self.beside.rows();
         vec![
@@ -56,7 +52,6 @@ impl Rebalance {
     }
 }
 
-/// Runs it.
 pub async fn run(load: &Load, target: &mut Target, topics: &[Topic]) -> anyhow::Result<Report> {
     let meter = Arc::new(Meter::default());
     let mut flow = produce::start(load, Some(load.pace.rate.unwrap_or(RATE)), target, topics, &meter)?;
@@ -68,7 +63,7 @@ pub async fn run(load: &Load, target: &mut Target, topics: &[Topic]) -> anyhow::
     Ok(Report { bench: "rebalance", settings, special, retries, intervals, ..Report::default() })
 }
 
-/// What came out, and the seconds of the rebalance.
+/// Returns the result, and the measurements taken during the rebalance.
 async fn measure(load: &Load, target: &mut Target, meter: &Meter) -> anyhow::Result<(Rebalance, Vec<Interval>)> {
     sleep(Duration::from_secs(load.pace.warm_up)).await;
     let before = phase(target, meter, async {

@@ -16,15 +16,13 @@ use crate::cli::output::pairs;
 
 /// Bytes on all disks for each committed byte: three replicas, each written to the log and to a table.
 const WRITES_PER_BYTE: f64 = 6.0;
-/// The shares at which the curve of latencies is drawn and told.
+/// The quantiles of the latency curve.
 const SHARES: [f64; 12] = [0.0, 0.25, 0.5, 0.75, 0.9, 0.95, 0.99, 0.995, 0.999, 0.9995, 0.9999, 1.0];
 
-/// The report.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Report {
     /// Which measurement.
     pub bench: &'static str,
-    /// Its settings.
     pub settings: Settings,
     /// How long it was measured.
     pub seconds: f64,
@@ -49,7 +47,7 @@ pub struct Report {
     /// The disk alone, before and after in the same run.
     #[serde(flatten)]
     pub disk: Option<Speed>,
-    /// `mb_per_s` times 6 by `disk_mb_per_s`.
+    /// `mb_per_s * WRITES_PER_BYTE / disk_mb_per_s`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk_ratio: Option<f64>,
     /// Share and latency in ms.
@@ -68,22 +66,16 @@ pub enum Special {
     Idle(Idle),
     /// How long partitions stood still.
     Failover(Failover),
-    /// What it cost those who produced meanwhile.
     Rebalance(Rebalance),
-    /// The same of consumers that read from the start.
     CatchUp(CatchUp),
 }
 
 /// Latency in milliseconds.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub struct Latency {
-    /// Median.
     pub p50_ms: f64,
-    /// 99%.
     pub p99_ms: f64,
-    /// 99.9%.
     pub p999_ms: f64,
-    /// The largest.
     pub max_ms: f64,
 }
 
@@ -104,7 +96,7 @@ pub struct Cost {
     pub written_per_byte: Option<f64>,
     /// Fsyncs a second; only our nodes tell.
     pub fsyncs_per_s: Option<f64>,
-    /// Records that one fsync of one node made durable: records times nodes by fsyncs.
+    /// Records made durable by one fsync: records * nodes / fsyncs.
     pub records_per_fsync: Option<f64>,
 }
 
@@ -178,7 +170,6 @@ impl Cost {
 }
 
 impl Report {
-    /// What a window says.
     pub fn new(bench: &'static str, load: &Load, target: &Target, window: Window) -> Self {
         let latency = &window.counts.latency;
         let is_timed = latency.count() > 0;
@@ -211,7 +202,6 @@ impl Report {
         self
     }
 
-    /// For people.
     pub fn table(&self) -> String {
         let mut rows = vec![("bench", self.bench.to_owned())];
         match &self.special {

@@ -41,7 +41,6 @@ pub struct Memory {
 }
 
 impl Sample {
-    /// Looks at all of them.
     pub async fn of(nodes: &[Node]) -> Self {
         let mut sample = Self { memory: memory(nodes), fsyncs: Some(0.0), ..Self::default() };
         for node in nodes {

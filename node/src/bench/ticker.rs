@@ -13,7 +13,6 @@ use tokio::time::Instant;
 pub struct Ticker(AsyncFd<OwnedFd>);
 
 impl Ticker {
-    /// Makes one.
     #[expect(
         deprecated,
         reason = "unsound for what may change its descriptor, as an OwnedFd cannot; its successor is unsafe"

@@ -63,13 +63,11 @@ enum Verb {
 /// What `/v1/cluster` says.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Cluster {
-    /// The cluster's id.
     pub cluster_id: String,
     /// Who answered.
     pub node_id: u32,
     /// Who leads the controller.
     pub controller: Option<u32>,
-    /// Topics.
     pub topics: usize,
     /// Partitions of all topics.
     pub partitions: usize,
@@ -79,7 +77,6 @@ pub struct Cluster {
     pub nodes: Vec<Node>,
 }
 
-/// Runs it.
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let (address, format) = (&options.admin.admin, options.output.output);
     match options.verb {

@@ -26,7 +26,6 @@ enum Verb {
     Ls,
 }
 
-/// Runs a command about connections.
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let Verb::Ls = options.verb;
     let connections: Vec<ConnectionReport> = get(&options.admin.admin, "/v1/connections").await?.json()?;

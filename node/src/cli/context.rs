@@ -21,7 +21,7 @@ use crate::config::load::pasted_hint;
 const DEV: (&str, &str) =
     ("127.0.0.1:9092, 127.0.0.1:9093, 127.0.0.1:9094", "127.0.0.1:9640, 127.0.0.1:9641, 127.0.0.1:9642");
 
-/// A cluster that cannot be reached delays a command no longer.
+/// The longest that an unreachable cluster delays a command.
 const REMEMBER_WITHIN: Duration = Duration::from_secs(2);
 
 /// The context that this process uses.
@@ -118,7 +118,7 @@ fn with_other_nodes(admin: &str) -> String {
     [vec![admin.to_owned()], known.remove(admin).unwrap_or_default()].concat().join(", ")
 }
 
-/// Renews the remembered nodes, if `address` is that of the context in use. A command does not fail for want of that.
+/// Renews the remembered nodes if `address` belongs to the current context. Failures are ignored.
 pub async fn refresh(address: &str) {
     if let Some(addresses) = IN_USE.get().filter(|_| address == admin()) {
         drop(remember_nodes(&addresses.admin).await);
@@ -137,10 +137,8 @@ async fn remember_nodes(admin: &str) -> anyhow::Result<()> {
     save(&known, &nodes_path())
 }
 
-/// Finds the context in use; before the command line is read, which has its addresses as defaults.
-///
-/// # Errors
-/// The file cannot be read, or names one that is not there: nobody should command another cluster than they think.
+/// Selects the context, whose addresses are defaults of the command line. Fails if the file is unreadable or the
+/// context is missing: a fallback could send the command to the wrong cluster.
 pub fn choose() -> anyhow::Result<()> {
     let contexts: Contexts = load(&path())?;
     let name = std::env::var("FLOTILLA_CONTEXT").ok().filter(|name| !name.is_empty());
@@ -150,7 +148,6 @@ pub fn choose() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Runs it.
 pub async fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let path = path();
     let mut contexts: Contexts = load(&path)?;
@@ -197,7 +194,7 @@ fn ls(format: Format, contexts: &Contexts) -> anyhow::Result<()> {
     })
 }
 
-/// `FLOTILLA_CONTEXTS`, else in the configuration folder of the person (XDG Base Directory); nowhere for who has none.
+/// `FLOTILLA_CONTEXTS`, else a file in the user's XDG configuration folder, if there is one.
 fn path() -> Option<PathBuf> {
     let folder = |name| std::env::var_os(name).filter(|folder| !folder.is_empty()).map(PathBuf::from);
     let configs = folder("XDG_CONFIG_HOME").or_else(|| Some(folder("HOME")?.join(".config")));

@@ -98,7 +98,6 @@ impl Home {
         Ok(Self::Kept(std::path::absolute(&options.data)?))
     }
 
-    /// Where it is.
     pub fn path(&self) -> &Path {
         match self {
             Self::Kept(path) => path,

@@ -105,7 +105,6 @@ struct Moved {
     after: i64,
 }
 
-/// Runs it.
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let client = Client::new(&options.bootstrap.bootstrap);
     let (format, admin) = (options.output.output, &options.admin.admin);

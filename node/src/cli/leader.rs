@@ -40,7 +40,6 @@ struct LedBy {
     node: u32,
 }
 
-/// Runs it.
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let Verb::Transfer { topic, partition, to } = options.verb;
     let path = format!("/v1/topics/{}/partitions/{partition}/leader", segment(&topic));

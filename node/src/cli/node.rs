@@ -82,7 +82,6 @@ struct Taking {
 /// A node as `/v1/nodes` gives it.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Node {
-    /// Node id.
     pub id: u32,
     /// Kafka address.
     pub kafka: String,
@@ -119,7 +118,6 @@ impl Node {
     }
 }
 
-/// Runs it.
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let (address, format) = (&options.admin.admin, options.output.output);
     match options.verb {

@@ -13,7 +13,7 @@ use tokio::time::sleep;
 use super::output::{Format, bytes, list, pairs, print, table, write};
 use super::{Admin, Output, get, post};
 
-/// Between two looks at an operation.
+/// The polling interval.
 const LOOK: Duration = Duration::from_millis(300);
 /// A node that does not answer is asked again so many times: another may be about to lead.
 const TRIES: u32 = 20;
@@ -71,21 +71,18 @@ enum Verb {
 /// An operation as `/v1/operations` gives it.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Operation {
-    /// Its number.
     pub id: u64,
-    /// What it is.
     pub kind: String,
     /// The node that it is about.
     pub node: Option<u32>,
-    /// How it stands.
     pub state: String,
     /// When it was begun, ms since 1970.
     pub started_ms: i64,
     /// When it changed last, ms since 1970.
     pub changed_ms: i64,
-    /// How much there is.
+    /// Units of work in all.
     pub total: u32,
-    /// How much is done.
+    /// Units of work done.
     pub finished: u32,
     /// Bytes to copy.
     pub bytes: u64,
@@ -93,7 +90,6 @@ pub struct Operation {
     pub bytes_done: u64,
     /// What it waits for, or how it ended.
     pub note: String,
-    /// Its moves.
     #[serde(default)]
     pub moves: Vec<Move>,
 }
@@ -101,9 +97,7 @@ pub struct Operation {
 /// A partition that moves.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Move {
-    /// Topic name.
     pub topic: String,
-    /// Its number.
     pub partition: i32,
     /// Nodes before.
     pub from: Vec<u32>,
@@ -111,13 +105,12 @@ pub struct Move {
     pub to: Vec<u32>,
     /// Bytes to copy.
     pub bytes: u64,
-    /// How it stands.
     pub state: String,
     /// How much is copied.
     pub copied_percent: Option<u8>,
 }
 
-/// What a verb that begins something answers.
+/// The response to a request that starts an operation.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Begun {
     /// The operation, if there was something to do.
@@ -125,7 +118,7 @@ pub struct Begun {
 }
 
 impl Operation {
-    /// Whether it has ended, however.
+    /// Whether the operation has ended, with or without success.
     pub fn is_over(&self) -> bool {
         !matches!(self.state.as_str(), "running" | "paused")
     }
@@ -135,7 +128,6 @@ impl Operation {
     }
 }
 
-/// Runs it.
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let (address, format) = (&options.admin.admin, options.output.output);
     let (id, verb) = match options.verb {
@@ -163,7 +155,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Says what was begun, and follows it if that is wanted.
+/// Prints the new operation, and watches it if `follow` is set.
 pub async fn begun(address: &str, begun: &Begun, follow: bool, format: Format) -> anyhow::Result<ExitCode> {
     match begun.operation {
         Some(id) if follow => watch(address, id, format).await,
@@ -177,12 +169,12 @@ pub async fn begun(address: &str, begun: &Begun, follow: bool, format: Format) -
     }
 }
 
-/// One of them.
+/// Fetches one operation.
 pub async fn look(address: &str, id: u64) -> anyhow::Result<Operation> {
     get(address, &format!("/v1/operations/{id}")).await?.json()
 }
 
-/// One line that is written over again on a terminal, a line for each change elsewhere. An end of the program does not end it.
+/// Shows progress: one updating line on a terminal, else a line for each change. The operation outlives this command.
 pub async fn watch(address: &str, id: u64, format: Format) -> anyhow::Result<ExitCode> {
     let (mut told, mut failures) = (String::new(), 0);
     let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stdout())

@@ -52,11 +52,8 @@ enum Verb {
 /// A replica as `/v1/partitions` gives it.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Replica {
-    /// Topic name.
     pub topic: String,
-    /// Partition number.
     pub partition: u32,
-    /// Its node.
     pub node: u32,
     /// What it is to its group.
     pub role: String,

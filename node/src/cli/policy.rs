@@ -56,7 +56,6 @@ enum Verb {
     },
 }
 
-/// Runs a command about policies.
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let (address, format, vhost) = (&*options.admin.admin, options.output.output, options.vhost);
     match options.verb {

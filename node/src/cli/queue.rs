@@ -112,7 +112,6 @@ struct Binding {
     argument: Vec<(String, String)>,
 }
 
-/// Runs a command about queues.
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let at = At { address: &options.admin.admin, format: options.output.output, vhost: &options.vhost };
     match options.verb {
@@ -224,12 +223,12 @@ async fn ls(at: At<'_>) -> anyhow::Result<()> {
     })
 }
 
-/// Something of what the leader knows, if it answered.
+/// Formats one of the queue leader's figures, if the leader answered.
 fn known(queue: &QueueReport, of: impl FnOnce(&QueueStanding) -> String) -> String {
     queue.standing.as_ref().map_or_else(|| "?".to_owned(), of)
 }
 
-/// For how long the oldest delivery is out.
+/// The age of the oldest unacknowledged delivery.
 fn oldest(standing: &QueueStanding) -> String {
     let age = |ms: u64| format!("{:#}", jiff::SignedDuration::from_secs((ms / 1_000).cast_signed()));
     standing.counts.oldest_unacked_ms.map_or_else(|| "-".to_owned(), age)

@@ -40,7 +40,6 @@ enum Verb {
 /// A group as `/v1/rafts` gives it.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Group {
-    /// Group number.
     pub group: u32,
     /// `controller` or `topic-partition`.
     pub name: String,
@@ -57,15 +56,11 @@ pub struct Group {
     pub last_index: u64,
     /// Committed index known here.
     pub committed: u64,
-    /// Applied index.
     pub applied: u64,
-    /// Voting nodes.
     pub voters: Vec<u32>,
-    /// Learning nodes.
     pub learners: Vec<u32>,
 }
 
-/// Runs it.
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let (address, format) = (&options.admin.admin, options.output.output);
     match options.verb {

@@ -82,7 +82,6 @@ pub struct Load {
     bytes_after: u64,
 }
 
-/// Runs it.
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let (address, format) = (&options.admin.admin, options.output.output);
     match options.verb {

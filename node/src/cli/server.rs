@@ -132,7 +132,7 @@ pub fn run(options: Options) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Takes no more clients than there are files beside the store's.
+/// Lowers the connection limit so that the store keeps enough file descriptors.
 fn leave_files_to_the_store(limits: &mut Limits) {
     let files = Files::raise();
     let for_clients = usize::try_from(files.for_clients()).unwrap_or(usize::MAX);

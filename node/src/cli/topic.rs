@@ -106,7 +106,6 @@ fn key_value(text: &str) -> Result<(String, String), String> {
     Ok((key.trim().to_owned(), value.trim().to_owned()))
 }
 
-/// Runs it.
 pub async fn run(mut options: Options) -> anyhow::Result<ExitCode> {
     let client = Client::new(&options.bootstrap.bootstrap);
     let mut format = Format::Table;

@@ -39,7 +39,6 @@ enum Verb {
     },
 }
 
-/// Runs a command about virtual hosts.
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let (address, format) = (&*options.admin.admin, options.output.output);
     match options.verb {

@@ -32,7 +32,6 @@ pub enum ConfigChange {
 pub struct ConfigEntry {
     /// Kafka's name.
     pub name: String,
-    /// Its value.
     pub value: Option<String>,
     /// Set on the topic itself, not inherited.
     pub own: bool,
@@ -65,7 +64,7 @@ impl Client {
         let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: TIMEOUT_MS, ..Default::default() };
         let outcome = |answer: &CreateTopicsResponse| answer.topics.first().map_or(0, |topic| topic.error_code);
         let late = ErrorCode::RequestTimedOut;
-        // Who asks again for what has no leaders yet hears that it exists.
+        // A timeout is not retried: the topic exists without leaders, so a retry would get TOPIC_ALREADY_EXISTS.
         let again = |answer: &_| Some(code(outcome(answer))).filter(|code| *code != late).unwrap_or(ErrorCode::None);
         let response = self.call(&request, again).await?;
         if outcome(&response) == late.code() && self.partitions(name, false).await.is_ok() {

@@ -1,6 +1,5 @@
-//! One connection to one broker, requests pipelined. Owns the socket and the line of answers awaited.
-//! Invariant: answers come in the order of the requests (Kafka keeps it), so the front of the line is the one that comes.
-//! At most `INFLIGHT_MAX` requests wait.
+//! One pipelined connection to a broker, with at most `INFLIGHT_MAX` requests in flight. Invariant: responses arrive in
+//! request order.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicI32, Ordering};
@@ -131,7 +130,7 @@ impl Connection {
     }
 }
 
-/// Reads frames until the connection ends; dropping the line tells everyone who waits.
+/// Reads responses until the connection ends, then fails all requests in flight.
 async fn read_answers(mut read: OwnedReadHalf, line: Arc<Line>) {
     let mut buffer = BytesMut::new();
     let take = || line.lock().unwrap_or_else(PoisonError::into_inner).as_mut().and_then(VecDeque::pop_front);

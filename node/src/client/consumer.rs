@@ -24,7 +24,6 @@ pub enum Start {
     Earliest,
     /// The next record to come.
     Latest,
-    /// That offset.
     Offset(i64),
     /// The first record of that time, ms since 1970, or later; the end if there is none.
     Time(i64),
@@ -33,9 +32,7 @@ pub enum Start {
 /// The next offset to read of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Position {
-    /// Topic.
     pub topic: String,
-    /// Partition.
     pub partition: i32,
     /// Next offset.
     pub offset: i64,
@@ -43,7 +40,6 @@ pub struct Position {
 
 /// What one fetch gave for one partition.
 pub struct Fetched {
-    /// Which.
     pub partition: i32,
     /// End of what is committed.
     pub high_watermark: i64,

@@ -1,4 +1,4 @@
-//! Why a request of the client failed, in words for people; `passes` tells what is worth another attempt.
+//! The client's errors, and which of them are retriable.
 
 use wire::kafka::ErrorCode;
 
@@ -8,17 +8,13 @@ pub enum Error {
     /// Nobody listens, or the name does not resolve.
     #[error("cannot connect to {address}: {cause} (is a node running?)")]
     Connect {
-        /// Where to.
         address: String,
         /// What the system said.
         cause: std::io::Error,
     },
     /// The connection ended before the answer came.
     #[error("{address} closed the connection")]
-    Disconnected {
-        /// By whom.
-        address: String,
-    },
+    Disconnected { address: String },
     /// Bytes that are not the protocol, or a request that cannot be encoded.
     #[error("protocol: {0}")]
     Wire(#[from] wire::Error),

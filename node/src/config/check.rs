@@ -8,7 +8,7 @@ use super::Listeners;
 use super::load::{Loaded, Problem};
 use super::units::{ByteSize, HostPort, show_duration};
 
-/// A shorter secret is soon guessed by whoever sees one proof.
+/// A shorter secret can be guessed from one recorded handshake.
 const SECRET_BYTES_MIN: usize = 16;
 
 const REFUSED_HINT: &str = "bind 127.0.0.1, or set insecure = true (--insecure) on a trusted network";

@@ -85,7 +85,6 @@ pub struct Sources {
 /// A configuration with the origin of each of its values.
 #[derive(Clone, Debug)]
 pub struct Loaded {
-    /// The values.
     pub settings: Settings,
     origin: BTreeMap<&'static str, Source>,
 }

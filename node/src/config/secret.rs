@@ -10,17 +10,14 @@ use super::units::{Raw, Setting};
 pub struct Secret(Arc<str>);
 
 impl Secret {
-    /// A secret of this text.
     pub fn new(text: &str) -> Self {
         Self(text.into())
     }
 
-    /// Its bytes.
     pub fn bytes(&self) -> &[u8] {
         self.0.as_bytes()
     }
 
-    /// Whether there is none.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

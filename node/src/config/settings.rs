@@ -10,7 +10,6 @@ use super::{Amqp, AutoCreate, Config, Limits, Listener, Listeners, Raft, Storage
 /// Everything that can be set.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// The node.
     pub node: Config,
     /// How log lines look.
     pub log_format: LogFormat,

@@ -108,7 +108,7 @@ fn epoch(sent: i32) -> Option<i32> {
     (sent >= 0).then_some(sent)
 }
 
-/// Where the nodes named as leaders in an answer are (KIP-951), in the shape of the answer's own message.
+/// Where the nodes named as leaders in a response are (KIP-951), in the shape of the response's own message.
 fn endpoints<E>(call: &Call, named: &BTreeSet<NodeId>, make: impl Fn(i32, Str, i32, Option<Str>) -> E) -> Vec<E> {
     let endpoint = |id: &NodeId| {
         let (host, port, rack) = call.endpoint(*id)?;

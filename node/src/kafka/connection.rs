@@ -1,7 +1,6 @@
-//! One client connection: frames in, responses out in request order, a bounded number of requests in between.
-//! Two loops share one task. Requests begin one after the other, except that a produce is handed to its logs as soon
-//! as all that is in front of it are produces, so that several are replicated at once.
-//! Invariant: memory is taken from the node's budget before it is filled; a peer that stalls is closed by a deadline.
+//! One client connection: a read loop and a write loop in one task. Requests run and are answered in order, except that
+//! consecutive produces run together, so that they are replicated at once. Invariants: memory is taken from the node's
+//! budget before it is filled; a deadline closes a stalled connection.
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,24 +21,24 @@ use crate::listening::{Allowance, Held};
 use crate::metrics::ApiLabel;
 use crate::seams::{Stop, Stream};
 
-/// Requests read but not yet answered; the budget bounds their bytes. Clients in batches send 5 produces ahead, those that
-/// send record by record as many as they can: each fsync acknowledges all that came before it.
+/// The most requests in flight; the budget bounds their bytes. A client that sends record by record needs many, so that
+/// one fsync covers them all.
 const PIPELINE_DEPTH: usize = 256;
 /// Requests read in one go, before those read first begin.
 const READ_AHEAD: usize = 32;
-/// Answers that are ready go out in one write until they hold so many bytes: a system call for each costs more than its
-/// request. Only the last may pass it, so that fetched records do not wait for one another.
+/// Ready responses share one write up to this size, since a system call costs more than a small request. Only the last
+/// response may exceed the size, so that large fetches do not wait for one another.
 const GATHER_BYTES: usize = 64 << 10;
 /// Kafka's `connections.max.idle.ms`.
 const IDLE: Duration = Duration::from_secs(600);
-/// What a started transfer may take at least, whatever its size ...
+/// The time allowed for a transfer, besides the time for its bytes.
 const TRANSFER_MIN: Duration = Duration::from_secs(10);
-/// ... plus its bytes at this rate: slower peers are closed, since they hold memory that others wait for. Of a request only the bytes that
-/// came count, and not those that its length promises.
+/// Slower clients are disconnected, since they hold memory that others wait for. A request earns time by the bytes
+/// received, not by its announced length.
 const TRANSFER_BYTES_PER_SECOND: usize = 128 << 10;
-/// How long the answers to what was read may take once no more requests come.
+/// How long pending responses may take after the last request is read.
 const DRAIN: Duration = Duration::from_secs(5);
-/// How long a connection that was not answered yet may take to ask, once the node stops: a client that is reset waits before it tries again.
+/// How long a stopping node waits to answer a new connection once: a client that is reset backs off.
 const FIRST_REQUEST: Duration = Duration::from_secs(1);
 /// Holds the length, the header and small bodies; larger bodies are read straight into their own memory.
 const READ_BUFFER_BYTES: usize = 8 << 10;
@@ -47,7 +46,7 @@ const READ_BUFFER_BYTES: usize = 8 << 10;
 /// Why a connection is closed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// What came is not Kafka, or not a version that is served.
+    /// The frame is not a Kafka request of a supported version.
     #[error(transparent)]
     Wire(#[from] wire::Error),
     /// The socket failed.
@@ -55,16 +54,13 @@ pub enum Error {
     Io(#[from] std::io::Error),
     /// A transfer took longer than a live peer needs.
     #[error("the peer is too slow: {bytes} bytes not moved in time")]
-    Slow {
-        /// Size of what was to be moved.
-        bytes: usize,
-    },
-    /// The request cannot be answered in words: closing is the answer.
+    Slow { bytes: usize },
+    /// The protocol has no response that could carry this error.
     #[error("{0}")]
     Refused(&'static str),
 }
 
-/// An answer in the making; `None` where the protocol has no answer (acks=0).
+/// A pending response; `None` for acks=0.
 pub type Answer = BoxFuture<'static, Result<Option<Response>, Error>>;
 
 /// A request that was read and is not answered.
@@ -77,20 +73,18 @@ struct Job {
 }
 
 enum Stage {
-    /// Waits until it may begin.
     Waiting(Option<Request>),
-    /// Has begun.
     Begun(Answer),
 }
 
-/// The requests of a connection in the order they came. Those in front have begun: one of any kind, or produces only.
+/// The requests of a connection, oldest first. The first `begun` are running: one of any kind, or only produces.
 #[derive(Default)]
 struct Line {
     jobs: VecDeque<Job>,
     begun: usize,
 }
 
-/// An answered request and its answer.
+/// An answered request and its response.
 type Answered = (Job, Result<Option<Response>, Error>);
 
 impl Line {
@@ -110,7 +104,7 @@ impl Line {
         }
     }
 
-    /// Waits for the first answer. Cancel safe.
+    /// Waits for the first response. Cancel safe.
     async fn answered(&mut self) -> Option<Answered> {
         let answered = match &mut self.jobs.front_mut()?.stage {
             Stage::Begun(answer) => answer.await,
@@ -142,7 +136,7 @@ pub async fn serve(stream: Stream, shared: Arc<Shared>, client: Arc<Client>, sto
         }
     };
     if matches!(outcome, Err(Error::Wire(_) | Error::Refused(_))) {
-        // The end is a refusal.
+        // Close without a reset, so that the client sees a refusal.
         drop(client.answered.set(()));
     }
     if let Err(error) = outcome {
@@ -240,7 +234,7 @@ async fn write_responses(
                 let only_greeted = first.0.api == ApiKey::ApiVersions;
                 write(&mut writer, first, &mut line, &shared).await?;
                 if !only_greeted {
-                    // Fails from the second on.
+                    // Only the first response sets the flag.
                     if client.answered.set(()).is_ok() {
                         writer.flush().await?;
                     }
@@ -255,7 +249,7 @@ async fn write_responses(
     }
 }
 
-/// Writes an answer, and with it those behind it that are ready too.
+/// Writes a response, and with it those behind it that are ready too.
 async fn write(writer: &mut WriteHalf<Stream>, first: Answered, line: &mut Line, shared: &Shared) -> Result<(), Error> {
     let mut response = Response::default();
     let mut next = Some(first);
@@ -273,7 +267,7 @@ async fn write(writer: &mut WriteHalf<Stream>, first: Answered, line: &mut Line,
             }
         }
         if response.remaining() < GATHER_BYTES {
-            // What is not ready is asked again, with a waker, by the loop that called.
+            // The caller's loop polls a pending response again, with a real waker.
             next = line.answered().now_or_never().flatten();
         }
     }
@@ -320,7 +314,7 @@ mod tests {
         line.jobs.iter().filter(|job| matches!(job.stage, Stage::Begun(_))).count()
     }
 
-    /// Produces that came behind something else once waited for each other for as long as the client kept the line full.
+    /// Otherwise produces behind another request would run one by one while the client keeps the pipeline full.
     #[tokio::test]
     async fn produces_begin_together_once_what_was_in_front_is_answered() {
         use ApiKey::{Metadata, Produce};

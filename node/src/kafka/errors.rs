@@ -10,24 +10,22 @@ use crate::base::Error;
 pub(super) struct Refusal {
     /// Kafka's code.
     pub(super) code: ErrorCode,
-    /// Words for people, where the API has a field for them.
+    /// The error message, for APIs that have a field for it.
     pub(super) message: Option<String>,
-    /// Of a batch the records that are to blame, by their place in it.
+    /// The indexes of the records that caused a batch to be refused.
     pub(super) records: Vec<i32>,
 }
 
 impl Refusal {
-    /// A refusal with words.
     pub(super) fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self { code, message: Some(message.into()), records: Vec::new() }
     }
 
-    /// The number of a refusal, or of success.
+    /// The error code on the wire; 0 without a refusal.
     pub(super) fn code_of(refusal: Option<&Self>) -> i16 {
         refusal.map_or(ErrorCode::None, |refusal| refusal.code).code()
     }
 
-    /// The words as the wire wants them.
     pub(super) fn text(&self) -> Option<Str> {
         self.message.clone().map(Str::from)
     }
@@ -51,7 +49,6 @@ pub(super) enum Verb {
 }
 
 impl Verb {
-    /// The code and words for a broker error.
     pub(super) fn refusal(self, error: &Error) -> Refusal {
         Refusal::new(self.code(error), error.to_string())
     }

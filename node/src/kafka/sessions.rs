@@ -1,8 +1,6 @@
-//! The fetch sessions of a node (KIP-227): which request goes on with which session, and how many there may be.
-//! Bounds: sessions and partitions of all sessions together. When they are met, a new session takes the place of one that
-//! was not used for `EVICT_AFTER`, or of a smaller one that has lived for so long; else its client does without, which
-//! costs both sides only the listing of all partitions in every request and answer.
-//! Invariant: the epoch of a session is raised when a request is accepted, so that none is answered twice.
+//! The fetch session cache (KIP-227), bounded in sessions and in partitions. When it is full, a new session evicts one
+//! that is idle for `EVICT_AFTER`, or a smaller one of that age; otherwise the client goes on with full fetches.
+//! Invariant: accepting a request raises the session's epoch, so no request is answered twice.
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -25,17 +23,15 @@ pub use session::{Key, Wanted};
 const EVICT_AFTER: Duration = Duration::from_secs(120);
 /// "No session": the id of requests and answers without one.
 const NONE: i32 = 0;
-/// Asks for a session; ends the one it names.
+/// Asks for a new session, and closes the session that the request names.
 const EPOCH_NEW: i32 = 0;
-/// Asks for none; ends the one it names.
+/// Closes the session that the request names, without a new one.
 const EPOCH_FINAL: i32 = -1;
-/// The epoch of the first request that goes on with a session.
+/// The epoch of the first incremental request.
 const EPOCH_FIRST: i32 = 1;
 
-/// How many there may be.
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
-    /// Sessions.
     pub sessions: usize,
     /// Partitions of all of them together.
     pub partitions: usize,
@@ -56,14 +52,16 @@ pub struct Accepted {
     pub wanted: Vec<Wanted>,
 }
 
-/// What comes of the session in the answer.
+/// How a request uses a session.
 #[derive(Debug)]
 enum Course {
-    /// There is none.
     Without,
-    /// One is made of this.
-    Begin { session: Session, by_id: bool },
-    /// It goes on.
+    /// The response creates this session, if the cache has room.
+    Begin {
+        session: Session,
+        by_id: bool,
+    },
+    /// The request continues the session with this id.
     GoOn(i32),
 }
 
@@ -83,13 +81,12 @@ struct Cache {
     entries: BTreeMap<i32, Entry>,
     /// Least recently used first.
     by_use: BTreeSet<(Instant, i32)>,
-    /// Those that have lived for `EVICT_AFTER` when they were last used, smallest first.
+    /// Sessions that were at least `EVICT_AFTER` old at their last use, smallest first.
     by_size: BTreeSet<(usize, i32)>,
     partitions: usize,
 }
 
 impl Sessions {
-    /// None so far.
     pub fn new(bounds: Bounds, gauges: Gauges) -> Self {
         Self { bounds, gauges, cache: Mutex::default() }
     }
@@ -114,8 +111,7 @@ impl Sessions {
         Ok(accepted)
     }
 
-    /// Turns what was read, one answer for each partition wanted and in that order, into what is told: the session id and
-    /// the partitions that the client must hear of.
+    /// Returns the session id and the partitions that the response must list. `read` is in the order of `wanted`.
     pub fn answer(&self, accepted: Accepted, read: Vec<FetchedPartition>) -> (i32, Vec<(Key, FetchedPartition)>) {
         let keys = accepted.wanted.into_iter().map(|wanted| wanted.key);
         let mut answers: Vec<_> = keys.zip(read).collect();
@@ -129,7 +125,7 @@ impl Sessions {
             }
             Course::GoOn(id) => {
                 let mut cache = self.lock();
-                // One that ended meanwhile tells everything; its next request is refused.
+                // If the session ended meanwhile, the response lists every partition, and the next request is refused.
                 if let Some(entry) = cache.entries.get_mut(&id) {
                     answers.retain(|(key, answer)| entry.session.tell(key, answer));
                 }
@@ -139,7 +135,7 @@ impl Sessions {
         (id, answers)
     }
 
-    /// The id under which the session is kept, or none.
+    /// Caches the session and returns its id, or `NONE` if there is no room.
     fn keep(&self, session: Session, by_id: bool) -> i32 {
         let (size, now) = (session.len(), Instant::now());
         let mut cache = self.lock();
@@ -157,7 +153,7 @@ impl Sessions {
 }
 
 impl Cache {
-    /// A request that lists everything: whatever session it names is over.
+    /// Accepts a full fetch, and closes the session that it names.
     fn begin(&mut self, request: &FetchRequest, by_id: bool) -> Accepted {
         self.remove(request.session_id);
         let wanted = Wanted::all(request);
@@ -166,11 +162,11 @@ impl Cache {
         }
         let mut session = Session::default();
         session.update(request);
-        // One that lists a partition twice is answered once.
+        // A partition that is listed twice is answered once.
         Accepted { wanted: session.wanted(), course: Course::Begin { session, by_id } }
     }
 
-    /// A request that lists changes only.
+    /// Accepts an incremental fetch.
     fn go_on(
         &mut self,
         request: &FetchRequest,
@@ -194,7 +190,7 @@ impl Cache {
         entry.epoch = entry.epoch.checked_add(1).unwrap_or(EPOCH_FIRST);
         let wanted = entry.session.wanted();
         if self.partitions - entry.size + wanted.len() > bounds.partitions {
-            // It has outgrown the bound: its client begins anew, and gets a session if there is room for one.
+            // The session outgrew the cache, so its client must start again with a full fetch.
             self.remove(id);
             return Err(ErrorCode::FetchSessionIdNotFound);
         }
@@ -217,7 +213,7 @@ impl Cache {
     }
 
     fn insert(&mut self, session: Session, by_id: bool, now: Instant) -> i32 {
-        // Random, so that a client of an earlier life of this node never meets a session that is not its own.
+        // Ids are random, so that an id from before a restart is unlikely to match another client's session.
         let drawn = std::iter::repeat_with(|| rand::random::<i32>() & i32::MAX);
         let fresh = |id: &i32| *id != NONE && !self.entries.contains_key(id);
         let id = drawn.into_iter().find(fresh).unwrap_or(NONE);
@@ -245,7 +241,7 @@ impl Cache {
         true
     }
 
-    /// Whom a new session of `size` partitions may replace, as in Kafka.
+    /// The session that a new one of `size` partitions may evict, as in Kafka.
     fn evictable(&self, size: usize, now: Instant) -> Option<i32> {
         let (used, oldest) = *self.by_use.first()?;
         if now - used > EVICT_AFTER {

@@ -1,6 +1,6 @@
 //! The one place where an API key meets the code that answers it. Versions and names come from `wire::kafka::versions`.
 //! Invariant: the match is exhaustive, so an API is advertised only with code behind it.
-//! Never: decides what an answer means.
+//! Never: decides what a response means.
 use std::future::ready;
 use std::sync::Arc;
 
@@ -14,21 +14,19 @@ use super::{Call, Client, Shared};
 
 /// A request whose header was read.
 pub(super) enum Request {
-    /// One that is served.
     Served(ApiKey, Call, Bytes),
-    /// One that is answered with a refusal.
+    /// An unsupported version, with its encoded error response.
     Refused(ApiKey, Bytes),
 }
 
 impl Request {
-    /// What it asks for.
     pub(super) fn api(&self) -> ApiKey {
         match self {
             Request::Served(api, ..) | Request::Refused(api, _) => *api,
         }
     }
 
-    /// Begins it: a produce is handed to its logs before this returns, everything else when its answer is polled.
+    /// A produce is handed to its logs before this returns; any other request starts when its response is polled.
     pub(super) fn begin(self) -> Answer {
         match self {
             Request::Served(api, call, body) => answer(api, call, body),
@@ -112,7 +110,7 @@ fn answer(api: ApiKey, call: Call, body: Bytes) -> Answer {
     }
 }
 
-/// Decodes the body, answers it, encodes the answer: all of it in its turn.
+/// Decodes the request, calls the handler and encodes the response, all only once the future is polled.
 fn typed<Q, A, F>(call: Call, body: Bytes, answer: A) -> Answer
 where
     Q: RequestBody + Send + 'static,

@@ -1,5 +1,5 @@
-//! The cluster as one answer describes it: image, leaders and living nodes, taken once per request.
-//! Invariant: a dead node is never named as leader or as in sync, nor one whose replica lags as in sync.
+//! The image, the leaders and the live nodes, read once for each request. Invariant: a dead node is never named as
+//! leader, and neither a dead nor a lagging replica is in the ISR.
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -80,13 +80,13 @@ impl<L: Fn(GroupId) -> Leader> View<L> {
         (0..).zip(&topic.partitions).map(|(index, partition)| self.partition(index, partition))
     }
 
-    /// Whether every partition of a topic is led: what is sent now is not refused.
+    /// Whether every partition of the topic has a leader.
     pub(super) fn is_led(&self, topic: &Topic) -> bool {
         let leader = |partition: &Partition| (self.leader)(partition.group).node;
         topic.partitions.iter().all(|partition| leader(partition).is_some_and(|node| self.alive.contains(&node)))
     }
 
-    /// The leader to name: living, and known. A single replica will lead, also before its first heartbeat says so.
+    /// The leader to report, if it is known and alive. A sole replica counts as leader before its heartbeat says so.
     fn leader(&self, partition: &Partition, known: Leader) -> Option<NodeId> {
         let only = match partition.replicas.as_slice() {
             [only] => Some(only.node()),

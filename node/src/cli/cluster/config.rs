@@ -65,7 +65,6 @@ fn assignment(text: &str) -> Result<(String, String), String> {
     Ok((key.trim_start_matches('\u{feff}').trim().to_owned(), value.trim().to_owned()))
 }
 
-/// Runs it.
 pub async fn run(address: &str, verb: Verb, format: Format) -> anyhow::Result<ExitCode> {
     match verb {
         Verb::Get { key: None } => {

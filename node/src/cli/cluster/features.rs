@@ -45,7 +45,6 @@ fn assignment(text: &str) -> Result<(String, i16), String> {
     level.ok_or_else(|| "NAME=LEVEL is expected".to_owned())
 }
 
-/// Runs it.
 pub async fn run(address: &str, verb: Verb, format: Format) -> anyhow::Result<ExitCode> {
     let all: Vec<FeatureReport> = get(address, "/v1/features").await?.json()?;
     let now = match verb {

@@ -72,7 +72,6 @@ impl Checker {
         report
     }
 
-    /// One line.
     pub fn report(&self) -> String {
         with(&self.tally, |tally| {
             let pause = tally.longest_pause.as_millis();
@@ -161,7 +160,7 @@ async fn read(client: Client, partition: i32, tally: Arc<Mutex<Tally>>) -> Resul
     }
 }
 
-/// What was acknowledged below the position and did not come with its number is lost.
+/// An acknowledged record below `position` counts as lost unless it was read back with its number.
 fn check(tally: &mut Tally, position: &Position, records: &[wire::kafka::batch::Record]) {
     for record in records {
         let number = record.value.as_deref().and_then(|value| std::str::from_utf8(value).ok()?.parse::<u64>().ok());

@@ -18,14 +18,12 @@ enum Order {
 
 /// The handle of a running child. Dropping it stops the child.
 pub struct Child {
-    /// Process id.
     pub pid: u32,
     orders: mpsc::UnboundedSender<Order>,
 }
 
 /// Told once, when the process is gone.
 pub struct Exit {
-    /// Node.
     pub id: u32,
     /// Which process, since a node may have had several.
     pub pid: u32,

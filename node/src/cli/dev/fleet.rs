@@ -19,7 +19,6 @@ const STOP_PATIENCE: Duration = Duration::from_secs(15);
 /// A node as the events name it.
 #[derive(Clone, Debug, Serialize)]
 pub struct Member {
-    /// Node id.
     pub id: u32,
     /// Process id of the last start.
     pub pid: u32,
@@ -43,40 +42,26 @@ pub enum Event {
         nodes: Vec<Member>,
     },
     /// Killed as asked.
-    Killed {
-        /// Node.
-        id: u32,
-    },
+    Killed { id: u32 },
     /// Started again as asked, and ready.
     Restarted {
-        /// Node.
         id: u32,
         /// New process.
         pid: u32,
     },
     /// Stopped as asked.
-    Stopped {
-        /// Node.
-        id: u32,
-    },
+    Stopped { id: u32 },
     /// Died by itself.
     Exited {
-        /// Node.
         id: u32,
         /// Exit code, if it ended by itself.
         code: Option<i32>,
         /// Signal, if one ended it.
         signal: Option<i32>,
-        /// Its log.
         log: PathBuf,
     },
     /// A command that cannot be followed.
-    Refused {
-        /// The command.
-        command: String,
-        /// Why.
-        reason: String,
-    },
+    Refused { command: String, reason: String },
 }
 
 /// What can be asked.
@@ -168,7 +153,6 @@ impl Fleet {
         self.nodes.iter().map(|node| node.log.clone()).collect()
     }
 
-    /// When it was started.
     pub fn started(&self) -> Instant {
         self.started
     }
@@ -181,7 +165,7 @@ impl Fleet {
             result = ready::cluster(&client, &admins) => result?,
             Some(exit) = self.exited.recv() => {
                 let log = self.node(exit.id).map(|node| node.log.clone()).unwrap_or_default();
-                // Who stops the fleet waits for those that still run.
+                // Record the exit, or stopping the fleet would wait for this child.
                 self.exit(&exit);
                 anyhow::bail!("node {} ended before the cluster was ready; the end of {}:\n{}", exit.id, log.display(), tail(&log));
             }
@@ -202,7 +186,7 @@ impl Fleet {
         }
     }
 
-    /// Follows an order; what comes of it is told by [`Fleet::next`].
+    /// Starts carrying out an order; [`Fleet::next`] reports the outcome.
     pub fn order(&mut self, order: Order) -> Result<(), String> {
         match order {
             Order::Stop => self.stop(),
@@ -341,7 +325,7 @@ fn describe(options: &Options, home: &Path, number: u16) -> Node {
     let seeds: Vec<String> = (1..=options.nodes).map(|other| address(options.peer_port, other)).collect();
     let joins = number > options.nodes;
     let seeds = if options.nodes == 1 && !joins { String::new() } else { seeds.join(",") };
-    // 1 with seeds means: found nothing, only join.
+    // With seeds, 1 makes the node join a cluster and never start one.
     let expected = if joins { 1 } else { options.nodes };
     let data = home.join(format!("node-{number}"));
     let flags = [

@@ -170,7 +170,7 @@ impl Screen {
         self.victim = Some((Instant::now() + LOAD_LEAD, id));
     }
 
-    /// Kills the node that was to die once the load runs.
+    /// Carries out a kill that waited for the load to start.
     fn due(&mut self, fleet: &mut Fleet) {
         if let Some((_, id)) = self.victim.take_if(|(when, _)| Instant::now() >= *when) {
             self.order(Order::Kill(id), fleet);

@@ -82,7 +82,6 @@ fn types() -> [PossibleValue; 7] {
     ]
 }
 
-/// Runs a command about exchanges.
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let at = At { address: &options.admin.admin, format: options.output.output, vhost: &options.vhost };
     match options.verb {

@@ -91,7 +91,7 @@ fn rows(messages: &[MessageReport]) -> String {
     table(head, &messages.iter().map(row).collect::<Vec<_>>())
 }
 
-/// One after the other.
+/// Formats each message in full.
 fn whole(messages: &[MessageReport]) -> String {
     messages.iter().fold(String::new(), |mut text, message| {
         let encoding = message.body_encoding.as_deref().unwrap_or_default();

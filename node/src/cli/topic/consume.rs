@@ -55,7 +55,6 @@ pub struct Consume {
     layout: Layout,
 }
 
-/// Runs it.
 pub async fn run(client: Client, format: Format, options: Consume) -> anyhow::Result<()> {
     let topic = &options.name;
     let start = match (options.start, options.last) {

@@ -85,7 +85,6 @@ fn compression() -> impl clap::builder::TypedValueParser<Value = Compression> {
     names.try_map(|name| Compression::from_name(&name).ok_or("this codec is not known"))
 }
 
-/// Runs it.
 pub async fn run(client: Client, format: Format, options: Produce) -> anyhow::Result<()> {
     let Produce { name: topic, framing, .. } = &options;
     let input = input::open(&options.file, topic)?;

@@ -20,7 +20,7 @@ const NO_TIMESTAMP: i64 = -1;
 /// Decompressed bytes of one batch. Clients limit a batch by its bytes before compression, to what they may send in one request.
 const UNPACKED_BYTES_MAX: usize = 128 << 20;
 const _: () = assert!(UNPACKED_BYTES_MAX > wire::kafka::frame::MAX_FRAME_BYTES);
-/// How many times its own bytes all batches of a request may have decompressed, where that is more.
+/// A request may decompress to this multiple of its size, if that exceeds `UNPACKED_BYTES_MAX`.
 const EXPANSION_MAX: usize = 64;
 
 /// What a request asks for, and how much of it may still be decompressed.
@@ -56,7 +56,7 @@ impl Admission {
         })
     }
 
-    /// The largest time of the records, if all may be appended. Those that may not are named, and none is appended.
+    /// Returns the largest timestamp, or refuses the whole batch and names its invalid records.
     fn check_records(&self, batch: &Batch, rules: Rules) -> Result<i64, Refusal> {
         let (mut newest_ms, mut keyless, mut untimely) = (NO_TIMESTAMP, Blamed::default(), Blamed::default());
         let look = |record: RecordFacts| {
@@ -86,7 +86,7 @@ impl Admission {
     }
 }
 
-/// Records of a batch that are to blame for its refusal, each of which is named in the answer.
+/// Records of a batch that are to blame for its refusal, each of which is named in the response.
 #[derive(Default)]
 struct Blamed(Vec<i32>);
 
@@ -251,7 +251,7 @@ mod tests {
         }
     }
 
-    /// The header as a producer writes that takes the time of one of its records for all.
+    /// Overwrites the maximum timestamp in the header, which some producers get wrong.
     fn with_newest(batch: &Bytes, newest_ms: i64) -> Bytes {
         Batch::take(&mut batch.clone()).unwrap().with_create_time(newest_ms).bytes().clone()
     }

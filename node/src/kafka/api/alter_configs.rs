@@ -11,7 +11,6 @@ use crate::cluster::ConfigIntake;
 use crate::kafka::Call;
 use crate::kafka::errors::Refusal;
 
-/// Answers every version.
 pub(in crate::kafka) async fn answer(call: Call, request: AlterConfigsRequest) -> AlterConfigsResponse {
     let validate_only = request.validate_only;
     let command = |changes| Command::AlterConfigs(AlterConfigs { changes, validate_only });

@@ -1,5 +1,5 @@
-//! AlterPartitionReassignments (45): replicas move, come or go (KIP-455, KIP-860), or stay after all. The answer says that the
-//! change is wanted; the partition's leader carries it out, and ListPartitionReassignments shows it until it is finished.
+//! AlterPartitionReassignments (45): starts or cancels reassignments (KIP-455, KIP-860). The response does not wait for
+//! them: each partition's leader carries them out, and ListPartitionReassignments shows them meanwhile.
 use model::PartitionIndex;
 use model::controller::{AlterReplicas, Command, Outcome, Placing, ReplicaChange, Terms, Wanted};
 use wire::kafka::messages::alter_partition_reassignments::{
@@ -11,7 +11,6 @@ use super::control::{self, patience, refuse_twice};
 use crate::kafka::Call;
 use crate::kafka::errors::Refusal;
 
-/// Answers every version.
 pub(in crate::kafka) async fn answer(
     call: Call,
     request: AlterPartitionReassignmentsRequest,
@@ -56,7 +55,7 @@ pub(in crate::kafka) async fn answer(
     }
 }
 
-/// Without replicas: those of before the change under way.
+/// A null list of replicas cancels the reassignment.
 fn change(topic: String, asked: ReassignablePartition) -> Result<ReplicaChange, Refusal> {
     let to = match asked.replicas {
         Some(ids) => Wanted::On(super::nodes(&ids)?),

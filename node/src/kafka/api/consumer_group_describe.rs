@@ -17,10 +17,9 @@ use crate::kafka::view::NO_OPERATIONS;
 /// What a member speaks, from version 1 on.
 const SPEAKS_CLASSIC: i8 = 0;
 const SPEAKS_CONSUMER: i8 = 1;
-/// Members have a type from here on.
+/// Members have a type from this version on.
 const TYPES_FROM: i16 = 1;
 
-/// Answers every version.
 pub(in crate::kafka) async fn answer(
     call: Call,
     request: ConsumerGroupDescribeRequest,

@@ -16,10 +16,9 @@ use crate::groups::{Beating, Denied};
 use crate::kafka::Call;
 use crate::kafka::errors::Refusal;
 
-/// Members make their ids themselves from here on.
+/// Members make their ids themselves from this version on.
 const OWN_IDS_FROM: i16 = 1;
 
-/// Answers every version.
 pub(in crate::kafka) async fn answer(
     call: Call,
     request: ConsumerGroupHeartbeatRequest,

@@ -1,5 +1,5 @@
-//! Requests with several items that go to the controller as one command: what is refused here stays here, the rest
-//! is proposed, and every item gets its own answer in its own place.
+//! Proposes the valid items of a request to the controller as one command. Every item, valid or not, gets its own
+//! result, in request order.
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::kafka::Call;
 use crate::kafka::errors::{Refusal, Verb};
 use crate::kafka::view;
 
-/// Patience of requests that do not say how long to wait: Kafka's `request.timeout.ms`.
+/// The timeout of requests that carry none: Kafka's `request.timeout.ms`.
 pub(super) const PATIENCE: Duration = Duration::from_secs(30);
 /// Longest wait that a client may ask for.
 const PATIENCE_MAX: Duration = Duration::from_secs(300);
@@ -67,7 +67,7 @@ async fn propose<R>(
         Ok(reply) => reply.map_err(|error| Verb::Control.refusal(&error))?,
         Err(_elapsed) => return Err(Refusal::new(ErrorCode::RequestTimedOut, "the controller did not answer in time")),
     };
-    // The client may ask another node next, and some keep what it says for minutes.
+    // The client may ask another node next, and some clients cache metadata for minutes.
     call.rooms().cluster.spread(reply.version).await;
     let results = results(reply.outcome).ok_or_else(mismatch)?;
     Ok(results.into_iter().map(|result| result.map_err(refusal)).collect())

@@ -8,7 +8,6 @@ use super::control::{self, await_leaders, patience, refuse_twice};
 use crate::kafka::Call;
 use crate::kafka::errors::Refusal;
 
-/// Answers every version.
 pub(in crate::kafka) async fn answer(call: Call, request: CreatePartitionsRequest) -> CreatePartitionsResponse {
     let validate_only = request.validate_only;
     let patience = patience(request.timeout_ms);

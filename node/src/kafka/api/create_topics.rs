@@ -18,10 +18,9 @@ use crate::kafka::errors::Refusal;
 
 /// Partitions of one request, as with Kafka: the controller does nothing else while it places them.
 const PARTITIONS_MAX: usize = 10_000;
-/// The answer has the topic's configs from here on (KIP-525).
+/// The response has the topic's configs from this version on (KIP-525).
 const CONFIGS_FROM: i16 = 5;
 
-/// Answers every version.
 pub(in crate::kafka) async fn answer(call: Call, request: CreateTopicsRequest) -> CreateTopicsResponse {
     let validate_only = request.validate_only;
     let patience = patience(request.timeout_ms);

@@ -8,7 +8,6 @@ use wire::kafka::{ErrorCode, Str};
 use super::groups::{code, refusal};
 use crate::kafka::Call;
 
-/// Answers every version.
 pub(in crate::kafka) async fn answer(call: Call, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
     let results = join_all(request.groups_names.into_iter().map(|group| delete(&call, group))).await;
     DeleteGroupsResponse { results, ..Default::default() }

@@ -14,7 +14,6 @@ use super::partition_of;
 use crate::kafka::Call;
 use crate::kafka::errors::Verb;
 
-/// Answers every version.
 pub(in crate::kafka) async fn answer(call: Call, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
     let patience = patience(request.timeout_ms);
     let topics = join_all(request.topics.into_iter().map(|topic| answer_topic(&call, topic, patience))).await;

@@ -10,10 +10,9 @@ use super::uuid;
 use crate::kafka::Call;
 use crate::kafka::errors::Refusal;
 
-/// Topics may be named by id from here on.
+/// Topics may be named by id from this version on.
 const IDS_FROM: i16 = 6;
 
-/// Answers every version.
 pub(in crate::kafka) async fn answer(call: Call, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
     let asked = match call.version {
         IDS_FROM.. => request.topics,

@@ -13,7 +13,6 @@ use crate::kafka::view::{self, CLUSTER_OPERATIONS, NO_OPERATIONS};
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
-/// Answers every version.
 pub(in crate::kafka) async fn answer(call: Call, request: DescribeClusterRequest) -> DescribeClusterResponse {
     if let Some(refusal) = refusal(request.endpoint_type) {
         return DescribeClusterResponse {

@@ -20,7 +20,6 @@ struct Detail {
     documentation: bool,
 }
 
-/// Answers every version.
 pub(in crate::kafka) async fn answer(call: Call, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
     let (image, statics) = (call.rooms().image(), statics(call.rooms().config()));
     let detail = Detail { synonyms: request.include_synonyms, documentation: request.include_documentation };

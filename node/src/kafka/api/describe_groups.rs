@@ -10,10 +10,9 @@ use super::groups::{GROUP_OPERATIONS, code};
 use crate::kafka::Call;
 use crate::kafka::view::NO_OPERATIONS;
 
-/// A group that does not exist is an error from here on; before, it is dead (KIP-1043).
+/// A group that does not exist is an error from this version on; before, it is dead (KIP-1043).
 const NOT_FOUND_FROM: i16 = 6;
 
-/// Answers every version.
 pub(in crate::kafka) async fn answer(call: Call, request: DescribeGroupsRequest) -> DescribeGroupsResponse {
     let operations = if request.include_authorized_operations { GROUP_OPERATIONS } else { NO_OPERATIONS };
     let groups = join_all(request.groups.into_iter().map(|group| describe(&call, group, operations))).await;

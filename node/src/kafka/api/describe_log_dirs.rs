@@ -9,7 +9,6 @@ use wire::kafka::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use crate::cluster::LogDir;
 use crate::kafka::Call;
 
-/// Answers every version.
 pub(in crate::kafka) async fn answer(call: Call, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse {
     let wanted = request.topics.as_deref().map(wanted);
     let results = call.rooms().cluster.log_dirs().into_iter().map(|dir| describe(dir, wanted.as_ref())).collect();

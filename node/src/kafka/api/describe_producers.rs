@@ -7,7 +7,6 @@ use super::{NONE, partition_of};
 use crate::kafka::Call;
 use crate::kafka::errors::{Refusal, Verb};
 
-/// Answers every version.
 pub(in crate::kafka) async fn answer(call: Call, request: DescribeProducersRequest) -> DescribeProducersResponse {
     let topics = request.topics.iter().map(|topic| describe_topic(&call, topic)).collect();
     DescribeProducersResponse { topics, ..Default::default() }

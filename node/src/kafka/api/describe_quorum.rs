@@ -1,5 +1,5 @@
-//! DescribeQuorum (55): how far the members of the controller's group are (KIP-595, KIP-836). Offsets are its Raft indexes; whoever
-//! is asked asks the controller's leader.
+//! DescribeQuorum (55): the progress of the controller's replicas (KIP-595, KIP-836), with Raft indexes as offsets. Any
+//! node answers by asking the controller's leader.
 use model::{GroupId, NodeId};
 use wire::kafka::messages::describe_quorum::request::TopicData as AskedTopic;
 use wire::kafka::messages::describe_quorum::response::{Listener, Node, PartitionData, ReplicaState, TopicData};
@@ -14,10 +14,9 @@ use crate::kafka::Call;
 const METADATA: &str = "__cluster_metadata";
 /// The name that the address of a member is given, as in Kafka's own configurations.
 const CONTROLLER_LISTENER: Str = Str::from_static("CONTROLLER");
-/// Versions from here on have ids of data folders, and the addresses of the members.
+/// Versions from this version on have ids of data folders, and the addresses of the members.
 const NODES_FROM: i16 = 2;
 
-/// Answers every version.
 pub(in crate::kafka) async fn answer(call: Call, request: DescribeQuorumRequest) -> DescribeQuorumResponse {
     let quorum = call.rooms().cluster.quorum(GroupId::CONTROLLER).await;
     let topics = request.topics.iter().map(|topic| describe_topic(&call, topic, &quorum)).collect();

@@ -16,10 +16,9 @@ use crate::base::Leader;
 use crate::kafka::Call;
 use crate::kafka::view::{self, PartitionView, TOPIC_OPERATIONS, View};
 
-/// Most partitions of one answer: Kafka's `max.request.partition.size.limit`.
+/// Most partitions of one response: Kafka's `max.request.partition.size.limit`.
 const PAGE_PARTITIONS_MAX: usize = 2000;
 
-/// Answers every version.
 pub(in crate::kafka) async fn answer(
     call: Call,
     request: DescribeTopicPartitionsRequest,

@@ -1,5 +1,5 @@
-//! ElectLeaders (43): hands partitions to their preferred leaders (KIP-183). Unclean elections (KIP-460) there are none: only a
-//! majority makes a leader, so that a partition without one stays so until enough of its replicas are back.
+//! ElectLeaders (43): hands partitions to their preferred leaders (KIP-183). There are no unclean elections (KIP-460):
+//! a partition stays leaderless until a majority of its replicas is back.
 use futures::StreamExt;
 use model::controller::Image;
 use tokio::time::{Instant, timeout_at};
@@ -19,10 +19,9 @@ const UNCLEAN: i8 = 1;
 /// Elections of one request under way at once: each stops its partition for some milliseconds.
 const AT_ONCE: usize = 16;
 
-/// Answers every version.
 pub(in crate::kafka) async fn answer(call: Call, request: ElectLeadersRequest) -> ElectLeadersResponse {
     let image = call.rooms().image();
-    // Of all partitions, Kafka does not tell of those that need no election.
+    // When asked for all partitions, Kafka omits those that need no election.
     let all = request.topic_partitions.is_none();
     let asked: Vec<(Str, i32)> = match request.topic_partitions {
         None => every(&image),

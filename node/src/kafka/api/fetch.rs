@@ -26,7 +26,7 @@ use crate::log::{ReadRequest, ReadResult};
 
 /// Topic ids take the place of names (KIP-516).
 const TOPIC_IDS_FROM: i16 = 13;
-/// zstd may be sent from here on (KIP-110).
+/// zstd may be sent from this version on (KIP-110).
 const ZSTD_FROM: i16 = 10;
 /// Longest wait that a client may ask for, so that a dead client's request does not stay for ever.
 const WAIT_MAX: Duration = Duration::from_secs(300);
@@ -35,7 +35,6 @@ const READ_COMMITTED: i8 = 1;
 /// Of a leader whose epoch is not told.
 const NO_EPOCH: i32 = -1;
 
-/// Answers every version.
 pub(in crate::kafka) async fn answer(call: Call, body: Bytes) -> Result<Option<Response>, Error> {
     let request: FetchRequest = messages::decode_request(call.version, body)?;
     let (response, held) = match call.shared.sessions.accept(&request, call.version >= TOPIC_IDS_FROM) {
@@ -81,9 +80,9 @@ struct Round {
     partitions: Vec<FetchedPartition>,
     leaders: BTreeSet<NodeId>,
     bytes: usize,
-    /// Bytes that the partitions to come may add; none once a batch did not fit, so that none is read to be dropped.
+    /// Bytes left for the remaining partitions; zero once a batch did not fit, so that nothing is read in vain.
     left: usize,
-    /// An error is answered at once, and so is who lags: whole batches seldom add up to what a client allows and waits for.
+    /// Respond at once: after an error, or to a lagging consumer, whose whole batches may never add up to `min_bytes`.
     is_due: bool,
 }
 
@@ -100,7 +99,7 @@ async fn fetch(call: &Call, request: &FetchRequest, wanted: &[Wanted]) -> (Round
         let (mut held, granted) = call.shared.budget.fetch(max_bytes).await;
         let mut round = read_all(call, request, wanted, &found, granted).await;
         if round.bytes > granted {
-            // Its first batch is larger than what was taken: it is read again when there is room for it.
+            // The first batch exceeds the reserved memory: reserve enough and read again.
             let bytes = std::mem::take(&mut round).bytes;
             drop(held);
             held = call.shared.budget.fetch_whole(bytes).await;
@@ -134,7 +133,7 @@ impl Round {
     fn add(&mut self, answer: FetchedPartition, here: i32) {
         self.bytes += answer.records_bytes();
         self.left = self.left.saturating_sub(answer.records_bytes());
-        // A leader without a quorum names itself: who hears that at once asks again at once, for as long as there is none.
+        // A leader without a quorum names itself as leader. An immediate response would make the client spin.
         let is_sent_back = answer.error == ErrorCode::NotLeaderOrFollower
             && answer.current_leader.is_some_and(|(leader, _)| leader == here);
         self.is_due |= answer.error != ErrorCode::None && !is_sent_back;
@@ -157,7 +156,7 @@ fn find(version: i16, image: &Image, key: &Key) -> Found {
     partition(topic(image, &key.topic, key.id)?, key.partition)
 }
 
-/// Reads one partition. The first batch of an answer is given even if it is larger than allowed, so that a reader
+/// Reads one partition. The first batch of a response is given even if it is larger than allowed, so that a reader
 /// always gets on (KIP-74).
 async fn read(call: &Call, partition: PartitionRef, wanted: &Wanted, round: &mut Round) -> FetchedPartition {
     let max_bytes = usize::try_from(wanted.bytes_max).unwrap_or(0).min(round.left);
@@ -196,7 +195,7 @@ fn served(version: i16, index: i32, read: &ReadResult) -> FetchedPartition {
         };
         match batch {
             Ok(batch) => partition.batches.push(batch),
-            // Clients drop records that come with an error: those before it come first.
+            // Clients drop records that come with an error, so the readable batches go out first.
             Err(_) if !partition.batches.is_empty() => break,
             Err(code) => {
                 partition.error = code;
@@ -219,8 +218,8 @@ fn refused(index: i32, error: &BaseError, round: &mut Round, here: i32) -> Fetch
             round.leaders.insert(id);
             partition.current_leader = Some((node(id), epoch));
         }
-        // A leader that does not know yet how far its log is committed is none for its readers. Some clients (sarama, kafka-go) hand the
-        // code for that to their application.
+        // A new leader does not know its commit index yet. sarama and kafka-go pass OFFSET_NOT_AVAILABLE to the
+        // application, so send a code that they retry.
         _ if partition.error == ErrorCode::OffsetNotAvailable => {
             partition.error = ErrorCode::NotLeaderOrFollower;
             partition.current_leader = Some((here, NO_EPOCH));

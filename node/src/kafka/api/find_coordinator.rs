@@ -9,13 +9,12 @@ use super::{NONE, node};
 use crate::kafka::Call;
 use crate::kafka::errors::Refusal;
 
-/// Several keys from here on.
+/// Several keys from this version on.
 const KEYS_FROM: i16 = 4;
 /// What a key names.
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 
-/// Answers every version.
 pub(in crate::kafka) async fn answer(call: Call, request: FindCoordinatorRequest) -> FindCoordinatorResponse {
     if call.version >= KEYS_FROM {
         let coordinators = request.coordinator_keys.into_iter().map(|key| find(&call, key, request.key_type));

@@ -1,4 +1,4 @@
-//! Shared by the group APIs: who speaks, Kafka's codes for a coordinator's refusals, and the partitions of offsets.
+//! Shared by the group APIs: member identities, Kafka's codes for a coordinator's errors, and partition lookups.
 use model::PartitionIndex;
 use model::assign::Spot;
 use model::controller::{Image, Topic};
@@ -31,7 +31,7 @@ pub(super) fn refusal(code: Code) -> ErrorCode {
     ErrorCode::from_i16(code.kafka()).unwrap_or(ErrorCode::UnknownServerError)
 }
 
-/// Who a request speaks for; a group must have a name.
+/// The member that sends a request. An empty group id is refused.
 pub(super) fn who(group: &Str, member: &Str, instance: Option<&Str>, generation: i32) -> Result<Who, ErrorCode> {
     if group.is_empty() {
         return Err(ErrorCode::InvalidGroupId);
@@ -40,7 +40,7 @@ pub(super) fn who(group: &Str, member: &Str, instance: Option<&Str>, generation:
     Ok(Who { group: group.to_string(), member: member.to_string(), instance, generation })
 }
 
-/// What may become of a group in which both protocols meet, by the node's `group.consumer.migration.policy`.
+/// The node's `group.consumer.migration.policy`.
 pub(super) fn migration(call: &Call) -> Migration {
     let image = call.rooms().image();
     let value = |key| image.broker_value(key, Some(call.rooms().node_id()));
@@ -50,7 +50,7 @@ pub(super) fn migration(call: &Call) -> Migration {
     Migration { upgrades: allows("upgrade"), downgrade_max: if allows("downgrade") { size_max } else { 0 } }
 }
 
-/// The partitions that exist of those that consumers name to each other.
+/// Resolves partitions by topic name, and skips those that do not exist.
 pub(super) fn spots(image: &Image, named: Partitions) -> std::collections::BTreeSet<Spot> {
     let of = |(name, indexes): (String, Vec<i32>)| {
         let topic = image.topic(&name);

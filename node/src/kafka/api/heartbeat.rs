@@ -6,7 +6,6 @@ use super::groups::{code, who};
 use crate::groups::Denied;
 use crate::kafka::Call;
 
-/// Answers every version.
 pub(in crate::kafka) async fn answer(call: Call, request: HeartbeatRequest) -> HeartbeatResponse {
     let instance = request.group_instance_id.as_ref();
     let beaten = match who(&request.group_id, &request.member_id, instance, request.generation_id) {

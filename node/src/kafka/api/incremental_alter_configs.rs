@@ -14,7 +14,6 @@ use crate::cluster::ConfigIntake;
 use crate::kafka::Call;
 use crate::kafka::errors::Refusal;
 
-/// Answers every version.
 pub(in crate::kafka) async fn answer(
     call: Call,
     request: IncrementalAlterConfigsRequest,

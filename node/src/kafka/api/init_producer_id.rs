@@ -6,7 +6,6 @@ use wire::kafka::messages::{InitProducerIdRequest, InitProducerIdResponse};
 
 use crate::kafka::Call;
 
-/// Answers every version.
 pub(in crate::kafka) async fn answer(call: Call, request: InitProducerIdRequest) -> InitProducerIdResponse {
     let refused = |code: ErrorCode| InitProducerIdResponse {
         error_code: code.code(),

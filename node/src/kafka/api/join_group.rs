@@ -11,14 +11,13 @@ use super::groups::{code, migration, spots, who};
 use crate::groups::{Denied, Joined, Joining};
 use crate::kafka::Call;
 
-/// A new member is told its id first from here on (KIP-394).
+/// From this version on, a new member gets its id and must join again with it (KIP-394).
 const COMES_AGAIN_FROM: i16 = 4;
-/// The names of protocol and type may be null from here on.
+/// The names of protocol and type may be null from this version on.
 const NULL_NAMES_FROM: i16 = 7;
-/// The leader of a group in which nothing has changed is told so from here on (KIP-814).
+/// From this version on, the group's leader can be told to skip the assignment (KIP-814).
 const SKIP_FROM: i16 = 9;
 
-/// Answers every version.
 pub(in crate::kafka) async fn answer(call: Call, request: JoinGroupRequest) -> JoinGroupResponse {
     let member = request.member_id.clone();
     let joined = match joining(&call, request) {
@@ -86,7 +85,7 @@ fn joining(call: &Call, request: JoinGroupRequest) -> Result<Joining, ErrorCode>
     Ok(Joining { join, comes_again: call.version >= COMES_AGAIN_FROM })
 }
 
-/// What a consumer says to those who assign, read by the metadata of the protocol that it likes best.
+/// The consumer's subscription, read from the metadata of its preferred protocol.
 fn embedded(image: &Image, request: &JoinGroupRequest, names: &[String]) -> Option<Embedded> {
     let owned = subscription::owned(request.protocols.first()?.metadata.clone())?;
     let known = |name: &String| {
@@ -103,7 +102,7 @@ fn respond(call: &Call, joined: Joined) -> JoinGroupResponse {
         metadata: Bytes::from(metadata),
         ..Default::default()
     };
-    // A leader that cannot be told to skip assigns anew, and has its assignment refused by nobody: it says what all have.
+    // An older leader cannot be told to skip, and computes an assignment that changes nothing.
     let skips = joined.skip_assignment && call.version >= SKIP_FROM;
     JoinGroupResponse {
         generation_id: joined.generation,

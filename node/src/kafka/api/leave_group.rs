@@ -7,10 +7,9 @@ use wire::kafka::{ErrorCode, Str};
 use super::groups::{code, refusal, who};
 use crate::kafka::Call;
 
-/// Several members from here on, each with its own error.
+/// Several members from this version on, each with its own error.
 const MEMBERS_FROM: i16 = 3;
 
-/// Answers every version.
 pub(in crate::kafka) async fn answer(call: Call, request: LeaveGroupRequest) -> LeaveGroupResponse {
     let LeaveGroupRequest { group_id, member_id, members, .. } = request;
     let named = match call.version {

@@ -7,12 +7,11 @@ use wire::kafka::{ErrorCode, Str};
 use super::configs::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
 use crate::kafka::Call;
 
-/// The client says which types it wants from here on; before, client metrics only.
+/// The client says which types it wants from this version on; before, client metrics only.
 const TYPES_FROM: i16 = 1;
 /// All types, in Kafka's order.
 const ALL: [i8; 5] = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];
 
-/// Answers every version.
 pub(in crate::kafka) async fn answer(call: Call, request: ListConfigResourcesRequest) -> ListConfigResourcesResponse {
     let types = match request.resource_types.as_slice() {
         _ if call.version < TYPES_FROM => &[CLIENT_METRICS][..],

@@ -8,7 +8,6 @@ use super::groups::code;
 use crate::groups::Denied;
 use crate::kafka::Call;
 
-/// Answers every version.
 pub(in crate::kafka) async fn answer(call: Call, request: ListGroupsRequest) -> ListGroupsResponse {
     let wanted = |words: &[Str], word: &str| {
         words.is_empty() || words.iter().any(|wanted| wanted.as_str().eq_ignore_ascii_case(word))

@@ -12,12 +12,11 @@ use crate::kafka::Call;
 use crate::kafka::errors::Verb;
 use crate::log::Position;
 
-/// From here on OFFSET_NOT_AVAILABLE is known to clients (KIP-207).
+/// From this version on OFFSET_NOT_AVAILABLE is known to clients (KIP-207).
 const OFFSET_NOT_AVAILABLE_FROM: i16 = 5;
-/// From here on the answer has a leader epoch.
+/// From this version on the response has a leader epoch.
 const LEADER_EPOCH_FROM: i16 = 4;
 
-/// Answers every version.
 pub(in crate::kafka) async fn answer(call: Call, request: ListOffsetsRequest) -> ListOffsetsResponse {
     let topics = join_all(request.topics.into_iter().map(|topic| answer_topic(&call, topic))).await;
     ListOffsetsResponse { topics, ..Default::default() }

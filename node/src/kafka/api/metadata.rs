@@ -16,14 +16,13 @@ use crate::cluster::AutoCreation;
 use crate::kafka::Call;
 use crate::kafka::view::{self, CLUSTER_OPERATIONS, NO_OPERATIONS, PartitionView, TOPIC_OPERATIONS, View};
 
-/// A list that is empty means none from here on; before, it means all.
+/// A list that is empty means none from this version on; before, it means all.
 const EMPTY_IS_NONE_FROM: i16 = 1;
-/// Clients say whether a topic may be created from here on; before, asking creates.
+/// Clients say whether a topic may be created from this version on; before, asking creates.
 const ALLOW_CREATION_FROM: i16 = 4;
-/// Operations are in the answer for the cluster in these versions, for topics from the first on.
+/// Operations are in the response for the cluster in these versions, for topics from the first on.
 const CLUSTER_OPERATIONS_IN: std::ops::RangeInclusive<i16> = 8..=10;
 
-/// Answers every version.
 pub(in crate::kafka) async fn answer(call: Call, request: MetadataRequest) -> MetadataResponse {
     let view = view::now(call.rooms());
     let brokers = view.living().filter_map(|id| {

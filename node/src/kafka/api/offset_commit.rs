@@ -1,5 +1,5 @@
-//! OffsetCommit (8): by members of their generation or epoch, and by clients outside of any group's management.
-//! Topics are named by id from version 10 on (KIP-848). Invariant: answered after the commit; what is refused here stays here.
+//! OffsetCommit (8), by group members and by clients that assign partitions themselves. Topics are named by id from
+//! version 10 on. Invariant: the response follows the commit, and invalid partitions are never proposed.
 use model::assign::Spot;
 use model::controller::{Image, Topic};
 use model::coordinator::{Code, Command, Commit, Offset, Reply, Who};
@@ -13,17 +13,16 @@ use super::groups::{code, refusal, spot};
 use super::topic;
 use crate::kafka::Call;
 
-/// Topics are named by id from here on.
+/// Topics are named by id from this version on.
 const IDS_FROM: i16 = 10;
-/// A client may say how long its offsets are kept up to here.
+/// The last version with `retention_time_ms`.
 const RETENTION_UNTIL: i16 = 4;
-/// Members of the consumer protocol may commit from here on.
+/// Members of the consumer protocol may commit from this version on.
 const EPOCHS_FROM: i16 = 9;
 
-/// Answers every version.
 pub(in crate::kafka) async fn answer(call: Call, request: OffsetCommitRequest) -> OffsetCommitResponse {
     let generation = request.generation_id_or_member_epoch;
-    // Who assigns itself has no generation, but may have ids: librdkafka makes one up for every client.
+    // A client that assigns its own partitions has no generation, but librdkafka still sends a member id.
     let (member, instance) = match generation {
         0.. => (request.member_id, request.group_instance_id),
         _ => Default::default(),
@@ -47,7 +46,7 @@ pub(in crate::kafka) async fn answer(call: Call, request: OffsetCommitRequest) -
     OffsetCommitResponse { topics, ..Default::default() }
 }
 
-/// Refuses what cannot be committed, whoever asks; puts the rest to the offsets.
+/// Refuses invalid partitions, and collects the offsets of the others.
 fn check(
     call: &Call,
     image: &Image,

@@ -11,7 +11,6 @@ use wire::kafka::{ErrorCode, Str};
 use super::groups::{code, refusal, spot_of};
 use crate::kafka::Call;
 
-/// Answers every version.
 pub(in crate::kafka) async fn answer(call: Call, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
     let image = call.rooms().image();
     let mut spots = Vec::new();

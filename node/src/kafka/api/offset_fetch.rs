@@ -16,14 +16,13 @@ use super::groups::{code, spot};
 use super::{NONE, topic, uuid};
 use crate::kafka::Call;
 
-/// Several groups from here on.
+/// Several groups from this version on.
 const GROUPS_FROM: i16 = 8;
-/// The answer as a whole has an error from here on.
+/// The response as a whole has an error from this version on.
 const ERROR_FROM: i16 = 2;
-/// Topics are named by id from here on.
+/// Topics are named by id from this version on.
 const IDS_FROM: i16 = 10;
 
-/// Answers every version.
 pub(in crate::kafka) async fn answer(call: Call, request: OffsetFetchRequest) -> OffsetFetchResponse {
     if call.version >= GROUPS_FROM {
         let groups = join_all(request.groups.into_iter().map(|group| fetch(&call, group))).await;
@@ -39,7 +38,7 @@ pub(in crate::kafka) async fn answer(call: Call, request: OffsetFetchRequest) ->
     plain(&call, fetch(&call, group).await)
 }
 
-/// The answer of the versions that know one group.
+/// The response of the versions that know one group.
 fn plain(call: &Call, fetched: OffsetFetchResponseGroup) -> OffsetFetchResponse {
     let old = if call.version < ERROR_FROM { fetched.error_code } else { 0 };
     let partition = |partition: OffsetFetchResponsePartitions| OffsetFetchResponsePartition {
@@ -83,7 +82,7 @@ async fn fetch(call: &Call, asked: OffsetFetchRequestGroup) -> OffsetFetchRespon
     }
 }
 
-/// A member of the consumer protocol must be one, of its epoch.
+/// A request that names a member of the consumer protocol must carry that member's epoch.
 fn may_read(group: Option<&Group>, asked: &OffsetFetchRequestGroup) -> Result<(), ErrorCode> {
     let Some(member) = asked.member_id.as_ref().filter(|member| !member.is_empty()) else { return Ok(()) };
     let consumer = match group.map(|group| &group.kind) {
@@ -109,7 +108,7 @@ fn some(
     };
     let found = match found {
         Ok(found) => found,
-        // Whoever names a topic that does not exist hears that nothing was committed, as of any other.
+        // An unknown topic name is not an error: it has no committed offsets.
         Err(code) => return nothing(asked.clone(), if by_id { code } else { ErrorCode::None }),
     };
     let offset = |index: i32| spot(found, index).ok().and_then(|spot| group?.offsets.get(&spot));

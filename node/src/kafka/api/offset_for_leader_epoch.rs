@@ -10,7 +10,6 @@ use super::{NONE, epoch, partition_of};
 use crate::kafka::Call;
 use crate::kafka::errors::Verb;
 
-/// Answers every version.
 pub(in crate::kafka) async fn answer(call: Call, request: OffsetForLeaderEpochRequest) -> OffsetForLeaderEpochResponse {
     let topics = join_all(request.topics.into_iter().map(|topic| answer_topic(&call, topic))).await;
     OffsetForLeaderEpochResponse { topics, ..Default::default() }

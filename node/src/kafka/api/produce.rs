@@ -1,7 +1,6 @@
-//! Produce (0): checks each partition's batch and hands it to the partition's log, in request order, at once; the
-//! answer waits for all of them. acks=1 is answered like all; acks=0 has no answer, so an error closes the connection.
-//! Invariant: a batch is refused whole or appended whole. Never: copies records, but for a batch whose header is wrong and for
-//! the little that is taken of a frame.
+//! Produce (0): validates each batch and queues it for its log in request order; the response waits for all commits.
+//! acks=1 is answered like acks=all. acks=0 has no response, so an error closes the connection. A batch is appended
+//! whole or not at all, and is copied only to correct its header or to free a mostly refused frame.
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -30,15 +29,12 @@ use crate::log::{AppendRequest, Appended};
 const TOPIC_IDS_FROM: i16 = 13;
 /// Longest wait for a commit that a client may ask for.
 const TIMEOUT_MAX: Duration = Duration::from_secs(300);
-/// From so many bytes on a request takes longer to look at, some milliseconds, than other tasks should wait.
+/// Validating a request of this size takes milliseconds, too long to block other tasks.
 const LONG_BYTES: usize = 256 << 10;
 /// What a producer sends that waits for all replicas.
 const ACKS_ALL: i16 = -1;
 
-/// Hands the batches over and gives the answer in the making.
-///
-/// # Errors
-/// The body is not a Produce request.
+/// Queues the batches and returns the pending response. Fails if the body is not a Produce request.
 pub(in crate::kafka) fn begin(call: Call, body: Bytes) -> Result<Answer, Error> {
     let frame_bytes = body.len();
     let request: ProduceRequest = messages::decode_request(call.version, body)?;
@@ -62,7 +58,7 @@ pub(in crate::kafka) fn begin(call: Call, body: Bytes) -> Result<Answer, Error> 
     let append = |admitted: Admitted| Ok(call.rooms().log.append(admitted?));
     let topics: Vec<Topic<Pending>> = admitted.into_iter().map(|topic| topic.map(append)).collect();
     Ok(Box::pin(async move {
-        // One after the other: all of them are on their way, each with its own deadline.
+        // All appends are in flight with their own deadlines, so awaiting them in order costs nothing.
         let mut answered = Vec::with_capacity(topics.len());
         for topic in topics {
             answered.push(answer_topic(topic).await);
@@ -76,8 +72,8 @@ pub(in crate::kafka) fn begin(call: Call, body: Bytes) -> Result<Answer, Error> 
     }))
 }
 
-/// Looks at the batches of a request of so many `bytes`. Where that takes long, the other tasks of this thread go on in another one meanwhile,
-/// if the runtime has any.
+/// Runs the validation of a request. For a large request, this thread's other tasks move to another worker, if there is
+/// one.
 fn aside<T>(bytes: usize, look: impl FnOnce() -> T) -> T {
     match Handle::current().runtime_flavor() {
         RuntimeFlavor::MultiThread if bytes >= LONG_BYTES => tokio::task::block_in_place(look),
@@ -85,8 +81,8 @@ fn aside<T>(bytes: usize, look: impl FnOnce() -> T) -> T {
     }
 }
 
-/// How long a commit is waited for. As in Kafka the request's timeout counts for acks=all only: who asks for less takes it for an answer
-/// that comes at once, and would send again what is about to be written.
+/// How long to wait for the commit. As in Kafka, the request's timeout applies only to acks=all: other producers expect
+/// an immediate response, and would resend records that are about to be committed.
 fn patience(acks: i16, timeout_ms: i32) -> Duration {
     match acks {
         ACKS_ALL => Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0)).min(TIMEOUT_MAX),
@@ -128,7 +124,6 @@ impl From<BaseError> for Failure {
 
 type Outcome = Result<Appended, Failure>;
 
-/// What may be handed to the broker.
 type Admitted = Result<AppendRequest, Failure>;
 /// An append on its way.
 type Pending = Result<BoxFuture<'static, Result<Appended, BaseError>>, Failure>;
@@ -169,8 +164,8 @@ fn admit(
     Ok((partition, admission.admit(data.records, rules)?))
 }
 
-/// Batches are slices of their frame, and the tail cache counts them alone. Where most of a frame is refused, a copy of the
-/// rest lets go of it.
+/// A batch keeps its whole frame in memory, but the tail cache counts only the batch. So if most of a frame is refused,
+/// the accepted batches are copied.
 fn leave_frame(batches: Vec<&mut Bytes>, frame_bytes: usize) {
     if batches.iter().map(|batch| batch.len()).sum::<usize>() < frame_bytes / 2 {
         for batch in batches {

@@ -11,14 +11,13 @@ use super::groups::{code, spots, who};
 use crate::groups::{Denied, Synced};
 use crate::kafka::Call;
 
-/// Members say which protocol they believe was chosen from here on, and must (KIP-559).
+/// Members say which protocol they believe was chosen from this version on, and must (KIP-559).
 const PROTOCOL_FROM: i16 = 5;
 
-/// Answers every version.
 pub(in crate::kafka) async fn answer(call: Call, request: SyncGroupRequest) -> SyncGroupResponse {
     let synced = match sync(&call, request) {
         Ok(sync) => call.rooms().groups.sync_group(sync).await.map_err(|denied| match denied {
-            // What was joined is lost. Clients do not expect "loading" here, and join anew after this.
+            // The join is lost. Clients do not expect "loading" here; this code makes them rejoin.
             Denied::Loading => ErrorCode::RebalanceInProgress,
             denied => code(&denied),
         }),
@@ -55,7 +54,7 @@ fn sync(call: &Call, request: SyncGroupRequest) -> Result<Sync, ErrorCode> {
     })
 }
 
-/// As its leader wrote it, or in the words of consumers where the group assigns.
+/// The bytes that the group's leader sent, or the coordinator's own assignment in the consumer format.
 fn assignment(image: &Image, share: Share) -> Bytes {
     let spots = match share {
         Share::Bytes(bytes) => return Bytes::from(bytes),

@@ -12,7 +12,6 @@ const UPGRADE: i8 = 1;
 const SAFE_DOWNGRADE: i8 = 2;
 const UNSAFE_DOWNGRADE: i8 = 3;
 
-/// Answers every version.
 pub(in crate::kafka) async fn answer(call: Call, request: UpdateFeaturesRequest) -> UpdateFeaturesResponse {
     let names: Vec<Str> = request.feature_updates.iter().map(|update| update.feature.clone()).collect();
     let (validate_only, version) = (request.validate_only, call.version);
@@ -47,7 +46,7 @@ fn wanted(update: &FeatureUpdateKey, version: i16) -> Result<FeatureUpdate, Refu
     Ok(FeatureUpdate { name: update.feature.as_str().to_owned(), level: update.max_version_level, may_lower })
 }
 
-/// Version 2 tells only of the first that was refused; those before it of each.
+/// Version 2 reports only the first error; older versions report a result for each feature.
 fn response(version: i16, results: Vec<(Str, Option<Refusal>)>) -> UpdateFeaturesResponse {
     if version >= 2 {
         let first = results.into_iter().find_map(|(_, refusal)| refusal);

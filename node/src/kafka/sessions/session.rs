@@ -1,7 +1,6 @@
-//! One fetch session (KIP-227): the partitions that a client follows, and what it was last told of each.
-//! Invariant: partitions are read in turn, and one that gave records goes behind all others, so that none starves under
-//! `max_bytes`. A partition is left out of an answer only if the client knows all that the answer would say.
-//! Never reads, never knows clocks or bounds: the cache's.
+//! One fetch session (KIP-227): a client's partitions, and the offsets last sent for each. Invariants: a partition that
+//! returned records moves to the end of the read order, so none starves under `max_bytes`; a response omits a partition
+//! only if nothing about it has changed.
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
@@ -18,7 +17,6 @@ pub struct Key {
     pub topic: Str,
     /// Topic id; zero if there is a name.
     pub id: Uuid,
-    /// Partition number.
     pub partition: i32,
 }
 
@@ -38,11 +36,9 @@ impl PartialOrd for Key {
 /// What a client wants of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wanted {
-    /// Which partition.
     pub key: Key,
-    /// From here on.
     pub offset: i64,
-    /// At most so much, unless it is the first batch of an answer.
+    /// Only the first batch of a response may exceed this limit.
     pub bytes_max: i32,
     /// The leader epoch that the client believes in, -1 for none.
     pub leader_epoch: i32,
@@ -69,7 +65,7 @@ struct Member {
     told: Told,
 }
 
-/// What the client was told; an answer that says the same is left out.
+/// The offsets last sent to the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Told {
     high_watermark: i64,
@@ -77,10 +73,10 @@ struct Told {
 }
 
 impl Told {
-    /// What nobody is ever told, so that the next answer is given.
+    /// Matches no real offsets, so the next response lists the partition.
     const NOTHING: Self = Self { high_watermark: -1, log_start: -1 };
 
-    /// An error is told every time, and what follows it, too.
+    /// An error is always sent, and so is the first response after it.
     fn of(answer: &FetchedPartition) -> Self {
         if answer.error != ErrorCode::None || answer.diverging_epoch.is_some() {
             return Self::NOTHING;
@@ -89,22 +85,20 @@ impl Told {
     }
 }
 
-/// See the file header.
 #[derive(Debug, Default)]
 pub struct Session {
-    /// By turn.
+    /// In read order.
     members: BTreeMap<u64, Member>,
     turns: BTreeMap<Key, u64>,
     next_turn: u64,
 }
 
 impl Session {
-    /// How many partitions it has.
     pub fn len(&self) -> usize {
         self.members.len()
     }
 
-    /// Takes in what a request names anew or with another offset, then drops what it forgets.
+    /// Adds or updates the partitions that the request lists, then removes its forgotten topics.
     pub fn update(&mut self, request: &FetchRequest) {
         // Names are slices of a request's frame: a copy for each topic, so that no frame stays in memory for them.
         let mut name = Str::default();
@@ -132,12 +126,12 @@ impl Session {
         }
     }
 
-    /// What is to be read, in turn.
+    /// The partitions in read order.
     pub fn wanted(&self) -> Vec<Wanted> {
         self.members.values().map(|member| member.wanted.clone()).collect()
     }
 
-    /// Notes what the client is told of a partition, and whether it must be: it need not hear what it knows.
+    /// Records a partition's result, and returns whether the response must list it.
     pub fn tell(&mut self, key: &Key, answer: &FetchedPartition) -> bool {
         let Some(turn) = self.turns.get(key).copied() else { return false };
         let Some(member) = self.members.get_mut(&turn) else { return false };

@@ -34,7 +34,7 @@ fn forgetting(mut request: FetchRequest, partitions: &[i32]) -> FetchRequest {
     request
 }
 
-/// An answer for one partition: so many batches, and the high watermark.
+/// A response for one partition: so many batches, and the high watermark.
 fn read(partition: i32, batches: usize, high_watermark: i64) -> FetchedPartition {
     let batch = ServedBatch::new(&vec![0; 100].into(), 0, 0).unwrap();
     let mut answer = FetchedPartition::empty(partition, ErrorCode::None);
