@@ -129,11 +129,12 @@ impl Topic {
 
 /// Creates the topics of a run and waits until every partition has a leader.
 async fn create(client: &Client, load: &Load) -> anyhow::Result<Vec<Topic>> {
-    let (run, shape) = (rand::random::<u32>(), &load.shape);
+    let run = rand::random::<u32>();
+    let shape = &load.shape;
     let mut topics = Vec::new();
     for number in 1..=shape.topics {
         let name = format!("flotilla-bench-{run:08x}-{number}");
-        client.create_topic(&name, (i32::try_from(shape.partitions)?, shape.replication), &shape.config).await?;
+        client.create_topic(&name, i32::try_from(shape.partitions)?, shape.replication, &shape.config).await?;
         topics.push(name);
     }
     let mut ready = Vec::new();

@@ -32,8 +32,9 @@ use std::process::ExitCode;
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
+pub use context::Bootstrap;
 pub use http::{Response, delete, get, post, segment};
-use output::Format;
+pub use output::Output;
 
 use crate::bench;
 
@@ -102,28 +103,12 @@ enum Command {
     },
 }
 
-/// How to reach a cluster by the Kafka protocol.
-#[derive(Clone, Debug, Args)]
-pub struct Bootstrap {
-    /// Kafka addresses, with commas
-    #[arg(long, short = 'b', env = "FLOTILLA_BOOTSTRAP", default_value_t = context::bootstrap(), global = true)]
-    pub bootstrap: String,
-}
-
 /// How to reach a node's HTTP listener.
 #[derive(Clone, Debug, Args)]
 pub struct Admin {
     /// Admin (HTTP) addresses, with commas; the first node that serves is asked
     #[arg(long, env = "FLOTILLA_ADMIN", default_value_t = context::admin(), global = true)]
     pub admin: String,
-}
-
-/// How to print.
-#[derive(Clone, Copy, Debug, Args)]
-pub struct Output {
-    /// How to print
-    #[arg(long, short = 'o', value_enum, default_value_t = Format::Table, global = true)]
-    pub output: Format,
 }
 
 /// Parses the command line and runs it.

@@ -17,6 +17,7 @@ use sessions::{Bounds, Sessions};
 use tokio::sync::SetOnce;
 use wire::kafka::Str;
 
+mod answer;
 mod api;
 mod connection;
 mod errors;
@@ -89,7 +90,8 @@ struct Client {
 
 impl Client {
     fn new(rooms: &Rooms, stream: &mut Stream) -> Self {
-        let (via, peer) = (stream.local_addr(), stream.peer_addr());
+        let via = stream.local_addr();
+        let peer = stream.peer_addr();
         Self { via, peer, topics: rooms.cluster.token_bucket(), answered: stream.reset_until() }
     }
 }

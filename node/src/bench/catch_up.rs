@@ -49,7 +49,9 @@ pub async fn run(load: &Load, target: &Target, topics: &[Topic]) -> anyhow::Resu
         measured = measure(load, target, topics, &ends, &meter) => measured?,
         error = flow.failure() => return Err(error),
     };
-    let (settings, special, retries) = (load.into(), Some(Special::CatchUp(catch_up)), flow.stop().await);
+    let settings = load.into();
+    let special = Some(Special::CatchUp(catch_up));
+    let retries = flow.stop().await;
     Ok(Report { bench: "catch-up", settings, special, retries, intervals, ..Report::default() })
 }
 
@@ -67,7 +69,8 @@ async fn measure(
         Ok(())
     };
     let (before, _) = phase(target, meter, undisturbed).await?;
-    let (started, read) = (Instant::now(), Arc::new(Meter::default()));
+    let started = Instant::now();
+    let read = Arc::new(Meter::default());
     read.start();
     let (meanwhile, intervals) = phase(target, meter, elsewhere(load, target, topics, ends, &read)).await?;
     let took = started.elapsed().as_secs_f64();
@@ -90,8 +93,11 @@ async fn elsewhere(
     ends: &Arc<Vec<Position>>,
     read: &Arc<Meter>,
 ) -> anyhow::Result<()> {
-    let (load, bootstrap, topics) = (load.clone(), target.bootstrap.clone(), topics.to_vec());
-    let (ends, read) = (ends.clone(), read.clone());
+    let load = load.clone();
+    let bootstrap = target.bootstrap.clone();
+    let topics = topics.to_vec();
+    let ends = ends.clone();
+    let read = read.clone();
     let reading = tokio::task::spawn_blocking(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         runtime.block_on(consume::drain_all(&load, &bootstrap, &topics, &ends, &read))

@@ -59,7 +59,8 @@ impl Target {
         }
         let member = |member: crate::cli::dev::Member| Node { admin: Some(member.admin), pid: Some(member.pid) };
         let nodes = fleet.members().into_iter().map(member).collect();
-        let (bootstrap, path) = (fleet.bootstrap(), folder.path().to_owned());
+        let bootstrap = fleet.bootstrap();
+        let path = folder.path().to_owned();
         Ok(Self { bootstrap, disk: Some(path), nodes, own: Some((fleet, folder)) })
     }
 
@@ -97,7 +98,8 @@ impl Target {
         let before = self.sample().await;
         meter.start();
         let started = Instant::now();
-        let (mut last, mut memory) = (started, before.memory);
+        let mut last = started;
+        let mut memory = before.memory;
         let mut until = pin!(until);
         loop {
             let ended = tokio::select! {

@@ -26,7 +26,8 @@ pub async fn run(load: &Load, target: &Target, topics: &[Topic]) -> anyhow::Resu
     let mut load = load.clone();
     load.shape.batch.get_or_insert(ByteSize(0));
     let rate = *load.pace.rate.get_or_insert(RATE);
-    let (records, bytes) = (load.shape.records_per_batch(), usize::from(load.shape.record_size));
+    let records = load.shape.records_per_batch();
+    let bytes = usize::from(load.shape.record_size);
     let zero = Instant::now();
     let received = Arc::new(Received { zero, meter: Meter::default(), bytes: bytes as u64, count: AtomicU64::new(0) });
     let mut readers = JoinSet::new();

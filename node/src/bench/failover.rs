@@ -62,10 +62,12 @@ pub async fn run(options: &Options, target: &mut Target, topics: &[Topic]) -> an
     sleep(Duration::from_secs(load.pace.warm_up)).await;
     let client = Client::new(&target.bootstrap);
     let fleet = target.fleet().context("failover kills nodes: only with --dev")?;
-    let (mut partitions, mut slowest, mut led_min) = (Histogram::default(), Histogram::default(), usize::MAX);
+    let mut partitions = Histogram::default();
+    let mut slowest = Histogram::default();
+    let mut led_min = usize::MAX;
     for _ in 0..options.rounds {
         let (victim, led) = most_leading(&client, topics).await?;
-        let times = one_round(fleet, victim, led, (&meter, &mut flow)).await?;
+        let times = one_round(fleet, victim, led, &meter, &mut flow).await?;
         led_min = led_min.min(times.len());
         times.iter().for_each(|time| partitions.record(*time, 1));
         slowest.record(times.into_iter().max().unwrap_or_default(), 1);
@@ -111,7 +113,8 @@ async fn one_round(
     fleet: &mut Fleet,
     victim: u32,
     led: BTreeSet<usize>,
-    (meter, flow): (&Meter, &mut Flow),
+    meter: &Meter,
+    flow: &mut Flow,
 ) -> anyhow::Result<Vec<Duration>> {
     fleet.order(Order::Kill(victim)).map_err(anyhow::Error::msg)?;
     meter.expect(Instant::now(), led);

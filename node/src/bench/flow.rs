@@ -38,9 +38,10 @@ impl Flow {
         payload: Payload,
         meter: &Arc<Meter>,
     ) -> anyhow::Result<Self> {
-        let (shape, pace) = (&load.shape, &load.pace);
+        let shape = &load.shape;
+        let pace = &load.pace;
         let records = shape.records_per_batch() as u64;
-        let worth = (records, shape.batch_value_bytes() as u64);
+        let value_bytes_per_job = shape.batch_value_bytes() as u64;
         let places = topics.iter().flat_map(Topic::places).collect();
         let form = Arc::new(Form { places, acks: shape.acks_code(), payload });
         let period = rate.map(|rate| Duration::from_secs_f64(f64::from(pace.clients) * records as f64 / rate as f64));
@@ -54,7 +55,8 @@ impl Flow {
                 again,
                 retries: Default::default(),
                 failure: Default::default(),
-                worth,
+                records_per_job: records,
+                value_bytes_per_job,
             });
             flow.sinks.push(sink.clone());
             let turn = form.places.len() * number as usize / pace.clients as usize;

@@ -52,15 +52,15 @@ pub struct Sink {
     pub retries: Mutex<Retries>,
     /// Why the client stopped.
     pub failure: Mutex<Option<Error>>,
-    /// Records and bytes of values of one job.
-    pub worth: (u64, u64),
+    pub records_per_job: u64,
+    pub value_bytes_per_job: u64,
 }
 
 impl Sink {
     fn settle(&self, job: Job, outcome: Result<(), Error>, now: Instant) {
         match outcome {
             Ok(()) => {
-                self.meter.acknowledge(self.worth, job, now);
+                self.meter.acknowledge(self.records_per_job, self.value_bytes_per_job, job, now);
                 self.slots.add_permits(1);
             }
             Err(error) if error.passes() => self.redo(job, &error.to_string()),

@@ -123,7 +123,8 @@ mod tests {
     use super::*;
 
     fn shape(record: u64, batch: Option<u64>) -> Shape {
-        let (record_size, batch) = (ByteSize(record), batch.map(ByteSize));
+        let record_size = ByteSize(record);
+        let batch = batch.map(ByteSize);
         let acks = "all".to_owned();
         Shape { topics: 1, partitions: 1, replication: -1, config: Vec::new(), record_size, batch, acks }
     }

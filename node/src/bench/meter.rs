@@ -91,7 +91,7 @@ impl Meter {
     }
 
     /// Counts an acknowledged request.
-    pub fn acknowledge(&self, (records, bytes): (u64, u64), job: Job, now: Instant) {
+    pub fn acknowledge(&self, records: u64, bytes: u64, job: Job, now: Instant) {
         let mut state = self.state();
         if let Some(Expected { since, missing, times }) = &mut state.expected
             && job.intended >= *since
@@ -110,7 +110,8 @@ impl Meter {
     /// Ends an interval of length `long`; `at` is the time since the start.
     pub fn cut(&self, at: Duration, long: Duration) {
         let mut state = self.state();
-        let (counts, seconds) = (&state.interval, long.as_secs_f64().max(1e-6));
+        let counts = &state.interval;
+        let seconds = long.as_secs_f64().max(1e-6);
         let interval = Interval {
             at_s: round(at.as_secs_f64()),
             mb_per_s: round(counts.bytes as f64 / 1e6 / seconds),
@@ -164,9 +165,10 @@ mod tests {
 
     #[test]
     fn places_are_back_with_what_was_due_after_the_moment() {
-        let (meter, zero) = (Meter::default(), Instant::now());
+        let meter = Meter::default();
+        let zero = Instant::now();
         let acknowledge = |place, intended: u32, now: u32| {
-            meter.acknowledge((1, 10), Job { place, intended: zero + intended * MS }, zero + now * MS);
+            meter.acknowledge(1, 10, Job { place, intended: zero + intended * MS }, zero + now * MS);
         };
         meter.expect(zero + 5 * MS, BTreeSet::from([1, 2]));
         acknowledge(1, 4, 6);

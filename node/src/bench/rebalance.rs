@@ -59,7 +59,9 @@ pub async fn run(load: &Load, target: &mut Target, topics: &[Topic]) -> anyhow::
         measured = measure(load, target, &meter) => measured?,
         error = flow.failure() => return Err(error),
     };
-    let (settings, special, retries) = (load.into(), Some(Special::Rebalance(rebalance)), flow.stop().await);
+    let settings = load.into();
+    let special = Some(Special::Rebalance(rebalance));
+    let retries = flow.stop().await;
     Ok(Report { bench: "rebalance", settings, special, retries, intervals, ..Report::default() })
 }
 
@@ -76,9 +78,11 @@ async fn measure(load: &Load, target: &mut Target, meter: &Meter) -> anyhow::Res
     sleep(SETTLE).await;
     let admin = fleet.members().first().map(|member| member.admin.clone()).context("no node")?;
     let begun: Begun = post(&admin, "/v1/rebalance", &json!({})).await?.json()?;
-    let (id, started) = (begun.operation.context("nothing is to be moved")?, Instant::now());
+    let id = begun.operation.context("nothing is to be moved")?;
+    let started = Instant::now();
     let (meanwhile, intervals) = phase(target, meter, over(&admin, id)).await?;
-    let (took, done) = (started.elapsed(), operation::look(&admin, id).await?);
+    let took = started.elapsed();
+    let done = operation::look(&admin, id).await?;
     if done.state != "finished" {
         bail!("the rebalance is {}: {}", done.state, done.note);
     }

@@ -151,7 +151,8 @@ pub fn round(value: f64) -> f64 {
 impl Cost {
     fn of(window: &Window, nodes: usize) -> Self {
         let (before, after) = &window.samples;
-        let (bytes, seconds) = (window.counts.bytes as f64, window.seconds.max(1e-6));
+        let bytes = window.counts.bytes as f64;
+        let seconds = window.seconds.max(1e-6);
         let per_byte = |used: f64| (bytes > 0.0).then(|| round(used / bytes));
         let fsyncs = after.fsyncs.zip(before.fsyncs).map(|(after, before)| after - before);
         let records = window.counts.records as f64 * nodes as f64;

@@ -60,10 +60,10 @@ pub fn draw(report: &Report) -> String {
         "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {height}\" width=\"{WIDTH}\" \
          height=\"{height}\">\n<style>{STYLE}</style>\n<rect width=\"100%\" height=\"100%\" fill=\"#fff\"/>\n"
     );
-    label(&mut svg, (LEFT, 28.0), "title", &title(report));
+    label(&mut svg, LEFT, 28.0, "title", &title(report));
     for (number, (name, scale, curves)) in panels.iter().enumerate() {
         let top = HEAD + number as f64 * (PANEL + GAP);
-        label(&mut svg, (LEFT, top - 8.0), "", name);
+        label(&mut svg, LEFT, top - 8.0, "", name);
         panel(&mut svg, top, *scale, curves, number == 2);
     }
     svg.push_str("</svg>\n");
@@ -84,8 +84,8 @@ fn panel(svg: &mut String, top: f64, scale: Scale, curves: &[Curve], by_share: b
         |(at, value): (f64, f64)| (LEFT + x.place(at) * (WIDTH - LEFT - RIGHT), top + PANEL - y.place(value) * PANEL);
     for value in y.marks() {
         let (_, height) = place((0.0, value));
-        line(svg, "grid", (LEFT, height), (WIDTH - RIGHT, height));
-        label(svg, (8.0, height + 4.0), "", &short(value));
+        line(svg, "grid", LEFT, height, WIDTH - RIGHT, height);
+        label(svg, 8.0, height + 4.0, "", &short(value));
     }
     let marks: Vec<(f64, String)> = if by_share {
         ["0%", "90%", "99%", "99.9%", "99.99%", "100%"]
@@ -98,8 +98,8 @@ fn panel(svg: &mut String, top: f64, scale: Scale, curves: &[Curve], by_share: b
     };
     for (at, name) in marks {
         let (across, _) = place((at, y.low));
-        line(svg, "grid", (across, top), (across, top + PANEL));
-        label(svg, (across - 8.0, top + PANEL + 16.0), "", &name);
+        line(svg, "grid", across, top, across, top + PANEL);
+        label(svg, across - 8.0, top + PANEL + 16.0, "", &name);
     }
     let _ = writeln!(
         svg,
@@ -115,7 +115,7 @@ fn panel(svg: &mut String, top: f64, scale: Scale, curves: &[Curve], by_share: b
         let height = top + 14.0 + number as f64 * 18.0;
         let left = WIDTH - RIGHT + 10.0;
         let _ = writeln!(svg, "<path d=\"M{left} {}h18\" stroke=\"{colour}\" stroke-width=\"3\"/>", height - 4.0);
-        label(svg, (left + 24.0, height), "", curve.name);
+        label(svg, left + 24.0, height, "", curve.name);
     }
 }
 
@@ -164,11 +164,11 @@ fn short(value: f64) -> String {
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
-fn label(svg: &mut String, (x, y): (f64, f64), class: &str, text: &str) {
+fn label(svg: &mut String, x: f64, y: f64, class: &str, text: &str) {
     let _ = writeln!(svg, "<text class=\"{class}\" x=\"{x:.1}\" y=\"{y:.1}\">{text}</text>");
 }
 
-fn line(svg: &mut String, class: &str, (x1, y1): (f64, f64), (x2, y2): (f64, f64)) {
+fn line(svg: &mut String, class: &str, x1: f64, y1: f64, x2: f64, y2: f64) {
     let _ = writeln!(svg, "<path class=\"{class}\" d=\"M{x1:.1} {y1:.1}L{x2:.1} {y2:.1}\"/>");
 }
 

@@ -78,7 +78,8 @@ pub struct Cluster {
 }
 
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
-    let (address, format) = (&options.admin.admin, options.output.output);
+    let address = &options.admin.admin;
+    let format = options.output.output;
     match options.verb {
         Verb::Info => info(address, format).await,
         Verb::Config { verb } => config::run(address, verb, format).await,

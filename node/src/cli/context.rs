@@ -95,6 +95,14 @@ struct Row<'a> {
     addresses: &'a Addresses,
 }
 
+/// How to reach a cluster by the Kafka protocol.
+#[derive(Clone, Debug, Args)]
+pub struct Bootstrap {
+    /// Kafka addresses, with commas
+    #[arg(long, short = 'b', env = "FLOTILLA_BOOTSTRAP", default_value_t = bootstrap(), global = true)]
+    pub bootstrap: String,
+}
+
 /// The default of `--bootstrap`.
 pub fn bootstrap() -> String {
     IN_USE.get().map_or(DEV.0, |addresses| &addresses.bootstrap).to_owned()

@@ -107,7 +107,8 @@ struct Moved {
 
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let client = Client::new(&options.bootstrap.bootstrap);
-    let (format, admin) = (options.output.output, &options.admin.admin);
+    let format = options.output.output;
+    let admin = &options.admin.admin;
     match options.verb {
         Verb::Ls => ls(format, &groups(admin).await?)?,
         Verb::Describe { group } => describe(format, &one(admin, &group).await?)?,
@@ -178,7 +179,8 @@ async fn rebalance(admin: &str, format: Format, wanted: &Rebalance) -> anyhow::R
     }
     print(format, &rebalanced, |Rebalanced { before, after }| {
         let row = |name: &str, standing: &GroupStanding| {
-            let (generation, members) = (standing.generation.to_string(), standing.members.to_string());
+            let generation = standing.generation.to_string();
+            let members = standing.members.to_string();
             [name.to_owned(), standing.state.clone(), generation, members]
         };
         table(["", "STATE", "GENERATION", "MEMBERS"], &[row("before", before), row("after", after)])

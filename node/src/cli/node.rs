@@ -119,7 +119,8 @@ impl Node {
 }
 
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
-    let (address, format) = (&options.admin.admin, options.output.output);
+    let address = &options.admin.admin;
+    let format = options.output.output;
     match options.verb {
         Verb::Ls => {
             print(format, &nodes(address).await?, |nodes| show::table(nodes))?;

@@ -129,7 +129,8 @@ impl Operation {
 }
 
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
-    let (address, format) = (&options.admin.admin, options.output.output);
+    let address = &options.admin.admin;
+    let format = options.output.output;
     let (id, verb) = match options.verb {
         Verb::Ls => {
             let operations: Vec<Operation> = get(address, "/v1/operations").await?.json()?;
@@ -176,7 +177,8 @@ pub async fn look(address: &str, id: u64) -> anyhow::Result<Operation> {
 
 /// Shows progress: one updating line on a terminal, else a line for each change. The operation outlives this command.
 pub async fn watch(address: &str, id: u64, format: Format) -> anyhow::Result<ExitCode> {
-    let (mut told, mut failures) = (String::new(), 0);
+    let mut told = String::new();
+    let mut failures = 0;
     let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stdout())
         .with_style(ProgressStyle::with_template(BAR)?.progress_chars("#."))
         .with_finish(ProgressFinish::AndClear);

@@ -13,6 +13,14 @@ pub enum Format {
     Json,
 }
 
+/// How to print.
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub struct Output {
+    /// How to print
+    #[arg(long, short = 'o', value_enum, default_value_t = Format::Table, global = true)]
+    pub output: Format,
+}
+
 /// Prints `value` as JSON, or the table made of it.
 pub fn print<T: Serialize>(format: Format, value: &T, table: impl FnOnce(&T) -> String) -> anyhow::Result<()> {
     let text = match format {

@@ -77,7 +77,8 @@ pub struct Replica {
 
 /// Runs it: to describe, asks one node who the others are, then each of them.
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
-    let (address, format) = (&options.admin.admin, options.output.output);
+    let address = &options.admin.admin;
+    let format = options.output.output;
     match options.verb {
         Verb::Describe { topic, partition } => describe(address, &topic, partition, format).await,
         Verb::Move { topic, partition, to, watch } => {

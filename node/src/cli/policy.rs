@@ -57,15 +57,19 @@ enum Verb {
 }
 
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
-    let (address, format, vhost) = (&*options.admin.admin, options.output.output, options.vhost);
+    let address = &*options.admin.admin;
+    let format = options.output.output;
+    let vhost = options.vhost;
     match options.verb {
         Verb::Ls => {
             let mut policies: Vec<PolicyReport> = get(address, "/v1/policies").await?.json()?;
             policies.retain(|report| report.policy.vhost == vhost);
             print(format, &policies, |policies| {
                 let row = |PolicyReport { policy, queues, .. }: &PolicyReport| {
-                    let (name, pattern) = (policy.name.clone(), policy.pattern.clone());
-                    let (priority, queues) = (policy.priority.to_string(), queues.to_string());
+                    let name = policy.name.clone();
+                    let pattern = policy.pattern.clone();
+                    let priority = policy.priority.to_string();
+                    let queues = queues.to_string();
                     [name, pattern, policy.apply_to.clone(), priority, shown(&policy.definition), queues]
                 };
                 let head = ["POLICY", "PATTERN", "APPLIES TO", "PRIORITY", "DEFINITION", "QUEUES"];
@@ -90,7 +94,8 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
 
 /// A note on a policy that would apply to other queues if it were set again; else nothing.
 fn older_matching(report: &PolicyReport) -> String {
-    let (name, count) = (&report.policy.name, report.queues_changed_if_set_again);
+    let name = &report.policy.name;
+    let count = report.queues_changed_if_set_again;
     if count == 0 {
         return String::new();
     }

@@ -62,7 +62,8 @@ pub struct Group {
 }
 
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
-    let (address, format) = (&options.admin.admin, options.output.output);
+    let address = &options.admin.admin;
+    let format = options.output.output;
     match options.verb {
         Verb::Ls => ls(address, format).await,
         Verb::Quorum => quorum(address, format).await,

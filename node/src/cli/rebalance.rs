@@ -83,7 +83,8 @@ pub struct Load {
 }
 
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
-    let (address, format) = (&options.admin.admin, options.output.output);
+    let address = &options.admin.admin;
+    let format = options.output.output;
     match options.verb {
         Verb::Plan { leaders } | Verb::Apply { leaders, dry_run: true, .. } => {
             let asked = json!({ "leaders_only": leaders });

@@ -106,7 +106,8 @@ pub fn run(options: Options) -> anyhow::Result<ExitCode> {
     telemetry::start(log_format, &log_level);
     leave_files_to_the_store(&mut node.limits);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(workers as usize).enable_all().build()?;
-    let (seams, data) = (Seams::real(), node.data.clone());
+    let seams = Seams::real();
+    let data = node.data.clone();
     let result = runtime.block_on(async {
         let (stopper, stop) = Stop::channel();
         let watch = tokio::spawn(async move {

@@ -120,7 +120,7 @@ pub async fn run(mut options: Options) -> anyhow::Result<ExitCode> {
     match options.verb {
         Verb::Ls { all } => ls(&client, format, all).await?,
         Verb::Create { name, partitions, replication, config } => {
-            client.create_topic(&name, (partitions, replication), &kafka_settings(config)?).await?;
+            client.create_topic(&name, partitions, replication, &kafka_settings(config)?).await?;
             done(format, "created", &name)?;
         }
         Verb::Describe { name } => describe(&client, format, &name).await?,

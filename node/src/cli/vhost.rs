@@ -40,7 +40,8 @@ enum Verb {
 }
 
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
-    let (address, format) = (&*options.admin.admin, options.output.output);
+    let address = &*options.admin.admin;
+    let format = options.output.output;
     match options.verb {
         Verb::Ls => {
             let vhosts: Vec<VhostReport> = get(address, "/v1/vhosts").await?.json()?;

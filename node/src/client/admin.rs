@@ -46,7 +46,8 @@ impl Client {
     pub async fn create_topic(
         &self,
         name: &str,
-        (partitions, replication): (i32, i16),
+        partitions: i32,
+        replication: i16,
         configs: &[(String, String)],
     ) -> Result<(), Error> {
         let config = |(name, value): &(String, String)| CreatableTopicConfig {

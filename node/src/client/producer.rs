@@ -30,7 +30,8 @@ impl Producer {
         let code = |code: i16| ErrorCode::from_i16(code).unwrap_or(ErrorCode::UnknownServerError);
         let answer = client.call(&request, |response| code(response.error_code)).await?;
         Error::check(answer.error_code)?;
-        let (id, epoch) = (answer.producer_id, answer.producer_epoch);
+        let id = answer.producer_id;
+        let epoch = answer.producer_epoch;
         Ok(Self { client, id, epoch, sequences: BTreeMap::new(), patience })
     }
 

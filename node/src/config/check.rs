@@ -43,7 +43,8 @@ impl Findings<'_> {
         self.expect(secret.is_empty() || secret.bytes().len() >= SECRET_BYTES_MIN, "cluster.secret", || {
             format!("must have {SECRET_BYTES_MIN} bytes or more, for example from `openssl rand -hex 32`")
         });
-        let (expect, seeds) = (config.bootstrap_expect as usize, config.seeds.len());
+        let expect = config.bootstrap_expect as usize;
+        let seeds = config.seeds.len();
         self.expect((1..=5).contains(&expect), "bootstrap_expect", || "must be between 1 and 5".to_owned());
         self.expect(expect <= 1 || seeds + 1 >= expect, "bootstrap_expect", || {
             format!(
@@ -105,7 +106,8 @@ impl Findings<'_> {
 
     fn sizes(&mut self) {
         let config = &self.loaded.settings.node;
-        let (limits, storage) = (&config.limits, &config.storage);
+        let limits = &config.limits;
+        let storage = &config.storage;
         self.expect(limits.connections_max >= 1, "limits.connections_max", || "must be 1 or more".to_owned());
         let bounds: [(&str, usize, u64, u64); 9] = [
             ("limits.request_bytes_max", limits.request_bytes_max, 1 << 10, 1 << 20),

@@ -40,7 +40,8 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, TextError> {
 
 /// Looks at the start of a text. Gives a decoder if the text is UTF-16, and the bytes behind the byte order mark.
 pub fn detect(start: &[u8]) -> Result<(Option<Utf16>, &[u8]), TextError> {
-    let (little, big) = (Utf16::new(u16::from_le_bytes), Utf16::new(u16::from_be_bytes));
+    let little = Utf16::new(u16::from_le_bytes);
+    let big = Utf16::new(u16::from_be_bytes);
     Ok(match start {
         [0xFF, 0xFE, 0, 0, ..] | [0, 0, 0xFE, 0xFF, ..] => return Err(TextError::Utf32),
         [0xEF, 0xBB, 0xBF, body @ ..] => (None, body),

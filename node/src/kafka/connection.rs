@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures::FutureExt;
-use futures::future::BoxFuture;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, ReadHalf, WriteHalf};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout, timeout_at};
 use wire::kafka::ApiKey;
 use wire::kafka::frame::{self, FRAME_HEAD_BYTES, LENGTH_BYTES};
 
+use super::answer::{Answer, Error};
 use super::response::Response;
 use super::table::{self, Request};
 use super::{Client, LISTENER, Shared};
@@ -42,26 +42,6 @@ const DRAIN: Duration = Duration::from_secs(5);
 const FIRST_REQUEST: Duration = Duration::from_secs(1);
 /// Holds the length, the header and small bodies; larger bodies are read straight into their own memory.
 const READ_BUFFER_BYTES: usize = 8 << 10;
-
-/// Why a connection is closed.
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    /// The frame is not a Kafka request of a supported version.
-    #[error(transparent)]
-    Wire(#[from] wire::Error),
-    /// The socket failed.
-    #[error(transparent)]
-    Io(#[from] std::io::Error),
-    /// A transfer took longer than a live peer needs.
-    #[error("the peer is too slow: {bytes} bytes not moved in time")]
-    Slow { bytes: usize },
-    /// The protocol has no response that could carry this error.
-    #[error("{0}")]
-    Refused(&'static str),
-}
-
-/// A pending response; `None` for acks=0.
-pub type Answer = BoxFuture<'static, Result<Option<Response>, Error>>;
 
 /// A request that was read and is not answered.
 struct Job {
@@ -187,7 +167,8 @@ async fn read_frame(
         buf.put_slice(&reader.buffer()[..missing]);
         reader.consume(missing);
     } else {
-        let (begun, mut body) = (Instant::now(), reader.take(missing as u64));
+        let begun = Instant::now();
+        let mut body = reader.take(missing as u64);
         while body.limit() > 0 {
             let end = begun + time_for(missing - body.limit() as usize);
             match timeout_at(end, body.read_buf(&mut buf)).await {
@@ -226,7 +207,8 @@ async fn write_responses(
     let mut line = Line::default();
     loop {
         line.begin();
-        let (has_room, is_empty) = (line.jobs.len() < PIPELINE_DEPTH, line.jobs.is_empty());
+        let has_room = line.jobs.len() < PIPELINE_DEPTH;
+        let is_empty = line.jobs.is_empty();
         tokio::select! {
             biased;
             Some(job) = queue.recv(), if has_room => line.jobs.push_back(job),

@@ -137,7 +137,8 @@ impl Sessions {
 
     /// Caches the session and returns its id, or `NONE` if there is no room.
     fn keep(&self, session: Session, by_id: bool) -> i32 {
-        let (size, now) = (session.len(), Instant::now());
+        let size = session.len();
+        let now = Instant::now();
         let mut cache = self.lock();
         let before = cache.entries.len();
         let fits = size > 0 && cache.make_room(size, self.bounds, now);

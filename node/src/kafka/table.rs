@@ -8,8 +8,8 @@ use bytes::Bytes;
 use wire::kafka::messages::{self, RequestBody};
 use wire::kafka::{ApiKey, frame, produce_legacy};
 
+use super::answer::{Answer, Error};
 use super::api;
-use super::connection::{Answer, Error};
 use super::{Call, Client, Shared};
 
 /// A request whose header was read.
@@ -119,7 +119,8 @@ where
     F: Future<Output = Q::Response> + Send,
 {
     Box::pin(async move {
-        let (version, correlation_id) = (call.version, call.correlation_id);
+        let version = call.version;
+        let correlation_id = call.correlation_id;
         let request = messages::decode_request::<Q>(version, body)?;
         let response = answer(call, request).await;
         Ok(Some(messages::encode_response(correlation_id, version, &response)?.into()))

@@ -55,7 +55,8 @@ pub(super) struct PartitionView {
 pub(super) fn now(rooms: &Rooms) -> View<impl Fn(GroupId) -> Leader + use<>> {
     let image = rooms.image();
     let alive = image.nodes.keys().copied().filter(|node| rooms.is_presumed_alive(*node)).collect();
-    let (rooms, lag) = (rooms.clone(), rooms.clone());
+    let lag = rooms.clone();
+    let rooms = rooms.clone();
     View {
         image,
         alive,

@@ -91,7 +91,7 @@ fn with<T>(tally: &Mutex<Tally>, f: impl FnOnce(&mut Tally) -> T) -> T {
 /// Reading has connections of its own: a fetch that waits would hold back the answers to produce requests behind it.
 async fn run(client: Client, bootstrap: String, tally: Arc<Mutex<Tally>>) -> Result<(), Error> {
     let reading = Client::new(&bootstrap);
-    match client.create_topic(TOPIC, (PARTITIONS, -1), &[]).await {
+    match client.create_topic(TOPIC, PARTITIONS, -1, &[]).await {
         Ok(()) => {}
         Err(Error::Code { code: wire::kafka::ErrorCode::TopicAlreadyExists, .. }) => {}
         Err(error) => return Err(error),

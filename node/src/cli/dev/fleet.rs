@@ -125,7 +125,8 @@ impl Fleet {
         let (readies, readied) = mpsc::unbounded_channel();
         let nodes = (1..=options.nodes).map(|id| describe(options, home, id)).collect();
         let started = Instant::now();
-        let (options, home) = (options.clone(), home.to_owned());
+        let options = options.clone();
+        let home = home.to_owned();
         let mut fleet = Self { options, home, nodes, exits, exited, readies, readied, stopping: None, started };
         for index in 0..fleet.nodes.len() {
             fleet.spawn(index)?;
@@ -267,7 +268,9 @@ impl Fleet {
         let child = Child::spawn(id, &node.arguments, &node.log, self.exits.clone())?;
         node.member.pid = child.pid;
         node.state = State::Starting;
-        let (pid, admin, readies) = (child.pid, node.member.admin.clone(), self.readies.clone());
+        let pid = child.pid;
+        let admin = node.member.admin.clone();
+        let readies = self.readies.clone();
         node.child = Some(child);
         tokio::spawn(async move {
             ready::node(&admin).await;
@@ -291,7 +294,8 @@ impl Fleet {
         if node.member.pid != exit.pid {
             return None;
         }
-        let (id, was) = (exit.id, std::mem::replace(&mut node.state, State::Down));
+        let id = exit.id;
+        let was = std::mem::replace(&mut node.state, State::Down);
         node.child = None;
         match was {
             State::Killing => Some(Event::Killed { id }),
@@ -302,7 +306,8 @@ impl Fleet {
                 .map(|error| Event::Refused { command: format!("restart {id}"), reason: format!("{error:#}") }),
             State::Up | State::Starting | State::Down => {
                 let status = exit.status.as_ref().ok();
-                let (code, signal) = (status.and_then(|s| s.code()), status.and_then(ExitStatusExt::signal));
+                let code = status.and_then(|s| s.code());
+                let signal = status.and_then(ExitStatusExt::signal);
                 Some(Event::Exited { id, code, signal, log: node.log.clone() })
             }
         }

@@ -16,7 +16,8 @@ pub fn check(options: &Options) -> Result<(), String> {
         ("--admin-port", options.admin_port),
         ("--peer-port", options.peer_port),
     ];
-    let (mut text, mut taken) = (String::new(), BTreeMap::new());
+    let mut text = String::new();
+    let mut taken = BTreeMap::new();
     for (flag, first) in uses {
         for index in 0..options.nodes {
             let Some(port) = first.checked_add(index) else {

@@ -53,7 +53,7 @@ async fn reasons(admins: &[String]) -> String {
 
 async fn probe(client: &Client, nodes: usize) -> anyhow::Result<()> {
     let replication = i16::try_from(nodes.min(3)).unwrap_or(1);
-    match client.create_topic(PROBE_TOPIC, (1, replication), &[]).await {
+    match client.create_topic(PROBE_TOPIC, 1, replication, &[]).await {
         Ok(()) | Err(Error::Code { code: ErrorCode::TopicAlreadyExists, .. }) => {}
         Err(error) => return Err(error).context("create a topic"),
     }

@@ -109,7 +109,8 @@ async fn ls(at: At<'_>) -> anyhow::Result<()> {
     print(at.format, &exchanges, |exchanges| {
         let row = |exchange: &ExchangeReport| {
             let marks = [("auto-delete", exchange.auto_delete), ("internal", exchange.internal)];
-            let (kind, bindings) = (exchange.kind.clone(), exchange.bindings.to_string());
+            let kind = exchange.kind.clone();
+            let bindings = exchange.bindings.to_string();
             [exchange.name.clone(), kind, features(exchange.durable, &marks), bindings, shown(&exchange.arguments)]
         };
         let rows: Vec<_> = exchanges.iter().map(row).collect();

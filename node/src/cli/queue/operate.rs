@@ -55,7 +55,8 @@ fn path(name: &str, verb: &str) -> String {
 
 pub async fn peek(at: At<'_>, peek: Peek) -> anyhow::Result<()> {
     let Peek { name, from, limit, body } = peek;
-    let (path, vhost) = (path(&name, "messages"), segment(at.vhost));
+    let path = path(&name, "messages");
+    let vhost = segment(at.vhost);
     let page = format!("{path}?vhost={vhost}&from={from}&limit={limit}&body={body}");
     let messages: Vec<MessageReport> = get(at.address, &page).await?.json()?;
     print(at.format, &messages, |messages| if body { whole(messages) } else { rows(messages) })
@@ -96,8 +97,10 @@ fn whole(messages: &[MessageReport]) -> String {
     messages.iter().fold(String::new(), |mut text, message| {
         let encoding = message.body_encoding.as_deref().unwrap_or_default();
         let body = message.body.as_deref().unwrap_or_default();
-        let (offset, size) = (message.offset, bytes(message.body_bytes as u64));
-        let (state, properties) = (state(message), properties(message));
+        let offset = message.offset;
+        let size = bytes(message.body_bytes as u64);
+        let state = state(message);
+        let properties = properties(message);
         let _to_memory = writeln!(text, "--- {offset} {state}, {size}, {encoding}; {properties}\n{body}");
         text
     })

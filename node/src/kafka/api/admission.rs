@@ -58,7 +58,9 @@ impl Admission {
 
     /// Returns the largest timestamp, or refuses the whole batch and names its invalid records.
     fn check_records(&self, batch: &Batch, rules: Rules) -> Result<i64, Refusal> {
-        let (mut newest_ms, mut keyless, mut untimely) = (NO_TIMESTAMP, Blamed::default(), Blamed::default());
+        let mut newest_ms = NO_TIMESTAMP;
+        let mut keyless = Blamed::default();
+        let mut untimely = Blamed::default();
         let look = |record: RecordFacts| {
             newest_ms = newest_ms.max(record.timestamp_ms);
             if rules.keyed && !record.has_key {

@@ -26,8 +26,11 @@ pub(in crate::kafka) async fn answer(call: Call, request: DescribeClusterRequest
     let nodes = view.image.nodes.keys().copied().filter(|id| request.include_fenced_brokers || !fenced(*id));
     let brokers = nodes.filter_map(|id| {
         let (host, port, rack) = call.endpoint(id)?;
-        let (rack, is_fenced) = (rack.map(Str::from), fenced(id));
-        let (broker_id, host, port) = (node(id), host.into(), port.into());
+        let rack = rack.map(Str::from);
+        let is_fenced = fenced(id);
+        let broker_id = node(id);
+        let host = host.into();
+        let port = port.into();
         Some(DescribeClusterBroker { broker_id, host, port, rack, is_fenced, ..Default::default() })
     });
     DescribeClusterResponse {

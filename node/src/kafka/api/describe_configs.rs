@@ -21,7 +21,8 @@ struct Detail {
 }
 
 pub(in crate::kafka) async fn answer(call: Call, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
-    let (image, statics) = (call.rooms().image(), statics(call.rooms().config()));
+    let image = call.rooms().image();
+    let statics = statics(call.rooms().config());
     let detail = Detail { synonyms: request.include_synonyms, documentation: request.include_documentation };
     let describe = |asked: DescribeConfigsResource| {
         let found = match asked.resource_type {

@@ -122,7 +122,9 @@ mod tests {
     fn walk(asked: &[&str], limit: usize) -> (Vec<(String, i32)>, usize) {
         let view = view(&[1, 2, 3], &[("a", 3), ("b", 1), ("c", 4)]);
         let asked = asked.iter().map(|name| (*name).to_owned()).collect();
-        let (mut shown, mut from, mut pages) = (Vec::new(), None, 0);
+        let mut shown = Vec::new();
+        let mut from = None;
+        let mut pages = 0;
         loop {
             let answer = page(&view, &asked, from.take(), limit);
             pages += 1;

@@ -33,7 +33,8 @@ pub(in crate::kafka) async fn answer(call: Call, request: ElectLeadersRequest) -
     let deadline = Instant::now() + patience(request.timeout_ms);
     let election = request.election_type;
     let elect = |(topic, index): (Str, i32)| {
-        let (call, partition) = (&call, partition_of(&image, &topic, index));
+        let call = &call;
+        let partition = partition_of(&image, &topic, index);
         async move {
             let late = |_elapsed| Err(Refusal::from(ErrorCode::RequestTimedOut));
             let elected = match partition {

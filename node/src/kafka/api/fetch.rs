@@ -17,7 +17,7 @@ use wire::kafka::{BatchHeader, ErrorCode, Uuid};
 use super::{endpoints, epoch, node, partition, topic};
 use crate::base::{Error as BaseError, Leader, PartitionRef};
 use crate::kafka::Call;
-use crate::kafka::connection::Error;
+use crate::kafka::answer::Error;
 use crate::kafka::errors::Verb;
 use crate::kafka::response::Response;
 use crate::kafka::sessions::{Key, Wanted};

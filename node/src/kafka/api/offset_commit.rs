@@ -27,7 +27,8 @@ pub(in crate::kafka) async fn answer(call: Call, request: OffsetCommitRequest) -
         0.. => (request.member_id, request.group_instance_id),
         _ => Default::default(),
     };
-    let (member, instance) = (member.to_string(), instance.map(|instance| instance.to_string()));
+    let member = member.to_string();
+    let instance = instance.map(|instance| instance.to_string());
     let who = Who { group: request.group_id.to_string(), member, instance, generation };
     let image = call.rooms().image();
     let metadata_max = image.broker_value("offsets.metadata.max.bytes", Some(call.rooms().node_id())).parse();
@@ -82,7 +83,8 @@ fn offset(
     if metadata.len() > metadata_max {
         return Err(ErrorCode::OffsetMetadataTooLarge);
     }
-    let (offset, leader_epoch) = (asked.committed_offset, asked.committed_leader_epoch);
+    let offset = asked.committed_offset;
+    let leader_epoch = asked.committed_leader_epoch;
     Ok((spot, Offset { offset, leader_epoch, metadata, retention_ms: None, committed_ms: 0, name: topic.name.clone() }))
 }
 

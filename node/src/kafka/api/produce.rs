@@ -21,7 +21,7 @@ use super::rules::Rules;
 use super::{endpoints, node, partition, topic};
 use crate::base::{Error as BaseError, Leader, PartitionRef};
 use crate::kafka::Call;
-use crate::kafka::connection::{Answer, Error};
+use crate::kafka::answer::{Answer, Error};
 use crate::kafka::errors::{Refusal, Verb};
 use crate::log::{AppendRequest, Appended};
 

@@ -14,7 +14,8 @@ const UNSAFE_DOWNGRADE: i8 = 3;
 
 pub(in crate::kafka) async fn answer(call: Call, request: UpdateFeaturesRequest) -> UpdateFeaturesResponse {
     let names: Vec<Str> = request.feature_updates.iter().map(|update| update.feature.clone()).collect();
-    let (validate_only, version) = (request.validate_only, call.version);
+    let validate_only = request.validate_only;
+    let version = call.version;
     let asked: Vec<(String, FeatureUpdateKey)> =
         request.feature_updates.into_iter().map(|update| (update.feature.as_str().to_owned(), update)).collect();
     let items = refuse_twice(asked, |name| format!("Feature '{name}' is there twice."));

@@ -223,7 +223,8 @@ async fn names_are_not_slices_of_a_frame() {
 #[tokio::test(start_paused = true)]
 async fn what_is_in_use_is_not_evicted_and_the_next_client_does_without() {
     let sessions = sessions(BOUNDS);
-    let (first, second) = (begun(&sessions, &[0]), begun(&sessions, &[0, 1]));
+    let first = begun(&sessions, &[0]);
+    let second = begun(&sessions, &[0, 1]);
     assert_eq!(begun(&sessions, &[0, 1, 2]), 0, "both were used a moment ago, and are young");
     advance(Duration::from_secs(121)).await;
     go_on(&sessions, &request(second, 1, &[]), |partition| read(partition, 0, 5));
