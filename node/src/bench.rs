@@ -29,7 +29,7 @@ use anyhow::Context;
 use clap::{Args, Subcommand};
 
 use crate::cli::{Bootstrap, Output, output};
-use crate::client::{Client, Error, PATIENCE, Patience};
+use crate::client::{Backoff, Client, Error, PATIENCE};
 use cluster::Target;
 use load::Load;
 use report::Report;
@@ -147,11 +147,11 @@ async fn create(client: &Client, load: &Load) -> anyhow::Result<Vec<Topic>> {
 
 /// The partitions of a topic that was just created: a broker may not have heard of it yet.
 async fn settled(client: &Client, name: &str) -> anyhow::Result<Vec<i32>> {
-    let mut patience = Patience::new(PATIENCE);
+    let mut backoff = Backoff::new(PATIENCE);
     loop {
         match client.partitions(name, false).await {
             Ok(partitions) => return Ok(partitions),
-            Err(error @ Error::UnknownTopic(_)) => patience.pause(error).await?,
+            Err(error @ Error::UnknownTopic(_)) => backoff.pause(error).await?,
             Err(error) => return Err(error.into()),
         }
     }

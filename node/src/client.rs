@@ -54,12 +54,12 @@ struct View {
 }
 
 /// A growing delay between retries, with a deadline.
-pub struct Patience {
+pub struct Backoff {
     until: Instant,
     next: Duration,
 }
 
-impl Patience {
+impl Backoff {
     /// Starts the clock.
     pub fn new(total: Duration) -> Self {
         Self { until: Instant::now() + total, next: BACKOFF_MIN }
@@ -192,7 +192,7 @@ impl Client {
         request: &R,
         error_of: impl Fn(&R::Response) -> ErrorCode,
     ) -> Result<R::Response, Error> {
-        let mut patience = Patience::new(PATIENCE);
+        let mut backoff = Backoff::new(PATIENCE);
         loop {
             let outcome = match self.any().await {
                 Ok(link) => link.call(request).await,
@@ -200,19 +200,19 @@ impl Client {
             };
             let error = match outcome {
                 Ok(response) => match Error::from_code(error_of(&response)) {
-                    Some(error) if error.passes() => error,
+                    Some(error) if error.is_retriable() => error,
                     _ => return Ok(response),
                 },
-                Err(error) if error.passes() => error,
+                Err(error) if error.is_retriable() => error,
                 Err(error) => return Err(error),
             };
-            patience.pause(error).await?;
+            backoff.pause(error).await?;
         }
     }
 
     /// Partition numbers of a topic whose partitions all have a leader. Waits for a topic that comes into being.
     pub async fn partitions(&self, topic: &str, create: bool) -> Result<Vec<i32>, Error> {
-        let mut patience = Patience::new(PATIENCE);
+        let mut backoff = Backoff::new(PATIENCE);
         loop {
             let outcome = self.metadata(Some(&[topic]), create).await.and_then(|response| partitions_of(&response));
             match outcome {
@@ -220,7 +220,7 @@ impl Client {
                 Err(Error::Code { code: ErrorCode::UnknownTopicOrPartition, .. }) if !create => {
                     return Err(Error::UnknownTopic(topic.to_owned()));
                 }
-                Err(error) if error.passes() => patience.pause(error).await?,
+                Err(error) if error.is_retriable() => backoff.pause(error).await?,
                 Err(error) => return Err(error),
             }
         }

@@ -13,7 +13,7 @@ use super::load::Load;
 use super::meter::Meter;
 use super::report::Report;
 use super::{Topic, produce};
-use crate::client::{Client, Error, Fetched, PATIENCE, Patience, Position, Start};
+use crate::client::{Backoff, Client, Error, Fetched, PATIENCE, Position, Start};
 
 const WAIT: Duration = Duration::from_millis(100);
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
@@ -83,10 +83,10 @@ async fn ends(client: &Client, topics: &[Topic]) -> Result<Arc<Vec<Position>>, E
 
 /// The end of a partition; its leader may not know it yet.
 pub async fn end(client: &Client, topic: &str, partition: i32) -> Result<i64, Error> {
-    let mut patience = Patience::new(PATIENCE);
+    let mut backoff = Backoff::new(PATIENCE);
     loop {
         match client.offset(topic, partition, Start::Latest).await {
-            Err(error) if error.passes() => patience.pause(error).await?,
+            Err(error) if error.is_retriable() => backoff.pause(error).await?,
             outcome => return outcome,
         }
     }
@@ -112,7 +112,7 @@ pub async fn round(client: &Client, positions: &[Position], wait: Duration) -> R
         Ok(fetched)
     };
     match fetch.await {
-        Err(error) if Error::passes(&error) => {
+        Err(error) if Error::is_retriable(&error) => {
             positions.iter().for_each(|position| client.forget_leader(&position.topic, position.partition));
             sleep(RETRY_PAUSE).await;
             Ok(Vec::new())

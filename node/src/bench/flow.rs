@@ -146,7 +146,7 @@ impl Sender {
             Some(lane) => lane.clone(),
             None => match self.find(job.place).await {
                 Ok(lane) => self.lanes[job.place].insert(lane).clone(),
-                Err(error) if error.passes() => return self.sink.redo(job, &error.to_string()),
+                Err(error) if error.is_retriable() => return self.sink.redo(job, &error.to_string()),
                 Err(error) => return self.sink.fail(error),
             },
         };

@@ -1,5 +1,5 @@
 //! One connection of the load: ready-made Produce requests, pipelined, written together and answered in order.
-//! Owns the socket and the line of answers awaited. Invariant: a job that enters leaves exactly once, by its `Sink`.
+//! Owns the socket and the pipeline of answers awaited. Invariant: a job that enters leaves exactly once, by its `Sink`.
 //! Its queue is bounded by the slots of its client.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -63,7 +63,7 @@ impl Sink {
                 self.meter.acknowledge(self.records_per_job, self.value_bytes_per_job, job, now);
                 self.slots.add_permits(1);
             }
-            Err(error) if error.passes() => self.redo(job, &error.to_string()),
+            Err(error) if error.is_retriable() => self.redo(job, &error.to_string()),
             Err(error) => self.fail(error),
         }
     }
@@ -93,11 +93,11 @@ pub struct Form {
 
 /// A connection; its tasks end when it is dropped.
 pub struct Lane {
-    line: Arc<Line>,
+    pipeline: Arc<Pipeline>,
     tasks: [AbortHandle; 2],
 }
 
-struct Line {
+struct Pipeline {
     state: Mutex<State>,
     wake: Notify,
 }
@@ -124,27 +124,27 @@ impl Lane {
         let stream = TcpStream::connect(address).await.map_err(failed)?;
         stream.set_nodelay(true).map_err(failed)?;
         let (read_half, write_half) = stream.into_split();
-        let line = Arc::new(Line { state: Default::default(), wake: Notify::new() });
+        let pipeline = Arc::new(Pipeline { state: Default::default(), wake: Notify::new() });
         let frames = Frames { form, version, made: BTreeMap::new() };
-        let writer = tokio::spawn(write(line.clone(), write_half, frames, sink.clone())).abort_handle();
-        let reader = tokio::spawn(read(line.clone(), read_half, version, sink)).abort_handle();
-        Ok(Self { line, tasks: [writer, reader] })
+        let writer = tokio::spawn(write(pipeline.clone(), write_half, frames, sink.clone())).abort_handle();
+        let reader = tokio::spawn(read(pipeline.clone(), read_half, version, sink)).abort_handle();
+        Ok(Self { pipeline, tasks: [writer, reader] })
     }
 
     /// Takes a job, or gives it back if the connection is gone.
     pub fn push(&self, job: Job) -> Result<(), Job> {
-        let mut state = self.line.state();
+        let mut state = self.pipeline.state();
         if state.closed {
             return Err(job);
         }
         state.to_send.push_back(job);
         drop(state);
-        self.line.wake.notify_one();
+        self.pipeline.wake.notify_one();
         Ok(())
     }
 }
 
-impl Line {
+impl Pipeline {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -188,33 +188,33 @@ fn outcome(answer: ProduceResponse) -> Result<(), Error> {
     Error::check_with(partition.error_code, partition.error_message.as_ref().map(|message| message.as_str()))
 }
 
-async fn write(line: Arc<Line>, mut socket: OwnedWriteHalf, mut frames: Frames, sink: Arc<Sink>) {
+async fn write(pipeline: Arc<Pipeline>, mut socket: OwnedWriteHalf, mut frames: Frames, sink: Arc<Sink>) {
     let mut buffer = BytesMut::new();
     loop {
-        line.wake.notified().await;
+        pipeline.wake.notified().await;
         loop {
-            match line.fill(&mut buffer, &mut frames) {
+            match pipeline.fill(&mut buffer, &mut frames) {
                 Ok(true) => {}
                 Ok(false) => break,
                 Err(error) => return sink.fail(error),
             }
             if socket.write_all(&buffer).await.is_err() {
-                return line.close(&sink);
+                return pipeline.close(&sink);
             }
         }
     }
 }
 
-async fn read(line: Arc<Line>, mut socket: OwnedReadHalf, version: i16, sink: Arc<Sink>) {
+async fn read(pipeline: Arc<Pipeline>, mut socket: OwnedReadHalf, version: i16, sink: Arc<Sink>) {
     let mut buffer = BytesMut::new();
-    while line.settle(&mut buffer, version, &sink).is_ok() {
+    while pipeline.settle(&mut buffer, version, &sink).is_ok() {
         buffer.reserve(frame::read_hint(&buffer));
         match socket.read_buf(&mut buffer).await {
             Ok(count) if count > 0 => {}
             _ => break,
         }
     }
-    line.close(&sink);
+    pipeline.close(&sink);
 }
 
 /// The encoded request of each partition, without its batch and correlation id.

@@ -27,13 +27,13 @@ const FRAME_BYTES_MAX: usize = 256 << 20;
 pub type Versions = BTreeMap<i16, (i16, i16)>;
 
 /// Answers awaited; `None` once the connection is gone.
-type Line = Mutex<Option<VecDeque<(i32, oneshot::Sender<Bytes>)>>>;
+type Pipeline = Mutex<Option<VecDeque<(i32, oneshot::Sender<Bytes>)>>>;
 
 /// A connection; share it as `Arc`.
 pub struct Connection {
     address: String,
     writer: AsyncMutex<OwnedWriteHalf>,
-    line: Arc<Line>,
+    pipeline: Arc<Pipeline>,
     room: Semaphore,
     next: AtomicI32,
     versions: Versions,
@@ -61,12 +61,12 @@ impl Connection {
         let stream = TcpStream::connect(address).await.map_err(failed)?;
         stream.set_nodelay(true).map_err(failed)?;
         let (read, write) = stream.into_split();
-        let line: Arc<Line> = Arc::new(Mutex::new(Some(VecDeque::new())));
-        let reader = tokio::spawn(read_answers(read, line.clone())).abort_handle();
+        let pipeline: Arc<Pipeline> = Arc::new(Mutex::new(Some(VecDeque::new())));
+        let reader = tokio::spawn(read_answers(read, pipeline.clone())).abort_handle();
         let mut connection = Self {
             address: address.to_owned(),
             writer: AsyncMutex::new(write),
-            line,
+            pipeline,
             room: Semaphore::new(INFLIGHT_MAX),
             next: AtomicI32::new(1),
             versions: Versions::new(),
@@ -84,7 +84,7 @@ impl Connection {
 
     /// Whether requests can still be sent.
     pub fn is_open(&self) -> bool {
-        self.line.lock().unwrap_or_else(PoisonError::into_inner).is_some()
+        self.pipeline.lock().unwrap_or_else(PoisonError::into_inner).is_some()
     }
 
     /// What the broker offers.
@@ -115,8 +115,8 @@ impl Connection {
         let (sender, answer) = oneshot::channel();
         {
             let mut writer = self.writer.lock().await;
-            match self.line.lock().unwrap_or_else(PoisonError::into_inner).as_mut() {
-                Some(line) => line.push_back((correlation, sender)),
+            match self.pipeline.lock().unwrap_or_else(PoisonError::into_inner).as_mut() {
+                Some(pipeline) => pipeline.push_back((correlation, sender)),
                 None => return Err(gone()),
             }
             if writer.write_all(&bytes).await.is_err() {
@@ -131,9 +131,9 @@ impl Connection {
 }
 
 /// Reads responses until the connection ends, then fails all requests in flight.
-async fn read_answers(mut read: OwnedReadHalf, line: Arc<Line>) {
+async fn read_answers(mut read: OwnedReadHalf, pipeline: Arc<Pipeline>) {
     let mut buffer = BytesMut::new();
-    let take = || line.lock().unwrap_or_else(PoisonError::into_inner).as_mut().and_then(VecDeque::pop_front);
+    let take = || pipeline.lock().unwrap_or_else(PoisonError::into_inner).as_mut().and_then(VecDeque::pop_front);
     'connection: loop {
         while let Ok(Some(frame)) = frame::next_response(&mut buffer, FRAME_BYTES_MAX) {
             let correlation = frame.first_chunk().map(|id| i32::from_be_bytes(*id));
@@ -148,5 +148,5 @@ async fn read_answers(mut read: OwnedReadHalf, line: Arc<Line>) {
             _ => break,
         }
     }
-    line.lock().unwrap_or_else(PoisonError::into_inner).take();
+    pipeline.lock().unwrap_or_else(PoisonError::into_inner).take();
 }

@@ -10,7 +10,7 @@ use wire::kafka::messages::fetch::{FetchPartition, FetchTopic};
 use wire::kafka::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use wire::kafka::messages::{FetchRequest, ListOffsetsRequest};
 
-use super::{Client, Error, PATIENCE, Patience, text};
+use super::{Backoff, Client, Error, PATIENCE, text};
 
 /// Most bytes one batch may unpack to.
 const UNPACKED_BYTES_MAX: usize = 256 << 20;
@@ -80,7 +80,7 @@ impl Client {
         let request = ListOffsetsRequest { topics: vec![named], timeout_ms: 10_000, ..Default::default() };
         let response = self.leader(topic, partition).await?.call(&request).await?;
         let answer = response.topics.into_iter().flat_map(|topic| topic.partitions).next().ok_or(Error::NoLeader)?;
-        if Error::check(answer.error_code).is_err_and(|error| error.passes()) {
+        if Error::check(answer.error_code).is_err_and(|error| error.is_retriable()) {
             self.forget_leader(topic, partition);
         }
         Error::check(answer.error_code)?;
@@ -92,12 +92,12 @@ impl Client {
 
     /// The same, through elections. An offset outside the log becomes the nearer end.
     pub async fn await_offset(&self, topic: &str, partition: i32, start: Start) -> Result<i64, Error> {
-        let mut patience = Patience::new(PATIENCE * 2);
+        let mut backoff = Backoff::new(PATIENCE * 2);
         let mut find = async |start| loop {
             match self.offset(topic, partition, start).await {
-                Err(error) if error.passes() => {
+                Err(error) if error.is_retriable() => {
                     self.forget_leader(topic, partition);
-                    patience.pause(error).await?;
+                    backoff.pause(error).await?;
                 }
                 outcome => return outcome,
             }
@@ -138,7 +138,7 @@ impl Client {
                     batches: answer.records.unwrap_or_default(),
                 }),
                 Err(Error::Code { code: ErrorCode::OffsetNotAvailable, .. }) => {}
-                Err(error) if error.passes() => self.forget_leader(&first.topic, answer.partition_index),
+                Err(error) if error.is_retriable() => self.forget_leader(&first.topic, answer.partition_index),
                 Err(error) => return Err(error),
             }
         }

@@ -64,7 +64,7 @@ impl Error {
     }
 
     /// Whether the same request may succeed later.
-    pub fn passes(&self) -> bool {
+    pub fn is_retriable(&self) -> bool {
         match self {
             Self::Connect { .. } | Self::Disconnected { .. } | Self::Timeout | Self::NoLeader => true,
             Self::Code { code, .. } => matches!(

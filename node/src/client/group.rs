@@ -13,7 +13,7 @@ use wire::kafka::messages::{
 };
 use wire::kafka::{ErrorCode, Str, Uuid};
 
-use super::{Client, Connection, Error, PATIENCE, Patience, text};
+use super::{Backoff, Client, Connection, Error, PATIENCE, text};
 
 /// Offsets of one topic by partition.
 pub type Offsets = BTreeMap<i32, i64>;
@@ -22,7 +22,7 @@ impl Client {
     /// A connection to the node that coordinates a group.
     pub async fn coordinator(&self, group: &str) -> Result<Arc<Connection>, Error> {
         let request = FindCoordinatorRequest { coordinator_keys: vec![text(group)], ..Default::default() };
-        let mut patience = Patience::new(PATIENCE);
+        let mut backoff = Backoff::new(PATIENCE);
         loop {
             let found = async {
                 self.metadata(Some(&[]), false).await?;
@@ -33,7 +33,7 @@ impl Client {
                 self.broker(found.node_id).await
             };
             match found.await {
-                Err(error) if error.passes() => patience.pause(error).await?,
+                Err(error) if error.is_retriable() => backoff.pause(error).await?,
                 outcome => return outcome,
             }
         }
@@ -46,10 +46,10 @@ impl Client {
         request: &Q,
         read: impl Fn(Q::Response) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        let mut patience = Patience::new(PATIENCE);
+        let mut backoff = Backoff::new(PATIENCE);
         loop {
             match self.coordinator(group).await?.call(request).await.and_then(&read) {
-                Err(error) if error.passes() => patience.pause(error).await?,
+                Err(error) if error.is_retriable() => backoff.pause(error).await?,
                 outcome => return outcome,
             }
         }

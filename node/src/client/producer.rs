@@ -10,7 +10,7 @@ use wire::kafka::batch::BatchBuilder;
 use wire::kafka::messages::produce::{PartitionProduceData, PartitionProduceResponse, TopicProduceData};
 use wire::kafka::messages::{InitProducerIdRequest, ProduceRequest};
 
-use super::{Client, Error, Patience, text};
+use super::{Backoff, Client, Error, text};
 
 const TIMEOUT_MS: i32 = 15_000;
 
@@ -59,12 +59,12 @@ impl Producer {
     async fn deliver(&self, topic: &str, partition: i32, batch: BatchBuilder) -> Result<i64, Error> {
         let sequence = self.sequences.get(&(topic.to_owned(), partition)).copied().unwrap_or(0);
         let bytes = batch.producer(self.id, self.epoch, sequence).build()?;
-        let mut patience = Patience::new(self.patience);
+        let mut backoff = Backoff::new(self.patience);
         loop {
             match self.client.produce(topic, partition, -1, bytes.clone()).await {
-                Err(error) if error.passes() => {
+                Err(error) if error.is_retriable() => {
                     self.client.forget_leader(topic, partition);
-                    patience.pause(error).await?;
+                    backoff.pause(error).await?;
                 }
                 outcome => return outcome,
             }

@@ -59,7 +59,7 @@ enum Stage {
 
 /// The requests of a connection, oldest first. The first `begun` are running: one of any kind, or only produces.
 #[derive(Default)]
-struct Line {
+struct Pipeline {
     jobs: VecDeque<Job>,
     begun: usize,
 }
@@ -67,7 +67,7 @@ struct Line {
 /// An answered request and its response.
 type Answered = (Job, Result<Option<Response>, Error>);
 
-impl Line {
+impl Pipeline {
     /// Begins what may begin, in order.
     fn begin(&mut self) {
         let in_front = self.jobs.front().map(|job| job.api);
@@ -204,17 +204,17 @@ async fn write_responses(
     shared: Arc<Shared>,
     client: Arc<Client>,
 ) -> Result<(), Error> {
-    let mut line = Line::default();
+    let mut pipeline = Pipeline::default();
     loop {
-        line.begin();
-        let has_room = line.jobs.len() < PIPELINE_DEPTH;
-        let is_empty = line.jobs.is_empty();
+        pipeline.begin();
+        let has_room = pipeline.jobs.len() < PIPELINE_DEPTH;
+        let is_empty = pipeline.jobs.is_empty();
         tokio::select! {
             biased;
-            Some(job) = queue.recv(), if has_room => line.jobs.push_back(job),
-            Some(first) = line.answered(), if !is_empty => {
+            Some(job) = queue.recv(), if has_room => pipeline.jobs.push_back(job),
+            Some(first) = pipeline.answered(), if !is_empty => {
                 let only_greeted = first.0.api == ApiKey::ApiVersions;
-                write(&mut writer, first, &mut line, &shared).await?;
+                write(&mut writer, first, &mut pipeline, &shared).await?;
                 if !only_greeted {
                     // Only the first response sets the flag.
                     if client.answered.set(()).is_ok() {
@@ -232,7 +232,12 @@ async fn write_responses(
 }
 
 /// Writes a response, and with it those behind it that are ready too.
-async fn write(writer: &mut WriteHalf<Stream>, first: Answered, line: &mut Line, shared: &Shared) -> Result<(), Error> {
+async fn write(
+    writer: &mut WriteHalf<Stream>,
+    first: Answered,
+    pipeline: &mut Pipeline,
+    shared: &Shared,
+) -> Result<(), Error> {
     let mut response = Response::default();
     let mut next = Some(first);
     let mut outcome = Ok(());
@@ -250,7 +255,7 @@ async fn write(writer: &mut WriteHalf<Stream>, first: Answered, line: &mut Line,
         }
         if response.remaining() < GATHER_BYTES {
             // The caller's loop polls a pending response again, with a real waker.
-            next = line.answered().now_or_never().flatten();
+            next = pipeline.answered().now_or_never().flatten();
         }
     }
     let bytes = response.remaining();
@@ -281,41 +286,41 @@ mod tests {
     use super::*;
     use crate::listening::Budget;
 
-    async fn line(apis: &[ApiKey]) -> Line {
+    async fn pipeline(apis: &[ApiKey]) -> Pipeline {
         let allowance = Budget::new(1 << 20).connection();
-        let mut line = Line::default();
+        let mut pipeline = Pipeline::default();
         for api in apis {
             let stage = Stage::Waiting(Some(Request::Refused(*api, Bytes::new())));
-            line.jobs.push_back(Job { api: *api, read_at: Instant::now(), stage, _held: allowance.frame(1).await });
+            pipeline.jobs.push_back(Job { api: *api, read_at: Instant::now(), stage, _held: allowance.frame(1).await });
         }
-        line
+        pipeline
     }
 
-    fn begun(line: &mut Line) -> usize {
-        line.begin();
-        line.jobs.iter().filter(|job| matches!(job.stage, Stage::Begun(_))).count()
+    fn begun(pipeline: &mut Pipeline) -> usize {
+        pipeline.begin();
+        pipeline.jobs.iter().filter(|job| matches!(job.stage, Stage::Begun(_))).count()
     }
 
     /// Otherwise produces behind another request would run one by one while the client keeps the pipeline full.
     #[tokio::test]
     async fn produces_begin_together_once_what_was_in_front_is_answered() {
         use ApiKey::{Metadata, Produce};
-        let mut line = line(&[Produce, Produce, Metadata, Produce, Produce, Produce]).await;
+        let mut pipeline = pipeline(&[Produce, Produce, Metadata, Produce, Produce, Produce]).await;
         for expected in [2, 1, 1, 3, 2, 1] {
-            assert_eq!(begun(&mut line), expected);
-            let (_, answered) = line.answered().await.expect("a request waits");
+            assert_eq!(begun(&mut pipeline), expected);
+            let (_, answered) = pipeline.answered().await.expect("a request waits");
             assert!(answered.is_ok());
         }
-        assert!(line.answered().await.is_none());
+        assert!(pipeline.answered().await.is_none());
     }
 
     #[tokio::test]
     async fn nothing_else_overtakes_or_is_overtaken() {
         use ApiKey::{CreateTopics, Fetch, Produce};
-        let mut line = line(&[CreateTopics, Fetch, Fetch, Produce]).await;
+        let mut pipeline = pipeline(&[CreateTopics, Fetch, Fetch, Produce]).await;
         for _ in 0..4 {
-            assert_eq!(begun(&mut line), 1);
-            line.answered().await.expect("a request waits").1.expect("an answer");
+            assert_eq!(begun(&mut pipeline), 1);
+            pipeline.answered().await.expect("a request waits").1.expect("an answer");
         }
     }
 }

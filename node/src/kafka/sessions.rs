@@ -47,22 +47,22 @@ pub struct Sessions {
 /// A request that was accepted.
 #[derive(Debug)]
 pub struct Accepted {
-    course: Course,
+    mode: Mode,
     /// What to read, in this order.
     pub wanted: Vec<Wanted>,
 }
 
 /// How a request uses a session.
 #[derive(Debug)]
-enum Course {
-    Without,
+enum Mode {
+    Sessionless,
     /// The response creates this session, if the cache has room.
-    Begin {
+    Full {
         session: Session,
         by_id: bool,
     },
     /// The request continues the session with this id.
-    GoOn(i32),
+    Incremental(i32),
 }
 
 /// A session and its book-keeping.
@@ -98,15 +98,15 @@ impl Sessions {
     pub fn accept(&self, request: &FetchRequest, by_id: bool) -> Result<Accepted, ErrorCode> {
         let mut cache = self.lock();
         let accepted = match request.session_epoch {
-            EPOCH_NEW | EPOCH_FINAL => Ok(cache.begin(request, by_id)),
-            _ => cache.go_on(request, by_id, self.bounds, Instant::now()),
+            EPOCH_NEW | EPOCH_FINAL => Ok(cache.accept_full(request, by_id)),
+            _ => cache.accept_incremental(request, by_id, self.bounds, Instant::now()),
         };
         self.gauges.show(cache.entries.len(), cache.partitions);
         let accepted = accepted?;
-        self.gauges.accepted(match accepted.course {
-            Course::Without => FetchKind::Sessionless,
-            Course::Begin { .. } => FetchKind::Full,
-            Course::GoOn(_) => FetchKind::Incremental,
+        self.gauges.accepted(match accepted.mode {
+            Mode::Sessionless => FetchKind::Sessionless,
+            Mode::Full { .. } => FetchKind::Full,
+            Mode::Incremental(_) => FetchKind::Incremental,
         });
         Ok(accepted)
     }
@@ -115,19 +115,19 @@ impl Sessions {
     pub fn answer(&self, accepted: Accepted, read: Vec<FetchedPartition>) -> (i32, Vec<(Key, FetchedPartition)>) {
         let keys = accepted.wanted.into_iter().map(|wanted| wanted.key);
         let mut answers: Vec<_> = keys.zip(read).collect();
-        let id = match accepted.course {
-            Course::Without => NONE,
-            Course::Begin { mut session, by_id } => {
+        let id = match accepted.mode {
+            Mode::Sessionless => NONE,
+            Mode::Full { mut session, by_id } => {
                 for (key, answer) in &answers {
-                    session.tell(key, answer);
+                    session.record_response(key, answer);
                 }
                 self.keep(session, by_id)
             }
-            Course::GoOn(id) => {
+            Mode::Incremental(id) => {
                 let mut cache = self.lock();
                 // If the session ended meanwhile, the response lists every partition, and the next request is refused.
                 if let Some(entry) = cache.entries.get_mut(&id) {
-                    answers.retain(|(key, answer)| entry.session.tell(key, answer));
+                    answers.retain(|(key, answer)| entry.session.record_response(key, answer));
                 }
                 id
             }
@@ -155,20 +155,20 @@ impl Sessions {
 
 impl Cache {
     /// Accepts a full fetch, and closes the session that it names.
-    fn begin(&mut self, request: &FetchRequest, by_id: bool) -> Accepted {
+    fn accept_full(&mut self, request: &FetchRequest, by_id: bool) -> Accepted {
         self.remove(request.session_id);
         let wanted = Wanted::all(request);
         if request.session_epoch == EPOCH_FINAL {
-            return Accepted { course: Course::Without, wanted };
+            return Accepted { mode: Mode::Sessionless, wanted };
         }
         let mut session = Session::default();
         session.update(request);
         // A partition that is listed twice is answered once.
-        Accepted { wanted: session.wanted(), course: Course::Begin { session, by_id } }
+        Accepted { wanted: session.wanted(), mode: Mode::Full { session, by_id } }
     }
 
     /// Accepts an incremental fetch.
-    fn go_on(
+    fn accept_incremental(
         &mut self,
         request: &FetchRequest,
         by_id: bool,
@@ -186,7 +186,7 @@ impl Cache {
         entry.session.update(request);
         if entry.session.len() == 0 {
             self.remove(id);
-            return Ok(Accepted { course: Course::Without, wanted: Wanted::all(request) });
+            return Ok(Accepted { mode: Mode::Sessionless, wanted: Wanted::all(request) });
         }
         entry.epoch = entry.epoch.checked_add(1).unwrap_or(EPOCH_FIRST);
         let wanted = entry.session.wanted();
@@ -196,7 +196,7 @@ impl Cache {
             return Err(ErrorCode::FetchSessionIdNotFound);
         }
         self.touch(id, now);
-        Ok(Accepted { course: Course::GoOn(id), wanted })
+        Ok(Accepted { mode: Mode::Incremental(id), wanted })
     }
 
     /// Notes a use of the session, and its size.

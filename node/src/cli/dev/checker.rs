@@ -154,7 +154,7 @@ async fn read(client: Client, partition: i32, tally: Arc<Mutex<Tally>>) -> Resul
                     with(&tally, |tally| check(tally, &position, &records));
                 }
             }
-            Err(error) if error.passes() => client.forget_leader(TOPIC, partition),
+            Err(error) if error.is_retriable() => client.forget_leader(TOPIC, partition),
             Err(error) => return Err(error),
         }
     }

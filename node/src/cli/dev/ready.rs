@@ -10,7 +10,7 @@ use wire::kafka::ErrorCode;
 use wire::kafka::batch::BatchBuilder;
 
 use crate::cli::get;
-use crate::client::{Client, Error, Patience, Position, Producer, Start};
+use crate::client::{Backoff, Client, Error, Position, Producer, Start};
 use crate::seams::{Clock, SystemClock};
 
 const POLL: Duration = Duration::from_millis(15);
@@ -78,7 +78,7 @@ fn ignore_unknown(error: Error) -> Result<Vec<i32>, Error> {
 async fn read_back(client: &Client, offset: i64) -> Result<Vec<u8>, Error> {
     let mut position = Position { topic: PROBE_TOPIC.to_owned(), partition: 0, offset };
     position.offset = client.offset(PROBE_TOPIC, 0, Start::Offset(offset)).await?;
-    let mut patience = Patience::new(PATIENCE);
+    let mut backoff = Backoff::new(PATIENCE);
     loop {
         let outcome = client.fetch(std::slice::from_ref(&position), Duration::from_millis(200)).await;
         let error = match outcome {
@@ -92,12 +92,12 @@ async fn read_back(client: &Client, offset: i64) -> Result<Vec<u8>, Error> {
                     None => Error::Timeout,
                 }
             }
-            Err(error) if error.passes() => {
+            Err(error) if error.is_retriable() => {
                 client.forget_leader(PROBE_TOPIC, 0);
                 error
             }
             Err(error) => return Err(error),
         };
-        patience.pause(error).await?;
+        backoff.pause(error).await?;
     }
 }

@@ -59,8 +59,8 @@ impl Admission {
     /// Returns the largest timestamp, or refuses the whole batch and names its invalid records.
     fn check_records(&self, batch: &Batch, rules: Rules) -> Result<i64, Refusal> {
         let mut newest_ms = NO_TIMESTAMP;
-        let mut keyless = Blamed::default();
-        let mut untimely = Blamed::default();
+        let mut keyless = InvalidRecords::default();
+        let mut untimely = InvalidRecords::default();
         let look = |record: RecordFacts| {
             newest_ms = newest_ms.max(record.timestamp_ms);
             if rules.keyed && !record.has_key {
@@ -90,9 +90,9 @@ impl Admission {
 
 /// Records of a batch that are to blame for its refusal, each of which is named in the response.
 #[derive(Default)]
-struct Blamed(Vec<i32>);
+struct InvalidRecords(Vec<i32>);
 
-impl Blamed {
+impl InvalidRecords {
     const COUNT_MAX: usize = 1_000;
 
     fn add(&mut self, index: i32) {

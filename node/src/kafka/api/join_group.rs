@@ -12,7 +12,7 @@ use crate::groups::{Denied, Joined, Joining};
 use crate::kafka::Call;
 
 /// From this version on, a new member gets its id and must join again with it (KIP-394).
-const COMES_AGAIN_FROM: i16 = 4;
+const MEMBER_ID_REQUIRED_FROM: i16 = 4;
 /// The names of protocol and type may be null from this version on.
 const NULL_NAMES_FROM: i16 = 7;
 /// From this version on, the group's leader can be told to skip the assignment (KIP-814).
@@ -82,7 +82,7 @@ fn joining(call: &Call, request: JoinGroupRequest) -> Result<Joining, ErrorCode>
         embedded,
         migration: migration(call),
     };
-    Ok(Joining { join, comes_again: call.version >= COMES_AGAIN_FROM })
+    Ok(Joining { join, comes_again: call.version >= MEMBER_ID_REQUIRED_FROM })
 }
 
 /// The consumer's subscription, read from the metadata of its preferred protocol.

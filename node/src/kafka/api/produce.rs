@@ -51,7 +51,7 @@ pub(in crate::kafka) fn begin(call: Call, body: Bytes) -> Result<Answer, Error> 
         }
     };
     let mut admitted: Vec<_> =
-        aside(frame_bytes, || request.topic_data.into_iter().map(|topic| admit_topic(topic, admit)).collect());
+        run_validation(frame_bytes, || request.topic_data.into_iter().map(|topic| admit_topic(topic, admit)).collect());
     let requests = admitted.iter_mut().flat_map(|topic| &mut topic.partitions).filter_map(|(_, one)| one.as_mut().ok());
     let batches = requests.flat_map(|request| &mut request.batches).collect();
     leave_frame(batches, frame_bytes);
@@ -74,7 +74,7 @@ pub(in crate::kafka) fn begin(call: Call, body: Bytes) -> Result<Answer, Error> 
 
 /// Runs the validation of a request. For a large request, this thread's other tasks move to another worker, if there is
 /// one.
-fn aside<T>(bytes: usize, look: impl FnOnce() -> T) -> T {
+fn run_validation<T>(bytes: usize, look: impl FnOnce() -> T) -> T {
     match Handle::current().runtime_flavor() {
         RuntimeFlavor::MultiThread if bytes >= LONG_BYTES => tokio::task::block_in_place(look),
         _ => look(),

@@ -62,17 +62,17 @@ impl Wanted {
 #[derive(Debug)]
 struct Member {
     wanted: Wanted,
-    told: Told,
+    sent: Sent,
 }
 
 /// The offsets last sent to the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Told {
+struct Sent {
     high_watermark: i64,
     log_start: i64,
 }
 
-impl Told {
+impl Sent {
     /// Matches no real offsets, so the next response lists the partition.
     const NOTHING: Self = Self { high_watermark: -1, log_start: -1 };
 
@@ -116,7 +116,7 @@ impl Session {
                 name = Str::from(wanted.key.topic.as_str().to_owned());
             }
             wanted.key.topic = name.clone();
-            self.add(Member { wanted, told: Told::NOTHING });
+            self.add(Member { wanted, sent: Sent::NOTHING });
         }
         for topic in &request.forgotten_topics_data {
             for partition in &topic.partitions {
@@ -132,11 +132,11 @@ impl Session {
     }
 
     /// Records a partition's result, and returns whether the response must list it.
-    pub fn tell(&mut self, key: &Key, answer: &FetchedPartition) -> bool {
+    pub fn record_response(&mut self, key: &Key, answer: &FetchedPartition) -> bool {
         let Some(turn) = self.turns.get(key).copied() else { return false };
         let Some(member) = self.members.get_mut(&turn) else { return false };
-        let told = Told::of(answer);
-        let news = std::mem::replace(&mut member.told, told) != told;
+        let sent = Sent::of(answer);
+        let news = std::mem::replace(&mut member.sent, sent) != sent;
         let has_records = !answer.batches.is_empty();
         if has_records && let Some(member) = self.remove(key) {
             self.add(member);

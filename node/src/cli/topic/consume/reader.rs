@@ -5,7 +5,7 @@ use std::io::Write;
 use std::time::Duration;
 
 use super::printer::Printer;
-use crate::client::{Client, Error, Fetched, Offsets, Patience, Position};
+use crate::client::{Backoff, Client, Error, Fetched, Offsets, Position};
 
 const WAIT: Duration = Duration::from_millis(500);
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -42,17 +42,17 @@ impl Reader<'_> {
         if self.positions.is_empty() {
             tokio::time::sleep(WAIT).await;
         }
-        let mut patience = Patience::new(PATIENCE);
+        let mut backoff = Backoff::new(PATIENCE);
         while let Err(error) = self.round().await {
             let error = error.downcast::<Error>()?;
-            if !error.passes() {
+            if !error.is_retriable() {
                 return Err(error.into());
             }
             self.positions.keys().for_each(|partition| self.client.forget_leader(self.topic, *partition));
             if self.is_done() {
                 break;
             }
-            patience.pause(error).await?;
+            backoff.pause(error).await?;
         }
         Ok(())
     }
