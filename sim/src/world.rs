@@ -317,7 +317,8 @@ impl World {
         let wanted = self.group(group);
         let leads = |raft: &raft::Group| Some(raft.id()) == wanted && raft.status_now().is_leader;
         let leaders = self.views().into_iter().filter(|view| view.state == State::Up && view.node != to);
-        let leader = leaders.filter_map(|view| Some((view.node, view.rooms?.rafts().into_iter().find(leads)?))).next();
+        let leader =
+            leaders.filter_map(|view| Some((view.node, view.rooms?.cluster.rafts().into_iter().find(leads)?))).next();
         leader.is_some_and(|(node, raft)| {
             self.machine(node).spawn(async move {
                 let _taken_or_not = raft.transfer_leader(NodeId(to)).await;

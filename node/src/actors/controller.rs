@@ -162,7 +162,7 @@ mod tests {
     fn image(incarnations: &[u32]) -> Image {
         let node = |(id, incarnation): (u32, &u32)| {
             let id = NodeId(id);
-            let store = StoreId(u64::from(id));
+            let store = StoreId(u64::from(id.0));
             let incarnation = *incarnation;
             let node = Node { id, store, listeners: BTreeMap::new(), rack: None, epoch: 1, incarnation };
             (id, Arc::new(node))

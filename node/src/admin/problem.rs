@@ -107,11 +107,11 @@ fn cause(risk: &Risk) -> String {
     format!("{topic}-{index}: {left} replica(s) in sync would be left, {needed} are needed")
 }
 
-impl From<broker::Error> for Problem {
-    fn from(error: broker::Error) -> Self {
+impl From<base::Error> for Problem {
+    fn from(error: base::Error) -> Self {
         let status = match &error {
-            broker::Error::UnknownPartition => StatusCode::NOT_FOUND,
-            broker::Error::Busy => StatusCode::TOO_MANY_REQUESTS,
+            base::Error::UnknownPartition => StatusCode::NOT_FOUND,
+            base::Error::Busy => StatusCode::TOO_MANY_REQUESTS,
             _ => StatusCode::SERVICE_UNAVAILABLE,
         };
         Self::new(status, error.to_string())

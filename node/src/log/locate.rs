@@ -5,7 +5,7 @@ use std::sync::Arc;
 use model::GroupId;
 
 use super::Log;
-use crate::base::{Error, Leader, PartitionRef};
+use crate::base::{Error, PartitionRef};
 use crate::router::LocalPartition;
 
 impl Log {

@@ -71,7 +71,8 @@ async fn a_partition_moves_grows_and_shrinks_with_all_it_holds() {
         finished(&brokers, partition).await;
         assert_eq!(nodes_of(brokers[0], partition), to, "from {first:?}");
         eventually("only those run it, and they agree", || {
-            let rafts: Vec<_> = brokers.iter().flat_map(|b| b.rafts()).filter(|raft| raft.id() == group).collect();
+            let rafts: Vec<_> =
+                brokers.iter().flat_map(|b| b.cluster.rafts()).filter(|raft| raft.id() == group).collect();
             rafts.len() == replicas && rafts.iter().all(|raft| raft.status_now().voters.len() == replicas)
         })
         .await;
@@ -105,7 +106,7 @@ async fn a_change_waits_for_a_dead_node_and_can_be_cancelled_or_replaced() {
     asked.unwrap();
     sleep(Duration::from_secs(1)).await;
     assert_eq!(nodes_of(all[0], partition), [1, 2, 5, 3]);
-    assert_eq!(all[0].reassignments().await[0].to, [1, 2, 5].map(NodeId), "operators see the change");
+    assert_eq!(all[0].cluster.reassignments().await[0].to, [1, 2, 5].map(NodeId), "operators see the change");
     append(&all, partition, "meanwhile").await;
     ask(all[0], partition, Wanted::Before).await.unwrap();
     finished(&all, partition).await;
@@ -148,7 +149,7 @@ async fn the_next_leader_goes_on_and_a_deleted_topic_ends_it() {
     let group = placed(all[0], deleted).group;
     ask(all[0], deleted, on(&[4])).await.unwrap();
     let delete = model::controller::DeleteTopics { topics: vec![model::controller::TopicRef::Name("moved".into())] };
-    all[0].control(Command::DeleteTopics(delete)).await.unwrap();
+    all[0].cluster.control(Command::DeleteTopics(delete)).await.unwrap();
     eventually("nobody has it any more", || {
         everybody.iter().all(|rooms| rooms.cluster.rafts().iter().all(|raft| raft.id() != group))
             && world.disks.values().all(|disk| disk.durable_last(group).is_none())

@@ -9,7 +9,7 @@ use crate::ports::free_address;
 use bytes::Bytes;
 use model::PartitionIndex;
 use model::controller::{Command, CreateTopics, NewTopic, Outcome};
-use node::base::{self, Error, PartitionRef};
+use node::base::{Error, PartitionRef};
 use node::cluster::random_topic_id;
 use node::config::{self, Amqp, AutoCreate, Config, Limits, Listener, Listeners, Raft, Storage};
 use node::log::{AppendRequest, Appended, ReadRequest};
@@ -199,7 +199,7 @@ pub async fn read_all(nodes: &[&Rooms], partition: PartitionRef) -> Vec<(i64, St
     }
 }
 
-async fn read_from(rooms: &Rooms, partition: PartitionRef) -> Result<Vec<(i64, String)>, broker::Error> {
+async fn read_from(rooms: &Rooms, partition: PartitionRef) -> Result<Vec<(i64, String)>, Error> {
     let mut values = Vec::new();
     let mut offset = 0;
     loop {

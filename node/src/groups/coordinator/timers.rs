@@ -2,7 +2,7 @@
 //! An expired timer only proposes a command; the replicated machine makes the change.
 use std::time::Duration;
 
-use model::coordinator::{Classic, Command, Group, Kind, Phase, PhaseTimer as Ends, Retention, Who};
+use model::coordinator::{Classic, Command, Group, Kind, Phase, Retention, Turn as Ends, Who};
 use model::tally::Tally;
 use tokio::time::Instant;
 
