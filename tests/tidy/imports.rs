@@ -54,7 +54,7 @@ impl Modules<'_> {
             return (used[0] != *name).then(|| self.resolve(at, &[used, rest].concat()));
         }
         let mut children = module.globs.iter().map(|glob| [at, glob].concat());
-        let child = children.find(|child| self.0.get(child).is_some_and(|child| child.has(name)))?;
+        let child = children.find(|child| self.0.get(child).is_some_and(|child| child.defined.contains(name)))?;
         Some(self.resolve(&child, path))
     }
 }
@@ -80,10 +80,6 @@ impl<'a> Module<'a> {
         let mut module = Module { file: &source.path, defined, ..Module::default() };
         module.visit_file(&source.syntax);
         module
-    }
-
-    fn has(&self, name: &str) -> bool {
-        self.defined.contains(name) || self.uses.contains_key(name)
     }
 
     fn read_use(&mut self, prefix: &[String], tree: &UseTree) {
