@@ -1,7 +1,6 @@
 //! The configuration of one server, already checked: what `node::run` obeys.
 //! Owns the meaning and the defaults of every setting; loading from file, environment and flags fills this struct.
 //! Never reads anything itself.
-pub mod check;
 pub mod compare;
 pub mod keys;
 pub mod load;

@@ -15,8 +15,26 @@ struct Exception {
 
 const EXCEPTIONS: &[Exception] = &[
     Exception {
-        files: &["storage/src/committer.rs", "storage/src/tail.rs", "storage/src/writer.rs"],
-        reason: "the write path is one mechanism in three files",
+        files: &["storage/src/committer.rs", "storage/src/engine.rs", "storage/src/tail.rs", "storage/src/writer.rs"],
+        reason: "the write path is one mechanism, and the engine drives it",
+    },
+    Exception {
+        files: &[
+            "node/src/bench/beside.rs",
+            "node/src/bench/catch_up.rs",
+            "node/src/bench/cluster.rs",
+            "node/src/bench/consume.rs",
+            "node/src/bench/disk.rs",
+            "node/src/bench/failover.rs",
+            "node/src/bench/flow.rs",
+            "node/src/bench/idle.rs",
+            "node/src/bench/lane.rs",
+            "node/src/bench/meter.rs",
+            "node/src/bench/produce.rs",
+            "node/src/bench/rebalance.rs",
+            "node/src/bench/report.rs",
+        ],
+        reason: "each benchmark defines its own section of the one report, and fills that report",
     },
     Exception {
         files: &[

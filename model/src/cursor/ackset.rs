@@ -13,9 +13,11 @@ mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use command::{Backoff, Command, Config, Fact, Place, Ranges, Reason, Refusal, Reply, Settlement, Verdict};
+pub use command::{
+    Backoff, Command, Config, DeadLetter, Fact, Place, Ranges, Reason, Refusal, Reply, Settlement, Verdict,
+};
 pub use dispatch::{ConsumerId, Delivery, Dispatch};
-pub use outbox::{Dead, DeadLetter, Inbox, Sending, Taking};
+pub use outbox::{Dead, Inbox, Sending, Taking};
 pub use rows::{Key, Row, State, Value};
 pub use set::{Chunk, OffsetSet};
 pub use times::{Block, Times};

@@ -2,13 +2,14 @@
 //! Invariant: every problem of every source is reported in one go, each with its source. Never touches the process environment itself:
 //! the caller hands it in.
 
+mod check;
+
 use std::collections::BTreeMap;
 use std::fmt;
 
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use super::check;
 use super::keys::{self, KEYS, PREFIX};
 use super::settings::Settings;
 use super::units::Raw;

@@ -66,7 +66,7 @@ async fn the_measured_killers() {
     let _turn = turn().await;
     let node = start().await;
     let before = resident_kib();
-    // reference/kafka.md section 3.1: a Metadata request whose array length makes a codec reserve hundreds of GB.
+    // A Metadata request whose array length makes a codec reserve hundreds of GB.
     let v1 = [header(3, 1), 0x7fff_ffffi32.to_be_bytes().to_vec()].concat();
     let v9 = [header(3, 9), vec![0, 0xff, 0xff, 0xff, 0xff, 0x0f]].concat();
     must_close(&node, "Metadata v1", &framed(&v1)).await;

@@ -3,7 +3,6 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::outbox::DeadLetter;
 use crate::ids::GroupId;
 
 /// A command. Variants are only ever added at the end: their order is on disk.
@@ -177,6 +176,14 @@ pub struct Place {
     pub group: GroupId,
     /// The number of the queue's cursor in that log.
     pub queue: u32,
+}
+
+/// The copy of a dead message for one target.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeadLetter {
+    pub target: Place,
+    /// Rises with each dead letter to this target.
+    pub number: u64,
 }
 
 impl Place {

@@ -7,21 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::command::{Place, Reason, Refusal};
+use super::command::{DeadLetter, Place, Reason, Refusal};
 use crate::check;
 use crate::limits;
 
 /// The memory of a dead message, and of each of its dead letters: two tree entries each.
 const DEAD_BYTES: usize = 128;
 const LETTER_BYTES: usize = 96;
-
-/// The copy of a dead message for one target.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DeadLetter {
-    pub target: Place,
-    /// Rises with each dead letter to this target.
-    pub number: u64,
-}
 
 /// A dead message that has not reached all its targets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,9 +4,9 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use super::Listeners;
-use super::load::{Loaded, Problem};
-use super::units::{ByteSize, HostPort, show_duration};
+use super::{Loaded, Problem};
+use crate::config::Listeners;
+use crate::config::units::{ByteSize, HostPort, show_duration};
 
 /// A shorter secret can be guessed from one recorded handshake.
 const SECRET_BYTES_MIN: usize = 16;
@@ -55,7 +55,7 @@ impl Findings<'_> {
             let parsed = seed.parse::<HostPort>();
             self.expect(parsed.is_ok(), "seeds", || parsed.err().unwrap_or_default());
         }
-        let filter = super::log_filter::parse(&settings.log_level);
+        let filter = crate::config::log_filter::parse(&settings.log_level);
         self.expect(filter.is_ok(), "log.level", || filter.err().unwrap_or_default());
         self.expect((1..=256).contains(&settings.workers), "runtime.workers", || {
             "must be between 1 and 256".to_owned()
