@@ -215,3 +215,23 @@ async fn a_queue_is_declared_again_as_what_it_is() {
     client.send(1, basic::Consume { queue, consumer_tag, arguments, ..Default::default() }).await;
     assert!(client.channel_closed(406).await.contains("x-priority"));
 }
+
+#[tokio::test]
+async fn a_queue_that_is_gone_can_be_unbound_and_not_bound() {
+    let node = start().await;
+    let mut client = Frames::channel(&node).await;
+    let unbind = queue::Unbind { queue: short("gone"), exchange: short("amq.direct"), ..Default::default() };
+    assert_eq!(client.ask(1, unbind).await, queue::UnbindOk {}.into());
+    client.send(1, queue::Bind { queue: short("gone"), exchange: short("amq.direct"), ..Default::default() }).await;
+    client.channel_closed(404).await;
+}
+
+#[tokio::test]
+async fn line_breaks_are_no_part_of_an_exchanges_name() {
+    let node = start().await;
+    let mut client = Frames::channel(&node).await;
+    client.ask(1, exchange::Declare { exchange: short("news\r\n"), kind: short("topic"), ..Default::default() }).await;
+    assert!(node.rooms().queues.exchange("/", "news").is_some());
+    client.ask(1, exchange::Delete { exchange: short("news\n"), ..Default::default() }).await;
+    assert!(node.rooms().queues.exchange("/", "news").is_none());
+}

@@ -6,6 +6,7 @@ use wire::amqp::ShortStr;
 use wire::amqp::Table;
 use wire::amqp::method::exchange::{self, Method};
 
+use super::queues::without_breaks;
 use super::{Channel, arguments, refused, text};
 use crate::amqp::failure::{Result, failure};
 
@@ -15,14 +16,15 @@ impl Channel {
             Method::Declare(declare) => self.declare_exchange(&declare).await,
             Method::Delete(delete) => self.delete_exchange(&delete).await,
             Method::Bind(bind) => {
-                let binding = exchange_binding(&bind.source, &bind.destination, &bind.routing_key, &bind.arguments)?;
+                let binding =
+                    self.exchange_binding(&bind.source, &bind.destination, &bind.routing_key, &bind.arguments)?;
                 self.session.rooms().queues.bind(&self.session.vhost, binding).await.map_err(refused)?;
                 self.answer(exchange::BindOk {}, bind.no_wait);
                 Ok(())
             }
             Method::Unbind(unbind) => {
                 let binding =
-                    exchange_binding(&unbind.source, &unbind.destination, &unbind.routing_key, &unbind.arguments)?;
+                    self.exchange_binding(&unbind.source, &unbind.destination, &unbind.routing_key, &unbind.arguments)?;
                 self.session.rooms().queues.unbind(&self.session.vhost, binding).await.map_err(refused)?;
                 self.answer(exchange::UnbindOk {}, unbind.no_wait);
                 Ok(())
@@ -32,7 +34,7 @@ impl Channel {
     }
 
     async fn declare_exchange(&mut self, declare: &exchange::Declare) -> Result<()> {
-        let name = text(&declare.exchange)?;
+        let name = &self.exchange_name(&declare.exchange)?;
         let broker = self.session.rooms();
         let vhost = &self.session.vhost;
         if declare.passive {
@@ -55,19 +57,32 @@ impl Channel {
 
     /// Succeeds if the name does not exist, as in RabbitMQ.
     async fn delete_exchange(&mut self, delete: &exchange::Delete) -> Result<()> {
-        let name = text(&delete.exchange)?;
+        let name = &self.exchange_name(&delete.exchange)?;
         let deleted = self.session.rooms().queues.delete_exchange(&self.session.vhost, name, delete.if_unused).await;
         deleted.or_else(super::fine_if_gone).map_err(refused)?;
         self.answer(exchange::DeleteOk {}, delete.no_wait);
         Ok(())
     }
-}
 
-fn exchange_binding(source: &ShortStr, destination: &ShortStr, key: &ShortStr, given: &Table) -> Result<Binding> {
-    Ok(Binding {
-        source: text(source)?.to_owned(),
-        destination: Destination::Exchange(text(destination)?.to_owned()),
-        key: text(key)?.to_owned(),
-        arguments: arguments(given)?,
-    })
+    fn exchange_binding(
+        &self,
+        source: &ShortStr,
+        destination: &ShortStr,
+        key: &ShortStr,
+        given: &Table,
+    ) -> Result<Binding> {
+        Ok(Binding {
+            source: self.exchange_name(source)?,
+            destination: Destination::Exchange(self.exchange_name(destination)?),
+            key: text(key)?.to_owned(),
+            arguments: arguments(given)?,
+        })
+    }
+
+    /// The name without line breaks, unless an exchange is stored with them.
+    pub(super) fn exchange_name(&self, name: &ShortStr) -> Result<String> {
+        let name = text(name)?;
+        let exists = self.session.rooms().queues.exchange(&self.session.vhost, name).is_some();
+        Ok(if exists { name.to_owned() } else { without_breaks(name).into_owned() })
+    }
 }

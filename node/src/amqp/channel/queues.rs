@@ -26,6 +26,7 @@ impl Channel {
                 Ok(())
             }
             Method::Bind(bind) => {
+                self.named(&bind.queue)?;
                 let binding = self.queue_binding(&bind.queue, &bind.exchange, &bind.routing_key, &bind.arguments)?;
                 self.session.rooms().queues.bind(&self.session.vhost, binding).await.map_err(refused)?;
                 self.answer(queue::BindOk {}, bind.no_wait);
@@ -107,11 +108,15 @@ impl Channel {
         self.session.rooms().queues.counts(queue).await.map_err(|error| unanswered(queue, error))
     }
 
+    /// The queue need not exist: unbinding a queue that is gone succeeds, as in RabbitMQ.
     fn queue_binding(&self, queue: &ShortStr, exchange: &ShortStr, key: &ShortStr, given: &Table) -> Result<Binding> {
-        let name = self.named(queue)?.name.clone();
+        let name = self.name_or_last(queue)?.into_owned();
+        if let Some(queue) = self.session.rooms().queues.queue(&self.session.vhost, &name) {
+            self.check_owner(&queue)?;
+        }
         // If queue and key are both empty, the key is the name of the last declared queue.
         let key = if queue.is_empty() && key.is_empty() { name.clone() } else { text(key)?.to_owned() };
-        let source = text(exchange)?.to_owned();
+        let source = self.exchange_name(exchange)?;
         let arguments = arguments(given)?;
         Ok(Binding { source, destination: Destination::Queue(name), key, arguments })
     }
@@ -149,7 +154,7 @@ fn locked(queue: &Queue) -> Failure {
 }
 
 /// RabbitMQ strips line breaks from names, which clients may have read from a file.
-fn without_breaks(name: &str) -> Cow<'_, str> {
+pub(super) fn without_breaks(name: &str) -> Cow<'_, str> {
     if name.contains(['\r', '\n']) { name.replace(['\r', '\n'], "").into() } else { name.into() }
 }
 
