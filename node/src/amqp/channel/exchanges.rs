@@ -35,11 +35,11 @@ impl Channel {
 
     async fn declare_exchange(&mut self, declare: &exchange::Declare) -> Result<()> {
         let name = &self.exchange_name(&declare.exchange)?;
-        let broker = self.session.rooms();
+        let rooms = self.session.rooms();
         let vhost = &self.session.vhost;
         if declare.passive {
             // The default exchange is always there.
-            if !name.is_empty() && broker.queues.exchange(vhost, name).is_none() {
+            if !name.is_empty() && rooms.queues.exchange(vhost, name).is_none() {
                 return Err(failure!(NotFound, "no exchange '{name}' in vhost '{vhost}'"));
             }
         } else {
@@ -49,7 +49,7 @@ impl Channel {
             let auto_delete = declare.auto_delete;
             let internal = declare.internal;
             let spec = ExchangeSpec { durable, auto_delete, internal, ..spec };
-            broker.queues.declare_exchange(vhost, name, spec).await.map_err(refused)?;
+            rooms.queues.declare_exchange(vhost, name, spec).await.map_err(refused)?;
         }
         self.answer(exchange::DeclareOk {}, declare.no_wait);
         Ok(())

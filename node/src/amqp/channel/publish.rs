@@ -98,7 +98,7 @@ impl Channel {
         };
         let since = Instant::now();
         let bytes = publication.bytes();
-        let broker = self.session.rooms();
+        let rooms = self.session.rooms();
         let metrics = self.session.shared.metrics.clone();
         if copies.is_empty() && addresses.is_empty() {
             metrics.queues.unroutable.inc();
@@ -109,14 +109,14 @@ impl Channel {
             self.confirms.push(bytes, sent.boxed());
             return Ok(());
         }
-        let reply = (!addresses.is_empty()).then(|| publication.content.to_batch(broker.clock().wall_ms()));
+        let reply = (!addresses.is_empty()).then(|| publication.content.to_batch(rooms.clock().wall_ms()));
         let reply = reply.transpose().map_err(|error| unpublishable(error.into()))?;
         let traced: Vec<_> =
-            copies.iter().map(|(queue, _)| broker.traced(queue, || publication.properties().clone())).collect();
+            copies.iter().map(|(queue, _)| rooms.traced(queue, || publication.properties().clone())).collect();
         let returnable = (mandatory && copies.is_empty()).then_some(publication.content);
-        let sending = join_all(copies.into_iter().map(|(queue, message)| broker.queues.publish(&queue, message)));
-        let replying = join_all(addresses.iter().map(|address| broker.queues.reply(*address, reply.clone())));
-        let broker = broker.clone();
+        let sending = join_all(copies.into_iter().map(|(queue, message)| rooms.queues.publish(&queue, message)));
+        let replying = join_all(addresses.iter().map(|address| rooms.queues.reply(*address, reply.clone())));
+        let rooms = rooms.clone();
         let sent = async move {
             let (sent, replied) = join(sending, replying).await;
             drop(held);
@@ -129,7 +129,7 @@ impl Channel {
             let is_done = |sent: &std::result::Result<_, _>| matches!(sent, Ok(()) | Err(PublishError::NotFound));
             let is_safe = sent.iter().all(is_done) && !replied.contains(&Replied::Full);
             if let Some(Err(why)) = sent.iter().find(|sent| !is_done(sent)) {
-                broker.cluster.log_nack(why);
+                rooms.cluster.log_nack(why);
             }
             let is_unroutable = sent.is_empty() && replied.iter().all(|replied| *replied == Replied::Gone);
             if is_unroutable {

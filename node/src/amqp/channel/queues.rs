@@ -47,7 +47,7 @@ impl Channel {
         if replies::is_meant(&declare.queue) {
             return self.declare_replies(declare).await;
         }
-        let broker = self.session.rooms().clone();
+        let rooms = self.session.rooms().clone();
         let vhost = self.session.vhost.clone();
         let mut is_new = false;
         let queue = if declare.passive {
@@ -59,12 +59,12 @@ impl Channel {
             let durable = declare.durable;
             let auto_delete = declare.auto_delete;
             let spec = QueueSpec { durable, exclusive, auto_delete, ..parsed };
-            match broker.queues.queue(&vhost, name) {
+            match rooms.queues.queue(&vhost, name) {
                 Some(queue) if queue.spec.exclusive != exclusive => return Err(locked(&queue)),
                 Some(_) => {}
                 None => is_new = true,
             }
-            broker.queues.declare_queue(&vhost, name, spec).await.map_err(refused)?
+            rooms.queues.declare_queue(&vhost, name, spec).await.map_err(refused)?
         };
         if queue.spec.exclusive == Some(self.session.owner) {
             self.session.own(&queue);
@@ -73,7 +73,7 @@ impl Channel {
         if !declare.no_wait {
             // A new queue is empty. One whose leader is not elected yet is declared all the same.
             let counts =
-                if is_new { QueueCounts::default() } else { broker.queues.counts(&queue).await.unwrap_or_default() };
+                if is_new { QueueCounts::default() } else { rooms.queues.counts(&queue).await.unwrap_or_default() };
             let QueueCounts { ready, consumers, .. } = counts;
             let message_count = clamp(ready);
             let consumer_count = clamp(consumers);
