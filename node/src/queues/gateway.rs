@@ -47,7 +47,9 @@ impl Queues {
             let gone = || PublishError::Unavailable("this node is stopping".to_owned());
             match outcome?.await.unwrap_or_else(|_| Err(gone())) {
                 // A publish that failed because its queue was deleted reports the deletion.
-                Err(PublishError::Unavailable(_)) if queues.is_soon_over(&queue).await => Err(PublishError::NotFound),
+                Err(PublishError::Unavailable(_)) if queues.is_deleted_within(&queue, NEWS).await => {
+                    Err(PublishError::NotFound)
+                }
                 published => published,
             }
         })
@@ -126,9 +128,9 @@ impl Queues {
     }
 
     /// Waits briefly for the image to show the queue as deleted: the leader may learn of a deletion before this node does.
-    async fn is_soon_over(&self, queue: &Queue) -> bool {
+    pub async fn is_deleted_within(&self, queue: &Queue, within: Duration) -> bool {
         let mut image = self.image.clone();
-        matches!(timeout(NEWS, image.wait_for(|image| is_deleted(image, queue))).await, Ok(Ok(_)))
+        matches!(timeout(within, image.wait_for(|image| is_deleted(image, queue))).await, Ok(Ok(_)))
     }
 
     fn link(&self, queue: &Arc<Queue>) -> Arc<Link> {

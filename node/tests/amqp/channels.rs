@@ -235,3 +235,17 @@ async fn line_breaks_are_no_part_of_an_exchanges_name() {
     client.ask(1, exchange::Delete { exchange: short("news\n"), ..Default::default() }).await;
     assert!(node.rooms().queues.exchange("/", "news").is_none());
 }
+
+#[tokio::test]
+async fn an_auto_delete_queue_is_gone_before_its_last_cancel_ok() {
+    let node = start().await;
+    let mut client = Frames::channel(&node).await;
+    client.ask(1, queue::Declare { queue: short("brief"), auto_delete: true, ..Default::default() }).await;
+    for tag in ["first", "last"] {
+        client.ask(1, basic::Consume { queue: short("brief"), consumer_tag: short(tag), ..Default::default() }).await;
+    }
+    for (tag, stays) in [("first", true), ("last", false)] {
+        client.ask(1, basic::Cancel { consumer_tag: short(tag), no_wait: false }).await;
+        assert_eq!(node.rooms().queues.queue("/", "brief").is_some(), stays, "after the {tag}");
+    }
+}

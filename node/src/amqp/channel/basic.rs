@@ -38,7 +38,7 @@ impl Channel {
             Method::Qos(qos) => self.qos(&qos),
             Method::Consume(consume) => self.consume(consume).await,
             Method::Cancel(cancel) => {
-                self.cancel(&cancel.consumer_tag);
+                self.cancel_for_client(&cancel.consumer_tag).await;
                 self.replies.take_if(|replies| replies.tag == cancel.consumer_tag);
                 self.answer(basic::CancelOk { consumer_tag: cancel.consumer_tag }, cancel.no_wait);
                 Ok(())

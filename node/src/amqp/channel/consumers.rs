@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use model::controller::topology::Queue;
 use model::cursor::ackset::{Reason, Verdict};
@@ -21,6 +22,8 @@ use crate::queues::{CREDIT_MAX, Delivered, QueueEvent, Subscription};
 
 /// The credit of a `no_ack` consumer.
 const UNACKNOWLEDGED_CREDIT: u32 = 1000;
+/// How long cancel-ok waits for the deletion of an auto-delete queue, which stays if another consumer has just come.
+const DELETED_WITHIN: Duration = Duration::from_secs(3);
 
 pub(super) struct Consumer {
     pub queue: Arc<Queue>,
@@ -147,7 +150,20 @@ impl Consumer {
 }
 
 impl Channel {
-    pub(super) fn cancel(&mut self, tag: &ShortStr) {
+    /// Waits until an auto-delete queue has gone with its last consumer: a client that declares the name again must get a new queue.
+    pub(super) async fn cancel_for_client(&mut self, tag: &ShortStr) {
+        let queues = self.session.rooms().queues.clone();
+        let Some(queue) = self.consumers.by_tag.get(tag).map(|consumer| consumer.queue.clone()) else {
+            return self.cancel(tag);
+        };
+        let is_last = queue.spec.auto_delete && queues.counts(&queue).await.is_ok_and(|counts| counts.consumers == 1);
+        self.cancel(tag);
+        if is_last {
+            queues.is_deleted_within(&queue, DELETED_WITHIN).await;
+        }
+    }
+
+    fn cancel(&mut self, tag: &ShortStr) {
         self.consumers.retire(tag);
         self.listed.report().consumers.remove(&*tag.to_string_lossy());
     }
