@@ -1,49 +1,50 @@
 # The two commands of the README are `make dev` and `make test`; both install what they need.
 # CARGO_TARGET_DIR and FLOTILLA_CACHE are honoured; the RocksDB library is built once per machine (deploy/rocksdb-static).
 SHELL := /bin/bash
-export ROCKSDB_STATIC := 1
 TARGET = $(or $(CARGO_TARGET_DIR),target)
-ROCKS = export ROCKSDB_LIB_DIR=$$(deploy/rocksdb-static) &&
 # `sim` is built by itself: cargo unifies features across a workspace build, and the simulation must not link RocksDB.
 PRODUCT = --workspace --exclude sim
 
 .PHONY: dev build check unit test test-long verify fix bench bench-growth bench-peers sim sim-seed sim-shrink bootstrap sim-mutants
 
+# Cargo would compile RocksDB too, but without showing progress.
 bootstrap:
 	@deploy/bootstrap build
+	@deploy/rocksdb-static > /dev/null
 
 build: bootstrap
-	@$(ROCKS) cargo build --locked --release -p node --bin flotilla
+	@cargo build --locked --release -p flotilla
 
-dev: build
-	@$(TARGET)/release/flotilla dev $(ARGS)
+dev: bootstrap
+	@cargo build --locked --profile quick -p flotilla
+	@$(TARGET)/quick/flotilla dev $(ARGS)
 
 # The formatter, the linter and the laws of tests/tidy. Changes nothing.
 check: bootstrap
 	cargo fmt --all --check
-	@$(ROCKS) cargo clippy --locked $(PRODUCT) --all-targets -- -D warnings
+	@cargo clippy --locked $(PRODUCT) --all-targets -- -D warnings
 	cargo clippy --locked -p sim --all-targets -- -D warnings
 	cargo test --locked --quiet -p tests --test tidy
 
 # The tests inside the crates: no process is started, and no client is needed.
 unit: bootstrap
-	@$(ROCKS) cargo test --locked --quiet $(PRODUCT) --lib -- $(T)
+	@cargo test --locked --quiet $(PRODUCT) --lib -- $(T)
 
 # `make test T=groups::` runs only the product's tests whose names hold that text.
 # The whole proof with short counts; `make test-long` runs the full counts of the acceptance lines, with the build that users have.
-test:
+test: bootstrap
 	@deploy/bootstrap test
-	@$(ROCKS) deploy/test $(T)
+	@deploy/test $(T)
 
 test-long: build
 	@deploy/bootstrap test
-	@$(ROCKS) FLOTILLA_LONG=1 FLOTILLA_BIN=$(abspath $(TARGET))/release/flotilla deploy/test
+	@FLOTILLA_LONG=1 FLOTILLA_BIN=$(abspath $(TARGET))/release/flotilla deploy/test
 
 verify: check test
 
 fix:
 	cargo fmt --all
-	@$(ROCKS) cargo clippy --fix --allow-dirty --allow-staged $(PRODUCT) --all-targets
+	@cargo clippy --fix --allow-dirty --allow-staged $(PRODUCT) --all-targets
 
 bench: build
 	@$(TARGET)/release/flotilla bench produce --dev --seconds 10 --batch 16KiB --acks all -o json

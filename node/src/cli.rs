@@ -28,6 +28,7 @@ mod whence;
 
 use std::ffi::OsString;
 use std::future::Future;
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
@@ -101,6 +102,9 @@ enum Command {
         /// For which shell
         shell: clap_complete::Shell,
     },
+    /// Write a manual page for each command into an existing folder
+    #[command(hide = true)]
+    Manual { folder: PathBuf },
 }
 
 /// How to reach a node's HTTP listener.
@@ -164,6 +168,10 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Context(options) => on_runtime(context::run(&options)),
         Command::Check(options) => check::run(&options),
         Command::Completion { shell } => completion::script(definition(), shell),
+        Command::Manual { folder } => {
+            clap_mangen::generate_to(definition(), folder)?;
+            Ok(ExitCode::SUCCESS)
+        }
     }
 }
 

@@ -32,7 +32,7 @@ pub fn binary() -> PathBuf {
     let test = std::env::current_exe().expect("a test knows its own path");
     let profile = test.parent().and_then(|deps| deps.parent()).expect("target/PROFILE/deps/test");
     let path = profile.join("flotilla");
-    assert!(path.exists(), "{} is missing: build it first (cargo build -p node)", path.display());
+    assert!(path.exists(), "{} is missing: build it first (cargo build -p flotilla)", path.display());
     path
 }
 

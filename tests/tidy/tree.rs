@@ -6,6 +6,7 @@ use std::process::Command;
 /// Names allowed at the top of the repository.
 const ROOT: &[&str] = &[
     ".cargo",
+    ".cargo",
     ".ci",
     ".gitignore",
     "ARCHITECTURE.md",
