@@ -5,7 +5,7 @@ TARGET = $(or $(CARGO_TARGET_DIR),target)
 # `sim` is built by itself: cargo unifies features across a workspace build, and the simulation must not link RocksDB.
 PRODUCT = --workspace --exclude sim
 
-.PHONY: dev build check unit test test-long verify fix bench bench-growth bench-peers sim sim-seed sim-shrink bootstrap sim-mutants
+.PHONY: dev build package image manifests release check unit test test-long verify fix bench bench-growth bench-peers sim sim-seed sim-shrink bootstrap sim-mutants
 
 # Cargo would compile RocksDB too, but without showing progress.
 bootstrap:
@@ -19,8 +19,30 @@ dev: bootstrap
 	@cargo build --locked --profile quick -p flotilla
 	@$(TARGET)/quick/flotilla dev $(ARGS)
 
-# The formatter, the linter and the laws of tests/tidy. Changes nothing.
+# docs/install.md describes these. BINARY=path takes a ready binary instead of building one.
+PACKED = $(or $(BINARY),$(TARGET)/release/flotilla)
+OUT = $(TARGET)/package
+package: $(if $(BINARY),,build)
+	@deploy/bootstrap package
+	@deploy/package "$(PACKED)" "$(OUT)"
+
+image: $(if $(BINARY),,build)
+	@deploy/bootstrap image
+	@deploy/image "$(PACKED)"
+
+release:
+	@deploy/release "$(VERSION)" "$(TARGET)/v$(VERSION)"
+
+# After a change of the chart; needs helm.
+manifests:
+	@chart=$$(helm template flotilla deploy/helm/flotilla) && \
+	  printf '%s\n' '# The Helm chart with its default values, written by `make manifests`.' "$$chart" > deploy/kubernetes.yaml
+
+# The formatter, the linters and the laws of tests/tidy. Changes nothing.
 check: bootstrap
+	@deploy/bootstrap check
+	shellcheck $$(grep -rlE '^#!.*sh$$' deploy .ci)
+	pyflakes3 tests/deploy
 	cargo fmt --all --check
 	@cargo clippy --locked $(PRODUCT) --all-targets -- -D warnings
 	cargo clippy --locked -p sim --all-targets -- -D warnings
@@ -38,7 +60,8 @@ test: bootstrap
 
 test-long: build
 	@deploy/bootstrap test
-	@FLOTILLA_LONG=1 FLOTILLA_BIN=$(abspath $(TARGET))/release/flotilla deploy/test
+	@deploy/bootstrap long
+	@FLOTILLA_LONG=1 FLOTILLA_BIN=$(abspath $(TARGET))/release/flotilla deploy/test $(T)
 
 verify: check test
 

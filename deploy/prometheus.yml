@@ -1,4 +1,4 @@
-# Scrapes the three nodes of `make dev`. Rules and dashboard are in deploy/alerts.yml and deploy/grafana/.
+# Scrapes the three nodes of `make dev` or compose.yaml. Rules and dashboard are in deploy/alerts.yml and deploy/grafana/.
 global: { scrape_interval: 10s }
 rule_files: [alerts.yml]
 scrape_configs:

@@ -1,0 +1,4 @@
+# Points Grafana at the Prometheus of compose.yaml.
+apiVersion: 1
+datasources:
+  - { name: Prometheus, type: prometheus, access: proxy, url: "http://127.0.0.1:9090", isDefault: true }

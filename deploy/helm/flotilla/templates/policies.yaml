@@ -1,0 +1,25 @@
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: {{ .Release.Name }}
+  labels: {{ include "flotilla.labels" . }}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {{ include "flotilla.labels" . }}
+---
+# The Kafka and admin ports authenticate nobody.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ .Release.Name }}
+  labels: {{ include "flotilla.labels" . }}
+spec:
+  podSelector:
+    matchLabels: {{ include "flotilla.labels" . }}
+  ingress:
+    - from:
+        - podSelector:
+            matchLabels: {{ include "flotilla.labels" . }}
+    - from: {{ toJson .Values.clients }}
+      ports: [{ port: 9092 }, { port: 5672 }, { port: 9640 }]

@@ -1,0 +1,162 @@
+# The Helm chart with its default values, written by `make manifests`.
+---
+# Source: flotilla/templates/policies.yaml
+# The Kafka and admin ports authenticate nobody.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: flotilla
+  labels: { app.kubernetes.io/name: flotilla, app.kubernetes.io/instance: "flotilla" }
+spec:
+  podSelector:
+    matchLabels: { app.kubernetes.io/name: flotilla, app.kubernetes.io/instance: "flotilla" }
+  ingress:
+    - from:
+        - podSelector:
+            matchLabels: { app.kubernetes.io/name: flotilla, app.kubernetes.io/instance: "flotilla" }
+    - from: [{"podSelector":{}}]
+      ports: [{ port: 9092 }, { port: 5672 }, { port: 9640 }]
+
+---
+# Source: flotilla/templates/policies.yaml
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: flotilla
+  labels: { app.kubernetes.io/name: flotilla, app.kubernetes.io/instance: "flotilla" }
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: { app.kubernetes.io/name: flotilla, app.kubernetes.io/instance: "flotilla" }
+---
+# Source: flotilla/templates/services.yaml
+# Clients start here, at any ready node.
+apiVersion: v1
+kind: Service
+metadata:
+  name: flotilla
+  labels: { app.kubernetes.io/name: flotilla, app.kubernetes.io/instance: "flotilla" }
+spec:
+  selector: { app.kubernetes.io/name: flotilla, app.kubernetes.io/instance: "flotilla" }
+  ports:
+    - { name: kafka, port: 9092 }
+    - { name: amqp, port: 5672 }
+    - { name: admin, port: 9640 }
+---
+# Source: flotilla/templates/services.yaml
+# A name for each pod. Nodes must find each other to become ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: flotilla-nodes
+  labels: { app.kubernetes.io/name: flotilla, app.kubernetes.io/instance: "flotilla" }
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: { app.kubernetes.io/name: flotilla, app.kubernetes.io/instance: "flotilla" }
+  ports:
+    - { name: kafka, port: 9092 }
+    - { name: peer, port: 9740 }
+
+---
+# Source: flotilla/templates/statefulset.yaml
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: flotilla
+  labels: { app.kubernetes.io/name: flotilla, app.kubernetes.io/instance: "flotilla" }
+spec:
+  replicas: 3
+  serviceName: flotilla-nodes
+  # No node is ready alone, so all start together. Updates still go pod by pod.
+  podManagementPolicy: Parallel
+  # Lets cached addresses of a replaced pod expire before the next pod stops.
+  minReadySeconds: 30
+  selector:
+    matchLabels: { app.kubernetes.io/name: flotilla, app.kubernetes.io/instance: "flotilla" }
+  template:
+    metadata:
+      labels: { app.kubernetes.io/name: flotilla, app.kubernetes.io/instance: "flotilla" }
+      annotations: { prometheus.io/scrape: "true", prometheus.io/port: "9640", prometheus.io/path: /metrics }
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      # A minute for preStop, and half a minute for the node.
+      terminationGracePeriodSeconds: 90
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: { type: RuntimeDefault }
+      imagePullSecrets: []
+      nodeSelector: {}
+      tolerations: []
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: { app.kubernetes.io/name: flotilla, app.kubernetes.io/instance: "flotilla" }
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: { app.kubernetes.io/name: flotilla, app.kubernetes.io/instance: "flotilla" }
+      containers:
+        - name: flotilla
+          image: localhost/flotilla:0.1.0
+          command: [sh, -c, 'exec flotilla server --node-id $((${POD##*-} + 1)) "$@"', sh]
+          args:
+            - --data=/var/lib/flotilla
+            - --kafka=0.0.0.0:9092
+            - --amqp=0.0.0.0:5672
+            - --admin=0.0.0.0:9640
+            - --peer=0.0.0.0:9740
+            - --insecure
+            - --seeds=flotilla-0.$(DOMAIN):9740,flotilla-1.$(DOMAIN):9740,flotilla-2.$(DOMAIN):9740
+            - --bootstrap-expect=3
+            - --log-format=json
+            - --set=advertise.kafka=$(POD).$(DOMAIN):9092
+            - --set=advertise.amqp=$(POD).$(DOMAIN):5672
+            - --set=advertise.admin=$(POD).$(DOMAIN):9640
+            - --set=advertise.peer=$(POD).$(DOMAIN):9740
+          env:
+            - name: POD
+              valueFrom: { fieldRef: { fieldPath: metadata.name } }
+            - name: NAMESPACE
+              valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
+            - name: DOMAIN
+              value: flotilla-nodes.$(NAMESPACE).svc.cluster.local
+            - name: FLOTILLA__CLUSTER__SECRET
+              valueFrom: { secretKeyRef: { name: flotilla, key: cluster.secret } }
+            - name: FLOTILLA__AMQP__USERS
+              valueFrom: { secretKeyRef: { name: flotilla, key: amqp.users, optional: true } }
+          ports:
+            - { name: kafka, containerPort: 9092 }
+            - { name: amqp, containerPort: 5672 }
+            - { name: admin, containerPort: 9640 }
+            - { name: peer, containerPort: 9740 }
+          # /livez answers once the store is open. /readyz needs a majority, so it must never restart a pod.
+          startupProbe: { httpGet: { path: /livez, port: admin }, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 900 }
+          livenessProbe: { httpGet: { path: /livez, port: admin }, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6 }
+          readinessProbe: { httpGet: { path: /readyz, port: admin }, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 3 }
+          # Waits until every partition can spare this node. SIGTERM then drains it; unlike `node drain`, that ends with the process.
+          lifecycle:
+            preStop:
+              exec:
+                command: [timeout, "60", sh, -c, 'until flotilla cluster can-stop $((${POD##*-} + 1)); do sleep 1; done']
+          securityContext:
+            readOnlyRootFilesystem: true
+            allowPrivilegeEscalation: false
+            capabilities: { drop: [ALL] }
+          resources: {"requests":{"cpu":"500m","memory":"1Gi"}}
+          volumeMounts:
+            - { name: data, mountPath: /var/lib/flotilla }
+  volumeClaimTemplates:
+    - metadata: { name: data }
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources: { requests: { storage: 20Gi } }
