@@ -1,0 +1,81 @@
+"""What the tests of deploy/ share: commands, waiting, a private network and clients. main.rs sets the variables."""
+
+import ctypes
+import os
+import subprocess
+import sys
+import time
+import urllib.request
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+REPOSITORY = Path(__file__).resolve().parents[2]
+DEPLOY = REPOSITORY / "deploy"
+BINARY = Path(os.environ["FLOTILLA_BIN"])
+WORK = Path(os.environ["FLOTILLA_WORK"])
+BRIDGE = "10.77.0.254"
+CLONE_NEWNET = 0x40000000
+
+
+def run(*command: str | Path, **options: Any) -> str:
+    return subprocess.check_output(command, text=True, **options).strip()
+
+
+def succeeds(*command: str | Path, **options: Any) -> bool:
+    return subprocess.run(command, capture_output=True, **options).returncode == 0
+
+
+def version() -> str:
+    return run(BINARY, "--version").split()[1]
+
+
+def until(holds: Callable[[], object], what: str, period: float = 0.5) -> None:
+    deadline = time.monotonic() + 180
+    while not holds():
+        assert time.monotonic() < deadline, f"waited in vain until {what}"
+        time.sleep(period)
+
+
+def get(url: str, timeout: float = 30) -> str | None:
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    try:
+        return opener.open(url, timeout=timeout).read().decode()
+    except OSError:
+        return None
+
+
+def isolate() -> None:
+    """Leaves the machine's network and /run. Afterwards this process reaches only the hosts that it adds."""
+    assert os.getpid() == 1, "the test needs namespaces of its own"
+    assert ctypes.CDLL(None).unshare(CLONE_NEWNET) == 0
+    run("mount", "-t", "tmpfs", "run", "/run")
+    run("ip", "-batch", "-", input=f"""link set lo up
+        link add hub up address 02:00:00:00:00:01 type bridge
+        address add {BRIDGE}/24 dev hub""")
+
+
+def add_host(number: int) -> str:
+    """Adds a network namespace, named after its address."""
+    address = f"10.77.0.{number}"
+    run("ip", "netns", "add", address)
+    run("ip", "link", "add", f"port{number}", "up", "master", "hub", "type", "veth", "peer", "eth0", "netns", address)
+    run("ip", "-n", address, "-batch", "-", input=f"link set lo up\nlink set eth0 up\naddress add {address}/24 dev eth0")
+    return address
+
+
+@contextmanager
+def load(hosts: list[str]) -> Iterator[None]:
+    """Kafka and AMQP clients work meanwhile. Fails if a message is lost, or a client meets an error that it does not handle."""
+    addresses = {
+        "FLOTILLA_BOOTSTRAP": ",".join(f"{host}:9092" for host in hosts),
+        "FLOTILLA_AMQP": ",".join(f"amqp://{host}:5672" for host in hosts),
+    }
+    command = [sys.executable, REPOSITORY / "tests/clients/python/upgrade.py"]
+    clients = subprocess.Popen(command, env=os.environ | addresses, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+    assert clients.stdout.readline() == "begun\n"
+    yield
+    time.sleep(5)  # The last node to restart serves too.
+    print(clients.communicate()[0], end="")
+    assert clients.returncode == 0

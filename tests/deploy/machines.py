@@ -1,0 +1,165 @@
+"""Installs Flotilla as docs/install.md says, on fresh Debian machines: root folders of debootstrap, booted by systemd-nspawn."""
+
+import atexit
+import os
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+from common import BINARY, DEPLOY, REPOSITORY, WORK, add_host, isolate, load, run, succeeds, until
+from packages import pack
+
+CACHE = Path(os.environ.get("FLOTILLA_CACHE") or Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "flotilla"))
+FIRST_RELEASE = "8b48b01b5016af234656aa6f6010b82ad2caad82"
+SYSTEM_PATH = "/usr/local/bin:/usr/sbin:/usr/bin"
+PAGE = (REPOSITORY / "docs/install.md").read_text()
+
+
+def documented(heading: str) -> str:
+    """The commands under a heading of the page."""
+    section = PAGE.split(f"## {heading}\n")[1].split("\n#")[0]
+    return "\n".join(re.findall(r"^\$ (.*)", section.replace("\\\n", ""), re.M))
+
+
+def debian() -> Path:
+    """A minimal Debian 12, made once per machine."""
+    root = CACHE / "debian-12"
+    if not root.exists():
+        run("debootstrap", "--variant=minbase", "--include=systemd,dbus,sudo,kcat", "bookworm", WORK / "debian")
+        CACHE.mkdir(parents=True, exist_ok=True)
+        run("mv", WORK / "debian", root)
+    return root
+
+
+class Machine:
+    """A booted Debian at the address that deploy/config gives to node `number`, with the packages in /mnt."""
+
+    def __init__(self, number: int) -> None:
+        self.number, self.address, self.root = number, add_host(number), WORK / f"node{number}"
+        run("cp", "-a", debian(), self.root)
+        (self.root / "etc/hosts").write_text(f"127.0.0.1 localhost {self.root.name}\n")
+        (self.root / "etc/hostname").write_text(self.root.name)
+        own = re.search(r"^0::(.*)", Path("/proc/self/cgroup").read_text(), re.M)[1]
+        self.cgroup = Path(f"/sys/fs/cgroup{own}/flotilla{WORK.name}-{number}")
+        self.cgroup.mkdir()
+        self.nspawn = subprocess.Popen(
+            ["systemd-nspawn", "--quiet", "--boot", "--register=no", "--keep-unit", "--console=passive", "--link-journal=no",
+             f"--directory={self.root}", f"--network-namespace-path=/run/netns/{self.address}", f"--bind-ro={WORK}/out:/mnt"],
+            stdout=subprocess.DEVNULL,
+            preexec_fn=lambda: (self.cgroup / "cgroup.procs").write_text("0"),
+        )
+        atexit.register(self.halt)
+        find_init = ["pgrep", "--parent", str(self.nspawn.pid), "--exact", "systemd"]
+        until(lambda: succeeds(*find_init), "systemd runs")
+        self.shell = ["nsenter", "--all", "--target", run(*find_init), "env", "-iC/mnt", "HOME=/root", f"PATH={SYSTEM_PATH}", "sh", "-ec"]
+        until(lambda: succeeds(*self.shell, "systemctl is-active multi-user.target"), "the machine has booted")
+
+    def sh(self, script: str) -> str:
+        return run(*self.shell, script)
+
+    def runs(self, binary: str) -> bool:
+        return succeeds(*self.shell, f"test /proc/$(systemctl show --value -p MainPID flotilla)/exe -ef {binary}")
+
+    def halt(self) -> None:
+        self.nspawn.terminate()
+        self.nspawn.wait()
+        run("find", self.cgroup, "-type", "d", "-delete")
+
+
+def cluster(install: str, prefix: str = "/usr") -> list[Machine]:
+    debian()
+    isolate()
+    run("mount", "-t", "tmpfs", "fs", "/sys/fs")
+    run("mount", "--mkdir", "-t", "cgroup2", "cgroup2", "/sys/fs/cgroup")
+    machines = [Machine(number) for number in (1, 2, 3)]
+    for machine in machines:
+        machine.sh(install)
+        assert not machine.runs(f"{prefix}/bin/flotilla"), "an unconfigured node has started"
+        machine.sh(f"""cd; cp {prefix}/share/flotilla/node[123].toml .
+            sed -i '1i amqp.users = ["guest:guest"]' node?.toml
+            {documented("On each machine").replace("node1", f"node{machine.number}")}""")
+    shutil.copy(BINARY, WORK / "out/flotilla")  # The desk has this build, whatever the nodes run.
+    machines[0].sh("PATH=/mnt\n" + documented("From your desk"))
+    machines[0].sh("echo kept | kcat -b 10.77.0.1 -P -t hello")
+    return machines
+
+
+def serve(machines: list[Machine], binary: str) -> None:
+    machines[0].sh("flotilla cluster health --wait")
+    for machine in machines:
+        assert machine.runs(binary)
+        assert machine.sh(f"kcat -b {machine.address} -C -t hello -e -q") == "kept"
+
+
+def package() -> None:
+    pack()
+    machines = cluster(documented("Debian package"))
+    serve(machines, "/usr/bin/flotilla")
+    for machine in machines:
+        machine.sh("dpkg --remove flotilla; ! systemctl is-active flotilla")
+        machine.sh("cp -p /etc/flotilla/node.toml ~; dpkg --purge flotilla; test ! -e /etc/flotilla")
+    for machine in machines:
+        machine.sh("dpkg --install flotilla_*.deb; cp -p ~/node.toml /etc/flotilla; systemctl start flotilla")
+    serve(machines, "/usr/bin/flotilla")
+
+
+def archive() -> None:
+    pack()
+    machines = cluster(documented("Archive"), "/usr/local")
+    for machine in machines:
+        assert "/usr/local/bin/flotilla hides" in machine.sh("dpkg --install flotilla_*.deb 2>&1")
+    serve(machines, "/usr/local/bin/flotilla")
+    for machine in machines:
+        machine.sh("""rm /usr/local/bin/flotilla /usr/local/lib/systemd/system/flotilla.service
+            systemctl reenable flotilla; systemctl restart flotilla""")
+    serve(machines, "/usr/bin/flotilla")
+
+
+def upgrade() -> None:
+    deb, _ = pack()
+    old = WORK / "old"
+    run("dpkg-deb", "--raw-extract", deb, old)
+    shutil.copy(run(DEPLOY / "old-binary", FIRST_RELEASE), old / "usr/bin/flotilla")
+    run("sed", "-i", "s/^Version: .*/Version: 0.0.1/", old / "DEBIAN/control")
+    run("dpkg-deb", "-Znone", "--build", old, deb.parent / "old.deb")
+    machines = cluster("dpkg --install old.deb")
+    with load([machine.address for machine in machines]):
+        for machine in machines:
+            steps = documented("Upgrade and removal").replace("can-stop 1", f"can-stop {machine.number}")
+            machine.sh(steps.replace("10.77.0.1", machine.address))
+    serve(machines, "/usr/bin/flotilla")
+    machines[0].sh("flotilla cluster features finalize")
+
+
+def cargo() -> None:
+    """Installs the last commit with the host's Rust and RocksDB. FLOTILLA_INSTALL_TARGET names a target folder to reuse."""
+    assert os.getpid() == 1, "the mounts must end with the test"
+    root = WORK / "root"
+    run("cp", "-a", debian(), root)
+    run("git", "clone", "--quiet", "--bare", REPOSITORY, root / "srv/flotilla.git")
+    rust = run("rustc", "--print", "sysroot")
+    folders = {
+        "CARGO_HOME": Path(os.environ.get("CARGO_HOME", Path.home() / ".cargo")),
+        "CARGO_TARGET_DIR": Path(os.environ.get("FLOTILLA_INSTALL_TARGET", WORK / "target")),
+        "FLOTILLA_CACHE": CACHE,
+    }
+    folders["CARGO_TARGET_DIR"].mkdir(exist_ok=True)
+    for folder in (rust, *folders.values(), "/proc", "/dev", "/etc/ssl/certs"):
+        run("mount", "--mkdir", "--rbind", folder, f"{root}{folder}")
+    for file in ("/etc/hosts", "/etc/resolv.conf"):
+        shutil.copy(file, root / "etc")
+    variables = [f"{name}={folder}" for name, folder in folders.items()]
+    shell = ["chroot", root, "env", *variables, f"PATH={rust}/bin:{SYSTEM_PATH}", "CARGO_INSTALL_ROOT=/usr/local", "sh", "-ec"]
+    run(*shell, """apt-get update; apt-get install -y --no-install-recommends g++ make git libclang-dev
+        ROCKSDB_LIB_DIR=cached cargo install --locked --git file:///srv/flotilla.git flotilla""")
+    isolate()
+    with subprocess.Popen([*shell, "flotilla dev --plain"], stdin=subprocess.PIPE) as dev:
+        run(*shell, "flotilla cluster health --wait; echo hi | kcat -b 127.0.0.1 -P -t hello")
+        assert run(*shell, "kcat -b 127.0.0.1 -C -t hello -e -q") == "hi"
+        dev.communicate(b"stop\n")
+
+
+if __name__ == "__main__":
+    globals()[sys.argv[1]]()

@@ -1,0 +1,78 @@
+//! Runs the Python tests of `deploy/`: packages, image, compose file, chart and release.
+//! The long ones need root. Each has mount and process namespaces of its own, so no mount or process outlives it.
+
+use std::process::Command;
+use std::sync::Mutex;
+
+use harness::{Cluster, Options, binary, repository};
+
+static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
+
+/// Runs a script behind `wrapper`, in a temporary folder that is deleted from outside the script's mounts.
+fn passes(wrapper: &mut Command, script: &str, case: &str) {
+    let work = tempfile::tempdir().expect("a temporary folder");
+    let tests = repository().join("tests");
+    wrapper.arg(tests.join("clients/run")).arg("--python").arg(tests.join("deploy").join(script)).arg(case);
+    let status = wrapper.env("FLOTILLA_BIN", binary()).env("FLOTILLA_WORK", work.path()).status().expect("it starts");
+    assert!(status.success(), "{script} {case}: {status}");
+}
+
+fn long(script: &str, case: &str) {
+    if std::env::var_os("FLOTILLA_LONG").is_none() {
+        return println!("skip {case}: only in `make test-long`");
+    }
+    let _turn = ONE_AT_A_TIME.lock();
+    passes(Command::new("unshare").args(["--mount-proc", "--pid", "--kill-child"]), script, case);
+}
+
+#[test]
+fn packages_hold_what_they_should() {
+    passes(&mut Command::new("env"), "packages.py", "contents");
+}
+
+#[test]
+fn a_release_is_whole_or_leaves_no_trace() {
+    passes(&mut Command::new("env"), "packages.py", "release");
+}
+
+#[test]
+fn compose_file_and_manifests_fit_the_binary() {
+    let cluster = Cluster::start(Options::default());
+    passes(Command::new("env").env("FLOTILLA_ADMIN", &cluster.nodes[0].admin), "manifests.py", "fit");
+    cluster.stop();
+}
+
+#[test]
+fn the_package_installs_and_its_removal_keeps_the_data() {
+    long("machines.py", "package");
+}
+
+#[test]
+fn the_archive_installs_and_the_package_takes_over() {
+    long("machines.py", "archive");
+}
+
+#[test]
+fn the_package_upgrades_under_load() {
+    long("machines.py", "upgrade");
+}
+
+#[test]
+fn cargo_installs_from_git() {
+    long("machines.py", "cargo");
+}
+
+#[test]
+fn the_image_runs_by_itself() {
+    long("containers.py", "alone");
+}
+
+#[test]
+fn the_compose_nodes_form_a_cluster() {
+    long("containers.py", "compose");
+}
+
+#[test]
+fn a_stateful_set_rolls_under_load() {
+    long("containers.py", "rolling");
+}

@@ -1,0 +1,132 @@
+"""Reads the compose file and the Kubernetes manifests, and checks them against the binary and the cluster at FLOTILLA_ADMIN.
+
+The metrics that the mounted rules and dashboard name are checked in node/src/metrics/tests.rs.
+"""
+
+import os
+import re
+import shutil
+import sys
+from pathlib import Path
+
+import yaml
+from common import BINARY, DEPLOY, WORK, get, run, until, version
+
+SECRET = {"cluster.secret": "sixteen bytes or more", "amqp.users": "guest:guest"}
+SERVICES = yaml.safe_load((DEPLOY / "compose.yaml").read_text())["services"]
+NODES = [SERVICES[f"node{number}"] for number in (1, 2, 3)]
+
+
+def objects(text: str) -> dict[str, dict]:
+    return {f"{one['kind']}/{one['metadata']['name']}": one["spec"] for one in yaml.safe_load_all(text)}
+
+
+PLAIN = objects((DEPLOY / "kubernetes.yaml").read_text())
+SET = PLAIN["StatefulSet/flotilla"]
+
+
+class Pod:
+    """A pod of the StatefulSet, with its variables expanded as the kubelet does."""
+
+    def __init__(self, ordinal: int, stateful_set: dict = SET) -> None:
+        self.host = f"flotilla-{ordinal}.{stateful_set['serviceName']}.trial.svc.cluster.local"
+        self.spec = stateful_set["template"]["spec"]
+        [self.container] = self.spec["containers"]
+        self.ports = {port["name"]: port["containerPort"] for port in self.container["ports"]}
+        self.pre_stop = self.container["lifecycle"]["preStop"]["exec"]["command"]
+        self.env: dict[str, str] = {}
+        fields = {"metadata.name": f"flotilla-{ordinal}", "metadata.namespace": "trial"}
+        for variable in self.container["env"]:
+            match variable.get("valueFrom"):
+                case {"fieldRef": {"fieldPath": path}}:
+                    value = fields[path]
+                case {"secretKeyRef": {"key": key}}:
+                    value = SECRET[key]
+                case _:
+                    value = self.expand(variable["value"])
+            self.env[variable["name"]] = value
+        self.command = [self.expand(word) for word in self.container["command"] + self.container["args"]]
+
+    def expand(self, text: str) -> str:
+        return re.sub(r"\$\((\w+)\)", lambda name: self.env.get(name[1], name[0]), text)
+
+
+def settings(command: list[str | Path], env: dict[str, str]) -> dict:
+    """What a server's command comes to. The binary refuses unknown flags and keys."""
+    printed = run(*command, "--print-config", env=os.environ | env)
+    return {key: yaml.safe_load(value) for key, value in re.findall(r"^(\S+) = (.*?) +# ", printed, re.M)}
+
+
+def answers(path: str) -> None:
+    until(lambda: get(os.environ["FLOTILLA_ADMIN"] + path), f"{path} answers")
+
+
+def compose_fits() -> None:
+    published = set()
+    for mapping in SERVICES["network"]["ports"]:
+        host, outer, inner = mapping.split(":")
+        assert host == "127.0.0.1" and outer == inner, mapping
+        ends = [int(port) for port in inner.split("-")]
+        published |= {f"0.0.0.0:{port}" for port in range(ends[0], ends[-1] + 1)}
+    [scrape] = yaml.safe_load((DEPLOY / "prometheus.yml").read_text())["scrape_configs"]
+    for index, service in enumerate(NODES):
+        env = service["environment"]
+        node = settings([BINARY, "server", "--config", DEPLOY / "container/node.toml"], env)
+        kafka, admin = (node[f"listeners.{name}"].replace("0.0.0.0", "127.0.0.1") for name in ("kafka", "admin"))
+        assert node["node_id"] == index + 1 and node["listeners.peer"] == node["seeds"][index]
+        assert kafka == node["advertise.kafka"] == env["FLOTILLA_BOOTSTRAP"]
+        assert admin == scrape["static_configs"][0]["targets"][index] == env["FLOTILLA_ADMIN"]
+        assert service["volumes"] == [f"node{index + 1}:{node['data']}"]
+        for name in ("kafka", "amqp", "admin"):
+            published.remove(node[f"listeners.{name}"])
+    assert published == {"0.0.0.0:9090", "0.0.0.0:3000"}, "only Prometheus and Grafana are left"
+    for volume in SERVICES["prometheus"]["volumes"] + SERVICES["grafana"]["volumes"]:
+        assert not volume.startswith(".") or (DEPLOY / volume.split(":")[0]).is_file(), volume
+    answers(re.search(r'HEALTHCHECK .*\$FLOTILLA_ADMIN(.*)"', (DEPLOY / "container/Dockerfile").read_text())[1])
+
+
+def kubernetes_fits() -> None:
+    for ordinal in range(SET["replicas"]):
+        pod = Pod(ordinal)
+        node = settings(pod.command, pod.env)
+        assert node["node_id"] == ordinal + 1 and node["advertise.peer"] == node["seeds"][ordinal]
+        assert node["data"] == pod.container["volumeMounts"][0]["mountPath"]
+        for name, port in pod.ports.items():
+            assert node[f"listeners.{name}"] == f"0.0.0.0:{port}" and node[f"advertise.{name}"] == f"{pod.host}:{port}"
+        assert f"node {ordinal + 1} can stop" in run(*pod.pre_stop, env=os.environ | pod.env)
+    assert pod.container["image"] == f"localhost/flotilla:{version()}"
+    for probe in ("startupProbe", "livenessProbe", "readinessProbe"):
+        assert pod.container[probe]["httpGet"]["port"] == "admin"
+        answers(pod.container[probe]["httpGet"]["path"])
+    metadata = SET["template"]["metadata"]
+    assert int(metadata["annotations"]["prometheus.io/port"]) == pod.ports["admin"]
+    answers(metadata["annotations"]["prometheus.io/path"])
+    clients, nodes = PLAIN["Service/flotilla"], PLAIN[f"Service/{SET['serviceName']}"]
+    assert clients["selector"] == nodes["selector"] == metadata["labels"]
+    assert {(port["name"], port["port"]) for port in clients["ports"] + nodes["ports"]} == pod.ports.items()
+    assert PLAIN["NetworkPolicy/flotilla"]["ingress"][1]["ports"] == [{"port": port["port"]} for port in clients["ports"]]
+    assert nodes["publishNotReadyAddresses"] and SET["podManagementPolicy"] == "Parallel", "the founders could not meet"
+
+
+def chart_fits() -> None:
+    render = ["helm", "template", "flotilla", DEPLOY / "helm/flotilla"]
+    assert objects(run(*render)) == PLAIN, "deploy/kubernetes.yaml differs from the chart: run `make manifests`"
+    given = {"rack": "a b", "limits.shard_offsets_max": 2000000, "admin.hosts": ["c", "d"], "auto_create.enabled": False}
+    rendered = run(*render, "--values=-", input=yaml.dump({"replicas": 5, "settings": given}))
+    pod = Pod(4, objects(rendered)["StatefulSet/flotilla"])
+    assert settings(pod.command, pod.env).items() >= (given | {"node_id": 5, "bootstrap_expect": 3}).items()
+
+
+def fit() -> None:
+    (WORK / "flotilla").symlink_to(BINARY)
+    os.environ["PATH"] = f"{WORK}:{os.environ['PATH']}"
+    compose_fits()
+    kubernetes_fits()
+    if shutil.which("helm"):
+        chart_fits()
+    else:
+        print("skip chart: helm is not installed, so the chart is not compared with deploy/kubernetes.yaml")
+
+
+if __name__ == "__main__":
+    globals()[sys.argv[1]]()
