@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use harness::program::Program;
-use harness::{Servers, binary, repository};
+use harness::{Server, Servers, binary, repository};
 
 use crate::{alone, rolling, within};
 
@@ -29,24 +29,23 @@ fn nodes_of_two_releases_serve_together_until_the_upgrade_is_final() {
     for (order, release) in [([1, 2, 3], &new), ([3, 2, 1], &old), ([3, 1, 2], &new)] {
         for id in order {
             if servers.nodes.iter().any(|node| node.binary == old) {
-                assert!(!finalize(&servers, &new).0, "a node runs the old release");
+                assert!(finalize(&servers, &new).is_err(), "a node runs the old release");
             }
             exchange(&mut servers, id, release);
         }
     }
-    within(PATIENCE, || match finalize(&servers, &new) {
-        (true, _) => Ok(()),
-        (false, words) => Err(words),
-    });
+    within(PATIENCE, || finalize(&servers, &new));
     let last = clients.finish();
     println!("{last}");
 
+    // A majority finalizes. Node 2 has only just restarted, and raises its folder once the command reaches it.
+    within(PATIENCE, || features(servers.node(2), &new, "ls"));
     let log = servers.node(2).log_bytes();
     servers.node(2).terminate();
     servers.node(2).binary.clone_from(&old);
     servers.start(2);
     within(PATIENCE, || {
-        servers.node(2).ended().ok_or_else(|| "the old binary runs on a folder of the new format".to_owned())
+        servers.node(2).ended().ok_or_else(|| format!("the old binary still runs: {}", servers.node(2).said(log)))
     });
     let said = servers.node(2).said(log);
     assert!(said.contains("the data folder has format 3"), "{said}");
@@ -81,15 +80,19 @@ fn exchange(servers: &mut Servers, id: u32, release: &Path) {
     servers.ready_within(READY_WITHIN);
 }
 
-/// Whether the upgrade is final, and the words of the command.
-fn finalize(servers: &Servers, program: &Path) -> (bool, String) {
+fn finalize(servers: &Servers, program: &Path) -> Result<(), String> {
     // Any node takes it; one of the old release would know nothing of the level.
     let node = servers.nodes.iter().find(|node| node.binary == program).unwrap_or(&servers.nodes[0]);
+    features(node, program, "finalize")
+}
+
+/// Runs a verb of `cluster features`. Fails with its words unless it shows the newest level.
+fn features(node: &Server, program: &Path, verb: &str) -> Result<(), String> {
     let mut command = Command::new(program);
-    command.args(["cluster", "features", "finalize", "--admin", &format!("http://{}", node.admin())]);
+    command.args(["cluster", "features", verb, "--admin", &format!("http://{}", node.admin())]);
     let output = command.output().expect("the command line runs");
     let words = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     let level = words.lines().find(|line| line.starts_with("storage.version "));
     let level = level.and_then(|line| line.split_whitespace().nth(1));
-    (output.status.success() && level == Some("3"), words)
+    if output.status.success() && level == Some("3") { Ok(()) } else { Err(words) }
 }
