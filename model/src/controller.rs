@@ -20,6 +20,7 @@ pub mod replicas;
 pub mod retired;
 pub mod topics;
 pub mod topology;
+mod transplant;
 
 use std::sync::Arc;
 

@@ -87,6 +87,7 @@ bugs! {
     LimitUnasked = "a message ends after 20 redeliveries though nobody named a limit (a requeue storm empties the queue)",
     LossUncounted = "a consumer that dies with a message does not count towards the delivery limit (the message kills workers for ever)",
     FinalizedUnasked = "the cluster stores at a new level before every node can read it (an upgrade that cannot be taken back)",
+    BackupOfDeposed = "a backup believes a leader without asking a majority (it lacks what the next leader acknowledged)",
     LostWakeUp = "readers that wait are not told of new records (liveness)",
 }
 

@@ -1,6 +1,7 @@
 //! The HTTP listener: metrics, health and the admin API with its OpenAPI document. `listener` bounds the connections, and
 //! `foreign` keeps other sites' web pages out. Never decides anything, never reaches below the rooms.
 
+mod backups;
 mod configs;
 mod describe;
 mod foreign;
@@ -111,6 +112,10 @@ fn documented() -> OpenApiRouter<Rooms> {
         .routes(routes!(operations::get))
         .routes(routes!(operations::watch))
         .routes(routes!(operations::steer))
+        .routes(routes!(backups::pause))
+        .routes(routes!(backups::resume))
+        .routes(routes!(backups::read))
+        .routes(routes!(backups::end))
 }
 
 fn routes(rooms: Rooms) -> Router {

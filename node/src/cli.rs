@@ -1,12 +1,14 @@
 //! The command line: noun, then verb; one file per noun. Owns parsing, the runtime of a command and its exit code.
 //! Tables for people, `-o json` for programs, errors on standard error with exit code 1 (2 for a bad command line).
 
+mod backup;
 pub mod check;
 pub mod cluster;
 mod completion;
 mod connection;
 mod context;
 pub mod dev;
+mod discover;
 mod grammar;
 pub mod group;
 mod http;
@@ -20,6 +22,7 @@ mod quantity;
 pub mod queue;
 pub mod raft;
 pub mod rebalance;
+mod restore;
 pub mod server;
 mod terminal;
 pub mod topic;
@@ -88,6 +91,15 @@ enum Command {
     Operation(operation::Options),
     /// Raft groups of one node: ls, quorum, transfer
     Raft(raft::Options),
+    /// Copy a running cluster into a folder
+    #[command(after_help = "Examples:\n  flotilla backup backups/monday")]
+    Backup(backup::Options),
+    /// Make the data folders of a new cluster from a backup
+    #[command(after_help = "Examples:
+  flotilla restore backups/monday restored
+  flotilla restore backups/monday --dry-run
+  flotilla restore backups/monday restored --node-id 2 --cluster-id shop-2")]
+    Restore(restore::Options),
     /// Measure: produce, consume, e2e, idle, failover, rebalance, catch-up
     Bench(bench::Options),
     /// Names for clusters: ls, add, use, rm
@@ -126,7 +138,13 @@ pub fn main() -> ExitCode {
     // Commands that contact no cluster run even if the contexts file is broken.
     let asks_nobody = matches!(
         cli.command,
-        Command::Dev(_) | Command::Server(_) | Command::Check(_) | Command::Completion { .. } | Command::Context(_)
+        Command::Dev(_)
+            | Command::Server(_)
+            | Command::Check(_)
+            | Command::Completion { .. }
+            | Command::Context(_)
+            | Command::Restore(_)
+            | Command::Manual { .. }
     );
     let chosen = if asks_nobody { Ok(()) } else { chosen };
     match chosen.and_then(|()| run(cli.command)) {
@@ -164,6 +182,8 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Rebalance(options) => on_runtime(rebalance::run(options)),
         Command::Operation(options) => on_runtime(operation::run(options)),
         Command::Raft(options) => on_runtime(raft::run(options)),
+        Command::Backup(options) => on_runtime(backup::run(options)),
+        Command::Restore(options) => on_runtime(restore::run(options)),
         Command::Bench(options) => on_one_thread(bench::run(options)),
         Command::Context(options) => on_runtime(context::run(&options)),
         Command::Check(options) => check::run(&options),

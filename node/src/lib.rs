@@ -6,6 +6,7 @@
 pub mod actors;
 pub mod admin;
 pub mod amqp;
+pub mod backup;
 pub mod base;
 #[cfg(feature = "rocks")]
 pub mod bench;

@@ -1,7 +1,8 @@
-//! The four rooms of a node together, for the callers that need them all: the node's start, its peers and the admin port.
+//! The rooms of a node together, for the callers that need them all: the node's start, its peers and the admin port.
 use std::ops::Deref;
 use std::sync::Arc;
 
+use crate::backup::Backups;
 use crate::base::Base;
 use crate::cluster::Cluster;
 use crate::groups::Groups;
@@ -15,6 +16,7 @@ pub struct Rooms {
     pub groups: Groups,
     pub queues: Queues,
     pub cluster: Cluster,
+    pub backups: Backups,
 }
 
 impl Rooms {
@@ -24,7 +26,8 @@ impl Rooms {
         let cluster = Cluster::new(base);
         let groups = Groups::new(log.clone(), cluster.clone());
         let queues = Queues::new(log.clone(), cluster.clone());
-        Self { log, groups, queues, cluster }
+        let backups = Backups::new(cluster.clone());
+        Self { log, groups, queues, cluster, backups }
     }
 }
 

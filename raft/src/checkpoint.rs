@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 use std::io;
+use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
 use model::GroupId;
@@ -41,6 +42,8 @@ pub(crate) struct Checkpoints {
     base: Option<u64>,
     /// The wanted distance between two checkpoints.
     pub(crate) segment: Segment,
+    /// Each clone keeps `base` where it is.
+    pins: Arc<()>,
 }
 
 impl Checkpoints {
@@ -59,12 +62,26 @@ impl Checkpoints {
 
     /// The state after a snapshot is installed: that snapshot is the only checkpoint.
     pub(crate) fn installed(mark: Mark, bytes: u64, segment: Segment) -> Self {
-        Checkpoints { marks: VecDeque::from([(mark, bytes)]), base: Some(mark.index), began: None, segment }
+        Checkpoints {
+            marks: VecDeque::from([(mark, bytes)]),
+            base: Some(mark.index),
+            segment,
+            ..Checkpoints::default()
+        }
     }
 
     /// Index of the checkpoint that replaces the purged part of the log.
     pub(crate) fn base(&self) -> Option<u64> {
         self.base
+    }
+
+    /// Prevents further purges until the result is dropped.
+    pub(crate) fn pin(&self) -> Arc<()> {
+        self.pins.clone()
+    }
+
+    pub(crate) fn is_pinned(&self) -> bool {
+        Arc::strong_count(&self.pins) > 1
     }
 
     /// The positions of the checkpoints, oldest first.
@@ -111,7 +128,8 @@ impl Checkpoints {
         let passed = |mark: &Mark| machine.is_covered_by(mark) || planted::is(Bug::PurgePastReader);
         // A checkpoint that is too large to decode cannot replace the log.
         let can_be_read = |bytes: u64| bytes < SNAPSHOT_BYTES_MAX as u64;
-        let (newest, _) = self.marks.iter().rev().find(|(mark, bytes)| can_be_read(*bytes) && passed(mark))?;
+        let allowed = self.marks.iter().filter(|(mark, _)| !self.is_pinned() || Some(mark.index) == self.base);
+        let (newest, _) = allowed.rev().find(|(mark, bytes)| can_be_read(*bytes) && passed(mark))?;
         purged.is_none_or(|purged| newest.index > purged).then_some(newest.index)
     }
 

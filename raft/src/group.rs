@@ -148,6 +148,10 @@ impl Group {
         &self.inner.published
     }
 
+    pub(crate) fn writer(&self) -> &Writer {
+        &self.inner.writer
+    }
+
     pub(crate) fn reader(&self) -> &Reader {
         &self.inner.reader
     }

@@ -3,6 +3,7 @@
 //! Must never name a socket, an address or a client protocol.
 #![forbid(unsafe_code)]
 
+pub mod backup;
 mod change;
 mod checkpoint;
 mod error;

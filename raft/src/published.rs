@@ -71,6 +71,8 @@ impl State {
 /// The applied state of a group. Only the group's state machine applies entries to it.
 pub(crate) struct Published {
     state: RwLock<State>,
+    /// Held while a run of entries is applied, and by a backup that pauses the replica.
+    pub(crate) applying: Arc<tokio::sync::Mutex<()>>,
     index: watch::Sender<u64>,
     digests: Mutex<Digests>,
     /// Describes the entry that stopped the replica, if this build does not understand one.
@@ -118,6 +120,7 @@ impl Published {
         let digests = Mutex::new(Digests { here: state.digest(), ..Digests::default() });
         Published {
             state: RwLock::new(state),
+            applying: Arc::default(),
             index,
             digests,
             unknown: OnceLock::new(),

@@ -31,12 +31,15 @@ pub struct Space {
     pub retained: u64,
     /// On a leader: the match index and the node of the slowest replica.
     pub slowest: Option<(u64, NodeId)>,
+    /// Whether a backup is reading the log.
+    pub is_copied: bool,
 }
 
 impl Space {
     /// Tells the operator what keeps the bytes from being freed.
     pub fn pinned_by(&self) -> String {
         let words = match (self.target, self.slowest) {
+            _ if self.is_copied => "backup",
             (Some(target), Some((held, node))) if held < target => return format!("slow follower on node {node}"),
             (Some(_), _) => "purge under way",
             (None, _) if self.bytes >= self.retained + SPARSE_BYTES => "checkpoint",
@@ -118,6 +121,7 @@ impl Group {
                 checkpoint: checkpoints.marks().next_back().map(|mark| mark.index),
                 checkpoints: checkpoints.marks().count(),
                 slowest: metrics.matched.iter().map(|(id, matched)| (matched.unwrap_or(0), id.node())).min(),
+                is_copied: checkpoints.is_pinned(),
                 ..Space::default()
             };
             (space, first)

@@ -101,7 +101,7 @@ impl StateMachine {
     /// # Errors
     /// `InvalidData` when the log differs from the leader's or an entry is unknown. Nothing of the run is stored or
     /// answered.
-    fn apply_run(&self, run: Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
+    pub(crate) fn apply_run(&self, run: Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
         let mut out = Out::default();
         let mut replies = Vec::with_capacity(run.len());
         let mut state = self.published.write();
@@ -301,6 +301,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     {
         let mut runs = entries.ready_chunks(RUN_ENTRIES);
         while let Some(run) = runs.next().await {
+            let _applying = self.published.applying.lock().await;
             self.apply_run(run.into_iter().collect::<Result<_, _>>()?)?;
         }
         Ok(())

@@ -2,6 +2,7 @@
 //! run; the others read the history at the end. Each violation names its promise and gives evidence.
 
 pub mod acknowledged_stays;
+pub mod backup_covers;
 pub mod batches_whole;
 pub mod committed_durable;
 pub mod committed_stays;

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::{Duration, UNIX_EPOCH};
 
+use crate::checker::backup_covers::BackupCovers;
 use crate::checker::ready::EveryNodeReady;
 use crate::checker::stored_read::StoredIsRead;
 use crate::clock::EPOCH_MS;
@@ -117,6 +118,7 @@ impl World {
         let mut probe = Probe::default();
         let mut lookout = Lookout::new(EveryNodeReady::new(schedule, NODES, END));
         let mut stored = StoredIsRead::default();
+        let mut backups = BackupCovers::default();
         loop {
             while let Some((_, fault)) = faults.next_if(|(at, _)| *at <= self.now()) {
                 let states = lookout.states(&self.views());
@@ -134,6 +136,7 @@ impl World {
             probe.look(self.now(), &views, &self.disks, &mut self.history.borrow_mut());
             lookout.look(self.now(), &views, &mut self.history.borrow_mut());
             stored.look(self.now(), &views, &mut self.history.borrow_mut());
+            backups.look(self.now(), &views, &mut self.history.borrow_mut());
             match stepped {
                 Ok(true) if lookout.waits(self.now()) => {}
                 Ok(true) => {

@@ -2,6 +2,7 @@
 //! on, and restarted node after node. README.md says how those of the next release are made.
 //! The folders that are stored are never changed.
 
+mod backups;
 mod make;
 mod set;
 mod told;

@@ -32,16 +32,17 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("cluster", &["router", "peer", "base"]),
     ("groups", &["router", "peer", "base", "log", "cluster"]),
     ("queues", &["router", "peer", "base", "log", "cluster"]),
+    ("backup", &["peer", "cluster"]),
     ("actors", &["router", "base", "log", "cluster", "groups"]),
-    ("rooms", &["base", "log", "cluster", "groups", "queues"]),
+    ("rooms", &["backup", "base", "log", "cluster", "groups", "queues"]),
     ("listening", &["base", "cluster"]),
     ("kafka", &["listening", "base", "log", "cluster", "groups"]),
     ("amqp", &["listening", "base", "cluster", "queues"]),
-    ("admin", &["base", "log", "cluster", "groups", "queues", "rooms"]),
+    ("admin", &["backup", "base", "log", "cluster", "groups", "queues", "rooms"]),
     ("client", &[]),
     ("bench", &["client", "cli"]),
     // The commands read `/v1` with the types that wrote it.
-    ("cli", &["client", "bench", "base", "cluster", "groups", "queues"]),
+    ("cli", &["client", "bench", "backup", "base", "cluster", "groups", "queues"]),
 ];
 
 /// A dependency, and the only places that may name it.

@@ -5,6 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
+use bytes::Bytes;
 use http_body_util::{BodyExt, Limited};
 use hyper::header::{CONNECTION, CONTENT_TYPE, HOST};
 use hyper::{Method, Request};
@@ -19,7 +20,10 @@ const DEFAULT_PORT: u16 = 9640;
 const DEADLINE: Duration = Duration::from_secs(5);
 /// A change may wait for an election.
 const CHANGE_DEADLINE: Duration = Duration::from_secs(30);
-const RESPONSE_BYTES_MAX: usize = 64 << 20;
+/// A download waits for a disk that serves producers first.
+const DOWNLOAD_DEADLINE: Duration = Duration::from_secs(60);
+/// A piece of a backup may hold a snapshot and an entry.
+const RESPONSE_BYTES_MAX: usize = 512 << 20;
 
 /// Status and body of an answer.
 pub struct Response {
@@ -32,13 +36,15 @@ pub struct Response {
 impl Response {
     /// The body as JSON, if the status is 200.
     pub fn json<T: DeserializeOwned>(&self) -> anyhow::Result<T> {
-        if self.status != 200 {
-            match serde_json::from_str::<Problem>(&self.body) {
-                Ok(problem) => bail!("{problem}"),
-                Err(_) => bail!("HTTP status {}: {}", self.status, self.body.trim()),
-            }
-        }
+        ensure!(self.status == 200, failure(self.status, &self.body));
         serde_json::from_str(&self.body).context("the answer is not the JSON that was expected")
+    }
+}
+
+fn failure(status: u16, body: &str) -> String {
+    match serde_json::from_str::<Problem>(body) {
+        Ok(problem) => problem.to_string(),
+        Err(_) => format!("HTTP status {status}: {}", body.trim()),
     }
 }
 
@@ -66,6 +72,15 @@ pub fn segment(text: &str) -> String {
 /// Gets `path` from `address`: one `host:port` or several with commas, with or without `http://`.
 pub async fn get(address: &str, path: &str) -> anyhow::Result<Response> {
     send(&choose(address).await?, Method::GET, path, None).await
+}
+
+/// Gets the bytes of `path`; `None` if the node says that they are gone.
+pub async fn download(address: &str, path: &str) -> anyhow::Result<Option<Bytes>> {
+    match request(&choose(address).await?, Method::GET, path, None, DOWNLOAD_DEADLINE).await? {
+        (200, bytes) => Ok(Some(bytes)),
+        (410, _) => Ok(None),
+        (status, bytes) => bail!(failure(status, &String::from_utf8_lossy(&bytes))),
+    }
 }
 
 /// Sends `body` as JSON to `path`.
@@ -144,6 +159,18 @@ impl Address {
 
 async fn send(host: &str, method: Method, path: &str, body: Option<&Value>) -> anyhow::Result<Response> {
     let within = if method == Method::GET { DEADLINE } else { CHANGE_DEADLINE };
+    let (status, bytes) = request(host, method, path, body, within).await?;
+    Ok(Response { status, body: String::from_utf8_lossy(&bytes).into_owned() })
+}
+
+/// Returns the status and the body.
+async fn request(
+    host: &str,
+    method: Method,
+    path: &str,
+    body: Option<&Value>,
+    within: Duration,
+) -> anyhow::Result<(u16, Bytes)> {
     let request = Request::builder().method(method).uri(path).header(HOST, host).header(CONNECTION, "close");
     let request = match body {
         Some(body) => request.header(CONTENT_TYPE, "application/json").body(body.to_string()),
@@ -154,7 +181,7 @@ async fn send(host: &str, method: Method, path: &str, body: Option<&Value>) -> a
     response.map_err(|_| anyhow!("http://{host}{path}: no answer within {within:?}"))?
 }
 
-async fn exchange(host: &str, request: Request<String>) -> anyhow::Result<Response> {
+async fn exchange(host: &str, request: Request<String>) -> anyhow::Result<(u16, Bytes)> {
     let stream = TcpStream::connect(host)
         .await
         .with_context(|| format!("cannot connect to http://{host} (is a node running?)"))?;
@@ -167,7 +194,7 @@ async fn exchange(host: &str, request: Request<String>) -> anyhow::Result<Respon
     let status = response.status().as_u16();
     let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
     let body = body.map_err(|error| anyhow!("the answer of http://{host} was cut off: {error}"))?;
-    Ok(Response { status, body: String::from_utf8_lossy(&body.to_bytes()).into_owned() })
+    Ok((status, body.to_bytes()))
 }
 
 #[cfg(test)]

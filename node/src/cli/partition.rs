@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::node::Node;
+use super::discover::Nodes;
 use super::operation::{self, Begun};
 use super::output::{Format, print};
 use super::{Admin, Output, get, post, segment, terminal};
@@ -90,10 +90,13 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
 }
 
 async fn describe(address: &str, topic: &str, partition: Option<u32>, format: Format) -> anyhow::Result<ExitCode> {
-    let nodes: Vec<Node> = get(address, "/v1/nodes").await?.json()?;
+    let nodes = Nodes::answering(address).await?;
+    if !nodes.silent.is_empty() {
+        eprintln!("warning: replicas may be missing{}", nodes.silent);
+    }
     let mut replicas = Vec::new();
-    for node in nodes.iter().filter(|node| node.alive) {
-        let all: Vec<Replica> = get(&node.admin, "/v1/partitions").await?.json()?;
+    for address in nodes.addresses.values() {
+        let all: Vec<Replica> = get(address, "/v1/partitions").await?.json()?;
         replicas.extend(all.into_iter().filter(|replica| {
             replica.topic == topic && partition.is_none_or(|partition| replica.partition == partition)
         }));

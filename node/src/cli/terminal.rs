@@ -2,6 +2,8 @@
 
 use std::io::IsTerminal;
 
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+
 use super::output;
 
 /// Columns of the window that standard output goes to; no limit without one.
@@ -10,6 +12,12 @@ pub fn width() -> usize {
         Some(Ok((columns @ 1.., _))) => columns.into(),
         _ => usize::MAX,
     }
+}
+
+/// Shows progress through `bytes` on standard error, until it is dropped.
+pub fn bytes_bar(label: &str, bytes: u64) -> anyhow::Result<ProgressBar> {
+    let style = ProgressStyle::with_template("{msg} {wide_bar} {bytes} of {total_bytes}, {eta} left")?;
+    Ok(ProgressBar::new(bytes).with_style(style).with_message(label.to_owned()).with_finish(ProgressFinish::AndClear))
 }
 
 /// Whether no line is longer than `width`.

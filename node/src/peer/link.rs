@@ -257,7 +257,7 @@ impl Dialler {
 
     async fn connect(&self) -> io::Result<(Stream, Hello)> {
         let (to, lane) = (self.state.to, self.state.lane);
-        let address = self.connector.directory().address(to);
+        let address = self.connector.directory().address(to).filter(|address| !address.is_empty());
         let address = address.ok_or_else(|| io::Error::other("its address is not known"))?;
         let met = self.connector.connect(&address, lane, Some(to)).await?;
         tracing::info!(node = to.0, ?lane, address, "connected to a node");

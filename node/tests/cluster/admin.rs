@@ -200,7 +200,7 @@ async fn every_answer_is_what_the_document_says() {
     for (path, methods) in document["paths"].as_object().unwrap() {
         let filled =
             path.replace("{topic}", "t").replace("{partition}", "1").replace("{node}", "1").replace("{id}", "1");
-        let filled = filled.replace("{verb}", "pause").replace("{group}", "g");
+        let filled = filled.replace("{verb}", "pause").replace("{group}", "g").replace("{index}", "0");
         let filled = filled
             .replace("{queue}", if path.ends_with("{queue}") { "none" } else { "q" })
             .replace("{exchange}", "none")
@@ -229,7 +229,7 @@ async fn every_answer_is_what_the_document_says() {
             seen += 1;
         }
     }
-    assert_eq!(seen, 53, "a page more or less: say so here");
+    assert_eq!(seen, 57, "a page more or less: say so here");
     node.stop().await;
 }
 

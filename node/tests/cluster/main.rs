@@ -1,6 +1,7 @@
 //! Whole nodes in one process, on simulated disks and loopback sockets, used through the broker.
 //! What a cluster must do whatever protocol is spoken to it: form, agree, survive, take in, refuse.
 mod admin;
+mod backup;
 mod forming;
 mod lag;
 mod moving;

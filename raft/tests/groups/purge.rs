@@ -8,8 +8,10 @@ use model::Reply;
 use model::command::Payload;
 use model::machine::AppendReply;
 use model::retention::{Rules, Segment};
+use raft::backup::{Cut, Frame, Restore};
 use raft::{Error, Group, Kind};
 use storage::RowKind;
+use storage::engine::sim::SimDisk;
 
 use crate::harness::*;
 
@@ -242,4 +244,43 @@ async fn a_replica_purged_without_its_checkpoint_is_quarantined() {
     let opened = cluster.nodes[&1].open(GROUP, Kind::Partition, replica(1), None).await;
     let Err(Error::Quarantined { reason, .. }) = opened else { panic!("{opened:?}") };
     assert!(reason.contains("without a checkpoint"), "{reason}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_pauses_acknowledgements_and_holds_the_purge_until_it_is_read() {
+    let (cluster, leader) = cluster().await;
+    let group = cluster.group(leader);
+    fill(&group, 0..100).await;
+    cut(&group, 30).await;
+    let base = purged(&cluster, &[1, 2, 3]).await;
+    let (backup, pause) = Cut::take(&group).await;
+    assert!(write(&group, "paused").await.is_err(), "acknowledged during the pause");
+    drop(pause);
+    cut(&group, 90).await;
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    assert_eq!(group.space().unwrap().pinned_by(), "backup");
+    let bytes = backup.read(base, usize::MAX).await.unwrap();
+    drop(backup);
+    group.purge();
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert!(purged(&cluster, &[1, 2, 3]).await > base);
+
+    let mut other = Cluster::new(0, 0, Kind::Partition).await;
+    other.disks.insert(7, SimDisk::new(7));
+    let (writer, reader) = storage::open(other.disks[&7].open(), storage::Options::default()).unwrap();
+    let restore = Restore {
+        group: GROUP,
+        kind: Kind::Partition,
+        replica: replica(7),
+        voters: [replica(7)].into(),
+        segment: SEGMENT,
+    };
+    let mut bytes = &bytes[..];
+    restore.write(&writer, &reader, &mut std::iter::from_fn(|| Frame::read(&mut bytes).transpose())).await.unwrap();
+    other.crash(7, 0).await;
+    let restored = other.restart(7).await;
+    other.leader().await;
+    fill(&restored, 100..101).await;
+    let space = restored.space().unwrap();
+    assert!(space.log_start == 30 && space.checkpoints > 3, "{space:?}");
 }

@@ -1,0 +1,73 @@
+//! The steps that `flotilla backup` takes on each node.
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::StatusCode;
+use model::GroupId;
+use serde::de::IgnoredAny;
+use serde_json::{Value, json};
+
+use super::problem::{InBody, InPath, Problem};
+use crate::backup::{NodeCut, Refusal};
+use crate::rooms::Rooms;
+
+impl From<Refusal> for Problem {
+    fn from(refusal: Refusal) -> Self {
+        let status = match refusal {
+            Refusal::Unknown => StatusCode::NOT_FOUND,
+            Refusal::TooMany => StatusCode::TOO_MANY_REQUESTS,
+            Refusal::Deleted => StatusCode::GONE,
+            Refusal::TooSlow | Refusal::Unreadable(_) => StatusCode::SERVICE_UNAVAILABLE,
+        };
+        Self::new(status, refusal.to_string())
+    }
+}
+
+/// Begins a backup: this node acknowledges nothing until it is resumed, for two seconds at most
+#[utoipa::path(post, path = "/v1/backups/{id}/pause", tag = "backups", operation_id = "pause_for_backup",
+    params(("id" = u64, Path, description = "A random number")), request_body = Object,
+    responses((status = 200, description = "The node is paused", body = Object),
+        (status = "default", description = "No backup began", body = Problem, content_type = "application/problem+json")))]
+pub async fn pause(
+    State(rooms): State<Rooms>,
+    InPath(id): InPath<u64>,
+    _: InBody<IgnoredAny>,
+) -> Result<Json<Value>, Problem> {
+    rooms.backups.pause(id).await?;
+    Ok(Json(json!({})))
+}
+
+/// Ends the pause of a backup
+#[utoipa::path(post, path = "/v1/backups/{id}/resume", tag = "backups", operation_id = "resume_for_backup",
+    params(("id" = u64, Path, description = "As in the pause")), request_body = Object,
+    responses((status = 200, description = "The position of each replica during the pause", body = Object),
+        (status = "default", description = "The pause had ended", body = Problem, content_type = "application/problem+json")))]
+pub async fn resume(
+    State(rooms): State<Rooms>,
+    InPath(id): InPath<u64>,
+    _: InBody<IgnoredAny>,
+) -> Result<Json<NodeCut>, Problem> {
+    Ok(Json(rooms.backups.resume(id)?))
+}
+
+/// A piece of a replica as it was during the pause
+#[utoipa::path(get, path = "/v1/backups/{id}/rafts/{group}/{index}", tag = "backups", operation_id = "read_backup",
+    params(("id" = u64, Path, description = "As in the pause"), ("group" = u32, Path, description = "The Raft group"),
+        ("index" = u64, Path, description = "The first Raft index to return")),
+    responses((status = 200, description = "Whole frames", content_type = "application/octet-stream"),
+        (status = "default", description = "The replica cannot be read", body = Problem, content_type = "application/problem+json")))]
+pub async fn read(
+    State(rooms): State<Rooms>,
+    InPath((id, group, index)): InPath<(u64, u32, u64)>,
+) -> Result<Vec<u8>, Problem> {
+    Ok(rooms.backups.read(id, GroupId(group), index).await?)
+}
+
+/// Ends a backup, so that retention frees disk space again
+#[utoipa::path(delete, path = "/v1/backups/{id}", tag = "backups", operation_id = "end_backup",
+    params(("id" = u64, Path, description = "As in the pause")),
+    responses((status = 200, description = "The node keeps nothing for the backup", body = Object)))]
+pub async fn end(State(rooms): State<Rooms>, InPath(id): InPath<u64>) -> Json<Value> {
+    rooms.backups.end(id);
+    Json(json!({}))
+}

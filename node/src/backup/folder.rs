@@ -1,0 +1,203 @@
+//! The folder of a backup: a file of frames for each Raft group, a manifest with their checksums, and the manifest's checksum.
+//! Invariant: that last checksum is written after all else is durable, so a folder without it is an interrupted backup.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, BufRead, BufReader, Write};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use model::GroupId;
+use raft::backup::Frame;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+const MANIFEST: &str = "manifest.json";
+const SEAL: &str = "manifest.sha256";
+const BUFFER_BYTES: usize = 1 << 20;
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("{0} is not empty: name a new or empty folder")]
+    NotEmpty(PathBuf),
+    #[error("{0} is no backup, or the backup was interrupted: {SEAL} is missing")]
+    Unsealed(PathBuf),
+    #[error("the backup is damaged:\n  {}", .0.join("\n  "))]
+    Damaged(Vec<String>),
+    #[error("a newer Flotilla made this backup: restore it with that version or a later one")]
+    Newer,
+    #[error("the backup needs more nodes: {0}")]
+    TooFewNodes(model::controller::Error),
+    #[error("{path}: {error}")]
+    Io { path: PathBuf, error: io::Error },
+    #[error(transparent)]
+    Storage(#[from] storage::Error),
+}
+
+impl Error {
+    /// For `map_err`: names the file that an error is about.
+    pub fn at(path: &Path) -> impl Fn(io::Error) -> Self {
+        |error| Self::Io { path: path.to_owned(), error }
+    }
+}
+
+/// What a backup holds. A group that is neither in `parts` nor in `deleted` was being created, and is restored empty.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Manifest {
+    pub format: u32,
+    /// Of the program that made the backup.
+    pub version: String,
+    pub cluster_id: String,
+    /// The moment that the backup shows (RFC 3339).
+    pub time: String,
+    pub parts: BTreeMap<GroupId, Part>,
+    /// Partitions whose topic was deleted before they were copied.
+    pub deleted: BTreeSet<GroupId>,
+}
+
+impl Manifest {
+    pub const FORMAT: u32 = 1;
+
+    pub fn bytes(&self) -> u64 {
+        self.parts.values().map(|part| part.bytes).sum()
+    }
+}
+
+/// The file of one Raft group.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Part {
+    /// Topic and partition, for people.
+    pub name: String,
+    pub bytes: u64,
+    pub sha256: String,
+}
+
+pub struct PartWriter {
+    path: PathBuf,
+    file: File,
+    hash: Sha256,
+    bytes: u64,
+}
+
+impl PartWriter {
+    pub fn write(&mut self, bytes: &[u8]) -> Result<(), Error> {
+        self.hash.update(bytes);
+        self.bytes += bytes.len() as u64;
+        self.file.write_all(bytes).map_err(Error::at(&self.path))
+    }
+
+    /// Makes the file durable.
+    pub fn finish(self, name: &str) -> Result<Part, Error> {
+        self.file.sync_all().map_err(Error::at(&self.path))?;
+        Ok(Part { name: name.to_owned(), bytes: self.bytes, sha256: format!("{:x}", self.hash.finalize()) })
+    }
+
+    pub fn discard(self) -> Result<(), Error> {
+        fs::remove_file(&self.path).map_err(Error::at(&self.path))
+    }
+}
+
+pub struct Folder(pub PathBuf);
+
+impl Folder {
+    /// Takes an empty folder, or makes one that only its owner can read.
+    pub fn create(path: &Path) -> Result<Self, Error> {
+        DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(Error::at(path))?;
+        match fs::read_dir(path).map_err(Error::at(path))?.next() {
+            None => Ok(Self(path.to_owned())),
+            Some(_) => Err(Error::NotEmpty(path.to_owned())),
+        }
+    }
+
+    pub(super) fn path_of(&self, group: GroupId) -> PathBuf {
+        self.0.join(format!("{group}.frames"))
+    }
+
+    pub fn write_part(&self, group: GroupId) -> Result<PartWriter, Error> {
+        Self::writer(self.path_of(group))
+    }
+
+    fn writer(path: PathBuf) -> Result<PartWriter, Error> {
+        let file = File::create_new(&path).map_err(Error::at(&path))?;
+        Ok(PartWriter { path, file, hash: Sha256::new(), bytes: 0 })
+    }
+
+    /// Completes the backup.
+    pub fn seal(&self, manifest: &Manifest) -> Result<(), Error> {
+        let text = serde_json::to_string_pretty(manifest).map_err(|error| Error::at(&self.0)(error.into()))? + "\n";
+        for (name, text) in [(MANIFEST, &text), (SEAL, &seal_of(text.as_bytes()))] {
+            let mut file = Self::writer(self.0.join(name))?;
+            file.write(text.as_bytes())?;
+            file.finish(name)?;
+            self.sync()?;
+        }
+        Ok(())
+    }
+
+    /// Makes the names in the folder durable.
+    pub fn sync(&self) -> Result<(), Error> {
+        File::open(&self.0).and_then(|folder| folder.sync_all()).map_err(Error::at(&self.0))
+    }
+
+    /// Reads the manifest of a complete backup.
+    pub fn manifest(&self) -> Result<Manifest, Error> {
+        fs::read_dir(&self.0).map_err(Error::at(&self.0))?;
+        let seal = match fs::read(self.0.join(SEAL)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(Error::Unsealed(self.0.clone())),
+            read => read.map_err(Error::at(&self.0.join(SEAL)))?,
+        };
+        let damaged = |words: String| Error::Damaged(vec![format!("{MANIFEST} {words}")]);
+        let text = fs::read(self.0.join(MANIFEST)).map_err(|error| damaged(unreadable(&error)))?;
+        if seal != seal_of(&text).as_bytes() {
+            return Err(damaged(format!("does not match {SEAL}")));
+        }
+        serde_json::from_slice(&text).ok().filter(|read: &Manifest| read.format == Manifest::FORMAT).ok_or(Error::Newer)
+    }
+
+    /// Reads every file, and names all that are missing or changed. `progress` gets the bytes of each step.
+    pub fn verify(&self, manifest: &Manifest, progress: &dyn Fn(u64)) -> Result<(), Error> {
+        let mut faults = Vec::new();
+        for (group, part) in &manifest.parts {
+            let fault = match self.checksum(*group, progress) {
+                Ok(found) if found == part.sha256 => continue,
+                Ok(_) => "was changed or cut off".to_owned(),
+                Err(error) => unreadable(&error),
+            };
+            faults.push(format!("{} ({}) {fault}", self.path_of(*group).display(), part.name));
+        }
+        if faults.is_empty() { Ok(()) } else { Err(Error::Damaged(faults)) }
+    }
+
+    fn open(&self, group: GroupId) -> io::Result<BufReader<File>> {
+        Ok(BufReader::with_capacity(BUFFER_BYTES, File::open(self.path_of(group))?))
+    }
+
+    fn checksum(&self, group: GroupId, progress: &dyn Fn(u64)) -> io::Result<String> {
+        let mut file = self.open(group)?;
+        let mut hash = Sha256::new();
+        while let bytes @ [_, ..] = file.fill_buf()? {
+            let count = bytes.len();
+            hash.update(bytes);
+            file.consume(count);
+            progress(count as u64);
+        }
+        Ok(format!("{:x}", hash.finalize()))
+    }
+
+    pub(super) fn frames(&self, group: GroupId) -> io::Result<impl Iterator<Item = io::Result<Frame>>> {
+        let mut file = self.open(group)?;
+        Ok(std::iter::from_fn(move || Frame::read(&mut file).transpose()))
+    }
+}
+
+/// A line as sha256sum writes it.
+fn seal_of(manifest: &[u8]) -> String {
+    format!("{:x}  {MANIFEST}\n", Sha256::digest(manifest))
+}
+
+fn unreadable(error: &io::Error) -> String {
+    match error.kind() {
+        io::ErrorKind::NotFound => "is missing".to_owned(),
+        _ => format!("cannot be read: {error}"),
+    }
+}

@@ -1,0 +1,100 @@
+//! Fills the stores of a new cluster from a verified backup. The nodes later find each other through their seeds.
+//! Invariant: store ids follow from the backup, the cluster id and the number of nodes, so folders of different restores
+//! refuse each other.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+
+use bytes::Buf;
+use model::controller::{ControllerMachine, Image, STORAGE_VERSION};
+use model::{GroupId, NodeId, ReplicaId, StoreId};
+use raft::Kind;
+use raft::backup::{Frame, Restore};
+use sha2::{Digest, Sha256};
+use storage::Engine;
+
+use super::folder::{Error, Folder, Manifest};
+use crate::cluster::bootstrap::Roster;
+use crate::peer::directory::Member;
+
+pub struct NewCluster {
+    pub image: Arc<Image>,
+    pub manifest: Manifest,
+    folder: Folder,
+    controller: Frame,
+}
+
+impl NewCluster {
+    /// Plans a cluster of the nodes 1 to `nodes`, by default as many as the copied cluster had.
+    pub fn plan(folder: Folder, manifest: Manifest, cluster_id: String, nodes: Option<u32>) -> Result<Self, Error> {
+        let first = folder
+            .frames(GroupId::CONTROLLER)
+            .and_then(|mut frames| frames.next().ok_or(io::ErrorKind::UnexpectedEof)?);
+        let frame = first.map_err(Error::at(&folder.path_of(GroupId::CONTROLLER)))?;
+        let copied = frame.image().map_err(|_| Error::Newer)?;
+        let nodes = nodes.unwrap_or(copied.nodes.len() as u32);
+        let mut seed = Sha256::new_with_prefix(format!("{cluster_id} {nodes}"));
+        manifest.parts.values().for_each(|part| seed.update(&part.sha256));
+        let store = |node: u32| StoreId((&seed.clone().chain_update(node.to_be_bytes()).finalize()[..]).get_u64());
+        let stores: BTreeMap<_, _> = (1..=nodes).map(|node| (NodeId(node), store(node))).collect();
+        let snapshot = copied.transplant(cluster_id, &stores, &manifest.deleted).map_err(Error::TooFewNodes)?;
+        let controller = frame.with_image(&snapshot);
+        let image = ControllerMachine::restore(snapshot).image();
+        if image.feature(STORAGE_VERSION) > STORAGE_VERSION.max {
+            return Err(Error::Newer);
+        }
+        Ok(Self { image, manifest, folder, controller })
+    }
+
+    /// The size of the partitions that go to `node`.
+    pub fn bytes_of(&self, node: NodeId) -> u64 {
+        let parts = self.image.groups_of_node(node).filter_map(|(_, _, placed)| self.manifest.parts.get(&placed.group));
+        parts.map(|part| part.bytes).sum()
+    }
+
+    /// Fills the empty store of one of the planned nodes. `progress` gets the bytes of each step.
+    pub async fn fill(&self, node: NodeId, engine: Arc<dyn Engine>, progress: &dyn Fn(u64)) -> Result<(), Error> {
+        self.enrol(node, engine.as_ref())?;
+        let (writer, reader) = storage::open(engine, storage::Options::default())?;
+        let replica = ReplicaId::new(node, 1);
+        // The controller's leader adds the other nodes by itself.
+        let voters = self.image.nodes.values().take(if self.image.nodes.len() < 3 { 1 } else { 3 });
+        let voters = voters.map(|node| node.controller()).collect();
+        let group = GroupId::CONTROLLER;
+        let restore = Restore { group, kind: Kind::Controller, replica, voters, segment: Default::default() };
+        let written = restore.write(&writer, &reader, &mut std::iter::once(Ok(self.controller.clone()))).await;
+        written.map_err(Error::at(&self.folder.path_of(group)))?;
+        for (topic, _, placed) in self.image.groups_of_node(node) {
+            if !self.manifest.parts.contains_key(&placed.group) {
+                continue;
+            }
+            let restore = Restore {
+                group: placed.group,
+                kind: if topic.is_internal() { Kind::Coordinator } else { Kind::Partition },
+                replica,
+                voters: placed.wanted().collect(),
+                segment: self.image.retention(topic, Some(node)).segment,
+            };
+            let path = self.folder.path_of(placed.group);
+            let frames = self.folder.frames(placed.group).map_err(Error::at(&path))?;
+            let mut frames =
+                frames.inspect(|frame| progress(frame.as_ref().map_or(0, |frame| frame.data.len() as u64)));
+            restore.write(&writer, &reader, &mut frames).await.map_err(Error::at(&path))?;
+        }
+        Ok(())
+    }
+
+    /// Writes what a node stores when it joins a cluster.
+    fn enrol(&self, node: NodeId, engine: &dyn Engine) -> Result<(), storage::Error> {
+        let cluster = self.image.cluster_id.clone();
+        let owner = storage::Owner { node, cluster: Some(cluster.clone()) };
+        storage::identity::claim(engine, &owner, self.image.nodes[&node].store)?;
+        storage::identity::raise(engine, self.image.feature(STORAGE_VERSION).unsigned_abs().into())?;
+        let members =
+            self.image.nodes.values().map(|one| Member { node: one.id, store: one.store, address: String::new() });
+        let roster =
+            Roster { cluster, replica: ReplicaId::new(node, 1), founders: Vec::new(), members: members.collect() };
+        storage::roster::write(engine, &roster)
+    }
+}

@@ -1,0 +1,166 @@
+//! A node's part in a backup: it pauses and cuts all its replicas, resumes them, and serves the cuts.
+//! Invariant: whatever becomes of the caller, a pause ends within `PAUSE_MAX`, and the cuts are dropped after `IDLE_MAX`.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use model::GroupId;
+use model::controller::Image;
+use raft::backup::{Cut, Pause, Progress};
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep_until, timeout_at};
+
+use crate::cluster::Cluster;
+
+/// Clients get no acknowledgement during a pause.
+const PAUSE_MAX: Duration = Duration::from_secs(2);
+/// Retention frees no space while cuts exist.
+const IDLE_MAX: Duration = Duration::from_secs(60);
+/// Each backup keeps a copy of the metadata and of the consumer groups in memory.
+const BACKUPS_MAX: usize = 4;
+const READ_BYTES: usize = 4 << 20;
+
+#[derive(Debug, thiserror::Error)]
+pub enum Refusal {
+    #[error("this node does not know the backup: it restarted, or was not asked for {IDLE_MAX:?}")]
+    Unknown,
+    #[error("{BACKUPS_MAX} backups are running; an abandoned one ends after {IDLE_MAX:?}")]
+    TooMany,
+    #[error("the nodes did not all pause within {PAUSE_MAX:?}")]
+    TooSlow,
+    #[error("the topic was deleted")]
+    Deleted,
+    #[error(transparent)]
+    Unreadable(#[from] std::io::Error),
+}
+
+/// What a node held while it paused.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct NodeCut {
+    pub wall_ms: i64,
+    /// The names of all Raft groups in the node's metadata.
+    pub names: BTreeMap<GroupId, String>,
+    pub replicas: BTreeMap<GroupId, ReplicaCut>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ReplicaCut {
+    pub progress: Progress,
+    pub indexes: RangeInclusive<u64>,
+    pub bytes: u64,
+}
+
+struct Backup {
+    cuts: BTreeMap<GroupId, Arc<Cut>>,
+    paused: Option<Paused>,
+    expires: Instant,
+}
+
+#[derive(Default)]
+struct Paused {
+    pauses: Vec<Pause>,
+    report: NodeCut,
+    image: Arc<Image>,
+}
+
+/// The backups that this node takes part in, by the id that their callers chose. Cheap to clone.
+#[derive(Clone)]
+pub struct Backups {
+    cluster: Cluster,
+    running: Arc<Mutex<BTreeMap<u64, Backup>>>,
+}
+
+impl Backups {
+    pub(crate) fn new(cluster: Cluster) -> Self {
+        Self { cluster, running: Arc::default() }
+    }
+
+    fn running(&self) -> MutexGuard<'_, BTreeMap<u64, Backup>> {
+        self.running.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Begins a backup. The caller pauses every node before it resumes any, so all cuts show the same moment.
+    ///
+    /// # Errors
+    /// `TooMany`, or `TooSlow` behind the pause of another backup.
+    pub async fn pause(&self, id: u64) -> Result<(), Refusal> {
+        let expires = Instant::now() + PAUSE_MAX;
+        let mut paused = Paused::default();
+        let mut cuts = BTreeMap::new();
+        for group in self.cluster.rafts() {
+            let (cut, pause) = timeout_at(expires, Cut::take(&group)).await.map_err(|_| Refusal::TooSlow)?;
+            paused.pauses.push(pause);
+            paused.image = group.image().unwrap_or(paused.image);
+            // A pause does not hold back a snapshot from the leader, which outdates the cut.
+            let Some(progress) = Progress::of(&group).filter(|now| now.applied == *cut.indexes().end()) else {
+                continue;
+            };
+            paused
+                .report
+                .replicas
+                .insert(group.id(), ReplicaCut { progress, indexes: cut.indexes(), bytes: cut.bytes() });
+            cuts.insert(group.id(), Arc::new(cut));
+        }
+        let mut running = self.running();
+        if running.len() >= BACKUPS_MAX {
+            return Err(Refusal::TooMany);
+        }
+        running.insert(id, Backup { cuts, paused: Some(paused), expires });
+        tokio::spawn(self.clone().expire(id));
+        Ok(())
+    }
+
+    /// Ends the pause.
+    ///
+    /// # Errors
+    /// `TooSlow`: the pause has ended by itself, and the backup with it.
+    pub fn resume(&self, id: u64) -> Result<NodeCut, Refusal> {
+        let paused = self.running().get_mut(&id).and_then(|backup| {
+            backup.expires = Instant::now() + IDLE_MAX;
+            backup.paused.take()
+        });
+        let Paused { pauses, mut report, image } = paused.ok_or(Refusal::TooSlow)?;
+        drop(pauses);
+        report.wall_ms = self.cluster.clock().wall_ms();
+        report.names.insert(GroupId::CONTROLLER, "controller".to_owned());
+        for topic in image.topics.values() {
+            for (index, partition) in topic.partitions.iter().enumerate() {
+                report.names.insert(partition.group, format!("{}-{index}", topic.name));
+            }
+        }
+        tracing::info!(id, replicas = report.replicas.len(), "a backup begins");
+        Ok(report)
+    }
+
+    /// Some frames of a group's cut, from index `from` on.
+    ///
+    /// # Errors
+    /// `Unknown`, `Deleted` or `Unreadable`.
+    pub async fn read(&self, id: u64, group: GroupId, from: u64) -> Result<Vec<u8>, Refusal> {
+        let cut = self.running().get_mut(&id).filter(|backup| backup.paused.is_none()).and_then(|backup| {
+            backup.expires = Instant::now() + IDLE_MAX;
+            backup.cuts.get(&group).cloned()
+        });
+        match cut.ok_or(Refusal::Unknown)?.read(from, READ_BYTES).await {
+            Err(_) if self.cluster.image().placed(group).is_none() => Err(Refusal::Deleted),
+            read => Ok(read?),
+        }
+    }
+
+    pub fn end(&self, id: u64) {
+        self.running().remove(&id);
+    }
+
+    async fn expire(self, id: u64) {
+        loop {
+            let Some(expires) = self.running().get(&id).map(|backup| backup.expires) else { return };
+            if expires <= Instant::now() {
+                tracing::warn!(id, "a backup was abandoned");
+                return self.end(id);
+            }
+            sleep_until(expires).await;
+        }
+    }
+}

@@ -1,0 +1,33 @@
+//! A node's part in a backup whose caller dies, or whose topic is deleted.
+use std::time::Duration;
+
+use model::controller::{Command, DeleteTopics, TopicRef};
+use node::backup::Refusal;
+
+use crate::world::{World, append, ready, topic};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pause_ends_by_itself_and_a_deleted_topic_is_named_as_such() {
+    let world = World::new(1, 1);
+    let node = world.start(1).await;
+    let rooms = node.rooms();
+    ready(rooms).await;
+    let partition = topic(&[rooms], "t", 1, 1).await[0];
+    let group = rooms.image().topic("t").unwrap().partitions[0].group;
+
+    rooms.backups.pause(1).await.unwrap();
+    append(&[rooms], partition, "waits for the pause").await;
+    assert!(matches!(rooms.backups.resume(1), Err(Refusal::TooSlow)));
+
+    rooms.backups.pause(2).await.unwrap();
+    assert_eq!(rooms.backups.resume(2).unwrap().names[&group], "t-0");
+    assert!(!rooms.backups.read(2, group, 0).await.unwrap().is_empty());
+    let delete = DeleteTopics { topics: vec![TopicRef::Id(partition.topic)] };
+    rooms.cluster.control(Command::DeleteTopics(delete)).await.unwrap();
+    let deadline = tokio::time::Instant::now() + Duration::from_secs(30);
+    while !matches!(rooms.backups.read(2, group, 0).await, Err(Refusal::Deleted)) {
+        assert!(tokio::time::Instant::now() < deadline, "the deletion is not reported");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    node.stop().await;
+}

@@ -1,0 +1,12 @@
+//! Copies a group into another cluster (ADR 018). A copy holds what a new replica would get: a snapshot, if the log is purged,
+//! and the applied entries after it.
+
+mod cut;
+mod frame;
+mod progress;
+mod restore;
+
+pub use cut::{Cut, Pause};
+pub use frame::Frame;
+pub use progress::Progress;
+pub use restore::Restore;

@@ -1,0 +1,47 @@
+//! Chooses the replica to copy from. As in Raft's ReadIndex, a leader counts only if a majority knows no later term.
+//! Invariant: the chosen replica has applied every entry that was acknowledged before the replicas were asked.
+
+use std::collections::BTreeSet;
+
+use model::ReplicaId;
+use model::planted::{self, Bug};
+use serde::{Deserialize, Serialize};
+
+use crate::Group;
+
+/// How far a replica has come.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Progress {
+    pub replica: ReplicaId,
+    pub term: u64,
+    pub applied: u64,
+    /// The sets of voters, if the replica leads and knows every committed entry.
+    pub leads: Option<Vec<BTreeSet<ReplicaId>>>,
+}
+
+impl Progress {
+    /// `None` if the replica has stopped.
+    pub fn of(group: &Group) -> Option<Self> {
+        let metrics = group.metrics();
+        let term = metrics.status.term;
+        let leads = group.knows_end() && group.status_now().term == term;
+        let applied = *group.applied().borrow();
+        let progress = Self { replica: group.replica(), term, applied, leads: leads.then_some(metrics.voter_sets) };
+        metrics.status.stopped.is_none().then_some(progress)
+    }
+
+    /// The most advanced of a group's `replicas`; `None` if an absent replica may have acknowledged more.
+    pub fn choose<'a>(replicas: &[&'a Self]) -> Option<&'a Self> {
+        let is_confirmed = |leader: &Self| {
+            let has_majority = |voters: &BTreeSet<ReplicaId>| {
+                let agree = replicas.iter().filter(|one| voters.contains(&one.replica) && one.term <= leader.term);
+                agree.count() * 2 > voters.len() || planted::is(Bug::BackupOfDeposed)
+            };
+            leader.leads.as_ref().is_some_and(|sets| sets.iter().all(has_majority))
+        };
+        if !replicas.iter().copied().any(is_confirmed) {
+            return None;
+        }
+        replicas.iter().copied().max_by_key(|one| (one.applied, one.leads.is_some()))
+    }
+}

@@ -1,0 +1,102 @@
+//! Writes a replica from the frames of a copy, into a store that no node runs on.
+//! Invariant: every membership in the copy is replaced, so the replica never names a member of the copied cluster.
+
+use std::collections::BTreeSet;
+use std::io;
+
+use model::command::Payload;
+use model::retention::Segment;
+use model::{GroupId, ReplicaId};
+use openraft::storage::{RaftLogStorage, RaftStateMachine};
+use storage::{LogEntry, Reader, Writer};
+
+use super::frame::Frame;
+use crate::log_store::{LogStore, unwatched};
+use crate::state_machine::StateMachine;
+use crate::types::{
+    Ballot, EntryPayload, Membership, SnapshotMeta, StoredMembership, from_stored, invalid, log_id, to_stored,
+};
+use crate::{Kind, owner};
+
+/// Entries that are stored and applied together.
+const RUN_ENTRIES: usize = 256;
+/// Bytes that may wait for the disk, and the most of one run.
+const QUEUED_BYTES: usize = 16 << 20;
+
+/// The replica to write.
+pub struct Restore {
+    pub group: GroupId,
+    pub kind: Kind,
+    pub replica: ReplicaId,
+    pub voters: BTreeSet<ReplicaId>,
+    /// The distance between a partition's checkpoints, which retention and compaction need.
+    pub segment: Segment,
+}
+
+impl Restore {
+    /// Stores and applies `frames`. The replica is durable when this returns.
+    ///
+    /// # Errors
+    /// The disk fails, or the frames are not a log that this build reads.
+    pub async fn write(
+        self,
+        writer: &Writer,
+        reader: &Reader,
+        frames: &mut dyn Iterator<Item = io::Result<Frame>>,
+    ) -> io::Result<()> {
+        owner::claim(writer, reader, self.group, self.replica).await.map_err(io::Error::other)?;
+        let mut log = LogStore::open(self.group, writer.clone(), reader.clone())?;
+        let mut machine = StateMachine::open(self.group, self.kind, writer.clone(), reader.clone(), None)?;
+        machine.published().set_segment(self.segment);
+        let mut run = Vec::new();
+        let mut run_bytes = 0;
+        for frame in frames {
+            let frame = frame?;
+            if frame.is_snapshot {
+                let last = log_id(frame.term, frame.index);
+                let last_membership = StoredMembership::new(Some(last), self.membership());
+                machine
+                    .install_snapshot(&SnapshotMeta { last_log_id: Some(last), last_membership }, frame.data)
+                    .await?;
+                log.purge(last).await?;
+                continue;
+            }
+            run_bytes += frame.data.len();
+            run.push(frame);
+            if run.len() == RUN_ENTRIES || run_bytes >= QUEUED_BYTES {
+                self.append(writer, &machine, std::mem::take(&mut run)).await?;
+                run_bytes = 0;
+            }
+        }
+        self.append(writer, &machine, run).await?;
+        let last = machine.published().last().ok_or_else(|| invalid("copy", "it is empty"))?;
+        log.save_committed(Some(last)).await?;
+        // The first election has to start a later term. The vote's sync also covers all earlier writes.
+        log.save_vote(&Ballot { term: last.leader_id.term, replica: self.replica, committed: false }.into()).await
+    }
+
+    fn membership(&self) -> Membership {
+        Membership::new_with_defaults(vec![self.voters.clone()], [])
+    }
+
+    async fn append(&self, writer: &Writer, machine: &StateMachine, frames: Vec<Frame>) -> io::Result<()> {
+        if frames.is_empty() {
+            return Ok(());
+        }
+        let mut entries = Vec::new();
+        for Frame { term, index, data, .. } in frames {
+            let payload = Payload::from_bytes(data).map_err(|error| invalid("entry", error))?;
+            let mut entry = from_stored(LogEntry { index, term, payload })?;
+            if let EntryPayload::Membership(membership) = &mut entry.payload {
+                *membership = self.membership();
+            }
+            entries.push(entry);
+        }
+        writer.below(QUEUED_BYTES).await;
+        if !writer.append(self.group, entries.iter().cloned().map(to_stored).collect(), unwatched()) {
+            let closed = writer.closed().borrow().as_ref().map(crate::log_store::closed);
+            return Err(closed.unwrap_or_else(|| invalid("copy", "its entries have a gap")));
+        }
+        machine.apply_run(entries.into_iter().map(|entry| (entry, None)).collect())
+    }
+}

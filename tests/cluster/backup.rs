@@ -1,0 +1,92 @@
+//! Backups under load are restored beside the copied cluster; interrupted and damaged ones are refused.
+//! tests/baseline shows that a backup holds every kind of stored thing.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use harness::program::Program;
+use harness::{Servers, binary, http, repository};
+use serde_json::Value;
+
+use crate::{READY_WITHIN, alone, together};
+
+#[test]
+fn a_backup_under_load_shows_one_moment_and_holds_all_that_was_acknowledged() {
+    let _room = alone();
+    let mut source = started(Servers::new(3, &[]));
+    let mut command = Command::new(repository().join("tests/clients/run"));
+    command.arg("--python").arg(repository().join("tests/clients/python/backup.py"));
+    let mut clients =
+        Program::start(command.env("FLOTILLA_BOOTSTRAP", source.bootstrap()).env("FLOTILLA_AMQP", source.amqp()));
+    for (nodes, killed) in [(4, None), (1, Some(3))] {
+        assert_eq!(clients.ask("mark"), "ok");
+        if let Some(id) = killed {
+            source.node(id).kill();
+        }
+        let backup = source.home.path().join(format!("backup-{nodes}"));
+        flotilla(source.home.path(), &format!("backup backup-{nodes} --admin {}", source.nodes[0].admin())).unwrap();
+        let restored = Servers::new(nodes, &[]);
+        fs::rename(backup, restored.home.path().join("copy")).unwrap();
+        for id in restored.ids() {
+            flotilla(restored.home.path(), &format!("restore copy . --nodes {nodes} --node-id {id} --cluster-id new"))
+                .unwrap();
+        }
+        let restored = started(restored);
+        assert_eq!(cluster_id(&restored), "new");
+        assert_eq!(clients.ask(&format!("check {} {}", restored.bootstrap(), restored.amqp())), "ok");
+    }
+    clients.finish();
+}
+
+#[test]
+fn any_missing_or_changed_file_is_found_and_nothing_is_overwritten() {
+    let _room = together();
+    let source = started(Servers::new(1, &[]));
+    let home = source.home.path();
+    let refused = |line: &str, words: &str| {
+        let said = flotilla(home, line).unwrap_err();
+        assert!(said.contains(words), "{line}: {said}");
+    };
+    flotilla(home, &format!("topic create ships --partitions 2 -b {}", source.bootstrap())).unwrap();
+    let backup = format!("backup copy --admin {}", source.nodes[0].admin());
+    flotilla(home, &backup).unwrap();
+    refused(&backup, "copy is not empty");
+    refused("restore copy .", "node-1 is not empty");
+    refused("restore copy new --node-id 2 --cluster-id new", "from 1 to 1");
+    refused(&format!("restore copy new --cluster-id={}", cluster_id(&source)), "choose a new one");
+    let files: Vec<_> = fs::read_dir(home.join("copy")).unwrap().map(Result::unwrap).collect();
+    assert!(files.len() >= 5, "{files:?}");
+    for file in files {
+        let name = file.file_name().into_string().unwrap();
+        let whole = fs::read(file.path()).unwrap();
+        let mut flipped = whole.clone();
+        flipped[whole.len() / 2] ^= 1;
+        for changed in [&flipped, &whole[..whole.len() - 1]] {
+            fs::write(file.path(), changed).unwrap();
+            refused("restore copy new", &name);
+        }
+        fs::remove_file(file.path()).unwrap();
+        refused("restore copy new", if name == "manifest.sha256" { "was interrupted" } else { &name });
+        fs::write(file.path(), whole).unwrap();
+    }
+    flotilla(home, "restore copy new --dry-run").unwrap();
+    assert!(!home.join("new").exists());
+}
+
+fn started(mut servers: Servers) -> Servers {
+    servers.start_all();
+    servers.ready_within(READY_WITHIN);
+    servers
+}
+
+fn cluster_id(servers: &Servers) -> String {
+    let cluster: Value = serde_json::from_str(&http::ask(servers.nodes[0].admin(), "/v1/cluster").1).unwrap();
+    cluster["cluster_id"].as_str().unwrap().to_owned()
+}
+
+/// Runs a command in `folder`; the error is what it wrote to standard error.
+fn flotilla(folder: &Path, line: &str) -> Result<(), String> {
+    let output = Command::new(binary()).args(line.split(' ')).current_dir(folder).output().unwrap();
+    if output.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&output.stderr).into_owned()) }
+}
