@@ -296,7 +296,7 @@ def versions():
     jars = glob.glob(os.path.join(os.path.dirname(CACHE), "clients", "peer-kafka-*", "lib", "kafka_2.13-*.jar"))
     kafka = max((os.path.basename(jar)[len("kafka_2.13-"):-len(".jar")] for jar in jars), default="")
     return {
-        "Flotilla": said(BINARY, "--version").removeprefix("flotilla ") + " at " + said("git", "rev-parse", "--short", "HEAD"),
+        "Flotilla": said(BINARY, "--version").removeprefix("flotilla "),
         "Apache Kafka": kafka,
         "NATS": said(os.path.join(CACHE, "nats-server"), "--version").removeprefix("nats-server: "),
         "RabbitMQ": said("dpkg-query", "-W", "-f", "${Version}", "rabbitmq-server"),

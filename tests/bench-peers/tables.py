@@ -1,13 +1,19 @@
 """Reports as the tables of docs/performance.md, each between two marks of its own."""
 
-import datetime
+import argparse
 import os
 import re
 
 from systems import ROOT
 
 PAGE = os.path.join(ROOT, "docs", "performance.md")
-COLUMNS = "| load | system | MB/s | records/s | p50 ms | p99 ms | CPU s/GB | RSS MiB | Flotilla is |"
+# The full figures: key of the report, heading, decimal places.
+FIGURES = [("mb_per_s", "MB/s", 1), ("records_per_s", "records/s", 0), ("p50_ms", "p50 ms", 2), ("p99_ms", "p99 ms", 1),
+           ("cpu_s_per_gb", "CPU s/GB", 1), ("rss_mib_sum", "RSS MiB", 0)]
+
+Report = dict[str, float]
+# By load, then by system.
+Results = dict[str, dict[str, Report]]
 
 
 def short(report):
@@ -31,21 +37,42 @@ def machine(folder):
     return f"{os.cpu_count()} cores ({name}), {memory:.0f} GiB, Linux {os.uname().release}, {mount[2]}"
 
 
-def markdown(results, missing, versions, folder, options):
-    """One table; the last column is Flotilla's records a second by the system's."""
-    lines = [f"Measured {datetime.date.today()}, {options.rounds} round(s) of {options.seconds} s each (median); "
-             f"{machine(folder)}. " + ", ".join(f"{name} {version}" for name, version in versions.items() if version) + ".",
-             "", COLUMNS, "| --- " * 9 + "|"]
-    for load, systems in results.items():
-        ours = systems.get("Flotilla", {}).get("records_per_s")
-        for index, (system, report) in enumerate(systems.items()):
-            ratio = f"{ours / report['records_per_s']:.2f}x" if ours and index and report["records_per_s"] else ""
-            cells = [load if index == 0 else "", system, number(report, "mb_per_s", 1), number(report, "records_per_s", 0),
-                     number(report, "p50_ms", 2), number(report, "p99_ms", 1), number(report, "cpu_s_per_gb", 1),
-                     number(report, "rss_mib_sum", 0), ratio]
-            lines.append("| " + " | ".join(cells) + " |")
-    lines += [f"\nNot measured: {system}: {why}." for system, why in missing.items()]
-    return "\n".join(lines) + "\n"
+def grid(headings: list[str], rows: list[list[str]]) -> str:
+    return "".join(f"| {' | '.join(cells)} |\n" for cells in [headings, ["---"] * len(headings), *rows])
+
+
+def full(results: Results) -> str:
+    """Every figure, with a row for each load and system."""
+    rows = [[load, system, *(number(report, key, digits) for key, _, digits in FIGURES)]
+            for load, reports in results.items() for system, report in reports.items()]
+    return grid(["load", "system", *(heading for _, heading, _ in FIGURES)], rows)
+
+
+def cell(report: Report) -> str:
+    """Records a second, and the latencies if the load has any."""
+    rate = number(report, "records_per_s", 0)
+    latencies = [f"{ms:.2g}" if ms < 10 else f"{ms:,.0f}" for key in ("p50_ms", "p99_ms") if (ms := report.get(key))]
+    return f"{rate} ({'/'.join(latencies)})" if latencies else rate
+
+
+def column(reports: list[Report]) -> list[str]:
+    """One system's cell for each load, then its CPU time and memory."""
+    memory = [report["rss_mib_sum"] for report in reports if "rss_mib_sum" in report]
+    span = f"{min(memory):,.0f} to {max(memory):,.0f}" if memory else ""
+    return [*map(cell, reports), number(reports[0], "cpu_s_per_gb", 0), span]
+
+
+def markdown(results: Results, missing: dict[str, str], versions: dict[str, str], folder: str, options: argparse.Namespace) -> str:
+    """The page's table, with a row for each load and a column for each system."""
+    systems = list(dict.fromkeys(system for reports in results.values() for system in reports))
+    columns = [column([reports.get(system, {}) for reports in results.values()]) for system in systems]
+    labels = [*results, "*CPU s/GB, first load*", "*memory of all nodes, MiB*"]
+    table = grid(["load", *systems], [list(row) for row in zip(labels, *columns)])
+    measured = ", ".join(f"{name} {version}" for name, version in versions.items()
+                         if version and any(system.startswith(name) for system in systems))
+    rounds = "" if options.rounds == 1 else f" (median of {options.rounds} rounds)"
+    notes = "".join(f"\nNot measured: {system}: {why}.\n" for system, why in missing.items())
+    return f"{table}\nEach load ran for {options.seconds} s{rounds} on {machine(folder)}, with {measured}.\n{notes}"
 
 
 def replace(table, text):
