@@ -1,4 +1,4 @@
-//! Named invariants: the same names stand here, in sim's checkers and in the docs.
+//! Named invariants: the same names stand here and in sim's checkers.
 //! `check!` stops the process in debug builds and the simulation, and counts in production.
 //! Owns the one counter table of the process, which only grows; nothing replicated ever reads it.
 //! Must never be used on replicated or wire bytes: those are refused by value, see [`count`].
@@ -66,7 +66,7 @@ pub fn count(id: InvariantId) {
     BROKEN[id as usize].fetch_add(1, Ordering::Relaxed);
 }
 
-/// How often `id` was seen broken in this process. The metrics and the simulation read it.
+/// How often `id` was seen broken in this process.
 pub fn broken(id: InvariantId) -> u64 {
     BROKEN[id as usize].load(Ordering::Relaxed)
 }

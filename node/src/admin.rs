@@ -25,6 +25,7 @@ use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
+use model::invariants::{self, InvariantId};
 use tokio::time::Instant;
 use utoipa::OpenApi;
 use utoipa_axum::router::OpenApiRouter;
@@ -168,6 +169,9 @@ async fn ready(State(rooms): State<Rooms>) -> (StatusCode, String) {
 #[utoipa::path(get, path = "/metrics", tag = "health", responses((status = 200, description = "All of this node", body = String,
     content_type = "application/openmetrics-text")))]
 async fn metrics(State(rooms): State<Rooms>) -> Response {
+    // A client's DeleteRecords past the log end also makes a dead entry, which is no bug.
+    let checks = InvariantId::ALL.iter().filter(|id| **id != InvariantId::DeadEntry);
+    rooms.metrics().raft.broken_invariants.set(checks.map(|id| invariants::broken(*id) as i64).sum());
     refresh_rafts(&rooms);
     refresh_lags(&rooms).await;
     refresh_queues(&rooms);

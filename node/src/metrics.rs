@@ -290,6 +290,8 @@ pub struct Raft {
     pub quarantined: Gauge,
     /// Replicas here whose state is too large for a snapshot.
     pub outgrown: Gauge,
+    /// Failed checks of `model::invariants` in this process.
+    pub broken_invariants: Gauge,
     /// Partition actors restarted after a failure.
     pub actor_restarts: Counter,
     /// Version of the controller image applied here.
@@ -423,6 +425,11 @@ impl Metrics {
             "outgrown_replicas",
             "Replicas here whose state is too large for a snapshot, so that their logs only grow; the log says which",
             raft.outgrown.clone(),
+        );
+        registry.register(
+            "broken_invariants",
+            "Internal checks that failed since the node started; each is a bug",
+            raft.broken_invariants.clone(),
         );
         registry.register("actor_restarts", "Partition actors restarted after a failure", raft.actor_restarts.clone());
         registry.register("image_version", "Controller image applied here", raft.image_version.clone());

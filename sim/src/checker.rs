@@ -1,4 +1,4 @@
-//! The promises that must hold in a run, one per file, named as in docs/simulation.md. [`crate::probe`] calls some checkers during the
+//! The promises that must hold in a run, one per file. [`crate::probe`] calls some checkers during the
 //! run; the others read the history at the end. Each violation names its promise and gives evidence.
 
 pub mod acknowledged_stays;

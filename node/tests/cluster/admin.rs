@@ -34,7 +34,9 @@ async fn requests_are_measured_by_page_and_strange_ones_together() {
         let answer = get(admin, page).await;
         assert!(answer.starts_with("HTTP/1.1 404") && answer.contains("there are /livez /metrics"), "{answer}");
     }
+    model::invariants::count(model::invariants::InvariantId::OffsetsDense);
     let metrics = get(admin, "/metrics").await;
+    assert!(metrics.contains("flotilla_broken_invariants 1\n"), "{metrics}");
     for (page, count) in [("/readyz", 2), ("other", 2)] {
         let line = format!("flotilla_request_seconds_count{{protocol=\"admin\",api=\"{page}\"}} {count}");
         assert!(metrics.contains(&line), "{line} is not in {metrics}");
