@@ -11,78 +11,32 @@ mod tree;
 
 use tree::Tree;
 
-/// Runs `check` over the repository and fails with every violation at once, a line each.
-fn law(check: impl Fn(&Tree) -> Vec<String>) {
-    let violations = check(&Tree::load());
+/// A law in words, and the function that lists its violations.
+type Law = (&'static str, fn(&Tree) -> Vec<String>);
+
+const LAWS: &[Law] = &[
+    ("files are short and open with their purpose", budgets::files),
+    ("structs and errors are small", budgets::types),
+    ("functions fit in the head", budgets::functions),
+    ("parameters are not tuples", parameters::tuples),
+    ("nothing is left for later", budgets::leftovers),
+    ("unsafe code is walled in", budgets::unsafe_code),
+    ("crates depend along the arrows", arrows::crates),
+    ("rooms of node import along the arrows", arrows::rooms),
+    ("no files import each other in a circle", circles::files),
+    ("owned dependencies stay with their owner", arrows::owners),
+    ("the simulation has no rocksdb and the product no turmoil", arrows::linked),
+    ("the root folder holds known names", tree::root_names),
+    ("golden files never change", golden::files),
+    ("every dependency is explained", arrows::explained),
+];
+
+/// One test for all laws, because parsing the tree takes most of the time and threads cannot share the result.
+#[test]
+fn every_law_holds() {
+    let tree = Tree::load();
+    let broken =
+        LAWS.iter().flat_map(|(law, check)| check(&tree).into_iter().map(move |line| format!("{line} ({law})")));
+    let violations: Vec<String> = broken.collect();
     assert!(violations.is_empty(), "\n{}\n", violations.join("\n"));
-}
-
-#[test]
-fn files_are_short_and_open_with_their_purpose() {
-    law(budgets::files);
-}
-
-#[test]
-fn structs_and_errors_are_small() {
-    law(budgets::types);
-}
-
-#[test]
-fn functions_fit_in_the_head() {
-    law(budgets::functions);
-}
-
-#[test]
-fn parameters_are_not_tuples() {
-    law(parameters::tuples);
-}
-
-#[test]
-fn nothing_is_left_for_later() {
-    law(budgets::leftovers);
-}
-
-#[test]
-fn unsafe_code_is_walled_in() {
-    law(budgets::unsafe_code);
-}
-
-#[test]
-fn crates_depend_along_the_arrows() {
-    law(arrows::crates);
-}
-
-#[test]
-fn rooms_of_node_import_along_the_arrows() {
-    law(arrows::rooms);
-}
-
-#[test]
-fn no_files_import_each_other_in_a_circle() {
-    law(circles::files);
-}
-
-#[test]
-fn owned_dependencies_stay_with_their_owner() {
-    law(arrows::owners);
-}
-
-#[test]
-fn the_simulation_has_no_rocksdb_and_the_product_no_turmoil() {
-    law(arrows::linked);
-}
-
-#[test]
-fn the_root_folder_holds_known_names() {
-    law(tree::root_names);
-}
-
-#[test]
-fn golden_files_never_change() {
-    law(golden::files);
-}
-
-#[test]
-fn every_dependency_is_explained() {
-    law(arrows::explained);
 }

@@ -6,7 +6,6 @@ use std::process::Command;
 /// Names allowed at the top of the repository.
 const ROOT: &[&str] = &[
     ".cargo",
-    ".cargo",
     ".ci",
     ".gitignore",
     "ARCHITECTURE.md",
