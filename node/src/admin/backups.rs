@@ -40,7 +40,7 @@ pub async fn pause(
 /// Ends the pause of a backup
 #[utoipa::path(post, path = "/v1/backups/{id}/resume", tag = "backups", operation_id = "resume_for_backup",
     params(("id" = u64, Path, description = "As in the pause")), request_body = Object,
-    responses((status = 200, description = "The position of each replica during the pause", body = Object),
+    responses((status = 200, description = "The position of each replica during the pause", body = NodeCut),
         (status = "default", description = "The pause had ended", body = Problem, content_type = "application/problem+json")))]
 pub async fn resume(
     State(rooms): State<Rooms>,

@@ -11,6 +11,7 @@ use model::controller::Image;
 use raft::backup::{Cut, Pause, Progress};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep_until, timeout_at};
+use utoipa::ToSchema;
 
 use crate::cluster::Cluster;
 
@@ -37,11 +38,15 @@ pub enum Refusal {
 }
 
 /// What a node held while it paused.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct NodeCut {
+    /// The time, in milliseconds since 1970.
     pub wall_ms: i64,
     /// The names of all Raft groups in the node's metadata.
+    #[schema(value_type = BTreeMap<String, String>)]
     pub names: BTreeMap<GroupId, String>,
+    /// The position and size of each replica on the node, by Raft group.
+    #[schema(value_type = BTreeMap<String, serde_json::Value>)]
     pub replicas: BTreeMap<GroupId, ReplicaCut>,
 }
 
