@@ -17,6 +17,8 @@ const VERDICT: u8 = RowKind::Verdict as u8;
 /// The expected commands of the controller and the coordinator shards, by variant number. No node proposes the
 /// controller's UpdateNode (2) or its plain placement commands (3, 5, 13); Found (0) is in the snapshot.
 const CONTROLLER: [u8; 9] = [1, 4, 6, 7, 8, 9, 10, 11, 12];
+/// The command of the controller that storage level 2 adds.
+const UPGRADE: u8 = 14;
 const COORDINATOR: [u8; 15] = [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14];
 
 /// What the folders of one release hold.
@@ -54,23 +56,24 @@ impl Found {
 
 #[test]
 fn every_kind_of_row_and_entry_is_in_the_stored_folders() {
-    let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/baseline/8b48b01");
-    for ending in ["stopped", "killed"] {
+    let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/baseline");
+    for set in ["8b48b01/stopped", "8b48b01/killed", "76c1351/stopped", "76c1351/killed"] {
         let copy = tempfile::tempdir().expect("a temporary folder");
-        let archive = stored.join(format!("{ending}.tar.xz"));
+        let archive = stored.join(format!("{set}.tar.xz"));
         let unpacked = Command::new("tar").arg("-xJf").arg(archive).arg("-C").arg(copy.path()).status();
-        assert!(unpacked.expect("tar runs").success(), "{ending} cannot be unpacked");
+        assert!(unpacked.expect("tar runs").success(), "{set} cannot be unpacked");
         let mut found = Found::default();
         (1..=3).for_each(|node| found.look(&copy.path().join(format!("node-{node}/db"))));
         // Only a fault quarantines a replica, so no client can cause that row.
         let rows: BTreeSet<u8> =
             (RowKind::Identity as u8..=RowKind::Recent as u8).filter(|kind| *kind != VERDICT).collect();
-        assert_eq!(found.rows, rows, "rows of {ending}");
-        assert_eq!(found.tags, BTreeSet::from([0, 1, 2, 3, 4, 5, 6, 9]), "entries of {ending}");
+        assert_eq!(found.rows, rows, "rows of {set}");
+        assert_eq!(found.tags, BTreeSet::from([0, 1, 2, 3, 4, 5, 6, 9]), "entries of {set}");
         let lacks =
             |has: &BTreeSet<u8>, all: &[u8]| all.iter().copied().filter(|one| !has.contains(one)).collect::<Vec<_>>();
-        assert_eq!(lacks(&found.controller, &CONTROLLER), [], "commands of the controller in {ending}");
-        assert_eq!(lacks(&found.coordinator, &COORDINATOR), [], "commands of coordinators in {ending}");
-        assert!(found.values_apart, "{ending} has no value log");
+        assert_eq!(lacks(&found.controller, &CONTROLLER), [], "commands of the controller in {set}");
+        assert_eq!(lacks(&found.coordinator, &COORDINATOR), [], "commands of coordinators in {set}");
+        assert_eq!(found.controller.contains(&UPGRADE), !set.starts_with("8b48b01"), "Upgrade in {set}");
+        assert!(found.values_apart, "{set} has no value log");
     }
 }

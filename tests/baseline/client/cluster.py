@@ -1,6 +1,7 @@
 """How the programs beside speak to the cluster that the environment names: Kafka's requests one by one, as kafka-python encodes them,
 HTTP, and AMQP by pika. What is answered with an error that passes by itself is asked again, for a bounded time."""
 
+import base64
 import json
 import os
 import socket
@@ -28,6 +29,9 @@ PATIENCE_SECONDS = 30.0
 # UNKNOWN_TOPIC_OR_PARTITION, LEADER_NOT_AVAILABLE, NOT_LEADER_OR_FOLLOWER, REQUEST_TIMED_OUT, COORDINATOR_LOAD_IN_PROGRESS,
 # COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR, FENCED_LEADER_EPOCH, UNKNOWN_LEADER_EPOCH
 PASSING = {3, 5, 6, 7, 14, 15, 16, 74, 75}
+# Kafka's kinds of resources that have configs.
+TOPIC, BROKER, CLIENT_METRICS, GROUP = 2, 4, 16, 32
+HEADERS = {"content-type": "application/json", "authorization": "Basic " + base64.b64encode(b"guest:guest").decode()}
 
 
 def now_ms() -> int:
@@ -172,7 +176,7 @@ def http(method: str, path: str, body: object = None, at: str = "") -> Any:
     """The JSON that the node `at` gives, or the first one that answers; a refusal is an error."""
     data = None if body is None else json.dumps(body).encode()
     for admin in [at] if at else ADMIN:
-        request = urllib.request.Request(f"http://{admin}{path}", data, {"content-type": "application/json"}, method=method)
+        request = urllib.request.Request(f"http://{admin}{path}", data, HEADERS, method=method)
         try:
             with urllib.request.urlopen(request, timeout=PATIENCE_SECONDS) as answer:
                 text = answer.read()

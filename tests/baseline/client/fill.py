@@ -5,6 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from cluster import Metadata, amqp, eventually, holds, http
 from fill_groups import LONGEST_MS, Member, groups, in_shard
+from fill_level3 import IN_LOG, IN_SNAPSHOT, level3
 from fill_queues import await_standing, publish, queue, queues, standing, take
 from fill_topics import add_partitions, alter, append, batch, create, delete, move, moved, new_producer, replace_configs, some, topics
 
@@ -33,6 +34,7 @@ def commands() -> None:
     moved("changed", 0, [2, 1])
     delete("changed")
     set_features()
+    http("POST", "/v1/features", {"set": {"storage.version": 3}})
 
 
 def for_ever() -> None:
@@ -56,8 +58,10 @@ def begin() -> None:
     topics()
     queues()
     groups()
+    level3(IN_SNAPSHOT)
     with ThreadPoolExecutor(16) as threads:
         list(threads.map(lambda _: eventually(set_features), range(COMMANDS)))
+    level3(IN_LOG)
 
 
 def finished(operation: int | None) -> None:

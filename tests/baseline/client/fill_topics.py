@@ -13,10 +13,10 @@ from kafka.protocol.admin import (
 )
 from kafka.protocol.producer import InitProducerIdRequest, ProduceRequest
 
-from cluster import ADMIN, Metadata, ask, ask_any, batch, eventually, good, holds, http, now_ms, on_leader
+from cluster import ADMIN, TOPIC, Metadata, ask, ask_any, batch, eventually, good, holds, http, now_ms, on_leader
 
 FOREVER = str(2**63 - 1)
-TOPIC, SET = 2, 0
+SET = 0
 OUT_OF_ORDER_SEQUENCE = 45
 Record = tuple[int, bytes | None, bytes | None, list[tuple[str, bytes]]]
 
@@ -57,10 +57,10 @@ def add_partitions(name: str, count: int) -> None:
     eventually(lambda: Metadata().leader(name, count - 1))
 
 
-def alter(name: str, key: str, value: str) -> None:
+def alter(name: str, key: str, value: str, kind: int = TOPIC) -> None:
     """Sets one config, and leaves the others."""
     request = IncrementalAlterConfigsRequest(
-        version=0, resources=[(TOPIC, name, [(key, SET, value)])], validate_only=False
+        version=0, resources=[(kind, name, [(key, SET, value)])], validate_only=False
     )
     good(ask_any(lambda: request).responses[0].error_code, f"{key} of {name}")
 

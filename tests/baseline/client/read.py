@@ -14,13 +14,14 @@ from kafka.protocol.admin import DescribeConfigsRequest, DescribeProducersReques
 from kafka.protocol.consumer import FetchRequest, ListOffsetsRequest, OffsetFetchRequest, OffsetForLeaderEpochRequest
 from kafka.record.memory_records import MemoryRecords
 
-from cluster import BOOTSTRAP, Metadata, Passing, ask, ask_any, coordinator, eventually, good, holds, http, on_leader
+from cluster import BOOTSTRAP, BROKER, CLIENT_METRICS, GROUP, TOPIC, Metadata, Passing, ask, ask_any, coordinator, eventually, good, holds, http, on_leader
+from fill_level3 import IN_LOG, IN_SNAPSHOT
 
 # A longer value is told by its hash.
 TEXT_BYTES_MAX = 120
 EARLIEST, LATEST = -2, -1
-# DescribeConfigs: set for this topic.
-OF_TOPIC = 1
+# DescribeConfigs: the source of what is set for a resource itself, by its kind.
+OWN_SOURCE = {TOPIC: 1, BROKER: 3, CLIENT_METRICS: 7, GROUP: 8}
 
 
 def text(value: bytes | None) -> str | None:
@@ -133,14 +134,14 @@ def partition(topic: str, number: int, replicas: list[int]) -> dict[str, Any]:
     }
 
 
-def configs(topic: str) -> dict[str, str]:
-    """What is set for a topic."""
+def configs(name: str, kind: int = TOPIC) -> dict[str, str]:
+    """What is set for a resource."""
 
     def told() -> dict[str, str]:
-        answer = ask_any(lambda: DescribeConfigsRequest(version=1, resources=[(2, topic, None)], include_synonyms=False))
+        answer = ask_any(lambda: DescribeConfigsRequest(version=1, resources=[(kind, name, None)], include_synonyms=False))
         result = answer.results[0]
-        good(result.error_code, f"configs of {topic}")
-        return {config.name: config.value for config in result.configs if config.config_source == OF_TOPIC}
+        good(result.error_code, f"configs of {name}")
+        return {config.name: config.value for config in result.configs if config.config_source == OWN_SOURCE[kind]}
 
     return eventually(told)
 
@@ -264,6 +265,7 @@ def topology() -> dict[str, Any]:
     queues = eventually(lambda: {f"{row['vhost']} {row['name']}": queue(row) for row in http("GET", "/v1/queues")})
     return {
         "vhosts": listed("/v1/vhosts", "name", ("queues", "exchanges")),
+        "vhost_metadata": listed("/api/vhosts", "name", ("description", "tags", "default_queue_type")),
         "exchanges": {f"{row['vhost']} {row['name']}": row for row in exchanges},
         "bindings": sorted(bindings, key=lambda row: json.dumps(row, sort_keys=True)),
         "policies": {f"{row['vhost']} {row['name']}": row for row in policies},
@@ -280,6 +282,9 @@ def cluster() -> dict[str, Any]:
         "id": eventually(lambda: http("GET", "/v1/cluster"))["cluster_id"],
         "nodes": listed("/v1/nodes", "id", ("duty", "rack")),
         "settings": {row["key"]: [row["value"], row["nodes"]] for row in changed},
+        "broker_configs": configs("", BROKER),
+        "group_configs": {name: configs(name, GROUP) for name in (IN_SNAPSHOT, IN_LOG)},
+        "client_metrics": {name: configs(name, CLIENT_METRICS) for name in (IN_SNAPSHOT, IN_LOG)},
         "changes": eventually(lambda: http("GET", "/v1/configs/changes")),
         "features": listed("/v1/features", "name", ("level",)),
         "operations": listed("/v1/operations", "id", operation),
