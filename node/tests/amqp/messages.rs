@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use tokio::time::timeout;
-use wire::amqp::method::{Method, basic, channel, confirm, connection, queue};
+use wire::amqp::method::{Method, basic, channel, confirm, connection, queue, tx};
 use wire::amqp::{ContentHeader, Properties, Table, TableBuilder, Value, frame};
 
 use crate::frames::{Frames, listening, short, start};
@@ -205,6 +205,26 @@ async fn a_limit_of_the_channel_counts_all_its_consumers() {
     hears_nothing(&mut client).await;
     assert_eq!(client.ask(1, basic::Qos { global: true, ..Default::default() }).await, basic::QosOk {}.into());
     client.delivery().await;
+    client.delivery().await;
+}
+
+#[tokio::test]
+async fn a_limit_of_the_channel_ignores_gets_and_uncommitted_acks() {
+    let node = start().await;
+    let mut client = Frames::channel(&node).await;
+    client.ask(1, basic::Qos { prefetch_count: 1, global: true, ..Default::default() }).await;
+    for queue in ["got", "left", "right"] {
+        client.declare(queue, Default::default()).await;
+        client.publish_to(queue, b"x").await;
+    }
+    get(&mut client, "got").await;
+    begin(&mut client, consume("left", "left")).await;
+    client.delivery().await;
+    begin(&mut client, consume("right", "right")).await;
+    assert_eq!(client.ask(1, tx::Select {}).await, tx::SelectOk {}.into());
+    client.send(1, ack(2, false)).await;
+    hears_nothing(&mut client).await;
+    assert_eq!(client.ask(1, tx::Commit {}).await, tx::CommitOk {}.into());
     client.delivery().await;
 }
 

@@ -25,7 +25,13 @@ pub(super) struct Held {
     /// How often the message had failed before this delivery.
     pub failures: u32,
     pub traced: Option<Box<Traced>>,
+    /// `None` for a message of basic.get, which no prefetch limit counts.
+    pub _slot: Option<Slot>,
 }
+
+/// A place within the channel's prefetch limit. It is free once dropped, so within a transaction only at the commit.
+#[derive(Clone, Default)]
+pub(super) struct Slot(Arc<()>);
 
 impl Held {
     pub(super) fn settle(&self, verdict: Verdict) {
@@ -51,6 +57,8 @@ impl Held {
 pub(super) struct Unacked {
     held: BTreeMap<u64, Held>,
     last_tag: u64,
+    /// Each delivery to a consumer holds a clone.
+    pub slot: Slot,
     /// The limit for all consumers of the channel together; 0 means none.
     pub prefetch: u16,
 }
@@ -79,7 +87,8 @@ impl Unacked {
 
     /// Whether another may be delivered.
     pub(super) fn has_room(&self) -> bool {
-        self.prefetch == 0 || self.held.len() < self.prefetch.into()
+        let taken = Arc::strong_count(&self.slot.0) - 1;
+        self.prefetch == 0 || taken < self.prefetch.into()
     }
 
     /// Takes the delivery of this tag, or all up to it; 0 is all there are.

@@ -125,7 +125,7 @@ impl Channel {
             };
             let traced = traced(self.session.rooms(), &queue, &delivered);
             let Delivered { offset, failures, .. } = delivered;
-            let held = Held { subscription: Arc::new(subscription), offset, failures, traced };
+            let held = Held { subscription: Arc::new(subscription), offset, failures, traced, _slot: None };
             let Some((content, properties)) = readable(&delivered, &queue) else {
                 held.settle(Verdict::Reject(Reason::Failed));
                 continue;

@@ -185,7 +185,8 @@ impl Channel {
         let Some(consumer) = self.consumers.by_tag.get(&consumer_tag) else { return };
         let traced = traced(self.session.rooms(), &consumer.queue, &message);
         let Delivered { offset, failures, .. } = message;
-        let held = Held { subscription: consumer.subscription.clone(), offset, failures, traced };
+        let slot = self.unacked.slot.clone();
+        let held = Held { subscription: consumer.subscription.clone(), offset, failures, traced, _slot: Some(slot) };
         let Some((content, properties)) = readable(&message, &consumer.queue) else {
             return held.settle(Verdict::Reject(Reason::Failed));
         };
