@@ -203,6 +203,15 @@ impl Deliveries {
             self.leave(from);
             self.open(from, attachment);
         }
+        // New consumers come last, or an exclusive one that has left would get its successor refused.
+        if all {
+            let named: BTreeSet<u64> = consumers.iter().map(|state| state.consumer).collect();
+            let gateway = self.gateways.get(&from).into_iter();
+            let others: Vec<u64> = gateway.flat_map(|gateway| gateway.consumers.keys().copied()).collect();
+            self.gone(from, others.into_iter().filter(|consumer| !named.contains(consumer)));
+        }
+        let mut consumers: Vec<&ConsumerState> = consumers.iter().collect();
+        consumers.sort_by_key(|state| self.id(from, state.consumer).is_none());
         let mut refused = Vec::new();
         for state in consumers {
             if let Err(why) = self.admit(cursor, from, state, deadline) {
@@ -211,12 +220,6 @@ impl Deliveries {
         }
         if all && refused.is_empty() {
             self.strays.mark_back(from);
-        }
-        if all {
-            let named: BTreeSet<u64> = consumers.iter().map(|state| state.consumer).collect();
-            let gateway = self.gateways.get(&from).into_iter();
-            let others: Vec<u64> = gateway.flat_map(|gateway| gateway.consumers.keys().copied()).collect();
-            self.gone(from, others.into_iter().filter(|consumer| !named.contains(consumer)));
         }
         self.recount();
         Ok(refused)

@@ -182,13 +182,11 @@ fn an_exclusive_consumer_is_alone() {
     let exclusive = |number| ConsumerState { exclusive: true, ..consumer(number, 1) };
     assert_eq!(sync_consumers(&mut deliveries, &cursor, HERE, 1, &[exclusive(1)]), Some(0));
     assert_eq!(sync_consumers(&mut deliveries, &cursor, THERE, 1, &[consumer(1, 1)]), Some(1));
-    assert_eq!(
-        sync_consumers(&mut deliveries, &cursor, HERE, 1, &[consumer(2, 1)]),
-        Some(1),
-        "before the first is gone"
-    );
-    assert_eq!(sync_consumers(&mut deliveries, &cursor, HERE, 1, &[consumer(2, 1)]), Some(0));
+    assert_eq!(sync_consumers(&mut deliveries, &cursor, HERE, 1, &[exclusive(1), consumer(2, 1)]), Some(1));
+    assert_eq!(sync_consumers(&mut deliveries, &cursor, HERE, 1, &[consumer(2, 1)]), Some(0), "the first is gone");
     assert_eq!(sync_consumers(&mut deliveries, &cursor, THERE, 1, &[exclusive(1)]), Some(1));
+    let departed = ConsumerState { gets: true, ..consumer(2, 0) };
+    assert_eq!(sync_consumers(&mut deliveries, &cursor, HERE, 1, &[exclusive(3), departed]), Some(0));
 }
 
 #[test]
