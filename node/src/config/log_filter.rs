@@ -3,9 +3,9 @@
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
 
-/// What holds where the filter says nothing. openraft logs every step of every group at `info`, and `raft_inner` logs an error
-/// for each call that meets a stopping group, though the caller gets that error and handles it.
-const BASE: &str = "warn,openraft=error,openraft::raft::raft_inner=off";
+/// What holds where the filter says nothing. openraft logs every step of every group at `info`. `raft_inner` and the
+/// heartbeat worker log an error whenever they meet a stopping group, as at the deletion of a queue.
+const BASE: &str = "warn,openraft=error,openraft::raft::raft_inner=off,openraft::core::heartbeat::worker=off";
 /// The crates that log.
 const TARGETS: [&str; 8] = ["flotilla", "model", "node", "openraft", "ractor", "raft", "storage", "wire"];
 
@@ -27,6 +27,15 @@ pub fn parse(text: &str) -> Result<EnvFilter, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn openraft_logs_errors_except_those_of_a_stopping_group() {
+        let subscriber = tracing_subscriber::fmt().with_env_filter(parse("info").unwrap()).finish();
+        tracing::subscriber::with_default(subscriber, || {
+            assert!(tracing::enabled!(target: "openraft::core::raft_core", tracing::Level::ERROR));
+            assert!(!tracing::enabled!(target: "openraft::core::heartbeat::worker", tracing::Level::ERROR));
+        });
+    }
 
     #[test]
     fn a_word_that_is_no_level_is_refused() {
