@@ -4,10 +4,10 @@ use axum::Json;
 use axum::extract::State;
 use model::controller::topology::DEFAULT_VHOST;
 use serde::Deserialize;
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 
 use super::operations::Nothing;
-use super::problem::{InBody, InPath, Problem};
+use super::problem::{InBody, InPath, InQuery, Problem};
 use crate::queues::{
     BindingReport, ExchangeDeclaration, ExchangeReport, PolicyDeclaration, PolicyReport, QueueDeclaration, QueueReport,
     VhostReport,
@@ -22,6 +22,16 @@ pub struct Deletion {
     vhost: Option<String>,
     /// Delete an exchange only if it is the source of no binding.
     if_unused: bool,
+}
+
+/// Narrows a list to one queue.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct OneQueue {
+    /// List only what belongs to the queue of this name.
+    queue: Option<String>,
+    /// The virtual host of that queue. The default is `/`.
+    vhost: Option<String>,
 }
 
 /// A virtual host to create.
@@ -39,9 +49,13 @@ impl Deletion {
 }
 
 /// The queues
-#[utoipa::path(get, path = "/v1/queues", tag = "queues", responses((status = 200, description = "By name", body = Vec<QueueReport>)))]
-pub async fn queues(State(rooms): State<Rooms>) -> Json<Vec<QueueReport>> {
-    Json(rooms.queues.queue_reports().await)
+#[utoipa::path(get, path = "/v1/queues", tag = "queues", params(OneQueue), responses((status = 200, description = "By name", body = Vec<QueueReport>)))]
+pub async fn queues(State(rooms): State<Rooms>, InQuery(only): InQuery<OneQueue>) -> Json<Vec<QueueReport>> {
+    let Some(name) = only.queue else { return Json(rooms.queues.queue_reports().await) };
+    match rooms.queues.queue(only.vhost.as_deref().unwrap_or(DEFAULT_VHOST), &name) {
+        Some(queue) => Json(vec![rooms.queues.queue_report(&queue).await]),
+        None => Json(Vec::new()),
+    }
 }
 
 /// Declares a queue; succeeds if an equivalent one exists
@@ -157,9 +171,12 @@ pub async fn delete_exchange(
 }
 
 /// The bindings
-#[utoipa::path(get, path = "/v1/bindings", tag = "queues", responses((status = 200, description = "By exchange and key", body = Vec<BindingReport>)))]
-pub async fn bindings(State(rooms): State<Rooms>) -> Json<Vec<BindingReport>> {
-    Json(rooms.queues.binding_reports())
+#[utoipa::path(get, path = "/v1/bindings", tag = "queues", params(OneQueue), responses((status = 200, description = "By exchange and key", body = Vec<BindingReport>)))]
+pub async fn bindings(State(rooms): State<Rooms>, InQuery(only): InQuery<OneQueue>) -> Json<Vec<BindingReport>> {
+    Json(match only.queue {
+        Some(name) => rooms.queues.binding_reports_of(only.vhost.as_deref().unwrap_or(DEFAULT_VHOST), name),
+        None => rooms.queues.binding_reports(),
+    })
 }
 
 /// Binds a queue or an exchange to an exchange

@@ -252,10 +252,12 @@ fn traffic(standing: &QueueStanding) -> String {
 }
 
 async fn describe(at: At<'_>, name: &str) -> anyhow::Result<()> {
-    let queues: Vec<QueueReport> = get(at.address, "/v1/queues").await?.json()?;
+    // An older node ignores the query and lists everything.
+    let query = format!("vhost={}&queue={}", segment(at.vhost), segment(name));
+    let queues: Vec<QueueReport> = get(at.address, &format!("/v1/queues?{query}")).await?.json()?;
     let found = queues.into_iter().find(|queue| queue.vhost == at.vhost && queue.name == name);
     let queue = found.ok_or_else(|| anyhow::anyhow!("there is no queue {name} in virtual host {}", at.vhost))?;
-    let mut bindings: Vec<BindingReport> = get(at.address, "/v1/bindings").await?.json()?;
+    let mut bindings: Vec<BindingReport> = get(at.address, &format!("/v1/bindings?{query}")).await?.json()?;
     let is_its = |kind, vhost: &str, to: &str| kind == DestinationKind::Queue && vhost == at.vhost && to == name;
     bindings.retain(|binding| is_its(binding.destination_type, &binding.vhost, &binding.destination));
     print(at.format, &json!({ "queue": queue, "bindings": bindings }), |_| {

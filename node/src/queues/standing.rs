@@ -51,7 +51,7 @@ impl Queues {
     /// The queues that are led here: all, or that of one group.
     pub fn queues_led_here(&self, of: Option<GroupId>) -> Vec<(Arc<Queue>, QueueStanding)> {
         let leaders = self.0.leaders();
-        let wanted = leaders.iter().filter(|(group, _)| of.is_none_or(|of| of == **group));
+        let wanted = of.map_or_else(|| leaders.range(..), |of| leaders.range(of..=of));
         let handles: Vec<_> = wanted.map(|(_, handle)| handle.clone()).collect();
         drop(leaders);
         let now = self.queue_now();

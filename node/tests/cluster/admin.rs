@@ -185,6 +185,12 @@ async fn declare(admin: SocketAddr) {
     assert_eq!(standing().await["counts"]["ready"], 0);
     let bindings = fetch(admin, "/v1/bindings").await.2;
     assert!(bindings.contains("\"key\":\"a.#\"") && bindings.contains("\"destination_type\":\"queue\""), "{bindings}");
+    for list in ["/v1/queues", "/v1/bindings"] {
+        for (query, count) in [("queue=q", 1), ("vhost=%2F&queue=q", 1), ("queue=x", 0), ("vhost=v&queue=q", 0)] {
+            let rows: Vec<Value> = serde_json::from_str(&fetch(admin, &format!("{list}?{query}")).await.2).unwrap();
+            assert_eq!(rows.len(), count, "{list}?{query}");
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -293,6 +293,14 @@ impl Queues {
         vhosts.flat_map(|(name, vhost)| vhost.bindings().map(move |one| BindingReport::of(name, one))).collect()
     }
 
+    /// The bindings of one queue, in the same order.
+    pub fn binding_reports_of(&self, vhost: &str, queue: String) -> Vec<BindingReport> {
+        let image = self.image();
+        let Some(topology) = image.topology.vhost(vhost) else { return Vec::new() };
+        let bindings = topology.bindings_to(&Destination::Queue(queue));
+        bindings.map(|binding| BindingReport::of(vhost, Binding::clone(binding))).collect()
+    }
+
     pub async fn declare_wanted_queue(&self, wanted: QueueDeclaration) -> Result<QueueReport, TopologyFailure> {
         let queue = self.declare_queue_of(wanted).await?;
         Ok(self.queue_report(&queue).await)
