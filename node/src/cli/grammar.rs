@@ -2,6 +2,7 @@
 //! A new command only names its own examples, as `after_help`; a test parses them.
 
 use std::ffi::OsString;
+use std::ops::Range;
 
 use clap::error::{ContextKind, ContextValue};
 use clap::{ArgMatches, Command};
@@ -58,17 +59,22 @@ fn synonyms(sets: &[&[&'static str]], word: &str, taken: &[String]) -> Vec<&'sta
     all.filter(|synonym| !taken.iter().any(|word| word == synonym)).collect()
 }
 
-/// Moves the shared options that stand before the noun behind it, where clap expects them.
-pub fn noun_first(root: &Command, words: Vec<OsString>) -> Vec<OsString> {
-    let mut leading = Vec::new();
-    let mut at = 1;
+/// The ids and places of the shared options that begin at word `at`, and the place of the word behind them.
+fn shared_options(words: &[OsString], mut at: usize) -> (Vec<(&'static str, Range<usize>)>, usize) {
+    let mut options = Vec::new();
     while let Some(word) = words.get(at).and_then(|word| word.to_str())
         && let Some((flag, id)) = SHARED.into_iter().find(|(flag, _)| word.starts_with(flag))
     {
         let end = at + if word == flag { 2 } else { 1 };
-        leading.push((id, at..end));
+        options.push((id, at..end));
         at = end;
     }
+    (options, at)
+}
+
+/// Moves the shared options that stand before the noun behind it, where clap expects them.
+pub fn noun_first(root: &Command, words: Vec<OsString>) -> Vec<OsString> {
+    let (mut leading, at) = shared_options(&words, 1);
     let Some(noun) = words.get(at) else { return words };
     let takes =
         |id: &str| root.find_subcommand(noun).is_some_and(|noun| noun.get_arguments().any(|flag| flag.get_id() == id));
@@ -82,9 +88,20 @@ pub fn noun_first(root: &Command, words: Vec<OsString>) -> Vec<OsString> {
     [&words[0], noun].into_iter().chain(options).chain(&words[at + 1..]).cloned().collect()
 }
 
+/// Repeats behind `consume` each `-o` that stands before it. That verb takes several, and clap drops the values before
+/// a verb if there is one behind it.
+fn outputs_together(words: Vec<OsString>) -> Vec<OsString> {
+    let (leading, verb) = shared_options(&words, 2);
+    if words.get(verb).is_none_or(|verb| verb != "consume") {
+        return words;
+    }
+    let outputs = leading.into_iter().filter(|(id, _)| *id == "output").flat_map(|(_, place)| &words[place]);
+    words[..=verb].iter().chain(outputs).chain(&words[verb + 1..]).cloned().collect()
+}
+
 /// Reads a command line; the first word is the program.
 pub fn parse(mut root: Command, words: Vec<OsString>) -> Result<ArgMatches, clap::Error> {
-    let words = noun_first(&root, words);
+    let words = outputs_together(noun_first(&root, words));
     root.try_get_matches_from_mut(&words).map_err(|mut error| {
         root.build();
         let command = words.iter().fold(&root, |command, word| command.find_subcommand(word).unwrap_or(command));

@@ -140,6 +140,8 @@ fn synonyms_and_options_before_the_noun_mean_the_same() {
         ("--admin a:1 -o json node ls", "node ls --admin a:1 -o json"),
         ("--admin=a:1 -b b:2 node ls", "node ls --admin a:1"),
         ("--bootstrap b:2 topic ls", "topic ls -b b:2"),
+        ("-o json topic consume t -o -5", "topic consume t -o json -o -5"),
+        ("topic --output=json -b b:2 consume t -o 7 -b c:3", "topic consume t -o json -o 7 -b c:3"),
     ] {
         assert_eq!(meaning(typed), meaning(meant));
     }
