@@ -50,3 +50,13 @@ fn replicas_come_and_go_and_every_node_finds_a_group() {
     sh.refuses("flotilla group describe a", "there is no group \"a\"");
     sh.cluster.stop();
 }
+
+#[test]
+fn a_decommissioned_node_gets_no_new_replica() {
+    let sh = Shell::start(4);
+    sh.awaits("flotilla node decommission 4 && echo begun", "begun");
+    sh.out("flotilla topic create t -p 1 -r 1");
+    sh.awaits("flotilla topic alter t -r 4 2>&1", "has 3 up and not decommissioned");
+    sh.awaits("flotilla topic alter t -r 3 --wait", "altered t");
+    sh.cluster.stop();
+}

@@ -10,7 +10,8 @@ use wire::kafka::messages::describe_configs::DescribeConfigsResource;
 use wire::kafka::messages::incremental_alter_configs::{AlterConfigsResource, AlterableConfig};
 use wire::kafka::messages::{
     AlterPartitionReassignmentsRequest, CreatePartitionsRequest, CreateTopicsRequest, CreateTopicsResponse,
-    DeleteTopicsRequest, DescribeConfigsRequest, IncrementalAlterConfigsRequest, ListPartitionReassignmentsRequest,
+    DeleteTopicsRequest, DescribeConfigsRequest, DescribeLogDirsRequest, IncrementalAlterConfigsRequest,
+    ListPartitionReassignmentsRequest,
 };
 
 use super::{Client, Error, text};
@@ -115,6 +116,14 @@ impl Client {
         response.responses.iter().flat_map(|topic| &topic.partitions).try_for_each(|answer| {
             Error::check_with(answer.error_code, answer.error_message.as_ref().map(|message| message.as_str()))
         })
+    }
+
+    /// Whether a broker has a log folder that is not cordoned (KIP-1066).
+    pub async fn takes_replicas(&self, broker: i32) -> Result<bool, Error> {
+        let request = DescribeLogDirsRequest { topics: Some(Vec::new()), ..Default::default() };
+        let response = self.broker(broker).await?.call(&request).await?;
+        Error::check(response.error_code)?;
+        Ok(response.results.iter().any(|folder| !folder.is_cordoned))
     }
 
     /// How many partitions of a topic have replicas on the move.

@@ -17,9 +17,14 @@ const POLL: Duration = Duration::from_millis(200);
 pub async fn change(client: &Client, topic: &str, replicas: u16, wait: bool) -> anyhow::Result<()> {
     client.partitions(topic, false).await?;
     ensure!(client.reassigning(topic).await? == 0, "replicas of {topic} are moving: try again when they have arrived");
-    let fleet = fleet(&client.metadata(None, false).await?);
+    let mut fleet = fleet(&client.metadata(None, false).await?);
+    for (id, node) in &mut fleet.nodes {
+        // Where a node does not answer, the controller decides.
+        node.takes = client.takes_replicas(id.0.cast_signed()).await.unwrap_or(true);
+    }
     let moves = plan_replication(&fleet, topic, replicas.into()).with_context(|| {
-        format!("{replicas} replicas need {replicas} nodes, and the cluster has {} up", fleet.nodes.len())
+        let nodes = fleet.nodes.values().filter(|node| node.takes).count();
+        format!("{replicas} replicas need {replicas} nodes, and the cluster has {nodes} up and not decommissioned")
     })?;
     if moves.is_empty() {
         return Ok(());

@@ -1,6 +1,8 @@
 //! DescribeLogDirs (35): bytes of this node's replicas and of the volume under them (KIP-113, KIP-827).
+//! The folder of a decommissioned node is cordoned: it takes no new replica (KIP-1066).
 use std::collections::{BTreeMap, BTreeSet};
 
+use model::controller::Duty;
 use wire::kafka::messages::describe_log_dirs::{
     DescribableLogDirTopic, DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
@@ -11,7 +13,9 @@ use crate::kafka::Call;
 
 pub(in crate::kafka) async fn answer(call: Call, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse {
     let wanted = request.topics.as_deref().map(wanted);
-    let results = call.rooms().cluster.log_dirs().into_iter().map(|dir| describe(dir, wanted.as_ref())).collect();
+    let is_cordoned = call.rooms().image().duty(call.rooms().node_id()) == Some(Duty::Leaving);
+    let result = |dir| DescribeLogDirsResult { is_cordoned, ..describe(dir, wanted.as_ref()) };
+    let results = call.rooms().cluster.log_dirs().into_iter().map(result).collect();
     DescribeLogDirsResponse { results, ..Default::default() }
 }
 
