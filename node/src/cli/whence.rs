@@ -5,19 +5,14 @@ use std::fmt;
 use std::time::Duration;
 
 use anyhow::bail;
-use jiff::Timestamp;
-use jiff::fmt::temporal::{DateTimeParser, Pieces};
-use jiff::tz::TimeZone;
 
 use super::output::{counted, time};
 use crate::client::{Client, Offsets, Start};
-use crate::config::units::{duration_in_words, parse_duration};
+use crate::config::units::{SECONDS, backwards, duration_in_words, parse_time, since_1970};
 use crate::seams::{Clock, SystemClock};
 
 const EXPECTED: &str = "earliest, latest, an offset, -5 for the last five records, a time ago such as 2h, \
     or a time such as 2026-01-31, 2026-01-31T12:00:00+01:00 or @ and ms since 1970 is expected";
-/// Numbers of ten digits: as seconds the years 2001 to 2286, as milliseconds the first months of 1970.
-const SECONDS: std::ops::Range<i64> = 1_000_000_000..10_000_000_000;
 
 /// A position in a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,73 +81,22 @@ pub fn whence(text: &str) -> Result<Whence, String> {
 }
 
 fn parse(text: &str, now_ms: i64) -> Result<Whence, String> {
-    let back =
-        text.strip_prefix("last").map(|rest| rest.trim_start_matches([' ', ':', '-'])).or(text.strip_prefix('-'));
-    if let Some(Ok(count)) = back.map(str::parse) {
+    if let Some(Ok(count)) = backwards(text).map(str::parse) {
         return Ok(Whence::Last(count));
     }
     if let Ok(offset @ 0..) = text.parse() {
         return Ok(Whence::At(Start::Offset(offset)));
     }
-    if let Ok(ago) = parse_duration(back.or(text.strip_suffix("ago")).unwrap_or(text)) {
-        let ago_ms = i64::try_from(ago.as_millis()).map_err(|_| EXPECTED)?;
-        return Ok(Whence::At(Start::Time(now_ms - ago_ms)));
-    }
     Ok(Whence::At(match text.to_ascii_lowercase().as_str() {
         "earliest" | "beginning" | "start" | "oldest" => Start::Earliest,
         "latest" | "end" | "newest" => Start::Latest,
-        "now" => Start::Time(now_ms),
-        // kcat writes `s@`.
-        _ => Start::Time(match text.strip_prefix('@').or(text.strip_prefix("s@")) {
-            Some(number) => since_1970(number.parse().map_err(|_| EXPECTED)?)?,
-            None => calendar(text)?.as_millisecond(),
-        }),
+        _ => Start::Time(parse_time(text, now_ms, EXPECTED)?),
     }))
-}
-
-/// Milliseconds of a number behind `@`.
-fn since_1970(number: i64) -> Result<i64, String> {
-    let ms = if SECONDS.contains(&number) { number * 1_000 } else { number };
-    match Timestamp::from_millisecond(ms) {
-        Ok(_) => Ok(ms),
-        Err(_) => Err(format!("@{number} is too long: seconds since 1970 have 10 digits, milliseconds 13")),
-    }
-}
-
-/// A date, perhaps a time, perhaps a zone. Without a zone it is UTC, so that a script means the same on every machine.
-fn calendar(text: &str) -> Result<Timestamp, String> {
-    let (moment, zone_word) = match text.rsplit_once(' ') {
-        Some((moment, word)) if !word.starts_with(|first: char| first.is_ascii_digit()) => (moment, Some(word)),
-        _ => (text, None),
-    };
-    let pieces = Pieces::parse(moment).map_err(|_| EXPECTED)?;
-    let own_zone = match pieces.to_numeric_offset() {
-        Some(offset) => Some(TimeZone::fixed(offset)),
-        None => pieces.to_time_zone().map_err(|error| error.to_string())?,
-    };
-    let zone = match (own_zone, zone_word) {
-        (Some(_), Some(_)) => return Err(format!("\"{text}\" has two time zones: give one")),
-        (None, Some(word)) => zone(word)?,
-        (own_zone, None) => own_zone.unwrap_or(TimeZone::UTC),
-    };
-    let on_the_clock = pieces.date().to_datetime(pieces.time().unwrap_or_default());
-    let not_once = |_| format!("clocks in that zone show {moment} twice or never: give an offset such as +01:00");
-    zone.to_ambiguous_timestamp(on_the_clock).unambiguous().map_err(not_once)
-}
-
-/// Abbreviations are refused: CST and IST each name three zones.
-fn zone(word: &str) -> Result<TimeZone, String> {
-    let zone = match word.to_ascii_lowercase().as_str() {
-        "utc" | "gmt" | "z" => Some(TimeZone::UTC),
-        "local" => TimeZone::try_system().ok(),
-        _ if word.starts_with(['+', '-']) || word.contains('/') => DateTimeParser::new().parse_time_zone(word).ok(),
-        _ => None,
-    };
-    zone.ok_or_else(|| format!("a time zone such as UTC, local, +01:00 or Europe/Berlin is expected, not \"{word}\""))
 }
 
 #[cfg(test)]
 mod tests {
+    use jiff::Timestamp;
     use rand::{Rng, SeedableRng, rngs::StdRng};
 
     use super::*;

@@ -2,6 +2,7 @@
 //! Owns the `Setting` trait. Invariant: `read(show(x)) == x`. Never guesses a unit: a duration without one is refused.
 
 mod duration;
+mod time;
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -9,6 +10,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 pub use duration::{duration_in_words, parse_duration, show_duration};
+pub use time::{SECONDS, backwards, parse_time, since_1970};
 
 /// A value as found in a source, before its meaning is known.
 #[derive(Clone, Debug, PartialEq)]
@@ -41,6 +43,18 @@ pub trait Setting: Sized {
 pub struct ByteSize(pub u64);
 
 const SIZE_UNITS: [(&str, u64); 4] = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
+
+/// Bytes for people: `1.2 MiB`.
+pub fn rounded_bytes(count: u64) -> String {
+    const SYMBOLS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
+    let mut value = count as f64;
+    let mut unit = 0;
+    while value >= 1024.0 && unit < SYMBOLS.len() - 1 {
+        value /= 1024.0;
+        unit += 1;
+    }
+    if unit == 0 { format!("{count} B") } else { format!("{value:.1} {}", SYMBOLS[unit]) }
+}
 
 impl From<usize> for ByteSize {
     fn from(bytes: usize) -> Self {
