@@ -6,7 +6,6 @@ mod configs;
 mod describe;
 mod foreign;
 mod groups;
-mod home;
 mod leaders;
 mod listener;
 mod management;
@@ -38,14 +37,14 @@ use crate::seams::{Listener, Stop};
 use listener::Peer;
 use problem::Problem;
 
-/// Serves HTTP on `listener` until `stop`; returns once every connection is closed.
+/// Serves the admin API and the routes of `console` on `listener` until `stop`; returns once every connection is closed.
 ///
 /// # Errors
 /// The listener itself failed.
-pub async fn serve(rooms: Rooms, listener: Box<dyn Listener>, stop: Stop) -> io::Result<()> {
+pub async fn serve(rooms: Rooms, console: Router<Rooms>, listener: Box<dyn Listener>, stop: Stop) -> io::Result<()> {
     let connections = listener::Connections::new(listener, rooms.metrics().clone());
     let signal = stop.clone();
-    let pages = management::ignoring_last_slash(routes(rooms)).into_make_service_with_connect_info::<Peer>();
+    let pages = management::ignoring_last_slash(routes(rooms, console)).into_make_service_with_connect_info::<Peer>();
     let server = axum::serve(connections, pages).with_graceful_shutdown(async move { signal.stopped().await });
     let grace = async {
         stop.stopped().await;
@@ -119,12 +118,12 @@ fn documented() -> OpenApiRouter<Rooms> {
         .routes(routes!(backups::end))
 }
 
-fn routes(rooms: Rooms) -> Router {
+fn routes(rooms: Rooms, console: Router<Rooms>) -> Router {
     let (pages, document) = documented().split_for_parts();
     let paths: Vec<&str> = document.paths.paths.keys().map(String::as_str).collect();
     let unknown = format!("no such page; there are {} /v1/openapi.json", paths.join(" "));
     pages
-        .route("/", get(home::page))
+        .merge(console)
         .route("/v1/openapi.json", get(async move || Json(document)))
         .merge(management::routes(rooms.clone()))
         .fallback(async move || Problem::not_found(unknown))

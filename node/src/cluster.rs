@@ -16,6 +16,7 @@ mod node_state;
 mod operations;
 mod questions;
 mod replicas;
+mod topics;
 mod types;
 mod view;
 

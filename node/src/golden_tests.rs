@@ -4,6 +4,7 @@ mod control;
 mod frames;
 mod questions;
 mod queues;
+mod tools;
 mod visits;
 
 #[path = "../../tests/golden.rs"]

@@ -16,6 +16,7 @@ pub mod cli;
 pub mod client;
 pub mod cluster;
 pub mod config;
+pub mod console;
 #[cfg(test)]
 mod golden_tests;
 pub mod groups;
@@ -32,5 +33,6 @@ pub mod seams;
 mod services;
 pub mod telemetry;
 mod throttle;
+pub mod tools;
 
 pub use run::{Addresses, Error, Node, run};

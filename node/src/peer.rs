@@ -16,6 +16,7 @@ mod opening;
 mod proof;
 pub mod questions;
 pub mod queues;
+pub mod tools;
 
 use std::collections::BTreeMap;
 use std::io;

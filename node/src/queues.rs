@@ -41,6 +41,7 @@ pub use gateway::{Got, Subscription};
 pub use operate::QueueChange;
 pub use pattern::Pattern;
 pub use peek::{MessageReport, PEEK_MAX, properties_view};
+pub(crate) use records::placed;
 pub use redrive::Redriven;
 pub use rules::{Policies, Rules};
 pub use topology::{

@@ -8,6 +8,7 @@ use crate::cluster::Cluster;
 use crate::groups::Groups;
 use crate::log::Log;
 use crate::queues::Queues;
+use crate::tools::Tools;
 
 /// Cheap to clone.
 #[derive(Clone)]
@@ -17,6 +18,7 @@ pub struct Rooms {
     pub queues: Queues,
     pub cluster: Cluster,
     pub backups: Backups,
+    pub tools: Tools,
 }
 
 impl Rooms {
@@ -27,7 +29,8 @@ impl Rooms {
         let groups = Groups::new(log.clone(), cluster.clone());
         let queues = Queues::new(log.clone(), cluster.clone());
         let backups = Backups::new(cluster.clone());
-        Self { log, groups, queues, cluster, backups }
+        let tools = Tools::new(log.clone(), cluster.clone(), groups.clone(), queues.clone());
+        Self { log, groups, queues, cluster, backups, tools }
     }
 }
 

@@ -25,7 +25,7 @@ use crate::rooms::Rooms;
 use crate::router::{AppendBudget, Router};
 use crate::seams::{Listener, Seams, Stop, Stopper};
 use crate::services::NodeServices;
-use crate::{admin, amqp, kafka};
+use crate::{admin, amqp, console, kafka};
 
 /// Between two attempts to register this node.
 const REGISTER_RETRY: Duration = Duration::from_millis(200);
@@ -348,6 +348,7 @@ impl Start {
         background.spawn(survey(self.rooms.clone()));
         background.spawn(self.rooms.cluster.clone().log_health());
         background.spawn(watch_disk(self.rooms.clone()));
+        background.spawn(self.rooms.tools.clone().keep_history());
         background.spawn(learn(self.peers.clone(), self.bootstrap.clone(), self.context.image.subscribe()));
         background.spawn(self.bootstrap.clone().refresh_addresses());
         let (rooms, stop) = (self.rooms.clone(), self.stop.clone());
@@ -364,7 +365,7 @@ impl Start {
         background.spawn(async move { cluster.run_operations().await });
         let queues = self.rooms.queues.clone();
         background.spawn(async move { queues.keep_queues().await });
-        let serve = admin::serve(self.rooms.clone(), listeners.admin, self.stop.clone());
+        let serve = admin::serve(self.rooms.clone(), console::routes(), listeners.admin, self.stop.clone());
         serving.spawn(async move { note("admin", serve.await) });
         // Each protocol has its own budget, so that publishers blocked by a full disk do not starve the other protocol.
         let budget = || Budget::new(limits.request_memory_bytes);

@@ -54,6 +54,7 @@ impl Services for NodeServices {
                 | Question::ConsumerGroup(_)
                 | Question::Rebalance { .. } => rooms.groups.answer(question).await,
                 Question::Queues(_) | Question::Channels(_) => rooms.queues.answer(question).await,
+                Question::Tools(_) => rooms.tools.answer(question).await,
                 Question::HandOver { .. }
                 | Question::Quorum(_)
                 | Question::Sizes

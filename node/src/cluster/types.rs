@@ -7,6 +7,7 @@ pub enum ListenerKind {
     Kafka,
     Admin,
     Peer,
+    Amqp,
 }
 
 /// One Raft group, as its replica on this node sees it.

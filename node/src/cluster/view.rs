@@ -22,6 +22,7 @@ impl ListenerKind {
             ListenerKind::Kafka => "kafka",
             ListenerKind::Admin => "admin",
             ListenerKind::Peer => "peer",
+            ListenerKind::Amqp => "amqp",
         }
     }
 }

@@ -11,6 +11,7 @@ use crate::peer::questions::{
     Answered, Channels, ConnectionReport, ConsumerGroup, GroupMember, GroupStanding, Member, NodeState, PartitionLag,
     Place, Question, Quorum, Rebalanced,
 };
+use crate::peer::tools;
 
 const GROUP: GroupId = GroupId(1024);
 
@@ -31,6 +32,7 @@ fn questions() {
             State: Question::State;
             Channels: Question::Channels(Some(GROUP));
             ConsumerGroup: Question::ConsumerGroup("readers".to_owned());
+            Tools: Question::Tools(tools::Request::DeadLetterRoutes);
         });
     });
 }
@@ -54,6 +56,7 @@ fn answers() {
             Image: Answered::Image;
             State: Answered::State(node_state());
             Channels: Answered::Channels(channels());
+            Tools: Answered::Tools(tools::Response::Done);
         });
     });
 }

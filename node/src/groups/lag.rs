@@ -87,6 +87,21 @@ impl Groups {
 
     /// The groups that this node coordinates.
     pub async fn groups_coordinated_here(&self) -> Vec<ConsumerGroup> {
+        let mut groups = self.reports_here();
+        self.look_up(&mut groups, |row| row.committed).await;
+        let mut lags = self.0.lags.lock().unwrap_or_else(PoisonError::into_inner);
+        *lags = grow(&mut groups, &lags);
+        groups.into_iter().map(|report| report.group).collect()
+    }
+
+    /// The groups that this node coordinates, with lags in records only. No leader reads its log for that.
+    pub(crate) async fn record_lags_here(&self) -> Vec<ConsumerGroup> {
+        let mut groups = self.reports_here();
+        self.look_up(&mut groups, |_| Some(i64::MAX)).await;
+        groups.into_iter().map(|report| report.group).collect()
+    }
+
+    fn reports_here(&self) -> Vec<Report> {
         let mut groups = Vec::new();
         for local in self.router.locals().into_iter().filter(|local| local.shard().is_some() && local.role().is_leader)
         {
@@ -94,17 +109,14 @@ impl Groups {
                 .raft()
                 .coordinator(|machine| groups.extend(machine.groups().map(|(id, group)| self.report(id, group))));
         }
-        self.look_up(&mut groups).await;
-        let mut lags = self.0.lags.lock().unwrap_or_else(PoisonError::into_inner);
-        *lags = grow(&mut groups, &lags);
-        groups.into_iter().map(|report| report.group).collect()
+        groups
     }
 
     /// The report of one group coordinated here; empty if the group does not exist.
     pub(super) async fn group_coordinated_here(&self, id: &str) -> Result<Vec<ConsumerGroup>, String> {
         let report = self.read_group(id, |group| group.map(|group| self.report(id, group))).await;
         let mut report = report.map_err(|denied| denied.to_string())?;
-        self.look_up(report.as_mut_slice()).await;
+        self.look_up(report.as_mut_slice(), |row| row.committed).await;
         let mut lags = self.0.lags.lock().unwrap_or_else(PoisonError::into_inner);
         let samples = grow(report.as_mut_slice(), &lags);
         lags.extend(samples);
@@ -182,12 +194,12 @@ impl Groups {
         Report { group, rows }
     }
 
-    /// Queries the partitions' leaders and fills in the ends and lags.
-    async fn look_up(&self, groups: &mut [Report]) {
+    /// Queries the partitions' leaders and fills in the ends and lags. The lag in seconds is the age of the record at `aged`.
+    async fn look_up(&self, groups: &mut [Report], aged: fn(&PartitionLag) -> Option<i64>) {
         let mut by_leader = BTreeMap::<NodeId, Vec<Wanted>>::new();
         for (index, Report { group, rows }) in groups.iter().enumerate() {
             for (row, (spot, _)) in rows.iter().enumerate() {
-                if let Some(wanted) = self.wanted(*spot, group.partitions[row].committed, (index, row)) {
+                if let Some(wanted) = self.wanted(*spot, aged(&group.partitions[row]), (index, row)) {
                     by_leader.entry(wanted.leader).or_default().push(wanted);
                 }
             }

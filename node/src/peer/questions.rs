@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::channels::{ChannelReport, ConsumerKey};
 use super::queues::QueueStanding;
+use super::tools;
 use crate::seams::formats::{BASELINE, NODE_STATE};
 
 const QUESTION_BYTES_MAX: usize = 64 << 10;
@@ -58,6 +59,7 @@ pub enum Question {
     Channels(Option<GroupId>),
     /// The consumer group of this id; answered by `ConsumerGroups` with one group or none. Asked from storage level 3 on.
     ConsumerGroup(String),
+    Tools(tools::Request),
 }
 
 /// The answer to the [`Question`] of the same name.
@@ -85,6 +87,7 @@ pub enum Answered {
     Image,
     State(NodeState),
     Channels(Channels),
+    Tools(tools::Response),
 }
 
 /// The version of a node and what it uses of its machine. A figure that the system does not give is null.
@@ -272,7 +275,7 @@ impl Question {
     /// The first peer format that has this question. An older node would end the connection on it.
     pub fn since(&self) -> u16 {
         match self {
-            Self::State | Self::Channels(_) | Self::ConsumerGroup(_) => NODE_STATE,
+            Self::State | Self::Channels(_) | Self::ConsumerGroup(_) | Self::Tools(_) => NODE_STATE,
             _ => BASELINE,
         }
     }

@@ -289,7 +289,7 @@ impl Leader {
         let now = self.now();
         let handle = self.handle.clone();
         let deadline = self.deadline(now);
-        if !matches!(command, Command::Peek { .. } | Command::Missing(_)) {
+        if !matches!(command, Command::Peek { .. } | Command::View { .. } | Command::Missing(_)) {
             self.timers.used = Instant::now();
         }
         match command {
@@ -332,6 +332,9 @@ impl Leader {
             Command::Peek { from, count, responder } => {
                 let peeked = handle.cursor(|cursor| self.deliveries.peek(cursor, from, count, now));
                 let _gone = responder.send(peeked.map_or(Response::NotHere, Response::Peeked));
+            }
+            Command::View { from, count, responder } => {
+                handle.cursor(|cursor| drop(responder.send(self.deliveries.view(cursor, from, count, now))));
             }
             Command::Seek { to, responder } => self.pending.change(Change::Seek(to), responder),
         }

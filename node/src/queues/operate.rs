@@ -8,7 +8,10 @@ use utoipa::ToSchema;
 use super::Queues;
 use super::leader::{Command, Handle};
 use super::types::{ConsumeError, QueueCounts};
+use crate::base::Error;
+use crate::log::bounds;
 use crate::peer::queues::{Request, Response, SeekTo};
+use crate::router::LocalPartition;
 
 /// What a change did to a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -38,20 +41,23 @@ impl Queues {
         }
     }
 
+    /// The offset of a position in a local log.
+    pub(crate) async fn offset_of(&self, local: &LocalPartition, position: SeekTo) -> Result<i64, Error> {
+        let bounds = bounds(local)?;
+        Ok(match position {
+            SeekTo::Start => bounds.log_start,
+            SeekTo::End => bounds.high_watermark,
+            SeekTo::Offset(offset) => offset.clamp(bounds.log_start, bounds.high_watermark),
+            SeekTo::TimeMs(time) => match self.0.log.first_from(local, time).await?.offset {
+                ..0 => bounds.high_watermark,
+                offset => offset,
+            },
+        })
+    }
+
     /// Resolves the offset on the leader and passes it to the loop.
     pub(super) async fn seek_here(&self, handle: &Handle, to: SeekTo) -> Response {
-        let ends = handle.local.raft().partition(|machine| (machine.log_start(), machine.high_watermark()));
-        let Some((start, end)) = ends else { return Response::NotHere };
-        let to = match to {
-            SeekTo::Start => start,
-            SeekTo::End => end,
-            SeekTo::Offset(offset) => offset.clamp(start, end),
-            SeekTo::TimeMs(time) => match self.0.log.first_from(&handle.local, time).await {
-                Ok(found) if found.offset >= 0 => found.offset,
-                Ok(_) => end,
-                Err(_) => return Response::NotHere,
-            },
-        };
+        let Ok(to) = self.offset_of(&handle.local, to).await else { return Response::NotHere };
         handle.ask(|responder| Command::Seek { to, responder }).await
     }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
+use model::GroupId;
 use model::controller::topology::Queue;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
@@ -18,6 +19,7 @@ use super::leader::Handle;
 use super::types::ConsumeError;
 use crate::base::message::{Content, record};
 use crate::peer::queues::{PeekState, Peeked, Request, Response};
+use crate::peer::tools::CursorView;
 
 /// Messages per request.
 pub const PEEK_MAX: usize = 1_000;
@@ -71,6 +73,12 @@ impl Queues {
             report(peeked, batch, &queue.name, with_body)
         };
         Ok(peeked.iter().filter_map(report).collect())
+    }
+
+    /// The cursor of a queue, if it is led here.
+    pub(crate) async fn view_here(&self, queue: GroupId, from: i64, count: usize) -> Option<CursorView> {
+        let handle = self.0.leaders().get(&queue).cloned()?;
+        handle.view(from, count).await
     }
 
     /// Adds the batches to a peek's response, and drops messages that the log does not have.

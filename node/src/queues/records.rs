@@ -14,9 +14,9 @@ use crate::router::LocalPartition;
 const GAP_MAX: i64 = 64;
 
 #[derive(Debug, Default)]
-pub(super) struct Found {
+pub(crate) struct Found {
     /// By offset: the base offset of its batch, and the batch as clients get it.
-    pub(super) batches: BTreeMap<i64, (i64, Bytes)>,
+    pub(crate) batches: BTreeMap<i64, (i64, Bytes)>,
     /// Offsets that the log does not have.
     pub(super) missing: Vec<i64>,
     /// Offsets from here on exceeded the byte limit and were not read.
@@ -69,7 +69,7 @@ impl Queues {
     ///
     /// # Errors
     /// The log cannot be read, or not now.
-    pub(super) async fn records(
+    pub(crate) async fn records(
         &self,
         local: &LocalPartition,
         wanted: &[i64],
@@ -103,7 +103,7 @@ impl Queues {
 }
 
 /// The batch as clients get it: base offset and leader epoch lie outside the checksum.
-fn placed(batch: &StoredBatch) -> Bytes {
+pub(crate) fn placed(batch: &StoredBatch) -> Bytes {
     let mut bytes = BytesMut::from(&batch.bytes[..]);
     if bytes.len() >= 16 {
         bytes[..8].copy_from_slice(&batch.base_offset.to_be_bytes());

@@ -56,11 +56,22 @@ impl Queues {
         to: Option<&Arc<Queue>>,
         limit: u64,
     ) -> Result<Redriven, ConsumeError> {
+        self.redrive_at(from, to, limit, None).await
+    }
+
+    /// Like `redrive`, with at most `max_rate` messages per second.
+    pub async fn redrive_at(
+        &self,
+        from: &Arc<Queue>,
+        to: Option<&Arc<Queue>>,
+        limit: u64,
+        max_rate: Option<u32>,
+    ) -> Result<Redriven, ConsumeError> {
         let before = self.counts(from).await?;
         let mut redrive = Redrive { queues: self, from, to, moved: 0, stayed: BTreeMap::new() };
         let wanted = limit.min(before.ready);
         if wanted > 0 {
-            redrive.run(wanted).await?;
+            redrive.run(wanted, max_rate).await?;
         }
         let Redrive { moved, stayed, .. } = redrive;
         let after = self.settled_counts(from, before, moved).await?;
@@ -89,10 +100,10 @@ impl Queues {
 
 impl Redrive<'_> {
     /// Takes messages and moves them, until `wanted` were looked at or no more come.
-    async fn run(&mut self, wanted: u64) -> Result<(), ConsumeError> {
+    async fn run(&mut self, wanted: u64, max_rate: Option<u32>) -> Result<(), ConsumeError> {
         let credit = u32::try_from(wanted.min(HELD_MAX)).unwrap_or(u32::MAX);
         let tag_for_humans = "flotilla queue redrive".to_owned();
-        let spec = ConsumerSpec { credit, tag_for_humans, ..ConsumerSpec::default() };
+        let spec = ConsumerSpec { credit, max_rate, tag_for_humans, ..ConsumerSpec::default() };
         let (events, mut inbox) = mpsc::channel(1);
         let subscription = self.queues.consume(self.from, spec, events).await?;
         let until = Instant::now() + REDRIVE_TIME;

@@ -2,7 +2,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::world::{World, ready};
+use crate::world::{World, ready, topic};
 use model::PartitionIndex;
 use model::assign::Spot;
 use model::coordinator::{Command, Commit, Offset, Reply, Who};
@@ -45,14 +45,24 @@ async fn requests_are_measured_by_page_and_strange_ones_together() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_link_of_the_start_page_leads_to_a_page() {
-    let node = World::new(1, 1).start(1).await;
-    ready(node.rooms()).await;
-    let admin = node.addresses().admin;
-    let (_, media, page) = fetch(admin, "/").await;
-    assert!(media.starts_with("text/html") && page.contains("href=\"v1/queues\""), "{page}");
-    for link in page.split("href=\"").skip(1).filter_map(|rest| rest.split('"').next()) {
-        assert_eq!(fetch(admin, &format!("/{link}")).await.0, 200, "{link}");
+async fn the_console_says_what_a_node_of_an_older_build_cannot_tell() {
+    let mut world = World::new(3, 3);
+    world.formats.insert(3, Formats { newest: 15, ..Formats::OURS });
+    let nodes = world.found().await;
+    topic(&nodes.iter().map(|node| node.rooms()).collect::<Vec<_>>(), "mixed", 3, 1).await;
+    let admin = nodes[0].addresses().admin;
+    let until = tokio::time::Instant::now() + crate::world::PATIENCE;
+    loop {
+        let mut pages = String::new();
+        for partition in 0..3 {
+            pages += &fetch(admin, &format!("/console/records?topic=mixed&from=0&partition={partition}")).await.2;
+        }
+        let words = ["The search is complete.", "can answer this once it is upgraded", "Node 3 runs an older version."];
+        if words.map(|words| pages.matches(words).count()) == [2, 1, 3] {
+            break;
+        }
+        assert!(tokio::time::Instant::now() < until, "{pages}");
+        tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 

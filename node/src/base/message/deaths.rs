@@ -121,6 +121,13 @@ impl Content {
         !deaths[..=last_there].iter().any(|entry| has(entry, "reason", "rejected"))
     }
 
+    /// The queue and the reason of the newest death.
+    pub fn last_death(&self) -> Option<[String; 2]> {
+        let death = entries(&self.properties.read().headers?).into_iter().next()?;
+        let text = |name: &str| Some(death.get(name).and_then(as_key)?.to_string_lossy().into_owned());
+        Some([text("queue")?, text("reason")?])
+    }
+
     /// Restores the exchange and routing key from the newest death, and returns the queue of that death. `x-death` stays.
     #[must_use]
     pub fn revived(mut self) -> (Self, Option<String>) {

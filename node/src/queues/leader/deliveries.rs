@@ -48,6 +48,12 @@ struct Consumer {
     gets: bool,
 }
 
+impl Consumer {
+    fn key(&self) -> ConsumerKey {
+        ConsumerKey { gateway: self.gateway, number: self.number }
+    }
+}
+
 /// A node with consumers.
 struct Gateway {
     attachment: Attachment,
@@ -180,7 +186,7 @@ impl Deliveries {
             oldest_since: self.dispatch.next_deadline().map(|deadline| deadline.saturating_sub(timeout_ms)),
             delivered: self.sent.all,
             redelivered: self.sent.again,
-            single_active: active.map(|active| ConsumerKey { gateway: active.gateway, number: active.number }),
+            single_active: active.map(Consumer::key),
         }
     }
 
@@ -403,6 +409,15 @@ impl Deliveries {
     /// Whether the message is held, or its settlement awaits the commit.
     pub(super) fn is_taken(&self, offset: i64) -> bool {
         self.dispatch.is_taken(offset)
+    }
+
+    pub(super) fn holder(&self, offset: i64) -> Option<ConsumerKey> {
+        self.consumers.get(&self.dispatch.holder(offset)?).map(Consumer::key)
+    }
+
+    /// How many messages each consumer holds.
+    pub(super) fn held(&self) -> Vec<(ConsumerKey, usize)> {
+        self.consumers.iter().map(|(id, consumer)| (consumer.key(), self.dispatch.count_of(*id))).collect()
     }
 
     /// Gives messages to consumers: to those of the highest priority first.

@@ -17,6 +17,7 @@ use super::recent::Recent;
 use super::shown::{Meter, Shown};
 use crate::peer::channels::ConsumerKey;
 use crate::peer::queues::{Attachment, ConsumerState, Deaths, QueueStanding, QueueTraffic, Response, Settled};
+use crate::peer::tools::CursorView;
 use crate::router::LocalPartition;
 
 /// The one cursor of a queue.
@@ -69,6 +70,11 @@ pub(in crate::queues) enum Command {
         from: i64,
         count: usize,
         responder: ReplySender,
+    },
+    View {
+        from: i64,
+        count: usize,
+        responder: oneshot::Sender<CursorView>,
     },
     Seek {
         to: i64,
@@ -146,6 +152,12 @@ impl Handle {
         let (responder, answer) = oneshot::channel();
         let queued = self.commands.try_send(command(responder)).is_ok();
         Box::pin(async move { if queued { answer.await.unwrap_or(Response::NotHere) } else { Response::NotHere } })
+    }
+
+    pub(in crate::queues) async fn view(&self, from: i64, count: usize) -> Option<CursorView> {
+        let (responder, view) = oneshot::channel();
+        self.commands.try_send(Command::View { from, count, responder }).ok()?;
+        view.await.ok()
     }
 
     /// Tells that records are not in the log any more.
@@ -233,7 +245,7 @@ impl Command {
             | Command::Seek { responder, .. }
             | Command::Purge(responder)
             | Command::Count(responder) => drop(responder.send(Response::NotHere)),
-            Command::Missing(_) => {}
+            Command::View { .. } | Command::Missing(_) => {}
         }
     }
 }

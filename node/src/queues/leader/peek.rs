@@ -1,27 +1,62 @@
 //! Lists a queue's messages with their states, without delivering them.
-use model::cursor::ackset::AckSet;
+
+use model::cursor::ackset::{AckSet, State};
 
 use super::Now;
 use super::deliveries::Deliveries;
 use crate::peer::queues::{PeekState, Peeked};
+use crate::peer::tools::{CursorView, MessageView, Stretch};
+
+/// The most stretches of a strip from the floor on.
+const STRETCHES: i64 = 80;
+/// The most stretches of settled messages before the floor.
+const SETTLED_STRETCHES: i64 = 16;
+/// The most messages looked at in a stretch, since deliveries wait meanwhile.
+const SAMPLES: u64 = 64;
+/// The place of settled messages in [`Stretch::states`].
+const SETTLED: usize = 4;
 
 impl Deliveries {
     /// Up to `count` messages from `from` on, in the order of the log.
     pub(super) fn peek(&self, cursor: &AckSet, from: i64, count: usize, now: Now) -> Vec<Peeked> {
         let there = cursor.pinned(from, cursor.state().next).flat_map(|(from, to)| from..to);
-        let peeked = |offset| {
-            let exception = cursor.exception(offset);
-            let state = match exception.not_before {
-                _ if exception.dead.is_some() => PeekState::Dead,
-                _ if self.is_taken(offset) => PeekState::Unacked,
-                Some(time) if time > now.wall => PeekState::Delayed,
-                _ => PeekState::Ready,
-            };
-            let expires_at = cursor.expires_at(offset);
-            let failures = exception.failures;
-            let not_before = exception.not_before;
-            Peeked { offset, state, failures, not_before, expires_at, part: 0 }
+        there.take(count).map(|offset| self.peeked(cursor, offset, now)).collect()
+    }
+
+    /// Like `peek`, with the holders and the strip; without records.
+    pub(super) fn view(&self, cursor: &AckSet, from: i64, count: usize, now: Now) -> CursorView {
+        let State { start, floor, next, .. } = *cursor.state();
+        let length = ((next - floor + STRETCHES - 1) / STRETCHES).max(1);
+        let stretch = |index: i64| {
+            let from = (floor + index * length).max(start);
+            let end = (floor + (index + 1) * length).min(next);
+            let mut states = [0; 5];
+            for offset in (from..end).step_by(length.unsigned_abs().div_ceil(SAMPLES) as usize) {
+                let is_open = cursor.is_live(offset) || cursor.exception(offset).dead.is_some();
+                states[if is_open { self.peeked(cursor, offset, now).state as usize } else { SETTLED }] += 1;
+            }
+            (from < end).then_some(Stretch { from, end, states })
         };
-        there.take(count).map(peeked).collect()
+        let message = |peeked: Peeked| MessageView { peeked, holder: self.holder(peeked.offset), record: None };
+        CursorView {
+            start,
+            strip: (-SETTLED_STRETCHES..STRETCHES).filter_map(stretch).collect(),
+            messages: self.peek(cursor, from.min(next), count, now).into_iter().map(message).collect(),
+            held: self.held(),
+        }
+    }
+
+    fn peeked(&self, cursor: &AckSet, offset: i64, now: Now) -> Peeked {
+        let exception = cursor.exception(offset);
+        let state = match exception.not_before {
+            _ if exception.dead.is_some() => PeekState::Dead,
+            _ if self.is_taken(offset) => PeekState::Unacked,
+            Some(time) if time > now.wall => PeekState::Delayed,
+            _ => PeekState::Ready,
+        };
+        let expires_at = cursor.expires_at(offset);
+        let failures = exception.failures;
+        let not_before = exception.not_before;
+        Peeked { offset, state, failures, not_before, expires_at, part: 0 }
     }
 }

@@ -1,0 +1,125 @@
+//! The pages that change something. Each goes from its form, if it has fields, to a plan, which is confirmed once.
+//! Invariant: an action changes nothing unless [`Visit::is_confirmed`].
+
+mod cluster;
+mod groups;
+mod messages;
+mod queues;
+mod topology;
+
+use futures::future::BoxFuture;
+use maud::{Markup, html};
+
+use super::frame::Page;
+use super::visit::{Result, Visit};
+use super::widgets::{button, problem};
+
+pub struct Action {
+    name: &'static str,
+    title: &'static str,
+    section: &'static str,
+    fields: &'static [Field],
+    run: for<'a> fn(&'a Visit) -> BoxFuture<'a, Result<Step>>,
+}
+
+/// A parameter's name and label, then a hint or the choices.
+enum Field {
+    Line(&'static str, &'static str, &'static str),
+    Lines(&'static str, &'static str, &'static str),
+    Choice(&'static str, &'static str, &'static [&'static str]),
+}
+
+enum Step {
+    /// What the action would do. Inputs in it are sent with the confirmation.
+    Plan(Markup),
+    /// A plan that loses or skips data.
+    Warning(Markup),
+    /// A part is done, and the browser asks for the next with the inputs in this.
+    Progress(Markup),
+    /// What was done, and the page that shows it.
+    Done(String, String),
+}
+
+pub fn find(name: &str) -> Option<&'static Action> {
+    let all = [cluster::ACTIONS, groups::ACTIONS, messages::ACTIONS, queues::ACTIONS, topology::ACTIONS];
+    all.into_iter().flatten().find(|action| action.name == name)
+}
+
+impl Action {
+    pub async fn page(&self, visit: &Visit) -> Page {
+        let is_filled = self.fields.is_empty() || matches!(visit.text("step"), "plan" | "do");
+        let step = if is_filled { Some((self.run)(visit).await) } else { None };
+        let trigger = if matches!(step, Some(Ok(Step::Progress(_)))) { "load" } else { "submit" };
+        let content = match step {
+            None => self.form(visit),
+            Some(Err(failure)) => html! { (problem(&failure.words)) (self.form(visit)) },
+            Some(Ok(Step::Plan(plan))) => self.plan(visit, plan, "primary"),
+            Some(Ok(Step::Warning(plan))) => self.plan(visit, plan, "danger"),
+            Some(Ok(Step::Progress(progress))) => {
+                html! { (self.filled(visit)) (hidden("step", "do")) (progress) p { (button(self.section, "Stop")) } }
+            }
+            Some(Ok(Step::Done(words, next))) => {
+                html! { p.notice.good role="status" { (words) } p { (button(&next, "Continue")) } }
+            }
+        };
+        let body = html! {
+            form.card.action tabindex="-1" hx-post=(visit.with(&[])) hx-trigger=(trigger) hx-sync="this:drop"
+                hx-select=".action" hx-swap="outerHTML" { (content) }
+        };
+        let subject =
+            ["vhost", "queue", "group", "topic", "exchange"].into_iter().filter_map(|name| visit.query.get(name));
+        let title = subject.fold(self.title.to_owned(), |title, name| format!("{title} · {name}"));
+        Page::still(self.section, &title, html! {}, body)
+    }
+
+    fn form(&self, visit: &Visit) -> Markup {
+        html! {
+            @for field in self.fields {
+                @match field {
+                    Field::Line(name, label, hint) => {
+                        label { (label) input name=(name) value=(visit.text(name)); small { (hint) } }
+                    }
+                    Field::Lines(name, label, hint) => {
+                        // A browser drops the first line break of a text area.
+                        label { (label) textarea name=(name) rows="4" { "\n" (visit.text(name)) } small { (hint) } }
+                    }
+                    Field::Choice(name, label, choices) => {
+                        label { (label) select name=(name) {
+                            @for choice in *choices { option selected[*choice == visit.text(name)] { (choice) } }
+                        } }
+                    }
+                }
+            }
+            p.controls { button.primary name="step" value="plan" { "Review" } (button(self.section, "Back")) }
+        }
+    }
+
+    fn plan(&self, visit: &Visit, plan: Markup, tone: &str) -> Markup {
+        html! {
+            h2 { "What will happen" }
+            (self.filled(visit))
+            (plan)
+            p.controls {
+                button class=(tone) name="step" value="do" { (self.title) }
+                @if !self.fields.is_empty() { button name="step" value="form" { "Change" } }
+                (button(self.section, "Back"))
+            }
+        }
+    }
+
+    fn filled(&self, visit: &Visit) -> Markup {
+        let name = |field: &Field| match *field {
+            Field::Line(name, ..) | Field::Lines(name, ..) | Field::Choice(name, ..) => name,
+        };
+        html! { @for name in self.fields.iter().map(name) { (hidden(name, visit.text(name))) } }
+    }
+}
+
+/// Of two inputs with one name, the later counts.
+fn hidden(name: &str, value: &str) -> Markup {
+    html! { input type="hidden" name=(name) value=(value); }
+}
+
+fn paragraph(words: String) -> Markup {
+    html! { p { (words) } }
+}

@@ -1,0 +1,124 @@
+//! Rebalances the cluster, drains nodes and steers operations.
+
+use maud::html;
+use model::NodeId;
+use model::controller::OperationState;
+
+use super::Field::Choice;
+use super::{Action, Step, paragraph};
+use crate::cluster::NodeReport;
+use crate::console::text::{bytes, counted, url};
+use crate::console::visit::{Failure, Result, Visit};
+use crate::console::widgets::{moves, numbers, table};
+
+const LEADERS_ONLY: &str = "leaders only";
+
+pub(super) const ACTIONS: &[Action] = &[
+    Action {
+        name: "rebalance",
+        title: "Rebalance",
+        section: "operations",
+        fields: &[Choice("what", "Balance", &["replicas and leaders", LEADERS_ONLY])],
+        run: |visit| Box::pin(rebalance(visit)),
+    },
+    Action { name: "drain", title: "Drain", section: "operations", fields: &[], run: |visit| Box::pin(drain(visit)) },
+    Action {
+        name: "undrain",
+        title: "Undrain",
+        section: "operations",
+        fields: &[],
+        run: |visit| Box::pin(undrain(visit)),
+    },
+    Action {
+        name: "pause",
+        title: "Pause",
+        section: "operations",
+        fields: &[],
+        run: |visit| Box::pin(steer(visit, OperationState::Paused, "starts no further moves")),
+    },
+    Action {
+        name: "resume",
+        title: "Resume",
+        section: "operations",
+        fields: &[],
+        run: |visit| Box::pin(steer(visit, OperationState::Running, "goes on")),
+    },
+    Action {
+        name: "cancel",
+        title: "Cancel operation",
+        section: "operations",
+        fields: &[],
+        run: |visit| Box::pin(steer(visit, OperationState::Cancelled, "ends, and reverts unfinished moves")),
+    },
+];
+
+async fn rebalance(visit: &Visit) -> Result<Step> {
+    let leaders_only = visit.text("what") == LEADERS_ONLY;
+    if visit.is_confirmed() {
+        return Ok(begun(visit.cluster.rebalance(leaders_only).await?));
+    }
+    let plan = visit.cluster.plan_rebalance(leaders_only).await;
+    let loads = html! {
+        @for (node, after) in &plan.after {
+            @let before = plan.before.get(node).copied().unwrap_or_default();
+            tr {
+                td { "Node " (node) }
+                (numbers(&[
+                    format!("{} → {}", before.leaders, after.leaders),
+                    format!("{} → {}", before.replicas, after.replicas),
+                    format!("{} → {}", bytes(before.bytes), bytes(after.bytes)),
+                ]))
+            }
+        }
+    };
+    Ok(Step::Plan(html! {
+        p { "Moves " (counted(plan.moves.len() as u64, "partition")) " and copies " (bytes(plan.bytes())) "." }
+        @if let Some(stay) = plan.stays.first() {
+            p { (plan.stays.len()) " cannot move, such as " (stay.topic) "-" (stay.index) ": " (stay.why) "." }
+        }
+        (table(&["Node", "#Leaders", "#Replicas", "#Size"], "", loads))
+        (moves(&mut plan.moves.iter()))
+    }))
+}
+
+async fn drain(visit: &Visit) -> Result<Step> {
+    let NodeReport { id, leads, .. } = node(visit)?;
+    let operation = visit.cluster.drain(id, !visit.is_confirmed()).await?;
+    if visit.is_confirmed() {
+        return Ok(begun(operation));
+    }
+    let leads = counted(leads as u64, "leadership");
+    Ok(Step::Plan(paragraph(format!("Node {id} hands over {leads} and keeps its data. It can then be stopped."))))
+}
+
+async fn undrain(visit: &Visit) -> Result<Step> {
+    let id = node(visit)?.id;
+    let words = format!("Node {id} may lead partitions again.");
+    if !visit.is_confirmed() {
+        return Ok(Step::Plan(paragraph(words)));
+    }
+    visit.cluster.restore(id).await?;
+    Ok(Step::Done(words, url("", &[])))
+}
+
+async fn steer(visit: &Visit, to: OperationState, effect: &str) -> Result<Step> {
+    let id = visit.number::<u64>("operation")?.filter(|id| visit.image().operations.contains_key(id));
+    let id = id.ok_or_else(|| Failure::missing("operation", visit.text("operation")))?;
+    let words = format!("Operation {id} {effect}.");
+    if !visit.is_confirmed() {
+        return Ok(Step::Plan(paragraph(words)));
+    }
+    visit.cluster.steer(id, to).await?;
+    Ok(Step::Done(words, url("operations", &[])))
+}
+
+fn node(visit: &Visit) -> Result<NodeReport> {
+    let id = visit.number("node")?.map(NodeId);
+    let found = visit.cluster.nodes().into_iter().find(|node| Some(node.id) == id);
+    found.ok_or_else(|| Failure::missing("node", visit.text("node")))
+}
+
+fn begun(operation: Option<u64>) -> Step {
+    let words = operation.map_or("There is nothing to do.".to_owned(), |id| format!("Operation {id} has started."));
+    Step::Done(words, url("operations", &[]))
+}

@@ -1,0 +1,132 @@
+//! Redrive, seek and purge.
+
+use std::num::NonZeroU32;
+
+use maud::{Markup, html};
+use model::controller::topology::Queue;
+
+use super::Field::Line;
+use super::{Action, Step, hidden, paragraph};
+use crate::console::text::{count, counted, duration, queue_url};
+use crate::console::visit::{POSITIONS, Result, Visit};
+use crate::console::widgets::{numbers, queue_link, table};
+use crate::queues::SeekTo;
+
+/// Messages per second.
+const RATE_DEFAULT: u32 = 100;
+/// The work of one request. Between two, a redrive shows its progress and can be stopped.
+const ROUND_SECONDS: u64 = 2;
+
+pub(super) const ACTIONS: &[Action] = &[
+    Action {
+        name: "redrive",
+        title: "Redrive",
+        section: "queues",
+        fields: &[
+            Line("count", "How many", "empty for all that are ready"),
+            Line("to", "Where to", "a queue; empty for the queue that each message died in"),
+            Line("rate", "Messages per second", "empty for 100"),
+        ],
+        run: |visit| Box::pin(redrive(visit)),
+    },
+    Action {
+        name: "seek",
+        title: "Seek",
+        section: "queues",
+        fields: &[Line("position", "Position", POSITIONS)],
+        run: |visit| Box::pin(seek(visit)),
+    },
+    Action { name: "purge", title: "Purge", section: "queues", fields: &[], run: |visit| Box::pin(purge(visit)) },
+];
+
+async fn redrive(visit: &Visit) -> Result<Step> {
+    let queue = visit.queue()?;
+    let to = visit.given("to").map(|name| visit.queue_named(name)).transpose()?;
+    let rate = visit.number("rate")?.map_or(RATE_DEFAULT, NonZeroU32::get);
+    let wanted = visit.number("count")?.unwrap_or(u64::MAX);
+    if !visit.is_confirmed() {
+        let wanted = wanted.min(visit.queues.counts(&queue).await?.ready);
+        let targets = match &to {
+            Some(to) => html! { p { "All go to " (queue_link(to)) "." } },
+            None => origins(visit, &queue, wanted).await?,
+        };
+        return Ok(Step::Plan(html! {
+            // A fixed count, so that messages which die again do not go round for ever.
+            (hidden("count", &wanted.to_string()))
+            p {
+                "Moves " b { (counted(wanted, "message")) } " at " b { (count(rate)) " per second" }
+                ", which takes about " (duration(wanted.div_ceil(rate.into()) * 1_000)) ". Keep this page open."
+            }
+            (targets)
+            p { "A message leaves only after its target has it, so a failure can repeat it but never lose it." }
+        }));
+    }
+    let before = visit.number("moved")?.unwrap_or(0_u64);
+    let limit = wanted.saturating_sub(before).min(u64::from(rate) * ROUND_SECONDS);
+    let round = visit.queues.redrive_at(&queue, to.as_ref(), limit, Some(rate)).await;
+    let round = round.map_err(|why| format!("stopped after {}: {why}", counted(before, "message")))?;
+    let moved = before + round.moved;
+    let mut words = format!("Moved {} of {}.", count(moved), counted(wanted, "message"));
+    // Each further round would deliver the messages that stayed once more.
+    if round.moved > 0 && moved < wanted && round.stayed.is_empty() {
+        return Ok(Step::Progress(html! {
+            (hidden("moved", &moved.to_string()))
+            p { (words) }
+            progress aria-label="Moved" value=(moved) max=(wanted) {}
+        }));
+    }
+    for (why, stayed) in &round.stayed {
+        words += &format!(" {stayed} stayed: {why}.");
+    }
+    if round.stayed.is_empty() { Ok(Step::Done(words, queue_url("queue", &queue))) } else { Err(words.into()) }
+}
+
+async fn origins(visit: &Visit, queue: &Queue, wanted: u64) -> Result<Markup> {
+    let origins = visit.tools.origins(queue.partition_group, wanted as usize).await?;
+    let seen: u64 = origins.values().sum();
+    let rows = html! {
+        @for (origin, messages) in &origins {
+            tr {
+                td { @match origin.as_ref().map(|name| visit.queue_named(name)) {
+                    Some(Ok(target)) => { (queue_link(&target)) }
+                    Some(Err(failure)) => { "nowhere: " (failure.words) }
+                    None => { "nowhere: these are no dead letters, so name a queue for them" }
+                } }
+                (numbers(&[count(*messages)]))
+            }
+        }
+        @if seen < wanted { tr { td { "the rest, each to where it died" } (numbers(&[count(wanted - seen)])) } }
+    };
+    Ok(table(&["Back to", "#Messages"], "No message is ready.", rows))
+}
+
+async fn seek(visit: &Visit) -> Result<Step> {
+    let queue = visit.queue()?;
+    let position = visit.position("position")?;
+    let log = visit.tools.logs(vec![queue.partition_group], position).await.into_values().next();
+    let log = log.ok_or("the queue's leader does not answer")?;
+    if matches!(position, SeekTo::Offset(offset) if offset > log.end) {
+        return Err(format!("the offset is past the end of the queue, which is {}", log.end).into());
+    }
+    if !visit.is_confirmed() {
+        return Ok(Step::Warning(html! {
+            (hidden("position", &log.offset.to_string()))
+            p { "Moves the cursor to offset " (log.offset) ". Earlier messages are not delivered any more." }
+            p { "Up to " (counted(log.end.abs_diff(log.offset), "message")) " follow, acknowledged ones included." }
+        }));
+    }
+    let ready = visit.queues.seek(&queue, position).await?.after.ready;
+    Ok(Step::Done(format!("Moved the cursor: {} ready.", counted(ready, "message")), queue_url("queue", &queue)))
+}
+
+async fn purge(visit: &Visit) -> Result<Step> {
+    let queue = visit.queue()?;
+    if !visit.is_confirmed() {
+        let counts = visit.queues.counts(&queue).await?;
+        let dropped = counted(counts.ready + counts.delayed, "message");
+        let words = format!("Drops {dropped}. The {} that consumers hold stay.", count(counts.unacked));
+        return Ok(Step::Warning(paragraph(words)));
+    }
+    let dropped = visit.queues.purge(&queue).await?;
+    Ok(Step::Done(format!("Dropped {}.", counted(dropped, "message")), queue_url("queue", &queue)))
+}

@@ -1,0 +1,132 @@
+//! What surrounds every page: navigation, the state of the nodes, and the requests that keep a page current.
+
+use maud::{DOCTYPE, Markup, html};
+
+use super::assets;
+use super::text::url;
+use super::visit::{Failure, Visit};
+use super::widgets::problem;
+use crate::cluster::ListenerKind;
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+const HTMX_CONFIG: &str = r#"{"history":false,"includeIndicatorCSS":false,"morphIgnore":["data-htmx-powered","open"]}"#;
+
+/// Page, label, and the path of the icon.
+const SECTIONS: [(&str, &str, &str); 8] = [
+    ("", "Overview", "M1 9h3l2-6 4 10 2-4h3"),
+    ("topics", "Topics", "M2 3.5h12M2 8h8M2 12.5h10"),
+    ("groups", "Groups", "M2 2h4v4H2zM10 2h4v4h-4zM2 10h4v4H2zM10 10h4v4h-4z"),
+    ("queues", "Queues", "M2 4v8M5 4v8M8 4v8M12 5l3 3-3 3"),
+    ("exchanges", "Exchanges", "M1 8h14M4 8c5 0 4-5 11-5M4 8c5 0 4 5 11 5"),
+    ("rafts", "Rafts", "M8 2l6 11H2z"),
+    ("operations", "Operations", "M2 5h12l-3-3M14 11H2l3 3"),
+    ("connect", "Connect", "M2 4l4 4-4 4M8 13h6"),
+];
+
+pub struct Page {
+    /// The page's place in the navigation.
+    pub section: &'static str,
+    pub title: String,
+    /// Buttons and filters beside the title.
+    pub controls: Markup,
+    pub body: Markup,
+    /// Whether the page renews itself.
+    pub is_live: bool,
+}
+
+impl Page {
+    pub fn live(section: &'static str, title: &str, controls: Markup, body: Markup) -> Self {
+        Self { section, title: title.to_owned(), controls, body, is_live: true }
+    }
+
+    pub fn still(section: &'static str, title: &str, controls: Markup, body: Markup) -> Self {
+        Self { is_live: false, ..Self::live(section, title, controls, body) }
+    }
+
+    /// Live, so that the page appears once it can.
+    pub fn failed(failure: &Failure) -> Self {
+        Self::live("", "This page cannot be shown", html! {}, problem(&failure.words))
+    }
+
+    pub fn render(&self, visit: &Visit) -> Markup {
+        let here = visit.with(&[]);
+        html! {
+            (DOCTYPE)
+            html lang="en" {
+                head {
+                    meta charset="utf-8";
+                    meta name="viewport" content="width=device-width, initial-scale=1";
+                    meta name="htmx-config" content=(HTMX_CONFIG);
+                    @if visit.page.is_empty() { base href="console/"; }
+                    title { (self.title) " · Flotilla" }
+                    @for (name, media, _) in assets::ALL {
+                        @let address = url(name, &[("v", VERSION)]);
+                        @if media == assets::SCRIPT { script src=(address) defer {} }
+                        @else { link rel=(if media == assets::STYLE { "stylesheet" } else { "icon" }) href=(address); }
+                    }
+                }
+                body {
+                    a.skip.button href={ (here) "#content" } { "Skip to the content" }
+                    (self.navigation(visit))
+                    div #status role="status" hx-get="status" hx-trigger="every 2s" hx-swap="innerMorph"
+                        hx-config="timeout:8000" hx-sync="this:drop" { (status(visit)) }
+                    main #content tabindex="-1" {
+                        @if self.is_live {
+                            div #renew hidden hx-get=(here) hx-trigger="every 2s" hx-sync="this:drop"
+                                hx-select="#content" hx-target="#content" hx-swap="outerMorph" {}
+                        }
+                        header { h1 { (self.title) } div.controls { (self.controls) } }
+                        (self.body)
+                    }
+                    footer {
+                        span { "There is no login: whoever reaches this port may see and do the same as you." }
+                        span {
+                            "Times are UTC · " a href="../v1/openapi.json" { "API" }
+                            " · " a href="../metrics" { "Metrics" }
+                        }
+                    }
+                }
+            }
+        }
+    }
+
+    fn navigation(&self, visit: &Visit) -> Markup {
+        html! {
+            nav aria-label="Sections" {
+                p.brand { img src="icon.svg" alt=""; b { "Flotilla" } small { "node " (visit.node_id()) } }
+                @for (page, label, icon) in SECTIONS {
+                    a href=(url(page, &[])) aria-current=[(page == self.section).then_some("page")] {
+                        svg viewBox="0 0 16 16" aria-hidden="true" { path d=(icon) {} }
+                        (label)
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Names the nodes that are missing. The notice about this node is sent ahead, and the browser shows it when requests fail.
+pub fn status(visit: &Visit) -> Markup {
+    let image = visit.image();
+    let me = visit.node_id();
+    let others = html! {
+        @for node in image.nodes.keys().filter(|node| **node != me && visit.is_alive(**node)) {
+            @if let Some(address) = visit.address(*node, ListenerKind::Admin) {
+                " " a href={ "http://" (address) "/" } { "Open node " (node) }
+            }
+        }
+    };
+    html! {
+        p.notice.bad.lost { b { "Node " (me) " does not answer." } " This page is out of date." (others) }
+        @for node in image.nodes.keys().copied() {
+            @if !visit.is_alive(node) {
+                p.notice.bad { b { "Node " (node) " is missing." } " Figures that only it has are left out." (others) }
+            } @else if visit.tools.is_too_old(node) {
+                p.notice.warn {
+                    b { "Node " (node) " runs an older version." }
+                    " Records, sizes and history of what it leads appear once it is upgraded."
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! Raft groups as their leaders see them, and operations with their progress.
+
+use maud::{Markup, html};
+use model::GroupId;
+use model::controller::{Operation, OperationKind, OperationState};
+
+use crate::console::frame::Page;
+use crate::console::text::{bytes, count, sentence, time};
+use crate::console::visit::{Result, Visit};
+use crate::console::widgets::{badge, button, card, filter, leader, link, moves, numbers, paged, table};
+use crate::queues::SeekTo;
+use crate::tools::LogState;
+
+pub async fn rafts(visit: &Visit) -> Result<Page> {
+    let image = visit.image();
+    let matches = visit.filter();
+    let only_unwell = visit.text("only") == "unwell";
+    let mut logs = Vec::new();
+    if matches("controller") && !only_unwell {
+        logs.push(GroupId::CONTROLLER);
+    }
+    let (internal, others): (Vec<_>, Vec<_>) = image.topics.values().partition(|topic| topic.is_internal());
+    for topic in others.iter().chain(&internal).filter(|topic| matches(&topic.name)) {
+        for placed in &topic.partitions {
+            if !only_unwell || visit.leader(placed.group).node.is_none() || visit.tools.is_under_replicated(placed) {
+                logs.push(placed.group);
+            }
+        }
+    }
+    let (shown, pager) = paged(visit, "page", logs.len());
+    let logs = &logs[shown];
+    let states = visit.tools.logs(logs.to_vec(), SeekTo::End).await;
+    let rows = html! {
+        @for log in logs {
+            tr {
+                td {
+                    @if let Some((topic, index)) = image.partition_of_group(*log) {
+                        (link("topic", &topic.name)) "-" (index)
+                    } @else { b { "controller" } }
+                }
+                td { (leader(visit.leader(*log).node)) }
+                @if let Some(state) = states.get(log) { (raft(visit, state)) }
+                @else { td.faint colspan="4" { "No leader answers." } }
+            }
+        }
+    };
+    let heads = ["Raft group", "Leader", "State", "Replicas and their lag in entries", "#Term", "#Committed"];
+    let (only, label) = if only_unwell { ("", "Show all") } else { ("unwell", "Only with problems") };
+    let controls = html! { (filter(visit)) (button(&visit.with(&[("only", only), ("page", "")]), label)) };
+    let body = html! { div.card { (table(&heads, "No Raft groups found.", rows)) (pager) } };
+    Ok(Page::live("rafts", "Rafts", controls, body))
+}
+
+fn raft(visit: &Visit, state: &LogState) -> Markup {
+    html! {
+        td { @if state.asleep { span.faint { "sleeping" } } @else { "awake" } }
+        td { span.badges { @for replica in &state.replicas {
+            @let name = format!("{} {}", if replica.votes { "node" } else { "learner" }, replica.node);
+            @if !visit.is_alive(replica.node) { (badge("bad", &format!("{name}: down"))) }
+            @else if let Some(lag) = replica.lag {
+                (badge(if lag == 0 { "good" } else { "warn" }, &format!("{name}: {}", count(lag))))
+            } @else { (badge("warn", &format!("{name}: unknown"))) }
+        } } }
+        (numbers(&[state.term, state.committed].map(count)))
+    }
+}
+
+pub fn operations(visit: &Visit) -> Page {
+    let image = visit.image();
+    let body = html! {
+        @if image.operations.is_empty() { div.card { p.empty { "No rebalance, move or drain has run lately." } } }
+        @for one in image.operations.values().rev() { (operation(one)) }
+    };
+    Page::live("operations", "Operations", button("rebalance?step=plan", "Rebalance"), body)
+}
+
+fn operation(operation: &Operation) -> Markup {
+    let Operation { id, total, finished, .. } = *operation;
+    let kind = match operation.kind {
+        OperationKind::Rebalance => "Rebalance".to_owned(),
+        OperationKind::Move => "Move".to_owned(),
+        OperationKind::Drain(node) => format!("Drain node {node}"),
+        OperationKind::Decommission(node) => format!("Decommission node {node}"),
+    };
+    let state = match operation.state {
+        OperationState::Running => badge("ready", "running"),
+        OperationState::Paused => badge("warn", "paused"),
+        OperationState::Cancelled => badge("plain", "cancelled"),
+        OperationState::Finished => badge("good", "finished"),
+        OperationState::Failed => badge("bad", "failed"),
+    };
+    let steer = |page: &str, label| button(&format!("{page}?operation={id}"), label);
+    let is_open = !operation.state.is_end();
+    let body = html! {
+        div.operation {
+            (state)
+            progress aria-label="Progress" value=(finished) max=(total.max(1)) {}
+            span {
+                (count(finished)) " of " (count(total)) " partitions"
+                @if operation.bytes > 0 { ", " (bytes(operation.bytes_done)) " of " (bytes(operation.bytes)) }
+            }
+            @if operation.state == OperationState::Running { (steer("pause", "Pause")) }
+            @if operation.state == OperationState::Paused { (steer("resume", "Resume")) }
+            @if is_open { (steer("cancel", "Cancel")) }
+        }
+        p.note {
+            "Started " (time(operation.started_ms)) ". " @if !operation.note.is_empty() { (sentence(&operation.note)) }
+        }
+        @if is_open && !operation.moves.is_empty() {
+            details { summary { "Next moves" } (moves(&mut operation.left().map(|(_, one)| one))) }
+        }
+    };
+    card(&format!("{id}. {kind}"), body)
+}

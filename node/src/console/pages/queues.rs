@@ -1,0 +1,207 @@
+//! Queues: counts by state, the cursor over the log, single messages, consumers and dead letters.
+
+use maud::{Markup, html};
+use model::controller::topology::Queue;
+use model::exchange::Destination;
+
+use crate::cluster::{Channels, ConnectionReport, ConsumerKey};
+use crate::console::frame::Page;
+use crate::console::pictures::{STATES, bindings, history, strip};
+use crate::console::records::{death, nullable};
+use crate::console::text::{count, known, queue_url, rate, reason, record_url, time, url};
+use crate::console::visit::{Result, Visit};
+use crate::console::widgets::{
+    badge, button, card, fields, figures, filter, numbers, paged, problem, queue_link, table,
+};
+use crate::queues::{PeekState, QueueReport, QueueStanding};
+use crate::tools::{CursorView, MessageView, Subject};
+
+/// The messages of one page.
+const MESSAGES: usize = 15;
+
+struct Consumer<'a> {
+    key: ConsumerKey,
+    tag: &'a str,
+    connection: &'a ConnectionReport,
+}
+
+pub async fn list(visit: &Visit) -> Result<Page> {
+    let standings = visit.queues.queue_standings().await;
+    let image = visit.image();
+    let matches = visit.filter();
+    let queues = image.topology.vhosts.values().flat_map(|vhost| vhost.queues.values());
+    let queues: Vec<_> = queues.filter(|queue| matches(&queue.name) || matches(&queue.vhost)).collect();
+    let (shown, pager) = paged(visit, "page", queues.len());
+    let rows = html! {
+        @for queue in &queues[shown] {
+            tr {
+                td { (queue_link(queue)) }
+                @if let Some(standing) = standings.get(&queue.partition_group) {
+                    (numbers(&counts(standing).map(|(_, count)| count)))
+                    (numbers(&[standing.traffic.publish_rate, standing.traffic.deliver_rate].map(rate)))
+                } @else { td.faint colspan="7" { "The leader does not answer." } }
+            }
+        }
+    };
+    let heads = ["Queue", "#Ready", "#Unacknowledged", "#Delayed", "#Dead", "#Consumers", "#In/s", "#Out/s"];
+    let body = html! { div.card { (table(&heads, "No queues found.", rows)) (pager) } };
+    Ok(Page::live("queues", "Queues", html! { (filter(visit)) (button("create-queue", "Create queue")) }, body))
+}
+
+pub async fn one(visit: &Visit) -> Result<Page> {
+    let queue = visit.queue()?;
+    let log = queue.partition_group;
+    let from = visit.number("from")?.unwrap_or(0);
+    let (report, cursor, channels, charts) = tokio::join!(
+        visit.queues.queue_report(&queue),
+        visit.tools.cursor(log, from, MESSAGES + 1),
+        visit.queues.channels(Some(log)),
+        history(visit, Subject::Queue(log), "Backlog"),
+    );
+    let deaths = deaths(visit, &queue, &report).await;
+    let consumers = consumers(&channels, &queue);
+    let body = html! {
+        @if let Some(standing) = &report.standing { (figures(&counts(standing))) }
+        @match &cursor {
+            Ok(cursor) => {
+                (card("Cursor", strip(visit, cursor)))
+                (messages(visit, &report.topic, cursor, &consumers))
+            }
+            Err(why) => { (problem(why)) }
+        }
+        (charts)
+        div.pair { (consumer_table(visit, cursor.as_ref().ok(), &consumers)) (deaths) }
+        div.pair { (sources(visit, &queue)) (settings(&report)) }
+    };
+    let mut records = cursor.iter().flat_map(|cursor| &cursor.messages).flat_map(|message| &message.record);
+    let controls = html! {
+        @if records.any(|record| record.death.as_ref().is_some_and(|death| death.queue != queue.name)) {
+            a.button.primary href={ (queue_url("redrive", &queue)) "&step=plan" } { "Send back" }
+        } @else { (button(&queue_url("redrive", &queue), "Redrive")) }
+        (button(&url("publish", &[("vhost", &queue.vhost), ("key", &queue.name)]), "Publish"))
+        (button(&url("records", &[("topic", &report.topic)]), "Browse"))
+        @for (page, label) in [("seek", "Seek"), ("purge", "Purge"), ("delete-queue", "Delete")] {
+            (button(&queue_url(page, &queue), label))
+        }
+    };
+    Ok(Page::live("queues", &queue.name, controls, body))
+}
+
+fn counts(standing: &QueueStanding) -> [(&'static str, String); 5] {
+    [
+        ("Ready", count(standing.counts.ready)),
+        ("Unacknowledged", count(standing.counts.unacked)),
+        ("Delayed", count(standing.counts.delayed)),
+        ("Dead", count(standing.dead.all())),
+        ("Consumers", count(standing.counts.consumers)),
+    ]
+}
+
+fn messages(visit: &Visit, topic: &str, cursor: &CursorView, consumers: &[Consumer<'_>]) -> Markup {
+    let rows = html! {
+        @for MessageView { peeked, holder, record } in cursor.messages.iter().take(MESSAGES) {
+            @let state = STATES[peeked.state as usize];
+            tr {
+                td.number { a href=(record_url(topic, 0, peeked.offset)) { (peeked.offset) } }
+                td { (badge(state, state)) }
+                td.notes {
+                    @if let Some(it) = consumers.iter().find(|it| Some(it.key) == *holder) { p { "held by " (it.tag) } }
+                    @if let (PeekState::Delayed, Some(at)) = (peeked.state, peeked.not_before) { p { "due " (time(at)) } }
+                    @if let Some(at) = peeked.expires_at { p { "expires " (time(at)) } }
+                    @if let Some(last) = record.as_ref().and_then(|it| it.death.as_ref()) { p.slow { (death(last)) } }
+                }
+                (numbers(&[count(peeked.failures)]))
+                @if let Some(record) = record {
+                    td.time { (time(record.timestamp_ms)) }
+                    td.value { (nullable(record.value.as_deref())) }
+                } @else { td.faint colspan="2" { "Open the offset to read this message." } }
+            }
+        }
+    };
+    let body = html! {
+        (table(&["#Offset", "State", "", "#Failures", "Published", "Body"], "No messages wait here.", rows))
+        p.pager {
+            @if visit.given("from").is_some() { (button(&visit.with(&[("from", "")]), "First")) }
+            @if let Some(next) = cursor.messages.get(MESSAGES) {
+                (button(&visit.with(&[("from", &next.peeked.offset.to_string())]), "Next"))
+            }
+        }
+    };
+    card("Messages", body)
+}
+
+fn consumers<'a>(channels: &'a Channels, queue: &Queue) -> Vec<Consumer<'a>> {
+    let mut all = Vec::new();
+    for (connection, channels) in &channels.by_connection {
+        for (tag, consumer) in channels.iter().flat_map(|channel| &channel.consumers) {
+            if consumer.queue == queue.partition_group {
+                let key = ConsumerKey { gateway: connection.node, number: consumer.number };
+                all.push(Consumer { key, tag, connection });
+            }
+        }
+    }
+    all
+}
+
+fn consumer_table(visit: &Visit, cursor: Option<&CursorView>, consumers: &[Consumer<'_>]) -> Markup {
+    let held = |key| cursor?.held.iter().find(|held| held.0 == key).map(|held| count(held.1));
+    let (shown, pager) = paged(visit, "consumers", consumers.len());
+    let rows = html! {
+        @for Consumer { key, tag, connection } in &consumers[shown] {
+            tr {
+                td.name { (tag) }
+                td { (connection.peer_host) ":" (connection.peer_port) }
+                (numbers(&[known(held(*key))]))
+            }
+        }
+    };
+    card("Consumers", html! { (table(&["Tag", "Client", "#Holds"], "No consumers found.", rows)) (pager) })
+}
+
+async fn deaths(visit: &Visit, queue: &Queue, report: &QueueReport) -> Markup {
+    let dead = report.standing.unwrap_or_default().dead;
+    let routes = if dead.all() > 0 { visit.tools.dead_letter_routes().await } else { Vec::new() };
+    let image = visit.image();
+    let routes = routes.iter().filter(|route| route.source == queue.partition_group);
+    let targets = routes.filter_map(|route| image.queue_of_topic(image.partition_of_group(route.target)?.0.id));
+    let rows = html! {
+        @for (word, number) in dead.by_reason() {
+            @if number > 0 { tr { td { (reason(word)) } (numbers(&[count(number)])) } }
+        }
+    };
+    let body = html! {
+        (table(&["Reason", "#Messages"], "No deaths are known.", rows))
+        @for target in targets { p.note { "Dead letters went to " (queue_link(target)) "." } }
+        @if visit.queues.rules(queue).arguments.dead_letter_exchange.is_none() {
+            p.note { "The queue has no dead-letter exchange, so dead messages are dropped." }
+        }
+    };
+    card("Deaths", body)
+}
+
+fn sources(visit: &Visit, queue: &Queue) -> Markup {
+    let image = visit.image();
+    let destination = Destination::Queue(queue.name.clone());
+    let vhost = image.topology.vhost(&queue.vhost).into_iter();
+    let all: Vec<_> = vhost.flat_map(|vhost| vhost.bindings_to(&destination)).map(|binding| &**binding).collect();
+    let (shown, pager) = paged(visit, "bindings", all.len());
+    let body = html! {
+        @if all.is_empty() { p.empty { "Only the default exchange leads here." } }
+        (bindings(&queue.vhost, &all[shown]))
+        (pager)
+    };
+    card("Bindings", body)
+}
+
+fn settings(report: &QueueReport) -> Markup {
+    let mut all = vec![
+        ("virtual host".to_owned(), report.vhost.clone()),
+        ("topic".to_owned(), report.topic.clone()),
+        ("leader".to_owned(), known(report.leader.map(|node| format!("node {node}")))),
+        ("policy".to_owned(), known(report.policy.clone())),
+    ];
+    for (name, value) in report.policy_definition.iter().chain(&report.arguments) {
+        all.push((name.clone(), value.to_string()));
+    }
+    card("Settings", fields(&all))
+}

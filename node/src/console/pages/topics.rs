@@ -1,0 +1,140 @@
+//! Topics with their partitions, readers and configs.
+
+use maud::{Markup, html};
+use model::controller::{Partition, Source, Topic};
+
+use crate::console::frame::Page;
+use crate::console::pictures::history;
+use crate::console::text::{bytes, count, known, url};
+use crate::console::visit::{Result, Visit};
+use crate::console::widgets::{
+    badge, button, card, fields, filter, lag_cells, leader, link, numbers, paged, queue_link, table,
+};
+use crate::groups::ConsumerGroup;
+use crate::queues::SeekTo;
+use crate::tools::{Lag, LogState, Subject};
+
+/// The groups named beside a topic in the list.
+const READERS_MAX: usize = 3;
+
+pub async fn list(visit: &Visit) -> Result<Page> {
+    let image = visit.image();
+    let matches = visit.filter();
+    let topics: Vec<_> = image.topics.values().filter(|topic| !topic.is_internal() && matches(&topic.name)).collect();
+    let (shown, pager) = paged(visit, "page", topics.len());
+    let topics = &topics[shown];
+    let logs = topics.iter().flat_map(|topic| &topic.partitions).map(|placed| placed.group).collect();
+    let (states, groups) = tokio::join!(visit.tools.logs(logs, SeekTo::End), visit.groups.consumer_groups());
+    let sum = |topic: &Topic, figure: fn(&LogState) -> u64| -> Option<u64> {
+        topic.partitions.iter().map(|placed| states.get(&placed.group).map(figure)).sum()
+    };
+    let rows = html! {
+        @for topic in topics {
+            @let readers = readers(&groups, topic);
+            tr {
+                td { (link("topic", &topic.name)) }
+                td {
+                    @if let Some(queue) = image.queue_of_topic(topic.id) { div { "queue " (queue_link(queue)) } }
+                    @for (group, lag) in readers.iter().take(READERS_MAX) {
+                        div { "group " (link("group", group)) span.faint { " lag " (count(lag.records)) } }
+                    }
+                    @if readers.len() > READERS_MAX { "and " (readers.len() - READERS_MAX) " more" }
+                }
+                (numbers(&[
+                    count(topic.partitions.len()),
+                    known(topic.partitions.first().map(|placed| count(placed.wanted().count()))),
+                    known(sum(topic, |state| state.end.abs_diff(state.start)).map(count)),
+                    known(sum(topic, |state| state.bytes).map(bytes)),
+                ]))
+            }
+        }
+    };
+    let heads = ["Topic", "Read by", "#Partitions", "#Replicas", "#Offsets", "#Size"];
+    let body = html! { div.card { (table(&heads, "No topics found.", rows)) (pager) } };
+    Ok(Page::live("topics", "Topics", html! { (filter(visit)) (button("create-topic", "Create topic")) }, body))
+}
+
+pub async fn one(visit: &Visit) -> Result<Page> {
+    let topic = visit.topic()?;
+    let image = visit.image();
+    let queue = image.queue_of_topic(topic.id);
+    let subject = queue.map_or(Subject::Topic(topic.id), |queue| Subject::Queue(queue.partition_group));
+    let (charts, partitions, groups, standing) = tokio::join!(
+        history(visit, subject, "Backlog"),
+        partitions(visit, &topic),
+        visit.groups.consumer_groups(),
+        async { visit.queues.queue_standing(queue?).await },
+    );
+    let readers = readers(&groups, &topic);
+    let (shown, pager) = paged(visit, "readers", readers.len());
+    let cursors = html! {
+        @if let Some(queue) = queue {
+            @let waiting = standing.map(|it| count(it.counts.ready + it.counts.unacked + it.counts.delayed));
+            tr { td { "queue " (queue_link(queue)) } (numbers(&[known(waiting), known(None)])) }
+        }
+        @for (group, lag) in &readers[shown] { tr { td { "group " (link("group", group)) } (lag_cells(*lag)) } }
+    };
+    let cursors = table(&["Cursor", "#Lag", "#Behind"], "No group or queue reads this topic.", cursors);
+    let body = html! {
+        (charts)
+        div.pair { (card("Read by", html! { (cursors) (pager) })) (configs(visit, &topic)) }
+        (partitions)
+    };
+    let pages = [("records", "Browse"), ("tail", "Live tail"), ("produce", "Produce"), ("delete-topic", "Delete")];
+    let controls = html! { @for (page, label) in pages { (button(&url(page, &[("topic", &topic.name)]), label)) } };
+    Ok(Page::live("topics", &topic.name, controls, body))
+}
+
+fn readers<'a>(groups: &'a [ConsumerGroup], topic: &Topic) -> Vec<(&'a str, Lag)> {
+    let reader = |group: &'a ConsumerGroup| {
+        let mut by_topic = group.partitions.chunk_by(|one, other| one.topic == other.topic);
+        Some((group.group.as_str(), Lag::of(by_topic.find(|rows| rows[0].topic == topic.name)?)))
+    };
+    groups.iter().filter_map(reader).collect()
+}
+
+async fn partitions(visit: &Visit, topic: &Topic) -> Markup {
+    let (shown, pager) = paged(visit, "page", topic.partitions.len());
+    let partitions = &topic.partitions[shown.clone()];
+    let logs = partitions.iter().map(|placed| placed.group).collect();
+    let states = visit.tools.logs(logs, SeekTo::End).await;
+    let rows = html! {
+        @for (index, placed) in shown.zip(partitions) {
+            @let state = states.get(&placed.group);
+            tr {
+                td { a href=(url("records", &[("topic", &topic.name), ("partition", &index.to_string())])) { (index) } }
+                td { (leader(visit.leader(placed.group).node)) }
+                td { (replicas(visit, placed)) }
+                (numbers(&[
+                    known(state.map(|state| count(state.start))),
+                    known(state.map(|state| count(state.end))),
+                    known(state.map(|state| bytes(state.bytes))),
+                ]))
+            }
+        }
+    };
+    let heads = ["Partition", "Leader", "Replicas", "#Start", "#End", "#Size"];
+    card("Partitions", html! { (table(&heads, "", rows)) (pager) })
+}
+
+fn replicas(visit: &Visit, placed: &Partition) -> Markup {
+    let behind = visit.cluster.behind(placed.group);
+    html! {
+        span.badges { @for node in placed.nodes() {
+            @if !visit.is_alive(node) { (badge("bad", &format!("{node} down"))) }
+            @else if behind.contains(&node) { (badge("warn", &format!("{node} behind"))) }
+            @else { (badge("good", &node.to_string())) }
+        } }
+    }
+}
+
+fn configs(visit: &Visit, topic: &Topic) -> Markup {
+    let mut main = Vec::new();
+    let mut others = Vec::new();
+    for config in visit.image().describe_topic(topic, Some(visit.node_id()), &Default::default()) {
+        let is_main = config.source == Source::Topic || ["cleanup.policy", "retention.ms"].contains(&config.name);
+        let list = if is_main { &mut main } else { &mut others };
+        list.push((config.name.to_owned(), known(config.value)));
+    }
+    card("Configs", html! { (fields(&main)) details { summary { "Other defaults" } (fields(&others)) } })
+}

@@ -1,0 +1,100 @@
+//! Charts of a history, the strip of a cursor, and the picture of bindings.
+
+use maud::{Markup, html};
+use model::exchange::{Binding, Destination};
+
+use super::text::{count, known, rate, url};
+use super::visit::Visit;
+use super::widgets::badge;
+use crate::tools::{CursorView, Span, Subject};
+
+/// In the order of `PeekState`; also classes of the style sheet.
+pub const STATES: [&str; 5] = ["ready", "unacknowledged", "delayed", "dead", "settled"];
+
+/// Two charts, which console.js draws: the backlog, under the title `waiting`, and the rates.
+pub async fn history(visit: &Visit, subject: Subject, waiting: &str) -> Markup {
+    let span = if visit.text("span") == "day" { Span::Day } else { Span::Hour };
+    let series = visit.tools.history(subject, span).await;
+    let step = span.step_ms() / 1_000;
+    let line = |index: usize, label: &str| {
+        let values: Vec<_> = series.points.iter().map(|point| format!("{:.1}", point[index])).collect();
+        let last = series.points.last().map(|point| rate(point[index].into()).trim_end_matches(".0").to_owned());
+        html! { span class={ "line line" (index) } data-values=(values.join(",")) { (label) " " b { (known(last)) } } }
+    };
+    let chart = |title: &str, lines: Markup| {
+        html! {
+            figure data-first=(series.first * step) data-step=(step) {
+                figcaption { h2 { (title) } (lines) }
+                div.plot role="img" aria-label={ (title) " over time" } hx-morph-skip {}
+            }
+        }
+    };
+    html! {
+        section #history .card aria-label="History" {
+            (chart(waiting, line(2, "records")))
+            (chart("Records per second", html! { (line(0, "written")) (line(1, "consumed")) }))
+            p.spans {
+                @if series.is_partial { span { "Incomplete: a node's share is missing." } }
+                @for (choice, value, label) in [(Span::Hour, "", "Last hour"), (Span::Day, "day", "24 hours")] {
+                    a href=(visit.with(&[("span", value)])) aria-current=(choice == span) { (label) }
+                }
+            }
+        }
+    }
+}
+
+/// Each stretch of the log is a column, divided by the states of its messages.
+pub fn strip(visit: &Visit, cursor: &CursorView) -> Markup {
+    let (Some(first), Some(last)) = (cursor.strip.first(), cursor.strip.last()) else {
+        return html! { p.empty { "The log is empty." } };
+    };
+    html! {
+        div.strip role="img" aria-label="The states of the messages along the log" {
+            @for stretch in &cursor.strip {
+                a href=(visit.with(&[("from", &stretch.from.to_string())])) tabindex="-1"
+                    title={ "Offsets " (stretch.from) " to " (stretch.end - 1) } {
+                    svg viewBox={ "0 0 1 " (stretch.states.iter().sum::<u32>()) } preserveAspectRatio="none" {
+                        @for (index, height) in stretch.states.iter().enumerate().filter(|(_, height)| **height > 0) {
+                            @let above = stretch.states[..index].iter().sum::<u32>();
+                            rect class=(STATES[index]) y=(above) width="1" height=(height) {}
+                        }
+                    }
+                }
+            }
+        }
+        p.scale {
+            span {
+                "offset " (first.from)
+                @if first.from > cursor.start { ", after " (count(first.from - cursor.start)) " settled" }
+            }
+            span.badges { @for state in STATES { (badge(state, state)) } }
+            span { "end " (last.end) }
+        }
+    }
+}
+
+/// A tree for each source exchange: its keys lead to queues and exchanges.
+pub fn bindings(vhost: &str, bindings: &[&Binding]) -> Markup {
+    let node = |kind: &str, name: &str| {
+        html! { a class={ "vertex " (kind) } href=(url(kind, &[("vhost", vhost), (kind, name)])) { (name) } }
+    };
+    html! {
+        @for from_one in bindings.chunk_by(|one, other| one.source == other.source) {
+            div.tree {
+                (node("exchange", &from_one[0].source))
+                ul { @for binding in from_one {
+                    li {
+                        span.edge { code {
+                            (binding.key)
+                            @for (name, value) in binding.arguments.iter() { " " (name) "=" (value) }
+                        } }
+                        @match &binding.destination {
+                            Destination::Queue(name) => { (node("queue", name)) }
+                            Destination::Exchange(name) => { (node("exchange", name)) }
+                        }
+                    }
+                } }
+            }
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! Numbers, times and addresses as the console writes them.
+
+use model::NodeId;
+use model::controller::topology::{DEFAULT_VHOST, Queue};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+
+pub use crate::config::units::rounded_bytes as bytes;
+
+/// Stands for a figure that is not known.
+pub const UNKNOWN: &str = "–";
+const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
+
+/// A page's address relative to `/console/`, without empty and default parameters.
+pub fn url(page: &str, query: &[(&str, &str)]) -> String {
+    let mut url = if page.is_empty() { "../" } else { page }.to_owned();
+    let given = query.iter().filter(|pair| !pair.1.is_empty() && **pair != ("vhost", DEFAULT_VHOST));
+    for (index, (name, value)) in given.enumerate() {
+        let mark = if index == 0 { '?' } else { '&' };
+        url += &format!("{mark}{}={}", utf8_percent_encode(name, RESERVED), utf8_percent_encode(value, RESERVED));
+    }
+    url
+}
+
+pub fn queue_url(page: &str, queue: &Queue) -> String {
+    url(page, &[("vhost", &queue.vhost), ("queue", &queue.name)])
+}
+
+pub fn record_url(topic: &str, partition: i32, offset: i64) -> String {
+    url("record", &[("topic", topic), ("partition", &partition.to_string()), ("offset", &offset.to_string())])
+}
+
+/// `1,234,567`.
+pub fn count(number: impl TryInto<u64>) -> String {
+    match number.try_into() {
+        Ok(number @ 1_000..) => format!("{},{:03}", count(number / 1_000), number % 1_000),
+        Ok(number) => number.to_string(),
+        Err(_) => UNKNOWN.to_owned(),
+    }
+}
+
+pub fn counted(number: u64, noun: &str) -> String {
+    format!("{} {noun}{}", count(number), if number == 1 { "" } else { "s" })
+}
+
+pub fn known(text: Option<String>) -> String {
+    text.unwrap_or_else(|| UNKNOWN.to_owned())
+}
+
+pub fn rate(per_second: f64) -> String {
+    if (0.05..9.95).contains(&per_second) { format!("{per_second:.1}") } else { count(per_second.round() as u64) }
+}
+
+pub fn duration(ms: u64) -> String {
+    match ms / 1_000 {
+        seconds @ ..120 => format!("{seconds} s"),
+        seconds @ 120..7_200 => format!("{} min", seconds / 60),
+        seconds @ 7_200..172_800 => format!("{} h", seconds / 3_600),
+        seconds => format!("{} days", seconds / 86_400),
+    }
+}
+
+/// In UTC.
+pub fn time(ms: i64) -> String {
+    known(jiff::Timestamp::from_millisecond(ms).ok().map(|at| format!("{at:.0}").replace('T', " ").replace('Z', "")))
+}
+
+pub fn nodes(nodes: &[NodeId]) -> String {
+    nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ")
+}
+
+/// A room's words with a capital and a full stop.
+pub fn sentence(words: &str) -> String {
+    let mut rest = words.trim_end_matches('.').chars();
+    format!("{}{}.", rest.next().unwrap_or(' ').to_ascii_uppercase(), rest.as_str())
+}
+
+/// RabbitMQ's word for a death, explained.
+pub fn reason(word: &str) -> &str {
+    match word {
+        "rejected" => "rejected by a consumer",
+        "expired" => "expired",
+        "delivery_limit" => "failed too often",
+        "maxlen" => "over the length limit",
+        other => other,
+    }
+}

@@ -1,0 +1,198 @@
+//! One request to the console: its parameters, the things that they name, and why it fails.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::ops::{Deref, Range};
+use std::str::FromStr;
+use std::sync::Arc;
+
+use axum::extract::{Form, FromRequest, Query, Request};
+use axum::http::uri::Authority;
+use axum::http::{HeaderMap, Method, StatusCode};
+use model::NodeId;
+use model::controller::Topic;
+use model::controller::topology::{DEFAULT_VHOST, Queue};
+
+use super::text::url;
+use crate::cluster::ListenerKind;
+use crate::config::units::parse_time;
+use crate::groups::ConsumerGroup;
+use crate::queues::SeekTo;
+use crate::rooms::Rooms;
+
+/// What a field for a position takes.
+pub const POSITIONS: &str = "earliest, latest, an offset, a time ago such as 2h, or 2026-01-31 12:00 in UTC";
+
+pub type Result<T> = std::result::Result<T, Failure>;
+type Parameters = BTreeMap<String, String>;
+
+pub struct Failure {
+    pub status: StatusCode,
+    pub words: String,
+}
+
+impl Failure {
+    pub fn missing(kind: &str, name: &str) -> Self {
+        Self { status: StatusCode::NOT_FOUND, words: format!("there is no {kind} “{name}”") }
+    }
+
+    pub fn invalid(words: String) -> Self {
+        Self { status: StatusCode::BAD_REQUEST, words }
+    }
+}
+
+/// A room's refusal.
+impl<E: Display> From<E> for Failure {
+    fn from(error: E) -> Self {
+        Self { status: StatusCode::CONFLICT, words: error.to_string() }
+    }
+}
+
+pub struct Visit {
+    rooms: Rooms,
+    /// The last segment of the path; empty for the overview.
+    pub page: String,
+    pub query: Parameters,
+    /// The body of a POST.
+    pub form: Parameters,
+    headers: HeaderMap,
+}
+
+impl Deref for Visit {
+    type Target = Rooms;
+
+    fn deref(&self) -> &Rooms {
+        &self.rooms
+    }
+}
+
+impl Visit {
+    /// Every request passes here, so this is where a user's role decides. Without users, whoever reaches the port may do all.
+    pub async fn read(rooms: Rooms, request: Request) -> Result<Self> {
+        let page = request.uri().path().rsplit('/').next().unwrap_or_default().to_owned();
+        let Query(query) = Query::try_from_uri(request.uri())?;
+        let mut visit = Self { rooms, page, query, form: Parameters::new(), headers: request.headers().clone() };
+        if request.method() == Method::POST {
+            // Another site's page cannot make a browser send this header.
+            if visit.header("hx-request").is_empty() {
+                let words = "Only the console's own pages may post here. Programs use /v1.".to_owned();
+                return Err(Failure { status: StatusCode::FORBIDDEN, words });
+            }
+            visit.form = Form::<Parameters>::from_request(request, &()).await?.0;
+        }
+        Ok(visit)
+    }
+
+    /// Whether the visitor has confirmed an action's plan. A link cannot do that.
+    pub fn is_confirmed(&self) -> bool {
+        self.form.get("step").is_some_and(|step| step == "do")
+    }
+
+    pub fn header(&self, name: &str) -> &str {
+        self.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
+    }
+
+    /// A parameter; empty if it is absent.
+    pub fn text(&self, name: &str) -> &str {
+        self.form.get(name).or(self.query.get(name)).map_or("", String::as_str)
+    }
+
+    pub fn given(&self, name: &str) -> Option<&str> {
+        Some(self.text(name)).filter(|text| !text.is_empty())
+    }
+
+    pub fn required(&self, name: &str) -> Result<&str> {
+        self.given(name).ok_or_else(|| Failure::invalid(format!("the {name} is missing")))
+    }
+
+    pub fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>> {
+        let Some(text) = self.given(name) else { return Ok(None) };
+        text.trim()
+            .parse()
+            .map(Some)
+            .map_err(|_| Failure::invalid(format!("“{text}” is not a valid number for {name}")))
+    }
+
+    pub fn position(&self, name: &str) -> Result<SeekTo> {
+        let text = self.required(name)?.trim();
+        let expected = format!("“{text}” is no position; write {POSITIONS}");
+        Ok(match (text, text.parse()) {
+            ("earliest", _) => SeekTo::Start,
+            ("latest", _) => SeekTo::End,
+            (_, Ok(offset @ 0..)) => SeekTo::Offset(offset),
+            _ => SeekTo::TimeMs(parse_time(text, self.clock().wall_ms(), &expected).map_err(Failure::invalid)?),
+        })
+    }
+
+    /// Lines of the form `name=value`.
+    pub fn pairs(&self, name: &str) -> Result<Vec<(&str, &str)>> {
+        let mut pairs = Vec::new();
+        for line in self.text(name).lines().filter(|line| !line.trim().is_empty()) {
+            let invalid = || Failure::invalid(format!("“{line}” in {name} is not of the form name=value"));
+            let (name, value) = line.split_once('=').ok_or_else(invalid)?;
+            pairs.push((name.trim(), value.trim()));
+        }
+        Ok(pairs)
+    }
+
+    /// Tests names against the page's filter, ignoring case.
+    pub fn filter(&self) -> impl Fn(&str) -> bool + use<> {
+        let wanted = self.text("q").trim().to_lowercase();
+        move |name| wanted.is_empty() || name.to_lowercase().contains(&wanted)
+    }
+
+    /// This page's address with some parameters changed.
+    pub fn with(&self, changes: &[(&str, &str)]) -> String {
+        let query = self.query.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        let mut query: Vec<_> = query.filter(|(name, _)| changes.iter().all(|change| change.0 != *name)).collect();
+        query.extend_from_slice(changes);
+        url(&self.page, &query)
+    }
+
+    /// Host and port of a node's listener, for the visitor's machine.
+    pub fn address(&self, node: NodeId, kind: ListenerKind) -> Option<String> {
+        let here = Ipv4Addr::UNSPECIFIED;
+        let (host, port) = self.cluster.node_address(node, kind, SocketAddr::from((here, 0)))?;
+        Some(match self.header("host").parse::<Authority>() {
+            Ok(visited) if host == here.to_string() => format!("{}:{port}", visited.host()),
+            _ if host.contains(':') => format!("[{host}]:{port}"),
+            _ => format!("{host}:{port}"),
+        })
+    }
+
+    pub fn vhost(&self) -> &str {
+        self.given("vhost").unwrap_or(DEFAULT_VHOST)
+    }
+
+    pub fn topic(&self) -> Result<Arc<Topic>> {
+        self.image().topic(self.text("topic")).cloned().ok_or_else(|| Failure::missing("topic", self.text("topic")))
+    }
+
+    /// The chosen partition, or all.
+    pub fn partitions(&self, topic: &Topic) -> Result<Range<usize>> {
+        match self.number::<usize>("partition")? {
+            None => Ok(0..topic.partitions.len()),
+            Some(index) if index < topic.partitions.len() => Ok(index..index + 1),
+            Some(_) => Err(Failure::missing("partition", self.text("partition"))),
+        }
+    }
+
+    pub fn queue(&self) -> Result<Arc<Queue>> {
+        self.queue_named(self.text("queue"))
+    }
+
+    pub fn queue_named(&self, name: &str) -> Result<Arc<Queue>> {
+        self.queues.queue(self.vhost(), name).ok_or_else(|| Failure::missing("queue", name))
+    }
+
+    pub async fn group(&self) -> Result<ConsumerGroup> {
+        let id = self.text("group");
+        let missing = || Failure::missing("group", id);
+        // A longer id would not fit the question to the coordinator.
+        if id.len() > i16::MAX as usize {
+            return Err(missing());
+        }
+        self.groups.consumer_group(id).await?.ok_or_else(missing)
+    }
+}

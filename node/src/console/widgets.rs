@@ -1,0 +1,124 @@
+//! The pieces that pages are made of.
+
+use std::ops::Range;
+
+use maud::{Markup, html};
+use model::NodeId;
+use model::balance::Move;
+use model::controller::topology::{DEFAULT_VHOST, Queue};
+
+use super::text::{bytes, count, duration, nodes, queue_url, sentence, url};
+use super::visit::Visit;
+use crate::tools::Lag;
+
+/// The rows of one page of a table.
+pub const ROWS: usize = 50;
+
+pub fn card(title: &str, body: Markup) -> Markup {
+    html! { section.card aria-label=(title) { h2 { (title) } (body) } }
+}
+
+/// Large figures, each with its label.
+pub fn figures(figures: &[(&str, String)]) -> Markup {
+    html! { dl.figures { @for (label, value) in figures { div { dt { (label) } dd { (value) } } } } }
+}
+
+pub fn fields(fields: &[(String, String)]) -> Markup {
+    html! { dl.fields { @for (name, value) in fields { dt { (name) } dd { (value) } } } }
+}
+
+/// A head that begins with `#` stands above numbers. Without rows, the text `empty` is shown.
+pub fn table(heads: &[&str], empty: &str, rows: Markup) -> Markup {
+    if rows.0.is_empty() {
+        return html! { p.empty { (empty) } };
+    }
+    html! {
+        div.table { table {
+            thead { tr { @for head in heads { th.number[head.starts_with('#')] { (head.trim_start_matches('#')) } } } }
+            tbody { (rows) }
+        } }
+    }
+}
+
+/// Cells of numbers.
+pub fn numbers(numbers: &[String]) -> Markup {
+    html! { @for number in numbers { td.number.faint[number == "0"] { (number) } } }
+}
+
+/// The rows of the page that the parameter `name` chooses, and links to the pages beside it.
+pub fn paged(visit: &Visit, name: &str, total: usize) -> (Range<usize>, Markup) {
+    let last = total.div_ceil(ROWS).max(1);
+    let page = visit.text(name).parse().unwrap_or(1_usize).clamp(1, last);
+    let rows = (page - 1) * ROWS..total.min(page * ROWS);
+    let turn = |page: usize, label| button(&visit.with(&[(name, &page.to_string())]), label);
+    let pager = html! {
+        @if last > 1 {
+            p.pager {
+                span { (count(rows.start + 1)) " to " (count(rows.end)) " of " (count(total)) }
+                @if page > 1 { (turn(page - 1, "Previous")) }
+                @if page < last { (turn(page + 1, "Next")) }
+            }
+        }
+    };
+    (rows, pager)
+}
+
+/// The box that filters a page's list.
+pub fn filter(visit: &Visit) -> Markup {
+    html! {
+        form #filter role="search" action=(visit.page) hx-morph-skip {
+            @for (name, value) in &visit.query {
+                @if name != "q" && name != "page" { input type="hidden" name=(name) value=(value); }
+            }
+            input type="search" name="q" value=(visit.text("q")) placeholder="Filter by name" aria-label="Filter";
+        }
+    }
+}
+
+pub fn button(url: &str, label: &str) -> Markup {
+    html! { a.button href=(url) { (label) } }
+}
+
+/// `tone` is a class of the style sheet: `good`, `warn`, `bad`, `plain`, or a message's state.
+pub fn badge(tone: &str, text: &str) -> Markup {
+    html! { span class={ "badge " (tone) } { (text) } }
+}
+
+pub fn problem(words: &str) -> Markup {
+    html! { p.notice.bad role="alert" { (sentence(words)) } }
+}
+
+/// A link to the topic or group of this name.
+pub fn link(kind: &str, name: &str) -> Markup {
+    html! { a.name href=(url(kind, &[(kind, name)])) { (name) } }
+}
+
+pub fn queue_link(queue: &Queue) -> Markup {
+    html! {
+        a.name href=(queue_url("queue", queue)) { (queue.name) }
+        @if queue.vhost != DEFAULT_VHOST { span.faint { " in " (queue.vhost) } }
+    }
+}
+
+pub fn leader(node: Option<NodeId>) -> Markup {
+    node.map_or_else(|| badge("bad", "no leader"), |node| badge("plain", &format!("node {node}")))
+}
+
+/// The cells of a lag in records and in time.
+pub fn lag_cells(lag: Lag) -> Markup {
+    html! { (numbers(&[count(lag.records)])) td.number.slow[lag.is_slow()] { (duration(lag.ms)) } }
+}
+
+/// The first moves of a plan or an operation.
+pub fn moves(moves: &mut dyn Iterator<Item = &Move>) -> Markup {
+    let rows = html! {
+        @for one in moves.take(ROWS) {
+            tr {
+                td { (link("topic", &one.topic)) "-" (one.index) }
+                td { (nodes(&one.from)) " → " (nodes(&one.to)) }
+                (numbers(&[bytes(one.bytes)]))
+            }
+        }
+    };
+    table(&["Partition", "Nodes, leader first", "#To copy"], "No partition moves.", rows)
+}

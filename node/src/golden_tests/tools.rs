@@ -1,0 +1,91 @@
+//! The requests of the operator's tools, and their responses.
+use model::assign::Spot;
+use model::coordinator::Offset;
+use model::{GroupId, NodeId, PartitionIndex, TopicId};
+
+use super::{check, pin, variants};
+use crate::peer::channels::ConsumerKey;
+use crate::peer::queues::{PeekState, Peeked, SeekTo};
+use crate::peer::tools::*;
+
+const LOG: GroupId = GroupId(1024);
+const TOPIC: TopicId = TopicId([7; 16]);
+
+#[test]
+fn requests() {
+    check("16/tools-requests", |golden| {
+        let filter = Filter { key: "k".into(), header: "h=1".into(), value: "v".into() };
+        let spot = Spot { topic: TOPIC, partition: PartitionIndex(2) };
+        let offset = Offset {
+            offset: 300,
+            leader_epoch: -1,
+            metadata: "m".into(),
+            retention_ms: None,
+            committed_ms: 0,
+            name: "t".into(),
+        };
+        variants!(golden, Request {
+            Logs: Request::Logs(vec![LOG], SeekTo::End);
+            Scan: Request::Scan(Scan { log: LOG, from: SeekTo::Offset(5), filter, count: 50, in_detail: true });
+            Append: Request::Append(LOG, vec![1, 255]);
+            Cursor: Request::Cursor { queue: LOG, from: 5, count: 20 };
+            DeadLetterRoutes: Request::DeadLetterRoutes;
+            ResetGroup: Request::ResetGroup("readers".into(), vec![(spot, offset)]);
+            DeleteGroup: Request::DeleteGroup("readers".into());
+            History: Request::History(Subject::Cluster, Span::Hour), Request::History(Subject::Cluster, Span::Day);
+        });
+        variants!(golden, Subject {
+            Cluster: Subject::Cluster;
+            Group: Subject::Group("readers".into());
+            Queue: Subject::Queue(LOG);
+            Topic: Subject::Topic(TOPIC);
+        });
+    });
+}
+
+#[test]
+fn responses() {
+    check("16/tools-responses", |golden| {
+        let replicas = vec![ReplicaState { node: NodeId(2), votes: true, lag: Some(3) }];
+        let log = LogState {
+            log: LOG,
+            start: 1,
+            end: 9,
+            offset: 4,
+            bytes: 300,
+            term: 5,
+            committed: 7,
+            asleep: true,
+            replicas,
+        };
+        let record = RecordView {
+            partition: 1,
+            offset: 2,
+            timestamp_ms: 1_700_000_000_000,
+            key: None,
+            value: Some("v".into()),
+            value_bytes: 300,
+            headers: vec![("h".into(), "1".into())],
+            amqp: vec![("exchange".into(), "x".into())],
+            death: Some(LastDeath { queue: "q".into(), reason: "expired".into() }),
+        };
+        let holder = ConsumerKey { gateway: NodeId(2), number: 3 };
+        let peeked =
+            Peeked { offset: 2, state: PeekState::Unacked, failures: 1, not_before: None, expires_at: None, part: 0 };
+        let cursor = CursorView {
+            start: 1,
+            strip: vec![Stretch { from: 2, end: 17, states: [1, 2, 3, 4, 5] }],
+            messages: vec![MessageView { peeked, holder: Some(holder), record: None }],
+            held: vec![(holder, 4)],
+        };
+        variants!(golden, Response {
+            Logs: Response::Logs(vec![log]);
+            Scanned: Response::Scanned(Scanned { records: vec![record], start: 1, next: 3, end: 9 });
+            Appended: Response::Appended(300);
+            Cursor: Response::Cursor(cursor);
+            DeadLetterRoutes: Response::DeadLetterRoutes(vec![DeadLetterRoute { source: LOG, target: GroupId(1025) }]);
+            Done: Response::Done;
+            History: Response::History(Series { first: 300, points: vec![[0.5, 1.0, 2.0]], is_partial: true });
+        });
+    });
+}

@@ -1,0 +1,164 @@
+//! What is wrong in the cluster now: nodes, partitions, consumers that are behind, and dead letters. Only reads.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use model::NodeId;
+use model::controller::Partition;
+use model::controller::topology::Queue;
+
+use super::Tools;
+use crate::cluster::NodeReport;
+use crate::groups::{ConsumerGroup, GroupMember, PartitionLag};
+use crate::queues::QueueCounts;
+
+/// A consumer is slow once a record has waited for it this long.
+const SLOW_MS: u64 = 60_000;
+
+pub enum Finding {
+    NodeDown(NodeId),
+    NodeUnready(NodeId, String),
+    DiskLow(NodeId),
+    NoController,
+    Leaderless(u64),
+    UnderReplicated(u64),
+    Drained(NodeId),
+    /// With the client id of the member that is furthest behind, if a member owns such a partition.
+    GroupBehind {
+        group: String,
+        lag: Lag,
+        slowest: Option<String>,
+    },
+    DeadLetters(Arc<Queue>, u64),
+    /// A consumer has held a message for this many milliseconds.
+    Unacknowledged(Arc<Queue>, u64),
+    Unconsumed(Arc<Queue>, u64),
+}
+
+pub struct Survey {
+    pub nodes: Vec<NodeReport>,
+    /// The largest lag first.
+    pub groups: Vec<ConsumerGroup>,
+    /// The longest first.
+    pub queues: Vec<(Arc<Queue>, QueueCounts)>,
+    /// The gravest first.
+    pub findings: Vec<Finding>,
+}
+
+/// The lag of some partitions together; ordered by age first.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Lag {
+    /// The age of the oldest unread record.
+    pub ms: u64,
+    pub records: u64,
+}
+
+impl Lag {
+    pub fn of(rows: &[PartitionLag]) -> Self {
+        rows.iter().fold(Self::default(), Self::with)
+    }
+
+    pub fn is_slow(self) -> bool {
+        self.ms >= SLOW_MS
+    }
+
+    fn with(self, row: &PartitionLag) -> Self {
+        let ms = (row.lag_seconds.unwrap_or(0.0) * 1_000.0) as u64;
+        Self { ms: self.ms.max(ms), records: self.records + row.lag.unwrap_or(0).unsigned_abs() }
+    }
+}
+
+/// Each member with the lag of its partitions.
+pub fn lags_by_member(group: &ConsumerGroup) -> Vec<(&GroupMember, Lag)> {
+    let mut lags = BTreeMap::<Option<&String>, Lag>::new();
+    for row in &group.partitions {
+        let lag = lags.entry(row.owner.as_ref()).or_default();
+        *lag = lag.with(row);
+    }
+    group.members.iter().map(|member| (member, lags.get(&Some(&member.id)).copied().unwrap_or_default())).collect()
+}
+
+impl Tools {
+    pub async fn survey(&self) -> Survey {
+        let (nodes, mut groups, standings, routes) = tokio::join!(
+            self.cluster.nodes_with_state(),
+            self.groups.consumer_groups(),
+            self.queues.queue_standings(),
+            self.dead_letter_routes(),
+        );
+        let image = self.image();
+        let mut queues = Vec::new();
+        for queue in image.topology.vhosts.values().flat_map(|vhost| vhost.queues.values()) {
+            if let Some(standing) = standings.get(&queue.partition_group) {
+                queues.push((queue.clone(), standing.counts));
+            }
+        }
+        queues.sort_by_key(|(_, counts)| Reverse(counts.ready + counts.unacked));
+        groups.sort_by_key(|group| Reverse(group.lag));
+
+        let mut findings = self.cluster_findings(&nodes);
+        findings.extend(groups.iter().filter_map(group_finding));
+        let targets: BTreeSet<_> = routes.iter().map(|route| route.target).collect();
+        let mut lesser = Vec::new();
+        for (queue, counts) in &queues {
+            let is_unconsumed = counts.ready > 0 && counts.consumers == 0;
+            if is_unconsumed && targets.contains(&queue.partition_group) {
+                findings.push(Finding::DeadLetters(queue.clone(), counts.ready));
+            } else if let Some(ms @ SLOW_MS..) = counts.oldest_unacked_ms {
+                findings.push(Finding::Unacknowledged(queue.clone(), ms));
+            } else if is_unconsumed {
+                lesser.push(Finding::Unconsumed(queue.clone(), counts.ready));
+            }
+        }
+        findings.extend(lesser);
+        Survey { nodes, groups, queues, findings }
+    }
+
+    /// Whether a replica is on a dead node or out of sync.
+    pub fn is_under_replicated(&self, partition: &Partition) -> bool {
+        partition.nodes().iter().any(|node| !self.is_alive(*node)) || !self.cluster.behind(partition.group).is_empty()
+    }
+
+    fn cluster_findings(&self, nodes: &[NodeReport]) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        if nodes.is_empty() {
+            findings.push(Finding::NodeUnready(self.node_id(), self.cluster.readiness().reason));
+        } else if self.controller().is_none() {
+            findings.push(Finding::NoController);
+        }
+        for node in nodes {
+            if !node.alive {
+                findings.push(Finding::NodeDown(node.id));
+            } else if let Some(why) = node.state.as_ref().and_then(|state| state.not_ready.clone()) {
+                findings.push(Finding::NodeUnready(node.id, why));
+            } else if node.duty == "drained" {
+                findings.push(Finding::Drained(node.id));
+            }
+        }
+        findings.extend(self.disk_alarms().into_iter().map(Finding::DiskLow));
+        let mut leaderless = 0;
+        let mut under_replicated = 0;
+        for partition in self.image().topics.values().flat_map(|topic| &topic.partitions) {
+            if self.leader(partition.group).node.is_none() {
+                leaderless += 1;
+            } else if self.is_under_replicated(partition) {
+                under_replicated += 1;
+            }
+        }
+        if leaderless > 0 {
+            findings.push(Finding::Leaderless(leaderless));
+        }
+        if under_replicated > 0 {
+            findings.push(Finding::UnderReplicated(under_replicated));
+        }
+        findings
+    }
+}
+
+fn group_finding(group: &ConsumerGroup) -> Option<Finding> {
+    let lag = Some(Lag::of(&group.partitions)).filter(|lag| lag.is_slow())?;
+    let slowest = lags_by_member(group).into_iter().filter(|(_, lag)| lag.is_slow()).max_by_key(|(_, lag)| *lag);
+    let slowest = slowest.map(|(member, _)| member.client_id.clone());
+    Some(Finding::GroupBehind { group: group.group.clone(), lag, slowest })
+}

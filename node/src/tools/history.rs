@@ -1,0 +1,189 @@
+//! The last day of rates and backlogs, in memory. Each node keeps its share, measured on what it led at the time, and a reader adds
+//! the shares up. Bounded by `BYTES_MAX`; a subject whose figures are all zero takes no memory.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::{MutexGuard, PoisonError};
+
+use super::Tools;
+use crate::peer::tools::{Point, Request, Response, Series, Span, Subject};
+
+/// The time between two samples. A slot is a time in these steps since 1970.
+pub const STEP_MS: i64 = 10_000;
+/// Room for about 2,000 subjects.
+const BYTES_MAX: usize = 16 << 20;
+const HOUR_SLOTS: i64 = 360;
+const DAY_SLOTS: i64 = 24 * HOUR_SLOTS;
+const SPANS: [Span; 2] = [Span::Hour, Span::Day];
+
+impl Span {
+    pub const fn step_ms(self) -> i64 {
+        self.slots_per_point() * STEP_MS
+    }
+
+    const fn slots_per_point(self) -> i64 {
+        match self {
+            Span::Hour => 1,
+            Span::Day => 30,
+        }
+    }
+
+    const fn points(self) -> i64 {
+        match self {
+            Span::Hour => HOUR_SLOTS,
+            Span::Day => DAY_SLOTS / self.slots_per_point(),
+        }
+    }
+}
+
+#[derive(Default)]
+pub struct History {
+    /// The slots that have been recorded.
+    slots: Range<i64>,
+    tracks: BTreeMap<Subject, Track>,
+    /// The last sample had a subject for which there was no room.
+    is_full: bool,
+}
+
+struct Track {
+    /// A ring of means for each span.
+    rings: [Vec<Point>; 2],
+    /// The last slot with a figure above zero.
+    active: i64,
+}
+
+impl History {
+    /// Records a sample for all slots since the last one, up to `slot`. Subjects that it lacks are zero.
+    pub fn record(&mut self, slot: i64, sample: &BTreeMap<Subject, Point>) {
+        // The first sample begins the history, and so does the first after the clock has jumped.
+        if self.slots.is_empty() || (slot - self.slots.end).abs() > HOUR_SLOTS {
+            *self = Self { slots: slot..slot, ..Self::default() };
+        }
+        self.admit(slot, sample);
+        for (subject, track) in &mut self.tracks {
+            let point = sample.get(subject).copied().unwrap_or_default();
+            for slot in self.slots.end..=slot {
+                track.record(slot, self.slots.start, point);
+            }
+        }
+        self.slots.end = self.slots.end.max(slot + 1);
+    }
+
+    /// Forgets subjects that have been zero for a day, or for an hour if memory is short, and adds new ones while they fit.
+    fn admit(&mut self, slot: i64, sample: &BTreeMap<Subject, Point>) {
+        let kept = if std::mem::take(&mut self.is_full) { HOUR_SLOTS } else { DAY_SLOTS };
+        self.tracks.retain(|_, track| slot - track.active <= kept);
+        let mut bytes: usize = self.tracks.keys().map(track_bytes).sum();
+        for subject in sample.keys() {
+            if self.tracks.contains_key(subject) {
+                continue;
+            }
+            bytes += track_bytes(subject);
+            if bytes > BYTES_MAX {
+                self.is_full = true;
+                return;
+            }
+            let rings = SPANS.map(|span| vec![Point::default(); span.points() as usize]);
+            self.tracks.insert(subject.clone(), Track { rings, active: slot });
+        }
+    }
+
+    pub fn series(&self, subject: &Subject, span: Span) -> Series {
+        let last = (self.slots.end - 1).div_euclid(span.slots_per_point());
+        let first = self.slots.start.div_euclid(span.slots_per_point()).max(last + 1 - span.points());
+        let ring = self.tracks.get(subject).map(|track| &track.rings[span as usize]);
+        let point = |at: i64| ring.map_or(Point::default(), |ring| ring[at.rem_euclid(span.points()) as usize]);
+        Series { first, points: (first..=last).map(point).collect(), is_partial: self.is_full && ring.is_none() }
+    }
+}
+
+impl Track {
+    fn record(&mut self, slot: i64, began: i64, point: Point) {
+        if point != Point::default() {
+            self.active = slot;
+        }
+        for (span, ring) in SPANS.into_iter().zip(&mut self.rings) {
+            let earlier = slot.rem_euclid(span.slots_per_point()).min(slot - began) as f32;
+            let means = &mut ring[slot.div_euclid(span.slots_per_point()).rem_euclid(span.points()) as usize];
+            *means = std::array::from_fn(|index| (means[index] * earlier + point[index]) / (earlier + 1.0));
+        }
+    }
+}
+
+fn track_bytes(subject: &Subject) -> usize {
+    let name = if let Subject::Group(name) = subject { name.len() } else { 0 };
+    name + size_of::<(Subject, Track)>() + (Span::Hour.points() + Span::Day.points()) as usize * size_of::<Point>()
+}
+
+pub fn add(sum: &mut Point, point: Point) {
+    *sum = std::array::from_fn(|index| sum[index] + point[index]);
+}
+
+/// The sum of the nodes' shares, up to the last point that all of them have.
+fn merge(mut shares: Vec<Series>, span: Span) -> Series {
+    shares.retain(|share| !share.points.is_empty());
+    let end = shares.iter().map(|share| share.first + share.points.len() as i64).min().unwrap_or(0);
+    let first = shares.iter().map(|share| share.first).min().unwrap_or(0).max(end - span.points());
+    let mut points = vec![Point::default(); (end - first) as usize];
+    for share in &shares {
+        for (at, point) in (share.first..end).zip(&share.points).filter(|(at, _)| *at >= first) {
+            add(&mut points[(at - first) as usize], *point);
+        }
+    }
+    Series { first, points, is_partial: shares.iter().any(|share| share.is_partial) }
+}
+
+impl Tools {
+    pub async fn history(&self, subject: Subject, span: Span) -> Series {
+        let mut shares = Vec::new();
+        for response in self.request_all(Request::History(subject, span)).await {
+            if let Response::History(share) = response {
+                shares.push(share);
+            }
+        }
+        let lacks_node = shares.len() < self.image().nodes.len();
+        let mut series = merge(shares, span);
+        series.is_partial |= lacks_node;
+        series
+    }
+
+    pub(super) fn history_here(&self) -> MutexGuard<'_, History> {
+        self.history.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn two_days_leave_the_last_hour_exact_and_the_last_day_as_means() {
+        let mut history = History::default();
+        for slot in 0..2 * DAY_SLOTS {
+            history.record(slot, &[(Subject::Cluster, [slot as f32; 3])].into());
+        }
+        let hour = history.series(&Subject::Cluster, Span::Hour);
+        assert_eq!((hour.first, hour.points.len(), hour.points[0][0]), (16_920, 360, 16_920.0));
+        let day = history.series(&Subject::Cluster, Span::Day);
+        assert_eq!((day.first, day.points.len(), day.points[0][0]), (288, 288, 8_654.5));
+    }
+
+    #[test]
+    fn a_full_history_says_so_and_makes_room_once_subjects_are_quiet() {
+        let queue = |id| Subject::Queue(model::GroupId(id));
+        let mut history = History::default();
+        history.record(0, &(0..5_000).map(|id| (queue(id), [1.0; 3])).collect());
+        assert!((2_000..2_200).contains(&history.tracks.len()));
+        assert!(history.series(&queue(4_999), Span::Hour).is_partial);
+        history.record(HOUR_SLOTS + 1, &[(queue(4_999), [2.0; 3])].into());
+        assert_eq!(history.series(&queue(4_999), Span::Hour).points.last(), Some(&[2.0; 3]));
+        assert_eq!(history.tracks.len(), 1);
+    }
+
+    #[test]
+    fn shares_add_up_as_far_as_every_node_has_sampled() {
+        let share = |first, count| Series { first, points: vec![[1.0; 3]; count], is_partial: false };
+        let sum = merge(vec![share(10, 4), share(11, 2), share(0, 0)], Span::Hour);
+        assert_eq!((sum.first, sum.points), (10, vec![[1.0; 3], [2.0; 3], [2.0; 3]]));
+    }
+}

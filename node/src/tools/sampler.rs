@@ -1,0 +1,133 @@
+//! Feeds the history with the logs, queues and consumer groups that this node leads. Reads only counters in memory, here and on the
+//! leaders of the groups' partitions: never a disk, and never through Raft, so sleeping partitions stay asleep.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use model::GroupId;
+use tokio::time::{Instant, sleep};
+
+use super::Tools;
+use super::history::{STEP_MS, add};
+use crate::base::Standing;
+use crate::peer::tools::{Point, Subject};
+
+/// For every so many counters the sampler rests one step longer, which bounds its share of a core.
+const COUNTERS_PER_STEP: usize = 5_000;
+/// The longest rest, in steps.
+const STEPS_MAX: usize = 30;
+
+/// The counters of one sample. Rates follow from the next.
+#[derive(Default)]
+struct Counters {
+    /// Logs from this one on do not exist yet, so their counters will start at zero.
+    next_log: Option<GroupId>,
+    ends: BTreeMap<GroupId, u64>,
+    delivered: BTreeMap<GroupId, u64>,
+    /// By group and topic.
+    lags: BTreeMap<(String, String), TopicLag>,
+}
+
+/// Sums over the partitions that a group reads of one topic.
+#[derive(Clone, Copy, Default)]
+struct TopicLag {
+    partitions: usize,
+    end: i64,
+    lag: i64,
+}
+
+struct Sample {
+    before: Counters,
+    now: Counters,
+    seconds: f32,
+    points: BTreeMap<Subject, Point>,
+}
+
+impl Sample {
+    fn add(&mut self, subject: Subject, written: u64, consumed: u64, waiting: u64) {
+        if written > 0 || consumed > 0 || waiting > 0 {
+            let point = [written as f32 / self.seconds, consumed as f32 / self.seconds, waiting as f32];
+            add(self.points.entry(subject).or_default(), point);
+        }
+    }
+
+    fn growth(&self, before: &BTreeMap<GroupId, u64>, log: GroupId, now: u64) -> u64 {
+        match before.get(&log) {
+            Some(before) => now.saturating_sub(*before),
+            None if self.before.next_log.is_some_and(|next| log >= next) => now,
+            None => 0,
+        }
+    }
+}
+
+impl Tools {
+    /// Samples for as long as the node runs. All nodes sample at the same times, so that a moving leader is counted once.
+    pub async fn keep_history(self) {
+        let _stopping = self.standing().wait_for(|standing| *standing == Standing::Member).await.is_err();
+        let mut before = Counters { next_log: Some(self.image().next_group), ..Counters::default() };
+        let mut sampled = Instant::now();
+        loop {
+            let offsets: usize = before.lags.values().map(|lag| lag.partitions).sum();
+            let steps = 1 + (before.ends.len() + before.delivered.len() + offsets) / COUNTERS_PER_STEP;
+            let now_ms = self.clock.wall_ms();
+            let slot = (now_ms + STEP_MS / 2).div_euclid(STEP_MS) + steps.min(STEPS_MAX) as i64;
+            sleep(Duration::from_millis((slot * STEP_MS - now_ms).unsigned_abs())).await;
+
+            let seconds = std::mem::replace(&mut sampled, Instant::now()).elapsed().as_secs_f32();
+            let mut sample = Sample { before, now: Counters::default(), seconds, points: BTreeMap::new() };
+            self.sample_logs(&mut sample);
+            self.sample_groups(&mut sample).await;
+            self.history_here().record(slot, &sample.points);
+            before = sample.now;
+        }
+    }
+
+    fn sample_logs(&self, sample: &mut Sample) {
+        let image = self.image();
+        sample.now.next_log = Some(image.next_group);
+        for local in self.router.locals() {
+            let Some(end) = local.raft().partition(|machine| machine.high_watermark().unsigned_abs()) else { continue };
+            let log = local.group();
+            sample.now.ends.insert(log, end);
+            let written = sample.growth(&sample.before.ends, log, end);
+            if written > 0 && local.role().is_leader {
+                let topic = local.placement().id;
+                let subject = image.queue_of_topic(topic).map_or(Subject::Topic(topic), |_| Subject::Queue(log));
+                sample.add(subject, written, 0, 0);
+                sample.add(Subject::Cluster, written, 0, 0);
+            }
+        }
+        for (queue, standing) in self.queues.queues_led_here(None) {
+            let log = queue.partition_group;
+            sample.now.delivered.insert(log, standing.traffic.delivered);
+            let consumed = sample.growth(&sample.before.delivered, log, standing.traffic.delivered);
+            let waiting = standing.counts.ready + standing.counts.unacked + standing.counts.delayed;
+            sample.add(Subject::Queue(log), 0, consumed, waiting);
+            sample.add(Subject::Cluster, 0, consumed, waiting);
+        }
+    }
+
+    async fn sample_groups(&self, sample: &mut Sample) {
+        let image = self.image();
+        for group in self.groups.record_lags_here().await {
+            for rows in group.partitions.chunk_by(|one, other| one.topic == other.topic) {
+                let Some(topic) = image.topic(&rows[0].topic) else { continue };
+                let key = (group.group.clone(), topic.name.clone());
+                let before = sample.before.lags.get(&key).copied().filter(|before| before.partitions == rows.len());
+                let now = rows.iter().try_fold(TopicLag::default(), |sum, row| {
+                    Some(TopicLag { partitions: rows.len(), end: sum.end + row.end?, lag: sum.lag + row.lag? })
+                });
+                // While a leader does not answer, the lag stays as it was.
+                let Some(now) = now.or(before) else { continue };
+                let before = before.unwrap_or(now);
+                let written = now.end - before.end;
+                let [written, consumed, lag] =
+                    [written, written + before.lag - now.lag, now.lag].map(|count| count.max(0).unsigned_abs());
+                sample.add(Subject::Group(group.group.clone()), written, consumed, lag);
+                sample.add(Subject::Topic(topic.id), 0, consumed, lag);
+                sample.add(Subject::Cluster, 0, consumed, lag);
+                sample.now.lags.insert(key, now);
+            }
+        }
+    }
+}
