@@ -46,6 +46,7 @@ check: bootstrap
 	cargo fmt --all --check
 	@cargo clippy --locked $(PRODUCT) --all-targets -- -D warnings
 	cargo clippy --locked -p sim --all-targets -- -D warnings
+	tests/console/run --lint
 	cargo test --locked --quiet -p tests --test tidy
 
 # The tests inside the crates: no process is started, and no client is needed.

@@ -1,0 +1,166 @@
+// Every action: its plan changes nothing, and its confirmation does what the plan said, as clients see it.
+const assert = require("node:assert/strict");
+const { address, run } = require("./browser");
+const { v1, eventually, becomes, range, withDeadLetters } = require("./clients");
+
+const ready = (channel, queue) => async () => (await channel.checkQueue(queue)).messageCount;
+const exists = (kind, name) => async () => (await v1(kind)).some((one) => (one.name ?? one.group) === name);
+
+// Follows the link `name` to a plan with the words `plan`, and confirms. `read` must go from `before` to `after` only then.
+async function act({ page, click, fill }, name, fields, plan, read, before, after) {
+  await click(name);
+  if (fields) await fill(fields);
+  const answered = () => page.locator(".action:not(.htmx-request)").waitFor();
+  // An action is refused while a leader changes, and is then reviewed again.
+  await eventually(async () => {
+    await answered();
+    if (await page.locator("[value=plan]").count()) await click("Review");
+    await page.locator("button[value=do], [role=alert]").waitFor();
+    await answered();
+    assert.match(await page.innerText(".action"), new RegExp(`^What will happen.*${plan}`, "s"));
+    await becomes(read, before);
+    await page.click("button[value=do]");
+    assert.equal(await page.getAttribute(".action .notice", "role"), "status");
+  });
+  await click("Continue");
+  await becomes(read, after);
+}
+
+run({
+  async "the keyboard alone creates a topic"({ page, open, sees, rows, card }) {
+    const tabTo = async (text) => {
+      await page.waitForLoadState();
+      const isThere = (text) => [document.activeElement.innerText, document.activeElement.name].includes(text);
+      for (let presses = 0; !(await page.evaluate(isThere, text)); presses++) {
+        assert(presses < 40, `no way to ${text}`);
+        await page.keyboard.press("Tab");
+      }
+    };
+    const enter = async (text, result) => {
+      await tabTo(text);
+      await page.keyboard.press("Enter");
+      await sees(result);
+    };
+    await open("");
+    await enter("Skip to the content", "Overview");
+    await enter("Create topic", "Review");
+    for (const [name, text] of Object.entries({ name: "audit", partitions: "3", configs: "retention.ms=123456789" })) {
+      await tabTo(name);
+      await page.keyboard.type(text);
+    }
+    await enter("Review", "Creates topic audit with 3 partitions of 3 replicas");
+    assert(!(await exists("topics", "audit")()));
+    await enter("Create topic", "Created topic audit");
+    await enter("Continue", "Live tail");
+    await sees("123456789", card("Configs"));
+    await becomes(async () => (await rows("Partitions")).map((row) => row[4]), ["0", "0", "0"]);
+  },
+
+  async "produce"(t) {
+    const end = async () => (await t.admin.fetchTopicOffsets("audit")).find(({ partition }) => partition === 1).high;
+    for (const node of range(3)) {
+      await t.open("topic?topic=audit", node);
+      const fields = { partition: "1", key: "k", headers: "from=console", body: "\ntwo\nlines €" };
+      await act(t, "Produce", fields, "to partition 1 of audit", end, `${node}`, `${node + 1}`);
+      assert.equal(await t.page.textContent("pre"), fields.body);
+      await t.sees("header from");
+    }
+  },
+
+  async "neither a link nor a plain form nor another origin confirms"() {
+    const path = address("delete-topic?topic=audit&step=do");
+    const post = async (headers) =>
+      (await fetch(path, { method: "POST", headers, body: new URLSearchParams({ step: "do" }) })).status;
+    assert.match((await fetch(path)).headers.get("content-security-policy"), /^default-src 'none'/);
+    assert.equal(await post({}), 403);
+    assert.equal(await post({ "hx-request": "true", origin: new URL(address("", 1)).origin }), 403);
+    assert(await exists("topics", "audit")());
+  },
+
+  async "reset and delete a group"(t) {
+    const group = { groupId: "auditors", topic: "audit" };
+    await eventually(() => t.admin.setOffsets({ ...group, partitions: [{ partition: 1, offset: "2" }] }));
+    const offset = async () => (await v1("groups/auditors")).partitions.find((row) => row.partition === 1).committed;
+    for (const [node, position, before, after] of [[0, "latest", 2, 3], [1, "1h", 3, 0], [2, "1", 0, 1]]) {
+      await t.open("group?group=auditors", node);
+      await act(t, "Reset offsets", { position }, "Sets the offsets", offset, before, after);
+    }
+    await act(t, "Delete", null, "Deletes the group", exists("groups", "auditors"), true, false);
+  },
+
+  async "create, bind, publish, purge, seek, unbind and delete"(t) {
+    const jobs = ready(t.channel, "jobs");
+    const bindings = async () => (await v1("bindings")).length;
+    const binding = { destination: "jobs", key: "new" };
+    await t.open("queues");
+    const queue = { name: "jobs", arguments: "x-max-length=77" };
+    await act(t, "Create queue", queue, "durable queue jobs", exists("queues", "jobs"), false, true);
+    assert.deepEqual((await v1("queues"))[0].arguments, { "x-max-length": 77 });
+    await t.click("Exchanges");
+    await act(t, "Create exchange", { name: "work" }, "direct exchange work", exists("exchanges", "work"), false, true);
+    await act(t, "Bind", binding, "Adds this binding", bindings, 0, 1);
+    await act(t, "Publish", { key: "new", headers: "a=b", body: "job" }, "into 1 queue", jobs, 0, 1);
+    await act(t, "Purge", null, "Drops 1 message", jobs, 1, 0);
+    await act(t, "Seek", { position: "earliest" }, "to offset 0", jobs, 0, 1);
+    const { content, properties } = await t.channel.get("jobs", { noAck: true });
+    assert.deepEqual([content.toString(), properties.headers.a], ["job", "b"]);
+    await t.click("work");
+    await act(t, "Unbind", binding, "Removes this binding", bindings, 1, 0);
+    await act(t, "Delete", null, "Deletes the exchange", exists("exchanges", "work"), true, false);
+    await t.open("queue?queue=jobs");
+    await act(t, "Delete", null, "Deletes the queue", exists("queues", "jobs"), true, false);
+  },
+
+  async "a redrive keeps to its count, target and rate"({ open, click, fill, sees, channel }) {
+    await withDeadLetters(channel, "emails", range(9).map(String), 9);
+    await channel.assertQueue("parked");
+    await open("redrive?queue=emails.dead&to=emails&step=plan");
+    await click("Change");
+    await fill({ count: "6", to: "parked", rate: "2" });
+    await click("Review");
+    await sees("Moves 6 messages at 2 per second");
+    const began = Date.now();
+    await click("Redrive");
+    await sees("Moved 6 of 6 messages");
+    assert(Date.now() - began >= 1_500);
+    await becomes(ready(channel, "parked"), 6);
+  },
+
+  async "three clicks tell why messages died and send them back"({ open, click, sees, rows, reloading, channel }) {
+    await open("");
+    await sees("emails.dead holds 3 dead letters");
+    await click("See why");
+    await sees("rejected by a consumer in emails");
+    await click("Send back");
+    await reloading(async () => assert.deepEqual(await rows(), [["emails", "3"]]));
+    await click("Redrive");
+    await becomes(ready(channel, "emails"), 3);
+    await becomes(ready(channel, "emails.dead"), 0);
+  },
+
+  async "drain, undrain and rebalance"(t) {
+    const first = (field) => async () => (await v1("nodes"))[0][field];
+    await t.open("");
+    await act(t, "Drain", null, "Node 1 hands over", first("duty"), "serving", "drained");
+    await t.sees("finished", t.page.locator("section", { hasText: "Drain node 1" }));
+    await t.click("Overview");
+    await act(t, "Undrain", null, "may lead partitions", first("duty"), "drained", "serving");
+    const replicaAssignment = range(6).map((partition) => ({ partition, replicas: [2] }));
+    await t.admin.createTopics({ topics: [{ topic: "skewed", replicaAssignment }], waitForLeaders: false, timeout: 60_000 });
+    for (const _ of range(4)) {
+      const messages = range(6).map((partition) => ({ partition, value: Buffer.alloc(900_000) }));
+      await t.producer.send({ topic: "skewed", messages });
+    }
+    await t.click("Operations");
+    const state = async () => (await v1("operations")).find(({ kind }) => kind === "rebalance")?.state;
+    await act(t, "Rebalance", null, "skewed", state, undefined, "running");
+    await act(t, "Pause", null, "no further moves", state, "running", "paused");
+    await act(t, "Resume", null, "goes on", state, "paused", "running");
+    await act(t, "Cancel", null, "reverts", state, "running", "cancelled");
+  },
+
+  async "delete a topic"(t) {
+    await t.open("topic?topic=audit");
+    await act(t, "Delete", null, "Deletes 3 partitions", exists("topics", "audit"), true, false);
+  },
+});

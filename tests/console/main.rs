@@ -1,0 +1,41 @@
+//! The web console in a real browser: each test starts nodes and runs one script of this folder against them.
+//! One at a time, since two cores carry one cluster and one browser.
+
+use std::process::Command;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use harness::{Server, Servers, repository};
+use serde_json::{Value, json};
+
+static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
+
+fn passes(script: &str, nodes: u16, settings: &[&str]) {
+    let _turn = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut servers = Servers::new(nodes, settings);
+    servers.start_all();
+    servers.ready_within(Duration::from_secs(120));
+    let node =
+        |node: &Server| json!({ "pid": node.pid(), "admin": node.admin(), "kafka": node.kafka(), "amqp": node.amqp() });
+    let nodes: Value = servers.nodes.iter().map(node).collect();
+    let mut run = Command::new(repository().join("tests/console/run"));
+    let status = run.arg(script).env("FLOTILLA_NODES", nodes.to_string()).status().expect("tests/console/run starts");
+    assert!(status.success(), "tests/console/{script}: {status}");
+}
+
+#[test]
+fn console_pages_show_a_busy_cluster() {
+    passes("pages.js", 3, &[]);
+}
+
+/// Slow copying keeps a move open while it is steered.
+#[test]
+fn console_actions_ask_once_and_then_act() {
+    passes("actions.js", 3, &["raft.catch_up_bytes_per_second=1KiB"]);
+}
+
+/// FLOTILLA_LONG=1: 10,000 topics, 5,000 queues and 50,000 bindings, and every page below half a second.
+#[test]
+fn console_pages_stay_small_at_any_size() {
+    passes("sizes.js", 1, &["limits.partitions_max=20000", "raft.quiesce_after=2s"]);
+}
