@@ -2,8 +2,8 @@
 
 use model::NodeId;
 use model::balance::{Load, Move, Plan, Risk, Stay};
-use model::controller::Topic;
 use model::controller::operations::Standing;
+use model::controller::{Retirements, Topic};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -19,6 +19,8 @@ pub struct Cluster {
     topics: usize,
     partitions: usize,
     leaderless: usize,
+    /// How many of the nodes that founded the cluster have not registered yet.
+    founders_missing: usize,
     nodes: Vec<NodeReport>,
 }
 
@@ -43,6 +45,8 @@ struct PartitionView {
 pub fn cluster(rooms: &Rooms) -> Cluster {
     let topics = topics(rooms);
     let partitions = || topics.iter().flat_map(|topic| &topic.partitions);
+    let image = rooms.image();
+    let has_shrunk = *image.retired != Retirements::default();
     Cluster {
         cluster_id: rooms.cluster_id(),
         node_id: rooms.node_id().0,
@@ -50,6 +54,7 @@ pub fn cluster(rooms: &Rooms) -> Cluster {
         topics: topics.len(),
         partitions: partitions().count(),
         leaderless: partitions().filter(|partition| partition.leader.is_none()).count(),
+        founders_missing: if has_shrunk { 0 } else { (image.founders as usize).saturating_sub(image.nodes.len()) },
         nodes: rooms.cluster.nodes(),
     }
 }

@@ -73,6 +73,8 @@ pub struct Cluster {
     pub partitions: usize,
     /// Partitions without a leader.
     pub leaderless: usize,
+    #[serde(default)]
+    pub founders_missing: usize,
     /// All nodes.
     pub nodes: Vec<Node>,
 }

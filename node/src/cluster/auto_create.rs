@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use model::TopicId;
-use model::controller::{Command, CreateTopics, NewTopic, Outcome};
+use model::controller::{Code, Command, CreateTopics, Error, NewTopic, Outcome};
 use model::limits::AUTO_CREATED_PER_ENTRY_MAX;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -162,7 +162,9 @@ impl Cluster {
         let command = Command::CreateTopics(CreateTopics { topics, validate_only: false, auto: true });
         let refused = match self.control(command).await.map(|reply| reply.outcome) {
             Ok(Outcome::Created(results)) => {
-                let failed = names.into_iter().zip(results).filter(|(_, result)| result.is_err());
+                // Missing nodes are no refusal: the client would drop its records while a founder is still starting.
+                let lasts = |error: &Error| error.code != Code::InvalidReplicationFactor;
+                let failed = names.into_iter().zip(results).filter(|(_, result)| result.as_ref().is_err_and(lasts));
                 failed.map(|(name, _)| name).collect()
             }
             Ok(_) => names,

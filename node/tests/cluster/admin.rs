@@ -306,3 +306,19 @@ async fn what_is_wrong_is_a_problem_in_words() {
     assert_eq!(drain["causes"][0], "__cluster_metadata-0: 0 replica(s) in sync would be left, 1 are needed");
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_missing_founder_is_reported_and_new_topics_wait_for_it() {
+    let world = World::new(3, 3);
+    let mut refused = world.config(3);
+    refused.rack = Some("r".repeat(model::limits::NAME_BYTES_MAX + 1));
+    let nodes = [world.start(1).await, world.start(2).await, world.start_with(refused).await.unwrap()];
+    let cluster = &nodes[0].rooms().cluster;
+    crate::world::eventually("two nodes are registered", || cluster.image().nodes.len() == 2).await;
+    let page = get(nodes[0].addresses().admin, "/v1/cluster").await;
+    assert!(page.contains("\"founders_missing\":1"), "{page}");
+    for _ in 0..20 {
+        assert_eq!(cluster.auto_create("t", &cluster.token_bucket()), node::cluster::AutoCreation::Pending);
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}

@@ -65,6 +65,9 @@ async fn look(list: &str) -> anyhow::Result<Health> {
     if cluster.controller.is_none() || cluster.nodes.is_empty() {
         health.problems.push("the controller has no leader".to_owned());
     }
+    if cluster.founders_missing > 0 {
+        health.problems.push(format!("{} of the founding nodes did not register yet", cluster.founders_missing));
+    }
     if cluster.leaderless > 0 {
         health.problems.push(format!("{} of {} partitions have no leader", cluster.leaderless, cluster.partitions));
     }
