@@ -415,7 +415,6 @@ impl Deliveries {
         self.consumers.get(&self.dispatch.holder(offset)?).map(Consumer::key)
     }
 
-    /// How many messages each consumer holds.
     pub(super) fn held(&self) -> Vec<(ConsumerKey, usize)> {
         self.consumers.iter().map(|(id, consumer)| (consumer.key(), self.dispatch.count_of(*id))).collect()
     }
