@@ -134,7 +134,10 @@ def upgrade() -> None:
 
 
 def cargo() -> None:
-    """Installs the last commit with the host's Rust and RocksDB. FLOTILLA_INSTALL_TARGET names a target folder to reuse."""
+    """Installs the last commit with the host's Rust and RocksDB.
+
+    FLOTILLA_INSTALL_TARGET names a target folder to reuse. Clean our crates from it first, or cargo installs its stale binary.
+    """
     assert os.getpid() == 1, "the mounts must end with the test"
     root = WORK / "root"
     run("cp", "-a", debian(), root)
