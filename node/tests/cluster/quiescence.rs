@@ -49,3 +49,14 @@ async fn idle_partitions_sleep_wake_for_an_append_and_survive_their_leader() {
     ready(nodes[2].rooms()).await;
     eventually("all three sleep", || asleep(&nodes).0 == 18).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_single_node_counts_all_its_sleeping_partitions() {
+    let world = World::new(1, 1);
+    let mut config = world.config(1);
+    config.raft.quiesce_after = Duration::from_millis(300);
+    let nodes = [world.start_with(config).await.unwrap()];
+    ready(nodes[0].rooms()).await;
+    topic(&[nodes[0].rooms()], "idle", 2, 1).await;
+    eventually("both sleep", || asleep(&nodes) == (2, 2)).await;
+}

@@ -66,7 +66,9 @@ impl Groups {
                 }
                 SleepCheck::WakeNow | SleepCheck::WakeLater => {}
             }
-            asleep = asleep.saturating_sub(1);
+            if id.is_partition() {
+                asleep = asleep.saturating_sub(1);
+            }
             self.inner.needs_check.insert(group.id());
         }
         asleep
