@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::operation::{self, Begun, Move, Operation};
-use super::output::{bytes, print, table};
+use super::output::{bytes, counted, print, table};
 use super::{Admin, Output, get, post};
 
 /// Which node to ask, and what.
@@ -120,7 +120,7 @@ fn show(plan: &Plan) -> String {
         ]
     };
     let mut text = table(["NODE", "REPLICAS", "LEADERS", "BYTES"], &plan.nodes.iter().map(load).collect::<Vec<_>>());
-    text += &format!("\n{} moves, {} to copy\n", plan.moves.len(), bytes(plan.bytes));
+    text += &format!("\n{}, {} to copy\n", counted(plan.moves.len() as u64, "move"), bytes(plan.bytes));
     if !plan.moves.is_empty() {
         text += &operation::moves(&plan.moves);
     }

@@ -102,7 +102,7 @@ pub async fn run(client: Client, format: Format, options: Produce) -> anyhow::Re
     progress.finish_and_clear();
     let written = session.writer.written;
     print(format, &serde_json::json!({ "topic": topic, "records": written }), |_| {
-        format!("{written} records written to {topic}\n")
+        format!("{} written to {topic}\n", counted(written, "record"))
     })?;
     session.warn();
     result
