@@ -1,5 +1,6 @@
 // Every action: its plan changes nothing, and its confirmation does what the plan said, as clients see it.
 const assert = require("node:assert/strict");
+const { ConfigResourceTypes } = require("kafkajs");
 const { address, run } = require("./browser");
 const { v1, eventually, becomes, range, withDeadLetters } = require("./clients");
 
@@ -54,6 +55,14 @@ run({
     await enter("Continue", "Live tail");
     await sees("123456789", card("Configs"));
     await becomes(async () => (await rows("Partitions")).map((row) => row[4]), ["0", "0", "0"]);
+  },
+
+  async "set one config and restore another's default"(t) {
+    const resources = [{ type: ConfigResourceTypes.TOPIC, name: "audit", configNames: ["retention.bytes", "retention.ms"] }];
+    const values = async () =>
+      (await t.admin.describeConfigs({ resources })).resources[0].configEntries.map((entry) => entry.configValue);
+    const fields = { configs: "retention.bytes=5000000\nretention.ms=" };
+    await act(t, "Configure", fields, "123456789.the default", values, ["-1", "123456789"], ["5000000", "604800000"]);
   },
 
   async "produce"(t) {

@@ -200,6 +200,8 @@ run({
       "redrive?queue=emails&rate=0&step=plan": "not a valid number",
       "seek?queue=emails&position=45&step=plan": "past the end",
       "produce?topic=__consumer_offsets&step=plan": "is internal",
+      "configure-topic?topic=orders&configs=colour=red&step=plan": "Unknown topic config name: colour",
+      "configure-topic?topic=orders&configs=retention.hours=1&step=plan": "use retention.ms=3600000",
       "publish?key=nowhere&step=plan": "No queue would get",
       "drain?node=9": "There is no node",
     };

@@ -69,7 +69,8 @@ pub struct SettingChanged {
 }
 
 /// Why a change of settings failed.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
 pub enum NotSet {
     /// The controller refuses.
     Refused(controller::Error),
@@ -123,15 +124,28 @@ impl Cluster {
             return Err(NotSet::Refused(controller::Error { code: Code::InvalidRequest, message }));
         }
         let resource = change.node.map_or(ConfigResource::Cluster, |node| ConfigResource::Node(NodeId(node)));
-        let intake = self.config_intake().await;
-        let before = self.image().configs_of(&resource).map_err(NotSet::Refused)?.clone();
         let set = change.set.into_iter().map(|(key, value)| ConfigOp { key, kind: OpKind::Set, value: Some(value) });
         let unset = change.unset.into_iter().map(|key| ConfigOp { key, kind: OpKind::Delete, value: None });
+        self.change_configs(resource, set.chain(unset).collect(), change.dry_run).await
+    }
+
+    /// Changes the configs of any resource, and returns those whose value differs from before.
+    ///
+    /// # Errors
+    /// As [`Self::change_settings`].
+    pub async fn change_configs(
+        &self,
+        resource: ConfigResource,
+        wanted: Vec<ConfigOp>,
+        dry_run: bool,
+    ) -> Result<Vec<SettingChanged>, NotSet> {
+        let intake = self.config_intake().await;
+        let before = self.image().configs_of(&resource).map_err(NotSet::Refused)?.clone();
         let mut ops = Vec::new();
-        for op in set.chain(unset) {
+        for op in wanted {
             let op = intake.op(&resource, op).map_err(NotSet::Refused)?;
-            // Kafka's protocol takes any name. A name that a person types and no table has is a typo.
-            if resource.key(&op.key).is_none() && !before.contains_key(&op.key) {
+            // Kafka's protocol takes any name for a broker. A name that a person types and no table has is a typo.
+            if resource.is_broker() && resource.key(&op.key).is_none() && !before.contains_key(&op.key) {
                 let message = unknown_setting(&op.key);
                 return Err(NotSet::Refused(controller::Error { code: Code::InvalidConfig, message }));
             }
@@ -139,7 +153,7 @@ impl Cluster {
         }
         let changed: Vec<_> = ops.iter().filter(|op| before.get(&op.key) != op.value.as_ref()).cloned().collect();
         let changes = vec![IncrementalChange { resource: resource.clone(), ops }];
-        let command = IncrementalAlterConfigs { changes, validate_only: change.dry_run };
+        let command = IncrementalAlterConfigs { changes, validate_only: dry_run };
         let reply = self.control(Command::IncrementalAlterConfigs(command)).await.map_err(NotSet::Controller)?;
         match reply.outcome {
             Outcome::Each(mut each) if each.len() == 1 => each.remove(0).map_err(NotSet::Refused)?,

@@ -1,7 +1,9 @@
-//! Creates and deletes topics, queues, exchanges and bindings.
+//! Creates and deletes topics, queues, exchanges and bindings, and changes the configs of topics.
+
+use std::collections::BTreeMap;
 
 use maud::html;
-use model::controller::NewTopic;
+use model::controller::{ConfigOp, ConfigResource, NewTopic, OpKind};
 use model::exchange::Binding;
 
 use super::Field::{self, Choice, Line, Lines};
@@ -10,7 +12,7 @@ use crate::cluster::random_topic_id;
 use crate::console::pictures::bindings;
 use crate::console::text::{counted, queue_url, url};
 use crate::console::visit::{Failure, Result, Visit};
-use crate::console::widgets::queue_link;
+use crate::console::widgets::{queue_link, table};
 use crate::queues::{BindingReport, DestinationKind, ExchangeDeclaration, QueueDeclaration, Scalar, Values};
 
 const NAME: Field = Line("name", "Name", "");
@@ -35,6 +37,13 @@ pub(super) const ACTIONS: &[Action] = &[
             Lines("configs", "Configs", "one on each line, such as cleanup.policy=compact"),
         ],
         run: |visit| Box::pin(create_topic(visit)),
+    },
+    Action {
+        name: "configure-topic",
+        title: "Configure topic",
+        section: "topics",
+        fields: &[Lines("configs", "Configs", "one name=value on each line; an empty value restores the default")],
+        run: |visit| Box::pin(configure_topic(visit)),
     },
     Action {
         name: "delete-topic",
@@ -93,6 +102,36 @@ async fn create_topic(visit: &Visit) -> Result<Step> {
         true => Step::Done(format!("Created {what}."), url("topic", &[("topic", &topic.name)])),
         false => creation(&what, visit.text("configs")),
     })
+}
+
+async fn configure_topic(visit: &Visit) -> Result<Step> {
+    let topic = visit.topic()?;
+    let mut ops = Vec::new();
+    // Of two lines with one name, the later counts.
+    for (key, value) in BTreeMap::from_iter(visit.pairs("configs")?) {
+        ops.push(match value {
+            "" => ConfigOp { key: key.to_owned(), kind: OpKind::Delete, value: None },
+            _ => ConfigOp { key: key.to_owned(), kind: OpKind::Set, value: Some(value.to_owned()) },
+        });
+    }
+    let resource = ConfigResource::Topic(topic.name.clone());
+    let changes = visit.cluster.change_configs(resource, ops, !visit.is_confirmed()).await?;
+    if visit.is_confirmed() {
+        let words = format!("Changed {}.", counted(changes.len() as u64, "config"));
+        return Ok(Step::Done(words, url("topic", &[("topic", &topic.name)])));
+    }
+    let rows = html! {
+        @for change in &changes {
+            tr {
+                td { (change.key) }
+                @for value in [&change.before, &change.after] { td { (value.as_deref().unwrap_or("the default")) } }
+            }
+        }
+    };
+    Ok(Step::Warning(html! {
+        (table(&["Config", "Now", "Afterwards"], "Nothing changes.", rows))
+        p { "Less retention or another cleanup policy can delete records, for good." }
+    }))
 }
 
 async fn delete_topic(visit: &Visit) -> Result<Step> {

@@ -80,7 +80,13 @@ pub async fn one(visit: &Visit) -> Result<Page> {
         div.pair { (card("Read by", html! { (cursors) (pager) })) (configs(visit, &topic)) }
         (partitions)
     };
-    let pages = [("records", "Browse"), ("tail", "Live tail"), ("produce", "Produce"), ("delete-topic", "Delete")];
+    let pages = [
+        ("records", "Browse"),
+        ("tail", "Live tail"),
+        ("produce", "Produce"),
+        ("configure-topic", "Configure"),
+        ("delete-topic", "Delete"),
+    ];
     let controls = html! { @for (page, label) in pages { (button(&url(page, &[("topic", &topic.name)]), label)) } };
     Ok(Page::live("topics", &topic.name, controls, body))
 }
