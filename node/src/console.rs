@@ -8,20 +8,20 @@ mod frame;
 mod pages;
 mod pictures;
 mod records;
+mod request;
 mod tail;
 mod text;
-mod visit;
 mod widgets;
 
 use axum::Router;
-use axum::extract::{Request, State};
+use axum::extract::{self, State};
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::get;
 
 use crate::rooms::Rooms;
 use frame::Page;
-use visit::Visit;
+use request::Request;
 
 const CONTENT_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
     connect-src 'self'; form-action 'self'; base-uri 'self'; frame-ancestors 'none'";
@@ -38,9 +38,9 @@ pub fn routes() -> Router<Rooms> {
     Router::new().route("/", get(serve)).route("/console/{page}", get(serve).post(serve))
 }
 
-async fn serve(State(rooms): State<Rooms>, request: Request) -> Response {
-    let mut response = match Visit::read(rooms, request).await {
-        Ok(visit) => respond(visit).await,
+async fn serve(State(rooms): State<Rooms>, http: extract::Request) -> Response {
+    let mut response = match Request::read(rooms, http).await {
+        Ok(request) => respond(request).await,
         Err(failure) => (failure.status, failure.words).into_response(),
     };
     for (name, value) in HEADERS {
@@ -49,19 +49,19 @@ async fn serve(State(rooms): State<Rooms>, request: Request) -> Response {
     response
 }
 
-async fn respond(visit: Visit) -> Response {
-    if let Some(asset) = assets::find(&visit.page) {
+async fn respond(request: Request) -> Response {
+    if let Some(asset) = assets::find(&request.page) {
         return asset;
     }
-    let page = match (visit.page.as_str(), actions::find(&visit.page)) {
-        ("status", _) => return Html(frame::status(&visit).0).into_response(),
-        ("events", _) => return tail::events(visit),
-        (_, Some(action)) => Ok(action.page(&visit).await),
-        (_, None) => pages::render(&visit).await,
+    let page = match (request.page.as_str(), actions::find(&request.page)) {
+        ("status", _) => return Html(frame::status(&request).0).into_response(),
+        ("events", _) => return tail::events(request),
+        (_, Some(action)) => Ok(action.page(&request).await),
+        (_, None) => pages::render(&request).await,
     };
     let (status, page) = match page {
         Ok(page) => (StatusCode::OK, page),
         Err(failure) => (failure.status, Page::failed(&failure)),
     };
-    (status, Html(page.render(&visit).0)).into_response()
+    (status, Html(page.render(&request).0)).into_response()
 }

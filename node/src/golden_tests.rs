@@ -2,10 +2,10 @@
 //! The number of a folder is that of the peer format, or of the folder format.
 mod control;
 mod frames;
+mod membership;
 mod questions;
 mod queues;
 mod tools;
-mod visits;
 
 #[path = "../../tests/golden.rs"]
 mod golden;
@@ -24,6 +24,21 @@ use crate::peer::directory::Member;
 /// Compares the values that `tell` names with the files `node/golden/<set>.hex`.
 pub(crate) fn check(set: &str, tell: impl FnOnce(&mut Golden)) {
     golden::check(env!("CARGO_MANIFEST_DIR"), set, tell);
+}
+
+/// The label that a golden file, which never changes, has for a name in the code.
+pub(crate) fn label(name: &str) -> String {
+    const LABELS: [(&str, &str); 8] = [
+        ("BootstrapRequest::", "Visit::"),
+        ("BootstrapResponse::", "Visited::"),
+        ("Lane::Bootstrap", "Lane::Visit"),
+        ("Request::", "Told::"),
+        ("Response::", "Heard::"),
+        ("ConsumerRefused::", "Unattended::"),
+        ("::SyncConsumers", "::Attend"),
+        ("::ConsumersSynced", "::Attended"),
+    ];
+    LABELS.iter().fold(name.to_owned(), |text, &(name, label)| text.replace(name, label))
 }
 
 /// A value as `storage::codec` writes it.

@@ -1,5 +1,5 @@
-//! Communication between nodes: one listener, up to four outgoing connections (lanes) per node, heartbeats, and visits
-//! (single requests for founding or joining a cluster, each on its own connection).
+//! Communication between nodes: one listener, up to four outgoing connections (lanes) per node, heartbeats, and bootstrap
+//! requests, which found or join a cluster, each on its own connection.
 //! Owns the connections and the directory of members. Implements `raft::Transport`; never decodes or retries its messages.
 pub mod channels;
 pub mod clock;
@@ -34,14 +34,14 @@ use crate::seams::formats::BASELINE;
 use crate::seams::{Net, Stop};
 use connector::Connector;
 use directory::Directory;
-use frame::{Frame, Kind, Service, Slices, VISITOR_FRAME_BYTES_MAX};
+use frame::{BOOTSTRAP_FRAME_BYTES_MAX, Frame, Kind, Service, Slices};
 use hello::Hello;
 use link::{Failure, Link};
-use messages::{Visit, Visited};
+use messages::{BootstrapRequest, BootstrapResponse};
 use questions::Question;
 
-/// How long a visit waits for its answer: a join includes a controller commit.
-const VISIT_DEADLINE: Duration = Duration::from_secs(5);
+/// How long a bootstrap request waits for its answer: a join includes a controller commit.
+const BOOTSTRAP_DEADLINE: Duration = Duration::from_secs(5);
 
 /// The links to other nodes. A link is created on first use and never removed.
 pub struct Peers {
@@ -140,22 +140,26 @@ impl Peers {
     ///
     /// # Errors
     /// The connection fails, the node refuses, or the deadline passes.
-    pub async fn visit(&self, address: &str, visit: &Visit) -> io::Result<(Hello, Visited, IpAddr)> {
+    pub async fn bootstrap(
+        &self,
+        address: &str,
+        request: &BootstrapRequest,
+    ) -> io::Result<(Hello, BootstrapResponse, IpAddr)> {
         let late = |_| io::Error::from(io::ErrorKind::TimedOut);
-        let (mut stream, other) = self.connector.connect(address, hello::Lane::Visit, None).await?;
+        let (mut stream, other) = self.connector.connect(address, hello::Lane::Bootstrap, None).await?;
         let mine = stream.local_addr().ip();
-        let head = visit.encode(self.directory().format_with(&other));
+        let head = request.encode(self.directory().format_with(&other));
         let ask = Frame { kind: Kind::Request, service: Service::Bootstrap, id: 1, group: 0, head, body: Vec::new() };
         let mut slices = Slices::default();
         slices.push(ask.encode());
         let answered = async {
             slices.write_to(&mut stream).await?;
-            let length = frame::read_length(&mut stream, VISITOR_FRAME_BYTES_MAX).await?;
+            let length = frame::read_length(&mut stream, BOOTSTRAP_FRAME_BYTES_MAX).await?;
             frame::read_rest(&mut stream, length.ok_or(io::ErrorKind::UnexpectedEof)?).await
         };
-        let answer = timeout(VISIT_DEADLINE, answered).await.map_err(late)??;
+        let answer = timeout(BOOTSTRAP_DEADLINE, answered).await.map_err(late)??;
         match answer.kind {
-            Kind::Answer => Ok((other, Visited::decode(&answer.head)?, mine)),
+            Kind::Answer => Ok((other, BootstrapResponse::decode(&answer.head)?, mine)),
             _ => Err(io::Error::other(String::from_utf8_lossy(&answer.head).into_owned())),
         }
     }

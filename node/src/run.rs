@@ -338,7 +338,7 @@ impl Start {
             append_budget: Arc::new(Semaphore::new(limits.peer_append_bytes)),
             queue_budget: Arc::new(Semaphore::new(limits.peer_append_bytes)),
             snapshot_budget: Arc::new(Semaphore::new(limits.peer_append_bytes)),
-            visitors: Arc::new(Semaphore::new(listener::VISITORS_MAX)),
+            bootstrap_slots: Arc::new(Semaphore::new(listener::BOOTSTRAP_CONNECTIONS_MAX)),
             append_budget_bytes: limits.peer_append_bytes,
             metrics: self.context.metrics.clone(),
         };

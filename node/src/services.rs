@@ -10,7 +10,7 @@ use crate::cluster::bootstrap::Bootstrap;
 use crate::peer::clock::SharedClock;
 use crate::peer::hello::Hello;
 use crate::peer::listener::Services;
-use crate::peer::messages::{Heartbeat, Visit, Visited};
+use crate::peer::messages::{BootstrapRequest, BootstrapResponse, Heartbeat};
 use crate::peer::questions::{Answered, Question};
 use crate::rooms::Rooms;
 use crate::router::{PeerState, Router};
@@ -89,8 +89,12 @@ impl Services for NodeServices {
         }
     }
 
-    fn visit(&self, from: Hello, visit: Visit) -> BoxFuture<'static, Result<Visited, String>> {
+    fn bootstrap(
+        &self,
+        from: Hello,
+        request: BootstrapRequest,
+    ) -> BoxFuture<'static, Result<BootstrapResponse, String>> {
         let bootstrap = self.bootstrap.clone();
-        async move { bootstrap.visit(from, visit).await }.boxed()
+        async move { bootstrap.answer(from, request).await }.boxed()
     }
 }

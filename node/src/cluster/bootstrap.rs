@@ -2,9 +2,9 @@
 //! Owns the roster, the record of that decision, which is on disk before another node learns of it.
 //! Invariants: a folder takes part in one founding only; a node whose id is registered with another folder starts no Raft
 //! group. Never erases a folder; `Standing` says what the node waits for or why it is refused.
+mod answer;
 mod roster;
 mod seek;
-mod visits;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

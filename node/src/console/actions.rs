@@ -1,5 +1,5 @@
 //! The pages that change something. Each goes from its form, if it has fields, to a plan, which is confirmed once.
-//! Invariant: an action changes nothing unless [`Visit::is_confirmed`].
+//! Invariant: an action changes nothing unless [`Request::is_confirmed`].
 
 mod cluster;
 mod groups;
@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use maud::{Markup, html};
 
 use super::frame::Page;
-use super::visit::{Result, Visit};
+use super::request::{Request, Result};
 use super::widgets::{button, problem};
 
 pub struct Action {
@@ -19,7 +19,7 @@ pub struct Action {
     title: &'static str,
     section: &'static str,
     fields: &'static [Field],
-    run: for<'a> fn(&'a Visit) -> BoxFuture<'a, Result<Step>>,
+    run: for<'a> fn(&'a Request) -> BoxFuture<'a, Result<Step>>,
 }
 
 /// A parameter's name and label, then a hint or the choices.
@@ -46,46 +46,46 @@ pub fn find(name: &str) -> Option<&'static Action> {
 }
 
 impl Action {
-    pub async fn page(&self, visit: &Visit) -> Page {
-        let is_filled = self.fields.is_empty() || matches!(visit.text("step"), "plan" | "do");
-        let step = if is_filled { Some((self.run)(visit).await) } else { None };
+    pub async fn page(&self, request: &Request) -> Page {
+        let is_filled = self.fields.is_empty() || matches!(request.text("step"), "plan" | "do");
+        let step = if is_filled { Some((self.run)(request).await) } else { None };
         let trigger = if matches!(step, Some(Ok(Step::Progress(_)))) { "load" } else { "submit" };
         let content = match step {
-            None => self.form(visit),
-            Some(Err(failure)) => html! { (problem(&failure.words)) (self.form(visit)) },
-            Some(Ok(Step::Plan(plan))) => self.plan(visit, plan, "primary"),
-            Some(Ok(Step::Warning(plan))) => self.plan(visit, plan, "danger"),
+            None => self.form(request),
+            Some(Err(failure)) => html! { (problem(&failure.words)) (self.form(request)) },
+            Some(Ok(Step::Plan(plan))) => self.plan(request, plan, "primary"),
+            Some(Ok(Step::Warning(plan))) => self.plan(request, plan, "danger"),
             Some(Ok(Step::Progress(progress))) => {
-                html! { (self.filled(visit)) (hidden("step", "do")) (progress) p { (button(self.section, "Stop")) } }
+                html! { (self.filled(request)) (hidden("step", "do")) (progress) p { (button(self.section, "Stop")) } }
             }
             Some(Ok(Step::Done(words, next))) => {
                 html! { p.notice.good role="status" { (words) } p { (button(&next, "Continue")) } }
             }
         };
         let body = html! {
-            form.card.action tabindex="-1" hx-post=(visit.with(&[])) hx-trigger=(trigger) hx-sync="this:drop"
+            form.card.action tabindex="-1" hx-post=(request.with(&[])) hx-trigger=(trigger) hx-sync="this:drop"
                 hx-select=".action" hx-swap="outerHTML" { (content) }
         };
         let subject =
-            ["vhost", "queue", "group", "topic", "exchange"].into_iter().filter_map(|name| visit.query.get(name));
+            ["vhost", "queue", "group", "topic", "exchange"].into_iter().filter_map(|name| request.query.get(name));
         let title = subject.fold(self.title.to_owned(), |title, name| format!("{title} · {name}"));
         Page::still(self.section, &title, html! {}, body)
     }
 
-    fn form(&self, visit: &Visit) -> Markup {
+    fn form(&self, request: &Request) -> Markup {
         html! {
             @for field in self.fields {
                 @match field {
                     Field::Line(name, label, hint) => {
-                        label { (label) input name=(name) value=(visit.text(name)); small { (hint) } }
+                        label { (label) input name=(name) value=(request.text(name)); small { (hint) } }
                     }
                     Field::Lines(name, label, hint) => {
                         // A browser drops the first line break of a text area.
-                        label { (label) textarea name=(name) rows="4" { "\n" (visit.text(name)) } small { (hint) } }
+                        label { (label) textarea name=(name) rows="4" { "\n" (request.text(name)) } small { (hint) } }
                     }
                     Field::Choice(name, label, choices) => {
                         label { (label) select name=(name) {
-                            @for choice in *choices { option selected[*choice == visit.text(name)] { (choice) } }
+                            @for choice in *choices { option selected[*choice == request.text(name)] { (choice) } }
                         } }
                     }
                 }
@@ -94,10 +94,10 @@ impl Action {
         }
     }
 
-    fn plan(&self, visit: &Visit, plan: Markup, tone: &str) -> Markup {
+    fn plan(&self, request: &Request, plan: Markup, tone: &str) -> Markup {
         html! {
             h2 { "What will happen" }
-            (self.filled(visit))
+            (self.filled(request))
             (plan)
             p.controls {
                 button class=(tone) name="step" value="do" { (self.title) }
@@ -107,11 +107,11 @@ impl Action {
         }
     }
 
-    fn filled(&self, visit: &Visit) -> Markup {
+    fn filled(&self, request: &Request) -> Markup {
         let name = |field: &Field| match *field {
             Field::Line(name, ..) | Field::Lines(name, ..) | Field::Choice(name, ..) => name,
         };
-        html! { @for name in self.fields.iter().map(name) { (hidden(name, visit.text(name))) } }
+        html! { @for name in self.fields.iter().map(name) { (hidden(name, request.text(name))) } }
     }
 }
 

@@ -3,8 +3,8 @@
 use maud::{DOCTYPE, Markup, html};
 
 use super::assets;
+use super::request::{Failure, Request};
 use super::text::url;
-use super::visit::{Failure, Visit};
 use super::widgets::problem;
 use crate::cluster::ListenerKind;
 
@@ -48,8 +48,8 @@ impl Page {
         Self::live("", "This page cannot be shown", html! {}, problem(&failure.words))
     }
 
-    pub fn render(&self, visit: &Visit) -> Markup {
-        let here = visit.with(&[]);
+    pub fn render(&self, request: &Request) -> Markup {
+        let here = request.with(&[]);
         html! {
             (DOCTYPE)
             html lang="en" {
@@ -57,7 +57,7 @@ impl Page {
                     meta charset="utf-8";
                     meta name="viewport" content="width=device-width, initial-scale=1";
                     meta name="htmx-config" content=(HTMX_CONFIG);
-                    @if visit.page.is_empty() { base href="console/"; }
+                    @if request.page.is_empty() { base href="console/"; }
                     title { (self.title) " · Flotilla" }
                     @for (name, media, _) in assets::ALL {
                         @let address = url(name, &[("v", VERSION)]);
@@ -67,9 +67,9 @@ impl Page {
                 }
                 body {
                     a.skip.button href={ (here) "#content" } { "Skip to the content" }
-                    (self.navigation(visit))
+                    (self.navigation(request))
                     div #status role="status" hx-get="status" hx-trigger="every 2s" hx-swap="innerMorph"
-                        hx-config="timeout:8000" hx-sync="this:drop" { (status(visit)) }
+                        hx-config="timeout:8000" hx-sync="this:drop" { (status(request)) }
                     main #content tabindex="-1" {
                         @if self.is_live {
                             div #renew hidden hx-get=(here) hx-trigger="every 2s" hx-sync="this:drop"
@@ -90,10 +90,10 @@ impl Page {
         }
     }
 
-    fn navigation(&self, visit: &Visit) -> Markup {
+    fn navigation(&self, request: &Request) -> Markup {
         html! {
             nav aria-label="Sections" {
-                p.brand { img src="icon.svg" alt=""; b { "Flotilla" } small { "node " (visit.node_id()) } }
+                p.brand { img src="icon.svg" alt=""; b { "Flotilla" } small { "node " (request.node_id()) } }
                 @for (page, label, icon) in SECTIONS {
                     a href=(url(page, &[])) aria-current=[(page == self.section).then_some("page")] {
                         svg viewBox="0 0 16 16" aria-hidden="true" { path d=(icon) {} }
@@ -106,12 +106,12 @@ impl Page {
 }
 
 /// Names the nodes that are missing. The notice about this node is sent ahead, and the browser shows it when requests fail.
-pub fn status(visit: &Visit) -> Markup {
-    let image = visit.image();
-    let me = visit.node_id();
+pub fn status(request: &Request) -> Markup {
+    let image = request.image();
+    let me = request.node_id();
     let others = html! {
-        @for node in image.nodes.keys().filter(|node| **node != me && visit.is_alive(**node)) {
-            @if let Some(address) = visit.address(*node, ListenerKind::Admin) {
+        @for node in image.nodes.keys().filter(|node| **node != me && request.is_alive(**node)) {
+            @if let Some(address) = request.address(*node, ListenerKind::Admin) {
                 " " a href={ "http://" (address) "/" } { "Open node " (node) }
             }
         }
@@ -119,9 +119,9 @@ pub fn status(visit: &Visit) -> Markup {
     html! {
         p.notice.bad.lost { b { "Node " (me) " does not answer." } " This page is out of date." (others) }
         @for node in image.nodes.keys().copied() {
-            @if !visit.is_alive(node) {
+            @if !request.is_alive(node) {
                 p.notice.bad { b { "Node " (node) " is missing." } " Figures that only it has are left out." (others) }
-            } @else if visit.tools.is_too_old(node) {
+            } @else if request.tools.is_too_old(node) {
                 p.notice.warn {
                     b { "Node " (node) " runs an older version." }
                     " Records, sizes and history of what it leads appear once it is upgraded."

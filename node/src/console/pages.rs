@@ -12,25 +12,25 @@ mod topics;
 use futures::FutureExt;
 
 use super::frame::Page;
-use super::visit::{Failure, Result, Visit};
+use super::request::{Failure, Request, Result};
 
-pub async fn render(visit: &Visit) -> Result<Page> {
-    let page = match visit.page.as_str() {
-        "" => overview::page(visit).boxed(),
-        "topics" => topics::list(visit).boxed(),
-        "topic" => topics::one(visit).boxed(),
-        "records" => browse::search(visit).boxed(),
-        "record" => browse::record(visit).boxed(),
-        "groups" => groups::list(visit).boxed(),
-        "group" => groups::one(visit).boxed(),
-        "queues" => queues::list(visit).boxed(),
-        "queue" => queues::one(visit).boxed(),
-        "rafts" => cluster::rafts(visit).boxed(),
-        "tail" => return browse::tail(visit),
-        "exchange" => return exchanges::one(visit),
-        "exchanges" => return Ok(exchanges::list(visit)),
-        "operations" => return Ok(cluster::operations(visit)),
-        "connect" => return Ok(connect::page(visit)),
+pub async fn render(request: &Request) -> Result<Page> {
+    let page = match request.page.as_str() {
+        "" => overview::page(request).boxed(),
+        "topics" => topics::list(request).boxed(),
+        "topic" => topics::one(request).boxed(),
+        "records" => browse::search(request).boxed(),
+        "record" => browse::record(request).boxed(),
+        "groups" => groups::list(request).boxed(),
+        "group" => groups::one(request).boxed(),
+        "queues" => queues::list(request).boxed(),
+        "queue" => queues::one(request).boxed(),
+        "rafts" => cluster::rafts(request).boxed(),
+        "tail" => return browse::tail(request),
+        "exchange" => return exchanges::one(request),
+        "exchanges" => return Ok(exchanges::list(request)),
+        "operations" => return Ok(cluster::operations(request)),
+        "connect" => return Ok(connect::page(request)),
         other => return Err(Failure::missing("page", other)),
     };
     page.await

@@ -3,8 +3,8 @@
 use maud::{Markup, html};
 use model::exchange::{Binding, Destination};
 
+use super::request::Request;
 use super::text::{count, known, rate, url};
-use super::visit::Visit;
 use super::widgets::badge;
 use crate::tools::{CursorView, Span, Subject};
 
@@ -12,9 +12,9 @@ use crate::tools::{CursorView, Span, Subject};
 pub const STATES: [&str; 5] = ["ready", "unacknowledged", "delayed", "dead", "settled"];
 
 /// Two charts, which console.js draws: the backlog, under the title `waiting`, and the rates.
-pub async fn history(visit: &Visit, subject: Subject, waiting: &str) -> Markup {
-    let span = if visit.text("span") == "day" { Span::Day } else { Span::Hour };
-    let series = visit.tools.history(subject, span).await;
+pub async fn history(request: &Request, subject: Subject, waiting: &str) -> Markup {
+    let span = if request.text("span") == "day" { Span::Day } else { Span::Hour };
+    let series = request.tools.history(subject, span).await;
     let step = span.step_ms() / 1_000;
     let line = |index: usize, label: &str| {
         let values: Vec<_> = series.points.iter().map(|point| format!("{:.1}", point[index])).collect();
@@ -36,7 +36,7 @@ pub async fn history(visit: &Visit, subject: Subject, waiting: &str) -> Markup {
             p.spans {
                 @if series.is_partial { span { "Incomplete: a node's share is missing." } }
                 @for (choice, value, label) in [(Span::Hour, "", "Last hour"), (Span::Day, "day", "24 hours")] {
-                    a href=(visit.with(&[("span", value)])) aria-current=(choice == span) { (label) }
+                    a href=(request.with(&[("span", value)])) aria-current=(choice == span) { (label) }
                 }
             }
         }
@@ -44,14 +44,14 @@ pub async fn history(visit: &Visit, subject: Subject, waiting: &str) -> Markup {
 }
 
 /// Each stretch of the log is a column, divided by the states of its messages.
-pub fn strip(visit: &Visit, cursor: &CursorView) -> Markup {
+pub fn strip(request: &Request, cursor: &CursorView) -> Markup {
     let (Some(first), Some(last)) = (cursor.strip.first(), cursor.strip.last()) else {
         return html! { p.empty { "The log is empty." } };
     };
     html! {
         div.strip role="img" aria-label="The states of the messages along the log" {
             @for stretch in &cursor.strip {
-                a href=(visit.with(&[("from", &stretch.from.to_string())])) tabindex="-1"
+                a href=(request.with(&[("from", &stretch.from.to_string())])) tabindex="-1"
                     title={ "Offsets " (stretch.from) " to " (stretch.end - 1) } {
                     svg viewBox={ "0 0 1 " (stretch.states.iter().sum::<u32>()) } preserveAspectRatio="none" {
                         @for (index, height) in stretch.states.iter().enumerate().filter(|(_, height)| **height > 0) {

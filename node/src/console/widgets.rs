@@ -7,8 +7,8 @@ use model::NodeId;
 use model::balance::Move;
 use model::controller::topology::{DEFAULT_VHOST, Queue};
 
+use super::request::Request;
 use super::text::{bytes, count, duration, nodes, queue_url, sentence, url};
-use super::visit::Visit;
 use crate::tools::Lag;
 
 /// The rows of one page of a table.
@@ -46,11 +46,11 @@ pub fn numbers(numbers: &[String]) -> Markup {
 }
 
 /// The rows of the page that the parameter `name` chooses, and links to the pages beside it.
-pub fn paged(visit: &Visit, name: &str, total: usize) -> (Range<usize>, Markup) {
+pub fn paged(request: &Request, name: &str, total: usize) -> (Range<usize>, Markup) {
     let last = total.div_ceil(ROWS).max(1);
-    let page = visit.text(name).parse().unwrap_or(1_usize).clamp(1, last);
+    let page = request.text(name).parse().unwrap_or(1_usize).clamp(1, last);
     let rows = (page - 1) * ROWS..total.min(page * ROWS);
-    let turn = |page: usize, label| button(&visit.with(&[(name, &page.to_string())]), label);
+    let turn = |page: usize, label| button(&request.with(&[(name, &page.to_string())]), label);
     let pager = html! {
         @if last > 1 {
             p.pager {
@@ -64,13 +64,13 @@ pub fn paged(visit: &Visit, name: &str, total: usize) -> (Range<usize>, Markup) 
 }
 
 /// The box that filters a page's list.
-pub fn filter(visit: &Visit) -> Markup {
+pub fn filter(request: &Request) -> Markup {
     html! {
-        form #filter role="search" action=(visit.page) hx-morph-skip {
-            @for (name, value) in &visit.query {
+        form #filter role="search" action=(request.page) hx-morph-skip {
+            @for (name, value) in &request.query {
                 @if name != "q" && name != "page" { input type="hidden" name=(name) value=(value); }
             }
-            input type="search" name="q" value=(visit.text("q")) placeholder="Filter by name" aria-label="Filter";
+            input type="search" name="q" value=(request.text("q")) placeholder="Filter by name" aria-label="Filter";
         }
     }
 }

@@ -23,19 +23,9 @@ const OPTIONS: PublishOptions = PublishOptions {
     is_kept: true,
 };
 
-/// Names in the code, with the labels that the golden files have for them.
-const LABELS: [(&str, &str); 5] = [
-    ("Request::", "Told::"),
-    ("Response::", "Heard::"),
-    ("ConsumerRefused::", "Unattended::"),
-    ("::SyncConsumers", "::Attend"),
-    ("::ConsumersSynced", "::Attended"),
-];
-
 /// Called by `variants!`.
 fn pin<T: Debug + PartialEq + Serialize + DeserializeOwned>(golden: &mut Golden, name: &str, value: &T) {
-    let label = LABELS.iter().fold(name.to_owned(), |text, &(name, label)| text.replace(name, label));
-    super::pin(golden, &label, value);
+    super::pin(golden, &super::label(name), value);
 }
 
 fn letter() -> DeadLetter {

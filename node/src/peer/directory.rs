@@ -332,7 +332,7 @@ impl Directory {
         if hello.node == self.me.0 && hello.store != self.me.1 {
             return Err(format!("node id {} is this node's own: every node needs its own id", hello.node));
         }
-        if hello.lane == Lane::Visit {
+        if hello.lane == Lane::Bootstrap {
             return Ok(());
         }
         if known.cluster.is_none() {

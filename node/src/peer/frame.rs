@@ -12,7 +12,7 @@ use tokio::time::timeout;
 /// The longest frame between members: a whole entry of the model and its header.
 pub const FRAME_BYTES_MAX: usize = model::limits::ENTRY_BYTES_MAX + (1 << 20);
 /// The longest frame from a node that is not a member yet.
-pub const VISITOR_FRAME_BYTES_MAX: usize = 256 << 10;
+pub const BOOTSTRAP_FRAME_BYTES_MAX: usize = 256 << 10;
 /// A sender that pauses longer than this within a frame counts as gone.
 const STALL_MAX: Duration = Duration::from_secs(10);
 /// Bytes of the fixed fields after the length.
@@ -247,7 +247,7 @@ mod tests {
     #[tokio::test]
     async fn hostile_lengths_are_refused() {
         let huge = u32::MAX.to_le_bytes();
-        assert!(read_length(&mut &huge[..], VISITOR_FRAME_BYTES_MAX).await.is_err());
+        assert!(read_length(&mut &huge[..], BOOTSTRAP_FRAME_BYTES_MAX).await.is_err());
         let whole: Vec<u8> = sample(vec![Bytes::from_static(b"x")]).encode().concat();
         for place in 4..whole.len() - 5 {
             for value in [0, 1, 0x7f, 0xff] {

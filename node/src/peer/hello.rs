@@ -270,14 +270,14 @@ mod tests {
             (directory(1, 10, Some("other")), Lane::Control, "belongs to cluster other"),
             (directory(1, 11, Some("c")), Lane::Append, "wiped or exchanged"),
             (directory(9, 90, Some("c")), Lane::Append, "not registered"),
-            (directory(2, 77, Some("c")), Lane::Visit, "this node's own"),
+            (directory(2, 77, Some("c")), Lane::Bootstrap, "this node's own"),
         ];
         for (caller, lane, words) in cases {
             let (near, far) = meet(caller, directory(2, 20, Some("c")), lane).await;
             assert!(far.unwrap_err().to_string().contains(words));
             assert!(near.unwrap_err().to_string().contains(words), "{words}");
         }
-        let (near, far) = meet(directory(9, 90, None), directory(2, 20, Some("c")), Lane::Visit).await;
+        let (near, far) = meet(directory(9, 90, None), directory(2, 20, Some("c")), Lane::Bootstrap).await;
         assert!(near.is_ok() && far.is_ok());
     }
 
@@ -289,7 +289,7 @@ mod tests {
         let old = leader.members();
         let (mut near, mut far) = tokio::io::duplex(4096);
         let (called, answered) =
-            tokio::join!(call(&mut near, &moved, Lane::Visit, None, HELLO), answer(&mut far, &leader));
+            tokio::join!(call(&mut near, &moved, Lane::Bootstrap, None, HELLO), answer(&mut far, &leader));
         assert!(called.is_ok() && answered.is_ok());
         assert_eq!(leader.address(NodeId(1)).as_deref(), Some("elsewhere:7"));
         leader.learn(old);
@@ -337,7 +337,7 @@ mod tests {
         let (near, far) = meet(with(1, "a shared secret"), with(2, "a shared secret"), Lane::Append).await;
         assert_eq!((near.unwrap().node, far.unwrap().node), (NodeId(2), NodeId(1)));
         for (caller, called) in [("another one", "a shared secret"), ("", "a shared secret"), ("a shared secret", "")] {
-            for lane in [Lane::Append, Lane::Control, Lane::Visit] {
+            for lane in [Lane::Append, Lane::Control, Lane::Bootstrap] {
                 let (near, far) = meet(with(1, caller), with(2, called), lane).await;
                 assert!(near.unwrap_err().to_string().contains("cluster.secret"));
                 assert!(far.is_err(), "{caller:?} spoke to {called:?}");

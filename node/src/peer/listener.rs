@@ -17,9 +17,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
 
 use super::directory::Directory;
-use super::frame::{FRAME_BYTES_MAX, Frame, Kind, Service, Slices, VISITOR_FRAME_BYTES_MAX, read_length, read_rest};
+use super::frame::{BOOTSTRAP_FRAME_BYTES_MAX, FRAME_BYTES_MAX, Frame, Kind, Service, Slices, read_length, read_rest};
 use super::hello::{self, Hello, Lane};
-use super::messages::{Heartbeat, Visit, Visited};
+use super::messages::{BootstrapRequest, BootstrapResponse, Heartbeat};
 use super::questions::{Answered, Question};
 use crate::metrics::{ListenerLabel, Metrics};
 use crate::seams::files::Files;
@@ -27,9 +27,9 @@ use crate::seams::{Listener, Stop, Stream};
 use crate::throttle::Throttle;
 
 /// Limits concurrent bootstrap connections. A refused node retries.
-pub const VISITORS_MAX: usize = 64;
+pub const BOOTSTRAP_CONNECTIONS_MAX: usize = 64;
 /// The time limit of a bootstrap connection.
-const VISIT_MAX: Duration = Duration::from_secs(10);
+const BOOTSTRAP_TIME_MAX: Duration = Duration::from_secs(10);
 /// After a failed accept.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
@@ -56,7 +56,11 @@ pub trait Services: Send + Sync + 'static {
     ) -> BoxFuture<'static, Result<(Bytes, Vec<Bytes>), String>>;
     fn heartbeat(&self, from: NodeId, heartbeat: Heartbeat);
     /// A request to found or join the cluster.
-    fn visit(&self, from: Hello, visit: Visit) -> BoxFuture<'static, Result<Visited, String>>;
+    fn bootstrap(
+        &self,
+        from: Hello,
+        request: BootstrapRequest,
+    ) -> BoxFuture<'static, Result<BootstrapResponse, String>>;
 }
 
 /// The newest connection of each node and lane. Replacing an entry ends the previous connection, which a node that lost
@@ -69,8 +73,8 @@ pub struct Server {
     pub services: Arc<dyn Services>,
     /// Bytes of append frames being read or worked on, all connections together.
     pub append_budget: Arc<Semaphore>,
-    /// Visitors at a time.
-    pub visitors: Arc<Semaphore>,
+    /// A permit for each open bootstrap connection.
+    pub bootstrap_slots: Arc<Semaphore>,
     /// The budget of queue frames. It is separate because they wait for commits, which need append frames.
     pub queue_budget: Arc<Semaphore>,
     /// The budget of snapshot frames, which a slow link holds for a long time.
@@ -121,12 +125,12 @@ async fn connection(server: Arc<Server>, newest: Arc<Newest>, refusals: Arc<Thro
     };
     let (node, lane) = (hello.node, hello.lane);
     let ended = match lane {
-        Lane::Visit => {
-            let Ok(_place) = server.visitors.clone().try_acquire_owned() else {
-                tracing::info!(%peer, "too many visitors, closing the new one");
+        Lane::Bootstrap => {
+            let Ok(_place) = server.bootstrap_slots.clone().try_acquire_owned() else {
+                tracing::info!(%peer, "too many bootstrap connections, closing the new one");
                 return;
             };
-            tokio::time::timeout(VISIT_MAX, converse(server, hello, stream)).await.unwrap_or(Ok(()))
+            tokio::time::timeout(BOOTSTRAP_TIME_MAX, converse(server, hello, stream)).await.unwrap_or(Ok(()))
         }
         Lane::Append | Lane::Control | Lane::Queue | Lane::Snapshot => {
             let (place, replaced) = oneshot::channel();
@@ -177,7 +181,7 @@ async fn read_requests(
     answers: &mpsc::UnboundedSender<Frame>,
 ) -> io::Result<()> {
     let (max, buffer) = match hello.lane {
-        Lane::Visit => (VISITOR_FRAME_BYTES_MAX, 4 << 10),
+        Lane::Bootstrap => (BOOTSTRAP_FRAME_BYTES_MAX, 4 << 10),
         Lane::Append | Lane::Control | Lane::Queue | Lane::Snapshot => (FRAME_BYTES_MAX, 64 << 10),
     };
     let mut reader = BufReader::with_capacity(buffer, reader);
@@ -186,7 +190,7 @@ async fn read_requests(
             Lane::Append => server.take_budget(&server.append_budget, length).await,
             Lane::Queue => server.take_budget(&server.queue_budget, length).await,
             Lane::Snapshot => server.take_budget(&server.snapshot_budget, length).await,
-            Lane::Control | Lane::Visit => None,
+            Lane::Control | Lane::Bootstrap => None,
         };
         let frame = read_rest(&mut reader, length).await?;
         let Some(mut job) = server.begin(hello, frame, permit)? else { continue };
@@ -224,7 +228,7 @@ impl Server {
     /// Starts the work of one frame; `None` if it wants no answer.
     fn begin(&self, hello: &Hello, frame: Frame, permit: Option<OwnedSemaphorePermit>) -> io::Result<Option<Job>> {
         let unexpected = || io::Error::new(io::ErrorKind::InvalidData, "this frame does not belong here");
-        let member = hello.lane != Lane::Visit;
+        let member = hello.lane != Lane::Bootstrap;
         let (id, from) = (frame.id, hello.node);
         let services = &self.services;
         let job: BoxFuture<'static, Result<(Bytes, Vec<Bytes>), String>> = match (frame.service, frame.kind) {
@@ -251,9 +255,9 @@ impl Server {
                 return Ok(None);
             }
             (Service::Bootstrap, Kind::Request) => {
-                let (done, format) =
-                    (services.visit(hello.clone(), Visit::decode(&frame.head)?), self.directory.format_with(hello));
-                Box::pin(async move { done.await.map(|visited| (visited.encode(format), Vec::new())) })
+                let done = services.bootstrap(hello.clone(), BootstrapRequest::decode(&frame.head)?);
+                let format = self.directory.format_with(hello);
+                Box::pin(async move { done.await.map(|response| (response.encode(format), Vec::new())) })
             }
             _ => return Err(unexpected()),
         };

@@ -9,13 +9,13 @@ use model::{GroupId, NodeId, ReplicaId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use self::format14::{Heartbeat14, Visit14, Visited14};
+use self::format14::{BootstrapRequest14, BootstrapResponse14, Heartbeat14};
 use super::directory::Member;
 use crate::router::Led;
 use crate::seams::formats::BASELINE;
 
 const HEARTBEAT_BYTES_MAX: usize = 1 << 20;
-const VISIT_BYTES_MAX: usize = 256 << 10;
+const BOOTSTRAP_BYTES_MAX: usize = 256 << 10;
 /// The version of messages in peer format 15.
 const VERSION: u8 = 2;
 
@@ -42,7 +42,7 @@ pub struct Heartbeat {
 
 /// A bootstrap request. The sender need not be a member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Visit {
+pub enum BootstrapRequest {
     /// Asks for the node's identity and the nodes that it sees.
     Probe,
     /// Announces the founding to another founder.
@@ -51,9 +51,9 @@ pub enum Visit {
     Join(Joining),
 }
 
-/// The answer to a [`Visit`].
+/// The answer to a [`BootstrapRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Visited {
+pub enum BootstrapResponse {
     Seen(Seen),
     /// The founding is on disk.
     Founded,
@@ -136,8 +136,8 @@ where
 }
 
 impl Message<Heartbeat14> for Heartbeat {}
-impl Message<Visit14> for Visit {}
-impl Message<Visited14> for Visited {}
+impl Message<BootstrapRequest14> for BootstrapRequest {}
+impl Message<BootstrapResponse14> for BootstrapResponse {}
 
 impl Heartbeat {
     /// Encodes the message for a connection of this peer format.
@@ -152,7 +152,7 @@ impl Heartbeat {
     }
 }
 
-impl Visit {
+impl BootstrapRequest {
     /// Encodes the message for a connection of this peer format.
     pub fn encode(&self, format: u16) -> Bytes {
         self.encode_for(format)
@@ -161,11 +161,11 @@ impl Visit {
     /// # Errors
     /// `InvalidData`.
     pub fn decode(bytes: &[u8]) -> io::Result<Self> {
-        Self::decode_any(bytes, VISIT_BYTES_MAX)
+        Self::decode_any(bytes, BOOTSTRAP_BYTES_MAX)
     }
 }
 
-impl Visited {
+impl BootstrapResponse {
     /// Encodes the message for a connection of this peer format.
     pub fn encode(&self, format: u16) -> Bytes {
         self.encode_for(format)
@@ -174,6 +174,6 @@ impl Visited {
     /// # Errors
     /// `InvalidData`.
     pub fn decode(bytes: &[u8]) -> io::Result<Self> {
-        Self::decode_any(bytes, VISIT_BYTES_MAX)
+        Self::decode_any(bytes, BOOTSTRAP_BYTES_MAX)
     }
 }

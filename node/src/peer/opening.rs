@@ -12,7 +12,7 @@ pub enum Lane {
     /// Votes, heartbeats, forwarded commands; never paused.
     Control,
     /// Founding and joining; the caller need not be a member.
-    Visit,
+    Bootstrap,
     /// Queue messages between gateways and leaders; the receiver may pause it.
     Queue,
     /// Snapshots, which may take minutes. Since peer format 15.

@@ -5,7 +5,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 /// HTTP connections at a time: operators, scrapes and health checks.
 const HTTP_MAX: u64 = 128;
 const HTTP_MIN: u64 = 8;
-/// Connections from other nodes at a time: the lanes and visits of every node of a large cluster.
+/// Connections from other nodes at a time: the lanes and bootstrap requests of every node of a large cluster.
 const NODES_MAX: u64 = 1_024;
 /// Tables that the store keeps open. More cost memory; fewer are opened again and again.
 const TABLES_MAX: u64 = 512;

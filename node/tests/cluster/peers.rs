@@ -12,7 +12,7 @@ use node::peer::connector::Connector;
 use node::peer::directory::{Directory, Member};
 use node::peer::hello::{self, Hello};
 use node::peer::listener::{self, Server, Services};
-use node::peer::messages::{Heartbeat, Visit, Visited};
+use node::peer::messages::{BootstrapRequest, BootstrapResponse, Heartbeat};
 use node::peer::questions::{Answered, Question};
 use node::seams::formats::HELLO;
 use node::seams::{Net, Stop, Stopper, TcpNet};
@@ -54,8 +54,8 @@ impl Services for Echo {
         Box::pin(async { Ok((head, body)) })
     }
     fn heartbeat(&self, _: NodeId, _: Heartbeat) {}
-    fn visit(&self, _: Hello, _: Visit) -> BoxFuture<'static, Result<Visited, String>> {
-        Box::pin(async { Ok(Visited::Founded) })
+    fn bootstrap(&self, _: Hello, _: BootstrapRequest) -> BoxFuture<'static, Result<BootstrapResponse, String>> {
+        Box::pin(async { Ok(BootstrapResponse::Founded) })
     }
 }
 
@@ -85,7 +85,7 @@ async fn echo(address: SocketAddr) -> (SocketAddr, Arc<Mutex<Vec<Bytes>>>, Stopp
         append_budget: Arc::new(Semaphore::new(1 << 20)),
         queue_budget: Arc::new(Semaphore::new(1 << 20)),
         snapshot_budget: Arc::new(Semaphore::new(1 << 20)),
-        visitors: Arc::new(Semaphore::new(4)),
+        bootstrap_slots: Arc::new(Semaphore::new(4)),
         append_budget_bytes: 1 << 20,
         metrics: Arc::new(Metrics::new()),
     };

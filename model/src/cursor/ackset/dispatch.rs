@@ -24,7 +24,7 @@ pub struct Delivery {
 
 /// A message in flight: delivered and not yet settled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Flight {
+struct InFlight {
     consumer: ConsumerId,
     deadline: i64,
 }
@@ -41,7 +41,7 @@ pub struct Dispatch {
     consumers: BTreeMap<ConsumerId, Consumer>,
     /// The consumer that was served last.
     last: Option<ConsumerId>,
-    flights: BTreeMap<i64, Flight>,
+    in_flight: BTreeMap<i64, InFlight>,
     /// (deadline, offset)
     deadlines: BTreeSet<(i64, i64)>,
     /// In flight, or settled and not yet applied.
@@ -70,7 +70,7 @@ impl Dispatch {
 
     /// The number of messages from which a consumer gets no more, whatever its credit.
     fn held_max(&self) -> usize {
-        if self.beyond_share && self.flights.len() < QUEUE_HELD_MAX { usize::MAX } else { CONSUMER_HELD_SHARE }
+        if self.beyond_share && self.in_flight.len() < QUEUE_HELD_MAX { usize::MAX } else { CONSUMER_HELD_SHARE }
     }
 
     /// Lets a consumer hold up to `credit` messages; one that holds more gets none until it holds less.
@@ -152,10 +152,10 @@ impl Dispatch {
     /// A consumer has this message: by a delivery, or because its gateway says so to a new leader. False if another one has it.
     pub fn claim(&mut self, consumer: ConsumerId, offset: i64, deadline: i64) -> bool {
         if self.taken.insert(offset, offset + 1) == 0 {
-            return self.flights.get(&offset).is_some_and(|flight| flight.consumer == consumer);
+            return self.in_flight.get(&offset).is_some_and(|flight| flight.consumer == consumer);
         }
         self.consumers.entry(consumer).or_default().held.insert(offset);
-        let before = self.flights.insert(offset, Flight { consumer, deadline });
+        let before = self.in_flight.insert(offset, InFlight { consumer, deadline });
         check!(before.is_none(), CursorIndexes, "{offset} was in flight to {before:?}");
         self.deadlines.insert((deadline, offset));
         true
@@ -164,7 +164,7 @@ impl Dispatch {
     /// Returns whether the consumer holds the message. If so, it regains credit at once, but the message stays taken
     /// until the settlement is applied.
     pub fn settle(&mut self, consumer: ConsumerId, offset: i64) -> bool {
-        let holds = self.flights.get(&offset).is_some_and(|flight| flight.consumer == consumer);
+        let holds = self.in_flight.get(&offset).is_some_and(|flight| flight.consumer == consumer);
         holds && self.land(offset)
     }
 
@@ -176,7 +176,7 @@ impl Dispatch {
 
     /// Ends the delivery of a message. Returns false if none is in flight.
     fn land(&mut self, offset: i64) -> bool {
-        let Some(flight) = self.flights.remove(&offset) else { return false };
+        let Some(flight) = self.in_flight.remove(&offset) else { return false };
         self.deadlines.remove(&(flight.deadline, offset));
         if let Some(consumer) = self.consumers.get_mut(&flight.consumer) {
             let was_held = consumer.held.remove(&offset);
@@ -196,7 +196,7 @@ impl Dispatch {
 
     /// As [`Dispatch::applied`] for messages that are not live any more: the search for the next one need not go back for them.
     pub fn finished(&mut self, from: i64, to: i64) {
-        let held: Vec<i64> = self.flights.range(from..to).map(|(offset, _)| *offset).collect();
+        let held: Vec<i64> = self.in_flight.range(from..to).map(|(offset, _)| *offset).collect();
         self.land_all(&held);
         self.taken.remove(from, to);
         self.taken.take_dirty();
@@ -218,7 +218,7 @@ impl Dispatch {
 
     /// Up to `count_max` expired messages that are not taken, for `Verdict::Expire`.
     pub fn expired(&self, cursor: &AckSet, now: i64, count_max: usize) -> Ranges {
-        let over = cursor.expired(now, count_max.saturating_add(self.flights.len()));
+        let over = cursor.expired(now, count_max.saturating_add(self.in_flight.len()));
         // Consumers may hold long runs of expired messages: one look-up serves a run.
         let mut taken = 0..0;
         let is_free = |offset: &i64| {
@@ -233,7 +233,7 @@ impl Dispatch {
 
     /// The consumer that holds this message.
     pub fn holder(&self, offset: i64) -> Option<ConsumerId> {
-        self.flights.get(&offset).map(|flight| flight.consumer)
+        self.in_flight.get(&offset).map(|flight| flight.consumer)
     }
 
     /// The offsets that a consumer holds.
@@ -284,7 +284,7 @@ impl Dispatch {
 
     /// How many messages consumers have.
     pub fn in_flight(&self) -> usize {
-        self.flights.len()
+        self.in_flight.len()
     }
 
     /// The earliest deadline of the deliveries in flight.

@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 use super::{Bootstrap, Roster};
 use crate::base::Standing;
 use crate::peer::directory::Member;
-use crate::peer::messages::{Founding, Joining, Seen, Visit, Visited};
+use crate::peer::messages::{BootstrapRequest, BootstrapResponse, Founding, Joining, Seen};
 
 /// Between two rounds of probes.
 const ROUND: Duration = Duration::from_millis(150);
@@ -103,8 +103,8 @@ impl Bootstrap {
     /// Returns the answers, and the error of one seed that failed. A refusal is preferred to silence.
     async fn probe(&self, addresses: &[String]) -> (Vec<(String, Seen)>, Option<String>) {
         let asked = addresses.iter().map(|address| async move {
-            match self.peers.visit(address, &Visit::Probe).await {
-                Ok((hello, Visited::Seen(mut seen), mine)) if hello.node != self.directory().node() => {
+            match self.peers.bootstrap(address, &BootstrapRequest::Probe).await {
+                Ok((hello, BootstrapResponse::Seen(mut seen), mine)) if hello.node != self.directory().node() => {
                     self.state().my_ip = Some(mine);
                     self.tell_address();
                     // The identity comes from the hello; the seed address is known to work.
@@ -170,8 +170,8 @@ impl Bootstrap {
         while !untold.is_empty() {
             let mut left = Vec::new();
             for founder in untold {
-                match self.peers.visit(&founder.address, &Visit::Found(founding.clone())).await {
-                    Ok((_, Visited::Founded, _)) => {}
+                match self.peers.bootstrap(&founder.address, &BootstrapRequest::Found(founding.clone())).await {
+                    Ok((_, BootstrapResponse::Founded, _)) => {}
                     Ok(_) => left.push(founder),
                     Err(error) => {
                         tracing::debug!(node = founder.node.0, %error, "a founder is not told yet");
@@ -192,12 +192,12 @@ impl Bootstrap {
         }
         let registration = storage::codec::encode(&self.registration()).to_vec();
         let joining = Joining { me: self.me(), registration };
-        match self.peers.visit(address, &Visit::Join(joining)).await {
-            Ok((_, Visited::Joined(joined), _)) => {
+        match self.peers.bootstrap(address, &BootstrapRequest::Join(joining)).await {
+            Ok((_, BootstrapResponse::Joined(joined), _)) => {
                 tracing::info!(cluster = joined.cluster, "joined a cluster");
                 self.decide(Roster::joined(joined)).map(|()| Standing::Member)
             }
-            Ok((_, Visited::Never(words), _)) => Ok(Standing::Refused(format!(
+            Ok((_, BootstrapResponse::Never(words), _)) => Ok(Standing::Refused(format!(
                 "cluster {cluster} does not take this node in: {words}. Unless that changes, bring its data folder back, or give it a new node id"
             ))),
             Ok(_) => Ok(Standing::Seeking(format!("{address} gave no answer to a join"))),

@@ -7,8 +7,8 @@ use model::controller::OperationState;
 use super::Field::Choice;
 use super::{Action, Step, paragraph};
 use crate::cluster::NodeReport;
+use crate::console::request::{Failure, Request, Result};
 use crate::console::text::{bytes, counted, url};
-use crate::console::visit::{Failure, Result, Visit};
 use crate::console::widgets::{moves, numbers, table};
 
 const LEADERS_ONLY: &str = "leaders only";
@@ -19,45 +19,51 @@ pub(super) const ACTIONS: &[Action] = &[
         title: "Rebalance",
         section: "operations",
         fields: &[Choice("what", "Balance", &["replicas and leaders", LEADERS_ONLY])],
-        run: |visit| Box::pin(rebalance(visit)),
+        run: |request| Box::pin(rebalance(request)),
     },
-    Action { name: "drain", title: "Drain", section: "operations", fields: &[], run: |visit| Box::pin(drain(visit)) },
+    Action {
+        name: "drain",
+        title: "Drain",
+        section: "operations",
+        fields: &[],
+        run: |request| Box::pin(drain(request)),
+    },
     Action {
         name: "undrain",
         title: "Undrain",
         section: "operations",
         fields: &[],
-        run: |visit| Box::pin(undrain(visit)),
+        run: |request| Box::pin(undrain(request)),
     },
     Action {
         name: "pause",
         title: "Pause",
         section: "operations",
         fields: &[],
-        run: |visit| Box::pin(steer(visit, OperationState::Paused, "starts no further moves")),
+        run: |request| Box::pin(steer(request, OperationState::Paused, "starts no further moves")),
     },
     Action {
         name: "resume",
         title: "Resume",
         section: "operations",
         fields: &[],
-        run: |visit| Box::pin(steer(visit, OperationState::Running, "goes on")),
+        run: |request| Box::pin(steer(request, OperationState::Running, "goes on")),
     },
     Action {
         name: "cancel",
         title: "Cancel operation",
         section: "operations",
         fields: &[],
-        run: |visit| Box::pin(steer(visit, OperationState::Cancelled, "ends, and reverts unfinished moves")),
+        run: |request| Box::pin(steer(request, OperationState::Cancelled, "ends, and reverts unfinished moves")),
     },
 ];
 
-async fn rebalance(visit: &Visit) -> Result<Step> {
-    let leaders_only = visit.text("what") == LEADERS_ONLY;
-    if visit.is_confirmed() {
-        return Ok(begun(visit.cluster.rebalance(leaders_only).await?));
+async fn rebalance(request: &Request) -> Result<Step> {
+    let leaders_only = request.text("what") == LEADERS_ONLY;
+    if request.is_confirmed() {
+        return Ok(begun(request.cluster.rebalance(leaders_only).await?));
     }
-    let plan = visit.cluster.plan_rebalance(leaders_only).await;
+    let plan = request.cluster.plan_rebalance(leaders_only).await;
     let loads = html! {
         @for (node, after) in &plan.after {
             @let before = plan.before.get(node).copied().unwrap_or_default();
@@ -81,41 +87,41 @@ async fn rebalance(visit: &Visit) -> Result<Step> {
     }))
 }
 
-async fn drain(visit: &Visit) -> Result<Step> {
-    let NodeReport { id, leads, .. } = node(visit)?;
-    let operation = visit.cluster.drain(id, !visit.is_confirmed()).await?;
-    if visit.is_confirmed() {
+async fn drain(request: &Request) -> Result<Step> {
+    let NodeReport { id, leads, .. } = node(request)?;
+    let operation = request.cluster.drain(id, !request.is_confirmed()).await?;
+    if request.is_confirmed() {
         return Ok(begun(operation));
     }
     let leads = counted(leads as u64, "leadership");
     Ok(Step::Plan(paragraph(format!("Node {id} hands over {leads} and keeps its data. It can then be stopped."))))
 }
 
-async fn undrain(visit: &Visit) -> Result<Step> {
-    let id = node(visit)?.id;
+async fn undrain(request: &Request) -> Result<Step> {
+    let id = node(request)?.id;
     let words = format!("Node {id} may lead partitions again.");
-    if !visit.is_confirmed() {
+    if !request.is_confirmed() {
         return Ok(Step::Plan(paragraph(words)));
     }
-    visit.cluster.restore(id).await?;
+    request.cluster.restore(id).await?;
     Ok(Step::Done(words, url("", &[])))
 }
 
-async fn steer(visit: &Visit, to: OperationState, effect: &str) -> Result<Step> {
-    let id = visit.number::<u64>("operation")?.filter(|id| visit.image().operations.contains_key(id));
-    let id = id.ok_or_else(|| Failure::missing("operation", visit.text("operation")))?;
+async fn steer(request: &Request, to: OperationState, effect: &str) -> Result<Step> {
+    let id = request.number::<u64>("operation")?.filter(|id| request.image().operations.contains_key(id));
+    let id = id.ok_or_else(|| Failure::missing("operation", request.text("operation")))?;
     let words = format!("Operation {id} {effect}.");
-    if !visit.is_confirmed() {
+    if !request.is_confirmed() {
         return Ok(Step::Plan(paragraph(words)));
     }
-    visit.cluster.steer(id, to).await?;
+    request.cluster.steer(id, to).await?;
     Ok(Step::Done(words, url("operations", &[])))
 }
 
-fn node(visit: &Visit) -> Result<NodeReport> {
-    let id = visit.number("node")?.map(NodeId);
-    let found = visit.cluster.nodes().into_iter().find(|node| Some(node.id) == id);
-    found.ok_or_else(|| Failure::missing("node", visit.text("node")))
+fn node(request: &Request) -> Result<NodeReport> {
+    let id = request.number("node")?.map(NodeId);
+    let found = request.cluster.nodes().into_iter().find(|node| Some(node.id) == id);
+    found.ok_or_else(|| Failure::missing("node", request.text("node")))
 }
 
 fn begun(operation: Option<u64>) -> Step {

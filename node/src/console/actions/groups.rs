@@ -4,8 +4,8 @@ use maud::html;
 
 use super::Field::Line;
 use super::{Action, Step, hidden, paragraph};
+use crate::console::request::{POSITIONS, Request, Result};
 use crate::console::text::{count, counted, known, url};
-use crate::console::visit::{POSITIONS, Result, Visit};
 use crate::console::widgets::{ROWS, numbers, table};
 use crate::queues::SeekTo;
 
@@ -18,31 +18,31 @@ pub(super) const ACTIONS: &[Action] = &[
             Line("position", "Position", POSITIONS),
             Line("topic", "Topic", "empty for all that the group reads"),
         ],
-        run: |visit| Box::pin(reset(visit)),
+        run: |request| Box::pin(reset(request)),
     },
     Action {
         name: "rebalance-group",
         title: "Rebalance group",
         section: "groups",
         fields: &[],
-        run: |visit| Box::pin(rebalance(visit)),
+        run: |request| Box::pin(rebalance(request)),
     },
     Action {
         name: "delete-group",
         title: "Delete group",
         section: "groups",
         fields: &[],
-        run: |visit| Box::pin(delete(visit)),
+        run: |request| Box::pin(delete(request)),
     },
 ];
 
-async fn reset(visit: &Visit) -> Result<Step> {
-    let group = visit.group().await?;
-    let position = visit.position("position")?;
-    let plan = visit.tools.plan_reset(&group, visit.given("topic"), position).await?;
+async fn reset(request: &Request) -> Result<Step> {
+    let group = request.group().await?;
+    let position = request.position("position")?;
+    let plan = request.tools.plan_reset(&group, request.given("topic"), position).await?;
     let partitions = counted(plan.len() as u64, "partition");
-    if visit.is_confirmed() {
-        visit.tools.reset_group(&group, &plan).await?;
+    if request.is_confirmed() {
+        request.tools.reset_group(&group, &plan).await?;
         return Ok(Step::Done(format!("Reset {partitions}."), url("group", &[("group", &group.group)])));
     }
     let rows = html! {
@@ -61,23 +61,23 @@ async fn reset(visit: &Visit) -> Result<Step> {
     }))
 }
 
-async fn rebalance(visit: &Visit) -> Result<Step> {
-    let id = visit.group().await?.group;
-    let members = visit.groups.rebalance_group(&id, !visit.is_confirmed()).await?.before.members;
+async fn rebalance(request: &Request) -> Result<Step> {
+    let id = request.group().await?.group;
+    let members = request.groups.rebalance_group(&id, !request.is_confirmed()).await?.before.members;
     let words = format!("The partitions are shared anew among {}.", counted(members as u64, "member"));
-    Ok(match visit.is_confirmed() {
+    Ok(match request.is_confirmed() {
         true => Step::Done(words, url("group", &[("group", &id)])),
         false => Step::Plan(paragraph(words + " Consumers may pause meanwhile.")),
     })
 }
 
-async fn delete(visit: &Visit) -> Result<Step> {
-    let group = visit.group().await?;
-    if !visit.is_confirmed() {
+async fn delete(request: &Request) -> Result<Step> {
+    let group = request.group().await?;
+    if !request.is_confirmed() {
         let partitions = counted(group.partitions.len() as u64, "partition");
         let words = format!("Deletes the group with its offsets in {partitions}, if it has no members. Records stay.");
         return Ok(Step::Warning(paragraph(words)));
     }
-    visit.tools.delete_group(&group).await?;
+    request.tools.delete_group(&group).await?;
     Ok(Step::Done(format!("Deleted group {}.", group.group), url("groups", &[])))
 }

@@ -5,8 +5,8 @@ use maud::html;
 
 use super::Field::{self, Line, Lines};
 use super::{Action, Step};
+use crate::console::request::{Request, Result};
 use crate::console::text::{counted, queue_url, record_url};
-use crate::console::visit::{Result, Visit};
 use crate::console::widgets::{ROWS, queue_link};
 use crate::tools::TestMessage;
 
@@ -19,7 +19,7 @@ pub(super) const ACTIONS: &[Action] = &[
         title: "Produce",
         section: "topics",
         fields: &[Line("partition", "Partition", "empty for 0"), Line("key", "Key", "empty for none"), HEADERS, BODY],
-        run: |visit| Box::pin(produce(visit)),
+        run: |request| Box::pin(produce(request)),
     },
     Action {
         name: "publish",
@@ -31,36 +31,36 @@ pub(super) const ACTIONS: &[Action] = &[
             HEADERS,
             BODY,
         ],
-        run: |visit| Box::pin(publish(visit)),
+        run: |request| Box::pin(publish(request)),
     },
 ];
 
-async fn produce(visit: &Visit) -> Result<Step> {
-    let topic = visit.topic()?;
-    let partition = visit.partitions(&topic)?.start;
-    let batch = visit.tools.batch(&topic, &message(visit)?)?;
-    if !visit.is_confirmed() {
+async fn produce(request: &Request) -> Result<Step> {
+    let topic = request.topic()?;
+    let partition = request.partitions(&topic)?.start;
+    let batch = request.tools.batch(&topic, &message(request)?)?;
+    if !request.is_confirmed() {
         return Ok(Step::Plan(html! {
             p { "Appends this record to partition " (partition) " of " (topic.name) ". Its consumers will get it." }
-            pre { (visit.text("body")) }
+            pre { (request.text("body")) }
         }));
     }
-    let offset = visit.tools.produce(topic.partitions[partition].group, batch).await?;
+    let offset = request.tools.produce(topic.partitions[partition].group, batch).await?;
     Ok(Step::Done(format!("Produced at offset {offset}."), record_url(&topic.name, partition as i32, offset)))
 }
 
-async fn publish(visit: &Visit) -> Result<Step> {
-    let copies = visit.tools.copies(visit.vhost(), visit.text("exchange"), &message(visit)?)?;
+async fn publish(request: &Request) -> Result<Step> {
+    let copies = request.tools.copies(request.vhost(), request.text("exchange"), &message(request)?)?;
     let (first, _) = copies.first().ok_or("no queue would get this message; check the routing key and the bindings")?;
     let queues = counted(copies.len() as u64, "queue");
-    if !visit.is_confirmed() {
+    if !request.is_confirmed() {
         return Ok(Step::Plan(html! {
             p { "Puts this message into " (queues) ":" }
             ul { @for (queue, _) in copies.iter().take(ROWS) { li { (queue_link(queue)) } } }
-            pre { (visit.text("body")) }
+            pre { (request.text("body")) }
         }));
     }
-    let sent: Vec<_> = copies.iter().map(|(queue, message)| visit.queues.publish(queue, message.clone())).collect();
+    let sent: Vec<_> = copies.iter().map(|(queue, message)| request.queues.publish(queue, message.clone())).collect();
     let outcomes = join_all(sent).await;
     let taken = outcomes.iter().flatten().count();
     for (outcome, (queue, _)) in outcomes.into_iter().zip(&copies) {
@@ -69,6 +69,6 @@ async fn publish(visit: &Visit) -> Result<Step> {
     Ok(Step::Done(format!("Published to {queues}."), queue_url("queue", first)))
 }
 
-fn message(visit: &Visit) -> Result<TestMessage<'_>> {
-    Ok(TestMessage { key: visit.text("key"), headers: visit.pairs("headers")?, body: visit.text("body") })
+fn message(request: &Request) -> Result<TestMessage<'_>> {
+    Ok(TestMessage { key: request.text("key"), headers: request.pairs("headers")?, body: request.text("body") })
 }

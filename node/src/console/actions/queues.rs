@@ -7,8 +7,8 @@ use model::controller::topology::Queue;
 
 use super::Field::Line;
 use super::{Action, Step, hidden, paragraph};
+use crate::console::request::{POSITIONS, Request, Result};
 use crate::console::text::{count, counted, duration, queue_url};
-use crate::console::visit::{POSITIONS, Result, Visit};
 use crate::console::widgets::{numbers, queue_link, table};
 use crate::queues::SeekTo;
 
@@ -27,28 +27,28 @@ pub(super) const ACTIONS: &[Action] = &[
             Line("to", "Where to", "a queue; empty for the queue that each message died in"),
             Line("rate", "Messages per second", "empty for 100"),
         ],
-        run: |visit| Box::pin(redrive(visit)),
+        run: |request| Box::pin(redrive(request)),
     },
     Action {
         name: "seek",
         title: "Seek",
         section: "queues",
         fields: &[Line("position", "Position", POSITIONS)],
-        run: |visit| Box::pin(seek(visit)),
+        run: |request| Box::pin(seek(request)),
     },
-    Action { name: "purge", title: "Purge", section: "queues", fields: &[], run: |visit| Box::pin(purge(visit)) },
+    Action { name: "purge", title: "Purge", section: "queues", fields: &[], run: |request| Box::pin(purge(request)) },
 ];
 
-async fn redrive(visit: &Visit) -> Result<Step> {
-    let queue = visit.queue()?;
-    let to = visit.given("to").map(|name| visit.queue_named(name)).transpose()?;
-    let rate = visit.number("rate")?.map_or(RATE_DEFAULT, NonZeroU32::get);
-    let wanted = visit.number("count")?.unwrap_or(u64::MAX);
-    if !visit.is_confirmed() {
-        let wanted = wanted.min(visit.queues.counts(&queue).await?.ready);
+async fn redrive(request: &Request) -> Result<Step> {
+    let queue = request.queue()?;
+    let to = request.given("to").map(|name| request.queue_named(name)).transpose()?;
+    let rate = request.number("rate")?.map_or(RATE_DEFAULT, NonZeroU32::get);
+    let wanted = request.number("count")?.unwrap_or(u64::MAX);
+    if !request.is_confirmed() {
+        let wanted = wanted.min(request.queues.counts(&queue).await?.ready);
         let targets = match &to {
             Some(to) => html! { p { "All go to " (queue_link(to)) "." } },
-            None => origins(visit, &queue, wanted).await?,
+            None => origins(request, &queue, wanted).await?,
         };
         return Ok(Step::Plan(html! {
             // A fixed count, so that messages which die again do not go round for ever.
@@ -61,9 +61,9 @@ async fn redrive(visit: &Visit) -> Result<Step> {
             p { "A message leaves only after its target has it, so a failure can repeat it but never lose it." }
         }));
     }
-    let before = visit.number("moved")?.unwrap_or(0_u64);
+    let before = request.number("moved")?.unwrap_or(0_u64);
     let limit = wanted.saturating_sub(before).min(u64::from(rate) * ROUND_SECONDS);
-    let round = visit.queues.redrive_at(&queue, to.as_ref(), limit, Some(rate)).await;
+    let round = request.queues.redrive_at(&queue, to.as_ref(), limit, Some(rate)).await;
     let round = round.map_err(|why| format!("stopped after {}: {why}", counted(before, "message")))?;
     let moved = before + round.moved;
     let mut words = format!("Moved {} of {}.", count(moved), counted(wanted, "message"));
@@ -81,13 +81,13 @@ async fn redrive(visit: &Visit) -> Result<Step> {
     if round.stayed.is_empty() { Ok(Step::Done(words, queue_url("queue", &queue))) } else { Err(words.into()) }
 }
 
-async fn origins(visit: &Visit, queue: &Queue, wanted: u64) -> Result<Markup> {
-    let origins = visit.tools.origins(queue.partition_group, wanted as usize).await?;
+async fn origins(request: &Request, queue: &Queue, wanted: u64) -> Result<Markup> {
+    let origins = request.tools.origins(queue.partition_group, wanted as usize).await?;
     let seen: u64 = origins.values().sum();
     let rows = html! {
         @for (origin, messages) in &origins {
             tr {
-                td { @match origin.as_ref().map(|name| visit.queue_named(name)) {
+                td { @match origin.as_ref().map(|name| request.queue_named(name)) {
                     Some(Ok(target)) => { (queue_link(&target)) }
                     Some(Err(failure)) => { "nowhere: " (failure.words) }
                     None => { "nowhere: these are no dead letters, so name a queue for them" }
@@ -100,33 +100,33 @@ async fn origins(visit: &Visit, queue: &Queue, wanted: u64) -> Result<Markup> {
     Ok(table(&["Back to", "#Messages"], "No message is ready.", rows))
 }
 
-async fn seek(visit: &Visit) -> Result<Step> {
-    let queue = visit.queue()?;
-    let position = visit.position("position")?;
-    let log = visit.tools.logs(vec![queue.partition_group], position).await.into_values().next();
+async fn seek(request: &Request) -> Result<Step> {
+    let queue = request.queue()?;
+    let position = request.position("position")?;
+    let log = request.tools.logs(vec![queue.partition_group], position).await.into_values().next();
     let log = log.ok_or("the queue's leader does not answer")?;
     if matches!(position, SeekTo::Offset(offset) if offset > log.end) {
         return Err(format!("the offset is past the end of the queue, which is {}", log.end).into());
     }
-    if !visit.is_confirmed() {
+    if !request.is_confirmed() {
         return Ok(Step::Warning(html! {
             (hidden("position", &log.offset.to_string()))
             p { "Moves the cursor to offset " (log.offset) ". Earlier messages are not delivered any more." }
             p { "Up to " (counted(log.end.abs_diff(log.offset), "message")) " follow, acknowledged ones included." }
         }));
     }
-    let ready = visit.queues.seek(&queue, position).await?.after.ready;
+    let ready = request.queues.seek(&queue, position).await?.after.ready;
     Ok(Step::Done(format!("Moved the cursor: {} ready.", counted(ready, "message")), queue_url("queue", &queue)))
 }
 
-async fn purge(visit: &Visit) -> Result<Step> {
-    let queue = visit.queue()?;
-    if !visit.is_confirmed() {
-        let counts = visit.queues.counts(&queue).await?;
+async fn purge(request: &Request) -> Result<Step> {
+    let queue = request.queue()?;
+    if !request.is_confirmed() {
+        let counts = request.queues.counts(&queue).await?;
         let dropped = counted(counts.ready + counts.delayed, "message");
         let words = format!("Drops {dropped}. The {} that consumers hold stay.", count(counts.unacked));
         return Ok(Step::Warning(paragraph(words)));
     }
-    let dropped = visit.queues.purge(&queue).await?;
+    let dropped = request.queues.purge(&queue).await?;
     Ok(Step::Done(format!("Dropped {}.", counted(dropped, "message")), queue_url("queue", &queue)))
 }

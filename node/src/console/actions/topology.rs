@@ -10,8 +10,8 @@ use super::Field::{self, Choice, Line, Lines};
 use super::{Action, Step, paragraph};
 use crate::cluster::random_topic_id;
 use crate::console::pictures::bindings;
+use crate::console::request::{Failure, Request, Result};
 use crate::console::text::{counted, queue_url, url};
-use crate::console::visit::{Failure, Result, Visit};
 use crate::console::widgets::{queue_link, table};
 use crate::queues::{BindingReport, DestinationKind, ExchangeDeclaration, QueueDeclaration, Scalar, Values};
 
@@ -36,87 +36,95 @@ pub(super) const ACTIONS: &[Action] = &[
             Line("replicas", "Replicas", "empty for the default"),
             Lines("configs", "Configs", "one on each line, such as cleanup.policy=compact"),
         ],
-        run: |visit| Box::pin(create_topic(visit)),
+        run: |request| Box::pin(create_topic(request)),
     },
     Action {
         name: "configure-topic",
         title: "Configure topic",
         section: "topics",
         fields: &[Lines("configs", "Configs", "one name=value on each line; an empty value restores the default")],
-        run: |visit| Box::pin(configure_topic(visit)),
+        run: |request| Box::pin(configure_topic(request)),
     },
     Action {
         name: "delete-topic",
         title: "Delete topic",
         section: "topics",
         fields: &[],
-        run: |visit| Box::pin(delete_topic(visit)),
+        run: |request| Box::pin(delete_topic(request)),
     },
     Action {
         name: "create-queue",
         title: "Create queue",
         section: "queues",
         fields: &[NAME, VHOST, ARGUMENTS],
-        run: |visit| Box::pin(create_queue(visit)),
+        run: |request| Box::pin(create_queue(request)),
     },
     Action {
         name: "delete-queue",
         title: "Delete queue",
         section: "queues",
         fields: &[],
-        run: |visit| Box::pin(delete_queue(visit)),
+        run: |request| Box::pin(delete_queue(request)),
     },
     Action {
         name: "create-exchange",
         title: "Create exchange",
         section: "exchanges",
         fields: &[NAME, VHOST, Choice("type", "Type", &["direct", "topic", "fanout", "headers"]), ARGUMENTS],
-        run: |visit| Box::pin(create_exchange(visit)),
+        run: |request| Box::pin(create_exchange(request)),
     },
     Action {
         name: "delete-exchange",
         title: "Delete exchange",
         section: "exchanges",
         fields: &[],
-        run: |visit| Box::pin(delete_exchange(visit)),
+        run: |request| Box::pin(delete_exchange(request)),
     },
-    Action { name: "bind", title: "Bind", section: "exchanges", fields: BINDING, run: |visit| Box::pin(bind(visit)) },
+    Action {
+        name: "bind",
+        title: "Bind",
+        section: "exchanges",
+        fields: BINDING,
+        run: |request| Box::pin(bind(request)),
+    },
     Action {
         name: "unbind",
         title: "Unbind",
         section: "exchanges",
         fields: BINDING,
-        run: |visit| Box::pin(unbind(visit)),
+        run: |request| Box::pin(unbind(request)),
     },
 ];
 
-async fn create_topic(visit: &Visit) -> Result<Step> {
-    let mut topic = NewTopic::named(visit.required("name")?, random_topic_id());
-    topic.partitions = visit.number("partitions")?.unwrap_or(topic.partitions);
-    topic.replication = visit.number("replicas")?.unwrap_or(topic.replication);
-    topic.configs.extend(visit.pairs("configs")?.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())));
-    let topic = visit.cluster.create_topic(topic, !visit.is_confirmed()).await?;
+async fn create_topic(request: &Request) -> Result<Step> {
+    let mut topic = NewTopic::named(request.required("name")?, random_topic_id());
+    topic.partitions = request.number("partitions")?.unwrap_or(topic.partitions);
+    topic.replication = request.number("replicas")?.unwrap_or(topic.replication);
+    topic
+        .configs
+        .extend(request.pairs("configs")?.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())));
+    let topic = request.cluster.create_topic(topic, !request.is_confirmed()).await?;
     let partitions = counted(topic.partitions as u64, "partition");
     let what = format!("topic {} with {partitions} of {}", topic.name, counted(topic.replication as u64, "replica"));
-    Ok(match visit.is_confirmed() {
+    Ok(match request.is_confirmed() {
         true => Step::Done(format!("Created {what}."), url("topic", &[("topic", &topic.name)])),
-        false => creation(&what, visit.text("configs")),
+        false => creation(&what, request.text("configs")),
     })
 }
 
-async fn configure_topic(visit: &Visit) -> Result<Step> {
-    let topic = visit.topic()?;
+async fn configure_topic(request: &Request) -> Result<Step> {
+    let topic = request.topic()?;
     let mut ops = Vec::new();
     // Of two lines with one name, the later counts.
-    for (key, value) in BTreeMap::from_iter(visit.pairs("configs")?) {
+    for (key, value) in BTreeMap::from_iter(request.pairs("configs")?) {
         ops.push(match value {
             "" => ConfigOp { key: key.to_owned(), kind: OpKind::Delete, value: None },
             _ => ConfigOp { key: key.to_owned(), kind: OpKind::Set, value: Some(value.to_owned()) },
         });
     }
     let resource = ConfigResource::Topic(topic.name.clone());
-    let changes = visit.cluster.change_configs(resource, ops, !visit.is_confirmed()).await?;
-    if visit.is_confirmed() {
+    let changes = request.cluster.change_configs(resource, ops, !request.is_confirmed()).await?;
+    if request.is_confirmed() {
         let words = format!("Changed {}.", counted(changes.len() as u64, "config"));
         return Ok(Step::Done(words, url("topic", &[("topic", &topic.name)])));
     }
@@ -134,41 +142,41 @@ async fn configure_topic(visit: &Visit) -> Result<Step> {
     }))
 }
 
-async fn delete_topic(visit: &Visit) -> Result<Step> {
-    let topic = visit.topic()?;
-    if !visit.is_confirmed() {
+async fn delete_topic(request: &Request) -> Result<Step> {
+    let topic = request.topic()?;
+    if !request.is_confirmed() {
         return Ok(Step::Warning(html! {
             p { "Deletes " (counted(topic.partitions.len() as u64, "partition")) " with all records, for good." }
-            @if let Some(queue) = visit.image().queue_of_topic(topic.id) {
+            @if let Some(queue) = request.image().queue_of_topic(topic.id) {
                 p { "The queue " (queue_link(queue)) " lives in this topic, and goes with it." }
             }
         }));
     }
-    visit.cluster.delete_topic(topic.id).await?;
+    request.cluster.delete_topic(topic.id).await?;
     Ok(Step::Done(format!("Deleted topic {}.", topic.name), url("topics", &[])))
 }
 
-async fn create_queue(visit: &Visit) -> Result<Step> {
+async fn create_queue(request: &Request) -> Result<Step> {
     let wanted = QueueDeclaration {
-        vhost: visit.vhost().to_owned(),
-        name: visit.required("name")?.to_owned(),
+        vhost: request.vhost().to_owned(),
+        name: request.required("name")?.to_owned(),
         durable: true,
         auto_delete: false,
-        arguments: arguments(visit)?,
+        arguments: arguments(request)?,
     };
     wanted.spec()?;
     let what = format!("the durable queue {} in virtual host “{}”", wanted.name, wanted.vhost);
-    if !visit.is_confirmed() {
-        return Ok(creation(&what, visit.text("arguments")));
+    if !request.is_confirmed() {
+        return Ok(creation(&what, request.text("arguments")));
     }
-    let queue = visit.queues.declare_queue_of(wanted).await?;
+    let queue = request.queues.declare_queue_of(wanted).await?;
     Ok(Step::Done(format!("Created {what}."), queue_url("queue", &queue)))
 }
 
-async fn delete_queue(visit: &Visit) -> Result<Step> {
-    let queue = visit.queue()?;
-    if !visit.is_confirmed() {
-        let counts = visit.queues.queue_standing(&queue).await.map(|standing| standing.counts);
+async fn delete_queue(request: &Request) -> Result<Step> {
+    let queue = request.queue()?;
+    if !request.is_confirmed() {
+        let counts = request.queues.queue_standing(&queue).await.map(|standing| standing.counts);
         return Ok(Step::Warning(html! {
             p { "Deletes the queue with its messages and bindings, for good." }
             @if let Some(counts) = counts {
@@ -177,78 +185,78 @@ async fn delete_queue(visit: &Visit) -> Result<Step> {
             }
         }));
     }
-    visit.queues.delete_this_queue(&queue).await?;
+    request.queues.delete_this_queue(&queue).await?;
     Ok(Step::Done(format!("Deleted queue {}.", queue.name), url("queues", &[])))
 }
 
-async fn create_exchange(visit: &Visit) -> Result<Step> {
-    let name = visit.required("name")?;
+async fn create_exchange(request: &Request) -> Result<Step> {
+    let name = request.required("name")?;
     let wanted = ExchangeDeclaration {
-        vhost: visit.vhost().to_owned(),
+        vhost: request.vhost().to_owned(),
         name: name.to_owned(),
-        kind: visit.text("type").to_owned(),
+        kind: request.text("type").to_owned(),
         durable: true,
         auto_delete: false,
         internal: false,
-        arguments: arguments(visit)?,
+        arguments: arguments(request)?,
     };
     let spec = wanted.spec()?;
     let what = format!("the {} exchange {name} in virtual host “{}”", wanted.kind, wanted.vhost);
-    if !visit.is_confirmed() {
-        return Ok(creation(&what, visit.text("arguments")));
+    if !request.is_confirmed() {
+        return Ok(creation(&what, request.text("arguments")));
     }
-    visit.queues.declare_exchange(visit.vhost(), name, spec).await?;
-    Ok(Step::Done(format!("Created {what}."), exchange_url(visit, name)))
+    request.queues.declare_exchange(request.vhost(), name, spec).await?;
+    Ok(Step::Done(format!("Created {what}."), exchange_url(request, name)))
 }
 
-async fn delete_exchange(visit: &Visit) -> Result<Step> {
-    let name = visit.text("exchange");
-    let exchange = visit.queues.exchange(visit.vhost(), name).ok_or_else(|| Failure::missing("exchange", name))?;
-    if !visit.is_confirmed() {
+async fn delete_exchange(request: &Request) -> Result<Step> {
+    let name = request.text("exchange");
+    let exchange = request.queues.exchange(request.vhost(), name).ok_or_else(|| Failure::missing("exchange", name))?;
+    if !request.is_confirmed() {
         let bindings = counted(exchange.bindings.len() as u64, "binding");
         return Ok(Step::Warning(paragraph(format!("Deletes the exchange with {bindings}. Queues stay."))));
     }
-    visit.queues.delete_exchange(visit.vhost(), name, false).await?;
+    request.queues.delete_exchange(request.vhost(), name, false).await?;
     Ok(Step::Done(format!("Deleted exchange {name}."), url("exchanges", &[])))
 }
 
-async fn bind(visit: &Visit) -> Result<Step> {
-    let binding = binding(visit)?;
-    if !visit.is_confirmed() {
-        return Ok(Step::Plan(html! { p { "Adds this binding:" } (bindings(visit.vhost(), &[&binding])) }));
+async fn bind(request: &Request) -> Result<Step> {
+    let binding = binding(request)?;
+    if !request.is_confirmed() {
+        return Ok(Step::Plan(html! { p { "Adds this binding:" } (bindings(request.vhost(), &[&binding])) }));
     }
-    visit.queues.bind(visit.vhost(), binding).await?;
-    Ok(Step::Done("Added the binding.".to_owned(), exchange_url(visit, visit.text("exchange"))))
+    request.queues.bind(request.vhost(), binding).await?;
+    Ok(Step::Done("Added the binding.".to_owned(), exchange_url(request, request.text("exchange"))))
 }
 
-async fn unbind(visit: &Visit) -> Result<Step> {
-    let binding = binding(visit)?;
-    if !visit.queues.exchange(visit.vhost(), &binding.source).is_some_and(|source| source.bindings.has(&binding)) {
+async fn unbind(request: &Request) -> Result<Step> {
+    let binding = binding(request)?;
+    if !request.queues.exchange(request.vhost(), &binding.source).is_some_and(|source| source.bindings.has(&binding)) {
         return Err("there is no binding with this destination, key and arguments".into());
     }
-    if !visit.is_confirmed() {
-        return Ok(Step::Warning(html! { p { "Removes this binding:" } (bindings(visit.vhost(), &[&binding])) }));
+    if !request.is_confirmed() {
+        return Ok(Step::Warning(html! { p { "Removes this binding:" } (bindings(request.vhost(), &[&binding])) }));
     }
-    visit.queues.unbind(visit.vhost(), binding).await?;
-    Ok(Step::Done("Removed the binding.".to_owned(), exchange_url(visit, visit.text("exchange"))))
+    request.queues.unbind(request.vhost(), binding).await?;
+    Ok(Step::Done("Removed the binding.".to_owned(), exchange_url(request, request.text("exchange"))))
 }
 
-fn binding(visit: &Visit) -> Result<Binding> {
-    let to_exchange = visit.text("kind") == "exchange";
+fn binding(request: &Request) -> Result<Binding> {
+    let to_exchange = request.text("kind") == "exchange";
     Ok(Binding::from(BindingReport {
-        vhost: visit.vhost().to_owned(),
-        source: visit.required("exchange")?.to_owned(),
-        destination: visit.required("destination")?.to_owned(),
+        vhost: request.vhost().to_owned(),
+        source: request.required("exchange")?.to_owned(),
+        destination: request.required("destination")?.to_owned(),
         destination_type: if to_exchange { DestinationKind::Exchange } else { DestinationKind::Queue },
-        key: visit.text("key").to_owned(),
-        arguments: arguments(visit)?,
+        key: request.text("key").to_owned(),
+        arguments: arguments(request)?,
     }))
 }
 
 /// A value is JSON, or else text.
-fn arguments(visit: &Visit) -> Result<Values> {
+fn arguments(request: &Request) -> Result<Values> {
     let mut values = Values::new();
-    for (name, text) in visit.pairs("arguments")? {
+    for (name, text) in request.pairs("arguments")? {
         let value = serde_json::from_slice(text.as_bytes()).unwrap_or_else(|_| Scalar::Text(text.to_owned()));
         values.insert(name.to_owned(), value);
     }
@@ -259,6 +267,6 @@ fn creation(what: &str, settings: &str) -> Step {
     Step::Plan(html! { p { "Creates " (what) "." } @if !settings.is_empty() { pre { (settings) } } })
 }
 
-fn exchange_url(visit: &Visit, name: &str) -> String {
-    url("exchange", &[("vhost", visit.vhost()), ("exchange", name)])
+fn exchange_url(request: &Request, name: &str) -> String {
+    url("exchange", &[("vhost", request.vhost()), ("exchange", name)])
 }

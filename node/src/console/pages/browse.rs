@@ -5,8 +5,8 @@ use model::controller::Topic;
 
 use crate::console::frame::Page;
 use crate::console::records::{HEADS, death, followed, nullable, rows};
+use crate::console::request::{Failure, POSITIONS, Request, Result};
 use crate::console::text::{bytes, counted, queue_url, time, url};
-use crate::console::visit::{Failure, POSITIONS, Result, Visit};
 use crate::console::widgets::{ROWS, button, card, fields, problem, table};
 use crate::queues::SeekTo;
 use crate::tools::{FOLLOWED_MAX, Filter, Search};
@@ -20,52 +20,52 @@ const FIELDS: [[&str; 3]; 5] = [
     ["value", "Value contains", ""],
 ];
 
-pub async fn search(visit: &Visit) -> Result<Page> {
-    let topic = visit.topic()?;
-    let is_search = FIELDS[1..].iter().any(|[name, ..]| visit.given(name).is_some());
-    let found = if is_search { step(visit, &topic).await } else { newest(visit, &topic).await };
+pub async fn search(request: &Request) -> Result<Page> {
+    let topic = request.topic()?;
+    let is_search = FIELDS[1..].iter().any(|[name, ..]| request.given(name).is_some());
+    let found = if is_search { step(request, &topic).await } else { newest(request, &topic).await };
     let found = found.unwrap_or_else(|failure| last_row(problem(&failure.words)));
     let body = html! {
         form.card.search action="records" {
             input type="hidden" name="topic" value=(topic.name);
             @for [name, label, hint] in FIELDS {
-                label { (label) input name=(name) value=(visit.text(name)) placeholder=(hint); }
+                label { (label) input name=(name) value=(request.text(name)) placeholder=(hint); }
             }
             button.primary { "Search" }
             small { "From takes " (POSITIONS) ". Looking moves no cursor." }
         }
         div #found .card { (table(&HEADS, "", found)) }
     };
-    Ok(Page::still("topics", &format!("Records of {}", topic.name), controls(visit, "tail", "Live tail"), body))
+    Ok(Page::still("topics", &format!("Records of {}", topic.name), controls(request, "tail", "Live tail"), body))
 }
 
-async fn newest(visit: &Visit, topic: &Topic) -> Result<Markup> {
-    let logs = followed(visit, topic)?;
-    let found = visit.tools.newest(&logs, &mut vec![0; logs.len()]).await;
+async fn newest(request: &Request, topic: &Topic) -> Result<Markup> {
+    let logs = followed(request, topic)?;
+    let found = request.tools.newest(&logs, &mut vec![0; logs.len()]).await;
     let end = html! {
-        span { "The newest " (counted(found.len() as u64, "record")) (scope(visit, topic)) "." }
-        (button(&visit.with(&[("from", "earliest")]), "Read from the start"))
+        span { "The newest " (counted(found.len() as u64, "record")) (scope(request, topic)) "." }
+        (button(&request.with(&[("from", "earliest")]), "Read from the start"))
     };
     Ok(html! { (rows(&topic.name, &found)) (last_row(end)) })
 }
 
 /// One step of a search. Its last row fetches the next step: at once, or on a click when a page of records is full.
-async fn step(visit: &Visit, topic: &Topic) -> Result<Markup> {
-    let all = visit.partitions(topic)?;
-    let [key, header, value] = ["key", "header", "value"].map(|name| visit.text(name).to_owned());
+async fn step(request: &Request, topic: &Topic) -> Result<Markup> {
+    let all = request.partitions(topic)?;
+    let [key, header, value] = ["key", "header", "value"].map(|name| request.text(name).to_owned());
     let mut search = Search {
-        partitions: visit.number("in")?.unwrap_or(all.start).clamp(all.start, all.end)..all.end,
-        from: if visit.given("from").is_some() { visit.position("from")? } else { SeekTo::Start },
-        resume: visit.number("at")?,
+        partitions: request.number("in")?.unwrap_or(all.start).clamp(all.start, all.end)..all.end,
+        from: if request.given("from").is_some() { request.position("from")? } else { SeekTo::Start },
+        resume: request.number("at")?,
         filter: Filter { key, header, value },
         progress: 0.0,
     };
-    let before = visit.number::<u32>("found")?.unwrap_or(0) as usize;
+    let before = request.number::<u32>("found")?.unwrap_or(0) as usize;
     let wanted = ROWS - before % ROWS;
-    let found = visit.tools.search(topic, &mut search, wanted).await?;
+    let found = request.tools.search(topic, &mut search, wanted).await?;
     let total = before + found.len();
     let is_full = found.len() == wanted;
-    let next = visit.with(&[
+    let next = request.with(&[
         ("in", &search.partitions.start.to_string()),
         ("at", &search.resume.map(|at| at.to_string()).unwrap_or_default()),
         ("found", &total.to_string()),
@@ -84,20 +84,20 @@ async fn step(visit: &Visit, topic: &Topic) -> Result<Markup> {
     Ok(html! { (rows(&topic.name, &found)) (last_row(end)) })
 }
 
-pub fn tail(visit: &Visit) -> Result<Page> {
-    let topic = visit.topic()?;
-    visit.partitions(&topic)?;
-    let end = last_row(html! { "New records" (scope(visit, &topic)) " appear at the top. A busy topic is sampled." });
-    let body = html! { div.card data-events=(beside(visit, "events")) { (table(&HEADS, "", end)) } };
-    let controls = html! { button #pause aria-pressed="false" { "Pause" } (controls(visit, "records", "Browse")) };
+pub fn tail(request: &Request) -> Result<Page> {
+    let topic = request.topic()?;
+    request.partitions(&topic)?;
+    let end = last_row(html! { "New records" (scope(request, &topic)) " appear at the top. A busy topic is sampled." });
+    let body = html! { div.card data-events=(beside(request, "events")) { (table(&HEADS, "", end)) } };
+    let controls = html! { button #pause aria-pressed="false" { "Pause" } (controls(request, "records", "Browse")) };
     Ok(Page::still("topics", &format!("Live tail of {}", topic.name), controls, body))
 }
 
-pub async fn record(visit: &Visit) -> Result<Page> {
-    let topic = visit.topic()?;
-    let log = topic.partitions[visit.partitions(&topic)?.start].group;
-    let offset = visit.number("offset")?.unwrap_or(0);
-    let record = visit.tools.record(log, offset).await?;
+pub async fn record(request: &Request) -> Result<Page> {
+    let topic = request.topic()?;
+    let log = topic.partitions[request.partitions(&topic)?.start].group;
+    let offset = request.number("offset")?.unwrap_or(0);
+    let record = request.tools.record(log, offset).await?;
     let record = record.ok_or_else(|| Failure::missing("record at offset", &offset.to_string()))?;
     let mut kafka = vec![
         ("timestamp".to_owned(), format!("{} ({})", time(record.timestamp_ms), record.timestamp_ms)),
@@ -110,14 +110,14 @@ pub async fn record(visit: &Visit) -> Result<Page> {
         div.pair { (card("As Kafka sees it", fields(&kafka))) (card("As AMQP sees it", fields(&record.amqp))) }
     };
     let controls = html! {
-        (controls(visit, "records", "Browse"))
-        @if let Some(queue) = visit.image().queue_of_topic(topic.id) { (button(&queue_url("queue", queue), "Queue")) }
+        (controls(request, "records", "Browse"))
+        @if let Some(queue) = request.image().queue_of_topic(topic.id) { (button(&queue_url("queue", queue), "Queue")) }
     };
     Ok(Page::still("topics", &format!("{}-{}, offset {offset}", topic.name, record.partition), controls, body))
 }
 
-fn scope(visit: &Visit, topic: &Topic) -> Markup {
-    let is_cut = visit.given("partition").is_none() && topic.partitions.len() > FOLLOWED_MAX;
+fn scope(request: &Request, topic: &Topic) -> Markup {
+    let is_cut = request.given("partition").is_none() && topic.partitions.len() > FOLLOWED_MAX;
     html! { @if is_cut { " of the first " (FOLLOWED_MAX) " partitions" } }
 }
 
@@ -126,10 +126,10 @@ fn last_row(content: Markup) -> Markup {
 }
 
 /// Another page about the same partitions.
-fn beside(visit: &Visit, page: &str) -> String {
-    url(page, &[("topic", visit.text("topic")), ("partition", visit.text("partition"))])
+fn beside(request: &Request, page: &str) -> String {
+    url(page, &[("topic", request.text("topic")), ("partition", request.text("partition"))])
 }
 
-fn controls(visit: &Visit, page: &str, label: &str) -> Markup {
-    html! { (button(&beside(visit, page), label)) (button(&url("topic", &[("topic", visit.text("topic"))]), "Topic")) }
+fn controls(request: &Request, page: &str, label: &str) -> Markup {
+    html! { (button(&beside(request, page), label)) (button(&url("topic", &[("topic", request.text("topic"))]), "Topic")) }
 }

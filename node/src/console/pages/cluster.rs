@@ -5,16 +5,16 @@ use model::GroupId;
 use model::controller::{Operation, OperationKind, OperationState};
 
 use crate::console::frame::Page;
+use crate::console::request::{Request, Result};
 use crate::console::text::{bytes, count, sentence, time};
-use crate::console::visit::{Result, Visit};
 use crate::console::widgets::{badge, button, card, filter, leader, link, moves, numbers, paged, table};
 use crate::queues::SeekTo;
 use crate::tools::LogState;
 
-pub async fn rafts(visit: &Visit) -> Result<Page> {
-    let image = visit.image();
-    let matches = visit.filter();
-    let only_unwell = visit.text("only") == "unwell";
+pub async fn rafts(request: &Request) -> Result<Page> {
+    let image = request.image();
+    let matches = request.filter();
+    let only_unwell = request.text("only") == "unwell";
     let mut logs = Vec::new();
     if matches("controller") && !only_unwell {
         logs.push(GroupId::CONTROLLER);
@@ -22,14 +22,15 @@ pub async fn rafts(visit: &Visit) -> Result<Page> {
     let (internal, others): (Vec<_>, Vec<_>) = image.topics.values().partition(|topic| topic.is_internal());
     for topic in others.iter().chain(&internal).filter(|topic| matches(&topic.name)) {
         for placed in &topic.partitions {
-            if !only_unwell || visit.leader(placed.group).node.is_none() || visit.tools.is_under_replicated(placed) {
+            if !only_unwell || request.leader(placed.group).node.is_none() || request.tools.is_under_replicated(placed)
+            {
                 logs.push(placed.group);
             }
         }
     }
-    let (shown, pager) = paged(visit, "page", logs.len());
+    let (shown, pager) = paged(request, "page", logs.len());
     let logs = &logs[shown];
-    let states = visit.tools.logs(logs.to_vec(), SeekTo::End).await;
+    let states = request.tools.logs(logs.to_vec(), SeekTo::End).await;
     let rows = html! {
         @for log in logs {
             tr {
@@ -38,25 +39,25 @@ pub async fn rafts(visit: &Visit) -> Result<Page> {
                         (link("topic", &topic.name)) "-" (index)
                     } @else { b { "controller" } }
                 }
-                td { (leader(visit.leader(*log).node)) }
-                @if let Some(state) = states.get(log) { (raft(visit, state)) }
+                td { (leader(request.leader(*log).node)) }
+                @if let Some(state) = states.get(log) { (raft(request, state)) }
                 @else { td.faint colspan="4" { "No leader answers." } }
             }
         }
     };
     let heads = ["Raft group", "Leader", "State", "Replicas and their lag in entries", "#Term", "#Committed"];
     let (only, label) = if only_unwell { ("", "Show all") } else { ("unwell", "Only with problems") };
-    let controls = html! { (filter(visit)) (button(&visit.with(&[("only", only), ("page", "")]), label)) };
+    let controls = html! { (filter(request)) (button(&request.with(&[("only", only), ("page", "")]), label)) };
     let body = html! { div.card { (table(&heads, "No Raft groups found.", rows)) (pager) } };
     Ok(Page::live("rafts", "Rafts", controls, body))
 }
 
-fn raft(visit: &Visit, state: &LogState) -> Markup {
+fn raft(request: &Request, state: &LogState) -> Markup {
     html! {
         td { @if state.asleep { span.faint { "sleeping" } } @else { "awake" } }
         td { span.badges { @for replica in &state.replicas {
             @let name = format!("{} {}", if replica.votes { "node" } else { "learner" }, replica.node);
-            @if !visit.is_alive(replica.node) { (badge("bad", &format!("{name}: down"))) }
+            @if !request.is_alive(replica.node) { (badge("bad", &format!("{name}: down"))) }
             @else if let Some(lag) = replica.lag {
                 (badge(if lag == 0 { "good" } else { "warn" }, &format!("{name}: {}", count(lag))))
             } @else { (badge("warn", &format!("{name}: unknown"))) }
@@ -65,8 +66,8 @@ fn raft(visit: &Visit, state: &LogState) -> Markup {
     }
 }
 
-pub fn operations(visit: &Visit) -> Page {
-    let image = visit.image();
+pub fn operations(request: &Request) -> Page {
+    let image = request.image();
     let body = html! {
         @if image.operations.is_empty() { div.card { p.empty { "No rebalance, move or drain has run lately." } } }
         @for one in image.operations.values().rev() { (operation(one)) }

@@ -6,20 +6,20 @@ use model::exchange::Binding;
 
 use crate::console::frame::Page;
 use crate::console::pictures::bindings;
+use crate::console::request::{Failure, Request, Result};
 use crate::console::text::{count, known, url};
-use crate::console::visit::{Failure, Result, Visit};
 use crate::console::widgets::{badge, button, card, figures, filter, numbers, paged, table};
 
-pub fn list(visit: &Visit) -> Page {
-    let image = visit.image();
+pub fn list(request: &Request) -> Page {
+    let image = request.image();
     let mut exchanges = Vec::new();
     for (name, vhost) in &image.topology.vhosts {
         exchanges.extend(vhost.exchanges.values().map(|exchange| (&**name, &**exchange)));
     }
-    let picture = picture(visit, &exchanges);
-    let matches = visit.filter();
+    let picture = picture(request, &exchanges);
+    let matches = request.filter();
     exchanges.retain(|(_, exchange)| matches(&exchange.name));
-    let (shown, pager) = paged(visit, "exchanges", exchanges.len());
+    let (shown, pager) = paged(request, "exchanges", exchanges.len());
     let rows = html! {
         @for (vhost, exchange) in &exchanges[shown] {
             tr {
@@ -31,39 +31,39 @@ pub fn list(visit: &Visit) -> Page {
         }
     };
     let table = table(&["Exchange", "Virtual host", "Type", "#Bindings"], "No exchanges found.", rows);
-    let controls = html! { (filter(visit)) (button("create-exchange", "Create exchange")) };
+    let controls = html! { (filter(request)) (button("create-exchange", "Create exchange")) };
     Page::live("exchanges", "Exchanges", controls, html! { (picture) (card("Exchanges", html! { (table) (pager) })) })
 }
 
-pub fn one(visit: &Visit) -> Result<Page> {
-    let name = visit.text("exchange");
-    let exchange = visit.queues.exchange(visit.vhost(), name).ok_or_else(|| Failure::missing("exchange", name))?;
+pub fn one(request: &Request) -> Result<Page> {
+    let name = request.text("exchange");
+    let exchange = request.queues.exchange(request.vhost(), name).ok_or_else(|| Failure::missing("exchange", name))?;
     let body = html! {
         (figures(&[
             ("Type", exchange.spec.type_name().to_owned()),
             ("Bindings", count(exchange.bindings.len())),
             ("Alternate exchange", known(exchange.spec.alternate.clone())),
         ]))
-        (picture(visit, &[(visit.vhost(), &*exchange)]))
+        (picture(request, &[(request.vhost(), &*exchange)]))
     };
     let actions = [("publish", "Publish"), ("bind", "Bind"), ("unbind", "Unbind"), ("delete-exchange", "Delete")];
     let controls = html! {
-        (filter(visit))
-        @for (page, label) in actions { (button(&url(page, &[("vhost", visit.vhost()), ("exchange", name)]), label)) }
+        (filter(request))
+        @for (page, label) in actions { (button(&url(page, &[("vhost", request.vhost()), ("exchange", name)]), label)) }
     };
     Ok(Page::live("exchanges", name, controls, body))
 }
 
 /// One page of the bindings whose source, key or destination matches the filter.
-fn picture(visit: &Visit, exchanges: &[(&str, &Exchange)]) -> Markup {
-    let matches = visit.filter();
+fn picture(request: &Request, exchanges: &[(&str, &Exchange)]) -> Markup {
+    let matches = request.filter();
     let mut all = Vec::new();
     for (vhost, exchange) in exchanges {
         let is_source = matches(&exchange.name);
         let is_wanted = |binding: &&Binding| is_source || matches(&binding.key) || matches(binding.destination.name());
         all.extend(exchange.bindings.bindings().filter(is_wanted).map(|binding| (*vhost, binding)));
     }
-    let (shown, pager) = paged(visit, "page", all.len());
+    let (shown, pager) = paged(request, "page", all.len());
     let body = html! {
         @if all.is_empty() { p.empty { "No bindings found." } }
         @for of_vhost in all[shown].chunk_by(|one, other| one.0 == other.0) {

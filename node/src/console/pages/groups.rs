@@ -4,8 +4,8 @@ use maud::{Markup, html};
 
 use crate::console::frame::Page;
 use crate::console::pictures::history;
+use crate::console::request::{Request, Result};
 use crate::console::text::{count, duration, known, rate, record_url, url};
-use crate::console::visit::{Result, Visit};
 use crate::console::widgets::{ROWS, badge, button, card, figures, filter, lag_cells, link, numbers, paged, table};
 use crate::groups::{ConsumerGroup, PartitionLag};
 use crate::tools::{Lag, Subject, lags_by_member};
@@ -13,11 +13,11 @@ use crate::tools::{Lag, Subject, lags_by_member};
 /// The style sheet has this many colours for members.
 const COLOURS: usize = 6;
 
-pub async fn list(visit: &Visit) -> Result<Page> {
-    let mut groups = visit.groups.consumer_groups().await;
-    let matches = visit.filter();
+pub async fn list(request: &Request) -> Result<Page> {
+    let mut groups = request.groups.consumer_groups().await;
+    let matches = request.filter();
     groups.retain(|group| matches(&group.group));
-    let (shown, pager) = paged(visit, "page", groups.len());
+    let (shown, pager) = paged(request, "page", groups.len());
     let rows = html! {
         @for group in &groups[shown] {
             tr {
@@ -31,12 +31,12 @@ pub async fn list(visit: &Visit) -> Result<Page> {
     };
     let heads = ["Group", "State", "#Members", "#Partitions", "#Lag", "#Behind", "#Trend"];
     let body = html! { div.card { (table(&heads, "No consumer groups found.", rows)) (pager) } };
-    Ok(Page::live("groups", "Consumer groups", filter(visit), body))
+    Ok(Page::live("groups", "Consumer groups", filter(request), body))
 }
 
-pub async fn one(visit: &Visit) -> Result<Page> {
-    let group = visit.group().await?;
-    let charts = history(visit, Subject::Group(group.group.clone()), "Lag").await;
+pub async fn one(request: &Request) -> Result<Page> {
+    let group = request.group().await?;
+    let charts = history(request, Subject::Group(group.group.clone()), "Lag").await;
     let lag = Lag::of(&group.partitions);
     let body = html! {
         (figures(&[
@@ -47,18 +47,18 @@ pub async fn one(visit: &Visit) -> Result<Page> {
             ("State", group.state.trim_end_matches("Rebalance").to_owned()),
         ]))
         (charts)
-        (members(visit, &group))
-        (partitions(visit, &group))
+        (members(request, &group))
+        (partitions(request, &group))
     };
     let actions = [("rebalance-group", "Rebalance"), ("reset-group", "Reset offsets"), ("delete-group", "Delete")];
     let controls = html! { @for (page, label) in actions { (button(&url(page, &[("group", &group.group)]), label)) } };
     Ok(Page::live("groups", &group.group, controls, body))
 }
 
-fn members(visit: &Visit, group: &ConsumerGroup) -> Markup {
+fn members(request: &Request, group: &ConsumerGroup) -> Markup {
     let lags = lags_by_member(group);
     let worst = lags.iter().map(|(_, lag)| *lag).max().filter(|lag| lag.is_slow());
-    let (shown, pager) = paged(visit, "members", lags.len());
+    let (shown, pager) = paged(request, "members", lags.len());
     let rows = html! {
         @for (index, (member, lag)) in shown.clone().zip(&lags[shown]) {
             tr {
@@ -78,9 +78,9 @@ fn members(visit: &Visit, group: &ConsumerGroup) -> Markup {
     card("Members", html! { (table(&heads, "The group has no members.", rows)) (pager) })
 }
 
-fn partitions(visit: &Visit, group: &ConsumerGroup) -> Markup {
+fn partitions(request: &Request, group: &ConsumerGroup) -> Markup {
     let largest = group.partitions.iter().filter_map(|row| row.lag).max().unwrap_or(0).max(1);
-    let (shown, pager) = paged(visit, "page", group.partitions.len());
+    let (shown, pager) = paged(request, "page", group.partitions.len());
     let rows = html! {
         @for row in &group.partitions[shown] {
             @let member = group.members.iter().position(|member| row.owner.as_ref() == Some(&member.id));

@@ -6,25 +6,25 @@ use super::connect;
 use crate::cluster::{ListenerKind, NodeReport};
 use crate::console::frame::Page;
 use crate::console::pictures::history;
+use crate::console::request::{Request, Result};
 use crate::console::text::{bytes, count, counted, duration, known, queue_url, sentence, url};
-use crate::console::visit::{Result, Visit};
 use crate::console::widgets::{badge, button, card, lag_cells, link, numbers, paged, queue_link, table};
 use crate::tools::{Finding, Lag, Subject, Survey};
 
 /// The groups and queues that the page lists.
 const LARGEST: usize = 5;
 
-pub async fn page(visit: &Visit) -> Result<Page> {
-    let (survey, charts) = tokio::join!(visit.tools.survey(), history(visit, Subject::Cluster, "Backlog"));
-    let is_empty = visit.image().topics.values().all(|topic| topic.name.starts_with("__"));
-    let (shown, pager) = paged(visit, "page", survey.findings.len());
+pub async fn page(request: &Request) -> Result<Page> {
+    let (survey, charts) = tokio::join!(request.tools.survey(), history(request, Subject::Cluster, "Backlog"));
+    let is_empty = request.image().topics.values().all(|topic| topic.name.starts_with("__"));
+    let (shown, pager) = paged(request, "page", survey.findings.len());
     let findings = html! { ul.findings { @for one in &survey.findings[shown] { (finding(one)) } } (pager) };
     let body = html! {
         @if survey.findings.is_empty() {
             p.notice.good { b { "All is well." } " Every node serves, and no consumer is behind." }
         } @else { (card("Needs attention", findings)) }
-        @if is_empty { (connect::examples(visit)) } @else { (charts) }
-        (nodes(visit, &survey.nodes))
+        @if is_empty { (connect::examples(request)) } @else { (charts) }
+        (nodes(request, &survey.nodes))
         @if !is_empty { (backlogs(&survey)) }
     };
     let controls = html! { (button("create-topic", "Create topic")) (button("create-queue", "Create queue")) };
@@ -88,7 +88,7 @@ fn finding(finding: &Finding) -> Markup {
     }
 }
 
-fn nodes(visit: &Visit, nodes: &[NodeReport]) -> Markup {
+fn nodes(request: &Request, nodes: &[NodeReport]) -> Markup {
     let rows = html! {
         @for node in nodes {
             @let state = node.state.as_ref();
@@ -99,7 +99,7 @@ fn nodes(visit: &Visit, nodes: &[NodeReport]) -> Markup {
                     @if node.alive { (badge(if is_serving { "good" } else { "warn" }, node.duty)) }
                     @else { (badge("bad", "down")) }
                 }
-                td.time { (known(visit.address(node.id, ListenerKind::Kafka))) }
+                td.time { (known(request.address(node.id, ListenerKind::Kafka))) }
                 td { (known(state.map(|state| state.version.clone()))) }
                 (numbers(&[
                     count(node.leads),

@@ -8,8 +8,8 @@ use crate::cluster::{Channels, ConnectionReport, ConsumerKey};
 use crate::console::frame::Page;
 use crate::console::pictures::{STATES, bindings, history, strip};
 use crate::console::records::{death, nullable};
+use crate::console::request::{Request, Result};
 use crate::console::text::{count, known, queue_url, rate, reason, record_url, time, url};
-use crate::console::visit::{Result, Visit};
 use crate::console::widgets::{
     badge, button, card, fields, figures, filter, numbers, paged, problem, queue_link, table,
 };
@@ -25,13 +25,13 @@ struct Consumer<'a> {
     connection: &'a ConnectionReport,
 }
 
-pub async fn list(visit: &Visit) -> Result<Page> {
-    let standings = visit.queues.queue_standings().await;
-    let image = visit.image();
-    let matches = visit.filter();
+pub async fn list(request: &Request) -> Result<Page> {
+    let standings = request.queues.queue_standings().await;
+    let image = request.image();
+    let matches = request.filter();
     let queues = image.topology.vhosts.values().flat_map(|vhost| vhost.queues.values());
     let queues: Vec<_> = queues.filter(|queue| matches(&queue.name) || matches(&queue.vhost)).collect();
-    let (shown, pager) = paged(visit, "page", queues.len());
+    let (shown, pager) = paged(request, "page", queues.len());
     let rows = html! {
         @for queue in &queues[shown] {
             tr {
@@ -45,33 +45,33 @@ pub async fn list(visit: &Visit) -> Result<Page> {
     };
     let heads = ["Queue", "#Ready", "#Unacknowledged", "#Delayed", "#Dead", "#Consumers", "#In/s", "#Out/s"];
     let body = html! { div.card { (table(&heads, "No queues found.", rows)) (pager) } };
-    Ok(Page::live("queues", "Queues", html! { (filter(visit)) (button("create-queue", "Create queue")) }, body))
+    Ok(Page::live("queues", "Queues", html! { (filter(request)) (button("create-queue", "Create queue")) }, body))
 }
 
-pub async fn one(visit: &Visit) -> Result<Page> {
-    let queue = visit.queue()?;
+pub async fn one(request: &Request) -> Result<Page> {
+    let queue = request.queue()?;
     let log = queue.partition_group;
-    let from = visit.number("from")?.unwrap_or(0);
+    let from = request.number("from")?.unwrap_or(0);
     let (report, cursor, channels, charts) = tokio::join!(
-        visit.queues.queue_report(&queue),
-        visit.tools.cursor(log, from, MESSAGES + 1),
-        visit.queues.channels(Some(log)),
-        history(visit, Subject::Queue(log), "Backlog"),
+        request.queues.queue_report(&queue),
+        request.tools.cursor(log, from, MESSAGES + 1),
+        request.queues.channels(Some(log)),
+        history(request, Subject::Queue(log), "Backlog"),
     );
-    let deaths = deaths(visit, &queue, &report).await;
+    let deaths = deaths(request, &queue, &report).await;
     let consumers = consumers(&channels, &queue);
     let body = html! {
         @if let Some(standing) = &report.standing { (figures(&counts(standing))) }
         @match &cursor {
             Ok(cursor) => {
-                (card("Cursor", strip(visit, cursor)))
-                (messages(visit, &report.topic, cursor, &consumers))
+                (card("Cursor", strip(request, cursor)))
+                (messages(request, &report.topic, cursor, &consumers))
             }
             Err(why) => { (problem(why)) }
         }
         (charts)
-        div.pair { (consumer_table(visit, cursor.as_ref().ok(), &consumers)) (deaths) }
-        div.pair { (sources(visit, &queue)) (settings(&report)) }
+        div.pair { (consumer_table(request, cursor.as_ref().ok(), &consumers)) (deaths) }
+        div.pair { (sources(request, &queue)) (settings(&report)) }
     };
     let mut records = cursor.iter().flat_map(|cursor| &cursor.messages).flat_map(|message| &message.record);
     let controls = html! {
@@ -97,7 +97,7 @@ fn counts(standing: &QueueStanding) -> [(&'static str, String); 5] {
     ]
 }
 
-fn messages(visit: &Visit, topic: &str, cursor: &CursorView, consumers: &[Consumer<'_>]) -> Markup {
+fn messages(request: &Request, topic: &str, cursor: &CursorView, consumers: &[Consumer<'_>]) -> Markup {
     let rows = html! {
         @for MessageView { peeked, holder, record } in cursor.messages.iter().take(MESSAGES) {
             @let state = STATES[peeked.state as usize];
@@ -121,9 +121,9 @@ fn messages(visit: &Visit, topic: &str, cursor: &CursorView, consumers: &[Consum
     let body = html! {
         (table(&["#Offset", "State", "", "#Failures", "Published", "Body"], "No messages wait here.", rows))
         p.pager {
-            @if visit.given("from").is_some() { (button(&visit.with(&[("from", "")]), "First")) }
+            @if request.given("from").is_some() { (button(&request.with(&[("from", "")]), "First")) }
             @if let Some(next) = cursor.messages.get(MESSAGES) {
-                (button(&visit.with(&[("from", &next.peeked.offset.to_string())]), "Next"))
+                (button(&request.with(&[("from", &next.peeked.offset.to_string())]), "Next"))
             }
         }
     };
@@ -143,9 +143,9 @@ fn consumers<'a>(channels: &'a Channels, queue: &Queue) -> Vec<Consumer<'a>> {
     all
 }
 
-fn consumer_table(visit: &Visit, cursor: Option<&CursorView>, consumers: &[Consumer<'_>]) -> Markup {
+fn consumer_table(request: &Request, cursor: Option<&CursorView>, consumers: &[Consumer<'_>]) -> Markup {
     let held = |key| cursor?.held.iter().find(|held| held.0 == key).map(|held| count(held.1));
-    let (shown, pager) = paged(visit, "consumers", consumers.len());
+    let (shown, pager) = paged(request, "consumers", consumers.len());
     let rows = html! {
         @for Consumer { key, tag, connection } in &consumers[shown] {
             tr {
@@ -158,10 +158,10 @@ fn consumer_table(visit: &Visit, cursor: Option<&CursorView>, consumers: &[Consu
     card("Consumers", html! { (table(&["Tag", "Client", "#Holds"], "No consumers found.", rows)) (pager) })
 }
 
-async fn deaths(visit: &Visit, queue: &Queue, report: &QueueReport) -> Markup {
+async fn deaths(request: &Request, queue: &Queue, report: &QueueReport) -> Markup {
     let dead = report.standing.unwrap_or_default().dead;
-    let routes = if dead.all() > 0 { visit.tools.dead_letter_routes().await } else { Vec::new() };
-    let image = visit.image();
+    let routes = if dead.all() > 0 { request.tools.dead_letter_routes().await } else { Vec::new() };
+    let image = request.image();
     let routes = routes.iter().filter(|route| route.source == queue.partition_group);
     let targets = routes.filter_map(|route| image.queue_of_topic(image.partition_of_group(route.target)?.0.id));
     let rows = html! {
@@ -172,19 +172,19 @@ async fn deaths(visit: &Visit, queue: &Queue, report: &QueueReport) -> Markup {
     let body = html! {
         (table(&["Reason", "#Messages"], "No deaths are known.", rows))
         @for target in targets { p.note { "Dead letters went to " (queue_link(target)) "." } }
-        @if visit.queues.rules(queue).arguments.dead_letter_exchange.is_none() {
+        @if request.queues.rules(queue).arguments.dead_letter_exchange.is_none() {
             p.note { "The queue has no dead-letter exchange, so dead messages are dropped." }
         }
     };
     card("Deaths", body)
 }
 
-fn sources(visit: &Visit, queue: &Queue) -> Markup {
-    let image = visit.image();
+fn sources(request: &Request, queue: &Queue) -> Markup {
+    let image = request.image();
     let destination = Destination::Queue(queue.name.clone());
     let vhost = image.topology.vhost(&queue.vhost).into_iter();
     let all: Vec<_> = vhost.flat_map(|vhost| vhost.bindings_to(&destination)).map(|binding| &**binding).collect();
-    let (shown, pager) = paged(visit, "bindings", all.len());
+    let (shown, pager) = paged(request, "bindings", all.len());
     let body = html! {
         @if all.is_empty() { p.empty { "Only the default exchange leads here." } }
         (bindings(&queue.vhost, &all[shown]))

@@ -5,8 +5,8 @@ use model::controller::{Partition, Source, Topic};
 
 use crate::console::frame::Page;
 use crate::console::pictures::history;
+use crate::console::request::{Request, Result};
 use crate::console::text::{bytes, count, known, url};
-use crate::console::visit::{Result, Visit};
 use crate::console::widgets::{
     badge, button, card, fields, filter, lag_cells, leader, link, numbers, paged, queue_link, table,
 };
@@ -17,14 +17,14 @@ use crate::tools::{Lag, LogState, Subject};
 /// The groups named beside a topic in the list.
 const READERS_MAX: usize = 3;
 
-pub async fn list(visit: &Visit) -> Result<Page> {
-    let image = visit.image();
-    let matches = visit.filter();
+pub async fn list(request: &Request) -> Result<Page> {
+    let image = request.image();
+    let matches = request.filter();
     let topics: Vec<_> = image.topics.values().filter(|topic| !topic.is_internal() && matches(&topic.name)).collect();
-    let (shown, pager) = paged(visit, "page", topics.len());
+    let (shown, pager) = paged(request, "page", topics.len());
     let topics = &topics[shown];
     let logs = topics.iter().flat_map(|topic| &topic.partitions).map(|placed| placed.group).collect();
-    let (states, groups) = tokio::join!(visit.tools.logs(logs, SeekTo::End), visit.groups.consumer_groups());
+    let (states, groups) = tokio::join!(request.tools.logs(logs, SeekTo::End), request.groups.consumer_groups());
     let sum = |topic: &Topic, figure: fn(&LogState) -> u64| -> Option<u64> {
         topic.partitions.iter().map(|placed| states.get(&placed.group).map(figure)).sum()
     };
@@ -51,22 +51,22 @@ pub async fn list(visit: &Visit) -> Result<Page> {
     };
     let heads = ["Topic", "Read by", "#Partitions", "#Replicas", "#Offsets", "#Size"];
     let body = html! { div.card { (table(&heads, "No topics found.", rows)) (pager) } };
-    Ok(Page::live("topics", "Topics", html! { (filter(visit)) (button("create-topic", "Create topic")) }, body))
+    Ok(Page::live("topics", "Topics", html! { (filter(request)) (button("create-topic", "Create topic")) }, body))
 }
 
-pub async fn one(visit: &Visit) -> Result<Page> {
-    let topic = visit.topic()?;
-    let image = visit.image();
+pub async fn one(request: &Request) -> Result<Page> {
+    let topic = request.topic()?;
+    let image = request.image();
     let queue = image.queue_of_topic(topic.id);
     let subject = queue.map_or(Subject::Topic(topic.id), |queue| Subject::Queue(queue.partition_group));
     let (charts, partitions, groups, standing) = tokio::join!(
-        history(visit, subject, "Backlog"),
-        partitions(visit, &topic),
-        visit.groups.consumer_groups(),
-        async { visit.queues.queue_standing(queue?).await },
+        history(request, subject, "Backlog"),
+        partitions(request, &topic),
+        request.groups.consumer_groups(),
+        async { request.queues.queue_standing(queue?).await },
     );
     let readers = readers(&groups, &topic);
-    let (shown, pager) = paged(visit, "readers", readers.len());
+    let (shown, pager) = paged(request, "readers", readers.len());
     let cursors = html! {
         @if let Some(queue) = queue {
             @let waiting = standing.map(|it| count(it.counts.ready + it.counts.unacked + it.counts.delayed));
@@ -77,7 +77,7 @@ pub async fn one(visit: &Visit) -> Result<Page> {
     let cursors = table(&["Cursor", "#Lag", "#Behind"], "No group or queue reads this topic.", cursors);
     let body = html! {
         (charts)
-        div.pair { (card("Read by", html! { (cursors) (pager) })) (configs(visit, &topic)) }
+        div.pair { (card("Read by", html! { (cursors) (pager) })) (configs(request, &topic)) }
         (partitions)
     };
     let pages = [
@@ -99,18 +99,18 @@ fn readers<'a>(groups: &'a [ConsumerGroup], topic: &Topic) -> Vec<(&'a str, Lag)
     groups.iter().filter_map(reader).collect()
 }
 
-async fn partitions(visit: &Visit, topic: &Topic) -> Markup {
-    let (shown, pager) = paged(visit, "page", topic.partitions.len());
+async fn partitions(request: &Request, topic: &Topic) -> Markup {
+    let (shown, pager) = paged(request, "page", topic.partitions.len());
     let partitions = &topic.partitions[shown.clone()];
     let logs = partitions.iter().map(|placed| placed.group).collect();
-    let states = visit.tools.logs(logs, SeekTo::End).await;
+    let states = request.tools.logs(logs, SeekTo::End).await;
     let rows = html! {
         @for (index, placed) in shown.zip(partitions) {
             @let state = states.get(&placed.group);
             tr {
                 td { a href=(url("records", &[("topic", &topic.name), ("partition", &index.to_string())])) { (index) } }
-                td { (leader(visit.leader(placed.group).node)) }
-                td { (replicas(visit, placed)) }
+                td { (leader(request.leader(placed.group).node)) }
+                td { (replicas(request, placed)) }
                 (numbers(&[
                     known(state.map(|state| count(state.start))),
                     known(state.map(|state| count(state.end))),
@@ -123,21 +123,21 @@ async fn partitions(visit: &Visit, topic: &Topic) -> Markup {
     card("Partitions", html! { (table(&heads, "", rows)) (pager) })
 }
 
-fn replicas(visit: &Visit, placed: &Partition) -> Markup {
-    let behind = visit.cluster.behind(placed.group);
+fn replicas(request: &Request, placed: &Partition) -> Markup {
+    let behind = request.cluster.behind(placed.group);
     html! {
         span.badges { @for node in placed.nodes() {
-            @if !visit.is_alive(node) { (badge("bad", &format!("{node} down"))) }
+            @if !request.is_alive(node) { (badge("bad", &format!("{node} down"))) }
             @else if behind.contains(&node) { (badge("warn", &format!("{node} behind"))) }
             @else { (badge("good", &node.to_string())) }
         } }
     }
 }
 
-fn configs(visit: &Visit, topic: &Topic) -> Markup {
+fn configs(request: &Request, topic: &Topic) -> Markup {
     let mut main = Vec::new();
     let mut others = Vec::new();
-    for config in visit.image().describe_topic(topic, Some(visit.node_id()), &Default::default()) {
+    for config in request.image().describe_topic(topic, Some(request.node_id()), &Default::default()) {
         let is_main = config.source == Source::Topic || ["cleanup.policy", "retention.ms"].contains(&config.name);
         let list = if is_main { &mut main } else { &mut others };
         list.push((config.name.to_owned(), known(config.value)));

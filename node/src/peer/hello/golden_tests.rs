@@ -7,14 +7,14 @@ use serde::de::DeserializeOwned;
 
 use super::*;
 use crate::config::Secret;
-use crate::golden_tests::{Golden, check, variants};
+use crate::golden_tests::{Golden, check, label, variants};
 use crate::seams::formats::Formats;
 
 /// A message as it is on the connection.
 fn pin<T: Debug + Serialize + DeserializeOwned>((golden, format): (&mut Golden, u16), name: &str, message: &T) {
     let mut written = Vec::new();
     write(&mut written, format, message).now_or_never().expect("there is room").expect("it fits");
-    let stored = golden.bytes(name, &written);
+    let stored = golden.bytes(&label(name), &written);
     let read: io::Result<T> = read(&mut &stored[..], format).now_or_never().expect("all is there");
     assert_eq!(format!("{:?}", read.expect("a message")), format!("{message:?}"), "{name}");
 }
@@ -45,13 +45,13 @@ fn lanes() {
         variants!((&mut *golden, HELLO), Lane {
             Append: Lane::Append;
             Control: Lane::Control;
-            Visit: Lane::Visit;
+            Bootstrap: Lane::Bootstrap;
             Queue: Lane::Queue;
             Snapshot: Lane::Snapshot;
         });
     });
     check("14/hello-lanes", |golden| {
-        for lane in [Lane::Append, Lane::Control, Lane::Visit, Lane::Queue] {
+        for lane in [Lane::Append, Lane::Control, Lane::Bootstrap, Lane::Queue] {
             pin((&mut *golden, BASELINE), &format!("Lane::{lane:?}"), &lane);
         }
     });

@@ -43,7 +43,7 @@ pub(super) struct Founding14 {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Visit14 {
+pub(super) enum BootstrapRequest14 {
     Probe,
     Found(Founding14),
     Join(Joining),
@@ -59,7 +59,7 @@ pub(super) struct Seen14 {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Visited14 {
+pub(super) enum BootstrapResponse14 {
     Seen(Seen14),
     Founded,
     Joined(Joined),
@@ -108,50 +108,50 @@ impl From<Founding14> for Founding {
     }
 }
 
-impl From<messages::Visit> for Visit14 {
-    fn from(visit: messages::Visit) -> Self {
-        match visit {
-            messages::Visit::Probe => Self::Probe,
-            messages::Visit::Found(founding) => Self::Found(founding.into()),
-            messages::Visit::Join(joining) => Self::Join(joining),
+impl From<messages::BootstrapRequest> for BootstrapRequest14 {
+    fn from(request: messages::BootstrapRequest) -> Self {
+        match request {
+            messages::BootstrapRequest::Probe => Self::Probe,
+            messages::BootstrapRequest::Found(founding) => Self::Found(founding.into()),
+            messages::BootstrapRequest::Join(joining) => Self::Join(joining),
         }
     }
 }
 
-impl From<Visit14> for messages::Visit {
-    fn from(visit: Visit14) -> Self {
-        match visit {
-            Visit14::Probe => Self::Probe,
-            Visit14::Found(founding) => Self::Found(founding.into()),
-            Visit14::Join(joining) => Self::Join(joining),
+impl From<BootstrapRequest14> for messages::BootstrapRequest {
+    fn from(request: BootstrapRequest14) -> Self {
+        match request {
+            BootstrapRequest14::Probe => Self::Probe,
+            BootstrapRequest14::Found(founding) => Self::Found(founding.into()),
+            BootstrapRequest14::Join(joining) => Self::Join(joining),
         }
     }
 }
 
-impl From<messages::Visited> for Visited14 {
-    fn from(visited: messages::Visited) -> Self {
-        match visited {
-            messages::Visited::Seen(seen) => {
+impl From<messages::BootstrapResponse> for BootstrapResponse14 {
+    fn from(response: messages::BootstrapResponse) -> Self {
+        match response {
+            messages::BootstrapResponse::Seen(seen) => {
                 let messages::Seen { me, cluster, expect, sees, founding, storage: _ } = seen;
                 Self::Seen(Seen14 { me, cluster, expect, sees, founding: founding.map(Founding14::from) })
             }
-            messages::Visited::Founded => Self::Founded,
-            messages::Visited::Joined(joined) => Self::Joined(joined),
-            messages::Visited::Never(words) => Self::Never(words),
+            messages::BootstrapResponse::Founded => Self::Founded,
+            messages::BootstrapResponse::Joined(joined) => Self::Joined(joined),
+            messages::BootstrapResponse::Never(words) => Self::Never(words),
         }
     }
 }
 
-impl From<Visited14> for messages::Visited {
-    fn from(visited: Visited14) -> Self {
-        match visited {
-            Visited14::Seen(Seen14 { me, cluster, expect, sees, founding }) => {
+impl From<BootstrapResponse14> for messages::BootstrapResponse {
+    fn from(response: BootstrapResponse14) -> Self {
+        match response {
+            BootstrapResponse14::Seen(Seen14 { me, cluster, expect, sees, founding }) => {
                 let (founding, storage) = (founding.map(Founding::from), Formats::BASELINE.storage);
                 Self::Seen(messages::Seen { me, cluster, expect, sees, founding, storage })
             }
-            Visited14::Founded => Self::Founded,
-            Visited14::Joined(joined) => Self::Joined(joined),
-            Visited14::Never(words) => Self::Never(words),
+            BootstrapResponse14::Founded => Self::Founded,
+            BootstrapResponse14::Joined(joined) => Self::Joined(joined),
+            BootstrapResponse14::Never(words) => Self::Never(words),
         }
     }
 }

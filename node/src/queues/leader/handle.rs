@@ -22,7 +22,7 @@ use crate::router::LocalPartition;
 
 /// The one cursor of a queue.
 pub(in crate::queues) const CURSOR: u32 = 0;
-/// Visits that wait for the next turn.
+/// Commands that wait for the next turn.
 pub(super) const COMMANDS_MAX: usize = 4_096;
 
 pub(in crate::queues) struct Handle {

@@ -7,7 +7,7 @@ use std::ops::{Deref, Range};
 use std::str::FromStr;
 use std::sync::Arc;
 
-use axum::extract::{Form, FromRequest, Query, Request};
+use axum::extract::{self, Form, FromRequest, Query};
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, Method, StatusCode};
 use model::NodeId;
@@ -49,7 +49,7 @@ impl<E: Display> From<E> for Failure {
     }
 }
 
-pub struct Visit {
+pub struct Request {
     rooms: Rooms,
     /// The last segment of the path; empty for the overview.
     pub page: String,
@@ -59,7 +59,7 @@ pub struct Visit {
     headers: HeaderMap,
 }
 
-impl Deref for Visit {
+impl Deref for Request {
     type Target = Rooms;
 
     fn deref(&self) -> &Rooms {
@@ -67,24 +67,24 @@ impl Deref for Visit {
     }
 }
 
-impl Visit {
-    /// Every request passes here, so this is where a user's role decides. Without users, whoever reaches the port may do all.
-    pub async fn read(rooms: Rooms, request: Request) -> Result<Self> {
-        let page = request.uri().path().rsplit('/').next().unwrap_or_default().to_owned();
-        let Query(query) = Query::try_from_uri(request.uri())?;
-        let mut visit = Self { rooms, page, query, form: Parameters::new(), headers: request.headers().clone() };
-        if request.method() == Method::POST {
+impl Request {
+    /// Every request passes here, so this is where a user's role decides. Without users, every client may do everything.
+    pub async fn read(rooms: Rooms, http: extract::Request) -> Result<Self> {
+        let page = http.uri().path().rsplit('/').next().unwrap_or_default().to_owned();
+        let Query(query) = Query::try_from_uri(http.uri())?;
+        let mut request = Self { rooms, page, query, form: Parameters::new(), headers: http.headers().clone() };
+        if http.method() == Method::POST {
             // Another site's page cannot make a browser send this header.
-            if visit.header("hx-request").is_empty() {
+            if request.header("hx-request").is_empty() {
                 let words = "Only the console's own pages may post here. Programs use /v1.".to_owned();
                 return Err(Failure { status: StatusCode::FORBIDDEN, words });
             }
-            visit.form = Form::<Parameters>::from_request(request, &()).await?.0;
+            request.form = Form::<Parameters>::from_request(http, &()).await?.0;
         }
-        Ok(visit)
+        Ok(request)
     }
 
-    /// Whether the visitor has confirmed an action's plan. A link cannot do that.
+    /// Whether the user has confirmed an action's plan. A link cannot do that.
     pub fn is_confirmed(&self) -> bool {
         self.form.get("step").is_some_and(|step| step == "do")
     }
@@ -150,12 +150,12 @@ impl Visit {
         url(&self.page, &query)
     }
 
-    /// Host and port of a node's listener, for the visitor's machine.
+    /// Host and port of a node's listener, for the browser's machine.
     pub fn address(&self, node: NodeId, kind: ListenerKind) -> Option<String> {
         let here = Ipv4Addr::UNSPECIFIED;
         let (host, port) = self.cluster.node_address(node, kind, SocketAddr::from((here, 0)))?;
         Some(match self.header("host").parse::<Authority>() {
-            Ok(visited) if host == here.to_string() => format!("{}:{port}", visited.host()),
+            Ok(asked) if host == here.to_string() => format!("{}:{port}", asked.host()),
             _ if host.contains(':') => format!("[{host}]:{port}"),
             _ => format!("{host}:{port}"),
         })

@@ -4,7 +4,7 @@ use model::controller::{self, Code, Command, Outcome, Placing, Registration, Ter
 use super::{Bootstrap, Roster};
 use crate::cluster::Cluster;
 use crate::peer::hello::Hello;
-use crate::peer::messages::{Founding, Joined, Joining, Seen, Visit, Visited};
+use crate::peer::messages::{BootstrapRequest, BootstrapResponse, Founding, Joined, Joining, Seen};
 
 const REGISTRATION_BYTES_MAX: usize = 64 << 10;
 
@@ -13,14 +13,14 @@ impl Bootstrap {
     ///
     /// # Errors
     /// This node cannot serve the request, or not yet.
-    pub async fn visit(&self, from: Hello, visit: Visit) -> Result<Visited, String> {
-        match visit {
-            Visit::Probe => Ok(Visited::Seen(self.seen())),
-            Visit::Found(founding) => self.take_part(&founding).map(|()| Visited::Founded),
-            Visit::Join(joining) if joining.me.node == from.node && joining.me.store == from.store => {
+    pub async fn answer(&self, from: Hello, request: BootstrapRequest) -> Result<BootstrapResponse, String> {
+        match request {
+            BootstrapRequest::Probe => Ok(BootstrapResponse::Seen(self.seen())),
+            BootstrapRequest::Found(founding) => self.take_part(&founding).map(|()| BootstrapResponse::Founded),
+            BootstrapRequest::Join(joining) if joining.me.node == from.node && joining.me.store == from.store => {
                 self.register_joiner(joining).await
             }
-            Visit::Join(_) => Err("a node can join for itself only".to_owned()),
+            BootstrapRequest::Join(_) => Err("a node can join for itself only".to_owned()),
         }
     }
 
@@ -62,8 +62,8 @@ impl Bootstrap {
         self.decide(Roster::founded(&self.me(), founding))
     }
 
-    /// Registers a joining node with the controller. A refusal of the controller becomes [`Visited::Never`].
-    async fn register_joiner(&self, joining: Joining) -> Result<Visited, String> {
+    /// Registers a joining node with the controller. A refusal of the controller becomes [`BootstrapResponse::Never`].
+    async fn register_joiner(&self, joining: Joining) -> Result<BootstrapResponse, String> {
         let not_yet = || "this node belongs to no cluster yet".to_owned();
         let cluster_id = self.directory().cluster().ok_or_else(not_yet)?;
         let cluster = self.cluster.get().ok_or_else(not_yet)?;
@@ -78,19 +78,21 @@ impl Bootstrap {
         // Only an empty folder asks to join, so the node has lost its previous data.
         if refusal.as_ref().is_some_and(|refusal| refusal.code == Code::DuplicateRegistration) {
             if !cluster.has_gone(node) {
-                return Ok(Visited::Never(format!("node {node} was heard of a moment ago, from another data folder")));
+                return Ok(BootstrapResponse::Never(format!(
+                    "node {node} was heard of a moment ago, from another data folder"
+                )));
             }
             refusal = register(cluster, Command::Place { terms: Terms::default(), what }).await?;
         }
         if let Some(refusal) = refusal {
-            return Ok(Visited::Never(refusal.to_string()));
+            return Ok(BootstrapResponse::Never(refusal.to_string()));
         }
         let registered = cluster.image().nodes.get(&node).map(|node| node.controller());
         let replica = registered.ok_or("the registration is not here yet")?;
         tracing::info!(node = node.0, %replica, "a node joins");
         self.directory().learn([joining.me]);
         let members = self.directory().members();
-        Ok(Visited::Joined(Joined { cluster: cluster_id, replica, members }))
+        Ok(BootstrapResponse::Joined(Joined { cluster: cluster_id, replica, members }))
     }
 }
 

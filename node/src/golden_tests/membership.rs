@@ -1,4 +1,4 @@
-//! Heartbeats, and the visits of nodes that found or join a cluster, in every peer format.
+//! Heartbeats, and the requests of nodes that found or join a cluster, in every peer format.
 use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::io;
@@ -6,8 +6,8 @@ use std::io;
 use bytes::Bytes;
 use model::{GroupId, NodeId, ReplicaId};
 
-use super::{Golden, check, member, variants};
-use crate::peer::messages::{Founding, Heartbeat, Joined, Joining, Seen, Visit, Visited};
+use super::{Golden, check, label, member, variants};
+use crate::peer::messages::{BootstrapRequest, BootstrapResponse, Founding, Heartbeat, Joined, Joining, Seen};
 use crate::router::Led;
 use crate::seams::formats::{BASELINE, HELLO};
 
@@ -30,10 +30,10 @@ macro_rules! messages {
     };
 }
 
-messages!(Heartbeat, Visit, Visited);
+messages!(Heartbeat, BootstrapRequest, BootstrapResponse);
 
 fn pin<M: Message>((golden, format): (&mut Golden, u16), name: &str, message: &M) {
-    golden.value(name, message, |message| message.encode(format).to_vec(), M::decode);
+    golden.value(&label(name), message, |message| message.encode(format).to_vec(), M::decode);
 }
 
 /// What a node reads that says no more than peer format 14 has.
@@ -70,13 +70,13 @@ fn heartbeats() {
 }
 
 #[test]
-fn visits() {
+fn bootstrap_requests() {
     for format in [BASELINE, HELLO] {
         check(&format!("{format}/visits"), |golden| {
-            variants!((&mut *golden, format), Visit {
-                Probe: Visit::Probe;
-                Found: Visit::Found(founding(format));
-                Join: Visit::Join(Joining { me: member(4), registration: vec![1, 1, 255] });
+            variants!((&mut *golden, format), BootstrapRequest {
+                Probe: BootstrapRequest::Probe;
+                Found: BootstrapRequest::Found(founding(format));
+                Join: BootstrapRequest::Join(Joining { me: member(4), registration: vec![1, 1, 255] });
             });
             let seen = Seen {
                 me: member(1),
@@ -89,11 +89,11 @@ fn visits() {
             let alone = Seen { cluster: None, sees: Vec::new(), founding: None, ..seen.clone() };
             let replica = ReplicaId::new(NodeId(4), 2);
             let joined = Joined { cluster: "flotilla-test".to_owned(), replica, members: vec![member(1), member(4)] };
-            variants!((&mut *golden, format), Visited {
-                Seen: Visited::Seen(seen), Visited::Seen(alone);
-                Founded: Visited::Founded;
-                Joined: Visited::Joined(joined);
-                Never: Visited::Never("the data folder belongs to another cluster".to_owned());
+            variants!((&mut *golden, format), BootstrapResponse {
+                Seen: BootstrapResponse::Seen(seen), BootstrapResponse::Seen(alone);
+                Founded: BootstrapResponse::Founded;
+                Joined: BootstrapResponse::Joined(joined);
+                Never: BootstrapResponse::Never("the data folder belongs to another cluster".to_owned());
             });
         });
     }
