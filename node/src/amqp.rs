@@ -31,7 +31,7 @@ mod session;
 const LISTENER: ListenerLabel = ListenerLabel { listener: "amqp" };
 /// How often the nodes' disks are looked at.
 const DISK_CHECK: Duration = Duration::from_secs(1);
-/// Between two attempts to delete a queue that is to go.
+/// The delay between attempts to delete a leftover exclusive queue.
 const CLEAN_UP_AGAIN: Duration = Duration::from_secs(1);
 
 /// The rooms that AMQP clients may use.
@@ -77,8 +77,8 @@ async fn watch_disks(rooms: &Rooms, low: watch::Sender<bool>) {
     }
 }
 
-/// Deletes exclusive queues whose connections ended while the controller could not be asked; never ends. What a stop of the node leaves is
-/// deleted at its next start.
+/// Deletes exclusive queues whose connections ended while the controller was unreachable. Queues that remain when the
+/// node stops are deleted at its next start.
 async fn clean_up(rooms: &Rooms, mut queues: mpsc::UnboundedReceiver<Arc<Queue>>) {
     while let Some(queue) = queues.recv().await {
         while let Err(error) = rooms.queues.delete_this_queue(&queue).await {

@@ -23,7 +23,7 @@ use crate::router::shard::GroupRequest;
 pub use crate::peer::questions::{ConsumerGroup, GroupMember, GroupStanding, PartitionLag, Rebalanced};
 pub use crate::router::shard::{Beating, Denied, Joined, Joining, Synced};
 
-/// How long making the shards, and finding their leaders, may take before the client is told to ask again.
+/// How long creating the shards and finding their leaders may take before the client gets a retriable error.
 const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the router is polled for a shard's leader.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
@@ -181,7 +181,7 @@ impl Groups {
     /// Runs a command of a group and waits until it is committed.
     ///
     /// # Errors
-    /// As [`Denied`] says, but for the group's own refusal, which is in the reply.
+    /// See [`Denied`]. The group's own refusal is not an error: it is in the reply.
     pub async fn group_command(&self, group: &str, command: Command) -> Result<Reply, Denied> {
         let local = self.coordinated(group)?;
         let handle = local.shard().ok_or(Denied::NotCoordinator)?;

@@ -76,7 +76,7 @@ impl Shared {
     }
 }
 
-/// One connection's other side.
+/// The client at the other end of a connection.
 struct Client {
     /// The address that the client connected to, which the node advertises unless another is configured.
     via: SocketAddr,
@@ -117,7 +117,7 @@ impl Call {
         format!("/{}", self.client.peer.ip().to_canonical())
     }
 
-    /// Host, port and rack of a node as this client shall reach it.
+    /// The host, port and rack of a node, as advertised to this client.
     fn endpoint(&self, node: NodeId) -> Option<(String, u16, Option<String>)> {
         let (host, port) = self.rooms().cluster.node_address(node, ListenerKind::Kafka, self.client.via)?;
         let rack = self.rooms().image().nodes.get(&node).and_then(|node| node.rack.clone());

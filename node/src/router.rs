@@ -28,7 +28,7 @@ const GONE: Duration = Duration::from_secs(5);
 /// A reader of [`Router::changes`] that is further behind is told that it lagged.
 const CHANGES_KEPT: usize = 4_096;
 
-/// Who leads a group, as far as this node knows.
+/// The leader of a group, as far as this node knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Leadership {
     /// The leader, if one is known and alive.
@@ -257,7 +257,7 @@ impl Router {
         }
     }
 
-    /// Whether the process of `node` has ended, for all that can be known from here.
+    /// Whether the process of `node` is known to have ended.
     pub fn has_ended(&self, node: NodeId) -> bool {
         lock(&self.peers).get(&node).is_some_and(|peer| peer.ended)
     }
@@ -317,7 +317,7 @@ impl Router {
         claims.max_by_key(|claim| claim.term)
     }
 
-    /// Who leads `group`: the newest term wins among this node's Raft group and the heartbeats of living nodes.
+    /// The leader of `group`: the newest term wins among this node's Raft group and the heartbeats of live nodes.
     pub fn leader(&self, group: GroupId) -> Leadership {
         let own = self.role(group).map(|role| Leadership { node: role.leader, term: role.term });
         let claimed = self.claim(group).unwrap_or(Leadership { node: None, term: 0 });
@@ -345,7 +345,8 @@ impl Router {
         self.leads.invalidate(group);
     }
 
-    /// The groups this node leads. Asked with every heartbeat: partitions whose roles stay cost nothing.
+    /// The groups that this node leads. Called for every heartbeat, so it checks only groups whose role may have
+    /// changed.
     pub fn leads(&self) -> Leads {
         // No task watches the controller's role.
         self.role_changed(GroupId::CONTROLLER);

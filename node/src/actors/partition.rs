@@ -51,7 +51,7 @@ pub struct Assignment {
     pub kind: Kind,
     /// This node's replica.
     pub replica: ReplicaId,
-    /// All replicas of the first placement, while the group may be new; the first is the preferred leader and founds it.
+    /// The replicas of the first placement, while the group may be new. The first is the preferred leader and founder.
     pub founders: Option<Vec<ReplicaId>>,
     /// Set for the only replica of a new queue, which needs no opening permit: a client is waiting, and the election
     /// cannot time out.
@@ -368,7 +368,7 @@ async fn until_settled(router: Arc<Router>, raft: raft::Group, opening_permit: O
     drop(opening_permit);
 }
 
-/// Tells the node and the actor when role or members change.
+/// Notifies the router and the actor when the role or the members change.
 fn watch_role(
     local: &Arc<LocalPartition>,
     router: Arc<Router>,

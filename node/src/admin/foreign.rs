@@ -71,13 +71,13 @@ impl Names<'_> {
         Ok(())
     }
 
-    /// Whether every name will do.
+    /// Whether every host name is accepted.
     fn are_any(&self) -> bool {
         !self.is_loopback && self.hosts.is_empty()
     }
 
     fn has(&self, host: &str) -> bool {
-        // An address cannot be made to point elsewhere.
+        // DNS rebinding cannot redirect an IP address.
         let is_address = !self.is_loopback && address(host).is_some();
         self.are_any() || is_address || is_in(self.hosts, host) || is_loopback(host)
     }
@@ -108,7 +108,7 @@ fn without_brackets(host: &str) -> &str {
     host.trim_start_matches('[').trim_end_matches(']')
 }
 
-/// Names that no name server is asked for (RFC 6761), those of /etc/hosts, and addresses.
+/// Whether `host` is a loopback address, a localhost name (RFC 6761), or a usual alias from /etc/hosts.
 fn is_loopback(host: &str) -> bool {
     if let Some(address) = address(host) {
         return address.to_canonical().is_loopback();

@@ -196,7 +196,8 @@ mod tests {
         }
     }
 
-    /// Posts `body` as the start of three digits, the seconds that the handler works. Gives the response, and the seconds until the end.
+    /// Posts `body` as the start of a three-digit number: the seconds that the handler works. Returns the response, and
+    /// the seconds until the connection ends.
     async fn exchange(body: &str) -> (String, u64) {
         let (mut client, server) = duplex(4096);
         let (reader, writer) = split(server);

@@ -153,7 +153,7 @@ impl From<TopologyFailure> for Problem {
     }
 }
 
-/// What stands in the path.
+/// Path parameters.
 pub struct InPath<T>(pub T);
 
 impl<T, S> FromRequestParts<S> for InPath<T>
@@ -171,7 +171,7 @@ where
     }
 }
 
-/// What stands behind the question mark.
+/// Query parameters.
 pub struct InQuery<T>(pub T);
 
 impl<T, S> FromRequestParts<S> for InQuery<T>
@@ -189,7 +189,7 @@ where
     }
 }
 
-/// A JSON body. Every change wants one, if only `{}`: a web page cannot make a browser send it to another site unasked.
+/// A JSON body. Every change requires one, at least `{}`: browsers send no cross-site JSON without a CORS preflight.
 pub struct InBody<T>(pub T);
 
 impl<T, S> FromRequest<S> for InBody<T>

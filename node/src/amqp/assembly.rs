@@ -58,7 +58,7 @@ pub struct Body {
 }
 
 impl Assembly {
-    /// Takes a frame; a command if it is the last of one. Waits for room in the budget.
+    /// Adds a frame, and returns the command if the frame completes it. Waits for room in the budget.
     ///
     /// # Errors
     /// 501, 502, 503 and 505, which close the connection.

@@ -140,7 +140,7 @@ impl Channel {
         Ok(())
     }
 
-    /// Ends the channel if messages of this subscription are given to others before the client has settled them.
+    /// Ends the channel if this subscription's unsettled messages are given to other consumers.
     fn watch(&mut self, subscription: &Subscription) {
         self.losses.push(subscription.loss());
         self.departures.extend(subscription.departure());
@@ -222,7 +222,7 @@ impl Channel {
         self.session.outbox.put_method(self.number, method);
     }
 
-    /// Answers, unless the client does not want to hear.
+    /// Sends the response, unless the client set `no_wait`.
     fn answer(&self, method: impl Into<Method>, no_wait: bool) {
         if !no_wait {
             self.put(method);

@@ -134,7 +134,7 @@ impl Alarm {
         Self { disks_low: shared.disks_low.clone(), is_wanted, publishes: false, is_told: false }
     }
 
-    /// Looks at a frame before it is carried out.
+    /// Notes the connection's first publish, and then reports a disk alarm if one is active.
     fn see(&mut self, frame: &Frame, outbox: &Outbox) {
         let is_publish = || frame.kind == Kind::Method && Method::id_of(&frame.payload) == Some(PUBLISH);
         if !self.publishes && is_publish() {
@@ -260,7 +260,7 @@ impl Connection<'_> {
         Ok(())
     }
 
-    /// A frame of the connection itself.
+    /// Handles a frame on channel 0.
     fn own(&mut self, frame: Frame) -> Result<(), End> {
         if frame.kind != Kind::Method {
             return Err(failure!(UnexpectedFrame, "{:?} on channel 0", frame.kind).into());

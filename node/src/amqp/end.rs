@@ -26,7 +26,7 @@ pub enum End {
     Failed(Failure),
     /// No close handshake: the client closed its socket, speaks another protocol, or failed to log in.
     Dropped(String),
-    /// The client is dead, as far as can be told.
+    /// The client is presumed dead.
     Lost(String),
 }
 

@@ -2,7 +2,7 @@
 
 use wire::amqp::{Method, ReplyCode, ShortStr, method};
 
-/// An error as the client is told.
+/// An error as the client receives it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
     pub code: ReplyCode,
@@ -29,7 +29,7 @@ impl Failure {
         self
     }
 
-    /// What closes the connection with this.
+    /// The connection.close that reports this failure.
     pub fn connection_close(&self) -> Method {
         let (class_id, method_id) = self.method;
         let reply_code = self.code.code();
@@ -37,7 +37,7 @@ impl Failure {
         method::connection::Close { reply_code, reply_text, class_id, method_id }.into()
     }
 
-    /// What closes a channel with this.
+    /// The channel.close that reports this failure.
     pub fn channel_close(&self) -> Method {
         let (class_id, method_id) = self.method;
         let reply_code = self.code.code();

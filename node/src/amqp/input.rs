@@ -37,7 +37,7 @@ pub struct Input<R> {
     read_bytes: usize,
     frame_bytes_max: usize,
     silence_max: Duration,
-    /// When something came last.
+    /// When the client last showed a sign of life.
     heard: Instant,
 }
 
@@ -92,7 +92,7 @@ impl<R: AsyncRead + Unpin> Input<R> {
         Error::Silent(self.silence_max)
     }
 
-    /// Reads on until the client closes, and forgets what comes.
+    /// Discards input until the client closes the connection.
     pub async fn forget(&mut self) {
         while self.fill().await.is_ok() {
             self.buffer.clear();
@@ -131,7 +131,7 @@ mod tests {
         let (_client, reader) = tokio::io::duplex(64);
         let (mut input, begun) = (Input::new(reader, Duration::from_secs(25)), Instant::now());
         let ended = loop {
-            // As a connection that has something else to do now and then.
+            // Cancel the read now and then, as a connection with other work does.
             if let Ok(ended) = tokio::time::timeout(Duration::from_secs(10), input.frame()).await {
                 break ended;
             }

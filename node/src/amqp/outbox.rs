@@ -71,7 +71,7 @@ impl Outbox {
         self.put(|buffer| buffer.extend_from_slice(bytes));
     }
 
-    /// A method. One that does not fit into a frame is not sent: no answer of ours is so long.
+    /// Queues a method. A method that exceeds the frame size is dropped; no response of this server is that long.
     pub fn put_method(&self, channel: u16, method: impl Into<Method>) {
         let method = method.into();
         let max = self.frame_bytes_max();
@@ -82,8 +82,8 @@ impl Outbox {
         });
     }
 
-    /// A method with its content. Properties cannot be split: as from RabbitMQ, they come in one frame however long they are, and a
-    /// client that refuses it leaves the message to others.
+    /// Queues a method with its content. Properties cannot be split, so they go in one frame of any length, as in
+    /// RabbitMQ. If the client refuses that frame, the message is left for other consumers.
     pub fn put_content(&self, channel: u16, method: impl Into<Method>, content: &Content<'_>) {
         let method = method.into();
         let max = self.frame_bytes_max();
@@ -116,12 +116,12 @@ impl Outbox {
         self.below(DELIVERIES_BYTES_MAX).await;
     }
 
-    /// Waits until the client has read enough to be read from. Cancel safe.
+    /// Waits until the outbox is small enough for the client's frames to be read again. Cancel safe.
     pub async fn room_for_answers(&self) {
         self.below(ANSWERS_BYTES_MAX).await;
     }
 
-    /// Waits until the client takes something. For one caller. Cancel safe.
+    /// Waits until the socket accepts bytes. Supports only one caller. Cancel safe.
     pub async fn taken(&self) {
         self.taken.notified().await;
     }
@@ -181,7 +181,7 @@ mod tests {
 
     use super::*;
 
-    /// A program at work, say, whose heartbeats are off.
+    /// For example a busy client that has heartbeats turned off.
     #[tokio::test(start_paused = true)]
     async fn a_client_that_takes_nothing_for_an_hour_gets_the_rest_after_it() {
         let (mut client, server) = tokio::io::duplex(1 << 10);

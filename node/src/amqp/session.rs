@@ -21,7 +21,7 @@ pub struct Session {
     pub vhost: String,
     /// The client has the capability `consumer_cancel_notify`.
     pub cancels_notified: bool,
-    /// What its exclusive queues are marked with.
+    /// The owner that marks this connection's exclusive queues.
     pub owner: Owner,
     exclusive: Mutex<BTreeMap<TopicId, Arc<Queue>>>,
 }

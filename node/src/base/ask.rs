@@ -12,7 +12,7 @@ use crate::peer::questions::{Answered, Question};
 
 /// A room that asks and answers questions.
 pub(crate) trait Ask: Deref<Target = Base> {
-    /// Answers a question of this room's subject; `services` says which room gets which.
+    /// Answers a question on this room's subject. `services` routes each question to its room.
     async fn answer(&self, question: Question) -> Result<Answered, String>;
 
     async fn ask(&self, node: NodeId, question: Question) -> Result<Answered, String> {
@@ -25,7 +25,7 @@ pub(crate) trait Ask: Deref<Target = Base> {
         }
     }
 
-    /// Asks every node that lives, this one too; those that do not answer in time are left out.
+    /// Asks every live node, including this one. Nodes that do not answer in time are left out.
     async fn ask_all(&self, question: Question, within: Duration) -> Vec<Answered> {
         let nodes: Vec<NodeId> = self.image().nodes.keys().copied().filter(|node| self.is_alive(*node)).collect();
         let asked = nodes.into_iter().map(async |node| {

@@ -12,7 +12,7 @@ use crate::seams::Clock;
 
 pub struct Context {
     pub node: NodeId,
-    /// Its data folder.
+    /// The id of the node's data folder.
     pub store: StoreId,
     /// Identifies this start of the node, so that names in ractor's registry are never reused.
     pub boot: u64,

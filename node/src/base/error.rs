@@ -2,7 +2,7 @@
 use model::NodeId;
 use model::machine::AppendError;
 
-/// Who leads a partition, as far as this node knows.
+/// The leader of a partition, as far as this node knows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Leader {
     /// The leading node, if one is known and alive.

@@ -105,7 +105,7 @@ pub fn record(batch: &Bytes, offset: i64) -> Option<Record> {
     records.find_map(|record| record.ok().filter(|record| record.offset == offset))
 }
 
-/// Properties of a record without any: its headers as a table, its time.
+/// Builds properties from the headers and timestamp of a record that carries no AMQP properties.
 fn foreign_properties(record: &Record) -> RawProperties {
     let value = |bytes: Option<Bytes>| match bytes {
         None => Value::Void,

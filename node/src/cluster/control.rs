@@ -28,7 +28,7 @@ pub(super) const SPREAD: Duration = Duration::from_millis(500);
 const RETRY: Duration = Duration::from_millis(50);
 /// An encoded reply, at most.
 const REPLY_BYTES_MAX: usize = 64 << 20;
-/// What a node answers that does not lead the controller.
+/// The error response of a node that does not lead the controller.
 const NOT_LEADER: &str = "this node does not lead the controller";
 
 /// What a node keeps for the controller's commands.
@@ -106,7 +106,7 @@ impl Cluster {
         }
     }
 
-    /// The leader's side of a forwarded command: the encoded reply, or why not in words.
+    /// Runs a forwarded command on the leader. Returns the encoded reply, or the error as text.
     ///
     /// # Errors
     /// Not the leader (then nothing was done), or the outcome is unknown.

@@ -59,7 +59,7 @@ impl Cluster {
         partitions.filter(move |partition| leads(partition.group)).collect::<Vec<_>>().into_iter()
     }
 
-    /// Whether a node could lead a group now, and is meant to.
+    /// Whether `node` may lead `group`: it is alive, in sync, and neither drained nor leaving.
     fn may_lead(&self, image: &Image, group: GroupId, node: NodeId) -> bool {
         image.duty(node).is_none() && self.is_alive(node) && !self.behind(group).contains(&node)
     }

@@ -14,7 +14,7 @@ use crate::seams::process;
 const DEADLINE: Duration = Duration::from_secs(2);
 
 impl Cluster {
-    /// The nodes of the cluster, with the state of each that tells it.
+    /// The nodes of the cluster, with the state of each node that answers.
     pub async fn nodes_with_state(&self) -> Vec<NodeReport> {
         let asked = self.nodes().into_iter().map(async |mut node| {
             if node.alive

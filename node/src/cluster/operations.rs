@@ -141,10 +141,10 @@ impl Cluster {
         }
     }
 
-    /// Lets a node serve again that was drained or decommissioned, and gives it its leaderships back.
+    /// Returns a drained or decommissioned node to service, and gives its leaderships back.
     ///
     /// # Errors
-    /// It serves already, or no controller.
+    /// The node is in service already, or the controller cannot be reached.
     pub async fn restore(&self, node: NodeId) -> Result<(), NotBegun> {
         self.operate(Operate::Restore(node)).await?;
         self.give_back(node).await;
@@ -181,7 +181,7 @@ impl Cluster {
         }
     }
 
-    /// How much of the log the new replicas of a move hold, if its leader tells.
+    /// How much of the log the new replicas of a move hold, if the partition's leader answers.
     pub async fn copied_percent(&self, image: &Image, one: &Move) -> Option<u8> {
         let group = image.topic(&one.topic)?.partition(one.index)?.group;
         let quorum = timeout(ANSWER, self.quorum(group)).await.ok()?.ok()?;
@@ -223,7 +223,7 @@ impl Cluster {
                     OperationKind::Drain(node) => self.advance_drain(operation, node).await,
                     _ => self.advance(&image, operation, &mut free).await,
                 };
-                // An operation can end meanwhile: by an operator, or by the controller's leader before this one.
+                // An operator or the controller's previous leader may have ended the operation meanwhile.
                 if let Err(error) = advanced
                     && self.image().open_operations().any(|open| open.id == operation.id)
                 {
@@ -312,7 +312,7 @@ impl Cluster {
         self.finish(operation, String::new()).await
     }
 
-    /// Moves that are done are handed to their preferred leaders, as far as that succeeds.
+    /// Hands the partitions of finished moves to their preferred leaders, where possible.
     async fn lead_as_wanted(&self, operation: &Operation, done: &BTreeSet<u32>) {
         let image = self.image();
         let preferred = |place: &u32| {

@@ -145,7 +145,7 @@ impl Cluster {
     }
 }
 
-/// The partitions whose replicas are being changed, and for which revision. `known` were those of the image of `version`.
+/// The partitions whose replicas are changing, each with its revision. `known` is the result for image `version`.
 fn changing(image: &Image, known: &BTreeMap<GroupId, u32>, version: u64) -> BTreeMap<GroupId, u32> {
     let candidates: Vec<_> = match image.changed_since(version) {
         Some(changed) => changed.keys().chain(known.keys()).filter_map(|group| image.placed(*group)).collect(),

@@ -251,7 +251,7 @@ impl Cluster {
     }
 }
 
-/// Whether a host names only the machine it is asked on.
+/// Whether `host` is empty, loopback or unspecified, and so cannot name another machine.
 fn is_local(host: &str) -> bool {
     host.is_empty()
         || host == "localhost"

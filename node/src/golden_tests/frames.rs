@@ -4,7 +4,7 @@ use bytes::Bytes;
 use super::{Golden, check, variants};
 use crate::peer::frame::{Frame, Kind, Service};
 
-/// What a frame is made of here, by the part of it that a name is about.
+/// A kind or a service, which builds the sample frame that pins it.
 trait Part: Copy {
     fn frame(self) -> Frame;
 }

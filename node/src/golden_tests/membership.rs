@@ -36,7 +36,7 @@ fn pin<M: Message>((golden, format): (&mut Golden, u16), name: &str, message: &M
     golden.value(&label(name), message, |message| message.encode(format).to_vec(), M::decode);
 }
 
-/// What a node reads that says no more than peer format 14 has.
+/// The storage level in the samples. Peer format 14 does not carry one, and decodes as level 1.
 fn storage(format: u16) -> i16 {
     if format == BASELINE { 1 } else { 300 }
 }

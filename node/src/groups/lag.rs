@@ -227,7 +227,7 @@ impl Groups {
         }
     }
 
-    /// Where offsets are in partitions that are led here.
+    /// Looks up these offsets in the partitions that this node leads.
     pub(super) async fn places(&self, asked: &[(GroupId, i64)]) -> Vec<Option<Place>> {
         let mut places = Vec::with_capacity(asked.len());
         for (log, offset) in asked {
@@ -248,7 +248,7 @@ impl Groups {
     }
 }
 
-/// Fills in how the lags have grown since `before`, and gives what to compare with next time.
+/// Fills in the growth of each lag since `before`, and returns the samples for the next call.
 fn grow(groups: &mut [Report], before: &Samples) -> Samples {
     let mut lags = Samples::new();
     let now = Instant::now();

@@ -66,7 +66,6 @@ fn topic<'a>(image: &'a Image, name: &Str, id: Uuid) -> Result<&'a Topic, ErrorC
     image.topic_by_id(TopicId(id.to_bytes())).map(AsRef::as_ref).ok_or(ErrorCode::UnknownTopicId)
 }
 
-/// A partition of a topic.
 fn partition(topic: &Topic, index: i32) -> Result<PartitionRef, ErrorCode> {
     match usize::try_from(index) {
         Ok(place) if place < topic.partitions.len() => {
@@ -108,7 +107,7 @@ fn epoch(sent: i32) -> Option<i32> {
     (sent >= 0).then_some(sent)
 }
 
-/// Where the nodes named as leaders in a response are (KIP-951), in the shape of the response's own message.
+/// The endpoints of the leaders that a response names (KIP-951). `make` builds the response's own endpoint type.
 fn endpoints<E>(call: &Call, named: &BTreeSet<NodeId>, make: impl Fn(i32, Str, i32, Option<Str>) -> E) -> Vec<E> {
     let endpoint = |id: &NodeId| {
         let (host, port, rack) = call.endpoint(*id)?;

@@ -24,7 +24,7 @@ use crate::seams::{Stop, Stream};
 /// The most requests in flight; the budget bounds their bytes. A client that sends record by record needs many, so that
 /// one fsync covers them all.
 const PIPELINE_DEPTH: usize = 256;
-/// Requests read in one go, before those read first begin.
+/// The most requests that are read in a row before the first of them starts.
 const READ_AHEAD: usize = 32;
 /// Ready responses share one write up to this size, since a system call costs more than a small request. Only the last
 /// response may exceed the size, so that large fetches do not wait for one another.
@@ -68,7 +68,7 @@ struct Pipeline {
 type Answered = (Job, Result<Option<Response>, Error>);
 
 impl Pipeline {
-    /// Begins what may begin, in order.
+    /// Starts the requests that may run, in order.
     fn begin(&mut self) {
         let in_front = self.jobs.front().map(|job| job.api);
         while let Some(job) = self.jobs.get_mut(self.begun) {
@@ -182,7 +182,7 @@ async fn read_frame(
     Ok(Some((buf.freeze(), held)))
 }
 
-/// The first bytes of the next frame: at once if they are here, which spares a deadline for each of many small requests.
+/// Reads the first bytes of the next frame. Buffered bytes need no timer, which saves one for each small request.
 async fn read_head(reader: &mut BufReader<ReadHalf<Stream>>) -> Result<Option<[u8; FRAME_HEAD_BYTES]>, Error> {
     if let Some(head) = reader.buffer().first_chunk().copied() {
         reader.consume(FRAME_HEAD_BYTES);

@@ -5,7 +5,7 @@ use wire::kafka::{ErrorCode, Str};
 
 use crate::base::Error;
 
-/// What a client is told when something is refused.
+/// The error that a client receives for a refused request or item.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Refusal {
     /// Kafka's code.

@@ -33,7 +33,7 @@ const EPOCH_FIRST: i32 = 1;
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
     pub sessions: usize,
-    /// Partitions of all of them together.
+    /// The number of partitions in all sessions together.
     pub partitions: usize,
 }
 

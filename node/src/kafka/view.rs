@@ -13,7 +13,7 @@ use crate::base::Leader;
 
 /// Kafka's bit set of operations a client may do when everything is allowed: each bit is an AclOperation's code.
 pub(super) const TOPIC_OPERATIONS: i32 = bits(&[3, 4, 5, 6, 7, 8, 10, 11]);
-/// The same for the cluster.
+/// Like `TOPIC_OPERATIONS`, for the cluster.
 pub(super) const CLUSTER_OPERATIONS: i32 = bits(&[5, 7, 8, 9, 10, 11, 12]);
 /// "Not asked for".
 pub(super) const NO_OPERATIONS: i32 = i32::MIN;

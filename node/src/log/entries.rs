@@ -17,7 +17,7 @@ const _: () = assert!(ENTRY_BATCHES <= model::limits::BATCHES_PER_ENTRY_MAX);
 #[derive(Default)]
 pub struct Packed(Vec<PackedJob>);
 
-/// An entry in the making.
+/// An entry that is still being filled.
 #[derive(Default)]
 struct Open {
     packed: Packed,

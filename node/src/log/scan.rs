@@ -163,7 +163,7 @@ impl Scan {
                 Step::Next => {}
                 Step::Within(left) => self.step_bytes = left.min(STEP_BYTES_MAX),
                 Step::Stop => return false,
-                // An entry that is not done is read again next time.
+                // A partly visited entry is read again next time.
                 Step::StopAfter if walk.next().is_some() => return false,
                 Step::StopAfter => last = true,
             }

@@ -60,7 +60,7 @@ pub struct OtherFormat {
 }
 
 impl OtherFormat {
-    /// The other side's format, where that is why the connection ended.
+    /// The other side's format, if a format mismatch ended the connection.
     pub fn of(error: &io::Error) -> Option<u16> {
         error.get_ref().and_then(|error| error.downcast_ref::<Self>()).map(|other| other.theirs)
     }

@@ -26,9 +26,9 @@ use crate::seams::{Stop, Stream};
 const QUEUE_BYTES_MAX: usize = 256 << 20;
 /// Notices (heartbeats) are dropped while more bytes than this are queued. The next heartbeat replaces a dropped one.
 const QUEUE_BYTES_FOR_NOTICES: usize = 4 << 20;
-/// Bytes handed to the socket in one go before answers get their turn again.
+/// Queued frames share one write until they reach this size.
 const WRITE_BYTES: usize = 1 << 20;
-/// First and longest pause between two attempts to connect; the real one is drawn between half and all of it.
+/// The first and the longest pause between attempts to connect. Jitter shortens each pause by up to half.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
 /// The id of frames that want no answer; requests count from 1.
 const NOTICE: u64 = 0;
@@ -58,7 +58,7 @@ struct State {
     up: AtomicBool,
     /// When the other node last refused a TCP connection.
     refused: Mutex<Option<Instant>>,
-    /// Counts connections made: a change tells that the other side may have forgotten everything.
+    /// Counts the connections made. After a change the other node may have lost all state.
     generation: AtomicU64,
     /// The peer format of the newest connection.
     format: AtomicU16,

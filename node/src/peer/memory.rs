@@ -50,7 +50,7 @@ mod tests {
     use super::*;
     use crate::seams::formats::HELLO;
 
-    /// A start of a node on its disk, with all that the disk remembers.
+    /// Starts a node on `disk`, with the sync positions that the disk has stored.
     fn start(node: u32, boot: u64, disk: &SimDisk) -> Directory {
         let engine = disk.open();
         let directory = Directory::new(NodeId(node), StoreId(u64::from(node)), boot).with_disk(engine.clone());

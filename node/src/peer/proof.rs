@@ -35,7 +35,7 @@ impl Proof {
     }
 }
 
-/// The key is one block of the hash that begins with the secret's own hash, so that any length will do.
+/// The key is the secret's hash, padded to one block, so that a secret of any length works.
 fn mac(secret: &Secret, side: Side, transcript: &[u8]) -> Hmac<Sha256> {
     let mut key = [0; 64];
     key[..32].copy_from_slice(&Sha256::digest(secret.bytes()));

@@ -278,9 +278,9 @@ pub enum Response {
     Published(Vec<Result<(), Unpublished>>),
     /// To SyncConsumers: the consumers that the leader refuses.
     ConsumersSynced(Vec<(u64, ConsumerRefused)>),
-    /// To Settle, Deliver and Reply; to Call: nobody consumes.
+    /// To Settle, Deliver and Reply. To Call: the gateway has no consumers.
     Done,
-    /// To Get: the message, whose batch is the only part, and how many are ready still.
+    /// To Get: the message, whose batch is the only part, and the number of messages still ready.
     Got(Option<(Item, u64)>),
     /// To Purge: how many were ready.
     Purged(u64),

@@ -49,7 +49,7 @@ use crate::peer::queues::{Response, Settled};
 const CLOCK_LOOK: Duration = Duration::from_secs(5);
 /// How often remote gateways are checked for liveness.
 const LOOK: Duration = Duration::from_millis(500);
-/// Messages that one turn sends to dead letters or releases.
+/// The most messages that one turn dead-letters or requeues.
 const TURN_MAX: usize = 4_096;
 /// By default a delivery lasts as long as its consumer: Celery holds tasks for days.
 const CONSUMER_TIMEOUT_MS: i64 = QUEUE_MS_MAX;
@@ -363,7 +363,7 @@ impl Leader {
         !self.discovery.is_over() && self.handle.cursor(|cursor| self.deliveries.has_old(cursor)) == Some(true)
     }
 
-    /// Does what follows from the cursor and the time.
+    /// Does the work that the cursor's state and the timers make due.
     fn turn(&mut self, now: Now) {
         if self.leads && self.is_open() {
             self.check_discovery();

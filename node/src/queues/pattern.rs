@@ -14,7 +14,7 @@ pub struct Pattern(Vec<(Regex, bool)>);
 
 impl Pattern {
     /// # Errors
-    /// The text is no regular expression, is too large, or looks around in another way than those of `FORMS`; in words.
+    /// The text is no regular expression, is too large, or has a look-around that `FORMS` does not list.
     pub fn new(text: &str) -> Result<Self, String> {
         if text.len() > NAME_BYTES_MAX {
             return Err(format!("a pattern may have {NAME_BYTES_MAX} bytes"));

@@ -65,10 +65,10 @@ impl Reading<'_> {
 }
 
 impl Queues {
-    /// The batches that hold these offsets, which ascend; about `bytes_max` of them, and one at least.
+    /// Reads the batches that hold these ascending offsets: about `bytes_max` bytes, and at least one batch.
     ///
     /// # Errors
-    /// The log cannot be read, or not now.
+    /// The log cannot be read, possibly only for the moment.
     pub(crate) async fn records(
         &self,
         local: &LocalPartition,

@@ -53,9 +53,9 @@ impl FromStr for Address {
 /// What became of a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Replied {
-    /// It is in its mailbox.
+    /// The reply is in its mailbox.
     Taken,
-    /// Its requester reads too slowly.
+    /// The mailbox is full, because the requester reads too slowly.
     Full,
     /// There is no such mailbox, or its node was lost.
     Gone,

@@ -15,7 +15,8 @@ pub struct Rules {
     pub policy: Option<(Arc<str>, Arc<Policy>)>,
     /// The effective arguments of a queue: its own merged with its policy's.
     pub arguments: Arguments,
-    /// Takes the place of `arguments.retry` where a type of retry is named. The gateway applies it, since it knows how a message came back.
+    /// Replaces `arguments.retry` if a retry type is set. The gateway applies it, since the gateway knows how a message
+    /// was requeued.
     pub typed_retry: Option<TypedRetry>,
 }
 
@@ -24,7 +25,7 @@ pub struct Rules {
 pub struct Policies(Mutex<BTreeMap<String, Arc<[Compiled]>>>);
 
 struct Compiled {
-    /// `None` matches nothing: another build took the pattern, and this one does not.
+    /// `None` matches nothing: another build accepted the pattern, but this build cannot compile it.
     pattern: Option<Pattern>,
     name: Arc<str>,
     policy: Arc<Policy>,

@@ -70,7 +70,7 @@ impl Queues {
         all
     }
 
-    /// The single active consumers of the queues that are led here: of all, or of that of one group.
+    /// The single active consumers of the queues that are led here: all queues, or only the one in group `of`.
     fn single_active_here(&self, of: Option<GroupId>) -> BTreeMap<GroupId, ConsumerKey> {
         let leaders = self.0.leaders();
         let wanted = of.map_or_else(|| leaders.range(..), |of| leaders.range(of..=of));

@@ -56,7 +56,7 @@ fn default_vhost() -> String {
 }
 
 impl Queues {
-    /// What an exclusive queue of a connection to this node is marked with; `connection` is its number in this process.
+    /// The owner that marks a connection's exclusive queues. `connection` is the connection's number in this process.
     pub fn owner(&self, connection: u64) -> Owner {
         Owner { node: self.node_id(), boot: self.peers.directory().boot(), connection }
     }

@@ -34,7 +34,7 @@ impl AppendBudget {
         (before < self.bytes * (1 + QUEUE_FACTOR)).then_some(admission)
     }
 
-    /// Waits for `bytes` of the budget (all of it for more); given back when dropped.
+    /// Waits for `bytes` of the budget, capped at the whole budget. Dropping the permit releases them.
     pub async fn take(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
         let permits = u32::try_from(bytes.min(self.bytes)).unwrap_or(u32::MAX);
         self.permits.clone().acquire_many_owned(permits).await.ok()

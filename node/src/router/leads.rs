@@ -28,7 +28,7 @@ impl Cache {
         self.stale.lock().unwrap_or_else(PoisonError::into_inner).insert(group);
     }
 
-    /// The list, after `ask` has told of each stale group whether it is led here.
+    /// Returns the list, after calling `ask` for each stale group to learn whether this node leads it.
     pub fn get(&self, mut ask: impl FnMut(GroupId) -> Option<Led>) -> Leads {
         let mut leads = self.leads.lock().unwrap_or_else(PoisonError::into_inner);
         let stale = std::mem::take(&mut *self.stale.lock().unwrap_or_else(PoisonError::into_inner));

@@ -1,5 +1,6 @@
-//! Notices that this process stood still (SIGSTOP, a stalled machine). It then has not read the heartbeats of the other nodes yet,
-//! so their silence proves nothing. Only what clients and the log are told depends on this; elections and leases never do.
+//! Detects that this process was paused (SIGSTOP, a stalled machine). After a pause it has not read the other nodes'
+//! heartbeats yet, so their silence proves nothing.
+//! Only responses to clients and log lines depend on this; elections and leases never do.
 use std::ops::Range;
 use std::sync::PoisonError;
 use std::time::Duration;
@@ -19,7 +20,8 @@ pub(super) struct Pauses {
 }
 
 impl Router {
-    /// Notes that this process runs; called at each heartbeat that it sends. Returns when a pause began that has just ended.
+    /// Records that this process runs; called for each heartbeat that it sends. If a pause has just ended, returns its
+    /// start.
     pub fn tick(&self) -> Option<Instant> {
         let mut pauses = self.pauses.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();

@@ -55,7 +55,7 @@ pub type ReplySender<T> = oneshot::Sender<Result<T, Denied>>;
 pub struct Joining {
     /// The member id is empty on a first join. The actor sets `is_new`.
     pub join: Join,
-    /// Whether a new member without an instance id is told its id first, and joins with that.
+    /// Whether a new member without an instance id first receives its member id, and must join again with it.
     pub comes_again: bool,
 }
 
@@ -107,7 +107,7 @@ pub enum GroupRequest {
     Sync(Sync, ReplySender<Synced>),
     /// Heartbeat: answered at once.
     Heartbeat(Who, ReplySender<()>),
-    /// ConsumerGroupHeartbeat: answered as soon as it is committed, at once if it changes nothing. With the member's id.
+    /// ConsumerGroupHeartbeat: answered with the member's id after the commit, or at once if it changes nothing.
     Beat(Beating, ReplySender<(String, Beaten)>),
     /// Anything that is answered as soon as it is committed.
     Run(Command, ReplySender<Reply>),

@@ -60,7 +60,7 @@ impl Ends {
         Ok(select(rooms, &self.vhost, Some(&source), Some(&destination)))
     }
 
-    /// Scripts also name a binding by its routing key as it is.
+    /// Also matches the unescaped routing key, which scripts use to name a binding.
     fn one(&self, rooms: &Rooms) -> Result<BindingReport, Refusal> {
         let all = self.all(rooms)?;
         let unescaped = || all.iter().find(|binding| with_arguments(&binding.key, binding) == self.key);
@@ -84,7 +84,7 @@ pub async fn to_exchange(State(rooms): State<Rooms>, Path(named): Path<Named>) -
     Ok(views(select(&rooms, &exchange.vhost, None, Some(&Destination::Exchange(exchange.name)))))
 }
 
-/// A queue that is not there has no bindings: Datadog's check would fail whole for a queue that was deleted since it read the list.
+/// A missing queue has no bindings. A 404 would fail Datadog's whole check when a listed queue is deleted meanwhile.
 pub async fn to_queue(State(rooms): State<Rooms>, _: Scope, Path(queue): Path<Named>) -> Json<Value> {
     views(select(&rooms, &queue.vhost, None, Some(&Destination::Queue(queue.name))))
 }

@@ -50,7 +50,7 @@ pub async fn close_of_user(State(rooms): State<Rooms>, Path(user): Path<String>,
     StatusCode::NO_CONTENT
 }
 
-/// What the client of a closed connection is told.
+/// The reason that the client receives when its connection is closed.
 fn reason(headers: &HeaderMap) -> &str {
     headers.get("x-reason").and_then(|why| why.to_str().ok()).unwrap_or("closed by an operator")
 }

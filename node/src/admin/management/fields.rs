@@ -109,7 +109,7 @@ impl Fields {
         Self::of(name, self.take(name))
     }
 
-    /// Moves the fields of an inner object up, where none of that name is.
+    /// Moves the fields of an inner object up. An outer field of the same name wins.
     pub fn flatten(&mut self, name: &str) -> Result<()> {
         for (key, value) in self.object(name)?.0 {
             self.0.entry(key).or_insert(value);
@@ -134,7 +134,7 @@ impl Fields {
         Ok(table)
     }
 
-    /// `None` if nothing is said. Tags are a list, or a text with commas.
+    /// `None` if no metadata field is set. Tags are a list or a comma-separated string.
     pub fn vhost_metadata(&mut self) -> Result<Option<VhostMetadata>> {
         let description = self.text("description")?;
         let default_queue_type = self.text("default_queue_type")?;

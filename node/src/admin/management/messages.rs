@@ -77,7 +77,7 @@ impl AckMode {
     }
 }
 
-/// Publishes a message; whether any queue got it.
+/// Publishes a message. The response says whether any queue received it.
 pub async fn publish(
     State(rooms): State<Rooms>,
     Path(named): Path<Named>,
@@ -163,7 +163,7 @@ fn row(got: &Got, content: &Content, encoding: Encoding, truncate: Option<usize>
     })
 }
 
-/// A count, as a number or a text; `None` if nothing is said.
+/// Reads a count from a number or a string; `None` if the value is absent.
 fn number(value: &Value) -> Result<Option<usize>, Refusal> {
     let number = match value {
         Value::Null => return Ok(None),
@@ -173,7 +173,7 @@ fn number(value: &Value) -> Result<Option<usize>, Refusal> {
     number.map(Some).ok_or_else(|| Refusal::bad_request(format!("{value} is no count")))
 }
 
-/// Properties under the names that RabbitMQ has for them; an empty array is none, too.
+/// Reads properties by RabbitMQ's names. Null and an empty array mean no properties.
 fn properties_of(given: &Value) -> Result<Properties, Refusal> {
     let none = Map::new();
     let given = match given {

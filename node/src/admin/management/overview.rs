@@ -103,7 +103,7 @@ pub async fn enable_feature_flag(Path(name): Path<String>) -> Result<StatusCode,
     Err(Refusal::bad_request(format!("Flotilla has no feature flag '{name}'.")))
 }
 
-/// Who asks. Every user may do everything.
+/// The authenticated user. Every user has all permissions.
 pub async fn whoami(Extension(User(name)): Extension<User>) -> Json<Value> {
     Json(json!({ "name": name, "tags": ["administrator"] }))
 }

@@ -99,7 +99,8 @@ fn view(rooms: &Rooms, queue: &QueueReport) -> Value {
     view
 }
 
-/// Only where the queue or its policy names one. Told "unlimited" of other queues, NServiceBus would make a policy for each of them.
+/// `None` unless the queue or its policy sets a limit: NServiceBus would create a policy for every queue that reports
+/// "unlimited".
 fn delivery_limit(queue: &QueueReport) -> Option<Value> {
     let named = [queue.arguments.get("x-delivery-limit"), queue.policy_definition.get("delivery-limit")];
     let limits = named.into_iter().flatten().map(|limit| match limit {

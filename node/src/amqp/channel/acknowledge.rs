@@ -85,13 +85,13 @@ impl Unacked {
         std::mem::take(&mut self.held).into_values().collect()
     }
 
-    /// Whether another may be delivered.
+    /// Whether the channel's prefetch limit allows another delivery.
     pub(super) fn has_room(&self) -> bool {
         let taken = Arc::strong_count(&self.slot.0) - 1;
         self.prefetch == 0 || taken < self.prefetch.into()
     }
 
-    /// Takes the delivery of this tag, or all up to it; 0 is all there are.
+    /// Takes the delivery with this tag. With `multiple` it takes all up to the tag, and tag 0 means all.
     fn take(&mut self, tag: u64, multiple: bool) -> Result<Vec<(u64, Held)>> {
         let unknown = || failure!(PreconditionFailed, "unknown delivery tag {tag}");
         if !multiple {
@@ -142,7 +142,8 @@ impl Channel {
         Ok(())
     }
 
-    /// Requeues deliveries as failures, or ends them. Without a type of retry the queue's cursor decides how long they wait.
+    /// Requeues deliveries as failures, or rejects them for good. Without a retry type the queue's cursor sets the
+    /// delay.
     fn refuse(&mut self, taken: Vec<(u64, Held)>, requeue: Option<Requeue>) {
         let Some(requeue) = requeue else { return self.settle(taken, REJECTED) };
         for (tag, held) in taken {
@@ -159,7 +160,7 @@ impl Channel {
         }
     }
 
-    /// All deliveries that wait go back to their queues.
+    /// Requeues all unacknowledged deliveries.
     pub(super) fn recover(&mut self, requeue: bool) -> Result<()> {
         if !requeue {
             return Err(failure!(NotImplemented, "requeue=false"));

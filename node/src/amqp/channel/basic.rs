@@ -20,7 +20,7 @@ use crate::amqp::outbox;
 use crate::cluster::ConsumerReport;
 use crate::queues::{ConsumeError, ConsumerSpec, Delivered, Got};
 
-/// Events of a consumer that wait to be looked at; each is a few messages.
+/// The capacity of a consumer's event channel. Each event holds a few messages.
 const EVENTS: usize = 4;
 
 impl Channel {

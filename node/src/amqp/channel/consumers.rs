@@ -60,9 +60,9 @@ pub(super) enum ConsumerEvent {
 #[derive(Default)]
 pub(super) struct Consumers {
     by_tag: BTreeMap<ShortStr, Consumer>,
-    /// Cancelled ones whose deliveries are not settled.
+    /// Cancelled consumers that still have unsettled deliveries.
     retired: Vec<Consumer>,
-    /// The one that was served last.
+    /// The tag of the consumer that was served last.
     served: ShortStr,
     /// The limit for each consumer; 0 means none.
     pub prefetch: u16,
@@ -93,14 +93,15 @@ impl Consumers {
         }
     }
 
-    /// Gives all of them the credit that holds now.
+    /// Updates the credit of every consumer from the current prefetch limits.
     pub(super) fn set_credit(&self, of_channel: u16) {
         for consumer in self.by_tag.values() {
             consumer.subscription.set_credit(credit(consumer.no_ack, self.prefetch, of_channel));
         }
     }
 
-    /// The next event, of each consumer in turn; deliveries only if there may be one and the client reads. Cancel safe.
+    /// The next event, round-robin over the consumers. Waits for room in the outbox, and yields deliveries only if
+    /// `may_deliver` is set. Cancel safe.
     pub(super) async fn next(&mut self, outbox: &Outbox, may_deliver: bool) -> ConsumerEvent {
         let mut room = std::pin::pin!(outbox.room_for_deliveries());
         let mut has_room = false;
@@ -229,7 +230,7 @@ pub(super) fn readable(message: &Delivered, queue: &Queue) -> Option<(Content, R
     Some((content, properties))
 }
 
-/// With the header that says how often a message failed.
+/// Adds the header that counts the message's failed deliveries.
 fn counted(properties: &Properties, failures: u32) -> RawProperties {
     let headers = properties.headers.clone().unwrap_or_default();
     let kept = headers.iter().filter(|(name, _)| **name != *b"x-delivery-count");

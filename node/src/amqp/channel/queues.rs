@@ -71,7 +71,7 @@ impl Channel {
         }
         self.last_queue.clone_from(&queue.name);
         if !declare.no_wait {
-            // A new queue is empty. One whose leader is not elected yet is declared all the same.
+            // A new queue is empty. The declaration succeeds even if the queue has no leader yet.
             let counts =
                 if is_new { QueueCounts::default() } else { rooms.queues.counts(&queue).await.unwrap_or_default() };
             let QueueCounts { ready, consumers, .. } = counts;

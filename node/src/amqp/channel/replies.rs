@@ -26,12 +26,12 @@ pub(super) fn is_meant(name: &ShortStr) -> bool {
     **name == *PSEUDO_QUEUE.as_bytes() || name.starts_with(PREFIX.as_bytes())
 }
 
-/// Where a message with this key goes by the default exchange, if it is a reply.
+/// The reply address in a routing key for the default exchange, if the key holds one.
 pub(super) fn address(key: &ShortStr) -> Option<Address> {
     key.to_str()?.strip_prefix(PREFIX)?.parse().ok()
 }
 
-/// The next reply, if the client reads. Cancel safe.
+/// Waits for room in the outbox, then for the next reply. Cancel safe.
 pub(super) async fn next(replies: &mut Option<Replies>, outbox: &Outbox) -> Reply {
     let Some(replies) = replies else { return std::future::pending().await };
     outbox.room_for_deliveries().await;
@@ -54,7 +54,7 @@ impl Channel {
         Ok(())
     }
 
-    /// Nothing is declared: tells whether the requester is there.
+    /// Declares nothing: only checks that the requester's mailbox exists.
     pub(super) async fn declare_replies(&mut self, declare: &queue::Declare) -> Result<()> {
         let name = declare.queue.clone();
         let address = name.to_str().and_then(|name| name.strip_prefix(PREFIX));

@@ -37,8 +37,8 @@ impl Death<'_> {
 }
 
 impl Content {
-    /// This message as it is dead-lettered to `exchange`, with `routing_key` or its own keys: its death is noted in `x-death`, its expiration
-    /// is taken off, so that it does not die there at once.
+    /// The dead letter of this message for `exchange`, with `routing_key` or its own keys. The death is recorded in
+    /// `x-death`, and the expiration is removed so that the message does not expire again at once.
     #[must_use]
     pub fn dead(&self, death: &Death<'_>, exchange: &str, routing_key: Option<&str>) -> Self {
         let mut properties = self.properties.read();
@@ -156,7 +156,7 @@ fn has(entry: &Table, name: &str, text: &str) -> bool {
     matches!(entry.get(name), Some(Value::Str(found)) if found == text)
 }
 
-/// Headers with these deaths, and what the first and the last of them were.
+/// Builds the headers with `x-death` and the companion headers for the first and the last death.
 fn noted(
     kept: impl Iterator<Item = (ShortStr, Value)>,
     before: &Table,

@@ -125,7 +125,7 @@ impl Bootstrap {
         (answers.into_iter().flatten().flatten().collect(), why)
     }
 
-    /// Founds the cluster if this node is the lowest of the founders and all of them see the same.
+    /// Founds the cluster if this node is the founder with the lowest id and all founders see the same nodes.
     fn gather(&self, sees: &BTreeMap<NodeId, Seen>, expect: u32) -> Result<Standing, String> {
         let me = self.me();
         let mut founders: Vec<NodeId> = sees.keys().copied().chain([me.node]).collect();

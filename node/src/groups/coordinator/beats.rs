@@ -14,7 +14,7 @@ use super::{After, Coordinator, uuid};
 use crate::router::shard::{Beating, Denied, ReplySender};
 
 impl Coordinator {
-    /// A heartbeat: looks up what the member subscribes to, and sees whether anything changes.
+    /// Resolves a heartbeat's subscription, and checks whether the heartbeat changes the group.
     pub(super) fn take_beat(&mut self, beating: Beating, reply_to: ReplySender<(String, Beaten)>) {
         let looked_up_in = self.context.image.borrow().version;
         let mut beat = match self.prepare(beating) {

@@ -60,7 +60,7 @@ impl<'a> Lookup<'a> {
         self.patterns.entry(pattern.clone()).or_insert_with(|| compile(pattern).ok()).as_ref()
     }
 
-    /// Those of these names that exist.
+    /// The topics among `names` that exist.
     pub(super) fn named(&self, names: &BTreeSet<String>) -> Vec<(String, TopicId)> {
         names.iter().filter_map(|name| Some((name.clone(), self.image.topic(name)?.id))).collect()
     }

@@ -23,7 +23,7 @@ const _: () = assert!(UNPACKED_BYTES_MAX > wire::kafka::frame::MAX_FRAME_BYTES);
 /// A request may decompress to this multiple of its size, if that exceeds `UNPACKED_BYTES_MAX`.
 const EXPANSION_MAX: usize = 64;
 
-/// What a request asks for, and how much of it may still be decompressed.
+/// Validates the batches of one request, and limits how many bytes they may decompress to.
 pub(super) struct Admission {
     version: i16,
     now_ms: i64,
@@ -88,7 +88,7 @@ impl Admission {
     }
 }
 
-/// Records of a batch that are to blame for its refusal, each of which is named in the response.
+/// The invalid records of a refused batch, which the response lists.
 #[derive(Default)]
 struct InvalidRecords(Vec<i32>);
 
@@ -123,7 +123,7 @@ fn check_attributes(batch: &Batch, version: i16, rules: Rules) -> Result<(), Ref
 
 fn refusal(error: &BatchError) -> Refusal {
     let code = match error {
-        // To Kafka a batch that is cut off is no batch at all; only a length that none could have is corrupt.
+        // As in Kafka, a truncated batch is an invalid record; only an impossible length counts as corrupt.
         BatchError::Length { declared, available } if cut_off(*declared, *available) => ErrorCode::InvalidRecord,
         other => other.error_code(),
     };

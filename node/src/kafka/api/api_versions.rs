@@ -1,5 +1,5 @@
-//! ApiVersions (18): what this node speaks, and which cluster features are final.
-//! Invariant: the list is the table's, whatever was asked (KIP-511: also in the refusal).
+//! ApiVersions (18): the API versions that this node supports, and the cluster's finalized features.
+//! Invariant: every response lists the whole API table, even the refusal of an unsupported version (KIP-511).
 use bytes::Bytes;
 use model::controller::FEATURES;
 use wire::kafka::messages::api_versions::{FinalizedFeatureKey, SupportedFeatureKey};
@@ -8,7 +8,7 @@ use wire::kafka::{ErrorCode, Str};
 
 use crate::kafka::Call;
 
-/// Clients before this version of the API take a lowest level of 0 for a fault (KIP-1022).
+/// Clients below this API version treat a minimum feature level of 0 as an error (KIP-1022).
 const LEVEL_ZERO_FROM: i16 = 4;
 /// Longest `client.software.name` or version; Kafka allows what matches its pattern, of any length.
 const SOFTWARE_BYTES_MAX: usize = 256;
@@ -29,7 +29,7 @@ pub(in crate::kafka) async fn answer(call: Call, request: ApiVersionsRequest) ->
             max_version: feature.max,
             ..Default::default()
         });
-        // A feature that is off is not final.
+        // A feature that is off is not listed as finalized.
         let level = image.feature(feature);
         answer.finalized_features.extend((level > 0).then(|| FinalizedFeatureKey {
             name,

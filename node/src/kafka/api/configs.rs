@@ -44,8 +44,8 @@ pub(super) fn resource(kind: i8, name: &str) -> Result<ConfigResource, Refusal> 
 /// What to change, by resource type and name as sent.
 pub(super) type Asked<A> = ((i8, String), A);
 
-/// Changes several resources by one command: `change` says what each one's part of it is. Answers with type, name and
-/// the refusal, if any, of each resource in its place.
+/// Changes several resources with one command; `change` builds each resource's part of it. Returns the type, name and
+/// refusal, if any, of each resource in request order.
 pub(super) async fn alter<A, T>(
     call: &Call,
     asked: Vec<Asked<A>>,

@@ -1,4 +1,4 @@
-//! ConsumerGroupDescribe (69): members, epochs, and what each has and should have, of groups of the consumer protocol.
+//! ConsumerGroupDescribe (69): members, epochs, and current and target assignments of consumer-protocol groups.
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
@@ -14,7 +14,7 @@ use super::uuid;
 use crate::kafka::Call;
 use crate::kafka::view::NO_OPERATIONS;
 
-/// What a member speaks, from version 1 on.
+/// The member's protocol type, from version 1 on.
 const SPEAKS_CLASSIC: i8 = 0;
 const SPEAKS_CONSUMER: i8 = 1;
 /// Members have a type from this version on.

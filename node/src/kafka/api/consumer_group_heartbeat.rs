@@ -1,4 +1,4 @@
-//! ConsumerGroupHeartbeat (68): a member of the consumer protocol joins, lives, gives partitions up, leaves (KIP-848).
+//! ConsumerGroupHeartbeat (68): a consumer-protocol member joins, stays alive, revokes partitions or leaves (KIP-848).
 use std::collections::BTreeSet;
 
 use model::assign::{Assignor, Spot};
@@ -46,7 +46,7 @@ fn refused(group: &Str, denied: &Denied) -> Refusal {
     Refusal::new(code(denied), words)
 }
 
-/// Kafka's rules for what a member must and must not say.
+/// Kafka's rules for which fields a heartbeat must and must not set.
 fn check(call: &Call, request: &ConsumerGroupHeartbeatRequest) -> Result<(), Refusal> {
     let refuse = |words: &str| Err(Refusal::new(ErrorCode::InvalidRequest, words));
     let is_empty = |text: &Option<Str>| text.as_ref().is_some_and(|text| text.as_str().is_empty());

@@ -26,7 +26,7 @@ pub(super) fn patience(timeout_ms: i32) -> Duration {
     }
 }
 
-/// Proposes the items that were not refused; `command` makes the command of them, `results` takes its outcome apart.
+/// Proposes the items that were not refused. `command` builds the command; `results` splits its outcome by item.
 pub(super) async fn each<T, R>(
     call: &Call,
     patience: Duration,
@@ -73,8 +73,8 @@ async fn propose<R>(
     Ok(results.into_iter().map(|result| result.map_err(refusal)).collect())
 }
 
-/// Waits until this node's Metadata names a leader of every partition of the topics just made or grown, as Kafka does: a
-/// client that asks next finds them. A topic that has none by the `deadline` exists, but is answered REQUEST_TIMED_OUT.
+/// Waits, as Kafka does, until Metadata here names a leader for every partition of the created or grown topics. A topic
+/// that lacks a leader at the `deadline` still exists, but gets REQUEST_TIMED_OUT.
 pub(super) async fn await_leaders<T>(
     call: &Call,
     deadline: Instant,

@@ -56,7 +56,7 @@ pub(in crate::kafka) async fn answer(call: Call, request: CreateTopicsRequest) -
     CreateTopicsResponse { topics: topics.collect(), ..Default::default() }
 }
 
-/// What was asked for; a config without a value is refused below.
+/// The requested configs. `new_topic` refuses a config without a value.
 fn configs(asked: &CreatableTopic) -> Configs {
     let value = |value: &Option<Str>| value.as_ref().map(|value| value.as_str().to_owned()).unwrap_or_default();
     asked.configs.iter().map(|config| (config.name.as_str().to_owned(), value(&config.value))).collect()

@@ -38,7 +38,7 @@ async fn describe(call: &Call, group_id: Str, authorized_operations: i32) -> Des
     }
 }
 
-/// What is shown of a group of the classic protocol; its metadata and assignments only while they are in force.
+/// Describes a classic group. Metadata and assignments are included only while they are in force.
 fn shown(group: Option<&Group>) -> Option<DescribedGroup> {
     let kind = &group?.kind;
     let group = group?.classic()?;

@@ -1,5 +1,5 @@
 //! Fetch (1): reads batches from several partitions, waiting for `min_bytes` by wake-up, never by polling.
-//! Which partitions, and which of them are answered, is the session's to say (`kafka::sessions`).
+//! The fetch session (`kafka::sessions`) decides which partitions are read and which the response lists.
 //! Invariant: record bytes go from the log to the socket without a copy, and are counted in the node's budget.
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -32,7 +32,7 @@ const ZSTD_FROM: i16 = 10;
 const WAIT_MAX: Duration = Duration::from_secs(300);
 /// `isolation_level` that wants a list of aborted transactions: empty until there are transactions.
 const READ_COMMITTED: i8 = 1;
-/// Of a leader whose epoch is not told.
+/// The leader epoch when none is reported.
 const NO_EPOCH: i32 = -1;
 
 pub(in crate::kafka) async fn answer(call: Call, body: Bytes) -> Result<Option<Response>, Error> {
@@ -61,7 +61,7 @@ fn respond(error: ErrorCode, session_id: i32, topics: Vec<FetchedTopic>) -> Fetc
     FetchResponse { throttle_time_ms: 0, error, session_id, topics, node_endpoints: Vec::new() }
 }
 
-/// Partitions in their order; neighbours of one topic share its name.
+/// Groups consecutive partitions of the same topic, and keeps their order.
 fn by_topic(told: Vec<(Key, FetchedPartition)>) -> Vec<FetchedTopic> {
     let mut topics: Vec<FetchedTopic> = Vec::new();
     for (Key { topic, id, .. }, answer) in told {
@@ -156,8 +156,8 @@ fn find(version: i16, image: &Image, key: &Key) -> Found {
     partition(topic(image, &key.topic, key.id)?, key.partition)
 }
 
-/// Reads one partition. The first batch of a response is given even if it is larger than allowed, so that a reader
-/// always gets on (KIP-74).
+/// Reads one partition. The first batch of a response is returned even if it exceeds the limit, so that a consumer
+/// always makes progress (KIP-74).
 async fn read(call: &Call, partition: PartitionRef, wanted: &Wanted, round: &mut Round) -> FetchedPartition {
     let max_bytes = usize::try_from(wanted.bytes_max).unwrap_or(0).min(round.left);
     let request = ReadRequest {

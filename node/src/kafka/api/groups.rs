@@ -65,7 +65,7 @@ pub(super) fn spot(topic: &Topic, index: i32) -> Result<Spot, ErrorCode> {
     Ok(Spot { topic: topic.id, partition: partition.index })
 }
 
-/// The same by the topic's name.
+/// Like `spot`, by topic name.
 pub(super) fn spot_of(image: &Image, name: &Str, index: i32) -> Result<Spot, ErrorCode> {
     let partition = super::partition_of(image, name, index)?;
     Ok(Spot { topic: partition.topic, partition: PartitionIndex(index) })

@@ -1,4 +1,4 @@
-//! Heartbeat (12): a member of the classic protocol lives, and hears whether the group rebalances.
+//! Heartbeat (12): keeps a classic member's session alive. The response says whether the group is rebalancing.
 use wire::kafka::ErrorCode;
 use wire::kafka::messages::{HeartbeatRequest, HeartbeatResponse};
 

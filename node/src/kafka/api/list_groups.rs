@@ -20,7 +20,7 @@ pub(in crate::kafka) async fn answer(call: Call, request: ListGroupsRequest) -> 
     };
     match call.rooms().groups.read_shards(list).await {
         Ok(shards) => ListGroupsResponse { groups: shards.into_iter().flatten().collect(), ..Default::default() },
-        // A shard that was led here a moment ago has its groups elsewhere by now: the client asks again.
+        // This node has just lost the leadership of a shard. This code makes the client retry.
         Err(Denied::NotCoordinator) => failed(ErrorCode::CoordinatorLoadInProgress),
         Err(denied) => failed(code(&denied)),
     }

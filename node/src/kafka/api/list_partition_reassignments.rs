@@ -11,7 +11,7 @@ use wire::kafka::messages::{ListPartitionReassignmentsRequest, ListPartitionReas
 use super::node;
 use crate::kafka::Call;
 
-/// Answers every version. Of a partition that does not exist, or does not change, nothing is said.
+/// Omits partitions that do not exist or are not being reassigned.
 pub(in crate::kafka) async fn answer(
     call: Call,
     request: ListPartitionReassignmentsRequest,

@@ -20,7 +20,7 @@ use crate::kafka::view::{self, CLUSTER_OPERATIONS, NO_OPERATIONS, PartitionView,
 const EMPTY_IS_NONE_FROM: i16 = 1;
 /// Clients say whether a topic may be created from this version on; before, asking creates.
 const ALLOW_CREATION_FROM: i16 = 4;
-/// Operations are in the response for the cluster in these versions, for topics from the first on.
+/// The versions that carry the cluster's authorized operations. Those of topics start at the same version.
 const CLUSTER_OPERATIONS_IN: std::ops::RangeInclusive<i16> = 8..=10;
 
 pub(in crate::kafka) async fn answer(call: Call, request: MetadataRequest) -> MetadataResponse {

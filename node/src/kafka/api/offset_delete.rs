@@ -1,4 +1,4 @@
-//! OffsetDelete (47): forgets offsets of topics that nobody in the group subscribes to (KIP-496).
+//! OffsetDelete (47): deletes the offsets of topics that no member of the group subscribes to (KIP-496).
 use model::assign::Spot;
 use model::controller::Image;
 use model::coordinator::{Code, Command, Reply};
@@ -40,7 +40,7 @@ fn check(
     OffsetDeleteResponseTopic { partitions: partitions.collect(), name: asked.name.clone(), ..Default::default() }
 }
 
-/// One code per spot; what concerns the group as a whole is the error.
+/// Returns one code per partition, or an error that applies to the whole group.
 async fn delete(call: &Call, group: &Str, spots: Vec<(Spot, String)>) -> Result<Vec<ErrorCode>, ErrorCode> {
     let command = Command::DeleteOffsets { group: group.to_string(), spots };
     let each = match call.rooms().groups.group_command(group.as_str(), command).await {

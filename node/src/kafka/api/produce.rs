@@ -31,7 +31,7 @@ const TOPIC_IDS_FROM: i16 = 13;
 const TIMEOUT_MAX: Duration = Duration::from_secs(300);
 /// Validating a request of this size takes milliseconds, too long to block other tasks.
 const LONG_BYTES: usize = 256 << 10;
-/// What a producer sends that waits for all replicas.
+/// The `acks` value of a producer that waits for all replicas.
 const ACKS_ALL: i16 = -1;
 
 /// Queues the batches and returns the pending response. Fails if the body is not a Produce request.
@@ -90,7 +90,7 @@ fn patience(acks: i16, timeout_ms: i32) -> Duration {
     }
 }
 
-/// What makes the request as a whole unacceptable; each partition then answers with it.
+/// The refusal of the whole request, if any. The response repeats it for each partition.
 fn refusal_of_all(request: &ProduceRequest) -> Option<Refusal> {
     if !(-1..=1).contains(&request.acks) {
         return Some(Refusal::new(ErrorCode::InvalidRequiredAcks, "acks must be -1, 0 or 1"));
@@ -128,7 +128,7 @@ type Admitted = Result<AppendRequest, Failure>;
 /// An append on its way.
 type Pending = Result<BoxFuture<'static, Result<Appended, BaseError>>, Failure>;
 
-/// One topic of a request, and how far each of its partitions is.
+/// One topic of a request, with the state `P` of each partition's append.
 struct Topic<P> {
     name: Str,
     id: Uuid,

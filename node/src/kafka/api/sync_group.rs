@@ -1,4 +1,4 @@
-//! SyncGroup (14): the leader brings everybody's assignment, and each member is answered with its own.
+//! SyncGroup (14): the group's leader sends all assignments, and each member receives its own.
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -11,7 +11,7 @@ use super::groups::{code, spots, who};
 use crate::groups::{Denied, Synced};
 use crate::kafka::Call;
 
-/// Members say which protocol they believe was chosen from this version on, and must (KIP-559).
+/// From this version on, a member must name the protocol that it believes was chosen (KIP-559).
 const PROTOCOL_FROM: i16 = 5;
 
 pub(in crate::kafka) async fn answer(call: Call, request: SyncGroupRequest) -> SyncGroupResponse {

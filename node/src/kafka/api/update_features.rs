@@ -1,4 +1,4 @@
-//! UpdateFeatures (57): raises or lowers what the cluster has made final (KIP-584); all that is asked for or nothing.
+//! UpdateFeatures (57): raises or lowers finalized feature levels (KIP-584). Either all updates apply or none does.
 use model::controller::{Command, FeatureUpdate, Outcome, UpdateFeatures};
 use wire::kafka::messages::update_features::{FeatureUpdateKey, UpdatableFeatureResult};
 use wire::kafka::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};

@@ -46,7 +46,7 @@ fn failed(partition: i32) -> FetchedPartition {
     FetchedPartition::empty(partition, ErrorCode::NotLeaderOrFollower)
 }
 
-/// Begins a session for `partitions`, whose high watermarks are all 5 and told.
+/// Starts a session for `partitions`. Its first response reports a high watermark of 5 for each.
 fn begun(sessions: &Sessions, partitions: &[i32]) -> i32 {
     let asked: Vec<_> = partitions.iter().map(|partition| (*partition, 5)).collect();
     let accepted = sessions.accept(&request(0, 0, &asked), false).unwrap();
@@ -55,7 +55,7 @@ fn begun(sessions: &Sessions, partitions: &[i32]) -> i32 {
     id
 }
 
-/// Goes on with a session: in which order it reads, and which partitions are told of, if `answer` is what is there.
+/// Continues a session, with `answer` as each partition's result. Returns the read order and the listed partitions.
 fn go_on(
     sessions: &Sessions,
     request: &FetchRequest,

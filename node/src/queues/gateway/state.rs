@@ -472,7 +472,7 @@ mod tests {
         (state, number)
     }
 
-    /// A report of this attachment that names nobody.
+    /// A report of this attachment that lists no consumer.
     fn report(attachment: u64) -> Report {
         Report { attachment, consumers: Vec::new(), finished: Vec::new() }
     }

@@ -48,7 +48,8 @@ impl Leader {
         });
     }
 
-    /// Lets consumers hold more than their share once every node could take that over, and warns at the queue's own limit.
+    /// Lets consumers exceed their share from storage level 3 on, where any node can take such a queue over. Warns when
+    /// the queue reaches `QUEUE_HELD_MAX`.
     fn watch_held(&mut self) {
         let held = self.deliveries.dispatch().in_flight();
         if self.queues.image().has_level3() {

@@ -157,7 +157,7 @@ impl Deliveries {
         &mut self.dispatch
     }
 
-    /// Whether an earlier leader may have delivered what is not settled yet.
+    /// Whether an earlier leader may have delivered messages that are still unsettled.
     pub(super) fn has_old(&self, cursor: &AckSet) -> bool {
         cursor.state().floor < self.old_below
     }
@@ -395,7 +395,7 @@ impl Deliveries {
         self.leave(node);
     }
 
-    /// These nodes may hold anything that an earlier leader delivered, and did not say so in time.
+    /// Records nodes that did not report in time. They may hold any message that an earlier leader delivered.
     pub(super) fn missed(&mut self, cursor: &AckSet, nodes: impl IntoIterator<Item = NodeId>) {
         let old = (cursor.state().floor, self.old_below);
         nodes.into_iter().for_each(|node| self.strays.give_up(node, [old]));
@@ -588,7 +588,7 @@ impl Deliveries {
         paces.filter_map(|pace| pace.again_at(now.steady)).min()
     }
 
-    /// Deliveries that nobody settled in time.
+    /// The deliveries whose consumer timeout has passed.
     pub(super) fn overdue(&mut self, now: Now, count_max: usize) -> Ranges {
         self.dispatch.overdue(now.steady, count_max)
     }

@@ -160,7 +160,7 @@ impl Handle {
         view.await.ok()
     }
 
-    /// Tells that records are not in the log any more.
+    /// Reports to the loop that these records are missing from the log.
     pub(in crate::queues) fn missing(&self, offsets: Vec<i64>) {
         if !offsets.is_empty() {
             let _asked_again = self.commands.try_send(Command::Missing(offsets));
@@ -181,7 +181,7 @@ impl Handle {
         self.open.load(Ordering::Acquire) && self.local.role().leads
     }
 
-    /// How many messages may be ready. A bound in bytes counts the mean size of the log's records.
+    /// The most messages that may be ready. A limit in bytes is converted with the mean size of the log's records.
     pub(in crate::queues) fn length_max(&self) -> Option<u64> {
         let arguments = self.rules();
         let bytes = arguments.max_length_bytes.map(|bytes| {
@@ -217,7 +217,7 @@ impl Handle {
         self.shown().single_active.filter(|_| self.is_open())
     }
 
-    /// Takes the rates, if it is time.
+    /// Samples the rates if a sample is due.
     pub(in crate::queues) fn measure(&self) {
         if let Some(traffic) = self.traffic().filter(|_| self.is_open()) {
             self.meter().look(Instant::now(), traffic);

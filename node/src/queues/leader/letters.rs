@@ -23,7 +23,7 @@ const ROUND_BYTES: usize = 4 << 20;
 #[derive(Default)]
 pub(super) struct Round {
     pub(super) commands: Vec<Command>,
-    /// Something has to be tried again.
+    /// Part of the round failed and must be retried.
     pub(super) failed: bool,
 }
 

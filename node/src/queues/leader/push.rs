@@ -41,11 +41,11 @@ pub(super) struct Pushed {
 }
 
 pub(super) enum Outcome {
-    /// The gateway has it.
+    /// The gateway received the push.
     Taken,
     /// The gateway does not know the attachment.
     Stale,
-    /// It may have arrived or not.
+    /// The push may or may not have arrived.
     Lost(Sent),
 }
 
@@ -54,7 +54,7 @@ pub(super) fn item(outgoing: &Outgoing, part: u32) -> Item {
     Item { consumer, offset, failures, redelivered, part }
 }
 
-/// Reads what is to be pushed, and sends it.
+/// Reads the records of a push, and sends it.
 pub(super) async fn run(queues: Queues, handle: Arc<Handle>, push: Push) -> Pushed {
     let Push { to, attachment, number, items } = push;
     let mut offsets: Vec<i64> = items.iter().map(|item| item.offset).collect();

@@ -97,7 +97,7 @@ pub(super) async fn read(queues: Queues, local: Arc<LocalPartition>) -> Recent {
     recent
 }
 
-/// Waits for what is being read.
+/// Waits for the read of the log's tail. Stays pending if no read is in flight.
 pub(super) async fn was_read(reading: &mut Option<BoxFuture<'static, Recent>>) -> Recent {
     let Some(under_way) = reading else { return std::future::pending().await };
     let recent = under_way.await;

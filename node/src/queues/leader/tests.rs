@@ -32,7 +32,7 @@ fn hold(offset: i64, failures: u32) -> Hold {
     Hold { first: offset, end: offset + 1, failures }
 }
 
-/// Says who is there; who is refused.
+/// Syncs a gateway's full list of consumers. Returns how many are refused, or `None` for a stale attachment.
 fn sync_consumers(
     deliveries: &mut Deliveries,
     cursor: &AckSet,
@@ -50,7 +50,7 @@ fn sync_consumers(
         .map(|refused| refused.len())
 }
 
-/// Node, consumer and offset of all that leaves now.
+/// Delivers, and returns the node, consumer, offset and redelivered flag of each pushed message.
 fn leaves(deliveries: &mut Deliveries, cursor: &AckSet) -> Vec<(u32, u64, i64, bool)> {
     deliveries.deliver(cursor, Now::default(), 1_000);
     let mut all = Vec::new();
@@ -263,7 +263,7 @@ fn a_message_that_is_got_stays_with_who_got_it() {
     assert_eq!(get(&mut deliveries, 1, 6), Some(Some(0)));
 }
 
-/// Looks so often at nodes that are silent.
+/// Runs `count` liveness checks in which every node is silent.
 fn look_in_vain(deliveries: &mut Deliveries, count: usize, has_ended: bool) -> Vec<NodeId> {
     (0..count).flat_map(|_| deliveries.look(|_| None, |_| has_ended)).collect()
 }

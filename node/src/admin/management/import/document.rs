@@ -17,7 +17,7 @@ use crate::admin::management::request::read;
 use crate::admin::management::{Refusal, absent};
 use crate::queues::{Declaration, Scalar};
 
-/// Rows of one list: more than a request of real rows has room for.
+/// The most rows in one list. A request of the largest size holds fewer real rows.
 const ROWS_MAX: usize = 500_000;
 
 /// The lists of a document, in the order in which they are made. Policies come before queues, so that no queue starts without its policy.
@@ -57,7 +57,7 @@ pub struct Row {
 #[derive(Default)]
 pub struct Document {
     pub rows: Vec<Row>,
-    /// What is left out beside rows.
+    /// The parts of the document, other than rows, that are left out.
     pub report: Report,
     /// The virtual host of rows that name none.
     vhost: String,
