@@ -34,7 +34,6 @@ use cluster::Target;
 use load::Load;
 use report::Report;
 
-/// Where to measure, and what.
 #[derive(Debug, Args)]
 pub struct Options {
     #[command(flatten)]
@@ -47,25 +46,25 @@ pub struct Options {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Write as much as the cluster takes, or at a rate
+    /// Measure produce throughput and latency, at full speed or at a fixed rate
     #[command(after_help = "Examples:\n  flotilla bench produce --dev --seconds 10 --batch 16KiB")]
     Produce(Load),
     /// Write for some seconds, then read it all from the start
     #[command(after_help = "Examples:\n  flotilla bench consume --dev --record-size 100B")]
     Consume(Load),
-    /// Time from when a record should be sent to when a consumer has it, at a rate
+    /// Measure end-to-end latency at a fixed rate, from the intended send time to the consumer
     #[command(after_help = "Examples:\n  flotilla bench e2e --dev --rate 1000")]
     E2e(Load),
-    /// What partitions cost that nobody uses
+    /// Measure the cost of idle partitions
     #[command(after_help = "Examples:\n  flotilla bench idle --dev --topics 10 --partitions 100")]
     Idle(Load),
-    /// Kill the node that leads most, again and again, and time until its partitions acknowledge
+    /// Repeatedly kill the node that leads the most partitions, and time their recovery
     #[command(after_help = "Examples:\n  flotilla bench failover --dev")]
     Failover(failover::Options),
-    /// Let a fourth node join under a load, spread the replicas anew, and time what clients wait meanwhile
+    /// Measure producer latency while a fourth node joins and replicas are rebalanced
     #[command(after_help = "Examples:\n  flotilla bench rebalance --dev --rate 10000")]
     Rebalance(Load),
-    /// Write for some seconds, then read it all while producers go on at a rate, and time what these wait meanwhile
+    /// Measure producer latency while consumers read a backlog
     #[command(after_help = "Examples:\n  flotilla bench catch-up --dev --rate 10000")]
     CatchUp(Load),
     /// Append and sync, again and again
@@ -73,7 +72,7 @@ enum Verb {
     Disk(disk::Disk),
 }
 
-/// Runs it and prints one report.
+/// Runs the benchmark and prints its report.
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let load = match &options.verb {
         Verb::Disk(disk) => return disk::run(disk),
@@ -145,7 +144,7 @@ async fn create(client: &Client, load: &Load) -> anyhow::Result<Vec<Topic>> {
     Ok(ready)
 }
 
-/// The partitions of a topic that was just created: a broker may not have heard of it yet.
+/// The partitions of a topic that was just created, which a broker may not know yet.
 async fn settled(client: &Client, name: &str) -> anyhow::Result<Vec<i32>> {
     let mut backoff = Backoff::new(PATIENCE);
     loop {

@@ -71,7 +71,7 @@ enum Command {
     Exchange(queue::exchange::Options),
     /// Virtual hosts: ls, add, delete
     Vhost(vhost::Options),
-    /// Policies of queues: ls, set, delete
+    /// Queue policies: ls, set, delete
     Policy(policy::Options),
     /// AMQP connections: ls
     Connection(connection::Options),
@@ -83,26 +83,26 @@ enum Command {
     Node(node::Options),
     /// Replicas of a partition: describe, move
     Partition(partition::Options),
-    /// Who leads: transfer
+    /// Partition leadership: transfer
     Leader(leader::Options),
-    /// Level what nodes carry: plan, apply, status
+    /// Balance replicas and leaders across nodes: plan, apply, status
     Rebalance(rebalance::Options),
-    /// Long work in the cluster: ls, describe, watch, pause, resume, cancel
+    /// Long-running operations: ls, describe, watch, pause, resume, cancel
     Operation(operation::Options),
     /// Raft groups of one node: ls, quorum, transfer
     Raft(raft::Options),
-    /// Copy a running cluster into a folder
+    /// Back up a running cluster into a folder
     #[command(after_help = "Examples:\n  flotilla backup backups/monday")]
     Backup(backup::Options),
-    /// Make the data folders of a new cluster from a backup
+    /// Restore a backup into the data folders of a new cluster
     #[command(after_help = "Examples:
   flotilla restore backups/monday restored
   flotilla restore backups/monday --dry-run
   flotilla restore backups/monday restored --node-id 2 --cluster-id shop-2")]
     Restore(restore::Options),
-    /// Measure: produce, consume, e2e, idle, failover, rebalance, catch-up
+    /// Benchmarks: produce, consume, e2e, idle, failover, rebalance, catch-up
     Bench(bench::Options),
-    /// Names for clusters: ls, add, use, rm
+    /// Saved cluster addresses: ls, add, use, rm
     Context(context::Options),
     /// Check configuration files
     Check(check::Options),
@@ -111,7 +111,7 @@ enum Command {
   flotilla completion bash > ~/.local/share/bash-completion/completions/flotilla
   flotilla completion fish > ~/.config/fish/completions/flotilla.fish")]
     Completion {
-        /// For which shell
+        /// Shell to print the script for
         shell: clap_complete::Shell,
     },
     /// Write a manual page for each command into an existing folder
@@ -122,7 +122,7 @@ enum Command {
 /// How to reach a node's HTTP listener.
 #[derive(Clone, Debug, Args)]
 pub struct Admin {
-    /// Admin (HTTP) addresses, with commas; the first node that serves is asked
+    /// Admin (HTTP) addresses, comma-separated; the first ready node is used
     #[arg(long, env = "FLOTILLA_ADMIN", default_value_t = context::admin(), global = true)]
     pub admin: String,
 }
@@ -195,7 +195,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
     }
 }
 
-/// Runs a command to its end; what it leaves behind (a read of standard input) does not hold the process back.
+/// Runs a command to completion, without waiting for its leftover tasks, such as a read of standard input.
 fn on_runtime(command: impl Future<Output = anyhow::Result<ExitCode>>) -> anyhow::Result<ExitCode> {
     to_its_end(tokio::runtime::Builder::new_multi_thread().worker_threads(2), command)
 }

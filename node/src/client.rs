@@ -45,7 +45,7 @@ struct Inner {
 /// The connection to one address; the lock is held while connecting, so that callers share one attempt.
 type Link = tokio::sync::Mutex<Option<Arc<Connection>>>;
 
-/// What the last metadata answers said.
+/// Brokers and leaders from the latest metadata responses.
 #[derive(Default)]
 struct View {
     brokers: BTreeMap<i32, String>,
@@ -140,13 +140,13 @@ impl Client {
         self.known_leader_address(topic, partition).ok_or(Error::NoLeader)
     }
 
-    /// The same, by the last metadata answer.
+    /// The leader's address according to the cached metadata.
     pub fn known_leader_address(&self, topic: &str, partition: i32) -> Option<String> {
         let view = self.view();
         view.brokers.get(view.leaders.get(&(topic.to_owned(), partition))?).cloned()
     }
 
-    /// Forgets who leads a partition, after an answer or a disconnect that says so.
+    /// Forgets a partition's cached leader, after an error or a disconnect shows that it is stale.
     pub fn forget_leader(&self, topic: &str, partition: i32) {
         self.view().leaders.remove(&(topic.to_owned(), partition));
     }
@@ -210,7 +210,7 @@ impl Client {
         }
     }
 
-    /// Partition numbers of a topic whose partitions all have a leader. Waits for a topic that comes into being.
+    /// Partition numbers of a topic whose partitions all have a leader. Waits for a topic that is being created.
     pub async fn partitions(&self, topic: &str, create: bool) -> Result<Vec<i32>, Error> {
         let mut backoff = Backoff::new(PATIENCE);
         loop {
@@ -226,7 +226,7 @@ impl Client {
         }
     }
 
-    /// The same, narrowed to `chosen` unless that is empty.
+    /// Like [`Self::partitions`], narrowed to `chosen` unless that is empty.
     pub async fn chosen_partitions(&self, topic: &str, chosen: &[i32], create: bool) -> anyhow::Result<Vec<i32>> {
         let mut partitions = self.partitions(topic, create).await?;
         if let Some(&partition) = chosen.iter().find(|partition| !partitions.contains(partition)) {

@@ -17,7 +17,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Everything a node is told at start.
+/// A node's startup configuration.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// This node's id, 1 and up, unique in the cluster for ever.
@@ -61,14 +61,13 @@ pub struct Listeners {
     pub amqp: Amqp,
 }
 
-/// The listener for AMQP, and who may use it.
+/// The AMQP listener and its users.
 #[derive(Clone, Debug, Default)]
 pub struct Amqp {
     /// Where to listen, if at all; port 0 takes a free port.
     pub bind: Option<SocketAddr>,
-    /// `host:port` told to others instead of the bound address.
+    /// The `host:port` to advertise instead of the bound address.
     pub advertise: Option<String>,
-    /// Who may log in.
     pub users: users::Users,
 }
 
@@ -77,7 +76,7 @@ pub struct Amqp {
 pub struct Listener {
     /// Where to listen; port 0 takes a free port.
     pub bind: SocketAddr,
-    /// `host:port` told to others instead of the bound address.
+    /// The `host:port` to advertise instead of the bound address.
     pub advertise: Option<String>,
 }
 
@@ -96,11 +95,11 @@ pub struct Limits {
     pub request_memory_bytes: usize,
     /// The longest request frame (`socket.request.max.bytes`).
     pub request_bytes_max: usize,
-    /// The most bytes one Fetch answers.
+    /// The most bytes in one Fetch response.
     pub fetch_bytes_max: usize,
     /// Fetch sessions kept for clients (Kafka's `max.incremental.fetch.session.cache.slots`).
     pub fetch_sessions_max: usize,
-    /// Partitions in all of them together, about 200 bytes each.
+    /// Partitions in all fetch sessions together, about 200 bytes each.
     pub fetch_session_partitions_max: usize,
     /// Consumer groups of one coordinator shard.
     pub shard_groups_max: u32,
@@ -121,7 +120,7 @@ pub struct Storage {
     pub block_cache_bytes: usize,
     /// Refuse appends below this many free bytes on the disk.
     pub disk_free_bytes_min: u64,
-    /// How often records that are too old or too many are looked for (`log.retention.check.interval.ms`).
+    /// How often retention is checked (`log.retention.check.interval.ms`).
     pub retention_check: Duration,
     /// Bytes that compaction may read and write in a second; 0 is no limit (`log.cleaner.io.max.bytes.per.second`).
     pub compaction_bytes_per_second: u64,

@@ -21,7 +21,7 @@ use refusals::Refusals;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// How long connections may take to answer what they have read when the node stops.
 const STOP_GRACE: Duration = Duration::from_secs(5);
-/// How long a connection may wait for a node that has just started to take part in its cluster; then the client tries another.
+/// How long a connection waits for a starting node to join its cluster; then the client tries another node.
 const JOIN_GRACE: Duration = Duration::from_secs(5);
 
 /// One bound listener of a node.
@@ -88,8 +88,8 @@ impl Listening {
         }
     }
 
-    /// Serves a connection once the node is a member. Until then the node knows no topic, and a producer that is told
-    /// so repeatedly drops its records.
+    /// Serves a connection once the node is a member. Until then the node knows no topic, and a producer that
+    /// repeatedly gets "unknown topic" drops its records.
     fn admit<F: Future<Output = ()>>(
         &self,
         stop: &Stop,

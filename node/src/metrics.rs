@@ -70,7 +70,7 @@ pub struct ListenerLabel {
 /// Label: how a Fetch uses sessions (KIP-227).
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct FetchLabel {
-    /// `sessionless`, `full` (asks for a session) or `incremental` (goes on with one).
+    /// `sessionless`, `full` (asks for a session) or `incremental` (continues one).
     pub kind: &'static str,
 }
 
@@ -242,7 +242,7 @@ pub struct Storage {
 }
 
 impl Raft {
-    /// Drops the labels of a Raft group that exists no longer.
+    /// Drops the labels of a deleted Raft group.
     pub fn forget(&self, group: GroupId) {
         let label = GroupLabel { group: group.0 };
         for family in [&self.term, &self.leader, &self.is_leader] {

@@ -27,7 +27,7 @@ use crate::seams::{Listener, Seams, Stop, Stopper};
 use crate::services::NodeServices;
 use crate::{admin, amqp, console, kafka};
 
-/// Between two attempts to register this node.
+/// The delay between attempts to register this node.
 const REGISTER_RETRY: Duration = Duration::from_millis(200);
 /// How often a stopping node transfers leaderships again while it answers its last requests.
 const LEAVE_AGAIN: Duration = Duration::from_millis(100);
@@ -53,7 +53,7 @@ pub enum Error {
     /// The disk failed while running: nothing was acknowledged that is not on a majority.
     #[error("the node stopped because its store failed: {0}")]
     StoreFailed(String),
-    /// A part of the node ended that never should.
+    /// A task that must run for the node's whole life has ended.
     #[error("{0}")]
     Internal(String),
 }
@@ -89,7 +89,7 @@ impl Addresses {
 pub struct Node {
     rooms: Rooms,
     addresses: Addresses,
-    /// Ends serving clients; the peers are needed longer.
+    /// Stops the client listeners; the peer listener must run longer.
     stopper: Stopper,
     peers_stopper: Stopper,
     serving: JoinSet<()>,
@@ -244,7 +244,7 @@ impl Node {
         self.background.shutdown().await;
     }
 
-    /// Stops cleanly: readiness ends, leaderships are handed over, clients are answered and let go, then the Raft groups close, then the store.
+    /// Stops cleanly, in this order: readiness, leaderships, client connections, Raft groups, the store.
     pub async fn stop(mut self) {
         self.rooms.stop();
         // Wait for a round of heartbeats. If the other nodes are stopping too, no leadership is transferred, and the

@@ -86,7 +86,7 @@ impl Io for tokio::net::TcpStream {
         }
     }
 
-    /// Without TCP_USER_TIMEOUT, which also ends connections whose other side lives and does not read.
+    /// Omits TCP_USER_TIMEOUT, which would also end connections to a live client that does not read.
     fn keep_alive(&self) {
         use rustix::net::sockopt;
         let set = || {
@@ -101,7 +101,7 @@ impl Io for tokio::net::TcpStream {
     }
 }
 
-/// Another node's machine that acknowledges nothing for so long is gone.
+/// A peer's machine that acknowledges nothing for this long counts as gone.
 const DEAD_AFTER: Duration = Duration::from_secs(15);
 /// TCP keepalive for clients: the idle time before the first probe, the interval, and the number of probes.
 const PROBE_AFTER: Duration = Duration::from_secs(60);
@@ -123,7 +123,7 @@ impl Stream {
         Self { io: Box::new(io), local, peer, good: None }
     }
 
-    /// Until the returned flag is set, the end of the connection is a reset, which no client takes for an answer.
+    /// Until the returned flag is set, closing sends a TCP reset, which no client mistakes for a response.
     pub fn reset_until(&mut self) -> Arc<SetOnce<()>> {
         self.io.end_by_reset(true);
         self.good.get_or_insert_default().clone()
@@ -139,7 +139,7 @@ impl Stream {
         self.io.keep_alive();
     }
 
-    /// Ends the connection at once, and forgets what the other side has not taken.
+    /// Resets the connection, discarding unsent data.
     pub fn reset(self) {
         self.io.end_by_reset(true);
     }
@@ -219,7 +219,7 @@ pub trait EngineFactory: Send + Sync + 'static {
     fn open(&self, data: &Path, options: &config::Storage) -> Result<Arc<dyn storage::Engine>, storage::Error>;
 }
 
-/// Tells when to stop; cheap to clone, once raised it stays raised.
+/// The stop signal; cheap to clone. Once raised it stays raised.
 #[derive(Clone)]
 pub struct Stop(watch::Receiver<bool>);
 
@@ -348,7 +348,7 @@ pub struct Rocks;
 
 #[cfg(feature = "rocks")]
 impl Rocks {
-    /// Waits a while until the store of a node that has ended is closed: a process must not end before.
+    /// Waits, with a timeout, until a stopped node's store is closed. The process must not exit earlier.
     pub fn wait_closed(data: &Path) -> bool {
         storage::engine::rocks::wait_closed(&data.join(FOLDER), CLOSED_WITHIN)
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Between two lines about one subject.
+/// The minimum time between two lines about one subject.
 const EVERY: Duration = Duration::from_secs(60);
 /// Further subjects within a minute get no line.
 const SUBJECTS_MAX: usize = 64;

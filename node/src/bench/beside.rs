@@ -12,9 +12,9 @@ pub const RATE: u64 = 10_000;
 /// Two measurements of one load.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Beside {
-    /// Latencies before it began.
+    /// Latencies before the other work began.
     pub before: Latency,
-    /// Latencies from its start to its end.
+    /// Latencies during the other work.
     pub meanwhile: Latency,
     /// The p99 of `meanwhile` divided by the p99 of `before`.
     pub p99_ratio: f64,

@@ -28,7 +28,7 @@ pub struct CatchUp {
     pub took_s: f64,
     /// 10^6 bytes of values a second.
     pub read_mb_per_s: f64,
-    /// Before the consumers came, and until they had read what was filled in.
+    /// Producer latency before the consumers start, and while they read the backlog.
     #[serde(flatten)]
     pub beside: Beside,
 }

@@ -1,5 +1,5 @@
-//! The cluster under measurement: a throw-away one of our own, or one that runs, ours or any that speaks Kafka's protocol.
-//! Owns the children of the former, and the window of time in which things count.
+//! The cluster under measurement: a throw-away Flotilla cluster, or any running cluster that speaks Kafka's protocol.
+//! Owns the processes of a throw-away cluster, and the time window of the measurement.
 
 use std::future::Future;
 use std::net::TcpListener;
@@ -18,10 +18,10 @@ use crate::cli::dev::{Fleet, Options as DevOptions, port_owner, stop as stop_fle
 use crate::cli::get;
 use crate::client::Client;
 
-/// Every so often an interval ends.
+/// The length of one reported interval.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// What is measured.
+/// The cluster under measurement.
 pub struct Target {
     /// Kafka addresses.
     pub bootstrap: String,
@@ -44,7 +44,7 @@ pub struct Window {
 }
 
 impl Target {
-    /// Starts a cluster, or looks at the one that runs.
+    /// Starts a throw-away cluster, or finds the processes of a running one.
     pub async fn open(place: &Place, bootstrap: &str) -> anyhow::Result<Self> {
         if place.dev { Self::start(place).await } else { Self::find(place, bootstrap).await }
     }
@@ -80,7 +80,7 @@ impl Target {
         self.own.as_mut().map(|(fleet, _)| fleet)
     }
 
-    /// How many processes are looked at.
+    /// The number of nodes that are sampled.
     pub fn nodes(&self) -> usize {
         self.nodes.len()
     }
@@ -89,7 +89,7 @@ impl Target {
         Sample::of(&self.nodes).await
     }
 
-    /// Counts from now until `until` ends, an interval after the other.
+    /// Measures interval by interval until `until` completes.
     pub async fn observe(
         &self,
         meter: &Meter,
@@ -132,7 +132,7 @@ impl Target {
     }
 }
 
-/// The admin address of a node of this machine, as its own listener at the default distance tells it.
+/// The admin address of a local node, from `/v1/nodes` at FLOTILLA_ADMIN or the default admin address.
 async fn admin_of(id: i32, pid: Option<u32>) -> Option<String> {
     pid?;
     let asked = std::env::var("FLOTILLA_ADMIN").unwrap_or_else(|_| "127.0.0.1:9640".to_owned());

@@ -35,7 +35,7 @@ pub async fn fill(
     let written = Arc::new(Meter::default());
     written.start();
     let mut flow = produce::start(load, rate, target, topics, &written)?;
-    // The time counts from the first acknowledgement on: a busy machine may need all of it to get there.
+    // The time counts from the first acknowledgement, which on a busy machine may take longer than the whole run.
     let filled = async {
         while written.is_empty() {
             sleep(RETRY_PAUSE).await;
@@ -92,7 +92,7 @@ pub async fn end(client: &Client, topic: &str, partition: i32) -> Result<i64, Er
     }
 }
 
-/// The beginnings of all partitions, by topic and the node that leads.
+/// The start of every partition, grouped by topic and leader.
 pub async fn groups(client: &Client, topics: &[Topic]) -> Result<Vec<Vec<Position>>, Error> {
     let mut groups = Vec::new();
     for topic in topics {

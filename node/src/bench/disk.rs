@@ -30,7 +30,7 @@ pub struct Disk {
     milliseconds: u64,
 }
 
-/// What the disk reached.
+/// The measured speed of the disk.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Speed {
     /// Three files at once, 1 MiB appends, each synced: MB/s together.
@@ -40,7 +40,7 @@ pub struct Speed {
     pub disk_sync_p99_ms: f64,
 }
 
-/// One writer: prints what it reached.
+/// Runs one writer and prints its speed.
 pub fn run(options: &Disk) -> anyhow::Result<ExitCode> {
     let clock = SystemClock::new();
     let bytes = (0..options.block).map(|index| (index as u32).wrapping_mul(2_654_435_761).to_le_bytes()[3]);
@@ -65,7 +65,7 @@ pub fn run(options: &Disk) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Measures the disk of a cluster, if it is known where that is.
+/// Measures the cluster's disk, if its folder is known.
 pub async fn measure(target: &Target) -> anyhow::Result<Option<Speed>> {
     let Some(folder) = &target.disk else { return Ok(None) };
     let mut speed = Speed::default();

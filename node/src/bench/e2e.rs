@@ -1,5 +1,5 @@
 //! `bench e2e`: records at a rate, each carrying its intended send time, timed when a consumer has them.
-//! Invariant: the clock of sending and receiving is the same one of this process.
+//! Invariant: send and receive times come from the same clock, in this process.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -69,7 +69,7 @@ pub async fn run(load: &Load, target: &Target, topics: &[Topic]) -> anyhow::Resu
     Ok(report)
 }
 
-/// Why a consumer ended, which none does by itself.
+/// Waits for a consumer to end, which only happens on failure, and returns the error.
 async fn ended(readers: &mut JoinSet<Result<(), Error>>) -> anyhow::Error {
     match readers.join_next().await {
         Some(Ok(Err(error))) => error.into(),
@@ -83,7 +83,7 @@ struct Received {
     zero: Instant,
     meter: Meter,
     bytes: u64,
-    /// Warm-up and the rest at the end included.
+    /// Includes the records of the warm-up and those that arrive after the measurement.
     count: AtomicU64,
 }
 

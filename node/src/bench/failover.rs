@@ -1,5 +1,5 @@
-//! `bench failover`: SIGKILL for the node that leads most, round after round, under a load at a rate; times until each partition that
-//! it led has acknowledged a record that was due after the kill. Owns the rounds.
+//! `bench failover`: under a fixed load, repeatedly kills (SIGKILL) the node that leads the most partitions, and times
+//! how long each of them takes to acknowledge a record that was due after the kill. Owns the rounds.
 //! Invariant: a node is killed only while all of a throw-away cluster's nodes serve.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,20 +26,20 @@ const IN_FLIGHT_MIN: u32 = 5_000;
 /// A round that takes longer failed.
 const PATIENCE: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(20);
-/// Between a node's return and the next kill: its replicas take in what they have missed.
+/// The pause between a node's return and the next kill, in which its replicas catch up.
 const REST: Duration = Duration::from_secs(4);
 
 /// A failover measurement.
 #[derive(Clone, Debug, Args)]
 pub struct Options {
-    /// Kills
+    /// Number of kills
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     rounds: u32,
     #[command(flatten)]
     pub load: Load,
 }
 
-/// How long partitions stood still.
+/// How long partitions were unavailable.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Failover {
     /// Kills.
@@ -50,7 +50,7 @@ pub struct Failover {
     pub partition_p50_ms: f64,
     /// The slowest partition of each round, median of the rounds.
     pub round_p50_ms: f64,
-    /// The same, 99% of the rounds.
+    /// The slowest partition of each round, p99 of the rounds.
     pub round_p99_ms: f64,
 }
 

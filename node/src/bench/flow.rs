@@ -81,7 +81,7 @@ impl Flow {
         std::future::pending().await
     }
 
-    /// Sends no more, waits for what is on its way, and says which requests were sent again.
+    /// Stops sending, waits for the requests in flight, and returns the retry counts.
     pub async fn stop(self) -> Retries {
         let all_back = self.sinks.iter().map(|sink| timeout(STOP_PATIENCE, sink.slots.acquire_many(self.in_flight)));
         futures::future::join_all(all_back).await;
@@ -187,7 +187,7 @@ impl Form {
     }
 }
 
-/// Holds failed jobs for a moment, then asks who leads now.
+/// Holds failed jobs for a moment, then refreshes the leaders.
 async fn pause(
     client: Client,
     form: Arc<Form>,

@@ -1,4 +1,4 @@
-//! Latencies to three significant digits, from a microsecond to an hour: HDR histograms, in milliseconds outwards.
+//! Latencies to three significant digits, from a microsecond to an hour: HDR histograms that report milliseconds.
 //! A longer latency counts as an hour.
 
 use std::time::Duration;
@@ -29,7 +29,6 @@ impl Histogram {
         self.0.reset();
     }
 
-    /// How many were counted.
     pub fn count(&self) -> u64 {
         self.0.len()
     }
@@ -39,7 +38,7 @@ impl Histogram {
         ms(self.0.max())
     }
 
-    /// The duration, in milliseconds, that this share of all did not pass.
+    /// The quantile at `share` (0 to 1), in milliseconds.
     pub fn quantile_ms(&self, share: f64) -> f64 {
         ms(self.0.value_at_quantile(share))
     }

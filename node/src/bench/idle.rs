@@ -20,11 +20,11 @@ pub struct Idle {
     pub ready_s: f64,
     /// CPU of all processes, as a share of one core.
     pub cpu_percent: f64,
-    /// Memory that all processes took on since before the topics, over the number of partitions.
+    /// The growth in memory of all processes since before the topics existed, per partition.
     pub kib_per_partition: f64,
 }
 
-/// Runs it; makes the topics itself.
+/// Runs the benchmark, which creates its own topics.
 pub async fn run(load: &Load, target: &Target, client: &Client) -> anyhow::Result<Report> {
     let empty = target.sample().await;
     let started = Instant::now();

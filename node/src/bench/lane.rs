@@ -25,7 +25,7 @@ pub type Retries = BTreeMap<String, u64>;
 
 const CLIENT_ID: &str = "flotilla-bench";
 const TIMEOUT_MS: i32 = 30_000;
-/// What one write gathers at most.
+/// The most bytes in one write to the socket.
 const WRITE_BYTES: usize = 256 << 10;
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 /// The reason for a retry after a disconnect.
@@ -33,12 +33,12 @@ pub const CLOSED: &str = "the connection ended";
 /// Where a request has its correlation id: behind length, API key and version.
 const CORRELATION: std::ops::Range<usize> = 8..12;
 
-/// One request to come.
+/// One request to send.
 #[derive(Clone, Copy, Debug)]
 pub struct Job {
     /// Number of the partition in the run's list.
     pub place: usize,
-    /// When it should have been sent.
+    /// The intended send time.
     pub intended: Instant,
 }
 
@@ -47,7 +47,7 @@ pub struct Sink {
     pub meter: Arc<Meter>,
     /// Requests that may still be sent; closed at the end and after a failure.
     pub slots: Semaphore,
-    /// Jobs to be done again; at most as many as slots.
+    /// Jobs to retry; at most as many as slots.
     pub again: mpsc::UnboundedSender<Job>,
     pub retries: Mutex<Retries>,
     /// Why the client stopped.
@@ -71,7 +71,7 @@ impl Sink {
     /// Queues a job for a retry.
     pub fn redo(&self, job: Job, why: &str) {
         *self.retries.lock().unwrap_or_else(PoisonError::into_inner).entry(why.to_owned()).or_default() += 1;
-        // The receiver ends with the run only, when nothing is to be done any more.
+        // The receiver is dropped only at the end of the run, when no retry is needed.
         self.again.send(job).ok();
     }
 
@@ -149,7 +149,7 @@ impl Pipeline {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Puts waiting requests into the buffer; whether there are any.
+    /// Puts waiting requests into the buffer; returns whether there are any.
     fn fill(&self, buffer: &mut BytesMut, frames: &mut Frames) -> Result<bool, Error> {
         buffer.clear();
         let mut state = self.state();
@@ -243,7 +243,7 @@ impl Frames {
     }
 }
 
-/// The bytes of a request before and behind its batch; good for every batch of the same length.
+/// The bytes of a request before and after its batch; valid for every batch of the same length.
 fn around(form: &Form, place: usize, batch: &Bytes, version: i16) -> Result<(Bytes, Bytes), Error> {
     let (topic, partition) = &form.places[place];
     let data = PartitionProduceData { index: *partition, records: Some(batch.clone()), ..Default::default() };

@@ -30,16 +30,16 @@ pub struct Place {
     /// Start a throw-away cluster of three nodes for this run
     #[arg(long)]
     pub dev: bool,
-    /// With --dev: where its temporary folder is made
+    /// With --dev: where to create the temporary data folder
     #[arg(long, default_value = ".")]
     pub data: PathBuf,
     /// With --dev: a setting for every node
     #[arg(long, value_name = "KEY=VALUE", requires = "dev")]
     pub set: Vec<String>,
-    /// The cluster's processes on this machine, with commas; found by the brokers' ports without it
+    /// Process ids of the local brokers, comma-separated [default: found by their ports]
     #[arg(long, value_name = "PID", value_delimiter = ',')]
     pub pid: Vec<u32>,
-    /// Measure the disk under this folder before and after; with --dev its own folder
+    /// Measure the disk of this folder before and after the run; --dev uses its data folder
     #[arg(long, value_name = "FOLDER")]
     pub disk: Option<PathBuf>,
 }
@@ -53,20 +53,20 @@ pub struct Shape {
     /// Partitions of each topic
     #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub partitions: u32,
-    /// Replicas; -1 = the cluster's default
+    /// Replication factor; -1 = the cluster's default
     #[arg(long, default_value_t = -1, allow_negative_numbers = true)]
     pub replication: i16,
-    /// A configuration of each topic
+    /// A topic config for every topic
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
     pub config: Vec<(String, String)>,
     /// Bytes of one record's value
     #[arg(long, default_value = "1KiB")]
     pub record_size: ByteSize,
-    /// Bytes of the records of one request; one record a request if it is not larger than a record [default: 16KiB, e2e: one record]
+    /// Bytes of records per request, at least one record [default: 16KiB, e2e: one record]
     #[arg(long)]
     pub batch: Option<ByteSize>,
-    /// all or 1; the cluster answers both when a majority has it on disk. Not 0: without an answer there is nothing to
-    /// time, and what was lost would count as written
+    /// all or 1; both are acknowledged once a majority has the batch on disk. 0 is not offered: without a response
+    /// there is nothing to time, and lost records would count as written
     #[arg(long, default_value = "all", value_parser = ["all", "1"])]
     pub acks: String,
 }
@@ -77,16 +77,16 @@ pub struct Pace {
     /// How long to measure
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=7_200))]
     pub seconds: u64,
-    /// Seconds of load before that, not counted
+    /// Seconds of load before the measurement starts
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(0..=600))]
     pub warm_up: u64,
     /// Producing clients, each with a connection of its own to every node
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     pub clients: u32,
-    /// Requests each client has on the way at once
+    /// Requests in flight per client
     #[arg(long, default_value_t = 48, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub in_flight: u32,
-    /// Records a second of all clients together; as fast as possible without (e2e: 200; rebalance, catch-up: 10,000)
+    /// Records per second of all clients together [default: unlimited; e2e: 200; rebalance, catch-up: 10,000]
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     pub rate: Option<u64>,
     /// Consumers, each of which reads everything (consume, e2e)

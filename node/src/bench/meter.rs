@@ -1,5 +1,5 @@
 //! What is counted while a load runs: records, bytes and latencies in all, and the same for each second.
-//! Invariant: nothing counts before `start` nor after `stop`, so warm-up and what is on its way at the end are left out.
+//! Invariant: nothing counts before `start` or after `stop`, which excludes the warm-up and requests still in flight.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -19,7 +19,7 @@ pub enum Payload {
     Fixed(Bytes),
     /// Values that begin with a stamp.
     Stamped {
-        /// Since when stamps count.
+        /// The origin of the stamps.
         zero: Instant,
         /// Wall clock of the records, in ms.
         wall_ms: i64,

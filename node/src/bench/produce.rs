@@ -38,7 +38,7 @@ pub async fn run(load: &Load, target: &Target, topics: &[Topic]) -> anyhow::Resu
     Ok(report.with_disk(disk_before, disk::measure(target).await?))
 }
 
-/// The load of this measurement, and what fills the topics of another.
+/// Starts the load of this benchmark. Other benchmarks use it to fill their topics.
 pub fn start(
     load: &Load,
     rate: Option<u64>,

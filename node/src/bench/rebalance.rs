@@ -34,9 +34,9 @@ pub struct Rebalance {
     /// Before the node came, and from the start of the rebalance to its end.
     #[serde(flatten)]
     pub beside: Beside,
-    /// How far the bytes of a node are from the mean at the end, percent: the furthest.
+    /// The largest deviation of a node's bytes from the mean at the end, in percent.
     pub bytes_off_percent: f64,
-    /// The same of leaderships, as a number.
+    /// The largest deviation of a node's leader count from the mean at the end.
     pub leaders_off: f64,
 }
 

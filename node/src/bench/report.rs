@@ -1,4 +1,4 @@
-//! One object per run: what was asked, what came out, what it cost. Its JSON form is read by tests/bench-peers.
+//! One report per run: its settings, results and resource use. Its JSON form is read by tests/bench-peers.
 
 use serde::Serialize;
 
@@ -21,7 +21,7 @@ const SHARES: [f64; 12] = [0.0, 0.25, 0.5, 0.75, 0.9, 0.95, 0.99, 0.995, 0.999, 
 
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Report {
-    /// Which measurement.
+    /// The benchmark's name.
     pub bench: &'static str,
     pub settings: Settings,
     /// How long it was measured.
@@ -36,12 +36,11 @@ pub struct Report {
     /// What the cluster's processes used.
     #[serde(flatten)]
     pub cost: Option<Cost>,
-    /// Requests that failed and were sent again, by why.
+    /// Counts of retried requests, by reason.
     pub retries: Retries,
     /// e2e: records that no consumer got.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub undelivered: Option<u64>,
-    /// What only this measurement finds out.
     #[serde(flatten)]
     pub special: Option<Special>,
     /// The disk alone, before and after in the same run.
@@ -58,13 +57,11 @@ pub struct Report {
     pub intervals: Vec<Interval>,
 }
 
-/// What only one kind of measurement finds out.
+/// The results that are specific to one benchmark.
 #[derive(Clone, Debug, Serialize)]
 #[serde(untagged)]
 pub enum Special {
-    /// What the partitions cost.
     Idle(Idle),
-    /// How long partitions stood still.
     Failover(Failover),
     Rebalance(Rebalance),
     CatchUp(CatchUp),
@@ -89,18 +86,18 @@ pub struct Cost {
     pub cores: f64,
     /// Most resident memory of the largest process at the end of a second.
     pub rss_mib: f64,
-    /// The same of all together.
+    /// Peak resident memory of all processes together.
     pub rss_mib_sum: f64,
     /// Bytes given to disks for each byte of values.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub written_per_byte: Option<f64>,
-    /// Fsyncs a second; only our nodes tell.
+    /// Fsyncs per second; only Flotilla nodes report them.
     pub fsyncs_per_s: Option<f64>,
     /// Records made durable by one fsync: records * nodes / fsyncs.
     pub records_per_fsync: Option<f64>,
 }
 
-/// What was asked.
+/// The settings of the run.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Settings {
     seconds: u64,
@@ -143,7 +140,7 @@ impl From<&Load> for Settings {
     }
 }
 
-/// To three digits behind the point.
+/// Rounds to three decimal places.
 pub fn round(value: f64) -> f64 {
     (value * 1_000.0).round() / 1_000.0
 }

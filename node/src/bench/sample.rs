@@ -1,5 +1,5 @@
 //! What processes have used so far: CPU, memory and bytes written from /proc, fsyncs from /metrics.
-//! Only processes of this machine can be looked at; what is not known is not counted as nothing.
+//! Only local processes can be sampled; an unknown figure is not counted as zero.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,9 +12,9 @@ const TICKS_PER_SECOND: f64 = 100.0;
 /// One process of the cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Node {
-    /// Its HTTP listener, if it is one of ours.
+    /// The admin address, if the process is a Flotilla node.
     pub admin: Option<String>,
-    /// Its process, if it runs here.
+    /// The process id, if the node runs on this machine.
     pub pid: Option<u32>,
 }
 
@@ -27,7 +27,7 @@ pub struct Sample {
     pub written: f64,
     /// Resident memory.
     pub memory: Memory,
-    /// Fsyncs so far, if every process tells.
+    /// Fsyncs so far, if every process reports them.
     pub fsyncs: Option<f64>,
 }
 
@@ -36,7 +36,7 @@ pub struct Sample {
 pub struct Memory {
     /// Of the largest process.
     pub mib_max: f64,
-    /// Of all.
+    /// Of all processes together.
     pub mib_sum: f64,
 }
 
@@ -59,7 +59,7 @@ impl Sample {
 }
 
 impl Memory {
-    /// The larger of both, each for itself.
+    /// The maximum of each field.
     pub fn max(self, other: Self) -> Self {
         Self { mib_max: self.mib_max.max(other.mib_max), mib_sum: self.mib_sum.max(other.mib_sum) }
     }

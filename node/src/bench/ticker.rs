@@ -22,7 +22,7 @@ impl Ticker {
         Ok(Self(AsyncFd::with_interest(timer, Interest::READABLE)?))
     }
 
-    /// Sleeps until `moment`; returns at once if it is over.
+    /// Sleeps until `moment`; returns at once if it has passed.
     pub async fn until(&self, moment: Instant) -> std::io::Result<()> {
         let left = moment.saturating_duration_since(Instant::now());
         if left.is_zero() {

@@ -19,7 +19,7 @@ use super::discover::Nodes;
 use super::{Admin, Output, delete, http, output, post, terminal};
 use crate::backup::{Folder, Manifest, NodeCut, Part, ReplicaCut};
 
-/// A pause that meets an election is repeated.
+/// How often to try pausing the nodes, since a pause fails during an election.
 const ATTEMPTS: u32 = 15;
 const RETRY: Duration = Duration::from_secs(1);
 /// How many partitions without a leader an error names.
@@ -142,11 +142,11 @@ impl Backup {
     }
 
     async fn end_on(&self, address: &str) {
-        // A node that is not reached ends the backup by itself.
+        // A node that misses this request ends the backup after a timeout.
         drop(delete(address, &format!("/v1/backups/{}", self.id), &json!({})).await);
     }
 
-    /// Copies from all nodes at once, since a node that is not asked for a while ends the backup.
+    /// Copies from all nodes at once, since a node that gets no request for a while ends the backup.
     async fn copy(&self, plan: &Plan, folder: &Folder) -> anyhow::Result<Manifest> {
         let bar = &terminal::bytes_bar("copying", plan.sources.iter().map(|source| source.cut.bytes).sum())?;
         let copying = self.nodes.addresses.iter().map(|(node, address)| async move {

@@ -1,4 +1,4 @@
-//! `flotilla check config FILE...`: says everything that is wrong with each file and between them, or that nothing is.
+//! `flotilla check config FILE...`: reports every problem in each file, and every conflict between the files.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -9,7 +9,6 @@ use clap::{Args, Subcommand};
 use crate::config::load::{Sources, load};
 use crate::config::{compare, text};
 
-/// What to check.
 #[derive(Debug, Args)]
 pub struct Options {
     #[command(subcommand)]
@@ -18,7 +17,7 @@ pub struct Options {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Configuration files, without the environment; several are also compared as the nodes of one cluster
+    /// Validate configuration files, ignoring the environment; several are also compared as nodes of one cluster
     #[command(after_help = "Examples:
   flotilla check config node.toml
   flotilla check config node1.toml node2.toml node3.toml")]
@@ -29,7 +28,7 @@ enum Verb {
     },
 }
 
-/// Runs it; exit code 1 if anything is wrong.
+/// Exit code 1 if any file has a problem.
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let Verb::Config { files } = &options.verb;
     let mut nodes = Vec::new();

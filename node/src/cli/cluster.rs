@@ -15,7 +15,6 @@ use super::output::{Format, list, pairs, print, table};
 use super::{Admin, Output, get};
 use crate::config::units::parse_duration;
 
-/// Which cluster to ask, and what.
 #[derive(Debug, Args)]
 pub struct Options {
     #[command(flatten)]
@@ -28,45 +27,45 @@ pub struct Options {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Id, controller, nodes
+    /// Show the cluster id, controller and nodes
     #[command(after_help = "Examples:\n  flotilla cluster info")]
     Info,
-    /// Whether a node can stop and every partition keeps a majority in sync; exit code 1 and the list if not
+    /// Check that every partition keeps an in-sync majority without a node; if not, list them and exit with code 1
     #[command(after_help = "Examples:\n  flotilla cluster can-stop 2")]
     CanStop {
-        /// Its id
+        /// Node id
         node: u32,
     },
-    /// Whether every node serves and every partition has a leader; exit code 1 if not
+    /// Check that every node is ready and every partition has a leader; exit code 1 if not
     #[command(alias = "status")]
     #[command(after_help = "Examples:\n  flotilla cluster health --wait --timeout 2m")]
     Health {
-        /// Ask again until healthy
+        /// Wait until the cluster is healthy
         #[arg(long, short)]
         wait: bool,
         /// How long to wait
         #[arg(long, default_value = "60s", value_parser = parse_duration)]
         timeout: Duration,
     },
-    /// Settings of the cluster: get, set, unset, diff, history
+    /// Cluster settings: get, set, unset, diff, history
     Config {
         #[command(subcommand)]
         verb: config::Verb,
     },
-    /// What is switched for the whole cluster: ls, set, finalize
+    /// Cluster-wide feature levels: ls, set, finalize
     Features {
         #[command(subcommand)]
         verb: features::Verb,
     },
 }
 
-/// What `/v1/cluster` says.
+/// The response of `/v1/cluster`.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Cluster {
     pub cluster_id: String,
-    /// Who answered.
+    /// The node that responded.
     pub node_id: u32,
-    /// Who leads the controller.
+    /// The controller's leader.
     pub controller: Option<u32>,
     pub topics: usize,
     /// Partitions of all topics.
@@ -75,7 +74,6 @@ pub struct Cluster {
     pub leaderless: usize,
     #[serde(default)]
     pub founders_missing: usize,
-    /// All nodes.
     pub nodes: Vec<Node>,
 }
 
@@ -93,7 +91,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     }
 }
 
-/// What `/v1/nodes/N/can-stop` says.
+/// The response of `/v1/nodes/N/can-stop`.
 #[derive(Deserialize, Serialize)]
 struct CanStop {
     safe: bool,

@@ -8,7 +8,6 @@ use super::output::{print, time};
 use super::{Admin, Output, get, terminal};
 use crate::cluster::ConnectionReport;
 
-/// Which node to ask about connections.
 #[derive(Debug, Args)]
 pub struct Options {
     #[command(flatten)]
@@ -21,7 +20,7 @@ pub struct Options {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// The AMQP connections of all nodes
+    /// List the AMQP connections of all nodes
     #[command(after_help = "Examples:\n  flotilla connection ls")]
     Ls,
 }

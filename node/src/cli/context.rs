@@ -1,5 +1,5 @@
-//! `flotilla context`: names for clusters, kept in a file of the person who types. The addresses of the context in use are the defaults
-//! of `--bootstrap` and `--admin`; what is said on the command line or in FLOTILLA_BOOTSTRAP and FLOTILLA_ADMIN comes first.
+//! `flotilla context`: named clusters, kept in a file of the user. The current context supplies the defaults of
+//! `--bootstrap` and `--admin`; the command line, FLOTILLA_BOOTSTRAP and FLOTILLA_ADMIN take precedence.
 //! A second file remembers the other nodes of each cluster, so that a context works while the node that it names is down.
 
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ use super::output::{Format, print, table};
 use super::{Output, check, http};
 use crate::config::load::pasted_hint;
 
-/// What there is without any context: the nodes of `make dev`.
+/// The addresses used without a context: the nodes of `make dev`.
 const DEV: (&str, &str) =
     ("127.0.0.1:9092, 127.0.0.1:9093, 127.0.0.1:9094", "127.0.0.1:9640, 127.0.0.1:9641, 127.0.0.1:9642");
 
@@ -27,7 +27,6 @@ const REMEMBER_WITHIN: Duration = Duration::from_secs(2);
 /// The context that this process uses.
 static IN_USE: OnceLock<Addresses> = OnceLock::new();
 
-/// What to do with contexts.
 #[derive(Debug, Args)]
 pub struct Options {
     #[command(flatten)]
@@ -38,38 +37,37 @@ pub struct Options {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// All contexts; the star is at the one in use
+    /// List contexts; a star marks the current one
     #[command(after_help = "Examples:\n  flotilla context ls")]
     Ls,
-    /// Name a cluster, or change what the name stands for
+    /// Add a context, or replace its addresses
     #[command(
         after_help = "Examples:\n  flotilla context add prod --bootstrap node1:9092,node2:9092 --admin node1:9640"
     )]
     Add {
-        /// Its name
+        /// Context name
         name: String,
-        /// Kafka addresses, with commas
+        /// Kafka addresses, comma-separated
         #[arg(long, short)]
         bootstrap: String,
-        /// Admin (HTTP) addresses, with commas; the other nodes are found through them
+        /// Admin (HTTP) addresses, comma-separated; the other nodes are discovered through them
         #[arg(long)]
         admin: String,
     },
-    /// Use a context from now on
+    /// Switch to a context
     #[command(after_help = "Examples:\n  flotilla context use prod")]
     Use {
-        /// Its name
+        /// Context name
         name: String,
     },
-    /// Forget a context
+    /// Delete a context
     #[command(after_help = "Examples:\n  flotilla context rm prod")]
     Rm {
-        /// Its name
+        /// Context name
         name: String,
     },
 }
 
-/// Where a cluster is.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 struct Addresses {
@@ -77,7 +75,7 @@ struct Addresses {
     admin: String,
 }
 
-/// The file.
+/// The contents of the contexts file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
 struct Contexts {
@@ -98,7 +96,7 @@ struct Row<'a> {
 /// How to reach a cluster by the Kafka protocol.
 #[derive(Clone, Debug, Args)]
 pub struct Bootstrap {
-    /// Kafka addresses, with commas
+    /// Kafka addresses, comma-separated
     #[arg(long, short = 'b', env = "FLOTILLA_BOOTSTRAP", default_value_t = bootstrap(), global = true)]
     pub bootstrap: String,
 }
@@ -113,8 +111,8 @@ pub fn admin() -> String {
     IN_USE.get().map_or_else(|| DEV.1.to_owned(), |addresses| with_other_nodes(&addresses.admin))
 }
 
-/// The remembered nodes, by the admin addresses of their context. Each carries its cluster's id, since an address may come to
-/// mean another cluster: that of `flotilla dev`, for one, if the context leads through a tunnel.
+/// The remembered nodes, by the admin addresses of their context. Each carries its cluster's id, since an address may
+/// later lead to another cluster: a tunnel's local port may be reused by `flotilla dev`, for example.
 type OtherNodes = BTreeMap<String, Vec<String>>;
 
 fn nodes_path() -> Option<PathBuf> {
@@ -216,7 +214,7 @@ fn load<T: Default + DeserializeOwned>(path: &Option<PathBuf>) -> anyhow::Result
         .map_err(|error| anyhow::anyhow!("{name}: {}{}", error.to_string().trim_end(), pasted_hint(&text, &error)))
 }
 
-/// Written beside and renamed, so that there is always a whole file.
+/// Writes a temporary file and renames it, so that the file is never incomplete.
 fn save(value: &impl Serialize, path: &Option<PathBuf>) -> anyhow::Result<()> {
     let path = path.as_deref().context("there is no home folder: name a file by FLOTILLA_CONTEXTS")?;
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));

@@ -24,19 +24,18 @@ use crate::telemetry;
 pub use fleet::{Event, Fleet, Member, Order};
 pub use ports::owner as port_owner;
 
-/// How the cluster is made.
 #[derive(Clone, Debug, Args)]
 pub struct Options {
-    /// Nodes, each a process of its own
+    /// Number of nodes, each in its own process
     #[arg(long, short = 'n', default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=5))]
     pub nodes: u16,
     /// Folder for the data, kept from run to run
     #[arg(long, default_value = "flotilla-dev", conflicts_with = "ephemeral")]
     pub data: PathBuf,
-    /// Keep nothing: a temporary folder, removed at the end
+    /// Use a temporary data folder, removed on exit
     #[arg(long)]
     pub ephemeral: bool,
-    /// Kafka port of node 1; node i has the port i-1 above
+    /// Kafka port of node 1; the other nodes use the following ports
     #[arg(long, default_value_t = 9092)]
     pub kafka_port: u16,
     /// AMQP port of node 1
@@ -45,7 +44,7 @@ pub struct Options {
     /// HTTP port of node 1
     #[arg(long, default_value_t = 9640)]
     pub admin_port: u16,
-    /// Port of node 1 for the other nodes
+    /// Peer port of node 1
     #[arg(long, default_value_t = 9740)]
     pub peer_port: u16,
     /// Events as JSON lines instead of the live view; commands `kill ID`, `restart ID`, `stop` on standard input
@@ -88,7 +87,6 @@ pub enum Home {
 }
 
 impl Home {
-    /// Makes the folder.
     pub fn open(options: &Options) -> anyhow::Result<Self> {
         if options.ephemeral {
             let folder = tempfile::Builder::new().prefix("flotilla-dev-").tempdir();

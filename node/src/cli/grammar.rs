@@ -59,7 +59,7 @@ fn synonyms(sets: &[&[&'static str]], word: &str, taken: &[String]) -> Vec<&'sta
     all.filter(|synonym| !taken.iter().any(|word| word == synonym)).collect()
 }
 
-/// The ids and places of the shared options that begin at word `at`, and the place of the word behind them.
+/// The ids and positions of the shared options that begin at word `at`, and the position of the next word.
 fn shared_options(words: &[OsString], mut at: usize) -> (Vec<(&'static str, Range<usize>)>, usize) {
     let mut options = Vec::new();
     while let Some(word) = words.get(at).and_then(|word| word.to_str())
@@ -72,7 +72,7 @@ fn shared_options(words: &[OsString], mut at: usize) -> (Vec<(&'static str, Rang
     (options, at)
 }
 
-/// Moves the shared options that stand before the noun behind it, where clap expects them.
+/// Moves shared options from before the noun to after it, where clap expects them.
 pub fn noun_first(root: &Command, words: Vec<OsString>) -> Vec<OsString> {
     let (mut leading, at) = shared_options(&words, 1);
     let Some(noun) = words.get(at) else { return words };
@@ -88,8 +88,8 @@ pub fn noun_first(root: &Command, words: Vec<OsString>) -> Vec<OsString> {
     [&words[0], noun].into_iter().chain(options).chain(&words[at + 1..]).cloned().collect()
 }
 
-/// Repeats behind `consume` each `-o` that stands before it. That verb takes several, and clap drops the values before
-/// a verb if there is one behind it.
+/// Repeats after `consume` each `-o` that precedes it. That verb takes several, and clap drops the values before a verb
+/// if another follows the verb.
 fn outputs_together(words: Vec<OsString>) -> Vec<OsString> {
     let (leading, verb) = shared_options(&words, 2);
     if words.get(verb).is_none_or(|verb| verb != "consume") {

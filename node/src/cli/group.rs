@@ -1,4 +1,4 @@
-//! `flotilla group`: who reads what in a consumer group and how far behind it is; moves what it has committed.
+//! `flotilla group`: shows the members, assignments and lag of consumer groups, and resets their committed offsets.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -13,7 +13,6 @@ use super::{Admin, Bootstrap, Output, get, post, segment};
 use crate::client::Client;
 use crate::groups::{ConsumerGroup, GroupStanding, PartitionLag, Rebalanced};
 
-/// Which cluster, and what.
 #[derive(Debug, Args)]
 pub struct Options {
     #[command(flatten)]
@@ -28,16 +27,16 @@ pub struct Options {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// All groups, with members and lag
+    /// List consumer groups with their members and lag
     #[command(after_help = "Examples:\n  flotilla group ls")]
     Ls,
-    /// Commit, lag and member of each partition
+    /// Show the committed offset, lag and member of each partition
     #[command(after_help = "Examples:\n  flotilla group describe readers")]
     Describe {
-        /// Its id
+        /// Group id
         group: String,
     },
-    /// Move what a group without members has committed
+    /// Reset the committed offsets of a group without members
     #[command(
         alias = "seek",
         after_help = "Examples:
@@ -46,10 +45,10 @@ enum Verb {
   flotilla group reset readers --topic orders -p 0 --to 1500"
     )]
     Reset(Reset),
-    /// Make the members of a group share its partitions anew
+    /// Trigger a rebalance of a group
     #[command(after_help = "Examples:\n  flotilla group rebalance readers --watch")]
     Rebalance(Rebalance),
-    /// Make a member leave; its partitions go to the others
+    /// Remove a member from a group; its partitions are reassigned
     #[command(after_help = "Examples:\n  flotilla group remove readers rdkafka-2239475")]
     Remove {
         /// Group id
@@ -57,10 +56,10 @@ enum Verb {
         /// Member id, as `describe -o json` gives it
         member: String,
     },
-    /// Delete groups without members, and what they have committed
+    /// Delete groups without members, and their committed offsets
     #[command(after_help = "Examples:\n  flotilla group rm readers")]
     Rm {
-        /// Their ids
+        /// Group ids
         #[arg(required = true)]
         groups: Vec<String>,
     },
@@ -68,7 +67,7 @@ enum Verb {
 
 #[derive(Debug, Args)]
 struct Reset {
-    /// Its id
+    /// Group id
     group: String,
     /// Topic
     #[arg(long, short)]
@@ -79,19 +78,19 @@ struct Reset {
     /// earliest, latest, an offset, 2h (ago), a time, or @ and Unix time
     #[arg(long, value_name = "POSITION", value_parser = whence, allow_hyphen_values = true)]
     to: Whence,
-    /// Only show what it would do
+    /// Show the new offsets without committing them
     #[arg(long)]
     dry_run: bool,
 }
 
 #[derive(Debug, Args)]
 struct Rebalance {
-    /// Its id
+    /// Group id
     group: String,
-    /// Only show how it stands
+    /// Only show the group's state
     #[arg(long)]
     dry_run: bool,
-    /// Follow it until the group is stable
+    /// Wait until the group is stable
     #[arg(long, short, conflicts_with = "dry_run")]
     watch: bool,
 }
@@ -164,7 +163,7 @@ fn lag(group: &ConsumerGroup) -> String {
     }
 }
 
-/// Between two looks at a group that is watched.
+/// The polling interval of `--watch`.
 const LOOK: Duration = Duration::from_millis(200);
 
 async fn rebalance(admin: &str, format: Format, wanted: &Rebalance) -> anyhow::Result<()> {

@@ -25,11 +25,8 @@ const DOWNLOAD_DEADLINE: Duration = Duration::from_secs(60);
 /// A piece of a backup may hold a snapshot and an entry.
 const RESPONSE_BYTES_MAX: usize = 512 << 20;
 
-/// Status and body of an answer.
 pub struct Response {
-    /// HTTP status.
     pub status: u16,
-    /// Body as text.
     pub body: String,
 }
 
@@ -63,7 +60,7 @@ impl fmt::Display for Problem {
     }
 }
 
-/// Any text as one segment of a path.
+/// Escapes text for use as one segment of a path.
 pub fn segment(text: &str) -> String {
     const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
     utf8_percent_encode(text, ESCAPED).to_string()
@@ -88,7 +85,7 @@ pub async fn post(address: &str, path: &str, body: &Value) -> anyhow::Result<Res
     send(&choose(address).await?, Method::POST, path, Some(body)).await
 }
 
-/// Deletes `path`; `body` says how.
+/// Sends DELETE to `path`, with options in `body`.
 pub async fn delete(address: &str, path: &str, body: &Value) -> anyhow::Result<Response> {
     send(&choose(address).await?, Method::DELETE, path, Some(body)).await
 }

@@ -9,7 +9,6 @@ use serde_json::json;
 use super::output::{Format, print};
 use super::{Admin, Output, post, segment};
 
-/// Which node to ask, and what.
 #[derive(Debug, Args)]
 pub struct Options {
     #[command(flatten)]
@@ -22,14 +21,14 @@ pub struct Options {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Hand a partition over; clients follow by themselves
+    /// Transfer a partition's leadership; clients follow automatically
     #[command(after_help = "Examples:\n  flotilla leader transfer orders 0 --to 2")]
     Transfer {
-        /// Its topic
+        /// Topic name
         topic: String,
-        /// Its number
+        /// Partition number
         partition: u32,
-        /// Node of the new leader; else the preferred one
+        /// Node id of the new leader [default: the preferred leader]
         #[arg(long)]
         to: Option<u32>,
     },
@@ -46,7 +45,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     transfer(&options.admin.admin, &path, to, options.output.output).await
 }
 
-/// Hands over what is at `path`.
+/// Transfers the leadership of the Raft group at `path`.
 pub async fn transfer(address: &str, path: &str, to: Option<u32>, format: Format) -> anyhow::Result<ExitCode> {
     let led: LedBy = post(address, path, &json!({ "node": to })).await?.json()?;
     print(format, &led, |led| format!("node {} leads\n", led.node))?;

@@ -1,4 +1,4 @@
-//! `flotilla node ls|describe|drain|undrain|decommission|recommission|rm`: the nodes as one of them sees them, and taking things from them.
+//! `flotilla node ls|describe|drain|undrain|decommission|recommission|rm`: shows nodes, and moves work off them.
 
 mod show;
 
@@ -15,7 +15,6 @@ use super::{Admin, Output, context, delete, get, post};
 use crate::cluster::NodeState;
 use crate::seams::formats::Formats;
 
-/// Which node to ask, and what.
 #[derive(Debug, Args)]
 pub struct Options {
     #[command(flatten)]
@@ -28,53 +27,53 @@ pub struct Options {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// All nodes, with version, uptime, free disk and memory
+    /// List nodes with version, uptime, free disk and memory
     #[command(after_help = "Examples:\n  flotilla node ls --admin node1:9640,node2:9640")]
     Ls,
-    /// Addresses, version, uptime, disk, memory and open files
+    /// Show a node's addresses, version, uptime, disk, memory and open files
     #[command(after_help = "Examples:\n  flotilla node describe 2")]
     Describe {
-        /// The node's id; all nodes if none is given
+        /// Node id [default: all nodes]
         node: Option<u32>,
     },
-    /// Take all leaderships from a node, before it is stopped; refused if a partition would lose its majority
+    /// Move all leaderships off a node before stopping it; refused if a partition would lose its majority
     #[command(after_help = "Examples:\n  flotilla node drain 2 --watch")]
     Drain(Taking),
-    /// Let a node lead again that was drained, and give it its leaderships back
+    /// Let a drained node lead again, and return its leaderships
     #[command(after_help = "Examples:\n  flotilla node undrain 2")]
     Undrain {
-        /// Its id
+        /// Node id
         node: u32,
     },
-    /// Take all replicas from a node, before it is removed; refused if one has no other place
+    /// Move all replicas off a node before removing it; refused if a replica has nowhere to go
     #[command(after_help = "Examples:\n  flotilla node decommission 4 --dry-run")]
     Decommission(Taking),
-    /// Let a node hold replicas again that was decommissioned
+    /// Let a decommissioned node hold replicas again
     #[command(after_help = "Examples:\n  flotilla node recommission 4")]
     Recommission {
-        /// Its id
+        /// Node id
         node: u32,
     },
-    /// Take a decommissioned node that is dead out of the cluster's books; its data folder may not come back
+    /// Remove a dead, decommissioned node from the cluster; its data folder cannot rejoin
     #[command(after_help = "Examples:\n  flotilla node rm 4")]
     Rm {
-        /// Its id
+        /// Node id
         node: u32,
-        /// Only check
+        /// Validate without changing anything
         #[arg(long)]
         dry_run: bool,
     },
 }
 
-/// What is taken from a node, and how.
+/// The arguments that `drain` and `decommission` share.
 #[derive(Debug, Args)]
 struct Taking {
-    /// Its id
+    /// Node id
     node: u32,
     /// Only check, and show what would be done
     #[arg(long)]
     dry_run: bool,
-    /// Follow it to its end
+    /// Show progress until the operation ends
     #[arg(long, short)]
     watch: bool,
 }
@@ -100,7 +99,7 @@ pub struct Node {
     /// `serving`, `drained` or `leaving`.
     #[serde(default)]
     pub duty: String,
-    /// What its build speaks and reads.
+    /// The peer and storage formats that the node's build supports.
     pub formats: Option<Formats>,
     /// Absent if the node is down or runs an older build.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -108,7 +107,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// What it is in the cluster, in a word.
+    /// The node's role in the cluster, in one word.
     pub fn role(&self) -> &'static str {
         match (self.alive, self.controller) {
             (false, _) => "down",

@@ -1,4 +1,4 @@
-//! `flotilla operation ls|watch|pause|resume|cancel`: long work that goes on in the cluster, whoever began it.
+//! `flotilla operation ls|watch|pause|resume|cancel`: the cluster's long-running operations, such as a rebalance.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -15,11 +15,10 @@ use super::{Admin, Output, get, post};
 
 /// The polling interval.
 const LOOK: Duration = Duration::from_millis(300);
-/// A node that does not answer is asked again so many times: another may be about to lead.
+/// How often `watch` retries a failed poll, since an election may be under way.
 const TRIES: u32 = 20;
 const BAR: &str = "{prefix} [{bar:12}] {pos}/{len} {elapsed}  {wide_msg}";
 
-/// Which node to ask, and what.
 #[derive(Debug, Args)]
 pub struct Options {
     #[command(flatten)]
@@ -32,38 +31,38 @@ pub struct Options {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Those that go on, the last that have ended, and moves begun by Kafka's tools
+    /// List running and recent operations, and reassignments started by Kafka's tools
     #[command(after_help = "Examples:\n  flotilla operation ls")]
     Ls,
-    /// Each move of one
+    /// Show an operation with its partition moves
     #[command(after_help = "Examples:\n  flotilla operation describe 3")]
     Describe {
-        /// Its number
+        /// Operation id
         id: u64,
     },
-    /// Follow one to its end; exit code 1 if it ends otherwise than finished
+    /// Show progress until an operation ends; exit code 1 unless it finishes successfully
     #[command(alias = "wait")]
     #[command(after_help = "Examples:\n  flotilla operation watch 3")]
     Watch {
-        /// Its number
+        /// Operation id
         id: u64,
     },
-    /// Begin nothing new
+    /// Pause an operation: it starts no new moves
     #[command(after_help = "Examples:\n  flotilla operation pause 3")]
     Pause {
-        /// Its number
+        /// Operation id
         id: u64,
     },
-    /// Go on
+    /// Resume a paused operation
     #[command(after_help = "Examples:\n  flotilla operation resume 3")]
     Resume {
-        /// Its number
+        /// Operation id
         id: u64,
     },
-    /// End one; what is being copied goes back
+    /// Cancel an operation; moves that are still copying are rolled back
     #[command(after_help = "Examples:\n  flotilla operation cancel 3")]
     Cancel {
-        /// Its number
+        /// Operation id
         id: u64,
     },
 }
@@ -73,12 +72,12 @@ enum Verb {
 pub struct Operation {
     pub id: u64,
     pub kind: String,
-    /// The node that it is about.
+    /// The node that the operation concerns.
     pub node: Option<u32>,
     pub state: String,
-    /// When it was begun, ms since 1970.
+    /// Start time, in ms since 1970.
     pub started_ms: i64,
-    /// When it changed last, ms since 1970.
+    /// Time of the last change, in ms since 1970.
     pub changed_ms: i64,
     /// Units of work in all.
     pub total: u32,
@@ -88,7 +87,7 @@ pub struct Operation {
     pub bytes: u64,
     /// Bytes copied.
     pub bytes_done: u64,
-    /// What it waits for, or how it ended.
+    /// What the operation waits for, or how it ended.
     pub note: String,
     #[serde(default)]
     pub moves: Vec<Move>,

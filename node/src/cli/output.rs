@@ -6,7 +6,6 @@ use serde::Serialize;
 
 pub use crate::config::units::rounded_bytes as bytes;
 
-/// How a command prints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Format {
     /// Columns
@@ -15,10 +14,9 @@ pub enum Format {
     Json,
 }
 
-/// How to print.
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub struct Output {
-    /// How to print
+    /// Output format
     #[arg(long, short = 'o', value_enum, default_value_t = Format::Table, global = true)]
     pub output: Format,
 }
@@ -46,7 +44,7 @@ pub fn table<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> String {
     table_without(head, rows, &[])
 }
 
-/// The same without the columns that have these headings.
+/// Like [`table`], without the columns whose headings are in `left_out`.
 pub fn table_without<const N: usize>(head: [&str; N], rows: &[[String; N]], left_out: &[&str]) -> String {
     let shown: Vec<usize> = (0..N).filter(|column| !left_out.contains(&head[*column])).collect();
     let width = |column: usize| {

@@ -1,4 +1,4 @@
-//! `flotilla partition describe|move`: what each replica of a partition holds on its disk, and what keeps it there; and where they are.
+//! `flotilla partition describe|move`: shows what each replica keeps on disk and why, and moves replicas between nodes.
 
 use std::process::ExitCode;
 
@@ -12,7 +12,6 @@ use super::operation::{self, Begun};
 use super::output::{Format, print};
 use super::{Admin, Output, get, post, segment, terminal};
 
-/// Which node to ask, and what.
 #[derive(Debug, Args)]
 pub struct Options {
     #[command(flatten)]
@@ -28,23 +27,23 @@ enum Verb {
     /// Move the replicas of a partition to other nodes
     #[command(after_help = "Examples:\n  flotilla partition move orders 0 --to 4,2,1 --watch")]
     Move {
-        /// Its topic
+        /// Topic name
         topic: String,
-        /// Its number
+        /// Partition number
         partition: u32,
-        /// Nodes, with commas, the preferred leader first
+        /// Node ids, comma-separated, the preferred leader first
         #[arg(long, value_delimiter = ',', required = true)]
         to: Vec<u32>,
-        /// Follow it to its end
+        /// Show progress until the move ends
         #[arg(long, short)]
         watch: bool,
     },
-    /// Bytes on disk, log start and what holds the bytes, of every replica
+    /// Show each replica's offsets, size on disk and what pins its log
     #[command(after_help = "Examples:\n  flotilla partition describe orders 0")]
     Describe {
-        /// Its topic
+        /// Topic name
         topic: String,
-        /// Its number; all of the topic if none is given
+        /// Partition number [default: all partitions]
         partition: Option<u32>,
     },
 }
@@ -55,7 +54,7 @@ pub struct Replica {
     pub topic: String,
     pub partition: u32,
     pub node: u32,
-    /// What it is to its group.
+    /// The replica's role in its Raft group.
     pub role: String,
     /// Bytes of its log on disk.
     pub bytes: u64,
@@ -71,11 +70,10 @@ pub struct Replica {
     pub checkpoint: Option<u64>,
     /// Bytes that its records need.
     pub retained_bytes: u64,
-    /// What holds the bytes.
+    /// What keeps the log from shrinking.
     pub pinned_by: String,
 }
 
-/// Runs it: to describe, asks one node who the others are, then each of them.
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let address = &options.admin.admin;
     let format = options.output.output;

@@ -12,7 +12,6 @@ use super::queue::shown;
 use super::{Admin, Output, delete, get, post, segment};
 use crate::queues::{PolicyDeclaration, PolicyReport};
 
-/// Which node to ask, and what about policies.
 #[derive(Debug, Args)]
 pub struct Options {
     #[command(flatten)]
@@ -28,20 +27,20 @@ pub struct Options {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// All policies of the virtual host
+    /// List the policies of the virtual host
     #[command(after_help = "Examples:\n  flotilla policy ls")]
     Ls,
-    /// Make a policy, or change it
+    /// Create or update a policy
     #[command(aliases = ["create", "add", "declare"], after_help = "Examples:\n  flotilla policy set short '^jobs' message-ttl=1h max-length=10000")]
     Set {
-        /// Its name
+        /// Policy name
         name: String,
-        /// The regular expression that a queue's name has to match somewhere
+        /// Regular expression for queue names; matches anywhere in the name
         pattern: String,
-        /// What it sets, such as message-ttl=1h or max-length=10000
+        /// Policy definition, such as message-ttl=1h or max-length=10000
         #[arg(required = true, value_name = "KEY=VALUE", value_parser = argument)]
         definition: Vec<(String, String)>,
-        /// Of all that match the highest is the queue's
+        /// Priority; the highest among the matching policies applies
         #[arg(long, default_value_t, allow_hyphen_values = true)]
         priority: i32,
         /// all, exchanges, queues, classic_queues, quorum_queues or streams
@@ -51,7 +50,7 @@ enum Verb {
     /// Delete a policy
     #[command(after_help = "Examples:\n  flotilla policy delete short")]
     Delete {
-        /// Its name
+        /// Policy name
         name: String,
     },
 }

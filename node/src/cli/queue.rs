@@ -15,7 +15,6 @@ use super::output::{Format, pairs, print, table};
 use super::{Admin, Output, delete, get, post, segment};
 use crate::queues::{BindingReport, DestinationKind, QueueCounts, QueueReport, QueueStanding, QueueTraffic, Values};
 
-/// Which node to ask, and what about queues.
 #[derive(Debug, Args)]
 pub struct Options {
     #[command(flatten)]
@@ -29,7 +28,7 @@ pub struct Options {
     verb: Verb,
 }
 
-/// Whom to ask, how to print, and which virtual host is meant.
+/// The admin address, output format and virtual host of a command.
 #[derive(Clone, Copy)]
 struct At<'a> {
     address: &'a str,
@@ -39,24 +38,24 @@ struct At<'a> {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// All queues, with their messages and consumers
+    /// List queues with their message and consumer counts
     #[command(after_help = "Examples:\n  flotilla queue ls --vhost shop")]
     Ls,
-    /// Messages, arguments, topic, leader and bindings
+    /// Show a queue's message counts, arguments, topic, leader and bindings
     #[command(after_help = "Examples:\n  flotilla queue describe jobs")]
     Describe {
-        /// Its name
+        /// Queue name
         name: String,
     },
-    /// Declare a queue, or make one of a topic with one partition
+    /// Declare a queue, or turn a topic with one partition into a queue
     #[command(after_help = "Examples:\n  flotilla queue declare jobs -a x-message-ttl=1h -a x-max-length-bytes=10MB")]
     Declare {
-        /// Its name
+        /// Queue name
         name: String,
         /// Not durable
         #[arg(long)]
         transient: bool,
-        /// Deleted with its last consumer
+        /// Delete the queue when its last consumer leaves
         #[arg(long)]
         auto_delete: bool,
         /// Arguments such as x-message-ttl=1h
@@ -69,19 +68,19 @@ enum Verb {
     /// Remove a binding of a queue
     #[command(after_help = "Examples:\n  flotilla queue unbind amq.topic jobs --key 'order.*'")]
     Unbind(Binding),
-    /// Look at messages without taking them
+    /// Show messages without consuming them
     #[command(after_help = "Examples:\n  flotilla queue peek jobs --from 100 -n 20 --body")]
     Peek(operate::Peek),
-    /// Forget the messages that no consumer has
+    /// Delete all messages that are not awaiting acknowledgement
     #[command(after_help = "Examples:\n  flotilla queue purge jobs")]
     Purge {
-        /// Its name
+        /// Queue name
         name: String,
     },
-    /// Send dead letters back to where they died, or to another queue
+    /// Move dead letters back to their original queues, or to another queue
     #[command(after_help = "Examples:\n  flotilla queue redrive failed --limit 500")]
     Redrive(operate::Redrive),
-    /// Deliver again from an offset or a time, or skip to it
+    /// Rewind or skip a queue to an offset or a time
     #[command(
         alias = "reset",
         after_help = "Examples:
@@ -92,17 +91,16 @@ enum Verb {
     /// Delete a queue with its messages and bindings
     #[command(after_help = "Examples:\n  flotilla queue delete jobs")]
     Delete {
-        /// Its name
+        /// Queue name
         name: String,
     },
 }
 
-/// One binding.
 #[derive(Debug, Args)]
 struct Binding {
-    /// The exchange that messages come from
+    /// Source exchange
     source: String,
-    /// Where they go
+    /// Destination queue or exchange
     destination: String,
     /// Binding key
     #[arg(long, short, alias = "routing-key", default_value = "")]

@@ -9,7 +9,6 @@ use super::leader::transfer;
 use super::output::{Format, list, print, table};
 use super::{Admin, Output, get, terminal};
 
-/// Which node to ask, and what.
 #[derive(Debug, Args)]
 pub struct Options {
     #[command(flatten)]
@@ -22,16 +21,16 @@ pub struct Options {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// All groups with a replica on the node
+    /// List the Raft groups with a replica on the node
     #[command(after_help = "Examples:\n  flotilla raft ls --admin node2:9640")]
     Ls,
-    /// How far the members of the controller's group are
+    /// Show the members of the controller quorum and their lag
     #[command(after_help = "Examples:\n  flotilla raft quorum")]
     Quorum,
-    /// Hand the controller over to another of its voters
+    /// Transfer the controller's leadership to another voter
     #[command(after_help = "Examples:\n  flotilla raft transfer --to 2")]
     Transfer {
-        /// Its node
+        /// Node id of the new leader
         #[arg(long)]
         to: u32,
     },
@@ -47,7 +46,7 @@ pub struct Group {
     pub leader: Option<u32>,
     /// Raft term, which is the leader epoch.
     pub term: u64,
-    /// What this replica is.
+    /// This replica's role in the group.
     pub role: String,
     /// Idle, without heartbeats of its own.
     #[serde(default)]

@@ -1,4 +1,4 @@
-//! `flotilla rebalance plan|apply|status`: level what nodes carry.
+//! `flotilla rebalance plan|apply|status`: balances replicas and leaders across nodes.
 
 use std::process::ExitCode;
 
@@ -10,7 +10,6 @@ use super::operation::{self, Begun, Move, Operation};
 use super::output::{bytes, counted, print, table};
 use super::{Admin, Output, get, post};
 
-/// Which node to ask, and what.
 #[derive(Debug, Args)]
 pub struct Options {
     #[command(flatten)]
@@ -23,29 +22,29 @@ pub struct Options {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Show what would move, what would not and why, and what nodes carry before and after
+    /// Show what would move, what would not and why, and each node's load before and after
     #[command(after_help = "Examples:\n  flotilla rebalance plan")]
     Plan {
-        /// Only who leads: no byte is copied
+        /// Balance leaders only; no data is copied
         #[arg(long)]
         leaders: bool,
     },
-    /// Plan anew and begin
+    /// Compute a new plan and start it
     #[command(after_help = "Examples:
   flotilla rebalance apply --watch
   flotilla rebalance apply --leaders")]
     Apply {
-        /// Only who leads: no byte is copied
+        /// Balance leaders only; no data is copied
         #[arg(long)]
         leaders: bool,
         /// Only show the plan
         #[arg(long)]
         dry_run: bool,
-        /// Follow it to its end
+        /// Show progress until the rebalance ends
         #[arg(long, short)]
         watch: bool,
     },
-    /// The rebalances that go on
+    /// List running rebalances
     #[command(after_help = "Examples:\n  flotilla rebalance status")]
     Status,
 }
@@ -56,7 +55,7 @@ pub struct Plan {
     bytes: u64,
     moves: Vec<Move>,
     stays: Vec<Stay>,
-    /// What nodes carry.
+    /// The load of each node.
     pub nodes: Vec<Load>,
 }
 

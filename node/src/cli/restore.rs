@@ -24,13 +24,13 @@ pub struct Options {
     /// Where to put the data folders node-1, node-2 and so on
     #[arg(required_unless_present = "dry_run")]
     into: Option<PathBuf>,
-    /// The size of the new cluster [default: that of the copied one]
+    /// Number of nodes in the new cluster [default: as in the backup]
     #[arg(long, value_parser = value_parser!(u32).range(1..=limits::NODES_MAX as i64))]
     nodes: Option<u32>,
     /// Write only this node's folder; give all machines the same --cluster-id
     #[arg(long, requires = "cluster_id")]
     node_id: Option<u32>,
-    /// An id that no cluster has had [default: a random one]
+    /// Id of the new cluster, never used before [default: random]
     #[arg(long)]
     cluster_id: Option<String>,
     /// Only verify the backup

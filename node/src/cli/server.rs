@@ -26,10 +26,10 @@ pub struct Options {
     /// Configuration file (TOML)
     #[arg(long, short = 'c')]
     config: Option<PathBuf>,
-    /// This node's number, 1 or more, unique in the cluster
+    /// Node id, 1 or more, unique in the cluster
     #[arg(long)]
     node_id: Option<String>,
-    /// Folder that holds everything this node keeps
+    /// Data folder
     #[arg(long)]
     data: Option<String>,
     /// Kafka listener
@@ -41,13 +41,13 @@ pub struct Options {
     /// HTTP listener
     #[arg(long, value_name = "ADDR")]
     admin: Option<String>,
-    /// AMQP listener; empty: none
+    /// AMQP listener; an empty value disables it
     #[arg(long, value_name = "ADDR")]
     amqp: Option<String>,
-    /// Peer addresses to find the cluster through, with commas
+    /// Peer addresses for finding the cluster, comma-separated
     #[arg(long)]
     seeds: Option<String>,
-    /// Founders of a new cluster
+    /// Number of nodes that form a new cluster
     #[arg(long, value_name = "N")]
     bootstrap_expect: Option<String>,
     /// Allow public addresses although clients are not authenticated
@@ -59,7 +59,7 @@ pub struct Options {
     /// Any other setting
     #[arg(long, value_name = "KEY=VALUE")]
     set: Vec<String>,
-    /// Print the effective configuration with the source of each value, and end
+    /// Print the effective configuration with the source of each value, and exit
     #[arg(long)]
     print_config: bool,
     /// Stop when standard input ends: the parent holds the other end
@@ -95,7 +95,7 @@ impl Options {
     }
 }
 
-/// Loads, then runs until told to stop.
+/// Loads the configuration, then runs the node until it is stopped.
 pub fn run(options: Options) -> anyhow::Result<ExitCode> {
     let loaded: Loaded = load(&options.sources()?)?;
     if options.print_config {
@@ -120,7 +120,7 @@ pub fn run(options: Options) -> anyhow::Result<ExitCode> {
         result
     });
     runtime.shutdown_background();
-    // After these errors the store was never opened here: its lock is another process's.
+    // After these errors the store was never opened here: another process holds its lock.
     let never_opened = matches!(result, Err(Error::Bind { .. } | Error::Storage(storage::Error::Locked(_))));
     if !never_opened && !Rocks::wait_closed(&data) {
         tracing::warn!("the store is still open at the end of the process");

@@ -32,7 +32,7 @@ pub fn table<const N: usize>(head: [&str; N], rows: &[[String; N]], optional: &[
     (0..optional.len()).map(without).find(|text| fits(text, width)).unwrap_or_else(|| without(optional.len()))
 }
 
-/// Breaks long lines between words. The rest of a line stands below its last column; a word that is too long stays whole.
+/// Breaks long lines between words, and indents the rest to the line's last column. An overlong word stays whole.
 pub fn wrap(text: &str, width: usize) -> String {
     let mut wrapped = String::new();
     for line in text.lines() {

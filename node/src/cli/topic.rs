@@ -17,12 +17,11 @@ use super::output::{Format, list, print, table};
 use super::quantity::kafka_settings;
 use crate::client::{Client, ConfigChange, ConfigEntry, Error};
 
-/// Which cluster, and what to do.
 #[derive(Debug, Args)]
 pub struct Options {
     #[command(flatten)]
     bootstrap: Bootstrap,
-    /// How to print
+    /// Output format
     #[arg(long, short, default_value = "table", value_parser = flag_o::Parser, allow_negative_numbers = true, global = true)]
     output: Vec<flag_o::Value>,
     #[command(subcommand)]
@@ -31,10 +30,10 @@ pub struct Options {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// All topics
+    /// List topics
     #[command(after_help = "Examples:\n  flotilla topic ls --all")]
     Ls {
-        /// Internal ones too
+        /// Include internal topics
         #[arg(long)]
         all: bool,
     },
@@ -43,22 +42,22 @@ enum Verb {
   flotilla topic create orders -p 6 -r 3
   flotilla topic create logs -c retention.ms=7d -c retention.bytes=10GB")]
     Create {
-        /// Its name
+        /// Topic name
         name: String,
-        /// Partitions; -1 = the cluster's default
+        /// Number of partitions; -1 = the cluster's default
         #[arg(long, short, default_value_t = -1, allow_negative_numbers = true)]
         partitions: i32,
-        /// Replicas; -1 = the cluster's default
+        /// Replication factor; -1 = the cluster's default
         #[arg(long, short, alias = "replication-factor", default_value_t = -1, allow_negative_numbers = true)]
         replication: i16,
-        /// Set a key; times and sizes may have units
+        /// Set a topic config; times and sizes may have units
         #[arg(long, short, alias = "set", value_name = "KEY=VALUE", value_parser = key_value)]
         config: Vec<(String, String)>,
     },
-    /// Partitions, leaders, replicas and configuration
+    /// Show a topic's partitions, leaders, replicas and configuration
     #[command(after_help = "Examples:\n  flotilla topic describe orders")]
     Describe {
-        /// Its name
+        /// Topic name
         name: String,
     },
     /// Change configuration, partitions or replicas
@@ -69,7 +68,7 @@ enum Verb {
     /// Delete topics and their records
     #[command(after_help = "Examples:\n  flotilla topic rm orders logs")]
     Rm {
-        /// Their names
+        /// Topic names
         #[arg(required = true)]
         names: Vec<String>,
     },
@@ -81,18 +80,18 @@ enum Verb {
 
 #[derive(Debug, Args)]
 struct Alter {
-    /// Its name
+    /// Topic name
     name: String,
-    /// Set a key; times and sizes may have units
+    /// Set a topic config; times and sizes may have units
     #[arg(long, short = 'c', alias = "config", value_name = "KEY=VALUE", value_parser = key_value)]
     set: Vec<(String, String)>,
-    /// Back to the default
+    /// Reset a topic config to its default
     #[arg(long, value_name = "KEY")]
     unset: Vec<String>,
-    /// New number of partitions, more than now
+    /// New number of partitions; can only grow
     #[arg(long, short)]
     partitions: Option<i32>,
-    /// New number of replicas of each partition
+    /// New replication factor
     #[arg(long, short, alias = "replication-factor", value_parser = clap::value_parser!(u16).range(1..))]
     replication: Option<u16>,
     /// Wait until the replicas have changed

@@ -1,4 +1,4 @@
-//! `flotilla vhost ...`: virtual hosts, which keep the queues and exchanges of one use apart from those of another.
+//! `flotilla vhost ...`: virtual hosts, which are separate namespaces for queues and exchanges.
 
 use std::process::ExitCode;
 
@@ -9,7 +9,6 @@ use super::output::{print, table};
 use super::{Admin, Output, delete, get, post, segment};
 use crate::queues::VhostReport;
 
-/// Which node to ask, and what about virtual hosts.
 #[derive(Debug, Args)]
 pub struct Options {
     #[command(flatten)]
@@ -22,19 +21,19 @@ pub struct Options {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// All virtual hosts
+    /// List virtual hosts
     #[command(after_help = "Examples:\n  flotilla vhost ls")]
     Ls,
-    /// Make a virtual host
+    /// Create a virtual host
     #[command(after_help = "Examples:\n  flotilla vhost add shop")]
     Add {
-        /// Its name
+        /// Virtual host name
         name: String,
     },
-    /// Delete a virtual host with its queues, their messages, and its exchanges; its connections end
+    /// Delete a virtual host with its queues, messages and exchanges, and close its connections
     #[command(after_help = "Examples:\n  flotilla vhost delete shop")]
     Delete {
-        /// Its name
+        /// Virtual host name
         name: String,
     },
 }

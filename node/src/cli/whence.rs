@@ -19,7 +19,7 @@ const EXPECTED: &str = "earliest, latest, an offset, -5 for the last five record
 pub enum Whence {
     /// An end, an offset or a time.
     At(Start),
-    /// So many records before the end of each partition.
+    /// This many records before the end of each partition.
     Last(u32),
 }
 
@@ -46,7 +46,7 @@ impl Whence {
         }
     }
 
-    /// The end of a refusal, for an offset that looks like a time.
+    /// A hint to append to an error, for an offset that looks like a time.
     pub fn hint(self) -> String {
         match self {
             Self::At(Start::Offset(number)) if number >= SECONDS.start => since_1970(number)

@@ -26,7 +26,7 @@ const FRAME_BYTES_MAX: usize = 256 << 20;
 /// Offered versions by API key.
 pub type Versions = BTreeMap<i16, (i16, i16)>;
 
-/// Answers awaited; `None` once the connection is gone.
+/// The requests in flight; `None` once the connection is gone.
 type Pipeline = Mutex<Option<VecDeque<(i32, oneshot::Sender<Bytes>)>>>;
 
 /// A connection; share it as `Arc`.

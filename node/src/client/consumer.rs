@@ -48,7 +48,7 @@ pub struct Fetched {
 }
 
 impl Fetched {
-    /// The records from `position` on; moves it behind the last one.
+    /// The records from `position` on; advances `position` past the last one.
     pub fn records(&self, position: &mut Position) -> Result<Vec<Record>, Error> {
         let mut records = Vec::new();
         for batch in read_batches(self.batches.clone()) {
@@ -90,7 +90,7 @@ impl Client {
         Ok(answer.offset)
     }
 
-    /// The same, through elections. An offset outside the log becomes the nearer end.
+    /// Like [`Self::offset`], but retries through elections. An offset outside the log becomes the nearer end.
     pub async fn await_offset(&self, topic: &str, partition: i32, start: Start) -> Result<i64, Error> {
         let mut backoff = Backoff::new(PATIENCE * 2);
         let mut find = async |start| loop {
@@ -108,8 +108,8 @@ impl Client {
         }
     }
 
-    /// One fetch of all positions that the leader of the first one leads; waits up to `wait` for a byte to come.
-    /// The positions must be of one topic. Partitions with a leader elsewhere are left out and their leader forgotten.
+    /// Sends one Fetch to the leader of the first position, and waits up to `wait` for data. The positions must be of
+    /// one topic. Partitions that are led elsewhere are left out, and their cached leader is forgotten.
     pub async fn fetch(&self, positions: &[Position], wait: Duration) -> Result<Vec<Fetched>, Error> {
         let Some(first) = positions.first() else { return Ok(Vec::new()) };
         let link = self.leader(&first.topic, first.partition).await?;

@@ -5,11 +5,10 @@ use wire::kafka::ErrorCode;
 /// One failed request.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Nobody listens, or the name does not resolve.
+    /// The connection was refused, or the name does not resolve.
     #[error("cannot connect to {address}: {cause} (is a node running?)")]
     Connect {
         address: String,
-        /// What the system said.
         cause: std::io::Error,
     },
     /// The connection ended before the answer came.
@@ -18,7 +17,7 @@ pub enum Error {
     /// Bytes that are not the protocol, or a request that cannot be encoded.
     #[error("protocol: {0}")]
     Wire(#[from] wire::Error),
-    /// The server speaks no version of the request that we do.
+    /// Client and server have no version of the request in common.
     #[error("the server does not offer {0}")]
     Unsupported(&'static str),
     /// The server refused.
@@ -26,13 +25,11 @@ pub enum Error {
     Code {
         /// Kafka's code.
         code: ErrorCode,
-        /// Its explanation, if it gave one.
+        /// The server's error message, if any.
         message: Option<String>,
     },
-    /// No answer in time.
     #[error("no answer in time")]
     Timeout,
-    /// A partition has no leader now.
     #[error("a partition has no leader")]
     NoLeader,
     /// The topic does not exist.
@@ -52,12 +49,12 @@ impl Error {
         (code != ErrorCode::None).then_some(Self::Code { code, message: None })
     }
 
-    /// The same for a code as it stands on the wire.
+    /// Checks an error code from the wire.
     pub fn check(code: i16) -> Result<(), Self> {
         Self::check_with(code, None)
     }
 
-    /// The same, with the server's words.
+    /// Like [`Self::check`], with the server's error message.
     pub fn check_with(code: i16, message: Option<&str>) -> Result<(), Self> {
         let code = ErrorCode::from_i16(code).unwrap_or(ErrorCode::UnknownServerError);
         if code == ErrorCode::None { Ok(()) } else { Err(Self::Code { code, message: message.map(str::to_owned) }) }

@@ -39,7 +39,7 @@ impl Client {
         }
     }
 
-    /// Asks the coordinator of a group, again if it cannot answer yet, is none any more, or dies.
+    /// Sends a request to a group's coordinator, and retries if the coordinator is loading, has moved or dies.
     pub(super) async fn ask_coordinator<Q: RequestBody, T>(
         &self,
         group: &str,
@@ -141,7 +141,7 @@ impl Client {
         self.ask_coordinator(group, &request, read).await
     }
 
-    /// Offsets are committed by topic ids from some version on.
+    /// Newer versions of OffsetCommit name a topic by its id.
     pub(super) async fn topic_id(&self, topic: &str) -> Result<Uuid, Error> {
         let answer = self.metadata(Some(&[topic]), false).await?;
         let answer = answer.topics.into_iter().next().ok_or_else(|| Error::UnknownTopic(topic.to_owned()))?;
@@ -150,7 +150,7 @@ impl Client {
     }
 }
 
-/// A commit that comes from no member.
+/// An OffsetCommit request without a member id or generation.
 pub(super) fn commit_request(group: &str, topic: &str, topic_id: Uuid, offsets: &Offsets) -> OffsetCommitRequest {
     let partition = |(index, offset): (&i32, &i64)| OffsetCommitRequestPartition {
         partition_index: *index,

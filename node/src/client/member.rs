@@ -88,7 +88,7 @@ impl Member {
         self.client.ask_coordinator(&self.group, &request, read).await
     }
 
-    /// Where to go on in the member's partitions: at the group's commit, else at `starts`, and within the records that exist.
+    /// Where to resume each assigned partition: at the committed offset, else at `starts`, clamped to the log.
     pub async fn resume(&mut self, starts: &Offsets) -> Result<Offsets, Error> {
         self.committed = self.client.committed(&self.group, &self.topic, &self.assigned).await?;
         let mut positions = Offsets::new();

@@ -1,5 +1,5 @@
 //! Produces record batches. Owns the producer id and the next sequence of each partition.
-//! Invariant: one batch of one partition in flight at a time, sent again with its sequence until it is answered, so that it is written once.
+//! Invariant: each partition has at most one batch in flight. A retry keeps its sequence, so a batch is written once.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -96,7 +96,7 @@ impl Loaded {
         self.origin.get(key).cloned().unwrap_or(Source::Default)
     }
 
-    /// The effective configuration as TOML, each setting below what it means, with its source; loading the text again gives the same values.
+    /// The effective configuration as TOML, with each setting's help and source. Loading it gives the same values.
     pub fn print(&self) -> String {
         let width =
             KEYS.iter().map(|key| key.name.len() + (key.show)(&self.settings).len() + 3).max().unwrap_or(0).min(64);

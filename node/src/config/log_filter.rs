@@ -3,7 +3,7 @@
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
 
-/// What holds where the filter says nothing. openraft logs every step of every group at `info`. `raft_inner` and the
+/// The defaults under the user's filter. openraft logs every step of every group at `info`. `raft_inner` and the
 /// heartbeat worker log an error whenever they meet a stopping group, as at the deletion of a queue.
 const BASE: &str = "warn,openraft=error,openraft::raft::raft_inner=off,openraft::core::heartbeat::worker=off";
 /// The crates that log.

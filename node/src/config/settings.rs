@@ -1,4 +1,4 @@
-//! What a server process is told: the node's `Config`, and what concerns the process only (log lines, threads).
+//! The settings of a server process: the node's `Config`, and what concerns only the process (logging, threads).
 //! Owns the defaults of a node started without any configuration.
 
 use std::net::{Ipv4Addr, SocketAddr};
@@ -13,7 +13,7 @@ pub struct Settings {
     pub node: Config,
     /// How log lines look.
     pub log_format: LogFormat,
-    /// Which log lines there are: `info`, `info,raft=debug`; the variable RUST_LOG wins.
+    /// The log filter, such as `info` or `info,raft=debug`; the variable RUST_LOG wins.
     pub log_level: String,
     /// Worker threads of the async runtime.
     pub workers: u32,

@@ -1,4 +1,4 @@
-//! Who may log in with a name and a password. Passwords are never shown: not by `--print-config`, not in an error, not by `Debug`.
+//! The users and their passwords. Passwords are never shown: not by `--print-config`, in an error, or by `Debug`.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use subtle::ConstantTimeEq;
 use super::Secret;
 use super::units::{Raw, Setting};
 
-/// Name and password of the one user there is while no other is named; from this machine only.
+/// Name and password of the default user, who exists only if no user is configured, and only on loopback.
 const GUEST: &str = "guest";
 
 /// Users by name; none named: `guest` with the password `guest`, from loopback only.
@@ -22,7 +22,7 @@ struct User {
 }
 
 impl Users {
-    /// Whether none is named, so that there is only `guest`.
+    /// Whether no user is configured, so that only `guest` exists.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -33,7 +33,7 @@ impl Users {
             && self.0.iter().all(|user| other.admits(user.name.as_bytes(), user.password.bytes(), false))
     }
 
-    /// Whether this is a user's name with the right password. How long it takes does not tell how much of a password is right.
+    /// Whether the name and password are valid. The time taken does not reveal how much of a password is right.
     pub fn admits(&self, name: &[u8], password: &[u8], is_loopback: bool) -> bool {
         if self.is_empty() {
             return is_loopback && name == GUEST.as_bytes() && is_equal(password, GUEST.as_bytes());

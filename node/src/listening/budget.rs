@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
-/// Frames up to here draw on their own share: metadata, heartbeats, small produces.
+/// Frames up to this size draw on their own share: metadata, heartbeats, small produces.
 const SMALL_BYTES: usize = 64 << 10;
 /// One permit stands for this many bytes, so that any budget fits the semaphore's u32 requests.
 const UNIT_BYTES: usize = 1 << 10;

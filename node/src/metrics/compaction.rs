@@ -21,7 +21,7 @@ pub struct Compaction {
 }
 
 impl Compaction {
-    /// A pass is over.
+    /// Records a completed pass.
     pub fn finished(&self, moved: u64, freed: u64, now_ms: i64) {
         self.passes.inc();
         self.moved_bytes.inc_by(moved);
@@ -29,7 +29,7 @@ impl Compaction {
         self.last_pass.set(now_ms / 1_000);
     }
 
-    /// Passes that came to their end.
+    /// The number of completed passes.
     pub fn passes(&self) -> u64 {
         self.passes.get()
     }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 /// The peer format of the first release, which every build speaks.
 pub const BASELINE: u16 = 14;
-/// The format of the hello by which builds tell each other what they speak. Later builds say hello in it, too.
+/// The format of the hello in which builds exchange their supported formats. Later builds use it for hellos, too.
 pub const HELLO: u16 = 15;
 /// The first peer format in which a node can be asked for its state.
 pub const NODE_STATE: u16 = 16;

@@ -1,4 +1,4 @@
-//! `flotilla cluster config`: the settings that the cluster keeps itself; what nodes need to start stands in their config files.
+//! `flotilla cluster config`: the settings that the cluster stores. Startup settings are in each node's config file.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -11,17 +11,16 @@ use crate::cli::quantity::kafka_settings;
 use crate::cli::{get, post};
 use crate::cluster::{Setting, SettingChanged, SettingsChange, unknown_setting};
 
-/// What to do with settings.
 #[derive(Debug, Subcommand)]
 pub enum Verb {
-    /// Settings with their values; of one with what it does
+    /// List the settings, or show one with its description
     #[command(aliases = ["ls", "list", "describe", "show"])]
     #[command(after_help = "Examples:\n  flotilla cluster config get num.partitions")]
     Get {
-        /// Only this one
+        /// Setting name
         key: Option<String>,
     },
-    /// Change settings, all of them or none
+    /// Change settings atomically
     #[command(after_help = "Examples:\n  flotilla cluster config set log.retention.ms=86400000 --dry-run")]
     Set {
         /// Keys with their new values
@@ -30,28 +29,28 @@ pub enum Verb {
         #[command(flatten)]
         how: How,
     },
-    /// Take settings back to their defaults
+    /// Reset settings to their defaults
     #[command(aliases = ["rm", "delete"])]
     #[command(after_help = "Examples:\n  flotilla cluster config unset log.retention.ms")]
     Unset {
-        /// Which
+        /// Setting names
         #[arg(required = true)]
         keys: Vec<String>,
         #[command(flatten)]
         how: How,
     },
-    /// Settings that are not the defaults, and those of single nodes
+    /// List the settings that override a default, cluster-wide or on a node
     #[command(after_help = "Examples:\n  flotilla cluster config diff")]
     Diff,
-    /// The last changes of settings, of topics too
+    /// List recent changes to cluster and topic settings
     #[command(after_help = "Examples:\n  flotilla cluster config history")]
     History,
 }
 
-/// Where, and whether at all.
+/// The options that `set` and `unset` share.
 #[derive(Debug, Args)]
 pub struct How {
-    /// On this node alone
+    /// Apply to this node only
     #[arg(long)]
     node: Option<u32>,
     /// Only check, and show what would change

@@ -1,5 +1,5 @@
-//! `flotilla cluster features`: what all nodes and clients must agree on, and is therefore switched at once. After an upgrade of all
-//! nodes `finalize` raises it to what they can do; until then the older version can come back.
+//! `flotilla cluster features`: levels that all nodes and clients must agree on, so they change cluster-wide.
+//! After an upgrade, `finalize` raises them to the highest supported; until then a downgrade is possible.
 
 use std::process::ExitCode;
 
@@ -9,13 +9,12 @@ use crate::cli::output::{Format, print, table};
 use crate::cli::{get, post};
 use crate::cluster::{FeatureChange, FeatureReport};
 
-/// What to do with features.
 #[derive(Debug, Subcommand)]
 pub enum Verb {
-    /// All, with the levels that there are
+    /// List features with their current and supported levels
     #[command(after_help = "Examples:\n  flotilla cluster features ls")]
     Ls,
-    /// Set levels, higher or lower; 0 is off
+    /// Raise or lower feature levels; 0 disables a feature
     #[command(after_help = "Examples:\n  flotilla cluster features set group.version=0")]
     Set {
         /// Features with their new levels
@@ -24,7 +23,7 @@ pub enum Verb {
         #[command(flatten)]
         how: How,
     },
-    /// Raise all to the highest level that the nodes can work at
+    /// Raise every feature to the highest level that the nodes support
     #[command(after_help = "Examples:\n  flotilla cluster features finalize --dry-run")]
     Finalize {
         #[command(flatten)]
@@ -32,10 +31,10 @@ pub enum Verb {
     },
 }
 
-/// Whether at all.
+/// The options that `set` and `finalize` share.
 #[derive(Debug, Args)]
 pub struct How {
-    /// Only check
+    /// Validate without changing anything
     #[arg(long)]
     dry_run: bool,
 }

@@ -1,5 +1,5 @@
 //! `flotilla cluster health`: asks one node for the list of nodes, then every node whether it serves.
-//! Invariant: what could not be asked is reported as unknown, never as absent.
+//! Invariant: the state of an unreachable node is reported as unknown, never as absent.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -26,7 +26,7 @@ struct Health {
     nodes_ready: Vec<u32>,
 }
 
-/// Asks until the cluster is healthy or `patience` is over, and says on standard error what it waits for.
+/// Polls until the cluster is healthy or `patience` runs out, and prints what is missing on standard error.
 pub async fn run(address: &str, patience: Duration, format: Format) -> anyhow::Result<ExitCode> {
     http::parse(address)?;
     let started = Instant::now();

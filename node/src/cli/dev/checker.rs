@@ -1,5 +1,5 @@
-//! The proof in the live view: writes numbered records with acks=all to a topic of its own, one task per partition, reads them
-//! back, and counts what was acknowledged and is not there. Owns nothing after it is dropped.
+//! The live view's check for data loss: writes numbered records with acks=all to its own topic, one task per partition,
+//! reads them back, and counts the acknowledged records that are missing. Its tasks end when it is dropped.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -33,7 +33,7 @@ struct Tally {
     lost: u64,
     longest_pause: Duration,
     trouble: Option<String>,
-    /// Nothing more is to be written.
+    /// Tells the writers to stop.
     ending: bool,
     /// Acknowledged and not read back yet: (partition, offset) -> number.
     open: BTreeMap<(i32, i64), u64>,
@@ -88,7 +88,7 @@ fn with<T>(tally: &Mutex<Tally>, f: impl FnOnce(&mut Tally) -> T) -> T {
     f(&mut tally.lock().unwrap_or_else(PoisonError::into_inner))
 }
 
-/// Reading has connections of its own: a fetch that waits would hold back the answers to produce requests behind it.
+/// Readers use their own connections: a waiting fetch would delay the produce responses behind it.
 async fn run(client: Client, bootstrap: String, tally: Arc<Mutex<Tally>>) -> Result<(), Error> {
     let reading = Client::new(&bootstrap);
     match client.create_topic(TOPIC, PARTITIONS, -1, &[]).await {

@@ -9,7 +9,6 @@ use anyhow::Context;
 use tokio::process::{Child as Process, Command};
 use tokio::sync::mpsc;
 
-/// What a running child can be told.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Order {
     Kill,
@@ -22,17 +21,16 @@ pub struct Child {
     orders: mpsc::UnboundedSender<Order>,
 }
 
-/// Told once, when the process is gone.
+/// Sent once, when the process has ended.
 pub struct Exit {
     pub id: u32,
-    /// Which process, since a node may have had several.
+    /// Identifies the process, since a node may have had several.
     pub pid: u32,
-    /// How it ended.
     pub status: std::io::Result<ExitStatus>,
 }
 
 impl Child {
-    /// Starts `flotilla server` with `arguments`; its end is told to `exits`.
+    /// Starts `flotilla server` with `arguments`; its exit is sent to `exits`.
     pub fn spawn(
         id: u32,
         arguments: &[String],
@@ -61,7 +59,7 @@ impl Child {
         self.orders.send(Order::Kill).ok();
     }
 
-    /// Asks it to stop by closing its pipe.
+    /// Stops the child cleanly by closing its pipe.
     pub fn stop(&self) {
         self.orders.send(Order::Stop).ok();
     }

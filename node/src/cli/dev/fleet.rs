@@ -1,5 +1,5 @@
-//! The cluster as a state machine: nodes that are up, down or on their way, and the events that tell of it.
-//! Owns the children. Invariant: every change of a node's state yields exactly one event; a child that dies unasked stays down.
+//! The cluster as a state machine: nodes that are up, down, starting or stopping, and the events that report changes.
+//! Owns the children. Invariant: each state change yields exactly one event; a child that dies by itself stays down.
 
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use super::child::{Child, Exit};
 use super::{Options, ready};
 use crate::client::Client;
 
-/// A node that does not stop when asked is killed after so long.
+/// How long a node may take to stop before it is killed.
 const STOP_PATIENCE: Duration = Duration::from_secs(15);
 
 /// A node as the events name it.
@@ -38,7 +38,6 @@ pub struct Member {
 pub enum Event {
     /// All nodes serve and a record went through.
     Ready {
-        /// All nodes.
         nodes: Vec<Member>,
     },
     /// Killed as asked.
@@ -60,11 +59,11 @@ pub enum Event {
         signal: Option<i32>,
         log: PathBuf,
     },
-    /// A command that cannot be followed.
+    /// A command that cannot be carried out.
     Refused { command: String, reason: String },
 }
 
-/// What can be asked.
+/// A command from the user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
     /// SIGKILL a node.
@@ -84,7 +83,7 @@ pub enum State {
     Starting,
     /// Serving.
     Up,
-    /// SIGKILL is on its way.
+    /// SIGKILL was sent; the exit is pending.
     Killing,
     /// Asked to stop, then started again.
     Cycling,
@@ -105,7 +104,6 @@ enum News {
     Ready { id: u32, pid: u32 },
 }
 
-/// The cluster.
 pub struct Fleet {
     options: Options,
     home: PathBuf,
@@ -134,7 +132,6 @@ impl Fleet {
         Ok(fleet)
     }
 
-    /// All nodes.
     pub fn members(&self) -> Vec<Member> {
         self.nodes.iter().map(|node| node.member.clone()).collect()
     }
@@ -176,7 +173,7 @@ impl Fleet {
         Ok(Event::Ready { nodes: self.members() })
     }
 
-    /// Starts one more node, which joins the others, and waits until it serves.
+    /// Starts one more node, which joins the cluster, and waits until it serves.
     pub async fn join(&mut self) -> anyhow::Result<()> {
         let number = u16::try_from(self.nodes.len())? + 1;
         self.nodes.push(describe(&self.options, &self.home, number));

@@ -1,4 +1,4 @@
-//! Says who has a port that the cluster needs. Reads /proc; where there is none, the owner stays unnamed.
+//! Names the process that holds a port the cluster needs. Without /proc the process stays unnamed.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -8,7 +8,7 @@ use std::net::{Ipv4Addr, TcpListener};
 
 use super::Options;
 
-/// Every port is free, or the text to show.
+/// Checks that every port is free; the error is the text to show.
 pub fn check(options: &Options) -> Result<(), String> {
     let uses = [
         ("--kafka-port", options.kafka_port),
@@ -43,7 +43,7 @@ pub fn check(options: &Options) -> Result<(), String> {
     if text.is_empty() { Ok(()) } else { Err(format!("ports are busy; stop their owners or choose others:{text}")) }
 }
 
-/// Process id and name of whoever listens on a TCP port of this machine.
+/// The id and name of the local process that listens on a TCP port.
 pub fn owner(port: u16) -> Option<(u32, String)> {
     let inode = listening_inode(port)?;
     let wanted = format!("socket:[{inode}]");

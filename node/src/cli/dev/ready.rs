@@ -1,5 +1,5 @@
 //! When a cluster may be called ready: every node says it serves, and a record written by a client was read back.
-//! The probe's topic is removed afterwards, so that nobody sees it.
+//! The probe's topic is removed afterwards, so that users do not see it.
 
 use std::time::Duration;
 

@@ -152,7 +152,7 @@ impl Screen {
         }
     }
 
-    /// The live node that leads most; the controller's node among equals.
+    /// The live node that leads the most partitions; a tie goes to the controller's node.
     fn busiest(&self, fleet: &Fleet) -> Option<u32> {
         let up = fleet.states().into_iter().filter(|(_, state)| *state == State::Up).map(|(id, _)| id);
         up.max_by_key(|id| {
@@ -267,7 +267,7 @@ impl Screen {
     }
 }
 
-/// Bytes of the files right in a folder and one level below.
+/// Total size of the files in a folder and in its direct subfolders.
 fn folder_bytes(folder: &Path) -> u64 {
     let size = |entry: std::fs::DirEntry| {
         entry.metadata().map_or(0, |meta| if meta.is_dir() { folder_bytes(&entry.path()) } else { meta.len() })

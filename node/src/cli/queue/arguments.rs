@@ -12,7 +12,7 @@ enum Kind {
     Quantity(Unit),
     /// Text, even if it looks like a number.
     Text,
-    /// What it looks like.
+    /// A number or a boolean if the text parses as one, else text.
     Literal,
 }
 
@@ -88,7 +88,7 @@ fn stem(name: &str) -> &str {
     name.strip_prefix("x-").unwrap_or(name)
 }
 
-/// Whether two names differ only in `x-`, case, separators or one slip of the hand.
+/// Whether two names differ only in `x-`, case, separators or one typo.
 fn resembles(typed: &str, known: &str) -> bool {
     let letters = |name: &str| stem(&name.trim().to_lowercase().replace(['_', '.'], "-")).replace('-', "");
     let typed = letters(typed);
@@ -101,7 +101,7 @@ pub fn argument(text: &str) -> Result<(String, String), String> {
     Ok((key.to_owned(), value.to_owned()))
 }
 
-/// A whole number and a truth value are what they look like; all else is text.
+/// Parses an integer or a boolean; anything else stays text.
 pub fn literal(text: String) -> Scalar {
     text.parse().map(Scalar::Int).or_else(|_| text.parse().map(Scalar::Bool)).unwrap_or(Scalar::Text(text))
 }

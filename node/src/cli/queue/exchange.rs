@@ -13,7 +13,6 @@ use crate::cli::output::{print, table};
 use crate::cli::{Admin, Output, get, post};
 use crate::queues::{DestinationKind, ExchangeReport};
 
-/// Which node to ask, and what about exchanges.
 #[derive(Debug, Args)]
 pub struct Options {
     #[command(flatten)]
@@ -29,24 +28,24 @@ pub struct Options {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// All exchanges
+    /// List exchanges
     #[command(after_help = "Examples:\n  flotilla exchange ls")]
     Ls,
     /// Declare an exchange
     #[command(after_help = "Examples:\n  flotilla exchange declare events --type topic -a alternate-exchange=rest")]
     Declare {
-        /// Its name
+        /// Exchange name
         name: String,
-        /// How it routes
+        /// Exchange type
         #[arg(long = "type", short = 't', default_value = "direct", value_parser = types())]
         kind: String,
         /// Not durable
         #[arg(long)]
         transient: bool,
-        /// Deleted with its last binding
+        /// Delete the exchange when its last binding is removed
         #[arg(long)]
         auto_delete: bool,
-        /// Not for clients to publish to
+        /// Clients cannot publish to the exchange directly
         #[arg(long)]
         internal: bool,
         /// Arguments such as alternate-exchange=rest
@@ -62,9 +61,9 @@ enum Verb {
     /// Delete an exchange with its bindings
     #[command(after_help = "Examples:\n  flotilla exchange delete events --if-unused")]
     Delete {
-        /// Its name
+        /// Exchange name
         name: String,
-        /// Only if it has no bindings
+        /// Delete only if the exchange has no bindings
         #[arg(long)]
         if_unused: bool,
     },

@@ -1,4 +1,4 @@
-//! `flotilla queue peek|purge|redrive|seek`: a look at messages, and changes that tell how the queue stood before and stands after.
+//! `flotilla queue peek|purge|redrive|seek`: shows messages, or changes a queue and prints its counts before and after.
 
 use std::fmt::Write;
 
@@ -15,34 +15,34 @@ use crate::queues::{MessageReport, PeekState, QueueChange, QueueCounts, Redriven
 
 #[derive(Debug, Args)]
 pub struct Peek {
-    /// Its name
+    /// Queue name
     name: String,
     /// The first offset
     #[arg(long, default_value_t = 0)]
     from: i64,
-    /// How many
+    /// Number of messages to show
     #[arg(long, short = 'n', default_value_t = 10)]
     limit: usize,
-    /// With their bodies
+    /// Show message bodies
     #[arg(long)]
     body: bool,
 }
 
 #[derive(Debug, Args)]
 pub struct Redrive {
-    /// The queue that they are in
+    /// Queue that holds the dead letters
     name: String,
-    /// The queue that gets them; else each goes back to where it died
+    /// Destination queue [default: each message's original queue]
     #[arg(long)]
     to: Option<String>,
-    /// How many at most
+    /// Maximum number of messages to move
     #[arg(long, default_value_t = 1_000)]
     limit: u64,
 }
 
 #[derive(Debug, Args)]
 pub struct Seek {
-    /// Its name
+    /// Queue name
     name: String,
     /// earliest, latest, an offset, 2h (ago), a time, or @ and Unix time
     #[arg(long, value_name = "POSITION", value_parser = whence, allow_hyphen_values = true)]
@@ -137,7 +137,7 @@ pub async fn seek(at: At<'_>, seek: Seek) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Goes on until there is nothing more to move: one request moves what it can in some seconds.
+/// Repeats the request until nothing is left to move, since one request works for only a few seconds.
 pub async fn redrive(at: At<'_>, redrive: Redrive) -> anyhow::Result<()> {
     let path = path(&redrive.name, "redrive");
     let mut all: Option<Redriven> = None;

@@ -30,7 +30,7 @@ Examples:
 pub struct Consume {
     /// Topic
     name: String,
-    /// Only these partitions, with commas
+    /// Only these partitions, comma-separated
     #[arg(long, short, value_delimiter = ',')]
     partition: Vec<i32>,
     /// From beginning (the default), end, an offset, 2h (ago) or a time
@@ -39,16 +39,16 @@ pub struct Consume {
     /// Start with the last N records of each partition
     #[arg(long, value_name = "N")]
     last: Option<u32>,
-    /// End before this offset or time
+    /// Stop before this offset or time
     #[arg(long, value_name = "POSITION", value_parser = whence, allow_hyphen_values = true)]
     pub(super) until: Option<Whence>,
-    /// End after so many records
+    /// Stop after this many records
     #[arg(long, short = 'n', short_alias = 'c')]
     count: Option<u64>,
-    /// End at the end of what is there now, instead of following
+    /// Exit at the current end of the topic instead of waiting for new records
     #[arg(long, short)]
     exit: bool,
-    /// Join this group: go on from its commits, and commit what is printed
+    /// Join this consumer group: resume from its offsets, and commit what is printed
     #[arg(long, short = 'G', short_alias = 'g', conflicts_with = "partition")]
     group: Option<String>,
     #[command(flatten)]
@@ -80,7 +80,7 @@ pub async fn run(client: Client, format: Format, options: Consume) -> anyhow::Re
     }
 }
 
-/// Ctrl-C and a reader of standard output that leaves are ordinary ends.
+/// Treats Ctrl-C and a closed standard output as success.
 async fn until_interrupted(work: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
     let is_broken_pipe = |error: &std::io::Error| error.kind() == std::io::ErrorKind::BrokenPipe;
     tokio::select! {
@@ -99,7 +99,7 @@ async fn alone(mut reader: Reader<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// However reading ends, the member leaves, so that the others need not wait for its session to expire.
+/// However reading ends, the member leaves, so that the group need not wait for its session to expire.
 async fn in_group(mut reader: Reader<'_>, group: &str) -> anyhow::Result<()> {
     let starts = std::mem::take(&mut reader.positions);
     let mut member = Member::new(reader.client.clone(), group, reader.topic).await?;
@@ -112,7 +112,7 @@ async fn in_group(mut reader: Reader<'_>, group: &str) -> anyhow::Result<()> {
     read.and(left)
 }
 
-/// `starts` counts for partitions without a commit.
+/// `starts` applies to partitions without a committed offset.
 async fn follow_assignments(reader: &mut Reader<'_>, member: &mut Member, starts: &Offsets) -> anyhow::Result<()> {
     while !reader.is_done() {
         if let Some(assigned) = member.heartbeat().await? {

@@ -35,7 +35,7 @@ pub struct Produce {
     /// File with one record a line; - is standard input
     #[arg(default_value = "-")]
     file: PathBuf,
-    /// What stands between key and value, such as : or '\t'
+    /// Separator between key and value, such as : or '\t'
     #[arg(long, short = 'K', value_name = "SEPARATOR")]
     key_separator: Option<String>,
     /// The key of records that have none of their own
@@ -49,23 +49,23 @@ pub struct Produce {
     null: bool,
     #[command(flatten)]
     framing: Framing,
-    /// Only this partition; otherwise by key, or in turn
+    /// Write to this partition [default: by key, else round-robin]
     #[arg(long, short)]
     partition: Option<i32>,
-    /// How batches are compressed
+    /// Compression codec
     #[arg(long, short = 'z', default_value = "none", value_parser = compression())]
     compression: Compression,
-    /// The most that is sent at once
+    /// Maximum size of the records sent at once
     #[arg(long, default_value = "512KiB", value_name = "SIZE")]
     batch: ByteSize,
-    /// How long one batch is tried
+    /// How long to retry a batch
     #[arg(long, default_value = "60s", value_parser = parse_duration)]
     timeout: Duration,
 }
 
 #[derive(Debug, Args)]
 struct Framing {
-    /// What ends a record
+    /// Record delimiter
     #[arg(long, short = 'D', default_value = r"\n", value_parser = NonEmptyStringValueParser::new())]
     delimiter: String,
     /// Write blank lines, too
@@ -121,7 +121,7 @@ fn progress(file: &Path) -> anyhow::Result<ProgressBar> {
     Ok(bar.with_style(ProgressStyle::with_template(template)?).with_message("0 records"))
 }
 
-/// Lines that were read, and those among them that deserve a word.
+/// The lines read, and those that need a warning.
 #[derive(Default)]
 struct Counts {
     lines: u64,

@@ -13,7 +13,7 @@ use crate::client::Client;
 
 const POLL: Duration = Duration::from_millis(200);
 
-/// Gives each partition of `topic` so many replicas.
+/// Changes the replication factor of `topic` to `replicas`.
 pub async fn change(client: &Client, topic: &str, replicas: u16, wait: bool) -> anyhow::Result<()> {
     client.partitions(topic, false).await?;
     ensure!(client.reassigning(topic).await? == 0, "replicas of {topic} are moving: try again when they have arrived");

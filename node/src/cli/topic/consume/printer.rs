@@ -15,13 +15,13 @@ use crate::cli::topic::escape::{next_byte, unescape};
 /// The options of `topic consume` that shape its text.
 #[derive(Debug, Args)]
 pub struct Layout {
-    /// Text for each record, with the letters below; wins over -K and -D
+    /// Format of each record, with the letters below; overrides -K and -D
     #[arg(long, short, value_parser = template, allow_hyphen_values = true)]
     format: Option<Template>,
-    /// Print the key and this before each value
+    /// Print the key and this separator before each value
     #[arg(long, short = 'K', value_name = "SEPARATOR")]
     key_separator: Option<String>,
-    /// Print this behind each value
+    /// Print this delimiter after each value
     #[arg(long, short = 'D', default_value = r"\n")]
     delimiter: String,
     /// Print NULL for a null key or value
