@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::record::BadBatch;
 
-/// What became of one batch.
+/// The outcome of appending one batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AppendReply {
     /// Live, at this offset.

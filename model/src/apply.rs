@@ -1,4 +1,4 @@
-//! The words that all replicated machines share: the position of an entry, and the effects of applying it.
+//! The types that all replicated machines share: the position of an entry, and the effects of applying it.
 
 /// Where and when an entry is applied. `leader_ts` (ms since 1970) is the only time apply knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

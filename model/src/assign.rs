@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{PartitionIndex, TopicId};
 
-/// A partition of a topic by its id: a topic made anew under an old name is another one.
+/// A partition, named by its topic's id: a topic that is recreated under the same name is a different topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Spot {
     pub topic: TopicId,
@@ -39,7 +39,7 @@ pub struct Case<'a> {
 pub type Assignment = BTreeMap<String, BTreeSet<Spot>>;
 
 impl Assignor {
-    /// By the name on the wire.
+    /// The assignor with this name on the wire.
     pub fn named(name: &str) -> Option<Self> {
         match name {
             "uniform" => Some(Assignor::Uniform),
@@ -83,7 +83,7 @@ fn range(case: &Case<'_>) -> Assignment {
         let members: Vec<&str> = case.subscribers(*topic).collect();
         let count = usize::try_from(*count).unwrap_or(0);
         for (place, member) in members.iter().enumerate() {
-            // The first `count % members` have one more.
+            // The first `count % members` members get one more partition.
             let begin = |place: usize| count / members.len() * place + place.min(count % members.len());
             let run = (begin(place)..begin(place + 1))
                 .map(|partition| Spot { topic: *topic, partition: PartitionIndex(partition as i32) });
@@ -98,7 +98,7 @@ struct Member<'a> {
     id: &'a str,
     topics: &'a BTreeSet<TopicId>,
     has: BTreeSet<Spot>,
-    /// What the member has and does not read yet.
+    /// The partitions that are assigned to the member but that it does not own yet.
     new: BTreeSet<Spot>,
 }
 
@@ -111,7 +111,7 @@ impl Member<'_> {
     }
 }
 
-/// The members by how much they have, so that the least loaded is found first.
+/// The members ordered by load, so that the least loaded is found first.
 struct Loads<'a> {
     case: &'a Case<'a>,
     /// In order of id. A member is named by its place here, since comparing and copying ids would be most of the work.
@@ -140,7 +140,7 @@ impl Loads<'_> {
         self.order.iter().map(|(_, place)| *place).find(|place| self.members[*place].topics.contains(&topic))
     }
 
-    /// A partition of `member`, and the place of a member that has at least two fewer and may have it.
+    /// A partition of `member`, and the index of a member that may take it and has at least two partitions fewer.
     fn relief(&self, member: &Member<'_>) -> Option<(Spot, usize)> {
         let read = member.has.iter().rev().filter(|spot| !member.new.contains(spot));
         let mut asked = None;

@@ -249,7 +249,7 @@ impl<'a> Draft<'a> {
         self.fleet.pieces[place].bytes + REPLICA_BYTES
     }
 
-    /// How many racks these nodes are in; a node without a rack is one of its own.
+    /// The number of racks that these nodes span. A node without a rack counts as a rack by itself.
     fn racks(&self, nodes: &[NodeId]) -> usize {
         let rack = |node: &NodeId| self.carrier(*node).and_then(|carrier| carrier.rack.as_deref());
         let named: BTreeSet<&str> = nodes.iter().filter_map(rack).collect();

@@ -121,7 +121,7 @@ pub enum Error {
     /// A tag that this version does not know, or one reserved for later.
     #[error("entry has tag {0}, which this version cannot apply")]
     Tag(u8),
-    /// The header counts other parts than the payload has.
+    /// The header's count of parts differs from the payload's.
     #[error("entry header and its {0} parts disagree")]
     Parts(usize),
 }

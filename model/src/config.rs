@@ -60,7 +60,7 @@ impl Kind {
 /// Which values Kafka takes, beyond the type.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Rule {
-    /// All of the type.
+    /// Any value of the type.
     Any,
     /// From .. to, both included.
     Range(i64, i64),

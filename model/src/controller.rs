@@ -47,7 +47,7 @@ pub use retired::Retirements;
 pub use topics::{CreateTopics, CreatedTopic, DeleteTopics, DeletedTopic, NewTopic, TopicRef};
 pub use topology::{TopologyCommand, TopologyError};
 
-/// What may be asked of the controller. Variants are only ever added at the end: their order is on disk.
+/// A command of the controller. Variants are only ever added at the end: their order is on disk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// Sets the cluster id, which the founder draws at random. Later attempts get the existing id.
@@ -87,7 +87,7 @@ pub enum Command {
     Upgrade(UpdateFeatures),
 }
 
-/// What the proposer is told.
+/// The reply to the proposer of a command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reply {
     /// The version of the image after the command. A caller waits for this version to see the effect.
@@ -99,7 +99,7 @@ pub struct Reply {
 /// The results of a command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// Of Found: the name the cluster has.
+    /// Of Found: the cluster's id.
     Cluster(String),
     /// Of RegisterNode, UpdateNode, ReplaceStore and RemoveNode: the node's epoch (the version in which it was first registered).
     Node(Result<u64, Error>),
@@ -111,18 +111,18 @@ pub enum Outcome {
     Each(Vec<Result<(), Error>>),
     /// Of AllocateProducerIds.
     ProducerIds(Result<ProducerIdBlock, Error>),
-    /// Of Operate: the operation's number; 0 where it is about none.
+    /// Of Operate: the operation's number; 0 if the command concerns no operation.
     Operation(Result<u64, Error>),
     /// Of Topology.
     Topology(Result<(), TopologyError>),
 }
 
-/// A refusal: a Kafka error code and words for the client.
+/// A refusal: a Kafka error code and a message for the client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
 pub struct Error {
     pub code: Code,
-    /// In words that name the value refused.
+    /// Names the refused value.
     pub message: String,
 }
 
@@ -201,7 +201,7 @@ impl ControllerMachine {
         self.image.snapshot()
     }
 
-    /// The machine that gave `snapshot`.
+    /// Restores the machine from `snapshot`.
     pub fn restore(snapshot: Snapshot) -> Self {
         let image = Image::restore(snapshot);
         image.check_indexes();

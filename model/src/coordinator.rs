@@ -30,7 +30,7 @@ use crate::apply::At;
 use crate::assign::Spot;
 use crate::ids::TopicId;
 
-/// What may be asked of a shard. Variants are only ever added at the end: their order is on disk.
+/// A command of a shard. Variants are only ever added at the end: their order is on disk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// Kafka's JoinGroup, by a member whose id the coordinator knows or has made.
@@ -109,14 +109,14 @@ pub struct Part {
     pub spots: Option<BTreeSet<Spot>>,
 }
 
-/// What the proposer is told.
+/// The reply to the proposer of a command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
     /// Of all commands but those below.
     Done(Result<(), Code>),
     /// Of Leave and DeleteOffsets: one per member or partition.
     Each(Vec<Result<(), Code>>),
-    /// Of ExpireOffsets and ForgetTopics: how many offsets went.
+    /// Of ExpireOffsets and ForgetTopics: the number of deleted offsets.
     Forgotten(u64),
     /// Of Beat.
     Beaten(Result<Beaten, Code>),

@@ -22,15 +22,15 @@ pub use value::{ArgValue, Args};
 /// The parts of a message that routing reads.
 #[derive(Clone, Copy)]
 pub struct Routed<'a> {
-    /// The routing keys, asked for together: the message's own one first, then those of its headers CC and BCC.
+    /// The routing keys, matched together: the message's own key first, then the keys in its CC and BCC headers.
     pub keys: &'a [&'a str],
     /// Headers and properties.
     pub headers: &'a dyn Headers,
-    /// The message names a time to wait, which `x-delayed-message` exchanges heed.
+    /// Whether the message states a delay, which `x-delayed-message` exchanges apply.
     pub waits: bool,
 }
 
-/// How an exchange chooses. Variants are only ever added at the end: their order is on disk.
+/// How an exchange routes. Variants are only ever added at the end: their order is on disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ExchangeKind {
     /// The binding key is the routing key.

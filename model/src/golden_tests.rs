@@ -35,7 +35,7 @@ fn meta() -> MessageMeta {
     }
 }
 
-/// The first two offsets, moved; of the second record nothing is left.
+/// A relocation of the first two offsets that keeps only the first record.
 fn relocation() -> Relocation {
     let bytes = thinned_batch(&sample_facts(1, NOW), 0, 7, 3);
     Relocation { after: 0, from: 0, to: 2, batches: vec![MovedBatch { bytes, horizon_ms: NO_HORIZON }] }

@@ -56,7 +56,7 @@ pub const IMAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
 pub const IMAGE_BYTES_LAST: usize = 96 * 1024 * 1024;
 /// Nodes of one cluster.
 pub const NODES_MAX: usize = 1_000;
-/// Removed nodes whose data folders are known and refused: each change of the image copies the pointer only.
+/// Removed nodes whose data folders are remembered and refused. A change of the image copies only a pointer to them.
 pub const RETIRED_NODES_KEPT: usize = 1_000;
 /// Listeners one node may register.
 pub const LISTENERS_PER_NODE_MAX: usize = 16;
@@ -127,7 +127,7 @@ pub const PRODUCER_EXPIRE_PER_APPLY_MAX: usize = 64;
 pub const CURSOR_BYTES_MAX: usize = 80 * 1024 * 1024;
 /// The most that one message adds to a cursor's state: a chunk and two blocks, or a dead letter.
 pub const CURSOR_MESSAGE_BYTES: usize = 448;
-/// Cursors on one log: a queue has one. More need checkpoints in parts, or less for each.
+/// Cursors on one log: a queue has one. More would need checkpoints in several parts, or less memory for each cursor.
 pub const CURSORS_PER_LOG_MAX: usize = 1;
 /// Records of one publish that carry per-message metadata: as many as fit into an entry of usual batches.
 pub const CURSOR_FACTS_MAX: usize = 64 * 1024;

@@ -57,7 +57,7 @@ impl PartitionMachine {
         machine
     }
 
-    /// Applies one entry. Whatever its bytes are, the machine goes on; what it cannot accept takes no offset.
+    /// Applies one entry. No bytes can stop the machine; a batch that it cannot accept takes no offset.
     pub fn apply(&mut self, at: At, payload: &Payload, out: &mut Out) -> Reply {
         self.apply_decoded(at, payload, None, out)
     }

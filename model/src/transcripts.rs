@@ -137,7 +137,7 @@ impl PartitionRun {
         self.apply(leader_ts, Payload::command(Tag::CursorBatch, leader_ts, Bytes::from_static(b"a batch")))
     }
 
-    /// `open`, `close`, or what a cursor is to do.
+    /// Parses `open`, `close`, or a command for a cursor.
     fn cursor(&mut self, ts: i64, number: u32, rest: &str) -> Vec<String> {
         let commands = rest.split(';').map(|text| match text.trim().split_once(' ').unwrap_or((text.trim(), "")) {
             ("open", rules) => CursorCommand::Open { cursor: number, config: config(&Words::of(rules)) },
@@ -161,7 +161,7 @@ impl PartitionRun {
         writes.chain(rows).collect()
     }
 
-    /// A replica that has nothing but the checkpoint and what came after takes over.
+    /// Replaces the machine with one restored from the checkpoint and the entries after it.
     fn succeed(&mut self) -> Vec<String> {
         let mut machine = match PartitionMachine::from_checkpoint(self.checkpoint.clone(), self.entries.len() as u64) {
             Ok(machine) => machine,

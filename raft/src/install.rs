@@ -72,7 +72,7 @@ mod tests {
         Ballot { term, replica: replica(1), committed: true }
     }
 
-    /// A follower with a slow disk. It holds the entries 1 to 9 of term 1, and knows of none that it is committed.
+    /// A follower with a slow disk. It holds the entries 1 to 9 of term 1, and does not know that any is committed.
     struct Follower(Groups);
 
     impl Follower {

@@ -97,7 +97,7 @@ impl Coverage {
         }
     }
 
-    /// The table: a line a fault, its total, and a column a state; a dot for never.
+    /// The table: one line per fault with its total, and one column per state. A dot means never.
     pub fn table(&self) -> String {
         let mut text = format!("{:<14} {:>7}", "fault", "times");
         STATES.iter().for_each(|state| text += &format!(" {state:>12}"));

@@ -9,7 +9,7 @@ use crate::fault::Fault;
 /// How long after a disk has space again a node may still stop for the write that failed.
 const LATE: Duration = Duration::from_secs(5);
 
-/// What explains stops of one node.
+/// The faults that excuse a stop of one node.
 #[derive(Default)]
 struct Excuse {
     /// Its disk is damaged for good.

@@ -34,7 +34,7 @@ pub enum Fault {
     CutClients { node: u32 },
     /// Ends `CutClients`.
     HealClients { node: u32 },
-    /// The connections of clients to a node die without either side being told (7).
+    /// The client connections of a node become half-open: no bytes pass, and neither side gets an error (7).
     HalfOpen { node: u32 },
     /// A node's wall clock jumps (27, 29).
     ClockJump { node: u32, by_ms: i64 },

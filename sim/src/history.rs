@@ -332,12 +332,12 @@ impl History {
         self.story.elapsed
     }
 
-    /// FNV-1a over everything told and noted so far, with their times.
+    /// FNV-1a over all events so far, with their times.
     pub fn hash(&self) -> u64 {
         self.story.hash
     }
 
-    /// The story, a line an event.
+    /// The story, with one line per event.
     pub fn story(&self) -> &[String] {
         &self.story.lines
     }

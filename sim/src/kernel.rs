@@ -216,7 +216,7 @@ async fn pump(
     }
 }
 
-/// Nothing overtakes in a connection.
+/// Delays a chunk until the previous chunk is due, so that a connection keeps its order.
 fn first_due(last: Option<&(Instant, Bytes)>, due: Instant) -> Instant {
     last.map_or(due, |(last, _)| due.max(*last))
 }

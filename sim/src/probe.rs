@@ -38,9 +38,9 @@ const REPLICAS: Duration = Duration::from_millis(100);
 const SURVEY: Duration = Duration::from_secs(1);
 /// An entry committed this many surveys ago must be applied and synced on every healthy replica.
 const SETTLED: usize = 3;
-/// The process that describes topics when all is over.
+/// The process that describes topics at the end of the run.
 const OBSERVER: u32 = 299;
-/// More broken promises than this tell nothing new.
+/// Violations beyond this count add no information.
 const VIOLATIONS_MAX: usize = 20;
 
 /// A replica as it was seen last.
@@ -148,7 +148,7 @@ impl Probe {
         }
     }
 
-    /// The run is over: one more look at everything.
+    /// Runs all checks once more at the end of the run.
     pub fn finish(&mut self, at: Duration, views: &[View], disks: &Disks, history: &mut History) {
         self.next_round = at;
         self.look(at, views, disks, history);
@@ -211,7 +211,7 @@ impl Probe {
         news.into_iter().for_each(|news| history.count(news.name()));
     }
 
-    /// All is quiet: coordinator shards that have applied the same entries must be the same.
+    /// Checks that replicas of a coordinator shard that have applied the same entries are equal.
     fn compare_coordinators(&mut self, at: Duration, views: &[View], history: &mut History) {
         for view in views.iter().filter(|view| view.state == State::Up && !self.damaged.contains(&view.node)) {
             for group in view.rooms.iter().flat_map(|rooms| rooms.cluster.rafts()) {
@@ -430,7 +430,7 @@ fn knows_everything(rooms: &Rooms) -> bool {
     rooms.cluster.rafts().iter().any(|group| group.id() == GroupId::CONTROLLER && group.knows_end())
 }
 
-/// Writes down what the cluster holds of the topics that admins worked on, as one last operation on each.
+/// Records the final state of the topics that admins worked on, as one last operation on each.
 fn describe_topics(at: Duration, views: &[View], history: &mut History) {
     let Some(image) = newest_image(views) else { return };
     let changed = history.operations.iter().filter_map(|operation| metadata_linearizable::topic(&operation.action));
@@ -463,7 +463,7 @@ fn newest_image(views: &[View]) -> Option<Arc<Image>> {
     members.map(|rooms| rooms.image()).max_by_key(|image| image.version)
 }
 
-/// Where the newest metadata among `views` places each group; the controller's own is where its members say.
+/// The nodes of each group, by the newest metadata among `views`. The controller's nodes come from its membership.
 fn placed(views: &[View]) -> BTreeMap<GroupId, BTreeSet<u32>> {
     let Some(image) = newest_image(views) else { return BTreeMap::new() };
     let partitions = image.topics.values().flat_map(|topic| &topic.partitions);

@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-/// What the world tells a running node.
+/// An order from the world to a running node.
 pub enum Order {
     /// Shut down cleanly, as on SIGTERM.
     Stop,

@@ -84,7 +84,7 @@ impl Schedule {
         format!("schedule of {} acts, over at {:.3}s{damaged}", self.acts.len(), self.healed().as_secs_f64())
     }
 
-    /// Reads a file that [`Schedule::write`] wrote, or a person.
+    /// Reads a file written by [`Schedule::write`] or by hand.
     ///
     /// # Errors
     /// No such file, or a line that is no act.
@@ -97,7 +97,7 @@ impl Schedule {
         Ok(Self::new(acts.collect::<anyhow::Result<_>>()?))
     }
 
-    /// Writes one line an act.
+    /// Writes one line per act.
     ///
     /// # Errors
     /// The file cannot be written.

@@ -55,7 +55,7 @@ pub struct World {
     rng: SmallRng,
     /// When nodes that stopped by themselves start again.
     restarts: BTreeMap<u32, Duration>,
-    /// What explains that a node stops by itself.
+    /// The faults that excuse a node for stopping by itself.
     excuses: Excuses,
     /// When [`World::put_in_order`] acts next.
     next_order: Duration,
@@ -315,7 +315,7 @@ impl World {
         raft.is_some_and(|raft| self.machine(node).spawn(async move { raft.halt().await }))
     }
 
-    /// The replica of `group` that leads hands over to the one on node `to`.
+    /// Transfers the leadership of `group` to the replica on node `to`.
     fn transfer(&mut self, group: u32, to: u32) -> bool {
         let wanted = self.group(group);
         let leads = |raft: &raft::Group| Some(raft.id()) == wanted && raft.status_now().is_leader;

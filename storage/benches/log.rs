@@ -253,7 +253,7 @@ async fn append_for(writer: &Writer, settings: &Settings) -> (Vec<u64>, u64, Dur
             offered += bytes;
             writer.below(settings.in_flight_bytes).await;
             let due = Duration::from_secs_f64(offered as f64 / settings.pace);
-            // The timer counts in milliseconds: small debts are left to grow.
+            // The timer has a resolution of one millisecond, so short waits accumulate before the writer sleeps.
             if due > started.elapsed() + Duration::from_millis(3) {
                 tokio::time::sleep(due - started.elapsed()).await;
             }

@@ -50,7 +50,7 @@ fn read_cached(bencher: Bencher, form: Form) {
     bencher.counter(BytesCount::new(form.count as usize * form.bytes)).bench(read);
 }
 
-/// With a purge behind it, so that the simulated disk does not grow.
+/// Each append is followed by a purge, so that the simulated disk does not grow.
 #[divan::bench(args = FORMS)]
 fn append_and_purge(bencher: Bencher, form: Form) {
     let (runtime, writer, _reader) = store();

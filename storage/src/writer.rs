@@ -165,7 +165,7 @@ impl Writer {
         self.inner.queue.closed()
     }
 
-    /// Counts the bytes that a leader proposes. `Reader::entries_aside` shortens its pauses to stay faster than them.
+    /// Counts the bytes that a leader proposes. `Reader::entries_aside` shortens its pauses to outpace the producers.
     pub fn proposed(&self, bytes: usize) {
         self.inner.queue.stats.proposed_bytes.fetch_add(bytes as u64, Relaxed);
     }

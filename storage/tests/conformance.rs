@@ -177,7 +177,7 @@ async fn store(disk: Box<dyn Disk>) {
     assert_eq!(ids(&reader, GROUP).await.last(), Some(&(301, 3)));
 }
 
-/// A purge takes the checkpoints before it along and writes its rows, in one change.
+/// A purge deletes the earlier checkpoints and writes its rows, in one change.
 async fn purged_with_rows(disk: Box<dyn Disk>) {
     let (writer, reader) = storage::open(disk.open(), Options::default()).unwrap();
     append(&writer, GROUP, entries(1..=20, 1, 50)).await.unwrap();

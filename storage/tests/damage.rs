@@ -65,7 +65,7 @@ async fn flipped_bits_in_files_are_errors() {
             damaged[middle] ^= 0x10;
             std::fs::write(&path, &damaged).expect("write");
             let result = outcome(disk.folder.path()).await;
-            // A flip in padding or in a table of rows is not met by these reads: then all must be there.
+            // These reads miss a flipped bit in padding or in a table of rows. All entries must then be readable.
             assert!(matches!(result, Err(Error::Corrupt(_)) | Ok(60)), "{}: {result:?}", path.display());
             assert!(end == "sst" || result.is_err(), "{}: a flip in a value went unseen", path.display());
             std::fs::write(&path, &sound).expect("restore");

@@ -149,7 +149,7 @@ async fn nothing_confirmed_is_lost_by_a_killed_process() {
     let mut total = 0;
     for seed in 0..rounds(4, 100) {
         if seed % 10 == 9 {
-            // Every round reads all that is there.
+            // Start afresh now and then, because every round reads the whole store.
             disk = RocksDisk::new();
             logs = vec![Log::new(); GROUPS.len()];
         }
@@ -161,7 +161,7 @@ async fn nothing_confirmed_is_lost_by_a_killed_process() {
             for _ in 0..confirmed[place] {
                 script.next();
             }
-            // Submitted and not confirmed changes may be there too, in order.
+            // The log may also hold changes that were submitted but not confirmed, in order.
             let mut later = 0;
             while script.log != found {
                 script.next();
@@ -178,7 +178,7 @@ async fn nothing_confirmed_is_lost_by_a_killed_process() {
 fn copy_folder(from: &Path, to: &Path) {
     for file in std::fs::read_dir(from).expect("folder") {
         let file = file.expect("file");
-        // After a power failure the file SYNCED may be as old as you like.
+        // After a power failure the file SYNCED may be arbitrarily old.
         if file.file_name() != "LOCK" && file.file_name() != "SYNCED" {
             std::fs::copy(file.path(), to.join(file.file_name())).expect("copy");
         }
@@ -194,7 +194,7 @@ fn newest_wal(folder: &Path) -> PathBuf {
 /// Names and sizes of a folder's files.
 fn listing(folder: &Path) -> BTreeMap<OsString, u64> {
     let files = std::fs::read_dir(folder).expect("folder").flatten();
-    // A file may go while it is looked at.
+    // RocksDB may delete a file during the listing.
     files.filter_map(|file| Some((file.file_name(), file.metadata().ok()?.len()))).collect()
 }
 

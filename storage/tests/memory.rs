@@ -1,4 +1,4 @@
-//! What an idle store on RocksDB takes of memory. Alone in its file, so that no other test's memory is counted.
+//! The memory use of an idle store on RocksDB. Alone in its file, so that no other test's memory is counted.
 #![cfg(feature = "rocks")]
 
 mod support;

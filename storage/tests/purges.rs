@@ -1,5 +1,5 @@
-//! A log that is purged again and again, as a client does that deletes records behind itself: no purge may make the next read, the next
-//! flush or the next start slower than the one before did.
+//! Purges a log repeatedly, like a client that deletes the records it has read. No purge may slow down the next read,
+//! the next flush or the next start.
 #![cfg(feature = "rocks")]
 
 mod support;

@@ -84,8 +84,8 @@ async fn reads_above_a_queued_truncation_never_reach_the_engine() {
 
 #[tokio::test(start_paused = true)]
 async fn a_crash_keeps_truncation_and_append_in_order() {
-    // Truncate to 2, then append 3..=4 of term 2, both without a sync that succeeds. A power failure may undo the truncation until
-    // a second process found it, and the append alone afterwards.
+    // Truncate to 2, then append 3..=4 of term 2, both without a successful sync. A power failure may undo the
+    // truncation until a second process has opened the store; after that it can undo only the append.
     let expected = [vec![(1, 1), (2, 1), (3, 1), (4, 1)], vec![(1, 1), (2, 1)], vec![(1, 1), (2, 1), (3, 2), (4, 2)]];
     for (case, expected) in expected.iter().enumerate() {
         let disk = SimDisk::new(1);

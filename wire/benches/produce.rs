@@ -61,14 +61,14 @@ fn check_batch(bencher: Bencher, form: Form) {
     });
 }
 
-/// What the look at each record adds to `check_batch`.
+/// The cost that checking each record adds to `check_batch`.
 #[divan::bench(args = FORMS)]
 fn check_records(bencher: Bencher, form: Form) {
     let batch = split_batches(batch(form)).expect("batches").remove(0);
     bencher.counter(BytesCount::new(batch.bytes().len())).bench(|| newest(&batch));
 }
 
-/// The same with a batch of 64 KiB that is decompressed for it; counted are the bytes that come out.
+/// The same for a compressed batch of 64 KiB. The throughput counts decompressed bytes.
 #[divan::bench(args = &Compression::ALL[1..])]
 fn check_compressed_records(bencher: Bencher, codec: &Compression) {
     let batch = split_batches(text(*codec)).expect("batches").remove(0);

@@ -9,7 +9,7 @@ use wire::kafka::batch::{BatchBuilder, Record, read_batches, split_batches};
 
 const CAP: usize = 8 << 20;
 
-/// One record in a form both sides turn into.
+/// One record, in a form that the records of both codecs convert to.
 #[derive(Debug, Clone, PartialEq)]
 struct Plain {
     offset: i64,

@@ -1,11 +1,12 @@
-//! Plans another number of replicas for one topic. Replicas only come or only go; racks count before loads.
+//! Plans a new replication factor for one topic. It only adds or only removes replicas; racks count before loads.
 
 use std::cmp::Reverse;
 
 use super::{Draft, Fleet, Move};
 use crate::ids::NodeId;
 
-/// The moves that give each partition of `topic` so many replicas; `None` if too few nodes take one.
+/// The moves that give each partition of `topic` the wanted number of replicas; `None` if too few nodes can take a
+/// replica.
 pub fn plan_replication(fleet: &Fleet, topic: &str, replicas: usize) -> Option<Vec<Move>> {
     let mut draft = Draft::of(fleet);
     let before = draft.loads.clone();

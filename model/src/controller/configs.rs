@@ -17,7 +17,7 @@ use crate::controller::{Code, Error, Image, Topic};
 use crate::ids::NodeId;
 use crate::limits;
 
-/// What has configs.
+/// A resource that has configs.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ConfigResource {
     /// A topic, by name.
@@ -65,15 +65,15 @@ pub struct ConfigOp {
 /// One key that was changed, or that its resource no longer sets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigChange {
-    /// Version of the image it made.
+    /// The image version that the change created.
     pub version: u64,
     /// When, ms since 1970.
     pub at_ms: i64,
     pub resource: ConfigResource,
     pub key: String,
-    /// What the resource had set; none if nothing.
+    /// The resource's own value before the change, if it had one.
     pub before: Option<String>,
-    /// What it has set since; none if nothing.
+    /// The resource's own value after the change, if it has one.
     pub after: Option<String>,
 }
 
@@ -219,7 +219,7 @@ impl Image {
         }
     }
 
-    /// What a resource sets itself.
+    /// The configs that are set on the resource itself.
     ///
     /// # Errors
     /// There is no such resource.

@@ -94,7 +94,8 @@ impl Image {
         described(key.name, key, synonyms)
     }
 
-    /// Every broker key that a table has or that is set, by name; of the cluster's defaults without a `node`.
+    /// Every broker key that is in a table or is set, ordered by name. Without a `node`, describes the cluster's
+    /// defaults.
     pub fn describe_broker(&self, node: Option<NodeId>, statics: &Configs) -> Vec<Described<'_>> {
         let mut names: BTreeSet<&str> = BROKER_KEYS.iter().chain(BROKER_HINTS).map(|key| key.name).collect();
         names.extend(self.settings.cluster.keys().map(String::as_str));

@@ -11,7 +11,7 @@ use crate::limits;
 pub const CONSUMER_OFFSETS: &str = "__consumer_offsets";
 const REPLICATION: &str = "offsets.topic.replication.factor";
 
-/// Whether a topic of this name is the cluster's own: clients neither write to it, nor delete it, nor make it grow.
+/// Whether the topic of this name is internal: clients cannot write to it, delete it or add partitions.
 pub fn is_internal(name: &str) -> bool {
     name == CONSUMER_OFFSETS
 }

@@ -128,7 +128,7 @@ pub struct Progress {
     pub changed: BTreeMap<u32, Vec<NodeId>>,
     /// Moves to append to the plan.
     pub more: Vec<Move>,
-    /// Of a drain: leaderships handed over so far.
+    /// For a drain: the number of leaderships transferred so far.
     pub handed_over: Option<u32>,
     pub note: String,
 }

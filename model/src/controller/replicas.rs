@@ -20,7 +20,7 @@ pub struct Partition {
     pub group: GroupId,
     /// Placement revision: 1 at creation, one more with every change of the replicas that is asked for.
     pub revision: u32,
-    /// Every replica: first those wanted, the preferred leader before all, then those being removed.
+    /// Every replica: the preferred leader, then the other target replicas, then the replicas being removed.
     pub replicas: Vec<ReplicaId>,
     /// The replicas added since the last finished change.
     pub adding: BTreeSet<ReplicaId>,
@@ -145,10 +145,10 @@ pub struct ReplicaChange {
     pub to: Wanted,
 }
 
-/// What the replicas of a partition shall become.
+/// The requested change of a partition's replicas.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Wanted {
-    /// One on each of these nodes, the preferred leader first. Takes the place of a change under way.
+    /// One replica on each of these nodes, the preferred leader first. Replaces a change in progress.
     On(Vec<NodeId>),
     /// Cancels the change in progress.
     Before,

@@ -46,13 +46,13 @@ impl NewTopic {
     }
 }
 
-/// A topic made, or that would be made.
+/// A topic that was created, or would be if the command did not only validate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreatedTopic {
     pub name: String,
     pub id: TopicId,
     pub partitions: i32,
-    /// Replicas of each.
+    /// The number of replicas of each partition.
     pub replication: i16,
 }
 

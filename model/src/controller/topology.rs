@@ -92,14 +92,14 @@ pub enum TopologyChange {
     AddVhostAs(VhostMetadata),
 }
 
-/// A queue to be made, if there is none.
+/// A queue to create unless it exists.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewQueue {
     pub name: String,
     pub spec: QueueSpec,
     /// The id of its topic if it is new: random, chosen by the proposer.
     pub topic: TopicId,
-    /// The name is the server's: it may begin with [`RESERVED`].
+    /// Whether the server generated the name, which may then begin with [`RESERVED`].
     pub server_named: bool,
 }
 
@@ -108,7 +108,7 @@ pub struct NewQueue {
 pub struct QueueSpec {
     /// The flag as declared. It does not affect how the queue is stored.
     pub durable: bool,
-    /// The one connection that may use it, and that it ends with.
+    /// The only connection that may use the queue. The queue is deleted when that connection closes.
     pub exclusive: Option<Owner>,
     /// The queue is deleted when its last consumer leaves.
     pub auto_delete: bool,
@@ -143,7 +143,7 @@ pub struct Queue {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExchangeSpec {
     pub kind: ExchangeKind,
-    /// Messages may say how long they wait before they are in a queue (`x-delayed-message`).
+    /// Whether messages may state a delay before they reach a queue (`x-delayed-message`).
     pub delayed: bool,
     /// The flag as declared. It does not affect how the exchange is stored.
     pub durable: bool,

@@ -313,7 +313,7 @@ impl Consumer {
         self.epoch = self.epoch.checked_add(1).unwrap_or(1);
     }
 
-    /// The assignor that most members ask for; `uniform` where nobody asks.
+    /// The assignor that most members ask for; `uniform` if no member asks for any.
     pub fn assignor(&self) -> Assignor {
         let asked = self.members.values().filter_map(|member| member.subscription.assignor);
         let ranges = asked.clone().filter(|assignor| *assignor == Assignor::Range).count();

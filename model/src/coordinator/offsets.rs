@@ -15,7 +15,7 @@ use crate::planted::{self, Bug};
 /// A committed offset.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Offset {
-    /// Of the record to read next.
+    /// The offset of the next record to read.
     pub offset: i64,
     /// Leader epoch of the last record read, -1 if unknown (KIP-320).
     pub leader_epoch: i32,

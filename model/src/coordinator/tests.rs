@@ -143,7 +143,8 @@ impl Run {
     }
 }
 
-/// Epochs of the group and of its members, with what they read; ~ speaks the classic protocol, - is to be given up.
+/// Shows the epochs of the group and its members, and the assignments. `~` marks a classic member, `-` the partitions
+/// to revoke.
 fn show_consumer(group: &Consumer) -> String {
     let member = |(id, member): (&String, &ConsumerMember)| {
         let tilde = if member.classic.is_some() { "~" } else { "" };
@@ -153,7 +154,7 @@ fn show_consumer(group: &Consumer) -> String {
     format!("{} {}{}", group.state(), group.epoch, group.members.iter().map(member).collect::<String>())
 }
 
-/// Of two partitions of the one topic that there is.
+/// A heartbeat that subscribes to the only topic, which has two partitions.
 fn beat(words: &Words<'_>, who: Who) -> Beat {
     let topics = BTreeSet::from([spot(0).topic]);
     let subscription = Subscription { names: vec!["t".to_owned()], topics, ..Subscription::default() };
@@ -249,7 +250,7 @@ enum Step {
     Rebalance,
 }
 
-/// A client as the protocol has it: its id and what it was told last.
+/// A client's member id and the last generation that it received.
 #[derive(Clone, Debug, Default)]
 struct Client {
     id: String,
@@ -326,7 +327,7 @@ fn take(run: &mut Run, clients: &mut [Client; 6], made: &mut u32, step: &Step) -
     Ok(())
 }
 
-/// Clients hear what they are told.
+/// Each client takes the generation from its JoinGroup response, if that is ready.
 fn hear(run: &Run, clients: &mut [Client; 6]) {
     for (number, client) in (0..).zip(clients) {
         if let Some(Ok(joined)) = run.machine.join_answer(&speaks(number, client)) {
@@ -367,7 +368,7 @@ proptest! {
             holds(&before, &run.machine)?;
             hear(&run, &mut clients);
         }
-        // Whoever is a member joins and asks as a client does; nobody else comes.
+        // The current members rejoin and sync as real clients do, and no new member joins.
         for _ in 0..3 {
             let is_member = |run: &Run, client: &Client| run.machine.group("g").and_then(Group::classic).is_some_and(|group| group.members.contains_key(&client.id));
             for number in 0..6u8 {

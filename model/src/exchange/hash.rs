@@ -3,7 +3,7 @@
 
 use super::{Destination, HashOn, Routed};
 
-/// A binding key that is a weight: a whole number from 1 to this.
+/// The highest weight. A binding key that is a weight is a whole number from 1 to this.
 const WEIGHT_MAX: u32 = 1_000_000;
 
 /// The weight that a binding key names.
@@ -36,7 +36,7 @@ pub fn share_of(name: &[u8]) -> f64 {
     (spread_hash([name, &[], &[]]) >> 11) as f64 / (1u64 << 53) as f64
 }
 
-/// The lot of a destination: the highest of `weight` draws between 0 and 1, as its logarithm.
+/// The score of a destination: the logarithm of the highest of `weight` draws between 0 and 1.
 pub(super) fn lot(subject: &[u8], destination: &Destination, weight: u32) -> f64 {
     let kind = matches!(destination, Destination::Exchange(_));
     let drawn = spread_hash([subject, destination.name().as_bytes(), &[u8::from(kind)]]);

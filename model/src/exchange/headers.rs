@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::value::{ArgValue, Args};
 
-/// What says how the others are matched; never matched itself.
+/// The argument that says how the other arguments are matched. It is never matched itself.
 const MATCH: &str = "x-match";
 
 /// Reads single headers and properties of a message.
@@ -17,7 +17,7 @@ pub trait Headers {
     }
 }
 
-/// Arguments are headers too: tests and tools have nothing else.
+/// Lets tests and tools, which have no message, pass arguments as headers.
 impl Headers for Args {
     fn get(&self, name: &str) -> Option<ArgValue> {
         BTreeMap::get(self, name).cloned()

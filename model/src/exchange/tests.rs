@@ -146,7 +146,7 @@ fn a_hash_may_be_of_a_header() {
     assert!((0..50).any(|user| of("one", user) != of("one", 0)));
 }
 
-/// As the words of the definition say it.
+/// A naive matcher that follows the definition of topic patterns.
 fn fits(pattern: &[&str], words: &[&str]) -> bool {
     match (pattern.split_first(), words.split_first()) {
         (None, None) => true,
@@ -190,7 +190,7 @@ proptest! {
     }
 }
 
-/// Each `#` doubles the ways that a naive search takes: it would not end.
+/// Each `#` doubles the paths of a naive search, which would not finish on this pattern.
 #[test]
 fn hostile_patterns_cost_no_more_than_words_times_nodes() {
     let pattern = ["#"; 60].join(".*.") + ".z";

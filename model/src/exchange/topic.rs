@@ -13,7 +13,7 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
     (!text.is_empty()).then(|| text.split('.')).into_iter().flatten()
 }
 
-/// A word of patterns, and those that go on from it.
+/// A node of the trie of patterns, with one child for each word that can follow.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Tree {
     next: SharedMap<Arc<str>, Tree>,
@@ -46,8 +46,8 @@ impl Tree {
         }
     }
 
-    /// Calls `found` with each pattern that `key` fits. A node may be reached on several ways only if it stands behind a `#`:
-    /// those are kept apart, and taken once.
+    /// Calls `found` with each pattern that matches `key`. Only a `#` lets several paths reach the same node, so the
+    /// nodes for a `#` are tracked separately and visited once per word.
     pub fn each<'a>(&'a self, key: &str, mut found: impl FnMut(&'a str)) {
         let mut here = Here::default();
         here.reach(self, false);

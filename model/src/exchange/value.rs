@@ -15,7 +15,7 @@ pub enum ArgValue {
     Bool(bool),
     /// A whole number of any width that fits.
     Int(i64),
-    /// The bits of a double, or of a float made one.
+    /// The bits of a double, or of a float widened to a double.
     Float(u64),
     /// Text, or any bytes.
     Bytes(Vec<u8>),
@@ -61,7 +61,7 @@ impl ArgValue {
     }
 }
 
-/// For people: text as it is, bytes that are none escaped.
+/// Prints UTF-8 as it is, and escapes other bytes.
 impl std::fmt::Display for ArgValue {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {

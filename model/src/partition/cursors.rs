@@ -16,7 +16,7 @@ use crate::invariants::InvariantId;
 use crate::planted::{self, Bug};
 use crate::{check, limits};
 
-/// What became of one command.
+/// The outcome of one command.
 pub(super) type Outcome = Result<Reply, CursorRefusal>;
 
 /// The cursors of one log.

@@ -85,7 +85,8 @@ impl PartitionMachine {
         self.moved.first_index().map_or(in_place, |moved| moved.min(in_place))
     }
 
-    /// Whether a replica that has nothing but the checkpoint at `mark` and the entries after it can read all that this one can.
+    /// Whether the checkpoint at `mark` and the entries after it suffice to read every record that this replica can
+    /// read.
     pub fn is_covered_by(&self, mark: &Mark) -> bool {
         let passed =
             mark.next_offset <= self.first_in_place() && self.moved.first_index().is_none_or(|i| i > mark.index);

@@ -401,7 +401,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// One batch that lives.
+/// A batch that got offsets.
 #[derive(Clone)]
 struct Live {
     base: i64,
@@ -421,7 +421,7 @@ struct Wrote {
     time: i64,
 }
 
-/// All that ever happened, from which every answer is recomputed by search.
+/// The full history of the log, from which every answer is recomputed by search.
 #[derive(Default)]
 struct Reference {
     live: Vec<Live>,
@@ -443,7 +443,7 @@ impl Reference {
         self.of_epoch(id, epoch).iter().map(|wrote| wrote.last + 1).max().unwrap_or(0)
     }
 
-    /// The producer's answer, unless the batch is new.
+    /// The reply to a duplicate or refused batch; `None` if the batch is new.
     fn refuse(&self, facts: &BatchFacts) -> Option<AppendReply> {
         let id = facts.producer_id;
         let epoch = facts.producer_epoch;

@@ -1,4 +1,4 @@
-//! Commands of the controller, as they stand in its log.
+//! Commands of the controller, as its log stores them.
 
 use std::collections::BTreeMap;
 

@@ -145,7 +145,7 @@ async fn relieve(group: &Group, rules: &Rules) -> bool {
     true
 }
 
-/// The offsets of what was moved.
+/// The offsets of the relocated records.
 async fn moved(disk: &storage::engine::sim::SimDisk, group: &Group) -> Vec<i64> {
     tokio::time::sleep(Duration::from_secs(1)).await;
     let rows: Vec<_> = group.partition(|machine| machine.moved().copied().collect()).unwrap();

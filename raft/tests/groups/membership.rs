@@ -1,4 +1,4 @@
-//! Growing, shrinking and handing over: 1 -> 3 -> 4 -> 3 replicas, transfers to the living and the dead, founding.
+//! Membership and leadership: 1 -> 3 -> 4 -> 3 replicas, transfers to live and dead nodes, and founding a group.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -165,7 +165,7 @@ async fn only_new_replicas_of_revision_one_found_a_group() {
     assert_eq!(twice, Error::AlreadyOpen(GROUP));
 }
 
-/// A node that lost its disk must come back under a new replica id: the old id is not answered for.
+/// A node that lost its disk must come back under a new replica id: it refuses requests for the old id.
 #[tokio::test(start_paused = true)]
 async fn a_replica_does_not_answer_for_another_id() {
     let mut cluster = Cluster::new(3, 3, Kind::Partition).await;

@@ -22,7 +22,7 @@ async fn fill(group: &Group, count: usize) {
     }
 }
 
-/// Moves what is left of `from..to`: the last record of it.
+/// Relocates `from..to`, keeping only its last record.
 async fn keep_last(group: &Group, from: i64, to: i64) -> Reply {
     let mut bytes = batch("kept").to_vec();
     bytes[..8].copy_from_slice(&(to - 1).to_be_bytes());
@@ -33,7 +33,7 @@ async fn keep_last(group: &Group, from: i64, to: i64) -> Reply {
     group.propose(vec![moved]).await.remove(0).unwrap().reply
 }
 
-/// Base offsets of what can be read, from the log start to where records are in their first place.
+/// The relocated ranges of offsets.
 fn places(group: &Group) -> Vec<(i64, i64)> {
     group.partition(|machine| machine.moved().map(|row| (row.from, row.to)).collect()).unwrap()
 }

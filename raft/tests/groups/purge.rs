@@ -179,7 +179,7 @@ async fn a_new_replica_begins_at_the_log_start_and_can_lead() {
     cluster.converge().await;
 }
 
-/// Power fails at every step of what moving the log start sets off.
+/// Power fails at every step of the purge that follows a move of the log start.
 #[tokio::test(start_paused = true)]
 async fn a_crash_at_any_step_of_a_purge_shows_no_hole() {
     for (wait_ms, keep) in (0..14).flat_map(|wait| [0, 1, 2, usize::MAX].map(|keep| (wait, keep))) {
@@ -202,7 +202,7 @@ async fn a_crash_at_any_step_of_a_purge_shows_no_hole() {
     }
 }
 
-/// Power fails at every step of an installation.
+/// Power fails at every step of installing a snapshot.
 #[tokio::test(start_paused = true)]
 async fn a_crash_while_a_checkpoint_is_installed_is_survived() {
     let (mut cluster, leader) = cluster().await;

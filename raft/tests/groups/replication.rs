@@ -52,7 +52,7 @@ async fn who_was_just_elected_takes_entries() {
     write(&leader, "first").await.unwrap();
 }
 
-/// A stall of a disk or of a busy machine is no change of leaders, and nothing that clients should hear of.
+/// A stalled disk or a busy machine must not look like a leader change to clients.
 #[tokio::test(start_paused = true)]
 async fn a_quorum_that_answers_late_is_waited_for() {
     let cluster = Cluster::new(3, 3, Kind::Partition).await;
@@ -146,7 +146,7 @@ async fn a_crashed_leader_is_replaced_and_nothing_acknowledged_is_lost() {
 }
 
 /// The case that loses data with openraft's `enable_leader_restore`: the leader loses its unsynced tail and is back
-/// before anybody noticed, while two followers have committed that tail.
+/// before its followers notice, although both have committed that tail.
 #[tokio::test(start_paused = true)]
 async fn a_leader_back_at_once_without_its_tail_does_not_lead_with_a_shorter_log() {
     for slow in [20, 100, 400] {

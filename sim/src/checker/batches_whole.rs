@@ -3,7 +3,7 @@
 
 use crate::history::{History, Place, Serial};
 
-/// Every appearance of a batch must be its records, in order, at offsets that follow each other.
+/// Each copy of a batch in the log must hold all its records, in order, at consecutive offsets.
 pub fn check(history: &History) -> Vec<String> {
     let mut violations = Vec::new();
     let mut found = history.read.found.as_slice();

@@ -77,7 +77,8 @@ mod tests {
 
     use super::*;
 
-    /// Two commits, of generations 1 and 2, the second of which is `outcome`; then somebody reads.
+    /// Counts the violations when a client reads after two commits, of generations 1 and 2. The second ends as
+    /// `outcome`.
     fn violations(outcome: Outcome, found: Option<(i64, usize)>) -> usize {
         let mut sample = GroupSample::default();
         sample.join(1, "a", None, 1);

@@ -102,7 +102,7 @@ mod tests {
 
     use super::*;
 
-    /// A look at an operation with this token and state: how many promises are broken, and what is new.
+    /// Shows the checker an operation with this token and state. Returns the number of violations, and the new events.
     fn look(checker: &mut OperationsFinish, at: Duration, token: u64, state: OperationState) -> (usize, Vec<News>) {
         let operation = Operation {
             id: 1,

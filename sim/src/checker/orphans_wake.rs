@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use model::GroupId;
 
-/// When a sleeper must have noticed; see [`super::sleepers_agree::LATE`].
+/// The time within which a sleeping replica must wake; see [`super::sleepers_agree::LATE`].
 pub use super::sleepers_agree::LATE;
 
 /// For each sleeping replica whose leader is down: the leader's node, and since when.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use crate::history::History;
 
-/// Whatever a reader saw must still be there at the end, unless it was asked to be deleted.
+/// Every record that a reader saw must be in the final read, unless its deletion was requested.
 pub fn check(history: &History) -> Vec<String> {
     let found: BTreeMap<_, _> = history.read.found.iter().copied().collect();
     let kept = history

@@ -32,7 +32,7 @@ pub fn at(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
-/// A history of one group, told in seconds.
+/// A history of one group, with times in seconds.
 #[derive(Default)]
 pub struct GroupSample {
     pub history: History,
@@ -86,7 +86,7 @@ impl GroupSample {
     }
 }
 
-/// A history of queues, told in seconds.
+/// A history of queues, with times in seconds.
 pub struct QueueSample {
     pub history: History,
 }

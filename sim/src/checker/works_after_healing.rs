@@ -33,7 +33,7 @@ pub struct WorksAfterHealing {
 }
 
 impl WorksAfterHealing {
-    /// Whether it has not looked yet.
+    /// Whether no check has run yet.
     pub fn is_new(&self) -> bool {
         !self.has_looked
     }
@@ -88,7 +88,7 @@ fn led(group: GroupId, replicas: &Replicas) -> Vec<String> {
     (!is_led).then(words).into_iter().collect()
 }
 
-/// Every partition must have taken a batch that was begun when all had been well for a while.
+/// Every partition must acknowledge a batch whose send began at least [`GRACE`] after healing.
 pub fn fresh_writes(history: &History) -> Vec<String> {
     let healed = u64::try_from((HEAL + GRACE).as_nanos()).unwrap_or(u64::MAX);
     let mut begun = BTreeMap::new();

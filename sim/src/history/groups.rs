@@ -58,7 +58,7 @@ pub struct Hold {
     pub until: Duration,
 }
 
-/// What became of a commit.
+/// The outcome of a commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// The commit was acknowledged.

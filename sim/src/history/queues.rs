@@ -70,7 +70,7 @@ pub struct Settled {
     pub heard: Option<Duration>,
 }
 
-/// A message came to a consumer.
+/// A delivery of a message to a consumer.
 #[derive(Clone, Debug)]
 pub struct Delivery {
     /// Which publication, by number.
@@ -131,7 +131,7 @@ pub struct Queues {
     pub drained: Option<Duration>,
     /// Tells the consumers to stop.
     pub is_over: bool,
-    /// What is in each queue's log when all is over.
+    /// The contents of each queue's log at the end of the run.
     pub logs: BTreeMap<&'static str, Vec<Logged>>,
     /// When faults affected each node.
     pub troubles: Troubles,

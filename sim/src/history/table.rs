@@ -13,7 +13,7 @@ pub struct Entry {
     pub number: Option<u64>,
 }
 
-/// What became of the records of the compacted topic.
+/// The writes and reads of the compacted topic.
 #[derive(Default)]
 pub struct Table {
     /// What was acknowledged, and when.

@@ -238,7 +238,7 @@ fn join_cut(stage: &mut Stage<'_>) {
     }
 }
 
-/// Some partitions are moved again and again between all four nodes, while one of those, or another, is disturbed.
+/// Moves some partitions repeatedly between all four nodes, and sometimes disturbs a node during a move.
 fn moving(stage: &mut Stage<'_>) {
     let mut at = stage.from_ms + stage.rng.random_range(100..1_500);
     stage.once(at, Fault::Join { node: JOINER });

@@ -47,7 +47,7 @@ pub async fn create(nodes: u32, topic: &'static str, partitions: i32, configs: &
     }
 }
 
-/// Which topic is worked on, by all admins.
+/// The topic that all admins currently work on.
 #[derive(Clone, Default)]
 pub struct Shared(Rc<Cell<Topic>>);
 
@@ -79,7 +79,7 @@ impl Shared {
 
 pub struct Admin {
     number: u32,
-    /// Topics of its own so far.
+    /// The number of private topics that this admin has created.
     owned: u32,
     client: Client,
     process: Process,
@@ -165,7 +165,7 @@ impl Admin {
     }
 }
 
-/// Whether an error says that nothing was done and never will.
+/// Whether an error code means that the request never takes effect.
 fn is_refusal(code: i16) -> bool {
     let refusals = [ErrorCode::TopicAlreadyExists, ErrorCode::UnknownTopicOrPartition, ErrorCode::InvalidPartitions];
     refusals.map(|refusal| refusal as i16).contains(&code)

@@ -19,7 +19,7 @@ use crate::plan::{JOBS, KAFKA_PORT, TABLE, TOPICS, host};
 const DEADLINE: Duration = Duration::from_secs(3);
 /// The deadline of clients that find a new leader before the old one knows that it is deposed.
 const IMPATIENT: Duration = Duration::from_millis(500);
-/// The version of Metadata that is spoken here.
+/// The version of Metadata that this client sends.
 pub const METADATA_VERSION: i16 = 12;
 
 struct Connection {
@@ -68,7 +68,7 @@ pub struct Client {
     deadline: Duration,
     connections: BTreeMap<u32, Connection>,
     leaders: BTreeMap<Partition, Leader>,
-    /// The newest epoch ever heard of; an older leader is a stale one.
+    /// The newest leader epoch seen; a leader of an older epoch is stale.
     epochs: BTreeMap<Partition, i32>,
     /// The node that [`Client::call_any`] called last.
     turn: u32,

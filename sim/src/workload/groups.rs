@@ -89,7 +89,7 @@ pub fn spawn(nodes: u32, history: &SharedHistory, rng: &mut SmallRng, tasks: &mu
     }
 }
 
-/// Reads what is committed when all is over.
+/// Reads the committed offsets at the end of the run.
 pub async fn everything(nodes: u32, history: SharedHistory) {
     for group in GROUPS {
         let mut coordinator = coordinator::CoordinatorClient::new(group.name, nodes, history.clone());

@@ -13,7 +13,7 @@ use super::{SharedHistory, now};
 use crate::checker::end_linearizable::Known;
 use crate::history::{History, Partition, partitions};
 
-/// Pause between two rounds of questions to a node, milliseconds.
+/// Pause between two rounds of requests to a node, milliseconds.
 const PAUSE_MS: std::ops::Range<u64> = 20..100;
 
 /// What a monitor asks for.

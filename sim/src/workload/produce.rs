@@ -17,7 +17,7 @@ use crate::history::operation::Action;
 use crate::history::{Partition, Serial};
 use crate::plan::{LEDGER, TOPICS};
 
-/// The version that all producers here speak.
+/// The version of Produce that all producers send.
 pub const PRODUCE_VERSION: i16 = 9;
 const INIT_PRODUCER_ID_VERSION: i16 = 4;
 /// Records in a batch: 1 to this.

@@ -192,7 +192,7 @@ async fn are_empty(history: &SharedHistory, node: u32) -> anyhow::Result<bool> {
     Ok(true)
 }
 
-/// Reads what is in the logs of the queues when all is over, as Kafka clients do.
+/// Reads the logs of the queues at the end of the run, as a Kafka client does.
 pub async fn everything(nodes: u32, history: SharedHistory) {
     log::read(nodes, history).await;
 }

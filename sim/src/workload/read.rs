@@ -22,9 +22,9 @@ use crate::plan::{GRACE, HEAL, LEDGER};
 
 pub mod follow;
 
-/// Fetch as it is spoken here.
+/// The version of Fetch that the readers send.
 pub const FETCH_VERSION: i16 = 11;
-/// ListOffsets and OffsetForLeaderEpoch as they are spoken here.
+/// The versions of ListOffsets and OffsetForLeaderEpoch that the readers send.
 pub const LIST_OFFSETS_VERSION: i16 = 5;
 pub const EPOCH_END_VERSION: i16 = 4;
 /// How long a fetch may wait for records: usually, and in a long poll.
@@ -41,7 +41,7 @@ const FETCH_BYTES: i32 = 64 << 10;
 const PAUSES: u32 = 2;
 const REPLAY_PAUSES: u32 = 5;
 
-/// What one fetch of one partition brought.
+/// The result of one fetch of one partition.
 enum Fetched {
     Records { high_watermark: i64, records: Vec<(i64, Serial)> },
     OutOfRange,
@@ -298,7 +298,7 @@ pub async fn tail(nodes: u32, history: SharedHistory, until: Duration) {
     }
 }
 
-/// From `from` to `until` reads all partitions from their beginnings to where nothing new comes, and begins anew.
+/// Between the times `from` and `until`, repeatedly reads all partitions from their log start to their end.
 pub async fn replay(nodes: u32, history: SharedHistory, from: Duration, until: Duration) {
     tokio::time::sleep(from.saturating_sub(now())).await;
     let mut reader = Reader::new(1, nodes, history);
@@ -320,7 +320,7 @@ pub async fn replay(nodes: u32, history: SharedHistory, from: Duration, until: D
     }
 }
 
-/// Reads every partition from its log start to its high watermark. Retries until it could.
+/// Reads every partition from its log start to its high watermark. Retries until it succeeds.
 pub async fn everything(nodes: u32, history: SharedHistory) {
     for partition in partitions() {
         let mut reader = Reader::new(2, nodes, history.clone());

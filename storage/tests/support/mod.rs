@@ -24,7 +24,7 @@ pub fn entries(range: std::ops::RangeInclusive<u64>, term: u64, bytes: usize) ->
     range.map(|index| entry(index, term, bytes)).collect()
 }
 
-/// Makes a `Done` and what waits for it.
+/// A `Done`, and a future for its result.
 pub fn done() -> (Done, impl Future<Output = Result<(), Closed>>) {
     let (send, receive) = oneshot::channel();
     let wait = async { tokio::time::timeout(Duration::from_secs(30), receive).await.expect("done").expect("called") };
@@ -63,7 +63,7 @@ pub async fn ids(reader: &Reader, group: GroupId) -> Vec<(u64, u64)> {
 
 /// A disk that an engine can be opened on again and again.
 pub trait Disk {
-    /// Opens it; every engine of an earlier open must be dropped.
+    /// Opens an engine on the disk. All earlier engines must have been dropped.
     fn open(&self) -> Arc<dyn Engine>;
 }
 
@@ -82,7 +82,7 @@ pub mod rocks {
     use storage::{Engine, Error};
     use tempfile::TempDir;
 
-    /// A disk may stall for long before the last thread has let go.
+    /// A stalled disk may keep the engine's last thread alive for a long time.
     pub const CLOSED_WITHIN: Duration = Duration::from_secs(60);
 
     /// RocksDB in a temporary folder, with memtables so small that tests reach the files.
@@ -110,7 +110,7 @@ pub mod rocks {
             }
         }
 
-        /// Opens once the threads of an earlier engine have let go of it.
+        /// Opens the folder once the threads of an earlier engine have released it.
         pub fn engine(&self) -> Arc<RocksEngine> {
             open(self.folder.path())
         }

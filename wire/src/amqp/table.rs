@@ -188,7 +188,7 @@ impl Array {
         &self.0
     }
 
-    /// Of bytes that were [`Array::as_bytes`] once.
+    /// Validates and wraps an encoded array, such as stored [`Array::as_bytes`].
     ///
     /// # Errors
     /// [`Error::Malformed`].

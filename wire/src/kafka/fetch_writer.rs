@@ -94,7 +94,7 @@ pub struct ServedBatch {
 }
 
 impl ServedBatch {
-    /// From the stored bytes of one batch, which were checked when they were appended.
+    /// Wraps the stored bytes of one batch, which were checked when they were appended.
     ///
     /// # Errors
     /// [`BatchError::Length`] if there is not even a header.

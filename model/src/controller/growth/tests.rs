@@ -1,5 +1,5 @@
-//! What the controller lets in. The tests of the rules apply their commands by [`counted`], so that no command adds more than its leader
-//! counts.
+//! Which commands the controller admits. The tests of the rules apply their commands through [`counted`], which checks
+//! that no command adds more bytes than the leader estimates.
 
 use super::*;
 use crate::controller::topology::{DEFAULT_VHOST, ExchangeSpec};
@@ -9,14 +9,14 @@ use crate::ids::TopicId;
 use crate::limits::ARGUMENT_BYTES_MAX;
 use crate::machine::{At, Out};
 
-/// Bytes of what clients add: without nodes, and without what is remembered of the past.
+/// Bytes that clients have added: the image without nodes, config history, deleted topics and removed nodes.
 fn wished(image: &Image) -> usize {
     let nodes: usize = image.nodes.values().map(|node| stored(&**node)).sum();
     let past = stored(&image.settings.changes) + image.deleted_bytes() + stored(&*image.retired);
     image.stored_bytes() - nodes - past
 }
 
-/// Applies a command, and holds it to what its leader counted.
+/// Applies a command, and asserts that the image grows by no more than the leader's estimate.
 pub(in crate::controller) fn counted(
     machine: &mut ControllerMachine,
     at: At,

@@ -1,4 +1,4 @@
-//! Operations told one by one: what begins, counts, steers and ends them.
+//! Tests of how operations start, record progress, pause, resume and end.
 
 use super::*;
 use crate::controller::growth::tests::counted;

@@ -1,4 +1,4 @@
-//! What is set for the cluster: the memory of configs that changed, and the levels of features.
+//! Tests of the cluster's settings: the history of config changes, and the levels of features.
 
 use super::*;
 

@@ -39,7 +39,7 @@ pub enum Overflow {
     DropHead,
     /// The new message is refused.
     RejectPublish,
-    /// It is refused, and goes to dead letters.
+    /// The new message is refused and dead-lettered.
     RejectPublishDlx,
 }
 
@@ -82,7 +82,7 @@ pub struct Arguments {
     pub delivery_limit: Option<i32>,
     /// `x-consumer-timeout`: an unacknowledged delivery is requeued after this long.
     pub consumer_timeout_ms: Option<i64>,
-    /// `x-delayed-retry-min` and `-max`: how long a message waits that failed.
+    /// `x-delayed-retry-min` and `-max`: how long a failed message waits before its redelivery.
     pub retry: Option<Backoff>,
     /// `x-max-rate`: messages that are delivered in a second, at most.
     pub max_rate: Option<u32>,
@@ -94,7 +94,7 @@ impl Arguments {
     /// Reads what a client sent. Unknown arguments are passed over, as in RabbitMQ.
     ///
     /// # Errors
-    /// An argument has a value of another kind or out of range, or lacks another one.
+    /// An argument has the wrong type, is out of range, or needs another argument that is missing.
     pub fn parse(args: &Args) -> Result<Self, TopologyError> {
         let (read, _unknown) = Self::parse_known(args)?;
         if read.dead_letter_routing_key.is_some() && read.dead_letter_exchange.is_none() {
@@ -185,7 +185,7 @@ impl Arguments {
 /// Reads `x-max-rate`, of a queue or of a consumer: messages a second.
 ///
 /// # Errors
-/// It is no number, or not from 1 to a million.
+/// The value is not a number from 1 to a million.
 pub fn max_rate(name: &str, value: &ArgValue) -> Result<u32, TopologyError> {
     number(name, value, 1, 1_000_000).map(|rate| rate as u32)
 }

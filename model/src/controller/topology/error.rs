@@ -24,7 +24,7 @@ impl std::fmt::Display for EntityKind {
 /// A refusal, with its AMQP reply code in parentheses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum TopologyError {
-    /// There is no such thing (404; 530 for a virtual host).
+    /// The named resource does not exist (404; 530 for a virtual host).
     #[error("{}", not_found(*kind, name, vhost))]
     NotFound { kind: EntityKind, name: String, vhost: String },
     /// The declaration differs from the existing one (406).
@@ -35,13 +35,13 @@ pub enum TopologyError {
         has: String,
         wants: String,
     },
-    /// It is used (406).
+    /// The resource is in use (406).
     #[error("{kind} '{name}' in vhost '{vhost}' in use")]
     InUse { kind: EntityKind, name: String, vhost: String },
     /// The queue is exclusive to another connection (405).
     #[error("cannot obtain exclusive access to locked queue '{name}' in vhost '{vhost}'")]
     Locked { name: String, vhost: String },
-    /// Nobody may do this (403).
+    /// The operation is forbidden for every client (403).
     #[error("{0}")]
     AccessRefused(String),
     /// An argument is invalid, or conflicts with the existing topology (406).
@@ -50,7 +50,7 @@ pub enum TopologyError {
     /// Flotilla cannot do this (540).
     #[error("{0}")]
     NotImplemented(String),
-    /// A limit of the cluster is reached, or too few of its nodes are there (506).
+    /// A limit of the cluster is reached, or too few of its nodes are available (506).
     #[error("{0}")]
     Limit(String),
 }

@@ -1,5 +1,5 @@
-//! Exchanges and bindings: declared, bound, deleted. Invariant: a binding whose source or destination goes, goes with it, and an
-//! exchange that deletes itself goes with its last binding.
+//! Declares and deletes exchanges and bindings. Invariants: a binding is deleted with its source or its destination; an
+//! auto-delete exchange is deleted with its last binding.
 
 use std::sync::Arc;
 

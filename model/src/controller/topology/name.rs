@@ -25,13 +25,14 @@ pub(super) fn check_reserved(kind: EntityKind, name: &str, vhost: &str) -> Resul
     Ok(())
 }
 
-/// Whether a queue's name can be its topic's.
+/// Whether the queue's topic can have the same name as the queue.
 pub(super) fn is_topic_name(vhost: &str, queue: &str) -> bool {
     vhost == DEFAULT_VHOST && check_topic_name(queue).is_ok() && !is_internal(queue)
 }
 
-/// The name of the topic of a queue that cannot lend it its own: `queue-`, the legal characters of the queue's name with `-` for
-/// the others, and 16 hex digits of virtual host and name. It has neither `.` nor `_`, so that it collides with no other.
+/// The topic name for a queue whose own name cannot be used: `queue-`, the queue's name with `-` for each character
+/// that is not alphanumeric, and a hash of virtual host and name in 16 hex digits. It has neither `.` nor `_`, so it
+/// collides with no other topic name.
 pub(super) fn derived_topic_name(vhost: &str, queue: &str) -> String {
     let legal = |c: char| if c.is_ascii_alphanumeric() { c } else { '-' };
     let shown: String = queue.chars().take(SHOWN).map(legal).collect();

@@ -13,7 +13,7 @@ use crate::controller::Image;
 use crate::exchange::Args;
 use crate::limits;
 
-/// What cannot change while a queue lives.
+/// The keys that cannot change while a queue exists.
 const FIXED: [&str; 3] = ["max-priority", "single-active-consumer", "queue-type"];
 
 /// The only key for exchanges.
@@ -101,7 +101,7 @@ pub struct Policy {
 }
 
 impl Policy {
-    /// Whether queues like this may have it, if their names match.
+    /// Whether the policy applies to a queue of this kind, provided that the queue's name matches.
     pub fn takes(&self, spec: &QueueSpec) -> bool {
         // A queue without a type is classic, as in RabbitMQ. An older policy keeps its queues until it is set again.
         let untyped = if self.declared.is_some() { "classic" } else { "quorum" };
@@ -121,7 +121,7 @@ impl Policy {
         is_by_type && self.declared.is_none() && spec.arguments.queue_type.is_none()
     }
 
-    /// Whether exchanges may have it, if their names match.
+    /// Whether the policy applies to exchanges whose names match.
     pub fn takes_exchanges(&self) -> bool {
         matches!(self.applies_to, AppliesTo::All | AppliesTo::Exchanges)
     }

@@ -20,7 +20,7 @@ const QUORUM_PRIORITY_MAX: u8 = 31;
 const QUORUM_PRIORITY_DEFAULT: u8 = 4;
 
 impl QueueSpec {
-    /// Reads the arguments of `queue.declare`; the flags are the caller's to set.
+    /// Reads the arguments of `queue.declare`. The caller sets the flags.
     ///
     /// # Errors
     /// As [`super::Arguments::parse`].
@@ -28,7 +28,7 @@ impl QueueSpec {
         Ok(Self { arguments: super::Arguments::parse(&args)?, declared: Some(args), ..Self::default() })
     }
 
-    /// The priority that higher ones count as; `None` if the queue ignores priorities.
+    /// The highest effective priority, to which higher ones are capped; `None` if the queue ignores priorities.
     pub fn priority_max(&self) -> Option<u8> {
         if self.has_quorum_priorities() { Some(QUORUM_PRIORITY_MAX) } else { self.arguments.max_priority }
     }
@@ -74,7 +74,7 @@ impl QueueSpec {
 }
 
 impl Vhost {
-    /// The nodes whose connections have exclusive queues here, each with the start of its process.
+    /// The nodes whose connections have exclusive queues here, each with the boot id of its process.
     pub fn owning_processes(&self) -> impl Iterator<Item = (NodeId, u64)> {
         self.exclusive.sets().keys().copied()
     }
@@ -112,7 +112,7 @@ impl Image {
         if size_of(&spec.as_declared()) > limits::ARGUMENT_BYTES_MAX {
             return Err(TopologyError::Limit(format!("arguments above {} bytes", limits::ARGUMENT_BYTES_MAX)));
         }
-        // A declaration is repeated when its answer was lost: it does not bring back what was deleted since.
+        // A declaration is retried after a lost reply. The retry must not bring back a queue that was deleted since.
         if self.was_deleted(topic) {
             return Ok(false);
         }
@@ -153,7 +153,7 @@ impl Image {
         }
         let named = if own { queue.to_owned() } else { derived_topic_name(vhost, queue) };
         match self.make_topic(named, id, spec, terms) {
-            // Another topic differs in '.' and '_' only: for queues these are two names.
+            // Topic names that differ only in '.' and '_' collide, but such queue names must both work.
             Err(error) if own && error.code == Code::InvalidTopic => {
                 self.make_topic(derived_topic_name(vhost, queue), id, spec, terms)
             }
@@ -163,7 +163,7 @@ impl Image {
         .map_err(|error| TopologyError::Limit(format!("queue '{queue}' in vhost '{vhost}': {error}")))
     }
 
-    /// Whether a topic that is there can be a queue.
+    /// Checks that an existing topic can hold a queue.
     fn check_topic(&self, topic: &Topic) -> Result<(), TopologyError> {
         let name = &topic.name;
         if topic.partitions.len() != 1 {
@@ -220,7 +220,7 @@ impl Image {
         }
     }
 
-    /// A topic goes, and with it the queue that lives in it.
+    /// Removes the queue of a topic that is being deleted.
     pub(in crate::controller) fn forget_queue_of(&mut self, topic: TopicId) {
         if let Some(queue) = self.queue_of_topic(topic).cloned() {
             self.forget_queue(&queue);

@@ -14,7 +14,7 @@ pub struct TypedRetry {
 }
 
 impl TypedRetry {
-    /// `None` if neither names a type. The policy's type wins, and the lower of two times.
+    /// `None` if neither the queue nor the policy names a type. The policy's type wins; of two times the lower wins.
     pub fn of(queue: &QueueSpec, policy: Option<&Policy>) -> Option<Self> {
         let by_policy = policy.and_then(|policy| policy.declared.as_ref()?.get("delayed-retry-type"));
         let named = by_policy.or_else(|| queue.declared.as_ref()?.get("x-delayed-retry-type"))?.as_text()?;
@@ -26,7 +26,7 @@ impl TypedRetry {
         Some(Self { delayed, min_ms, max_ms: lower("delayed-retry-max").unwrap_or(min_ms) })
     }
 
-    /// How long a message waits that had failed `failures` times before this delivery, ms.
+    /// The delay in ms of a message that had failed `failures` times before this delivery.
     pub fn delay_ms(self, requeue: Requeue, failures: u32) -> i64 {
         if !self.delayed.contains(&requeue) {
             return 0;

@@ -10,9 +10,10 @@ use crate::planted::{self, Bug};
 /// Where a message goes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Route {
-    /// Each once, by name.
+    /// The queues that get the message at once, without duplicates and ordered by name.
     pub queues: Vec<Arc<Queue>>,
-    /// The queues behind an exchange that lets the message wait, each once. One that is in both lists gets the message twice.
+    /// The queues behind an exchange that delays the message, without duplicates. A queue in both lists gets the
+    /// message twice.
     pub late: Vec<Arc<Queue>>,
 }
 

@@ -546,7 +546,7 @@ fn change() -> impl Strategy<Value = TopologyChange> {
 proptest! {
     #![proptest_config(crate::testing::config())]
 
-    /// Each apply checks that nothing leads nowhere (`TopologyWhole`).
+    /// Each apply checks that the topology has no dangling reference (`TopologyWhole`).
     #[test]
     fn whatever_is_declared_and_deleted_the_topology_is_whole(
         changes in proptest::collection::vec(change(), 1..60),

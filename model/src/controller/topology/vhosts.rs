@@ -11,7 +11,7 @@ use crate::controller::Image;
 use crate::limits;
 use crate::size::stored;
 
-/// What an operator says of a virtual host. Kept from storage level 3 on.
+/// The metadata that an operator sets on a virtual host. Kept from storage level 3 on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VhostMetadata {
     pub description: String,

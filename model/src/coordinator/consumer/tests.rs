@@ -1,5 +1,5 @@
-//! Groups of the consumer protocol under clients that behave as KIP-848 says, whose answers may be lost.
-//! What must hold is judged by what the *clients* have: no partition has two readers, and in the end every one has one.
+//! Groups of the consumer protocol, with clients that follow KIP-848 and responses that may be lost. The checks use
+//! what the *clients* read: no partition has two readers, and in the end every partition has one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,7 +33,7 @@ struct Client {
     epoch: i32,
     topics: Vec<u8>,
     reads: BTreeSet<Spot>,
-    /// What it was told, to be taken up at its next beat.
+    /// The last assignment received, until the client applies it in `take_up`.
     told: Option<BTreeSet<Spot>>,
 }
 
@@ -66,7 +66,7 @@ impl Client {
         }
     }
 
-    /// Takes an answer: it stops to read at once, and reads what is new. A fenced client stops reading all and joins anew.
+    /// Stores the epoch and the assignment of a response. After an error the client drops its partitions and rejoins.
     fn hear(&mut self, answer: &Result<Beaten, Code>) {
         match answer {
             Ok(beaten) => {
@@ -88,7 +88,7 @@ impl Client {
     }
 }
 
-/// A heartbeat as the coordinator handles it: what changes nothing is answered without the log.
+/// Handles a heartbeat as the coordinator does: a heartbeat that changes nothing is answered without the log.
 fn heartbeat(group: &mut Consumer, beat: Beat) -> Result<Beaten, Code> {
     let before = group.clone();
     match group.unchanged(&beat) {
@@ -108,7 +108,7 @@ fn heartbeat(group: &mut Consumer, beat: Beat) -> Result<Beaten, Code> {
     }
 }
 
-/// One round of a client: it says what it has, hears, acts on it, and says so.
+/// The client applies its pending assignment, sends a heartbeat and stores the response.
 fn round(group: &mut Consumer, client: &mut Client) {
     let full = client.epoch == JOINS || client.take_up();
     let answer = heartbeat(group, client.beat(full));
@@ -117,7 +117,7 @@ fn round(group: &mut Consumer, client: &mut Client) {
 
 fn settle(group: &mut Consumer, clients: &mut [Client]) -> usize {
     for rounds in 0..20 {
-        // Of the group too: what one client says last in a round the others hear in the next.
+        // Compare the group too: the last heartbeat of a round reaches the other clients only in the next round.
         let state = |group: &Consumer, clients: &[Client]| {
             let clients: Vec<_> = clients.iter().map(|client| (client.epoch, client.reads.clone())).collect();
             (group.clone(), clients)
@@ -126,7 +126,7 @@ fn settle(group: &mut Consumer, clients: &mut [Client]) -> usize {
         for client in clients.iter_mut() {
             round(group, client);
             client.take_up();
-            // Whoever has changed what it reads says so at once.
+            // A client reports a change of its partitions at once.
             let answer = heartbeat(group, client.beat(true));
             client.hear(&answer);
             client.take_up();
@@ -271,22 +271,21 @@ fn new_partitions_and_deleted_topics_change_the_target() {
     assert_eq!(answer.unwrap().assigned, Some((0..8).map(|partition| spot(1, partition)).collect()));
 }
 
-/// What a proptest does.
 #[derive(Clone, Debug)]
 enum Step {
-    /// A client beats; its answer is lost or not; it says all or what has changed only.
+    /// A client sends a heartbeat, with its `full` state or without. The response may be `lost`.
     Beat {
         client: usize,
         lost: bool,
         full: bool,
     },
-    /// A client does what it was told.
+    /// A client applies its pending assignment.
     TakeUp(usize),
     Subscribe(usize, Vec<u8>),
     Leave(usize),
-    /// Its session is over: it reads no more, since its own timer is shorter.
+    /// A client's session expires. The client has stopped reading, because its own timeout is shorter.
     Expire(usize),
-    /// An operator wants it.
+    /// An operator requests a rebalance.
     Rebalance,
 }
 
@@ -307,7 +306,7 @@ fn take(group: &mut Consumer, clients: &mut [Client], step: &Step) {
         Step::Beat { client, lost, full } => {
             let client = &mut clients[*client];
             let full = *full || client.epoch == JOINS;
-            // What it says that it has is what it has: nothing that it was told before is taken up later.
+            // A full heartbeat reports the owned partitions, so the client must not apply an older assignment after it.
             if full {
                 client.take_up();
             }

@@ -1,5 +1,5 @@
-//! What a shard lets in: nothing that is too long, nothing new when it is full, and always what goes on. The tests of the rules apply
-//! their commands by [`counted`], so that no command adds more than its leader counts.
+//! Which commands a shard admits: no overlong ids, no growth when it is full, and always the commands that add nothing.
+//! The tests of the rules apply their commands through [`counted`], which checks the leader's estimate of each.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use crate::coordinator::{Bounds, Member, Migration, Offset, Part, Protocol, Repl
 use crate::ids::PartitionIndex;
 use crate::machine::At;
 
-/// Applies a command, and holds it to what its leader counted.
+/// Applies a command, and asserts that the shard grows by no more than the leader's estimate.
 pub(in crate::coordinator) fn counted(machine: &mut CoordinatorMachine, at: At, command: Command) -> Reply {
     let most = machine.stored_bytes() + machine.growth(&command);
     let said = format!("{command:?}");
@@ -69,7 +69,7 @@ fn beat(member: &str, generation: i32) -> Command {
     })
 }
 
-/// A shard that holds so many MiB, in one group of offsets with metadata.
+/// A shard of about `mebibytes` MiB, all in the offset metadata of one group.
 fn filled(mebibytes: usize) -> CoordinatorMachine {
     let mut machine = CoordinatorMachine::default();
     machine.apply(NOW, Command::Bound(Bounds { offsets: u32::MAX, ..Bounds::default() }));

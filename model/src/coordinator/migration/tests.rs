@@ -1,5 +1,5 @@
-//! Clients of both protocols in one group, which leave and come back by the other one while the group changes its protocol.
-//! Judged by what the clients read: no partition has two readers, and in the end every one has one.
+//! Clients of both protocols share a group, and leave and rejoin with the other protocol while the group migrates. The
+//! checks use what the clients read: no partition has two readers, and in the end every partition has one.
 
 use proptest::prelude::*;
 
@@ -17,7 +17,7 @@ fn spot(partition: i32) -> Spot {
     Spot { topic: TopicId([1; 16]), partition: PartitionIndex(partition) }
 }
 
-/// What a client says and assigns: the numbers of partitions.
+/// Encodes a classic client's metadata or assignment: one byte per partition number.
 fn bytes(spots: &BTreeSet<Spot>) -> Vec<u8> {
     spots.iter().map(|spot| spot.partition.0 as u8).collect()
 }
@@ -36,7 +36,7 @@ enum Stage {
     Joined,
     /// Waits for its assignment.
     Synced,
-    /// Reads and beats.
+    /// Reads and sends heartbeats.
     Reads,
 }
 
@@ -45,7 +45,7 @@ struct Client {
     number: usize,
     id: String,
     classic: bool,
-    /// Goes on reading while it joins.
+    /// Whether the client keeps reading while it rejoins.
     cooperative: bool,
     stage: Stage,
     /// Generation or epoch.
@@ -72,7 +72,7 @@ impl Run {
         self.machine.group("g").map(|group| &group.kind)
     }
 
-    /// The generation or the epoch, while somebody knows it.
+    /// The group's generation or epoch; 0 if the group has no members.
     fn epoch(&self) -> i32 {
         match self.kind() {
             Some(Kind::Classic(group)) if !group.members.is_empty() => group.generation,
@@ -153,7 +153,7 @@ impl Run {
             Some(Ok(Share::Bytes(bytes))) => spots(&bytes),
             Some(Ok(Share::Spots(spots))) => spots,
         };
-        // A cooperative client that has to give something up says so by joining again.
+        // A cooperative client confirms a revocation by rejoining.
         client.stage = if client.reads.is_subset(&share) { Stage::Reads } else { Stage::Joins };
         client.reads = share;
     }
@@ -188,7 +188,7 @@ impl Run {
     }
 }
 
-/// Equal parts; of a cooperative group nobody gets what another one has not given up yet.
+/// Assigns round robin, but leaves out each partition that another member still owns, as a cooperative assignor does.
 fn assign(joined: &Joined<'_>) -> Vec<Part> {
     let members: Vec<(String, BTreeSet<Spot>)> =
         joined.members().map(|(id, _, metadata)| (id.clone(), spots(&metadata))).collect();
@@ -224,7 +224,7 @@ impl Client {
         }
     }
 
-    /// It has lost what it had and who it was.
+    /// Resets the client: it loses its member id, its epoch and its partitions.
     fn forget(&mut self) {
         (self.epoch, self.stage) = (if self.classic { -1 } else { 0 }, Stage::Joins);
         self.id.clear();
@@ -258,9 +258,9 @@ fn read_once(clients: &[Client]) -> Result<(), TestCaseError> {
 #[derive(Clone, Debug)]
 enum Step {
     Round(usize),
-    /// Leaves; comes back by the other protocol, or the same.
+    /// A client leaves, and rejoins with the other protocol or the same.
     Leave(usize, bool),
-    /// It is dead, and its session over.
+    /// A client dies and its session expires.
     Expire(usize),
 }
 
@@ -327,7 +327,7 @@ proptest! {
     }
 }
 
-/// Rolls three members one by one; what those read that stay may only grow while one is away.
+/// Restarts the clients one by one with the other protocol. After each restart, every partition must have a reader.
 fn roll(run: &mut Run, clients: &mut [Client]) {
     for number in 0..clients.len() {
         run.leave(&mut clients[number]);

@@ -58,7 +58,7 @@ pub struct Dispatch {
 }
 
 impl Dispatch {
-    /// Consumers have had their chance of every message below `offset`.
+    /// Records that every message below `offset` has been offered to consumers.
     pub fn offered_below(&mut self, offset: i64) {
         self.unoffered = self.unoffered.max(Some(offset));
     }
@@ -149,7 +149,8 @@ impl Dispatch {
         self.unoffered.is_none_or(|unoffered| offset < unoffered)
     }
 
-    /// A consumer has this message: by a delivery, or because its gateway says so to a new leader. False if another one has it.
+    /// Records that a consumer holds this message, after a delivery or when its gateway reports it to a new leader.
+    /// Returns false if the message is otherwise taken.
     pub fn claim(&mut self, consumer: ConsumerId, offset: i64, deadline: i64) -> bool {
         if self.taken.insert(offset, offset + 1) == 0 {
             return self.in_flight.get(&offset).is_some_and(|flight| flight.consumer == consumer);
@@ -282,7 +283,7 @@ impl Dispatch {
         Ranges::of(ranges)
     }
 
-    /// How many messages consumers have.
+    /// The number of messages that consumers hold.
     pub fn in_flight(&self) -> usize {
         self.in_flight.len()
     }

@@ -108,7 +108,7 @@ impl Outbox {
         sent
     }
 
-    /// Whether the message is dead and has nothing left to be sent.
+    /// Whether the message is dead and has no dead letter left to send.
     pub(super) fn is_over(&self, offset: i64) -> bool {
         let letters = self.dead.get(&offset).and_then(|dead| dead.letters.as_ref());
         letters.is_some_and(Vec::is_empty)

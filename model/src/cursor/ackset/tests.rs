@@ -78,7 +78,7 @@ pub(crate) fn command(text: &str) -> Command {
     }
 }
 
-/// A cursor, and the rows that are left of all that it wrote.
+/// A cursor, and the last row that it wrote for each key.
 #[derive(Default)]
 struct Run {
     cursor: AckSet,
@@ -94,7 +94,7 @@ impl Run {
         (result, rows)
     }
 
-    /// The cursor that these rows give.
+    /// Restores a cursor from the rows.
     fn restored(&self) -> Result<AckSet, InvariantId> {
         AckSet::from_rows(self.rows.values().cloned())
     }

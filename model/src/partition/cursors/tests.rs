@@ -282,7 +282,7 @@ enum Step {
     DeleteRecords(f64),
     Checkpoint,
     Elect,
-    /// Moves what is needed up to a place, or only every second record of it, as if newer ones had replaced the others.
+    /// Relocates the needed records up to a position, or only every second one, as if compaction had dropped the rest.
     Move(f64, bool),
 }
 
@@ -336,14 +336,14 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// The log, and what should be there.
+/// The log, and the state that it is expected to have.
 struct World {
     log: Log,
     cursors: BTreeMap<u32, AckSet>,
     inbox: Inbox,
     /// Until when each key is known.
     recent: BTreeMap<u128, i64>,
-    /// Base offsets of what may be read.
+    /// Base offsets of the readable batches.
     live: Vec<i64>,
 }
 

@@ -46,9 +46,9 @@ enum Step {
         batches_at_once: usize,
         stop_after: usize,
     },
-    /// The last pass goes on, whatever happened meanwhile.
+    /// Continues the last pass, whatever happened meanwhile.
     GoOn(usize),
-    /// Proposes what was proposed before once more.
+    /// Proposes an earlier relocation again.
     Late(usize),
     /// Purges to the newest checkpoint that covers the log.
     Purge,
@@ -109,7 +109,7 @@ impl World {
         self.log.apply(payload);
     }
 
-    /// What the leader does: finds the newest record of each key up to a place, then moves what is left.
+    /// Starts a pass as the leader does: finds the newest record of each key up to a position, and keeps only those.
     fn begin_pass(&mut self, upto: f64, batches_at_once: usize) {
         let machine = &self.log.machine;
         let batches = self.log.read(machine.log_start());
@@ -179,7 +179,8 @@ impl World {
         }
     }
 
-    /// A replica that has the checkpoint and the entries after it reads the same, and goes on from here.
+    /// Replaces the replica with one restored from a checkpoint and the later entries, which must read the same
+    /// records.
     fn succeed(&mut self) {
         let Some(checkpoint) = self.covering().cloned() else { return };
         let machine = successor(&self.log, checkpoint);
@@ -222,7 +223,7 @@ impl World {
     }
 }
 
-/// What is left of a batch.
+/// The batch with only the newest record of each key; `None` if no record remains.
 fn thin(batch: &LiveBatch, newest: &BTreeMap<u32, i64>) -> Option<MovedBatch> {
     let is_newest = |(delta, key): &(u32, u32)| newest.get(key) == Some(&(batch.base_offset + i64::from(*delta)));
     let left: Vec<_> = records(batch).into_iter().filter(is_newest).collect();

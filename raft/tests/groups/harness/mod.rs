@@ -28,8 +28,8 @@ pub fn replica(node: u32) -> ReplicaId {
     ReplicaId::new(NodeId(node), 1)
 }
 
-/// A record batch of one record whose body is `text`, as Kafka v2 has it. The CRC is any sum of the text: nobody here
-/// checks it, but the digest of a log is made of it.
+/// A Kafka v2 batch of one record whose body is `text`. The CRC field holds a simple hash of the text: these tests
+/// never verify it, but the log's digest depends on it.
 pub fn batch(text: &str) -> Bytes {
     let mut bytes = vec![0u8; 61];
     bytes[8..12].copy_from_slice(&(49 + text.len() as i32).to_be_bytes());

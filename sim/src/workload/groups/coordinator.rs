@@ -17,11 +17,11 @@ use crate::plan::{GROUPS, JOBS};
 use crate::workload::client::Client;
 use crate::workload::{SharedHistory, now};
 
-/// FindCoordinator, OffsetCommit and OffsetFetch as they are spoken here.
+/// The versions of FindCoordinator, OffsetCommit and OffsetFetch that this client sends.
 pub const FIND_VERSION: i16 = 4;
 const COMMIT_VERSION: i16 = 9;
 const FETCH_VERSION: i16 = 8;
-/// Pause between two questions of a watcher, milliseconds.
+/// Pause between two requests of a watcher, milliseconds.
 const WATCH_MS: std::ops::Range<u64> = 60..250;
 /// A slower failure means that the coordinator was lost while the request waited.
 const WAITED: Duration = Duration::from_millis(300);
@@ -148,7 +148,7 @@ fn asked(group: &'static str, partitions: &[i32]) -> OffsetFetchRequestGroup {
     asked.with_topics(Some(vec![topic]))
 }
 
-/// Writes down what a coordinator said is committed, and returns the offsets.
+/// Records the committed offsets in a coordinator's response, and returns them.
 fn note(
     history: &SharedHistory,
     group: &'static str,

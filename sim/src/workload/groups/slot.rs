@@ -22,7 +22,7 @@ const COMMITS_EVERY: u32 = 3;
 /// How long after healing the member that crashes for good still runs.
 const LAST_LIFE: Duration = Duration::from_millis(800);
 
-/// How a life ends.
+/// How a member ends.
 enum End {
     Leaves,
     Dies,

@@ -21,7 +21,7 @@ const ABSENCE_MS: std::ops::Range<u64> = 20..1_500;
 const WORK_MS: std::ops::Range<u64> = 1..60;
 /// How long a consumer stalls. Its node drops it after two seconds.
 const STALL_MS: std::ops::Range<u64> = 500..3_500;
-/// A requeue storm: one message in so many is given back at once by every consumer, until it has failed so often.
+/// A requeue storm: every consumer requeues one message in this many at once, until it has `STORM_FAILURES` failures.
 const STORM_EVERY: usize = 50;
 const STORM_FAILURES: u32 = 24;
 
@@ -160,7 +160,7 @@ impl<'a> Life<'a> {
         Ok(())
     }
 
-    /// Whether the delivery at this place of the history has to fail.
+    /// Whether the delivery at this index of the history is part of a requeue storm.
     fn is_in_storm(&self, place: usize) -> bool {
         let delivery = &self.history.borrow().queues.deliveries[place];
         now() < CALM && delivery.number.is_multiple_of(STORM_EVERY) && delivery.failures < STORM_FAILURES

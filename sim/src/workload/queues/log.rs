@@ -11,7 +11,7 @@ use crate::workload::client::Client;
 use crate::workload::read::{FETCH_VERSION, fetch_request, fetched_partition};
 use crate::workload::{SharedHistory, now};
 
-/// Reads each queue's topic from its beginning to its end. Retries until it could.
+/// Reads each queue's topic from its beginning to its end. Retries until it succeeds.
 pub async fn read(nodes: u32, history: SharedHistory) {
     let names: Vec<&'static str> = history.borrow().queues.kinds.iter().map(|kind| kind.name).collect();
     let mut client = Client::new(nodes, 1);

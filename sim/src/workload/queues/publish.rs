@@ -209,7 +209,7 @@ pub fn number(body: &[u8]) -> Option<usize> {
     std::str::from_utf8(body).ok()?.split_once(':')?.0.parse().ok()
 }
 
-/// Waits a little before the same is tried again.
+/// Pauses briefly before a retry.
 pub async fn pause() {
     tokio::time::sleep(PAUSE).await;
 }

@@ -23,7 +23,7 @@ const LAST_ANSWER_BYTES: i32 = 64 << 10;
 const PARTITION_PART: i32 = 3;
 /// How many responses in a row may skip a partition: others come first, and its batch may exceed its share.
 const TURNS: u32 = 16;
-/// Its number among the readers.
+/// This reader's number among the readers.
 const NUMBER: u32 = 3;
 
 /// The offset to read from and the leader epoch, of each partition.

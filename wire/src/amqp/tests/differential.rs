@@ -192,7 +192,7 @@ fn every_value_is_of_the_same_type_to_both() {
     }
 }
 
-/// `L` and `U` are the specification's; they travel as they came, and mean the same to both.
+/// The specification's tags `L` and `U` pass through unchanged, and both codecs read the same values.
 #[test]
 fn tags_of_the_specification_are_read_alike() {
     let table = Table::from_bytes(Bytes::from_static(b"\x01aU\xff\xfe\x01bL\0\0\0\0\0\0\0\x05")).unwrap();

@@ -1,4 +1,4 @@
-//! Each direction against the other, cut at every byte, split into frames.
+//! Round trips through encoder and decoder, also cut at every byte and split into frames.
 
 use bytes::{Bytes, BytesMut};
 

@@ -1,4 +1,4 @@
-//! Guard and codec: whatever the guard lets pass the codec reads to the end, and the guard lets pass what is valid.
+//! The codec reads to the end every message that the guard accepts, and the guard accepts every valid message.
 
 use bytes::Bytes;
 
@@ -80,7 +80,7 @@ fn the_measured_killers_are_cheap_errors() {
     assert!(matches!(v1, Err(Error::Malformed { what: "topics", .. })), "{v1:?}");
     let v9 = AnyRequest::decode(ApiKey::Metadata, 9, Bytes::from_static(&[0xff, 0xff, 0xff, 0xff, 0x0f, 0, 0]));
     assert!(matches!(v9, Err(Error::Malformed { what: "topics", .. })), "{v9:?}");
-    // What kacrab alone would take: a tag count near the bytes left, reserved at 40 bytes for each.
+    // Without the guard, kacrab would accept a tag count near the bytes left, and reserve 40 bytes for each tag.
     let mut tags = vec![1, 1, 0xff, 0xff, 0x3f];
     tags.resize(1 << 20, 0);
     let tags = AnyRequest::decode(ApiKey::ApiVersions, 3, tags.into());

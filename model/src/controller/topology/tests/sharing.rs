@@ -1,4 +1,4 @@
-//! A change of one binding, queue or topic copies no others, and tells nodes to look at no others.
+//! Changing one binding, queue or topic copies no other entry, and reports no other partition as changed.
 
 use super::*;
 

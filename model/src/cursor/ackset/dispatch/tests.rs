@@ -67,7 +67,7 @@ fn consumers_with_credit_take_turns() {
     let mut dispatch = consumers(&[(ONE, 3), (TWO, 1), (ConsumerId(9), 2)]);
     assert_eq!(deliver(&mut dispatch, &cursor, 0), [(1, 0), (2, 1), (9, 2), (1, 3), (9, 4), (1, 5)]);
     assert!(dispatch.settle(TWO, 1) && dispatch.settle(ONE, 0));
-    // After consumer 1 it is the turn of the next.
+    // Consumer 1 was served last, so consumer 2 goes first.
     assert_eq!(deliver(&mut dispatch, &cursor, 0), [(2, 6), (1, 7)]);
     dispatch.set_credit(TWO, 0);
     assert!(dispatch.settle(TWO, 6) && !dispatch.settle(TWO, 6) && !dispatch.settle(TWO, 5));
@@ -82,7 +82,7 @@ fn a_message_goes_back_to_its_place_once_that_is_committed() {
     let mut dispatch = consumers(&[(ONE, 2)]);
     assert_eq!(deliver(&mut dispatch, &cursor, 0), [(1, 2), (1, 0)]);
     assert!(dispatch.settle(ONE, 0));
-    // Until then the next one goes first.
+    // Until the requeue is committed, the next message goes first.
     assert_eq!(deliver(&mut dispatch, &cursor, 0), [(1, 1)]);
     commit(&mut dispatch, &mut cursor, 0, 0, AGAIN);
     assert!(dispatch.settle(ONE, 2));
@@ -100,7 +100,7 @@ fn what_waits_is_delivered_in_its_place_when_it_is_due() {
     let mut dispatch = consumers(&[(ONE, 1)]);
     assert_eq!(deliver(&mut dispatch, &cursor, 49), [(1, 1)]);
     assert_eq!(cursor.due_at(), Some(50));
-    // Whether a command has cleared the time away or not.
+    // The message is delivered even if a command has already cleared its due time.
     apply(&mut cursor, 50, Command::Settle(vec![]));
     assert_eq!(cursor.due_at(), None);
     dispatch.set_credit(ONE, 3);

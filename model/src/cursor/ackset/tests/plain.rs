@@ -196,7 +196,7 @@ impl Plain {
         Ok(Reply::Changed(changed))
     }
 
-    /// What is ready, in the order in which it is delivered.
+    /// The ready messages, in the order of delivery.
     fn ready(&self, now: i64) -> Vec<i64> {
         let ready = |message: &Message| message.live() && message.due.is_none_or(|due| due <= now);
         let mut ready: Vec<_> = self.messages.iter().filter(|(_, message)| ready(message)).collect();
@@ -333,7 +333,8 @@ proptest! {
         }
     }
 
-    /// Letters are lost on the way, come twice and late, and leaders forget what they sent: each arrives once, in order.
+    /// Each dead letter is accepted once and in order, even if sends are lost, repeated or late, and leaders forget
+    /// what they sent.
     #[test]
     fn every_letter_arrives_once(
         steps in proptest::collection::vec((0u8..5, any::<u8>()), 1..120),
