@@ -1,5 +1,5 @@
-//! Golden bytes: what is stored or sent, in files of the folder `golden/<format>` of the crate that owns the bytes. Part of the unit tests
-//! of those crates: each value is read from the bytes in its file, and written as the same bytes.
+//! Golden tests for stored and sent bytes, included in the unit tests of each crate that owns a format. Each value must
+//! decode from its file under `golden/<format>` and encode to the same bytes.
 //! A file never changes (`tests/tidy/golden.rs`): `REWRITE=1` writes the values that are in none of them to a new one.
 #![allow(dead_code, unused_imports, unused_macros)] // Not every crate has enums in its own layouts.
 
@@ -18,14 +18,14 @@ pub(crate) struct Golden {
     stored: BTreeMap<String, Vec<u8>>,
     files: usize,
     seen: Vec<String>,
-    /// What the next file holds.
+    /// New values, to be written to the next file.
     fresh: String,
 }
 
 /// Compares the values that `tell` names with the files of the set `<crate>/golden/<set>`.
 ///
 /// # Panics
-/// When a value is read or written in another way than its file says, or is missing here or there.
+/// If a value is decoded or encoded differently from its file, or exists only in the code or only in the files.
 pub(crate) fn check(crate_folder: &str, set: &str, tell: impl FnOnce(&mut Golden)) {
     let mut golden = Golden::open(Path::new(crate_folder).join("golden").join(set));
     tell(&mut golden);
@@ -55,7 +55,7 @@ impl Golden {
         }
     }
 
-    /// A value: `decode` reads it from the stored bytes, and `encode` writes it as those.
+    /// Checks that `encode` produces the stored bytes and that `decode` reads `value` back from them.
     pub(crate) fn value<T: Debug + PartialEq, E: Display>(
         &mut self,
         name: &str,
@@ -70,7 +70,7 @@ impl Golden {
         }
     }
 
-    /// Bytes that are written under this name; gives those that are stored.
+    /// Compares `written` with the bytes stored under `name` and returns them. A new name is kept for the next file.
     pub(crate) fn bytes(&mut self, name: &str, written: &[u8]) -> Vec<u8> {
         assert!(!self.seen.iter().any(|seen| seen == name), "two values are called {name}");
         self.seen.push(name.to_owned());
@@ -112,7 +112,7 @@ fn bytes_of(hex: &str) -> impl Iterator<Item = u8> {
     (0..hex.len()).step_by(2).map(byte)
 }
 
-/// Calls `pin(golden, name, value)` for at least one value of each variant of an enum: a variant without one does not compile.
+/// Calls `pin(golden, name, value)` for at least one value of each enum variant. A missing variant does not compile.
 macro_rules! variants {
     ($golden:expr, $type:ident { $($variant:ident: $($value:expr),+;)+ }) => {
         let name = |value: &$type| match value {

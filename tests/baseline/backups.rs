@@ -1,4 +1,4 @@
-//! A restored backup gives clients all that the stored folders gave them: a backup made now, and one that an earlier build made.
+//! A restored backup shows clients the same data as the stored folders, whether this build or an earlier one made it.
 
 use std::path::Path;
 use std::process::Command;

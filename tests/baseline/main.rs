@@ -1,5 +1,6 @@
-//! Data of released builds opens in this one, whole: the folders of each release are copied, opened, compared with what clients could read then, written
-//! on, and restarted node after node. README.md says how those of the next release are made.
+//! This build must open the data of every release without loss. Each release's folders are copied, opened, compared
+//! with what clients could read in that release, written to, and restarted node by node. README.md says how to add a
+//! release.
 //! The folders that are stored are never changed.
 
 mod backups;
@@ -15,7 +16,7 @@ use set::{Open, Set};
 use told::{common, lacks};
 
 const READY_WITHIN: Duration = Duration::from_secs(60);
-/// Letters that were under way arrive, leaders are elected: then all is as it was.
+/// Time for dead letters in flight to arrive and for leaders to be elected, after which the data must match.
 const SAME_WITHIN: Duration = Duration::from_secs(60);
 
 /// Three nodes keep two cores busy.
@@ -31,7 +32,7 @@ fn folders_that_were_killed_open_whole() {
     open_all("killed", Server::kill);
 }
 
-/// Opens the folders of all releases that ended in that way; each node ends once more by `end`.
+/// Opens the folders of every release with this `ending`, then stops each node with `end` and restarts it.
 fn open_all(ending: &str, end: fn(&mut Server)) {
     let _turn = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
     let sets = Set::all(ending);

@@ -11,20 +11,20 @@ use crate::READY_WITHIN;
 use crate::set::{NODES, Open, Set, run, succeeded, today};
 use crate::told::common;
 
-/// Where no cluster of a test listens: the nodes of a copy look for each other at the addresses of before.
+/// Outside the ports of other tests, because the nodes of a copy first dial each other at these stored addresses.
 const FIRST_PORT: u16 = 31_100;
 /// Linux gives the ports from 32,768 on to outgoing connections.
 const _: () = assert!(FIRST_PORT + PORTS * (NODES + 1) < 32_768);
-/// Small stores, and logs that are looked after often.
+/// Small stores and frequent retention checks.
 const SETTINGS: [&str; 4] = [
     "storage.memtable_bytes=1MiB",
     "storage.retention_check=200ms",
     "limits.tail_cache_bytes=1MiB",
     "limits.shard_offsets_max=500000",
 ];
-/// Between the clocks of two openings.
+/// The clock difference between the two openings of an archive.
 const LATER_SECONDS: i64 = 1_000;
-/// Two readings that far apart are the same once nothing happens any more.
+/// The cluster counts as idle when two readings this far apart are equal.
 const CALM: Duration = Duration::from_secs(4);
 
 #[test]
@@ -35,7 +35,7 @@ fn make() {
         let set = Set::new(&release, ending);
         assert!(!set.archive().exists(), "{} is there: what is stored is never changed", set.name);
         let day = fill(&set, end);
-        // What happens only once the folders are open bears the time and the leader epoch of the opening.
+        // Records written after the folders are opened carry the time and the leader epoch of that opening.
         let [one, other] = [0, LATER_SECONDS].map(|later| calm(&Open::copy_on(&set.archive(), day + later)));
         let mut dropped = Vec::new();
         let mut holds = common(one, &other, "", &mut dropped);
@@ -47,7 +47,7 @@ fn make() {
     }
 }
 
-/// Takes the leader epoch from records that have no time of their own any more.
+/// Removes the leader epoch from records whose timestamp was dropped because it differed between the openings.
 fn forget_epochs(holds: &mut Value) {
     let topics = holds["topics"].as_object_mut().expect("topics by name").values_mut();
     for partition in topics.flat_map(|topic| topic["partitions"].as_array_mut().expect("partitions")) {
@@ -61,7 +61,7 @@ fn forget_epochs(holds: &mut Value) {
     }
 }
 
-/// Leaves the folders of three nodes that end by `end`, and gives their day.
+/// Fills three nodes, stops them with `end` and archives their folders. Returns the time in seconds since 1970.
 fn fill(set: &Set, end: fn(&mut Server)) -> i64 {
     let mut servers = Servers::at(FIRST_PORT, NODES + 1, NODES, &SETTINGS);
     let ids = servers.ids();
@@ -98,7 +98,7 @@ fn come_and_go(servers: &mut Servers) {
     run(servers, "fill.py", &["remove"]);
 }
 
-/// Packs the folders; what RocksDB says to people stays out.
+/// Archives the folders without RocksDB's text logs.
 fn pack(servers: &Servers, set: &Set) {
     let archive = set.archive();
     std::fs::create_dir_all(archive.parent().expect("a folder of the release")).expect("it can be made");
@@ -109,7 +109,7 @@ fn pack(servers: &Servers, set: &Set) {
     succeeded("tar", &packed);
 }
 
-/// What clients read once nothing happens any more.
+/// What clients read once the cluster is idle.
 fn calm(open: &Open) -> Value {
     let mut before = Value::Null;
     loop {

@@ -1,4 +1,5 @@
-//! The stored folders of three nodes, and a cluster that runs on a copy of them, on the day on which they were written.
+//! The stored folders of three nodes, and a cluster that runs on a copy of them with its clocks set to when they were
+//! written.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -12,7 +13,7 @@ use crate::{READY_WITHIN, SAME_WITHIN};
 
 /// Nodes of every set.
 pub const NODES: u16 = 3;
-/// Differences that are shown when there are more.
+/// The most differences that a failure shows.
 const SHOWN: usize = 40;
 
 /// Folders of three nodes in one archive, and beside it what clients could read from them.
@@ -35,7 +36,7 @@ impl Set {
         Self { name: format!("{release}/{ending}") }
     }
 
-    /// Those of all releases that ended in that way.
+    /// The sets of all releases with this `ending`.
     pub fn all(ending: &str) -> Vec<Self> {
         let found = std::fs::read_dir(stored()).expect("tests/baseline is there").map(|entry| entry.expect("an entry"));
         let mut releases: Vec<String> = found.filter_map(|entry| entry.file_name().into_string().ok()).collect();
@@ -48,12 +49,12 @@ impl Set {
         stored().join(format!("{}.tar.xz", self.name))
     }
 
-    /// Where it is said what clients could read.
+    /// The JSON file that records what clients could read.
     pub fn page(&self) -> PathBuf {
         stored().join(format!("{}.json", self.name))
     }
 
-    /// `day`, in seconds since 1970, and what the folders hold.
+    /// The content of the page: `day` (seconds since 1970) and `holds` (what clients could read).
     pub fn told(&self) -> Value {
         let text = std::fs::read(self.page()).expect("each archive has its page");
         serde_json::from_slice(&text).expect("JSON")
@@ -61,12 +62,12 @@ impl Set {
 }
 
 impl Open {
-    /// Opens a copy on the day of its page.
+    /// Opens a copy with the clocks set to the `day` of its page.
     pub fn copy(set: &Set) -> Self {
         Self::copy_on(&set.archive(), set.told()["day"].as_i64().expect("each page says its day"))
     }
 
-    /// Opens a copy of an archive on a day.
+    /// Opens a copy of an archive with the clocks set to `day`.
     pub fn copy_on(archive: &Path, day: i64) -> Self {
         let mut servers = Servers::new(NODES, &["storage.memtable_bytes=1MiB"]);
         let unpacked = Command::new("tar").arg("-xJf").arg(archive).arg("-C").arg(servers.home.path()).output();
@@ -88,7 +89,7 @@ impl Open {
         serde_json::from_str(&self.run("read.py", &[])).expect("JSON")
     }
 
-    /// Waits until clients can read all that is `told`.
+    /// Waits until clients can read everything in `told`.
     pub fn await_same(&self, told: &Value) {
         let started = Instant::now();
         loop {

@@ -1,5 +1,5 @@
-//! Compares what clients could read with what they can read: all of it must be there, and more may be told beside it. And finds what
-//! two readings have in common.
+//! Compares what clients could read in a release with what they read in this build: nothing may be missing, but fields
+//! may be added. Also finds what two readings have in common.
 
 use serde_json::Value;
 
@@ -44,7 +44,8 @@ fn short(value: &Value) -> String {
     value.to_string().chars().take(SHOWN).collect()
 }
 
-/// What both readings tell. What differs, as the time at which a letter arrived, goes from its object, and its path to `dropped`.
+/// What both readings have in common. A field that differs, such as the arrival time of a dead letter, is removed and
+/// its path is added to `dropped`.
 pub fn common(one: Value, other: &Value, path: &str, dropped: &mut Vec<String>) -> Value {
     match (one, other) {
         (Value::Object(one), Value::Object(other)) => {

@@ -1,4 +1,4 @@
-//! Contexts: which cluster a command speaks to when it is not told.
+//! Contexts: which cluster a command uses when no address is given.
 
 use std::path::Path;
 use std::process::{Command, Output};
@@ -18,7 +18,7 @@ pub fn said(output: &Output) -> String {
 fn a_command_asks_the_cluster_of_the_context_in_use() {
     let folder = tempfile::tempdir().expect("a folder");
     let file = folder.path().join("deep").join("contexts.toml");
-    // Nobody listens there: the words of the failure name the address.
+    // Nothing listens on these ports, so the error message shows which address was used.
     let port = harness::free_ports(3);
     let [one, two, other] = [0, 1, 2].map(|offset| format!("127.0.0.1:{}", port + offset));
     let add = |name: &str, admin: &str| {

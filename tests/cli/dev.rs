@@ -1,4 +1,4 @@
-//! The contract of `flotilla dev --plain`, which scripts depend on: events, commands, signals, and that nothing outlives it.
+//! The contract of `flotilla dev --plain` that scripts depend on: events, commands, signals, and no leftover processes.
 
 use std::io::{BufRead, BufReader};
 use std::net::{TcpListener, TcpStream};

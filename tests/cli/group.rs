@@ -1,4 +1,4 @@
-//! Consumer groups from the command line: offsets are moved with before and after, lags are told in records and seconds.
+//! Consumer group commands: moving offsets prints the old and new values, and lag is shown in records and seconds.
 
 use std::net::SocketAddr;
 

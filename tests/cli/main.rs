@@ -1,4 +1,4 @@
-//! End-to-end tests of the command line: the contract of `flotilla dev --plain`, the topic commands, configuration errors.
+//! End-to-end tests of the command line: `flotilla dev --plain`, the topic commands, configuration errors.
 
 mod bench;
 mod config;
@@ -19,7 +19,7 @@ fn flotilla(arguments: &[&str], input: &str) -> Output {
     harness::feed(Command::new(harness::binary()).args(arguments), input)
 }
 
-/// The same, for a command that must succeed; gives its standard output.
+/// Like [`flotilla`], for a command that must succeed. Returns its standard output.
 fn ok(arguments: &[&str], input: &str) -> String {
     let output = flotilla(arguments, input);
     let errors = String::from_utf8_lossy(&output.stderr);

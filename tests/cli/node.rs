@@ -1,4 +1,4 @@
-//! What an operator is told, by commands and logs, while nodes are missing, down or started wrongly.
+//! What commands and logs show an operator while nodes are missing, down or misconfigured.
 
 use std::process::Command;
 use std::time::Duration;

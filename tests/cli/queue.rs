@@ -1,4 +1,4 @@
-//! The queue commands on a running cluster: each change tells before and after, a look changes nothing.
+//! The queue commands on a running cluster: each change prints the old and new state, and inspecting changes nothing.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};

@@ -1,4 +1,5 @@
-//! Runs the real Kafka and AMQP clients of `tests/clients/*` against a three-node cluster; a missing language is skipped in words.
+//! Runs the real Kafka and AMQP clients in `tests/clients/*` against three nodes. A missing language is reported and
+//! skipped.
 //! One cluster at a time: two cores serve one cluster and one client well.
 
 use std::io::{BufRead, BufReader};
@@ -8,7 +9,7 @@ use std::time::Duration;
 
 use harness::{Cluster, Options, repository};
 
-/// What a client may be without an acknowledgement after one node is killed; tests/crash holds the exact figure.
+/// How long a client may wait for an acknowledgement after a node is killed. tests/crash checks the exact limit.
 const SILENCE_MS_MAX: u64 = 10_000;
 
 static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
@@ -25,7 +26,7 @@ fn runner(cluster: &Cluster, arguments: &[&str]) -> Command {
     command
 }
 
-/// Runs client programs to their end and shows what they print; fails with the lines of what failed, so that these are never far to seek.
+/// Runs client programs and shows their output. The failure message repeats the lines that failed.
 fn all_pass(arguments: &[&str]) {
     let _turn = turn();
     let cluster = Cluster::start(Options::default());

@@ -1,4 +1,4 @@
-//! One of three machines has a clock that is ten days ahead, and its node leads: nothing is deleted by that age.
+//! The leader's clock is ten days ahead of the other two nodes. Retention must not delete records by that clock.
 
 use std::process::Command;
 use std::thread::sleep;
@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::{together, within};
 
 const DAY: i64 = 86_400;
-/// Looks for what is too old, of which the first after a start waits for the others' time.
+/// Long enough for several retention checks. The first check after a start waits for the other nodes' time.
 const LOOKS: Duration = Duration::from_secs(4);
 const PATIENCE: Duration = Duration::from_secs(40);
 

@@ -1,4 +1,4 @@
-//! Compaction with real processes and a real client: the newest value of each key stays, at its offset; disk space comes back.
+//! Compaction with real processes and a real client: each key's newest value keeps its offset, and disk space is freed.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -15,7 +15,7 @@ const TOPIC: &str = "addresses";
 const UPDATES: usize = 100_000;
 const KEYS: usize = 1_000;
 const VALUE_BYTES: usize = 200;
-/// What is left of a log of about 22 MiB.
+/// The most that may remain of a log of about 22 MiB.
 const LEFT_BYTES_MAX: u64 = 6 << 20;
 const COMPACTED_WITHIN: Duration = Duration::from_secs(60);
 

@@ -1,5 +1,5 @@
-//! Clusters formed from configuration files: three `server` processes in three network namespaces, and a fourth that joins.
-//! Needs root and `ip`; says so and passes where the kernel or the user cannot make a namespace.
+//! Clusters formed from configuration files: three `server` processes in three network namespaces, and a fourth that
+//! joins. Needs root and `ip`. Where namespaces cannot be created, the test prints a note and passes.
 
 mod backup;
 mod clock;
@@ -22,20 +22,20 @@ use namespaces::{Network, Server};
 
 const READY_WITHIN: Duration = Duration::from_secs(40);
 
-/// Real time matters to some of these tests, and others keep the machine busy.
+/// Keeps timing-sensitive tests apart from tests that load the machine.
 static ROOM: RwLock<()> = RwLock::new(());
 
-/// For a test in which clients or operators wait for something: no other runs meanwhile.
+/// Runs a timing-sensitive test with no other test beside it.
 fn alone() -> RwLockWriteGuard<'static, ()> {
     ROOM.write().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// For the others, beside each other.
+/// Lets a test run in parallel with others that are not timing-sensitive.
 fn together() -> RwLockReadGuard<'static, ()> {
     ROOM.read().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Asks again until it goes well; fails with the last reason why not.
+/// Retries until the attempt succeeds. On timeout, fails with the last error.
 fn within<T>(limit: Duration, mut ask: impl FnMut() -> Result<T, String>) -> T {
     let started = Instant::now();
     loop {

@@ -1,4 +1,5 @@
-//! Thousands of partitions on three small nodes: they start, elect, serve, sleep, and are all there after a restart of everything.
+//! Thousands of partitions on three small nodes start, elect leaders, serve, become quiescent, and survive a restart of
+//! all nodes.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -9,7 +10,7 @@ use harness::{Servers, count, feed};
 use crate::retention::flotilla;
 use crate::together;
 
-/// Of each topic; a debug build beside other tests is slow to make them.
+/// Partitions per topic in the (short, long) run. A debug build beside other tests creates them slowly.
 const PARTITIONS: (usize, usize) = (100, 500);
 /// With this many keys no partition stays empty, but for one chance in a million.
 const RECORDS_PER_PARTITION: usize = 20;

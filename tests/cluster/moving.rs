@@ -1,6 +1,6 @@
-//! Replicas that move between real nodes under real producers: from three nodes to five, and back to three others than they may
-//! have been on; then one of these loses its disk, is rebuilt from its peers, and is needed for the majority. All that was
-//! acknowledged is read back at the end.
+//! Moves replicas between real nodes under real producers: from three nodes to five, and back to a possibly different
+//! three. Then one of these loses its disk, is rebuilt from its peers, and is needed for the majority. Every
+//! acknowledged record is read back at the end.
 
 use std::fmt::Write;
 use std::process::Command;
@@ -13,15 +13,15 @@ use serde_json::Value;
 
 use crate::{alone, within};
 
-/// New replicas are sent so little that clients work while they catch up.
+/// Throttles catch-up, so that clients are at work while new replicas catch up.
 const SETTINGS: [&str; 1] = ["raft.catch_up_bytes_per_second=8MiB"];
-/// Of each of the eight producers.
+/// Per producer; there are eight.
 const RECORDS_A_SECOND: u32 = 100;
-/// What the topic holds beside what the producers write: more than a new replica may lack, in each partition.
+/// Data written in addition to the producers' records, so that each partition holds more than a new replica may lag by.
 const LINES: usize = 400;
 const LINE_BYTES: usize = 60_000;
 const READY_WITHIN: Duration = Duration::from_secs(40);
-/// A node must be silent for a while before its lost disk is believed, and asks every five seconds.
+/// A node must be silent for a while before the cluster accepts that it lost its disk. It retries every five seconds.
 const REBUILT_WITHIN: Duration = Duration::from_secs(30);
 const WIPED_WITHIN: Duration = Duration::from_secs(30);
 /// How long the load goes on without the third node.
@@ -49,7 +49,7 @@ fn replicas_grow_shrink_and_are_rebuilt_under_load() {
     let started = Instant::now();
     servers.start(5);
     within(REBUILT_WITHIN, || rebuilt(&mut servers, 5, &topic));
-    // Members are told by node: until the change is finished, node 5 votes by the replica that it has lost.
+    // Members are listed by node. Until the change finishes, node 5's vote still belongs to the replica that it lost.
     reassign(&servers, &topic, "3,4,5");
     println!("node 5 has all its replicas again after {} ms", started.elapsed().as_millis());
     servers.node(3).kill();
@@ -67,7 +67,7 @@ fn fill(servers: &Servers, topic: &str) {
     assert!(written.status.success(), "{written:?}");
 }
 
-/// Moves all partitions as Kafka's tools do, and waits until they are where they shall be.
+/// Reassigns all partitions as Kafka's tools do, and waits until they reach their target nodes.
 fn reassign(servers: &Servers, topic: &str, nodes: &str) {
     let mut command = Command::new(repository().join("tests/clients/run"));
     let output = command.args(["--reassign", topic, nodes]).env("FLOTILLA_BOOTSTRAP", servers.bootstrap()).output();

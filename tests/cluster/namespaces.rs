@@ -1,4 +1,4 @@
-//! Network namespaces joined by one bridge, each with the address that its file in `deploy/config` names. Removed on drop.
+//! Network namespaces on one bridge, each with the address from its file in `deploy/config`. Removed on drop.
 
 use std::io::Write;
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! A day of an operator, by the command line and under real producers: a node is emptied and filled again, the node that leads the
-//! controller dies meanwhile, another is drained. Nothing is lost and no client gives up.
+//! An operator's commands under real producers: one node is emptied and refilled, the controller's leader dies
+//! meanwhile, and another node is drained. No record is lost and no client gives up.
 
 use std::process::{Command, Output};
 use std::time::Duration;
@@ -12,10 +12,10 @@ use crate::{alone, within};
 
 /// Replicas are copied slowly enough for the controller to die in the middle.
 const SETTINGS: [&str; 1] = ["raft.catch_up_bytes_per_second=4MiB"];
-/// Of each of the eight producers.
+/// Per producer; there are eight.
 const RECORDS_A_SECOND: u32 = 100;
 const READY_WITHIN: Duration = Duration::from_secs(40);
-/// A replica that lags for a moment under load is a reason against what takes one from its partition.
+/// Allows for retries: a command that takes a replica from a partition is refused while another replica lags.
 const DONE_WITHIN: Duration = Duration::from_secs(60);
 
 #[test]
@@ -54,7 +54,7 @@ fn nodes_are_emptied_filled_and_drained_under_load() {
     assert_eq!(field(&last, "unacked="), "0", "a client gave up: {last}");
 }
 
-/// Whether a node leads nothing and is to be given nothing, or how it stands.
+/// Succeeds if the node is drained and leads nothing. The error is the node's state.
 fn is_drained(servers: &Servers, id: u32) -> Result<(), String> {
     let nodes: Value = serde_json::from_str(&told(servers, 3, &["node", "ls", "-o", "json"])?).expect("JSON");
     let drained = nodes.as_array().into_iter().flatten().find(|node| node["id"] == id).expect("the node");
@@ -66,7 +66,7 @@ fn said(servers: &Servers, node: u32, arguments: &[&str]) -> String {
     told(servers, node, arguments).unwrap_or_else(|failed| panic!("{failed}"))
 }
 
-/// The same, for a command that may be refused for a while.
+/// Runs a CLI command that may be refused for a while.
 fn told(servers: &Servers, node: u32, arguments: &[&str]) -> Result<String, String> {
     let admin = servers.nodes.iter().find(|server| server.id == node).expect("a node").admin().to_string();
     let output = Command::new(binary()).args(arguments).args(["--admin", &admin]).output().expect("the CLI runs");

@@ -1,5 +1,5 @@
-//! A crowd of clients that all come back at once, as after a failure of their network: each connects, asks one question, and
-//! gets its answer; the cluster stays whole meanwhile.
+//! Many clients reconnect at once, as after a network failure. Each connects, sends one request and gets its response,
+//! and the cluster stays healthy.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -12,7 +12,7 @@ use crate::{alone, within};
 
 const CLIENTS: usize = 1_000;
 const THREADS: usize = 50;
-/// Each client comes back so often, once a second.
+/// How often each client reconnects, once a second.
 const WAVES: u32 = 3;
 const WAVE: Duration = Duration::from_secs(1);
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -28,7 +28,7 @@ fn a_thousand_clients_come_back_within_a_second() {
     let mut crowd: Vec<Vec<TcpStream>> = Vec::new();
     for wave in 1..=WAVES {
         let started = Instant::now();
-        // The clients of the last wave are gone all at once, and there again.
+        // All clients of the previous wave disconnect at once and reconnect.
         crowd.clear();
         crowd = scope(|threads| {
             let part =

@@ -1,5 +1,5 @@
-//! A rolling restart under real producers: each of three nodes is told to stop once the others can do without it, hands its
-//! leaderships over, and comes back. No client sees an error that it does not handle itself, and nothing is lost.
+//! A rolling restart under real producers: each of three nodes is stopped once that is safe, hands over its
+//! leaderships, and restarts. Clients see only errors that they handle themselves, and no record is lost.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::alone;
 
-/// Of each of the eight producers.
+/// Per producer; there are eight.
 const RECORDS_A_SECOND: u32 = 100;
 const READY_WITHIN: Duration = Duration::from_secs(40);
 const SAFE_WITHIN: Duration = Duration::from_secs(20);

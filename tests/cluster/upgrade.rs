@@ -1,5 +1,5 @@
-//! A cluster of the first release is upgraded node by node while real clients work, goes all the way back, and is upgraded in the other order.
-//! Then the upgrade is made final, and the old binary is refused.
+//! A cluster of the first release is upgraded node by node under real clients, rolled back, and upgraded in the reverse
+//! order. Then the upgrade is finalized, and the old binary is refused.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -38,7 +38,7 @@ fn nodes_of_two_releases_serve_together_until_the_upgrade_is_final() {
     let last = clients.finish();
     println!("{last}");
 
-    // A majority finalizes. Node 2 has only just restarted, and raises its folder once the command reaches it.
+    // A majority is enough to finalize. Node 2 has just restarted, and upgrades its folder when it gets the command.
     within(PATIENCE, || features(servers.node(2), &new, "ls"));
     let log = servers.node(2).log_bytes();
     servers.node(2).terminate();
@@ -63,7 +63,7 @@ fn first_release() -> PathBuf {
     PathBuf::from(String::from_utf8(output.stdout).expect("a path").trim())
 }
 
-/// confluent-kafka and pika, which write and read until their input ends, and then tell what came of it.
+/// confluent-kafka and pika, which produce and consume until their stdin closes, then report the result.
 fn clients(servers: &Servers) -> Program {
     let mut command = Command::new(repository().join("tests/clients/run"));
     command.arg("--python").arg(repository().join("tests/clients/python/upgrade.py"));
@@ -81,12 +81,12 @@ fn exchange(servers: &mut Servers, id: u32, release: &Path) {
 }
 
 fn finalize(servers: &Servers, program: &Path) -> Result<(), String> {
-    // Any node takes it; one of the old release would know nothing of the level.
+    // Any node accepts the command, but a node of the old release would not know the level.
     let node = servers.nodes.iter().find(|node| node.binary == program).unwrap_or(&servers.nodes[0]);
     features(node, program, "finalize")
 }
 
-/// Runs a verb of `cluster features`. Fails with its words unless it shows the newest level.
+/// Runs a subcommand of `cluster features`. Returns its output as the error unless it shows the newest level.
 fn features(node: &Server, program: &Path, verb: &str) -> Result<(), String> {
     let mut command = Command::new(program);
     command.args(["cluster", "features", verb, "--admin", &format!("http://{}", node.admin())]);

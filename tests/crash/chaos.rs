@@ -1,7 +1,7 @@
-//! The mixed schedule: rounds of faults drawn from a seed, on three real nodes under real producers. After each round the
-//! fault is healed and the cluster must be whole within five seconds, if this is the long run; at the end every acknowledged
-//! record is read back. FLOTILLA_SEED draws another schedule. Processes are not repeatable: a seed repeats the faults, not the
-//! interleaving.
+//! The mixed schedule: rounds of faults chosen from a seed, on three real nodes under real producers. After each round
+//! the fault is healed, and in the long run the cluster must recover within five seconds. At the end every acknowledged
+//! record is read back. FLOTILLA_SEED picks another schedule. A seed repeats the faults, not the timing of the
+//! processes.
 
 use std::path::PathBuf;
 use std::process::{Command, Output};
@@ -17,24 +17,25 @@ use harness::load::Load;
 
 const READY_WITHIN: Duration = Duration::from_secs(60);
 const CALM: Duration = Duration::from_millis(500);
-/// Of each of the eight producers.
+/// Per producer; there are eight.
 const RECORDS_A_SECOND: u32 = 50;
 const SMALL_DISK_MIB: u32 = 256;
-/// Small memtables, so that tables, blobs and recycled logs come and go; no cache of entries worth the name; appends are
-/// refused below 64 MiB of free space.
+/// Small memtables, so that tables, blobs and recycled logs come and go; almost no tail cache; appends are refused
+/// below 64 MiB of free space.
 const SETTINGS: [&str; 3] =
     ["storage.memtable_bytes=1MiB", "limits.tail_cache_bytes=64KiB", "storage.disk_free_bytes_min=64MiB"];
 /// Probed after each round, by six keys of six partitions.
 const PROBE: &str = "probe";
 const PROBE_LINES: &str = "w:0\nh:1\nb:2\nf:3\na:4\nd:5\n";
-/// Known records, large enough for blob files, that every damage is held against.
+/// A topic of known records, large enough for blob files. It is verified after every damage.
 const CARGO: &str = "cargo";
 const CARGO_LINES: usize = 3_000;
 const CARGO_LARGE_LINES: usize = 20;
 
-/// The cluster of a chaos test: nodes behind the proxy on forgetting disks, one of them small.
+/// The cluster of a chaos test: nodes behind the fault proxy, on disks that can lose unsynced writes. One disk is
+/// small.
 pub struct World {
-    // Dropped in this order: servers before what they stand on.
+    // Fields drop in this order: the servers before the disks that they use.
     pub servers: Servers,
     pub small: Option<SmallDisk>,
     pub dice: Dice,
@@ -64,7 +65,7 @@ impl World {
         world
     }
 
-    /// The data of a node, as seen from here.
+    /// The path of a node's data, as this process sees it.
     pub fn data(&mut self, id: u32) -> PathBuf {
         match &self.small {
             Some(small) if id == SMALL => small.root(),
@@ -72,7 +73,7 @@ impl World {
         }
     }
 
-    /// Reads all of the cargo and holds it against what was written.
+    /// Reads the whole cargo topic and compares it with what was written.
     pub fn check_cargo(&self) {
         let read = self.ok(&["topic", "consume", CARGO, "--exit"], "");
         let mut read: Vec<&str> = read.lines().collect();
@@ -101,7 +102,7 @@ impl World {
         harness::feed(command.env("FLOTILLA_BOOTSTRAP", self.servers.bootstrap()), input)
     }
 
-    /// Waits until all nodes are ready and each partition takes a record; gives how long the nodes and the partitions took.
+    /// Waits until all nodes are ready and each partition accepts a record. Returns the time until each of the two.
     pub fn healed(&mut self, limit: Duration) -> (Duration, Duration) {
         let started = Instant::now();
         let ready = self.servers.ready_within(limit);

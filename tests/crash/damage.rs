@@ -1,6 +1,6 @@
-//! Damaged files: one node is killed, a byte in one of its files flips or the file loses its second half, and it starts again. It must
-//! say so, and either not start, or keep the damaged replicas out and rebuild them from their peers; the two others serve everything.
-//! Then the medium is whole again.
+//! Damaged files: a node is killed, one of its files gets a flipped byte or loses its second half, and the node
+//! restarts. It must report the damage, and either refuse to start or quarantine the damaged replicas and rebuild them
+//! from their peers. The other two nodes keep serving everything. Then the test undoes the damage.
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -16,9 +16,9 @@ use crate::chaos::World;
 use crate::{power, turn};
 
 const NOTICED_WITHIN: Duration = Duration::from_secs(60);
-/// A node that said what is damaged, neither ends nor is ready for so long, stays like this.
+/// A node that reports damage and then neither exits nor becomes ready within this time counts as quarantined.
 const SETTLED: Duration = Duration::from_secs(5);
-/// In words of a node that met damage.
+/// What a node logs when it finds damage.
 const DAMAGE_SAID: &str = "corrupt store";
 /// Inside the first record of a write-ahead log.
 const FIRST_RECORD: u64 = 40;
@@ -32,7 +32,7 @@ struct Damage {
 }
 
 impl Damage {
-    /// A flipped byte in a table or a value is found when it is read, which may be never or as a leader only.
+    /// A flipped byte in a table or a value is found only when it is read: maybe never, or only when the node leads.
     fn is_met_at_the_start(self) -> bool {
         self.file == "log" || (self.file == "sst" && self.cut)
     }
@@ -49,12 +49,12 @@ const ALL: [Damage; 8] = [
     Damage { file: "log", cut: true },
 ];
 
-/// What became of it.
+/// How the node reacted to the damage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Outcome {
     Refused,
     Quarantined,
-    /// What was damaged was quarantined, and is replaced.
+    /// The damaged replicas were quarantined and have been rebuilt.
     Rebuilt,
     /// The node is ready: nothing that it needs is damaged.
     NotMet,
@@ -72,7 +72,7 @@ fn damaged_files_are_found_and_nothing_wrong_is_served() {
     }
 }
 
-/// It may vote twice, and lacks what it has confirmed.
+/// A node on an old copy could vote twice, and lacks entries that it has acknowledged.
 #[test]
 fn an_old_copy_of_a_folder_is_refused_and_marked() {
     let _turn = turn();
@@ -104,7 +104,7 @@ fn an_old_copy_of_a_folder_is_refused_and_marked() {
     println!("an old copy was refused; whole again, ready after {} ms", ready.as_millis());
 }
 
-/// A snapshot of the volume, put back: the file that tells a copy from the original is the same. What the others have is newer.
+/// A restored volume snapshot keeps the file that tells a copy from the original. The other nodes have newer data.
 #[test]
 fn an_old_volume_costs_nothing_though_all_nodes_had_stopped() {
     let _turn = turn();
@@ -146,7 +146,7 @@ fn stop_all(world: &mut World) {
     for node in &mut world.servers.nodes {
         power::lost(node, false);
     }
-    // All are told before anybody is waited for: then nobody hands over what it leads.
+    // Signals all nodes before waiting for any, so that no node hands over its leaderships.
     for node in &world.servers.nodes {
         let told = Command::new("kill").args(["-TERM", &node.pid().to_string()]).status().expect("kill runs");
         assert!(told.success(), "node {} cannot be told to stop", node.id);
@@ -154,7 +154,7 @@ fn stop_all(world: &mut World) {
     world.servers.nodes.iter_mut().for_each(harness::Server::stop);
 }
 
-/// Replaces all files but one, which keeps its place and gets the old contents.
+/// Replaces all files. `SYNCED` is overwritten in place, so that it stays the same file but gets the old contents.
 fn put_back(folder: &Path, by: &Path) {
     let place = folder.join("SYNCED");
     let files = fs::read_dir(folder).expect("the folder").map(|file| file.expect("a file").path());
@@ -171,7 +171,7 @@ fn aside(world: &mut World, id: u32) -> TempDir {
     aside
 }
 
-/// One of them, drawn.
+/// Applies one randomly chosen kind of damage.
 pub fn any(world: &mut World) -> String {
     let damage = world.dice.pick(&ALL);
     strike(world, damage).1
@@ -207,7 +207,7 @@ fn strike(world: &mut World, damage: Damage) -> (Outcome, String) {
     (outcome, format!("{} of node {id} {}: {outcome:?}", damage.file, if damage.cut { "cut" } else { "flipped" }))
 }
 
-/// Waits until a node ends because of what it found.
+/// Waits until the node exits because of the damage that it found.
 fn await_refusal(world: &mut World, id: u32, start: &str) {
     let started = Instant::now();
     loop {
@@ -219,8 +219,8 @@ fn await_refusal(world: &mut World, id: u32, start: &str) {
     }
 }
 
-/// Waits until the node ends, or is ready, or is neither for long after it met the damage: slow is not quarantined. Its log is read from a
-/// place on.
+/// Waits until the node exits, becomes ready, or does neither for `SETTLED` after reporting damage, so that a slow node
+/// does not count as quarantined. Reads the node's log from byte offset `from`.
 fn noticed(world: &mut World, id: u32, from: u64) -> Outcome {
     let (started, mut met) = (Instant::now(), None::<Instant>);
     while started.elapsed() < NOTICED_WITHIN && met.is_none_or(|met| met.elapsed() < SETTLED) {
@@ -260,8 +260,9 @@ fn hurt(path: &Path, damage: Damage) {
     file.write_all_at(&[byte[0] ^ 0x10], middle).expect("a byte flips");
 }
 
-/// A folder that was refused comes back whole, since nothing ran on it; otherwise the one file does, if it is still in use.
-/// An older copy of the rest would be a node that forgot its votes. Says whether the folder was replaced.
+/// Restores the whole folder if the node refused to start, since nothing ran on it. Otherwise restores only the damaged
+/// file, if it still exists: an older copy of the rest would make the node forget its votes. Returns whether the folder
+/// was replaced.
 fn restore(folder: &Path, aside: &Path, path: &Path, outcome: Outcome) -> bool {
     let whole = outcome == Outcome::Refused;
     if whole {

@@ -1,4 +1,5 @@
-//! The faults of the mixed schedule. Each strikes, checks what must hold meanwhile, heals, and tells its story in a line.
+//! The faults of the mixed schedule. Each is injected, checks what must hold meanwhile, heals, and returns a summary
+//! line.
 
 use std::time::{Duration, Instant};
 
@@ -9,7 +10,7 @@ use crate::{damage, full_disk, power};
 
 const CUT: Weather = Weather { cut: true, delay: Duration::ZERO, jitter: Duration::ZERO };
 
-/// A kind of fault; what exactly happens is drawn.
+/// A kind of fault. Its details are chosen at random.
 #[derive(Clone, Copy, Debug)]
 pub enum Fault {
     /// SIGSTOP of a leader past the election timeout, then SIGCONT.
@@ -18,18 +19,18 @@ pub enum Fault {
     Network,
     /// kill -9 of one node or of all.
     Kill,
-    /// The same, and what was not synced is gone.
+    /// kill -9, and unsynced writes are lost.
     Power,
     /// Little or no space left for one node.
     FullDisk,
-    /// A flipped byte or a cut file in the data of a node that stood still.
+    /// A flipped byte or a truncated file in the data of a stopped node.
     Damage,
 }
 
 impl Fault {
     pub const KINDS: [Self; 6] = [Self::Pause, Self::Network, Self::Kill, Self::Power, Self::FullDisk, Self::Damage];
 
-    /// Strikes and heals; the cluster is on its way back when this returns.
+    /// Injects the fault and heals it. The cluster may still be recovering when this returns.
     pub fn strike(self, world: &mut World) -> String {
         match self {
             Self::Pause => pause(world),

@@ -1,13 +1,14 @@
-//! More clients than a node may open files: the store keeps its share, and whoever asks how the node does is answered.
+//! More clients than the node's open-file limit: the store keeps its share of files, and health checks still get a
+//! response.
 
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use harness::{Servers, healed_within, http};
 
-/// What the node may open.
+/// The node's open-file limit.
 const FILES: usize = 512;
-/// Of these, what the store may need for its tables.
+/// How many of these files the store may need for its tables.
 const TABLES: usize = 128;
 const CLIENTS: usize = 600;
 

@@ -1,5 +1,5 @@
-//! A full disk. Below the least free space a node refuses appends, in words, and does everything else; with nothing left it
-//! ends rather than answer for what it cannot keep. Freed space brings both back.
+//! A full disk. Below the minimum free space, a node refuses appends with an explanation and does everything else. With
+//! no space left, it exits rather than acknowledge data that it cannot store. Freeing space ends both states.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -10,14 +10,14 @@ use serde_json::Value;
 use crate::chaos::{SMALL, World};
 use crate::power;
 
-/// Half of the least that the nodes are told to keep free.
+/// Half of the nodes' `storage.disk_free_bytes_min`.
 const LOW_KIB: u64 = 32 << 10;
 const SPILL_LINES: usize = 8_000;
 const SPILL_LINE: &str =
     "one hundred bytes that nobody reads, only to take the space that a node kept for itself, again & again";
 /// A node looks at its disk each second.
 const REFUSED_WITHIN: Duration = Duration::from_secs(30);
-/// Elections of a busy machine come to their end.
+/// Time for elections to finish on a busy machine.
 const STEADY_WITHIN: Duration = Duration::from_secs(10);
 
 /// Fills the small disk, checks, frees it.
@@ -36,7 +36,7 @@ fn free(world: &World) {
     world.small.as_ref().expect("a small disk").free();
 }
 
-/// Appends refused; reads, leadership and heartbeats as ever.
+/// Appends are refused; reads, leadership and heartbeats go on.
 fn nearly(world: &mut World) -> String {
     let topic = format!("full-{}", world.dice.below(u64::MAX));
     world.ok(&["topic", "create", &topic, "--partitions", "3", "--replication", "3"], "");
@@ -82,7 +82,8 @@ fn completely(world: &mut World) -> String {
             started.elapsed() < Duration::from_secs(count(30, 10) as u64),
             "node {SMALL} goes on without a byte left"
         );
-        // What it has to itself, recycled logs for one, is soon used up. What it leads is refused; what it follows is not.
+        // Space that the node already owns, such as recycled logs, is soon used up. It refuses appends as a leader, but
+        // not as a follower.
         for partition in ["0", "1", "2"] {
             let produce = ["topic", "produce", &topic, "-p", partition, "--timeout", "200ms", "--batch", "8KiB"];
             drop(world.cli(&produce, &spill));
@@ -113,7 +114,7 @@ fn led_by_small(world: &World, topic: &str) -> Vec<String> {
         .collect()
 }
 
-/// Asks of the small disk's node again until there is an answer.
+/// Polls `ask` until it returns `Some`, and fails after `limit`.
 fn until<T>(limit: Duration, what: &str, mut ask: impl FnMut() -> Option<T>) -> T {
     let started = Instant::now();
     loop {
@@ -125,7 +126,7 @@ fn until<T>(limit: Duration, what: &str, mut ask: impl FnMut() -> Option<T>) -> 
     }
 }
 
-/// Whether another node hears it.
+/// Whether the node on the small disk is reported as alive.
 fn beats(world: &World) -> bool {
     let nodes = ask(world, "/v1/nodes");
     let small = nodes.as_array().and_then(|nodes| nodes.iter().find(|node| node["id"] == SMALL));

@@ -1,7 +1,7 @@
-//! Real nodes that are killed, stopped, cut off, filled up, damaged and robbed of their power, under real producers: franz-go
-//! with acks=all and idempotence. Afterwards every acknowledged record must be read back once, at its acknowledged offset.
-//! Here: kill -9 alone. `make test` does a few kills and rounds, `make test-long` the full count: 40 kills of single nodes,
-//! 10 of all three, 30 of a queue's leader, 20 losses of power, 30 rounds of the mixed schedule.
+//! Real nodes suffer kills, pauses, network cuts, full disks, damaged files and power loss under franz-go producers
+//! (acks=all, idempotent). Afterwards every acknowledged record must be read back once, at its acknowledged offset.
+//! This file covers kill -9. `make test` does a few kills and rounds; `make test-long` does 40 kills of single nodes,
+//! 10 of all three, 30 of a queue's leader, 20 power losses and 30 rounds of the mixed schedule.
 
 mod chaos;
 mod damage;
@@ -19,9 +19,9 @@ use std::time::Duration;
 use harness::load::{Load, field};
 use harness::{Cluster, Options, count, silence_ms_max};
 
-/// A node stays down for so long.
+/// How long a killed node stays down.
 const DOWN: Duration = Duration::from_millis(1_500);
-/// The cluster is whole for so long between two kills.
+/// How long all nodes run between two kills.
 const WHOLE: Duration = Duration::from_millis(2_500);
 
 static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());

@@ -1,5 +1,5 @@
-//! Power that fails: `forget.c`, compiled by the test and preloaded into nodes, takes back at the next start what was never
-//! synced. Its own test shows that it does, and that a mere death of the process loses nothing.
+//! Power loss: the test compiles `forget.c` and preloads it into nodes, where it undoes all unsynced writes at the next
+//! start. Tests here show that it does so, and that a plain process crash loses nothing.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -18,7 +18,7 @@ pub struct Forgetting {
 }
 
 impl Forgetting {
-    /// Compiles it into `folder`; None, said aloud, without a C compiler.
+    /// Compiles the library into `folder`. Prints a note and returns `None` if there is no C compiler.
     pub fn build(folder: &Path) -> Option<Self> {
         let library = folder.join("forget.so");
         let source = repository().join("tests/crash/forget.c");
@@ -37,7 +37,7 @@ impl Forgetting {
         }
     }
 
-    /// The node's next starts are on the forgetting disk.
+    /// Preloads the library from the node's next start on.
     pub fn prepare(&self, node: &mut Server) {
         let journals = journals(node);
         std::fs::create_dir_all(&journals).expect("a folder for the journals");
@@ -51,13 +51,13 @@ fn journals(node: &Server) -> PathBuf {
     node.log.with_extension("journals")
 }
 
-/// All that the node has is as good as synced: its files were replaced by others, which the journals are not about.
+/// Deletes the node's journals after its files were replaced, so that the new files count as synced.
 pub fn replaced(node: &Server) {
     let Ok(found) = std::fs::read_dir(journals(node)) else { return };
     found.for_each(|journal| std::fs::remove_file(journal.expect("a journal").path()).expect("a journal goes"));
 }
 
-/// Whether the next start follows a loss of power; without it, it follows the death of a process.
+/// Sets whether the node's next start follows a power loss or only a process crash.
 pub fn lost(node: &mut Server, lost: bool) {
     if lost && node.environment.contains_key("FORGET_DATA") {
         node.environment.insert("FORGET_LOSE", "1".to_owned());
@@ -66,7 +66,7 @@ pub fn lost(node: &mut Server, lost: bool) {
     }
 }
 
-/// Waits until a node that was just started says what it lost; gives the unsynced writes, (all, those of write-ahead logs).
+/// Waits until a newly started node logs what it lost. Returns the number of lost writes: (all, in write-ahead logs).
 pub fn told(node: &Server, from: u64) -> (u64, u64) {
     let deadline = Instant::now() + healed_within();
     while !node.said(from).contains("forget: the power was lost") {
@@ -140,7 +140,7 @@ fn the_forgetting_disk_forgets_what_was_not_synced_and_only_that() {
     assert!(taken_back(&String::from_utf8_lossy(&log.stderr)).0 >= 4, "{log:?}");
 }
 
-/// A synced file is gone if its folder does not know of it.
+/// A synced file is lost if its directory entry was not synced.
 #[test]
 fn the_forgetting_disk_forgets_names_whose_folder_was_not_synced() {
     let Some(disk) = Disk::new() else { return };
@@ -170,7 +170,7 @@ fn the_forgetting_disk_forgets_names_whose_folder_was_not_synced() {
     assert_eq!((names(), disk.read("replaced")), (vec!["kept".to_owned(), "replaced".to_owned()], "moved".to_owned()));
 }
 
-/// Between two losses of power.
+/// The time between two power losses.
 const POWERED: Duration = Duration::from_secs(2);
 
 #[test]

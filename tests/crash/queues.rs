@@ -1,5 +1,6 @@
-//! Queues whose nodes are paused, restarted or killed: with kill -9 while ten consumers of the real Go client hold a thousand messages, and
-//! publishers go on with confirms. That program knows the story of each message and judges it at the end (`tests/clients/go/queuekill.go`).
+//! Queues whose nodes are paused, restarted or killed. kill -9 strikes while ten consumers of the real Go client hold a
+//! thousand messages and publishers keep publishing with confirms. That client (`tests/clients/go/queuekill.go`) tracks
+//! every message and checks its history at the end.
 
 use std::net::SocketAddr;
 use std::process::Command;
@@ -14,9 +15,9 @@ use serde_json::Value;
 use crate::turn;
 
 const IN_FLIGHT_MIN: u64 = 980;
-/// A node stays down for so long.
+/// How long a killed node stays down.
 const DOWN: Duration = Duration::from_secs(3);
-/// The cluster is whole for so long before the round is over.
+/// How long all nodes run before the round ends.
 const WHOLE: Duration = Duration::from_secs(1);
 
 #[test]
@@ -58,8 +59,8 @@ fn consumers(cluster: &Cluster) -> Program {
     Program::start(command.env("FLOTILLA_AMQP", cluster.amqp()))
 }
 
-/// What consumers hold stays with them while the node that leads their queue, and has their connection, stands still for a moment. If it does for
-/// long others get it, and who held it is told.
+/// Consumers keep their messages during a short pause of the node that leads their queue and holds their connection.
+/// After a long pause the messages go to other consumers, and the original consumers are notified.
 #[test]
 fn consumers_keep_their_messages_while_their_node_stands_still() {
     let _turn = turn();
@@ -84,7 +85,7 @@ fn auto_delete_queues_go_with_the_node_of_their_consumers() {
     let mut consumers = consumers(&cluster);
     for node in [2, 3] {
         consumers.ask(&format!("subscribe {node}"));
-        // Once in order, once not.
+        // One clean restart, and one after a kill.
         if node == 3 {
             cluster.kill(node);
         }

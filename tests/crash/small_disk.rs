@@ -1,5 +1,5 @@
-//! A disk of a few MiB in a mount namespace of its own: the mount lives as long as the process that holds the namespace, and
-//! that ends with this one, so that no failure leaves a mount behind.
+//! A disk of a few MiB in its own mount namespace. The process that holds the namespace exits with the test, so a
+//! failure leaves no mount behind.
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ pub struct SmallDisk {
 }
 
 impl SmallDisk {
-    /// None, said aloud, where that is not allowed.
+    /// Prints a note and returns `None` if mounting is not allowed.
     pub fn new(folder: &Path, megabytes: u32) -> Option<Self> {
         let script = format!("mount -t tmpfs -o size={megabytes}m none \"$0\" && echo mounted && exec cat");
         let mut command = Command::new("unshare");
@@ -35,7 +35,7 @@ impl SmallDisk {
         Some(disk)
     }
 
-    /// What runs a program where the disk is mounted.
+    /// The command prefix that runs a program in the disk's mount namespace.
     pub fn launcher(&self) -> Vec<String> {
         vec!["nsenter".to_owned(), format!("--mount=/proc/{}/ns/mnt", self.holder.id())]
     }
@@ -50,7 +50,7 @@ impl SmallDisk {
         self.root().join("ballast")
     }
 
-    /// Takes space until `left` KiB are free. A node writes meanwhile: what was free when it was measured may be gone.
+    /// Fills the disk until `left` KiB are free. Retries, because a node may use space after it was measured.
     pub fn fill(&self, left: u64) {
         let taken = (0..TRIES).any(|_| {
             let length = format!("{}KiB", self.free_kib().saturating_sub(left));

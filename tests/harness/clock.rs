@@ -1,10 +1,10 @@
-//! Nodes whose wall clock is wrong: `clock.c`, compiled once a test, is loaded before the program.
+//! Gives nodes a wrong wall clock by compiling `clock.c` and loading it with LD_PRELOAD.
 
 use std::process::Command;
 
 use crate::{Server, Servers, repository};
 
-/// From their next start on the wall clocks of these nodes are `shift` seconds off.
+/// Shifts the wall clocks of these nodes by `shift` seconds, from their next start.
 pub fn turn(servers: &mut Servers, ids: &[u32], shift: i64) {
     let library = servers.home.path().join("clock.so");
     let mut compiler = Command::new("cc");

@@ -1,5 +1,5 @@
-//! `flotilla dev --plain` as an object: started on ports of its own, driven by lines on stdin, heard by JSON lines on stdout.
-//! Dropping it stops the children; nothing outlives a test.
+//! A cluster run by `flotilla dev --plain` on free ports. Commands go to its stdin; JSON events come from its stdout.
+//! Dropping the cluster stops its nodes, so no process outlives a test.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::PathBuf;
@@ -12,10 +12,9 @@ use serde_json::Value;
 
 use crate::{binary, free_ports};
 
-/// How a cluster is started.
 pub struct Options {
     pub nodes: u16,
-    /// Kept data; None means `--ephemeral`.
+    /// The data folder; `None` means `--ephemeral`.
     pub data: Option<PathBuf>,
     pub ready_within: Duration,
 }
@@ -26,7 +25,7 @@ impl Default for Options {
     }
 }
 
-/// A node as the `ready` event names it.
+/// A node as the `ready` event describes it.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Node {
     pub id: u32,
@@ -42,7 +41,7 @@ pub struct Cluster {
     child: Child,
     stdin: ChildStdin,
     events: Receiver<Value>,
-    /// The event of that name.
+    /// The `ready` event.
     pub ready: Value,
     pub nodes: Vec<Node>,
 }
@@ -111,7 +110,7 @@ impl Cluster {
         self.stdin.flush().expect("flotilla dev reads its stdin");
     }
 
-    /// The next event named `name`; others are passed over, except an unexpected exit of a child.
+    /// Waits for the next event named `name`. Skips other events, but panics if a node exits unexpectedly.
     pub fn expect(&mut self, name: &str, within: Duration) -> Value {
         let deadline = Instant::now() + within;
         loop {
@@ -125,14 +124,14 @@ impl Cluster {
         }
     }
 
-    /// The event of a child that died by itself; for tests that make it die.
+    /// Expects the next event to be `exited`; for tests that make a node exit.
     pub fn expect_exit(&mut self, within: Duration) -> Value {
         let event = self.events.recv_timeout(within).unwrap_or_else(|_| panic!("no event within {within:?}"));
         assert_eq!(event["event"], "exited", "{event}");
         event
     }
 
-    /// Ends the cluster by the contract's `stop` and waits for the process.
+    /// Sends `stop` and waits for the process to exit successfully.
     pub fn stop(mut self) {
         self.say("stop");
         let deadline = Instant::now() + Duration::from_secs(30);

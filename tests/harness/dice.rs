@@ -1,8 +1,8 @@
-//! Choices from a seed, so that a schedule of faults can be drawn again (the processes themselves are not repeatable).
+//! Seeded random choices, so that a schedule of faults can be repeated. The timing of the processes is not repeatable.
 
 use std::time::Duration;
 
-/// A sequence of numbers (SplitMix64).
+/// A pseudo-random number generator (SplitMix64).
 pub struct Dice(u64);
 
 impl Dice {

@@ -1,4 +1,4 @@
-//! The few HTTP questions a test asks of a node, each with a bound in time.
+//! A minimal HTTP client for a node's admin port. Every request has a timeout.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 const PATIENCE: Duration = Duration::from_secs(1);
 const ANSWERED_WITHIN: Duration = Duration::from_secs(20);
 
-/// Status and body of a GET; None when nobody answers in time. For those who poll.
+/// Sends one GET and returns status and body, or `None` if no response arrives in time. Meant for polling.
 pub fn get(address: SocketAddr, path: &str) -> Option<(u16, String)> {
     get_with(address, path, "")
 }
@@ -23,12 +23,12 @@ fn get_with(address: SocketAddr, path: &str, header: &str) -> Option<(u16, Strin
     Some((status, body.to_owned()))
 }
 
-/// The same from a node that must answer, however slow its machine is.
+/// Like [`get`], but retries until the node responds. Panics after `ANSWERED_WITHIN`.
 pub fn ask(address: SocketAddr, path: &str) -> (u16, String) {
     ask_with(address, path, "")
 }
 
-/// The same as the user `guest`.
+/// Like [`ask`], authenticated as the user `guest`.
 pub fn ask_as_guest(address: SocketAddr, path: &str) -> (u16, String) {
     ask_with(address, path, "Authorization: Basic Z3Vlc3Q6Z3Vlc3Q=\r\n")
 }

@@ -1,5 +1,6 @@
-//! What every end-to-end test needs: a throw-away cluster through the documented contract of `flotilla dev --plain`,
-//! bounded waits, and a port range of its own. It knows the binary only, never a crate's internals.
+//! Shared code of the end-to-end tests: throw-away clusters (`Cluster` runs `flotilla dev --plain`, `Servers` runs
+//! separate `flotilla server` processes), waits with timeouts, and free ports. Uses only the binary, never a crate's
+//! internals.
 #![forbid(unsafe_code)]
 #![expect(missing_docs, reason = "a test harness: names say it")]
 
@@ -36,23 +37,23 @@ pub fn binary() -> PathBuf {
     path
 }
 
-/// `make test-long` runs the full counts of the acceptance lines; `make test` the short ones.
+/// Picks the `long` count under `make test-long` (FLOTILLA_LONG) and the `short` count otherwise.
 pub fn count(short: usize, long: usize) -> usize {
     if std::env::var_os("FLOTILLA_LONG").is_some() { long } else { short }
 }
 
-/// The longest silence of a partition or a queue, ms: the promise in the long run. The short one is run beside others on machines whose
-/// disk stalls for seconds; there a silence means that somebody waits for what does not come.
+/// The longest time that a partition or queue may be unavailable, in ms. The long run checks the promised limit. The
+/// short run shares a machine whose disk can stall for seconds, so its limit only catches hangs.
 pub fn silence_ms_max() -> u64 {
     count(10_000, 2_000) as u64
 }
 
-/// How soon all is well after a fault, of which the same is true.
+/// How soon the cluster must recover from a fault. The short run is lenient, as in [`silence_ms_max`].
 pub fn healed_within() -> Duration {
     Duration::from_secs(count(30, 5) as u64)
 }
 
-/// The folder of the repository. Cargo says it anew to every run, so a test binary kept from another clone is not led astray.
+/// The repository's root. Read at run time, so that a test binary built in another clone still finds this clone.
 pub fn repository() -> PathBuf {
     let tests = std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or_else(|| env!("CARGO_MANIFEST_DIR").into());
     PathBuf::from(tests).parent().expect("tests/ stands in the root").to_path_buf()

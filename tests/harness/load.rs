@@ -1,20 +1,20 @@
-//! Producers of the real franz-go client beside a test, and their verdict: every acknowledged record, read back at the end,
-//! stands once at its acknowledged offset.
+//! Background load from real franz-go producers. At the end, every acknowledged record is read back and must appear
+//! exactly once, at its acknowledged offset.
 
 use std::process::Command;
 
 use crate::program::Program;
 use crate::{count, repository};
 
-/// Producers at work. Dropped without [`Load::finish`], they end at once.
+/// Running producers. Dropping them without [`Load::finish`] kills their process.
 pub struct Load {
     program: Program,
     pub topic: String,
 }
 
 impl Load {
-    /// Starts eight producers with acks=all; `rate` records a second each, 0 for as many as go. Returns after the first
-    /// acknowledgement, or with None where Go is missing.
+    /// Starts eight producers with acks=all, each sending `rate` records per second (0 is unlimited). Returns after the
+    /// first acknowledgement, or `None` if Go is not installed.
     pub fn start(bootstrap: &str, rate: u32) -> Option<Self> {
         let mut command = Command::new(repository().join("tests/clients/run"));
         command.args(["--failover", "franz-go", "--producers", "8", "--seconds", "0", "--rate", &rate.to_string()]);
@@ -27,7 +27,7 @@ impl Load {
         Some(Self { program, topic })
     }
 
-    /// Ends producing, waits for the read-back, and checks it; gives the program's last line.
+    /// Stops the producers, waits for the read-back and checks it. Returns the program's last line.
     pub fn finish(self) -> String {
         let last = self.program.finish();
         let acknowledged: usize = field(&last, "acked=").parse().expect("acked is a number");

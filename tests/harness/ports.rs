@@ -1,4 +1,4 @@
-//! Ports for a cluster of a test: a run of consecutive ones that nobody listens on.
+//! Finds consecutive free ports for a test's cluster.
 
 use std::net::TcpListener;
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 const FIRST: u16 = 20_000;
 const LAST: u16 = 31_000;
 
-/// The first of `count` consecutive free ports. Test processes start at different places, so they seldom meet.
+/// The first of `count` consecutive free ports. Each test process starts at its own offset, so collisions are rare.
 pub fn free_ports(count: u16) -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     let spread = (std::process::id() % 500) as u16 * 20;

@@ -1,9 +1,10 @@
-//! A client program beside a test: told lines on its standard input, heard by lines. Dropped without [`Program::finish`] it ends at once.
+//! A client program that runs beside a test and exchanges lines with it over stdin and stdout. Dropping the program
+//! without [`Program::finish`] kills it.
 
 use std::io::{BufRead, BufReader, Lines, Write};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
-/// A running program; what it prints is shown.
+/// A running program. Each line read from it is copied to the test's output.
 pub struct Program {
     child: Child,
     stdin: Option<ChildStdin>,
@@ -18,21 +19,21 @@ impl Program {
         Self { child, stdin, lines }
     }
 
-    /// Its next line; None after the last.
+    /// The program's next line, or `None` at the end of its output.
     pub fn line(&mut self) -> Option<String> {
         let line = self.lines.next()?.expect("the program writes text");
         println!("{line}");
         Some(line)
     }
 
-    /// Tells it a line, and gives the next line that it prints.
+    /// Writes a line to the program and returns the next line that it prints.
     pub fn ask(&mut self, line: &str) -> String {
         let stdin = self.stdin.as_mut().expect("its input is open until it is finished");
         writeln!(stdin, "{line}").expect("the program reads its input");
         self.line().expect("the program answers")
     }
 
-    /// Ends its input, waits for its end, and checks that it succeeded; gives its last line.
+    /// Closes the program's stdin, waits for a successful exit, and returns its last line.
     pub fn finish(mut self) -> String {
         let ended = self.child.try_wait().expect("the program can be waited for");
         assert!(ended.is_none(), "the program ended by itself: the rest would prove nothing");
@@ -49,7 +50,7 @@ impl Program {
 
 impl Drop for Program {
     fn drop(&mut self) {
-        // It may have ended in good order.
+        // The program may have exited already.
         drop(self.child.kill());
         drop(self.child.wait());
     }

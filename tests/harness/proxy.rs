@@ -1,6 +1,6 @@
-//! A fault proxy for the connections between nodes: every node is dialled through a port of the proxy, and what flows from
-//! one node to another can be held, delayed or cut off. A cut loses no byte: it holds them, as TCP would until it heals.
-//! Who dials is read from /proc: all nodes dial the same advertised address. Threads end when the proxy is dropped.
+//! A fault proxy for the connections between nodes. Every node is dialled through a proxy port, where traffic can be
+//! held, delayed or reset. A cut loses no bytes: like TCP, it holds them until it heals. All nodes dial the same
+//! advertised address, so the proxy identifies the caller through /proc. Its threads end when it is dropped.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -12,24 +12,24 @@ use std::time::{Duration, Instant};
 
 use crate::Dice;
 
-/// Bytes of one direction that wait in the proxy: so many chunks of so many bytes, then TCP pushes back.
+/// The proxy buffers up to `CHUNKS` chunks of `CHUNK_BYTES` per direction; then TCP backpressure applies.
 const CHUNKS: usize = 64;
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// What happens to bytes on their way from one node to another.
+/// The faults applied to traffic from one node to another.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Weather {
-    /// Bytes are held until this ends; so are new connections of the pair, in both directions.
+    /// Holds bytes until the cut heals. New connections between the two nodes are held in both directions.
     pub cut: bool,
-    /// Each chunk waits so long, and up to `jitter` longer; order is kept.
+    /// Delays each chunk by this time plus up to `jitter`. Order is kept.
     pub delay: Duration,
     pub jitter: Duration,
 }
 
-/// From one node to another.
+/// A direction of traffic, as node ids: (from, to).
 pub type Way = (u32, u32);
 
-/// The proxy before all nodes.
+/// The proxy in front of every node's peer port.
 pub struct Proxy {
     shared: Arc<Shared>,
     listeners: Vec<SocketAddr>,
@@ -64,7 +64,7 @@ impl Proxy {
         Self { shared, listeners }
     }
 
-    /// Connections of this process are the node's from now on.
+    /// Attributes the connections of process `pid` to `node`.
     pub fn process(&self, node: u32, pid: u32) {
         self.shared.lock().processes.insert(node, pid);
     }
@@ -74,7 +74,7 @@ impl Proxy {
         self.shared.changed.notify_all();
     }
 
-    /// Fair weather everywhere: what was held goes on its way.
+    /// Removes all faults and releases the held bytes.
     pub fn heal(&self) {
         self.shared.lock().weather.clear();
         self.shared.changed.notify_all();
@@ -94,7 +94,7 @@ impl Drop for Proxy {
         drop(state);
         self.shared.changed.notify_all();
         for listener in &self.listeners {
-            // Wakes the accepting thread, which then sees that it is over.
+            // Wakes the accepting thread, so that it sees `over` and exits.
             drop(TcpStream::connect(listener));
         }
     }
@@ -104,7 +104,7 @@ impl State {
     fn reset(&mut self) {
         for (_, streams) in self.open.values() {
             for stream in streams {
-                // It may be closed already.
+                // The stream may be closed already.
                 drop(stream.shutdown(Shutdown::Both));
             }
         }
@@ -120,7 +120,7 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits until none of the ways is cut; false when the proxy is over.
+    /// Waits until none of `ways` is cut. Returns false if the proxy has been dropped.
     fn passable(&self, ways: &[Way]) -> bool {
         let mut state = self.lock();
         while !state.over && ways.iter().any(|way| state.is_cut(*way)) {
@@ -172,7 +172,7 @@ fn accept(shared: &Arc<Shared>, listener: &TcpListener, node: u32, target: Socke
     }
 }
 
-/// One connection from its beginning to its end.
+/// Forwards one connection in both directions until it closes.
 fn carry(shared: &Arc<Shared>, near: TcpStream, way: Way, target: SocketAddr) {
     let back = (way.1, way.0);
     if !shared.passable(&[way, back]) {
@@ -199,13 +199,13 @@ fn carry(shared: &Arc<Shared>, near: TcpStream, way: Way, target: SocketAddr) {
     shared.lock().open.remove(&number);
 }
 
-/// Carries one direction: a thread takes chunks in as they come, this one lets them out when their time has come.
+/// Forwards one direction: a second thread reads chunks as they arrive, and this thread writes each when it is due.
 fn pump(shared: &Arc<Shared>, way: Way, from: TcpStream, mut to: TcpStream) {
     let (sender, chunks) = sync_channel(CHUNKS);
     let (reader, weather) = (from.try_clone(), shared.clone());
     let taking = reader.map(|reader| spawn(move || take_in(&weather, way, reader, &sender)));
     let _delivered_or_broken = let_out(shared, way, &chunks, &mut to);
-    // The end travels like the bytes before it, and a writer that failed stops the reader.
+    // Forwards the end of the stream after its bytes, and stops the reader if the writer failed.
     drop(to.shutdown(Shutdown::Write));
     drop(from.shutdown(Shutdown::Read));
     drop(chunks);

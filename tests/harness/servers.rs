@@ -1,6 +1,6 @@
-//! Nodes as single `flotilla server` processes whose connections to each other go through the fault proxy.
-//! Each can be given an environment and be started inside another's namespaces. Nothing outlives a test: a server ends with
-//! the pipe on its standard input, and a pause ends by itself even when nobody is left to end it.
+//! A cluster of separate `flotilla server` processes, connected to each other through the fault proxy. Each node can
+//! have its own environment and run inside another process's namespaces. No process outlives a test: a server exits
+//! when its stdin closes, and a paused server resumes even if the test has died.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -14,7 +14,7 @@ use tempfile::TempDir;
 use crate::proxy::Proxy;
 use crate::{binary, free_ports, http};
 
-/// Ports of one node: Kafka, admin, peer, the proxy before the peer port, and AMQP.
+/// Ports per node: Kafka, admin, peer, the proxy in front of the peer port, and AMQP.
 pub const PORTS: u16 = 5;
 
 /// One node, running or not.
@@ -22,18 +22,18 @@ pub struct Server {
     pub id: u32,
     pub data: PathBuf,
     pub log: PathBuf,
-    /// Variables for its next start.
+    /// Environment variables for the node's next start.
     pub environment: BTreeMap<&'static str, String>,
-    /// The build of its next start.
+    /// The binary for the node's next start.
     pub binary: PathBuf,
-    /// What runs it, if not the program itself: `nsenter ...`.
+    /// A command that wraps the binary, such as `nsenter ...`. Empty to run the binary directly.
     pub launcher: Vec<String>,
     arguments: Vec<String>,
     ports: u16,
     child: Option<Child>,
 }
 
-/// A cluster of them.
+/// The nodes of one cluster, with their proxy and temporary folder.
 pub struct Servers {
     pub nodes: Vec<Server>,
     pub proxy: Proxy,
@@ -41,12 +41,12 @@ pub struct Servers {
 }
 
 impl Servers {
-    /// Makes `count` nodes, started later; `settings` are for all.
+    /// Prepares `count` nodes without starting them. `settings` apply to every node.
     pub fn new(count: u16, settings: &[&str]) -> Self {
         Self::at(free_ports(PORTS * count), count, count, settings)
     }
 
-    /// The same on the ports from `base` on. The first `founders` found the cluster, the others join it.
+    /// Like [`Self::new`], on ports from `base`. The first `founders` nodes bootstrap the cluster; the rest join it.
     pub fn at(base: u16, count: u16, founders: u16, settings: &[&str]) -> Self {
         let home = tempfile::Builder::new().prefix("flotilla-servers-").tempdir().expect("a temporary folder");
         let ports: Vec<u16> = (0..count).map(|index| base + PORTS * index).collect();
@@ -98,7 +98,7 @@ impl Servers {
         })
     }
 
-    /// How long it took until all nodes were ready.
+    /// Waits until all nodes are ready and returns how long that took.
     pub fn ready_within(&mut self, limit: Duration) -> Duration {
         let started = Instant::now();
         while let Some(why) = self.unready() {
@@ -108,7 +108,7 @@ impl Servers {
         started.elapsed()
     }
 
-    /// The node that leads most partitions, as the first node to answer tells.
+    /// The node that leads the most partitions, according to the first node that responds.
     pub fn leader(&self) -> Option<u32> {
         let topics = self.nodes.iter().find_map(|node| http::get(node.admin(), "/v1/topics"))?.1;
         let topics: Value = serde_json::from_str(&topics).ok()?;
@@ -168,7 +168,7 @@ impl Server {
     fn start(&mut self) -> u32 {
         assert!(self.child.is_none(), "node {} runs", self.id);
         let log = std::fs::OpenOptions::new().create(true).append(true).open(&self.log).expect("a log file");
-        // The variables are for the node, not for what launches it.
+        // The variables are for the node, not for the launcher.
         let variables = self.environment.iter().map(|(name, value)| format!("{name}={value}"));
         let mut words = self.launcher.iter().cloned().chain(["env".to_owned()]).chain(variables);
         let mut command = Command::new(words.next().expect("a program"));
@@ -184,19 +184,19 @@ impl Server {
     /// kill -9.
     pub fn kill(&mut self) {
         if let Some(mut child) = self.child.take() {
-            // It may have ended by itself.
+            // The process may have exited already.
             drop(child.kill());
             child.wait().expect("the child can be waited for");
         }
     }
 
-    /// Ends it in good order, by the end of its standard input.
+    /// Shuts the node down cleanly by closing its stdin.
     pub fn stop(&mut self) {
         drop(self.child.as_mut().and_then(|child| child.stdin.take()));
         self.await_end();
     }
 
-    /// Ends it in good order, as an operator does.
+    /// Shuts the node down cleanly with SIGTERM.
     pub fn terminate(&mut self) {
         let status = Command::new("kill").args(["-TERM", &self.pid().to_string()]).status().expect("kill runs");
         assert!(status.success(), "node {} cannot be told to stop", self.id);
@@ -216,19 +216,19 @@ impl Server {
         self.child.is_some() && self.ended().is_none()
     }
 
-    /// How it ended, if it did.
+    /// The exit status, if the process has exited.
     pub fn ended(&mut self) -> Option<ExitStatus> {
         self.child.as_mut().and_then(|child| child.try_wait().expect("the child can be asked"))
     }
 
-    /// SIGSTOP, and SIGCONT `length` later, by a process that does not depend on this one; returns after both.
+    /// Sends SIGSTOP, then SIGCONT after `length`, from a shell that survives this process. Returns after both.
     pub fn pause(&self, length: Duration) {
         let script = format!("kill -STOP {0}; sleep {1}; kill -CONT {0}", self.pid(), length.as_secs_f64());
         let status = Command::new("sh").args(["-c", &script]).status().expect("sh runs");
         assert!(status.success(), "node {} cannot be paused", self.id);
     }
 
-    /// What it said since `from`, in bytes of its log.
+    /// The node's log from byte offset `from`.
     pub fn said(&self, from: u64) -> String {
         let log = std::fs::read(&self.log).unwrap_or_default();
         String::from_utf8_lossy(&log[(from as usize).min(log.len())..]).into_owned()
@@ -246,7 +246,7 @@ impl Drop for Server {
 }
 
 impl Drop for Servers {
-    /// A failed test keeps the logs: what the nodes said is the evidence.
+    /// Keeps the nodes' logs if the test failed.
     fn drop(&mut self) {
         if std::thread::panicking() {
             for node in &self.nodes {

@@ -31,7 +31,7 @@ fn walk(path: &mut Vec<String>, found: &mut Promises) {
             part = line;
             continue;
         }
-        // Name or flags, then two spaces or more, then what it is.
+        // A help line has a name or flags, at least two spaces, and the description.
         let (what, about) = line.trim().split_once("  ").unwrap_or((line.trim(), ""));
         match part {
             "Commands:" if what != "help" => {
@@ -46,7 +46,7 @@ fn walk(path: &mut Vec<String>, found: &mut Promises) {
     found.insert(format!("command {name}"));
 }
 
-/// Those that every command has.
+/// The flags that every command has.
 const ALWAYS: [&str; 4] = ["-h", "--help", "-V", "--version"];
 
 /// `-o, --output <OUTPUT>` is two flags; those with a choice of values are one more for each.

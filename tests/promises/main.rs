@@ -1,6 +1,6 @@
-//! What programs may rely on, as a list that may only grow: `promised.txt`. Commands and flags, config keys, routes of `/v1` and their fields,
-//! fields of `/api`, metrics, events of `flotilla dev --plain`, versions of Kafka's requests, arguments of queues.
-//! `REWRITE=1` adds what is new to the list. It takes nothing away: what is missing has to come back.
+//! What programs may rely on, as a list that may only grow: `promised.txt`. It holds commands and flags, config keys,
+//! `/v1` routes and their fields, `/api` fields, metrics, events of `flotilla dev --plain`, Kafka request versions and
+//! queue arguments. `REWRITE=1` adds new entries and never removes one: a missing promise must be restored.
 
 mod commands;
 mod observed;
@@ -16,9 +16,9 @@ use harness::{Cluster, Options};
 /// One promise a line: its kind, then what is promised.
 type Promises = BTreeSet<String>;
 
-/// Kinds of which a build shows all that it has at any moment; of the others only what has happened can be seen.
+/// The kinds that a build can list completely at any time. Promises of other kinds appear only once they are used.
 const COMPLETE: [&str; 4] = ["command", "config", "kafka", "v1"];
-/// Until all that the cluster does by itself has happened once.
+/// Time for each of the cluster's background activities to happen once.
 const SEEN_WITHIN: Duration = Duration::from_secs(60);
 
 fn list() -> PathBuf {

@@ -1,4 +1,4 @@
-//! What can be seen of a running cluster only: events, metrics, RabbitMQ's `/api`, Kafka's versions, arguments of queues.
+//! Promises that only a running cluster shows: events, metrics, RabbitMQ's `/api`, Kafka's versions, queue arguments.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -55,7 +55,7 @@ pub fn use_everything(cluster: &Cluster) {
     assert!(feed(Command::new("kcat").args(group), "").status.success(), "kcat reads as a group");
 }
 
-/// The fields of what `flotilla dev --plain` says.
+/// The fields of the events that `flotilla dev --plain` prints.
 pub fn events(cluster: &mut Cluster) -> Promises {
     const WITHIN: Duration = Duration::from_secs(60);
     let mut found = Promises::new();
@@ -68,7 +68,7 @@ pub fn events(cluster: &mut Cluster) -> Promises {
     found
 }
 
-/// The arguments of queues on the list, as far as a queue can be declared with them.
+/// The promised queue arguments with which a queue can be declared.
 pub fn arguments(cluster: &Cluster, promised: &Promises) -> Promises {
     let known = promised.iter().filter(|promise| kind(promise) == "argument");
     let declared = known.enumerate().filter(|(number, promise)| {
@@ -113,7 +113,8 @@ pub fn told(cluster: &Cluster) -> Promises {
     found
 }
 
-/// Every field with its place. What users name (arguments, policies) are fields, too: [`use_everything`] always makes the same.
+/// Every field with its path. User-chosen names (arguments, policies) count as fields too, so [`use_everything`] always
+/// creates the same ones.
 fn fields(value: &Value, at: &str, found: &mut Promises) {
     match value {
         Value::Object(inner) => {

@@ -1,4 +1,4 @@
-//! The routes of `/v1` with what they take and give, read from the document that describes them.
+//! The routes of `/v1` with their request and response fields, read from the OpenAPI document.
 
 use harness::{Cluster, http};
 use serde_json::Value;

@@ -1,4 +1,4 @@
-//! Who may know whom: the arrows between crates, between the rooms of `node`, and the sole owners of the big dependencies.
+//! The allowed imports between crates and between the rooms of `node`, and the sole owners of the big dependencies.
 
 use std::process::Command;
 
@@ -49,7 +49,7 @@ const ROOMS: &[(&str, &[&str])] = &[
 
 /// A dependency, and the only places that may name it.
 const OWNERS: &[(&str, &[&str])] = &[
-    // The filter of the log names a module of it in a string.
+    // The log filter names one of this dependency's modules in a string.
     ("openraft", &["raft/", "node/src/config/log_filter.rs"]),
     ("rocksdb", &["storage/"]),
     ("bincode", &["storage/"]),

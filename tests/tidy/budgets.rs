@@ -10,7 +10,7 @@ const FILE_LINES_MEDIAN: usize = 150;
 const FUNCTION_LINES_MAX: usize = 70;
 const STRUCT_FIELDS_MAX: usize = 15;
 const ERROR_VARIANTS_MAX: usize = 10;
-/// Words that mean "later", spelled apart so that this file does not hold them.
+/// Markers of unfinished work, split in two so that this file does not contain them.
 const LEFTOVERS: &[&str] = &[concat!("TO", "DO"), concat!("FIX", "ME"), concat!("XX", "X"), concat!("HA", "CK")];
 
 pub fn files(tree: &Tree) -> Vec<String> {
@@ -56,7 +56,7 @@ pub fn leftovers(tree: &Tree) -> Vec<String> {
     })
 }
 
-/// `forbid` at the head of every crate; a crate with an exception says `deny`, and each unsafe block carries a SAFETY comment.
+/// Every crate forbids unsafe code, or denies it if it has an exception. Each unsafe block has a SAFETY comment.
 pub fn unsafe_code(tree: &Tree) -> Vec<String> {
     each(tree, |source, found| {
         let is_root = ["/src/lib.rs", "/src/main.rs"].iter().any(|root| source.path.ends_with(root));

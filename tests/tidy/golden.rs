@@ -1,5 +1,5 @@
-//! Golden files (`tests/golden.rs`) hold bytes that older builds wrote to disks or send to peers, so none ever changes and none
-//! is ever removed. `golden.sums` lists all of them, so that the law needs no history. `REWRITE=1` adds new files to the list.
+//! Golden files (`tests/golden.rs`) hold bytes that older builds wrote to disk or send to peers, so none may change or
+//! be removed. `golden.sums` lists them all, so that the check needs no git history. `REWRITE=1` adds new files.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Which file imports which. A name counts as imported from the file that defines it, however often it is re-exported on the way.
+//! Which file imports which. A name counts as imported from the file that defines it, even through re-exports.
 //! Reads `use` items and qualified paths outside tests. Method calls and the arguments of macros are not seen.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! A named function outside tests takes no tuple pattern as a parameter: a tuple hides from the caller what its values mean.
+//! A named function outside tests takes no tuple pattern as a parameter, because a tuple hides what its values mean.
 
 use syn::visit::{self, Visit};
 

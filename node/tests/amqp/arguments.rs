@@ -1,4 +1,4 @@
-//! Arguments as RabbitMQ's applications declare them: unknown ones, a type of retry, quorum queues' priorities, a time to live of 0.
+//! Arguments that RabbitMQ applications declare: unknown arguments, a retry type, quorum queue priorities, a TTL of 0.
 
 use serde_json::{Value, json};
 use wire::amqp::method::basic;

@@ -1,4 +1,5 @@
-//! How connections end: in order though the client still sends, by a reset if it is dead, and at once if there is no place.
+//! How connections end: cleanly while the client still sends, by a reset if the client is dead, and at once if the node
+//! has no room for another connection.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use wire::amqp::method::{Method, basic, channel, confirm, connection};
 use crate::frames::{Frames, listening, short, start};
 use crate::node::{start_with, until};
 
-/// Other threads of a client, or its heartbeat, know nothing of its close.
+/// A client's other threads, or its heartbeat, may keep sending after its connection.close.
 #[tokio::test]
 async fn a_close_is_answered_though_the_client_still_sends() {
     let node = start().await;
@@ -86,7 +87,7 @@ async fn one_connection_too_many_hears_so() {
     .await;
 }
 
-/// Else the process waits for its store to close, for ten seconds.
+/// Otherwise the process waits ten seconds for its store to close.
 #[tokio::test]
 async fn a_node_that_stopped_lets_go_of_everything() {
     let node = start().await;

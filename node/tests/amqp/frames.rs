@@ -1,4 +1,5 @@
-//! An AMQP client of frames: one socket, nothing retried, nothing hidden. Panics where the answer is not what the test says.
+//! A frame-level AMQP client: one socket, no retries, nothing hidden. Panics on a response that the test does not
+//! expect.
 
 use std::time::Duration;
 
@@ -12,16 +13,16 @@ use wire::amqp::{ContentHeader, Frame, Kind, Properties, ShortStr, Table, TableB
 
 use crate::node::{self, Node};
 
-/// No answer takes longer.
+/// The timeout for every response.
 const PATIENCE: Duration = Duration::from_secs(20);
 const FRAME_MAX: usize = 131_072;
 
-/// A node of its own that listens for AMQP.
+/// Starts a single node that listens for AMQP.
 pub async fn start() -> Node {
     node::start_with(listening).await
 }
 
-/// Makes it listen for AMQP.
+/// Enables the AMQP listener.
 pub fn listening(config: &mut ::node::config::Config) {
     config.listeners.amqp = Amqp { bind: Some(([127, 0, 0, 1], 0).into()), ..Amqp::default() };
 }
@@ -30,7 +31,7 @@ pub fn short(text: &str) -> ShortStr {
     ShortStr::shortened(text)
 }
 
-/// What a client of today says it can do.
+/// Client properties with the capabilities of a current client.
 pub fn capable() -> Table {
     let capabilities = ["authentication_failure_close", "consumer_cancel_notify", "connection.blocked"];
     let capabilities =
@@ -60,7 +61,7 @@ impl Frames {
         Self { stream, input: BytesMut::new(), output: BytesMut::new() }
     }
 
-    /// A connection that is open.
+    /// Connects and completes the handshake.
     pub async fn open(node: &Node) -> Self {
         Self::open_with(node, "/", 0).await
     }
@@ -75,7 +76,7 @@ impl Frames {
         client
     }
 
-    /// Header and start-ok.
+    /// Exchanges the protocol header, connection.start and start-ok.
     pub async fn begin(&mut self, response: &'static [u8]) {
         self.raw(&frame::PROTOCOL_HEADER).await;
         let Method::Connection(connection::Method::Start(_)) = self.method(0).await else { panic!("no start") };
@@ -111,7 +112,7 @@ impl Frames {
         self.raw(&bytes).await;
     }
 
-    /// Sends and gives what is answered.
+    /// Sends a method and returns the response.
     pub async fn ask(&mut self, channel: u16, method: impl Into<Method>) -> Method {
         self.send(channel, method).await;
         self.method(channel).await
@@ -153,7 +154,7 @@ impl Frames {
         }
     }
 
-    /// Whether the connection ended by a reset. What came before is read and forgotten.
+    /// Whether the connection ended by a reset. Discards all bytes up to the end.
     pub async fn is_reset(&mut self) -> bool {
         loop {
             let read = timeout(PATIENCE, self.stream.read_buf(&mut self.input)).await;
@@ -190,7 +191,7 @@ impl Frames {
         (method, Content { properties: header.properties.read(), body: body.freeze() })
     }
 
-    /// The next delivery on channel 1: its tag, whether it is marked, its content.
+    /// The next delivery on channel 1: delivery tag, redelivered flag, content.
     pub async fn delivery(&mut self) -> (u64, bool, Content) {
         let (method, content) = self.content(1).await;
         let Method::Basic(basic::Method::Deliver(deliver)) = method else { panic!("{method:?} is no delivery") };
@@ -204,7 +205,7 @@ impl Frames {
         self.input.split()
     }
 
-    /// The node closes channel 1 with this code; it is open again afterwards. Gives the text.
+    /// Expects the node to close channel 1 with this code, then reopens the channel. Returns the reply text.
     pub async fn channel_closed(&mut self, code: u16) -> String {
         let Method::Channel(channel::Method::Close(close)) = self.method(1).await else { panic!("no channel.close") };
         assert_eq!(close.reply_code, code, "{:?}", close.reply_text);
@@ -213,7 +214,7 @@ impl Frames {
         close.reply_text.to_str().expect("text").to_owned()
     }
 
-    /// The node closes the connection with this code; gives the text.
+    /// Expects the node to close the connection with this code. Returns the reply text.
     pub async fn closed(&mut self, code: u16) -> String {
         let Method::Connection(connection::Method::Close(close)) = self.method(0).await else {
             panic!("no connection.close")

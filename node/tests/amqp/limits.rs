@@ -1,4 +1,4 @@
-//! What a queue takes: once, and not more than it has room for; and how fast it gives.
+//! Queue limits: deduplication, maximum size, and delivery rate.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use wire::amqp::{Properties, Table, TableBuilder, Value};
 
 use crate::frames::{Frames, short, start};
 
-/// Publishes to `queue`; whether it is confirmed, as the message `tag` of this channel.
+/// Publishes to `queue` and returns whether the node confirms the message, whose delivery tag is `tag`.
 async fn is_confirmed(client: &mut Frames, queue: &str, properties: &Properties, tag: u64) -> bool {
     let publish = basic::Publish { routing_key: short(queue), ..Default::default() };
     client.publish(publish, properties, b"body").await;
@@ -103,7 +103,7 @@ async fn a_full_queue_refuses_and_may_bury_what_it_refused() {
     }
 }
 
-/// RabbitMQ's way to have only what somebody waits for.
+/// As in RabbitMQ, a queue with a length limit and TTL of 0 delivers a message only to a waiting consumer.
 #[tokio::test]
 async fn who_waits_gets_a_message_that_may_not_wait_itself() {
     let node = start().await;
@@ -169,7 +169,7 @@ async fn what_a_full_queue_has_already_is_confirmed() {
 async fn a_queue_and_a_consumer_get_so_many_a_second_and_no_more() {
     const COUNT: u32 = 30;
     const RATE: i32 = 20;
-    // Three come at once.
+    // The first three messages arrive as a burst.
     let least = Duration::from_millis(1_000 * (u64::from(COUNT) - 4) / RATE as u64);
     let node = start().await;
     let mut client = Frames::channel(&node).await;

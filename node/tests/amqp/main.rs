@@ -1,4 +1,4 @@
-//! The AMQP listener over real sockets, asked in frames: what every client relies on, and what a hostile one gets.
+//! The AMQP listener, tested frame by frame over real sockets: what clients rely on, and how hostile input is handled.
 #[path = "../kafka/client.rs"]
 #[allow(dead_code, reason = "shared with the tests of the other protocol")]
 mod client;

@@ -1,4 +1,4 @@
-//! RabbitMQ's management API, asked as KEDA, health checks and rabbitmqadmin ask it, beside AMQP clients of the same node.
+//! RabbitMQ's management API as KEDA, health checks and rabbitmqadmin call it, while AMQP clients use the same node.
 
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -222,7 +222,7 @@ async fn every_page_answers_and_is_measured() {
     }
 }
 
-/// Asks as a user, with a body; gives the status and the answer.
+/// Sends an authenticated request with a JSON body. Returns the status and the response body.
 pub async fn asked(node: &Node, what: &str, body: &Value) -> (u16, Value) {
     let (status, _, value) = raw(node, what, GUEST, &body.to_string()).await;
     (status, value)

@@ -1,4 +1,5 @@
-//! Messages through queues of one node: what a client sends, hears and may not do. Several nodes and real clients: `tests/clients`.
+//! Publishing and consuming on one node, and what a client may not do. `tests/clients` covers clusters and real
+//! clients.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use wire::amqp::{ContentHeader, Properties, Table, TableBuilder, Value, frame};
 use crate::frames::{Frames, listening, short, start};
 use crate::node::start_with;
 
-/// How long nothing may come where nothing is due.
+/// How long a test waits to be sure that nothing arrives.
 const SILENCE: Duration = Duration::from_millis(300);
 
 fn consume(queue: &str, tag: &str) -> basic::Consume {
@@ -31,7 +32,7 @@ async fn hears_nothing(client: &mut Frames) {
     assert!(heard.is_err(), "{heard:?}");
 }
 
-/// The answer of basic.get: tag, mark, how many are left, content.
+/// Sends basic.get and returns the get-ok, the properties and the body.
 async fn get(client: &mut Frames, queue: &str) -> (basic::GetOk, Properties, bytes::Bytes) {
     client.send(1, basic::Get { queue: short(queue), no_ack: false }).await;
     let (method, content) = client.content(1).await;
@@ -98,7 +99,7 @@ async fn what_a_client_sent_before_it_closed_is_done() {
     hears_nothing(&mut client).await;
 }
 
-/// Sends frames and connection.close at once; close-ok is all that is answered.
+/// Sends the frames and connection.close in one write. The only response must be close-ok.
 async fn say_and_close(mut client: Frames, mut words: BytesMut) {
     let close = connection::Close { reply_code: 200, ..Default::default() };
     frame::put_method(&mut words, 0, &close.into(), 4_096).expect("a small method");
@@ -162,7 +163,7 @@ async fn tags_are_settled_once_and_many_at_a_time() {
     client.send(1, ack(3, false)).await;
     client.send(1, ack(2, false)).await;
     assert_eq!(client.channel_closed(406).await, "PRECONDITION_FAILED - unknown delivery tag 2");
-    // What was not settled goes back with the channel.
+    // Closing the channel requeues its unacknowledged messages.
     let left = crate::node::until("one message", || async {
         let mut looks = Frames::channel(&node).await;
         let found = looks.declare("tags", Default::default()).await;
@@ -190,7 +191,7 @@ async fn a_limit_of_the_channel_counts_all_its_consumers() {
             client.publish_to(queue, b"x").await;
         }
         begin(&mut client, consume(queue, queue)).await;
-        // All of the first, then none of the second.
+        // The first queue's deliveries use up the prefetch limit, so the second queue delivers nothing.
         if queue == "left" {
             for _ in 0..3 {
                 client.delivery().await;
@@ -241,7 +242,7 @@ async fn a_consumer_that_is_cancelled_settles_what_it_has_and_gets_no_more() {
     assert_eq!(client.ask(1, cancel).await, basic::CancelOk { consumer_tag: short("me") }.into());
     client.publish_to("pause", b"second").await;
     hears_nothing(&mut client).await;
-    // It counts as nobody, although it holds a message still.
+    // The cancelled consumer does not block an exclusive consumer, although it still holds a message.
     let alone = basic::Consume { exclusive: true, ..consume("pause", "again") };
     begin(&mut client, alone).await;
     let (second, redelivered, content) = client.delivery().await;
@@ -322,7 +323,7 @@ async fn a_client_that_does_not_read_does_not_fill_the_node() {
     let mut lazy = Frames::channel(&node).await;
     lazy.send(1, consume("flood", "lazy")).await;
     tokio::time::sleep(Duration::from_millis(500)).await;
-    // Other clients are served meanwhile, and the lazy one gets all when it reads.
+    // Other clients are served meanwhile, and the slow client gets every message once it reads.
     assert!(matches!(client.ask(1, basic::Qos::default()).await, Method::Basic(basic::Method::QosOk(_))));
     assert!(matches!(lazy.method(1).await, Method::Basic(basic::Method::ConsumeOk(_))));
     for tag in 1..=count {
@@ -343,7 +344,7 @@ async fn an_exclusive_queue_ends_with_a_client_that_took_nothing() {
         client.publish_to("mine", &body).await;
         assert_eq!(client.method(1).await, ack(sent, false).into());
     }
-    // What was not read makes this a reset: the node's next write fails.
+    // Closing with unread bytes sends a reset, so the node's next write fails.
     drop(lazy);
     crate::node::until("its end", || async {
         let passive = queue::Declare { queue: short("mine"), passive: true, ..Default::default() };
@@ -383,7 +384,7 @@ async fn frames_of_two_channels_may_mix() {
     assert_eq!(client.ask(2, close).await, channel::CloseOk {}.into());
 }
 
-/// A node whose disk is full, and that knows it.
+/// A node that has detected that its disk is full.
 async fn full() -> crate::node::Node {
     let full = |config: &mut ::node::config::Config| {
         listening(config);
@@ -411,10 +412,10 @@ async fn who_publishes_without_confirms_waits_for_a_full_disk() {
     hears_of_the_disk(&mut client).await;
     client.send(1, basic::Qos::default()).await;
     hears_nothing(&mut client).await;
-    // Who publishes nothing is told nothing.
+    // A connection that does not publish gets no connection.blocked.
     let mut other = Frames::channel(&node).await;
     assert_eq!(other.declare("q", Table::default()).await.message_count, 0);
-    // Nor does it keep the node.
+    // The blocked connection does not delay the node's shutdown.
     let stopping = tokio::spawn(node.running.stop());
     assert!(client.closed(320).await.starts_with("CONNECTION_FORCED"));
     drop((client, other));

@@ -1,4 +1,4 @@
-//! Policies: what they set counts for queues that live, and is gone with them.
+//! Policies apply to existing queues, and their settings end when the policy is deleted.
 
 use serde_json::json;
 use wire::amqp::Table;
@@ -8,7 +8,7 @@ use crate::frames::{Frames, short, start};
 use crate::management::{GUEST, get, import, names, raw};
 use crate::node::{Node, until};
 
-/// Waits until the queue has so many messages that are ready.
+/// Waits until the queue has `count` ready messages.
 pub async fn has(node: &Node, queue: &str, count: u64) {
     let page = format!("/api/queues/%2F/{queue}");
     until("so many are ready", async || (get(node, &page).await["messages_ready"] == count).then_some(())).await;
@@ -48,7 +48,7 @@ async fn a_policy_changes_queues_that_live_and_what_they_bury() {
     has(&node, "jobs.dead", 1).await;
     client.send(1, basic::Reject { delivery_tag: tag, requeue: false }).await;
     has(&node, "jobs.dead", 2).await;
-    // Its consumer stayed: "2" was one too many, "3" comes.
+    // The consumer is still subscribed. "2" exceeded the length limit, so "3" arrives.
     let (tag, redelivered, content) = client.delivery().await;
     assert_eq!((&*content.body, redelivered), (&b"3"[..], false));
     let row = get(&node, "/api/queues/%2F/jobs").await;
@@ -56,7 +56,7 @@ async fn a_policy_changes_queues_that_live_and_what_they_bury() {
     assert_eq!(row["arguments"], json!({}), "what it was declared with stays");
 
     assert_eq!(put(&node, "short", json!({ "pattern": "^jobs$", "definition": dead, "priority": 2 })).await, 204);
-    // Its leader hears of it within moments.
+    // The queue's leader applies the new policy after a short delay.
     while get(&node, "/api/queues/%2F/jobs").await["messages_ready"].as_u64() < Some(4) {
         client.publish_to("jobs", b"more").await;
     }

@@ -1,4 +1,4 @@
-//! Direct reply-to: requests that carry an address, replies that come straight to it from any node, and what is refused.
+//! Direct reply-to: requests carry a reply address, replies reach the requester from any node, and misuse is refused.
 
 use wire::amqp::method::{Method, basic, confirm, queue};
 use wire::amqp::{Array, Properties, ShortStr, TableBuilder, Value};
@@ -17,7 +17,7 @@ fn request() -> (basic::Publish, Properties) {
     (basic::Publish { routing_key: short("rpc"), ..Default::default() }, asks)
 }
 
-/// Requests and gives the address that the responder sees.
+/// Sends a request and returns the reply address that the responder sees.
 async fn ask(requester: &mut Frames, responder: &mut Frames) -> ShortStr {
     let (publish, asks) = request();
     requester.publish(publish, &asks, b"question").await;

@@ -209,7 +209,7 @@ async fn what_clients_switch_on_by_the_version_works() {
         &get(&node, queue).await,
         &json!({ "type": "quorum", "effective_policy_definition": {}, "delivery_limit": null }),
     );
-    // From 4.0 on it lifts the delivery limit by a policy.
+    // From 4.0 on, NServiceBus lifts the delivery limit with a policy.
     for (limit, shown) in [(-1, json!("unlimited")), (100_000, json!(100_000))] {
         let policy =
             json!({ "pattern": "^sales$", "apply-to": "quorum_queues", "definition": { "delivery-limit": limit } });

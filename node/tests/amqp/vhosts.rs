@@ -1,4 +1,4 @@
-//! Virtual hosts: what has the same name in two of them is two things, and what is deleted takes its connections with it.
+//! Virtual hosts have separate namespaces, and deleting a virtual host closes its connections.
 
 use std::time::Duration;
 
@@ -47,7 +47,7 @@ async fn queues_of_one_name_in_two_virtual_hosts_are_two() {
     assert_eq!(raw(&node, "DELETE /api/vhosts/tests", GUEST, "").await.0, 404);
     assert_eq!(raw(&node, "DELETE /api/vhosts/%2F", GUEST, "").await.0, 400);
     until("the topic of its queue is gone", async || (node.rooms().image().topics.len() == 1).then_some(())).await;
-    // The clean-up of exclusive queues goes on.
+    // Exclusive queues are still cleaned up after the deletion.
     let mut other = Frames::channel(&node).await;
     other.ask(1, queue::Declare { queue: short("other"), exclusive: true, ..Default::default() }).await;
     drop(other);

@@ -1,4 +1,4 @@
-//! The HTTP port: it answers what its document says, measures itself, and says in words what is wrong.
+//! The HTTP port: responses match the OpenAPI document, requests are counted in metrics, and errors are explained.
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -112,7 +112,7 @@ async fn send(address: SocketAddr, method: &str, page: &str, body: &str) -> (u16
     ask(address, &format!("{head}\r\nContent-Length: {length}\r\n\r\n{body}")).await
 }
 
-/// Whether a value is what a schema of the document says; else where it is not.
+/// Checks a value against a schema of the OpenAPI document. The error says where they differ.
 fn check(document: &Value, schema: &Value, value: &Value, at: &str) -> Result<(), String> {
     let wrong = |why: &str| Err(format!("{at}: {why}: {value} is not {schema}"));
     if schema.as_object().is_some_and(|anything| anything.is_empty()) {
@@ -167,7 +167,7 @@ async fn commit(rooms: &Rooms) {
     rooms.groups.coordinator("g").await.unwrap();
     let commit = || Command::Commit(Commit { who: who.clone(), offsets: vec![(spot, offset.clone())] });
     let mut committed = rooms.groups.group_command("g", commit()).await;
-    // A coordinator that has just been made learns what was committed first, as it tells every client.
+    // A new coordinator responds with `Loading` until it has loaded the committed offsets.
     while committed == Err(Denied::Loading) {
         tokio::time::sleep(Duration::from_millis(10)).await;
         committed = rooms.groups.group_command("g", commit()).await;
@@ -227,7 +227,8 @@ async fn every_answer_is_what_the_document_says() {
             let (status, media, body) = match method.as_str() {
                 "get" => fetch(admin, &filled).await,
                 "delete" => send(admin, "DELETE", &filled, "{}").await,
-                // A cluster of one has nobody to hand anything to, so that some are refused: in the form described.
+                // A single node cannot hand anything over, so some requests are refused. Refusals must match the schema
+                // too.
                 _ if path.ends_with("/seek") => change(admin, &filled, "{\"to\":\"start\"}").await,
                 _ if path.ends_with("/leader") => change(admin, &filled, "{\"node\":1}").await,
                 _ if path == "/v1/configs" => change(admin, &filled, "{\"set\":{\"num.partitions\":\"5\"}}").await,

@@ -1,4 +1,4 @@
-//! How nodes come to belong to a cluster, stay in it, and are refused.
+//! How nodes form or join a cluster, stay members, and are refused.
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -76,7 +76,7 @@ async fn everybody_restarts_and_nothing_is_lost() {
     }
 }
 
-/// Whether it resumes what it led at its next start.
+/// The clean-shutdown marker decides whether the node resumes its leaderships at its next start.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_disk_says_whether_its_node_stopped_in_order() {
     let world = World::new(3, 3);
@@ -95,8 +95,8 @@ async fn a_disk_says_whether_its_node_stopped_in_order() {
     }
 }
 
-/// The leader knows the last node's old address only, from its registration, and that node cannot register anew before
-/// it hears the leader.
+/// The leader knows only the last node's old address, and that node cannot register its new address until it is in
+/// contact with the leader.
 #[tokio::test(flavor = "multi_thread")]
 async fn everybody_moves_and_the_last_one_finds_the_others() {
     let mut world = World::new(3, 3);
@@ -159,7 +159,7 @@ async fn a_second_node_that_was_only_tried_out_takes_nothing_with_it() {
     world.seeds = vec![1];
     let second = world.start(2).await;
     ready(second.rooms()).await;
-    // Time enough to make it a voter, and to give it replicas.
+    // Long enough that the cluster could have made the node a voter and assigned it replicas.
     tokio::time::sleep(Duration::from_secs(4)).await;
     second.kill().await;
     first.stop().await;

@@ -1,4 +1,4 @@
-//! A follower that lives but does not keep up: counted, and not in sync in anybody's eyes until it has caught up.
+//! A live follower that lags is counted, and no node reports it as in sync until it has caught up.
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
 //! Whole nodes in one process, on simulated disks and loopback sockets, used through the broker.
-//! What a cluster must do whatever protocol is spoken to it: form, agree, survive, take in, refuse.
+//! Covers what a cluster must do for every protocol: form, agree, survive faults, admit and refuse nodes.
 mod admin;
 mod backup;
 mod forming;

@@ -1,4 +1,4 @@
-//! Replicas that move between nodes, come and go, as the controller wants it and the partition's leader carries it out.
+//! Moving, adding and removing replicas: the controller decides, and the partition's leader carries out the change.
 use std::time::Duration;
 
 use crate::world::{PATIENCE, World, append, eventually, read_all, ready, topic};
@@ -98,7 +98,7 @@ async fn a_change_waits_for_a_dead_node_and_can_be_cancelled_or_replaced() {
     eventually("everybody knows", || all.iter().all(|rooms| !rooms.is_alive(NodeId(5)))).await;
     assert_eq!(ask(all[0], partition, on(&[1, 2, 5])).await, Err(Code::InvalidReplicaAssignment));
 
-    // It dies when the change is asked for already.
+    // This time the node dies after the reassignment has been requested.
     let fifth = world.start(5).await;
     ready(fifth.rooms()).await;
     eventually("everybody knows again", || all.iter().all(|rooms| rooms.is_alive(NodeId(5)))).await;
@@ -117,7 +117,7 @@ async fn a_change_waits_for_a_dead_node_and_can_be_cancelled_or_replaced() {
     finished(&all, partition).await;
     assert_eq!(read_all(&all, partition).await.len(), 2);
 
-    // Who comes back later has nothing left of it.
+    // When the node returns, it deletes its leftover replica.
     let fifth = world.start(5).await;
     ready(fifth.rooms()).await;
     eventually("the rest is swept up", || world.disks[&5].durable_last(group).is_none()).await;

@@ -1,4 +1,5 @@
-//! Long work: it is planned, begun, steered, goes on under another controller, and replaces who dies meanwhile.
+//! Long-running operations: planning, starting and steering them, resuming under a new controller, and replacing a node
+//! that dies meanwhile.
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -45,7 +46,7 @@ async fn cluster(world: &World, count: u32) -> Vec<Node> {
     nodes
 }
 
-/// A replica that lags for a moment on a busy machine makes a stop unsafe: asked until it is safe.
+/// Starts a drain. Retries while it is refused as unsafe, because a replica may lag briefly on a busy machine.
 async fn drained(rooms: &Rooms, node: u32) -> u64 {
     loop {
         match rooms.cluster.drain(NodeId(node), false).await {
@@ -75,7 +76,7 @@ async fn a_new_node_is_filled_while_the_controller_moves_and_nothing_is_lost() {
     assert!(matches!(rooms.cluster.rebalance(false).await, Err(NotBegun::Refused(_))), "one at a time");
     let leader = rooms.controller();
     let other = [1, 2, 3].map(NodeId).into_iter().find(|node| Some(*node) != leader).unwrap();
-    // A busy machine may have another leader by now, or none that hands over in time.
+    // On a busy machine the leader may have changed already, or the transfer may time out.
     drop(rooms.cluster.transfer_group(GroupId::CONTROLLER, other).await);
     finished(rooms, id).await;
     for node in 1..=4 {

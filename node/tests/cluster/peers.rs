@@ -1,4 +1,4 @@
-//! The inter-node port: order on a lane, broken and mended connections, and bytes from anybody.
+//! The inter-node port: order on a lane, broken connections and reconnects, and bytes from unknown senders.
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -67,7 +67,8 @@ fn directory(node: u32, address: SocketAddr) -> Arc<Directory> {
     Arc::new(directory)
 }
 
-/// Node 2, which echoes, at `address` (port 0 takes a free one). An address may be in use until what listened there has ended.
+/// Starts node 2 as an echo server at `address` (port 0 picks a free port). The address may still be in use until its
+/// previous listener has ended.
 async fn echo(address: SocketAddr) -> (SocketAddr, Arc<Mutex<Vec<Bytes>>>, Stopper) {
     let mut bound = TcpNet.bind(&address.to_string()).await;
     let until = tokio::time::Instant::now() + PATIENCE;
@@ -143,7 +144,8 @@ async fn a_broken_connection_fails_its_requests_and_mends() {
     connected(&peers).await;
 }
 
-/// A leader that loses its power in the middle of a large frame leaves a connection behind that never ends, and holds what all appends need.
+/// A leader that loses power in the middle of a large frame leaves a half-open connection, which holds the memory
+/// budget that all appends need.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_connects_anew_ends_the_connection_that_it_left_behind() {
     let (address, _, _server) = echo("127.0.0.1:0".parse().unwrap()).await;
@@ -152,7 +154,7 @@ async fn a_node_that_connects_anew_ends_the_connection_that_it_left_behind() {
         connector.connect(&address.to_string(), hello::Lane::Append, Some(NodeId(2))).await.expect("a member");
     let half: Vec<u8> = [&(1_u32 << 20).to_le_bytes()[..], &[7; 1_000]].concat();
     left.write_all(&half).await.unwrap();
-    // The whole budget is taken now, by what never comes.
+    // The unfinished frame holds the whole budget.
     tokio::time::sleep(Duration::from_millis(100)).await;
     let (_stopper, stop) = Stop::channel();
     let peers = Peers::new(directory(1, address), Arc::new(TcpNet), stop);

@@ -1,4 +1,4 @@
-//! A node that holds a replica which differs from its leader's: it says so, keeps saying so, and the others go on.
+//! A replica that differs from its leader's is quarantined and reported, also after a restart. The other nodes go on.
 use model::{GroupId, Write};
 use storage::engine::sim::SimDisk;
 use storage::{Row, RowKind, codec};
@@ -36,11 +36,11 @@ async fn a_replica_that_differs_is_named_until_the_others_can_replace_it() {
         (partition, group, if leader.0 == 3 { 2 } else { 3 })
     };
     nodes.remove(odd as usize - 1).stop().await;
-    // It lacks a record from now on, so that it is not elected: then the others would be those that differ.
+    // The odd node misses this record, so it cannot be elected. As leader it would make the other replicas look wrong.
     let others: Vec<_> = nodes.iter().map(|node| node.rooms()).collect();
     append(&others, partition, "while it is away").await;
     tamper(&world.disks[&odd], group).await;
-    // One of the others is away: what is left of the odd one might still be needed.
+    // Another node is down, so the odd replica might still be needed and must be kept.
     let gone = nodes.pop().unwrap();
     let away = gone.rooms().node_id().0;
     gone.stop().await;

@@ -1,11 +1,12 @@
-//! Idle partitions of whole nodes sleep, wake for an append, and get another leader when theirs dies in its sleep.
+//! Idle partitions become quiescent, wake for an append, and elect a new leader if theirs dies while they are
+//! quiescent.
 use std::time::Duration;
 
 use node::Node;
 
 use crate::world::{World, append, eventually, read_all, ready, topic};
 
-/// Partitions that sleep on these nodes, as operators see it, and as the metrics count it.
+/// The number of quiescent partitions on these nodes: (by the group reports, by the metric).
 fn asleep(nodes: &[Node]) -> (usize, usize) {
     let of = |node: &Node| node.rooms().cluster.groups().iter().filter(|group| group.asleep).count();
     let text = |node: &Node| node.rooms().metrics().encode();

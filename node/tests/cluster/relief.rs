@@ -1,4 +1,4 @@
-//! One old message that nobody settles, in a log that retention would have cut long ago: it stays, and the disk does not.
+//! One old, unsettled message is kept, but does not stop retention from freeing the log's disk space.
 use std::time::Duration;
 
 use crate::world::{World, append, eventually, read_all, ready, topic_as};

@@ -1,4 +1,4 @@
-//! Queues, exchanges and bindings of a whole cluster: declared anywhere, known everywhere, gone with whom they belong to.
+//! Queues, exchanges and bindings in a cluster: declared on any node, visible on all, and deleted with their owner.
 use std::sync::Arc;
 use std::time::Duration;
 

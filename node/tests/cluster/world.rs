@@ -1,4 +1,4 @@
-//! Nodes with simulated disks on loopback ports, and short ways to say what tests say often.
+//! Nodes with simulated disks on loopback ports, and helpers that the cluster tests share.
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -38,14 +38,14 @@ impl EngineFactory for Disk {
 pub struct World {
     peers: BTreeMap<u32, SocketAddr>,
     pub disks: BTreeMap<u32, SimDisk>,
-    /// Of the nodes that run an older build.
+    /// The formats of the nodes that run an older build.
     pub formats: BTreeMap<u32, Formats>,
     pub expect: u32,
     pub seeds: Vec<u32>,
 }
 
 impl World {
-    /// `nodes` machines; the first `expect` of them found the cluster and are everybody's seeds.
+    /// `nodes` machines. The first `expect` of them bootstrap the cluster and are the seeds of every node.
     pub fn new(nodes: u32, expect: u32) -> Self {
         let filter = tracing_subscriber::EnvFilter::try_from_default_env().unwrap_or_else(|_| "warn".into());
         let _only_once = tracing_subscriber::fmt().with_env_filter(filter).with_test_writer().try_init();
@@ -72,7 +72,7 @@ impl World {
             bootstrap_expect: self.expect,
             rack: None,
             limits: Limits::default(),
-            // The records of these tests are of 1970, and a busy machine keeps a node from beating for a moment.
+            // Test records have timestamps in 1970, and a busy machine can delay a node's heartbeats.
             storage: Storage { retention_check: Duration::from_secs(3600), ..Storage::default() },
             raft: Raft { node_dead_after: Duration::from_secs(2), ..Raft::default() },
             insecure: false,
@@ -132,7 +132,7 @@ pub async fn topic(brokers: &[&Rooms], name: &str, partitions: i32, replication:
     topic_as(brokers, NewTopic { partitions, replication, ..NewTopic::named(name, random_topic_id()) }).await
 }
 
-/// The same for a topic that is described whole.
+/// Like [`topic`], from a full topic description.
 pub async fn topic_as(brokers: &[&Rooms], new: NewTopic) -> Vec<PartitionRef> {
     let partitions = new.partitions;
     let create = CreateTopics { topics: vec![new], validate_only: false, auto: false };
@@ -183,7 +183,7 @@ pub fn read_request(partition: PartitionRef, offset: i64) -> ReadRequest {
     ReadRequest { partition, offset, max_bytes: 1 << 20, leader_epoch: None, at_least_one: true }
 }
 
-/// All values from the leader, whoever it is, with their offsets.
+/// Reads all values, with their offsets, from the current leader.
 pub async fn read_all(nodes: &[&Rooms], partition: PartitionRef) -> Vec<(i64, String)> {
     let until = Instant::now() + PATIENCE;
     let mut refusals = Vec::new();

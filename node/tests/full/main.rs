@@ -1,5 +1,5 @@
-//! What clients can make grow, filled up to its bound: the rest is refused in words, and the node starts again with what is there.
-//! A process of its own, since it keeps the machine busy for a while.
+//! Fills state that clients can grow up to its limit. The node must refuse more with an explanation, and still restart.
+//! A separate test binary, because it keeps the machine busy for a while.
 #[path = "../kafka/client.rs"]
 #[allow(dead_code, reason = "shared with the tests of the other protocol")]
 mod client;
@@ -15,7 +15,7 @@ use wire::amqp::{TableBuilder, Value};
 
 use crate::frames::{Frames, listening, short, start};
 
-/// Of a connection, so that bindings need not wait for one another.
+/// Channels per connection, so that bindings need not wait for one another.
 const CHANNELS: u16 = 32;
 
 /// 9,200 of these bindings would be more than the controller could read after a restart.

@@ -1,5 +1,5 @@
-//! Bytes from hell: each connection is closed or answered, the node lives, and its memory stays where it was.
-//! A process of its own, one test at a time, since it is this process whose memory is measured.
+//! Malformed and hostile input: each connection gets a response or is closed, the node survives, and its memory stays
+//! bounded. A separate binary that runs one test at a time, because the tests measure this process's memory.
 #[path = "../kafka/client.rs"]
 #[allow(dead_code, reason = "shared with the tests of the protocol")]
 mod client;
@@ -19,7 +19,7 @@ use wire::kafka::versions;
 use crate::client::Client;
 use crate::node::{Node, batch, produce, produced, start, start_with, until};
 
-/// Growth of the node's memory that hostile bytes may cause (the bound).
+/// How much hostile input may grow the node's memory.
 const GROWTH_KIB_MAX: u64 = 64 << 10;
 
 /// One test at a time.
@@ -35,7 +35,7 @@ fn resident_kib() -> u64 {
     line.split_whitespace().nth(1).and_then(|number| number.parse().ok()).expect("a number")
 }
 
-/// A frame with a true length in front.
+/// A frame with a correct length prefix.
 fn framed(body: &[u8]) -> Vec<u8> {
     let mut frame = BytesMut::new();
     frame.put_u32(u32::try_from(body.len()).expect("short"));
@@ -76,7 +76,7 @@ async fn the_measured_killers() {
             let tags: &[u8] = if api.request_header_version(version) >= 2 { &[0] } else { &[] };
             for fill in [0x7f, 0xff, 0x80] {
                 let body = [&header(api.key as i16, version)[..], tags, &[fill; 40]].concat();
-                // A few of these mean something; what matters is that there is an answer or the end.
+                // A few of these are valid requests. The node must either respond or close the connection.
                 let mut client = node.client().await;
                 client.raw(&framed(&body)).await.unwrap();
                 drop(client.frame().await);
@@ -112,7 +112,7 @@ async fn lengths_that_cannot_be() {
         let bytes = [&length.to_be_bytes()[..], &header(0, 9)].concat();
         must_close(&node, &format!("length {length}"), &bytes).await;
     }
-    // A small API may not have a large frame, and a key nobody knows has none at all.
+    // An API with small requests may not send a large frame, and an unknown API key may send no frame at all.
     must_close(&node, "a large Metadata", &[&(50i32 << 20).to_be_bytes()[..], &header(3, 9)].concat()).await;
     must_close(&node, "a large nothing", &[&(50i32 << 20).to_be_bytes()[..], &header(999, 9)].concat()).await;
     must_close(&node, "an empty frame", &[0, 0, 0, 0, 0, 0]).await;
@@ -167,7 +167,7 @@ async fn promised_bytes_that_never_come_cost_nothing() {
     drop(waiting);
 }
 
-/// Two such requests fill what there is for large ones: nobody could send another while they wait.
+/// Two such requests use up the memory budget for large requests, and would block all others while they wait.
 #[tokio::test]
 async fn who_promises_much_and_sends_nothing_is_soon_gone() {
     let _turn = turn().await;
@@ -199,7 +199,7 @@ async fn random_frames() {
         let mut client = node.client().await;
         let body = if round % 3 == 0 { noise } else { [header(api.key as i16, version), noise].concat() };
         client.raw(&framed(&body)).await.unwrap();
-        // Either an answer or the end, in time; what it says is tested elsewhere.
+        // The node must respond or close in time. Other tests check the content of responses.
         let mut second = node.client().await;
         drop(client);
         second.call(0, &ApiVersionsRequest::default()).await;
@@ -208,7 +208,7 @@ async fn random_frames() {
     assert!(grown < GROWTH_KIB_MAX, "grew by {grown} KiB");
 }
 
-/// What was taken stays in memory for those who read at the tail, the frame it came in must not.
+/// An accepted batch stays in memory for tail readers, but must not keep its whole request frame allocated.
 #[tokio::test]
 async fn a_little_that_is_taken_lets_go_of_much_that_is_refused() {
     let _turn = turn().await;

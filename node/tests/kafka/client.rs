@@ -1,5 +1,5 @@
 //! A Kafka client of raw bytes: one socket, any version of any API, nothing retried, nothing hidden.
-//! Panics where the answer is not what the protocol allows: that is the test failing.
+//! Panics on a response that the protocol does not allow, which fails the test.
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use wire::kafka::messages::{self, AnyRequest, AnyResponse, RequestBody, ResponseBody};
 use wire::kafka::{ApiKey, frame};
 
-/// No answer takes longer.
+/// The timeout for every response.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 pub struct Client {
@@ -82,7 +82,7 @@ impl Client {
         self.frame().await.is_none()
     }
 
-    /// How the other side ends: without another byte, or by a reset, which no client takes for an answer.
+    /// Reads once more: `Ok(0)` is a clean close, and an error is a reset, which no client mistakes for a response.
     pub async fn end(&mut self) -> std::io::Result<usize> {
         timeout(PATIENCE, self.stream.read_buf(&mut self.input)).await.expect("an end in time")
     }

@@ -20,7 +20,7 @@ const KEYS: usize = 10;
 const UPDATES: usize = 100;
 const VALUE_BYTES: usize = 4 << 10;
 
-/// Memory for half of the keys.
+/// Limits the compaction memory to half of the keys.
 fn forgetful(config: &mut Config) {
     config.storage.compaction_memory = KEYS / 2 * 48;
     config.storage.retention_check = Duration::from_millis(50);
@@ -65,7 +65,7 @@ async fn fill(client: &mut Client) {
     }
 }
 
-/// All but the last batch, by which readers know where the log ends, and the newest one before it.
+/// Waits until two batches are left: the last, which shows readers where the log ends, and the newest one before it.
 async fn compacted(node: &Node) {
     until("compaction", || async {
         let answer = node.client().await.call(12, &fetch(0)).await;
@@ -74,7 +74,7 @@ async fn compacted(node: &Node) {
     .await;
 }
 
-/// Nobody writes to it again, and all is written before the node looks at it for the first time.
+/// All records are written before the node's first retention check, and none after it.
 #[tokio::test]
 async fn a_log_knows_its_configs_from_its_first_record_on() {
     let look = |config: &mut Config| config.storage.retention_check = Duration::from_secs(4);
@@ -112,7 +112,7 @@ async fn messages_of_a_queue_stay_whatever_its_topic_says() {
     for first in (0..UPDATES).step_by(10) {
         publish(node.rooms(), &queue, (first..first + 10).map(body)).await;
     }
-    // By then the queue had its turn, too.
+    // Once this topic is compacted, compaction has also visited the queue.
     compact_a_table(&node).await;
     let mut consumer = Consumer::of(node.rooms(), &queue, 1_000).await;
     for number in 0..UPDATES {

@@ -1,5 +1,5 @@
-//! Groups of the consumer protocol (KIP-848), asked in raw bytes: assignment by the broker, letting go before getting, fencing,
-//! subscription by expression, and Kafka's codes for the rest.
+//! Groups of the consumer protocol (KIP-848), tested with raw requests: broker-side assignment, revocation before
+//! assignment, fencing, regex subscriptions, and Kafka's error codes.
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ const GROUP: Str = Str::from_static("g");
 
 type Spots = BTreeSet<(Uuid, i32)>;
 
-/// A member as a client has it.
+/// The client-side state of a member.
 #[derive(Clone, Debug, Default)]
 struct Member {
     id: Str,
@@ -35,7 +35,7 @@ impl Member {
         Self { id: Str::from_static(id), ..Self::default() }
     }
 
-    /// What it says when it joins.
+    /// The heartbeat with which the member joins.
     fn joins(&self, names: &[&'static str]) -> ConsumerGroupHeartbeatRequest {
         ConsumerGroupHeartbeatRequest {
             group_id: GROUP,
@@ -47,7 +47,7 @@ impl Member {
         }
     }
 
-    /// What it says from then on; what it has, if that is news.
+    /// A later heartbeat. It lists the member's partitions if `says` is true.
     fn beats(&self, says: bool) -> ConsumerGroupHeartbeatRequest {
         let topics: BTreeSet<Uuid> = self.has.iter().map(|(topic, _)| *topic).collect();
         let of = |topic_id: Uuid| TopicPartitions {
@@ -65,7 +65,7 @@ impl Member {
         }
     }
 
-    /// Takes an answer and gives whether it changes what the member has.
+    /// Applies a response and returns whether the member's assignment changed.
     fn hears(&mut self, answer: &ConsumerGroupHeartbeatResponse) -> bool {
         assert_eq!(answer.error_code, 0, "{answer:?}");
         self.id = answer.member_id.clone().expect("its id");
@@ -76,7 +76,7 @@ impl Member {
         std::mem::replace(&mut self.has, told.clone()) != told
     }
 
-    /// Beats once, and once more to say what it has if that has changed.
+    /// Sends a heartbeat, and a second one to acknowledge the assignment if it changed.
     async fn round(&mut self, client: &mut Client) {
         let answer = client.call(1, &self.beats(false)).await;
         if self.hears(&answer) {
@@ -86,7 +86,7 @@ impl Member {
     }
 }
 
-/// A node with topics `t` of six partitions and `u` of two, and shards.
+/// A node with topics `t` (six partitions) and `u` (two), and a ready group coordinator.
 async fn ready() -> (Node, Uuid, Client) {
     let node = start().await;
     let id = node.topic("t", 6).await;

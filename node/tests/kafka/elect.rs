@@ -1,4 +1,4 @@
-//! Leaders on demand: ElectLeaders, and what DescribeQuorum and DescribeProducers tell of those who lead.
+//! ElectLeaders, and what DescribeQuorum and DescribeProducers report about leaders.
 use crate::node::{Node, ask_for, batch, produce, produced, start, start_three, until};
 use model::{NodeId, PartitionIndex};
 use node::base::PartitionRef;
@@ -51,7 +51,7 @@ async fn leader(node: &Node) -> i32 {
     node.client().await.call(12, &ask_for(TOPIC, false)).await.topics[0].partitions[0].leader_id
 }
 
-/// Moves the leadership by hand, whichever node is asked; it is refused while a replica lags behind on a busy machine.
+/// Transfers the leadership through any node. A transfer is refused while a replica lags on a busy machine.
 async fn move_to(asked: &Node, partition: PartitionRef, to: u32) {
     until("the leadership", || async {
         match asked.rooms().cluster.transfer(partition, Some(NodeId(to))).await {
@@ -77,7 +77,7 @@ async fn leadership_returns_to_the_preferred_replica_from_wherever_it_was_moved(
         let mut client = nodes[asked].client().await;
         until("the preferred leader", || async {
             let told = codes(&nodes[asked].client().await.call(2, &elect(0, Some(&[0]))).await);
-            // Not needed, if one that failed before for want of time came about afterwards.
+            // ELECTION_NOT_NEEDED (84) means that an earlier attempt timed out but still took effect.
             [vec![(0, 0)], vec![(0, 84)]].contains(&told).then_some(())
         })
         .await;

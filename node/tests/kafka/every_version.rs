@@ -21,7 +21,7 @@ use crate::node::{batch, produce, start};
 
 const TOPIC: &str = "every-version";
 
-/// Asked in every version by `groups`, since each needs the one before.
+/// The `groups` module tests these APIs in every version, because each request depends on the previous one.
 const GROUP_APIS: &[ApiKey] = &[
     ApiKey::OffsetCommit,
     ApiKey::OffsetFetch,
@@ -150,7 +150,7 @@ fn admin_request(api: ApiKey, version: i16, made: &mut i32) -> AnyRequest {
                 ..Default::default()
             })
         }
-        // One node leads everything, so that nothing is told of any partition.
+        // One node leads everything, so the response lists no partition.
         ApiKey::ElectLeaders => {
             AnyRequest::ElectLeaders(messages::ElectLeadersRequest { timeout_ms, ..Default::default() })
         }
@@ -200,7 +200,7 @@ fn describe_request(api: ApiKey, version: i16, id: Uuid) -> AnyRequest {
     }
 }
 
-/// To the level that it has: nothing happens. Version 0 cannot ask for a check only.
+/// Requests the current level, so nothing changes. Version 0 has no `validate_only`.
 fn features_request(version: i16) -> AnyRequest {
     let feature = Str::from_static("metadata.version");
     let feature_updates = vec![FeatureUpdateKey { feature, max_version_level: 25, ..Default::default() }];
@@ -209,7 +209,7 @@ fn features_request(version: i16) -> AnyRequest {
     AnyRequest::UpdateFeatures(request)
 }
 
-/// Where it is already: nothing happens.
+/// Assigns the partition to its current node, so nothing changes.
 fn reassign_request() -> AnyRequest {
     let partition = ReassignablePartition { partition_index: 0, replicas: Some(vec![1]), ..Default::default() };
     let topics = vec![ReassignableTopic { name: name(), partitions: vec![partition], ..Default::default() }];

@@ -87,7 +87,7 @@ async fn limits_leave_at_least_one_batch() {
     assert_eq!(records(only(&client.call(12, &two).await)).len(), 4);
 }
 
-/// Whole batches never add up to exactly what the client allows, which is what it waits for.
+/// The client's `min_bytes` equals its byte limit, and whole batches never add up to exactly that size.
 #[tokio::test]
 async fn who_lags_waits_for_nothing() {
     let (_node, mut client, _) = filled().await;
@@ -116,7 +116,7 @@ async fn nothing_is_read_for_an_answer_that_is_full() {
     assert_eq!(counts, [1, 0], "the second batch did not fit, so the other partition's turn is next time");
 }
 
-/// The node has room for the answer to one of them at a time.
+/// The node's memory budget fits only one reader's response at a time.
 #[tokio::test]
 async fn many_readers_of_a_batch_larger_than_their_part_take_turns() {
     let node = start_with(|config| {
@@ -139,7 +139,7 @@ async fn many_readers_of_a_batch_larger_than_their_part_take_turns() {
     }
 }
 
-/// What is sent behind a fetch that waits is held until that is answered.
+/// Requests pipelined behind a waiting fetch are held until the fetch completes.
 #[tokio::test]
 async fn who_is_not_answered_leaves_room_for_others() {
     let node = start_with(|config| {
@@ -217,7 +217,7 @@ async fn offsets_and_epochs_outside_the_log() {
     assert_eq!(only(&client.call(13, &by_id).await).error_code, ErrorCode::UnknownTopicId.code());
 }
 
-/// Goes on with a session; the answer's partitions and how many records each has.
+/// Continues a fetch session. Returns the partitions in the response and the number of records in each.
 async fn go_on(client: &mut Client, request: &FetchRequest) -> Vec<(i32, usize)> {
     let answer: FetchResponse = client.call(12, request).await;
     assert_eq!((answer.error_code, answer.session_id), (0, request.session_id));

@@ -1,4 +1,5 @@
-//! Consumer groups of the classic protocol, asked in raw bytes: rebalances, commits, fencing, and Kafka's codes for the rest.
+//! Consumer groups of the classic protocol, tested with raw requests: rebalances, commits, fencing, Kafka's error
+//! codes.
 use std::time::Duration;
 
 use crate::client::Client;
@@ -76,7 +77,7 @@ fn heartbeat(joined: &JoinGroupResponse) -> HeartbeatRequest {
     }
 }
 
-/// A commit of `offset` for partition 0 of topic `t`; by nobody in particular without `joined`.
+/// A commit of `offset` for partition 0 of topic `t`. Without `joined`, the commit comes from outside the group.
 fn commit(joined: Option<&JoinGroupResponse>, version: i16, offset: i64, id: Uuid) -> OffsetCommitRequest {
     let partition = OffsetCommitRequestPartition {
         committed_offset: offset,
@@ -146,7 +147,7 @@ async fn coordinator(node: &Node, version: i16) -> i32 {
     .await
 }
 
-/// A node with topic `t` and shards, whose groups do not wait for more members.
+/// A node with topic `t` and a ready group coordinator, without an initial rebalance delay.
 async fn ready() -> (Node, Uuid) {
     let node = start().await;
     let id = node.topic("t", 2).await;
@@ -159,7 +160,7 @@ fn versions(api: ApiKey) -> std::ops::RangeInclusive<i16> {
     api.api().min..=api.api().max
 }
 
-/// One member through its life in every version, each request in the version that is as far along.
+/// Takes one member through its life cycle once per version. Each request uses the nearest version that its API has.
 #[tokio::test]
 async fn every_version_of_the_classic_protocol_works() {
     let (node, id) = ready().await;
@@ -303,7 +304,7 @@ async fn a_rebalance_on_demand_makes_members_join_again() {
     assert_eq!((again.error_code, again.generation_id), (0, old.generation_id + 1));
 }
 
-/// Two members, of whom the second makes the first join again; whoever lags behind is fenced.
+/// A second member makes the first rejoin. A member with an old generation is fenced.
 #[tokio::test]
 async fn a_second_member_rebalances_and_zombies_are_fenced() {
     let (node, id) = ready().await;
@@ -339,7 +340,7 @@ async fn a_second_member_rebalances_and_zombies_are_fenced() {
     assert_eq!(outside, ErrorCode::UnknownMemberId.code(), "the group has members");
 }
 
-/// librdkafka gives itself a member id when it is made, and `group.instance.id` is sent by who only assigns, too.
+/// librdkafka generates its own member id, and clients that assign partitions manually also send `group.instance.id`.
 #[tokio::test]
 async fn who_assigns_itself_commits_whatever_ids_it_has() {
     let (node, id) = ready().await;
@@ -471,12 +472,12 @@ async fn the_shards_are_an_internal_topic_that_is_let_be() {
     assert_eq!(client.call(3, &request).await.results[0].error_code, ErrorCode::InvalidTopic.code());
 }
 
-/// What a coordinator says that does not hear a quorum for a moment: on a busy machine that happens, and clients ask again.
+/// Whether a coordinator returns this code after briefly losing its quorum, as on a busy machine. Clients retry.
 fn blinks(code: i16) -> bool {
     [ErrorCode::CoordinatorLoadInProgress, ErrorCode::NotCoordinator].map(ErrorCode::code).contains(&code)
 }
 
-/// What is committed for partition 0 of `t`, once the coordinator says it.
+/// The committed offset of partition 0 of `t`, once the coordinator can report it.
 async fn committed(node: &Node) -> i64 {
     let all = OffsetFetchRequestGroup { group_id: GROUP, topics: None, member_epoch: -1, ..Default::default() };
     let request = OffsetFetchRequest { groups: vec![all], ..Default::default() };
@@ -534,7 +535,7 @@ async fn a_group_outlives_its_coordinator() {
     })
     .await;
     assert_eq!(committed(node).await, 43);
-    // Cut off from the others it sends its members away: they may reach the next coordinator.
+    // An isolated coordinator responds with NOT_COORDINATOR, so that its members can look for the next coordinator.
     nodes.retain(|node| node.id == after);
     until("an end of its coordinating", || async {
         let code = nodes[0].client().await.call(4, &heartbeat(&member)).await.error_code;

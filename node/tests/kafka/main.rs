@@ -1,4 +1,4 @@
-//! The Kafka listener over real sockets, asked in raw bytes: what every client of every age relies on.
+//! The Kafka listener, tested with raw requests over real sockets: the behaviour that old and new clients rely on.
 mod admin;
 mod client;
 mod compact;

@@ -120,7 +120,7 @@ async fn operations_are_told_when_asked_for() {
 async fn a_too_new_api_versions_is_answered_in_version_zero() {
     let node = start().await;
     let mut client = node.client().await;
-    // Length, key 18, version 99, correlation id 7, client id "x", and a body nobody knows.
+    // Length, key 18, version 99, correlation id 7, client id "x", and a body of unknown layout.
     client.raw(&[0, 0, 0, 14, 0, 18, 0, 99, 0, 0, 0, 7, 0, 1, b'x', 9, 9, 9]).await.unwrap();
     let (id, answer) = client.receive::<ApiVersionsResponse>(0).await;
     assert_eq!((id, answer.error_code), (7, ErrorCode::UnsupportedVersion.code()));
@@ -166,7 +166,7 @@ async fn a_node_that_stops_answers_who_was_not_answered_yet() {
         client.call(3, &ApiVersionsRequest::default()).await;
     }
     let stopping = tokio::spawn(node.running.stop());
-    // Before anything else: it has a second for this.
+    // This request goes first, because the stopping node waits only one second for it.
     let answer = new.call(4, &ask_for("t", false)).await;
     assert_eq!(answer.topics.len(), 1);
     for answered in [&mut known, &mut new] {

@@ -1,5 +1,5 @@
-//! A group with members changes its protocol (KIP-848), asked in raw bytes: a member of the classic protocol is assigned by the
-//! group, and takes part in Kafka's codes, until the last one of the consumer protocol has left.
+//! A group with members changes its protocol (KIP-848), tested with raw requests. Until the last consumer-protocol
+//! member has left, the group assigns partitions to classic members and steers them with Kafka's error codes.
 use bytes::Bytes;
 use wire::kafka::messages::join_group::JoinGroupRequestProtocol;
 use wire::kafka::messages::sync_group::SyncGroupRequestAssignment;
@@ -16,7 +16,7 @@ const GROUP: Str = Str::from_static("g");
 const RANGE: Str = Str::from_static("range");
 const TYPE: Str = Str::from_static("consumer");
 
-/// A node with topic `t` of two partitions, and shards.
+/// A node with topic `t` (two partitions) and a ready group coordinator.
 async fn ready() -> (Node, Client) {
     let node = start().await;
     node.topic("t", 2).await;
@@ -24,7 +24,7 @@ async fn ready() -> (Node, Client) {
     (node, client)
 }
 
-/// An eager consumer of `t` joins; with an instance id, so that it needs no second step.
+/// The JoinGroup of an eager consumer of `t`. It has an instance id, so joining takes a single request.
 fn join(member: &Str) -> JoinGroupRequest {
     let metadata = Bytes::from_static(&[0, 0, 0, 0, 0, 1, 0, 1, b't', 0xff, 0xff, 0xff, 0xff]);
     JoinGroupRequest {
@@ -67,7 +67,7 @@ async fn heartbeat(client: &mut Client, joined: &JoinGroupResponse) -> i16 {
     client.call(4, &request).await.error_code
 }
 
-/// A member of the consumer protocol joins, or says another epoch.
+/// A heartbeat of a consumer-protocol member. Epoch 0 joins the group.
 fn beat(epoch: i32) -> ConsumerGroupHeartbeatRequest {
     ConsumerGroupHeartbeatRequest {
         group_id: GROUP,

@@ -1,4 +1,4 @@
-//! One node of its own, on the simulated disk and real loopback sockets.
+//! Starts nodes in the test's process, on simulated disks and real loopback sockets.
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
@@ -52,7 +52,7 @@ fn config() -> Config {
         bootstrap_expect: 1,
         rack: None,
         limits: Limits::default(),
-        // The records of these tests are of 1970, and a busy machine keeps a node from beating for a moment.
+        // Test records have timestamps in 1970, and a busy machine can delay a node's heartbeats.
         storage: Storage { retention_check: Duration::from_secs(3600), ..Storage::default() },
         raft: Raft { node_dead_after: Duration::from_secs(2), ..Raft::default() },
         insecure: false,
@@ -66,7 +66,7 @@ pub async fn start_with(change: impl FnOnce(&mut Config)) -> Node {
     start_on(SimDisk::new(7), change).await
 }
 
-/// The same with a disk, on which a node may have run before.
+/// Like [`start_with`], on a disk that may hold an earlier node's data.
 pub async fn start_on(disk: SimDisk, change: impl FnOnce(&mut Config)) -> Node {
     let mut config = config();
     change(&mut config);
@@ -84,7 +84,7 @@ pub async fn start_three() -> Vec<Node> {
     start_three_with(|_| {}).await
 }
 
-/// The same, with other settings.
+/// Like [`start_three`], with changed settings.
 pub async fn start_three_with(change: impl Fn(&mut Config)) -> Vec<Node> {
     let peers: Vec<SocketAddr> = (0..3).map(|_| ports::free_address()).collect();
     let change = &change;
@@ -105,7 +105,7 @@ pub async fn start() -> Node {
     start_with(|_| {}).await
 }
 
-/// Asks again until there is an answer.
+/// Retries until the closure returns `Some`.
 pub async fn until<T, F: Future<Output = Option<T>>>(what: &str, mut ask: impl FnMut() -> F) -> T {
     let deadline = Instant::now() + READY;
     loop {
@@ -118,7 +118,7 @@ pub async fn until<T, F: Future<Output = Option<T>>>(what: &str, mut ask: impl F
 }
 
 impl Node {
-    /// Stops in order and starts again.
+    /// Shuts the node down cleanly and starts it again.
     pub async fn restart(self, change: impl FnOnce(&mut Config)) -> Node {
         self.running.stop().await;
         start_on(self.disk, change).await
@@ -167,12 +167,12 @@ pub async fn set_cluster_config(client: &mut Client, values: &[(&str, &str)]) {
     set_config(client, (4, ""), values).await;
 }
 
-/// The same of a resource of this type and name: 2 is a topic, 4 the cluster, 32 a group.
+/// Like [`set_cluster_config`], for any resource. Type 2 is a topic, 4 the cluster, 32 a group.
 pub async fn set_config(client: &mut Client, (resource_type, name): (i8, &str), values: &[(&str, &str)]) {
     assert_eq!(try_config(client, resource_type, name, values).await, Ok(()));
 }
 
-/// The same, where the node may refuse: gives the code and the words.
+/// Like [`set_config`], but the node may refuse. Returns the error code and message.
 pub async fn try_config(
     client: &mut Client,
     resource_type: i8,
@@ -197,7 +197,7 @@ pub async fn try_config(
     }
 }
 
-/// A client of a node that has found this group's coordinator; a group does not wait there for its first members.
+/// Waits until the group has a coordinator, turns off the initial rebalance delay, and returns a client.
 pub async fn coordinated(node: &Node, group: &Str) -> Client {
     let keys = vec![group.clone()];
     let request = wire::kafka::messages::FindCoordinatorRequest { coordinator_keys: keys, ..Default::default() };

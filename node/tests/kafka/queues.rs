@@ -58,7 +58,7 @@ pub async fn publish(rooms: &Rooms, queue: &Arc<Queue>, texts: impl IntoIterator
     }
 }
 
-/// A consumer, and what it has heard.
+/// A consumer and what it has received.
 pub struct Consumer {
     subscription: Subscription,
     events: mpsc::Receiver<QueueEvent>,
@@ -133,7 +133,7 @@ async fn messages_come_in_order_and_back_to_their_places() {
     one.hears_nothing().await;
     one.settle(&first[1], AGAIN);
     one.settle(&first[3], Verdict::Accept);
-    // Others may be there before the release is committed.
+    // Other messages may arrive before the release is committed.
     let later = loop {
         let next = one.next().await;
         if next.offset <= 1 {
@@ -143,7 +143,7 @@ async fn messages_come_in_order_and_back_to_their_places() {
     };
     assert_eq!((later.offset, later.redelivered, later.failures), (1, true, 1));
     drop(one);
-    // Whoever is there before it is all given back would get the others first.
+    // A consumer that subscribes before all messages are requeued would get later messages first.
     until("all back", || async { rooms.queues.counts(&queue).await.ok().filter(|counts| counts.unacked == 0) }).await;
     let mut two = Consumer::of(rooms, &queue, 100).await;
     let counts =
@@ -348,7 +348,7 @@ async fn queues_end_by_their_own_rules() {
     assert_eq!(rooms.queues.publish(&gone, message("late")).await, Err(PublishError::NotFound));
 }
 
-/// An exchange's publisher is told that a message is lost only if a queue that is still there did not get it.
+/// A publish to an exchange is reported as lost only if a queue that still exists did not get the message.
 #[tokio::test]
 async fn who_publishes_while_a_queue_is_deleted_hears_just_that() {
     let nodes = start_three().await;
@@ -384,7 +384,7 @@ async fn any_node_tells_how_a_queue_stands() {
     let first = consumer.next().await;
     consumer.settle(&first, Verdict::Reject(model::cursor::ackset::Reason::Rejected));
     consumer.take(4).await;
-    // What is committed and what the leader does not count as taken any more come one after the other.
+    // The committed state and the leader's counts are updated one after the other, so wait for both.
     let dropped = |standing: &QueueStanding| standing.dead.rejected == 1 && standing.counts.ready == 5;
     let standing = until("one dead", || async { rooms.queues.queue_standing(&queue).await.filter(dropped) }).await;
     let counts = standing.counts;

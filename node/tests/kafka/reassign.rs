@@ -1,4 +1,5 @@
-//! AlterPartitionReassignments and ListPartitionReassignments, as Kafka's own tools ask: shrink, grow, reorder, and every refusal.
+//! AlterPartitionReassignments and ListPartitionReassignments as Kafka's tools send them: shrink, grow, reorder, and
+//! every refusal.
 use wire::kafka::messages::alter_partition_reassignments::{ReassignablePartition, ReassignableTopic};
 use wire::kafka::messages::{AlterPartitionReassignmentsRequest, ListPartitionReassignmentsRequest};
 use wire::kafka::{ErrorCode, Str};
@@ -6,7 +7,7 @@ use wire::kafka::{ErrorCode, Str};
 use crate::client::Client;
 use crate::node::{ask_for, batch, produce, produced, start_three, until};
 
-/// A partition, and the nodes it shall be on.
+/// A partition and its target replicas.
 type Change<'a> = (i32, Option<&'a [i32]>);
 
 fn asked(topic: &'static str, changes: &[Change<'_>]) -> AlterPartitionReassignmentsRequest {

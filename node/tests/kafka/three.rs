@@ -1,4 +1,4 @@
-//! Three nodes: who asks the wrong one is sent to the right one, in words of every version.
+//! Three nodes: a request to the wrong node gets a response that leads the client to the right one, in every version.
 use std::time::Duration;
 
 use wire::kafka::messages::create_partitions::CreatePartitionsTopic;
@@ -10,7 +10,7 @@ use wire::kafka::{ErrorCode, Str, Uuid};
 use crate::client::Client;
 use crate::node::{Node, ask_for, batch, produce, produced, start_three, start_three_with, until};
 
-/// Ports of the leader of the topic's one partition, and of a node that does not lead it; the leader's id.
+/// For the only partition of `t`: the leader's id, the leader's index in `nodes`, and the index of another node.
 async fn leader_and_other(nodes: &[Node]) -> (i32, usize, usize) {
     let metadata = nodes[0].client().await.call(12, &ask_for("t", false)).await;
     let partition = &metadata.topics[0].partitions[0];
@@ -104,7 +104,7 @@ async fn leaders(client: &mut Client, topic: &str) -> Vec<i32> {
 
 #[tokio::test]
 async fn whoever_made_a_topic_finds_its_leaders_at_once() {
-    // A busy machine must not make a node look dead for a moment: then it leads nothing.
+    // A busy machine must not make a node look dead for a moment, or the node would lose its leaderships.
     let nodes = start_three_with(|config| config.raft.node_dead_after = Duration::from_secs(10)).await;
     nodes[0].topic("first", 1).await;
     for (round, node) in nodes.iter().cycle().take(6).enumerate() {
@@ -143,7 +143,7 @@ async fn two_of_three() -> Vec<Node> {
 async fn a_topic_that_gets_no_leader_in_time_exists_and_is_answered_so() {
     let nodes = two_of_three().await;
     let mut client = nodes[0].client().await;
-    // Whoever led the controller may be the dead one: what is made now has a controller, and is not timed.
+    // The dead node may have led the controller. This topic waits for a new controller before the timed request.
     nodes[0].topic("second", 1).await;
     let assignment = CreatableReplicaAssignment { partition_index: 0, broker_ids: vec![1, 3], ..Default::default() };
     let topic = CreatableTopic {

@@ -1,5 +1,5 @@
-//! Confirmed publishes to one queue by lapin: `publish-lapin URL WINDOW BYTES WARM_UP SECONDS`. As many tasks as the window is wide
-//! publish and wait for the confirmation, over one channel: lapin then writes what they publish together.
+//! Confirmed publishes to one queue with lapin: `publish-lapin URL WINDOW BYTES WARM_UP SECONDS`. WINDOW tasks share
+//! one channel; each publishes and waits for its confirm, which lets lapin batch their writes.
 //! Prints one JSON object with the names of `flotilla bench`.
 
 #![forbid(unsafe_code)]
@@ -43,7 +43,7 @@ async fn main() -> Result<(), Failure> {
     Ok(())
 }
 
-/// Publishes one message after the other until the span ends; the latencies of those that were confirmed in it.
+/// Publishes one message at a time until the span ends. Returns the latencies of the messages confirmed within it.
 async fn publish(
     channel: Channel,
     queue: String,

@@ -1,5 +1,6 @@
-//! lapin against FLOTILLA_AMQP (amqp://host:port,...): what applications do with queues. Publishers and consumers are connected to different
-//! nodes. FLOTILLA_PEER=1 leaves out what only Flotilla has, so that the program can be checked against RabbitMQ.
+//! Runs typical queue workloads with lapin against FLOTILLA_AMQP (amqp://host:port,...). Publishers and consumers
+//! connect to different nodes. FLOTILLA_PEER=1 skips Flotilla's extensions, so that the program can run against
+//! RabbitMQ.
 
 #![forbid(unsafe_code)]
 
@@ -16,7 +17,7 @@ use tokio::time::{sleep, timeout};
 
 const NAME: &str = "lapin 4.12.3";
 const PATIENCE: Duration = Duration::from_secs(15);
-/// How long nothing may come where nothing is due.
+/// How long a check waits to be sure that nothing arrives.
 const SILENCE: Duration = Duration::from_millis(700);
 const TIME_LIMIT: Duration = Duration::from_secs(120);
 
@@ -46,7 +47,7 @@ impl Session {
         Ok(())
     }
 
-    /// Publishes one after the other and waits for the confirmations behind the last.
+    /// Publishes the messages in order, then waits for all confirms.
     async fn publish(&self, queue: &str, bodies: &[String], properties: BasicProperties) -> Result<(), Failure> {
         let mut waiting = Vec::new();
         for body in bodies {
@@ -76,7 +77,7 @@ impl Session {
         Ok(self.channel.basic_consume(queue.into(), "".into(), options, FieldTable::default()).await?)
     }
 
-    /// Consumes one by one: each step is the body, whether it came before, and what becomes of it.
+    /// Consumes one message per step. A step is the expected body, the redelivered flag, and how to settle the message.
     async fn play(&self, queue: &str, steps: &[(&str, bool, Then)]) -> Checked {
         let mut consumer = self.consume(queue, 1).await?;
         for (body, redelivered, then) in steps {
@@ -158,14 +159,14 @@ async fn work_queue(publisher: Session, consumer: Session) -> Checked {
     Ok(COUNT)
 }
 
-/// What is given back comes again, marked, in its place; what is rejected does not.
+/// A requeued message is redelivered in its original position. A rejected message is not.
 async fn requeue(publisher: Session, consumer: Session) -> Checked {
     publisher.publish(&publisher.queue, &strings(&["a", "b"]), BasicProperties::default()).await?;
     let steps = [("a", false, Then::Nack), ("a", true, Then::Reject), ("b", false, Then::Ack)];
     consumer.play(&consumer.queue, &steps).await
 }
 
-/// No more than the limit; an acknowledgement of all lets as many through.
+/// Deliveries stop at the prefetch limit, and acknowledging all of them lets as many more through.
 async fn prefetch(publisher: Session, consumer: Session) -> Checked {
     publisher.publish(&publisher.queue, &numbered(10), BasicProperties::default()).await?;
     let mut deliveries = consumer.consume(&consumer.queue, 3).await?;
@@ -179,7 +180,7 @@ async fn prefetch(publisher: Session, consumer: Session) -> Checked {
     Ok(6)
 }
 
-/// Many at a time; all are there when the last is confirmed.
+/// With many publishes in flight, all messages are in the queue when the last is confirmed.
 async fn confirms(publisher: Session, _: Session) -> Checked {
     const COUNT: usize = 1000;
     publisher.publish(&publisher.queue, &numbered(COUNT), BasicProperties::default()).await?;
@@ -188,7 +189,7 @@ async fn confirms(publisher: Session, _: Session) -> Checked {
     Ok(COUNT)
 }
 
-/// A message without a queue comes back before it is confirmed.
+/// An unroutable message is returned before it is confirmed.
 async fn mandatory(publisher: Session, _: Session) -> Checked {
     let confirm = publisher.send("amq.topic", "nobody", "back", true, BasicProperties::default()).await?.await?;
     same("confirmed", &confirm.is_ack(), &true)?;
@@ -198,7 +199,7 @@ async fn mandatory(publisher: Session, _: Session) -> Checked {
     Ok(1)
 }
 
-/// Words, stars and hashes.
+/// Binding keys with plain words, `*` and `#`.
 async fn topic_exchange(publisher: Session, consumer: Session) -> Checked {
     let (channel, exchange) = (&publisher.channel, publisher.queue.as_str());
     let options = ExchangeDeclareOptions { durable: true, ..ExchangeDeclareOptions::default() };
@@ -217,7 +218,7 @@ async fn topic_exchange(publisher: Session, consumer: Session) -> Checked {
     Ok(count + 1)
 }
 
-/// What expires or is rejected goes where its queue says, with its history.
+/// Expired and rejected messages go to the queue's dead-letter exchange, with their history.
 async fn dead_letters(publisher: Session, consumer: Session) -> Checked {
     let mortal = format!("{}-mortal", publisher.queue);
     let target = AMQPValue::LongString(publisher.queue.as_str().into());
@@ -253,7 +254,7 @@ fn death(letter: &Delivery) -> Option<(String, String)> {
     Some((word("reason")?, word("queue")?))
 }
 
-/// The highest first; of one priority the oldest.
+/// The highest priority is delivered first; within a priority, the oldest message.
 async fn priorities(publisher: Session, consumer: Session) -> Checked {
     for (number, priority) in [1, 9, 0, 5, 9].into_iter().enumerate() {
         let properties = BasicProperties::default().with_priority(priority);
@@ -263,7 +264,7 @@ async fn priorities(publisher: Session, consumer: Session) -> Checked {
     consumer.play(&consumer.queue, &steps).await
 }
 
-/// What fails waits, longer each time.
+/// A failed message is redelivered after a delay that grows with each failure.
 async fn delayed_retry(publisher: Session, consumer: Session) -> Checked {
     let start = Instant::now();
     publisher.publish(&publisher.queue, &strings(&["again"]), BasicProperties::default()).await?;
