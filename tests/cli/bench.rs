@@ -1,10 +1,13 @@
 //! `flotilla bench` against a cluster of its own: what a report must say, whatever the machine reaches.
 
+use std::process::Command;
+
+use harness::{Cluster, Options};
 use serde_json::Value;
 
 use crate::ok;
 
-/// Runs a measurement of three seconds, of which a disk may stall for two, in a folder that is gone afterwards.
+/// Runs a benchmark in a temporary folder. It lasts three seconds, because a disk may stall for two.
 fn report(arguments: &[&str]) -> Value {
     let folder = tempfile::tempdir().expect("a folder");
     let svg = folder.path().join("run.svg");
@@ -42,4 +45,18 @@ fn every_consumer_reads_everything() {
     let received = report(&["e2e", "--consumers", "2", "--rate", "200"]);
     assert_eq!(number(&received, "undelivered"), 0.0);
     assert!((20.0..=2_000.0).contains(&number(&received, "records_per_s")), "{received}");
+}
+
+#[test]
+fn the_fsyncs_of_another_cluster_are_not_reported() {
+    let [measured, other] = [(); 2].map(|()| Cluster::start(Options { nodes: 1, ..Options::default() }));
+    let fsyncs_with_admin_of = |cluster: &Cluster| {
+        let mut bench = Command::new(harness::binary());
+        bench.args(["bench", "produce", "--rate", "100", "--seconds", "3", "-o", "json", "-b", &measured.bootstrap()]);
+        let output = harness::feed(bench.env("FLOTILLA_ADMIN", &cluster.nodes[0].admin), "");
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        serde_json::from_slice::<Value>(&output.stdout).expect("one JSON object")["fsyncs_per_s"].as_f64()
+    };
+    assert!(fsyncs_with_admin_of(&measured) > Some(0.0));
+    assert_eq!(fsyncs_with_admin_of(&other), None);
 }
