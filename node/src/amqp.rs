@@ -29,7 +29,7 @@ mod session;
 
 /// The metric label of this listener.
 const LISTENER: ListenerLabel = ListenerLabel { listener: "amqp" };
-/// How often the nodes' disks are looked at.
+/// The interval between checks of the nodes' disks.
 const DISK_CHECK: Duration = Duration::from_secs(1);
 /// The delay between attempts to delete a leftover exclusive queue.
 const CLEAN_UP_AGAIN: Duration = Duration::from_secs(1);

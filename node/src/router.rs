@@ -25,7 +25,7 @@ pub use partition::{LocalPartition, Role};
 
 /// A node that is silent this long is gone. A shorter silence may be a pause, or this node may have just started.
 const GONE: Duration = Duration::from_secs(5);
-/// A reader of [`Router::changes`] that is further behind is told that it lagged.
+/// A reader of [`Router::changes`] that falls further behind gets a lag error.
 const CHANGES_KEPT: usize = 4_096;
 
 /// The leader of a group, as far as this node knows.

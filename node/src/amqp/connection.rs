@@ -318,7 +318,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_client_that_reads_nothing_lives_for_as_long_as_it_beats() {
         let (mut client, reader) = tokio::io::duplex(64);
-        let (mut input, outbox, begun) = (Input::new(reader, SILENCE_MAX), Outbox::default(), Instant::now());
+        let mut input = Input::new(reader, SILENCE_MAX);
+        let outbox = Outbox::default();
+        let begun = Instant::now();
         outbox.put_raw(&vec![0; 16 << 20]);
         let beats = async {
             let mut beat = BytesMut::new();

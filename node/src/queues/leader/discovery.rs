@@ -105,7 +105,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_node_that_stands_still_has_time_to_go_on_and_a_dead_one_has_not() {
-        let (dead_after, still, dead) = (Duration::from_millis(500), NodeId(2), NodeId(3));
+        let dead_after = Duration::from_millis(500);
+        let still = NodeId(2);
+        let dead = NodeId(3);
         let router = Router::new(NodeId(1), dead_after);
         let beat = |node| router.heard(node, PeerState::now(7, true, 0, true, false), None);
         beat(still);
