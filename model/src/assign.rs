@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn who_comes_or_goes_moves_only_its_share() {
+    fn a_member_that_joins_or_leaves_moves_only_its_share() {
         let topics = counts(&[12]);
         let members = |count| subscriptions(&vec![BTreeSet::from([0]); count]);
         let mut before = Assignor::Uniform.assign(&case(&members(1), &topics), &Assignment::new());

@@ -361,7 +361,7 @@ mod tests {
         #![proptest_config(crate::testing::config())]
 
         #[test]
-        fn whatever_is_split_is_whole(
+        fn a_payload_splits_only_if_its_lengths_add_up_and_joins_to_the_same_bytes(
             head in proptest::collection::vec(any::<u8>(), FIXED_BYTES),
             lengths in proptest::collection::vec(prop_oneof![3 => 0u32..9, 1 => any::<u32>()], 0..5),
             rest in proptest::collection::vec(any::<u8>(), 0..40),

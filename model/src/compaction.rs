@@ -152,7 +152,7 @@ mod tests {
         let (mut machine, marks) = log_of(|place| if place == 0 { i64::MAX } else { place * 100 });
         let rules = Rules { lag_ms_min: 300, ..RULES };
         let end = |machine: &_, now_ms| rules.work(now_ms, machine, marks.iter()).map(|work| work.end);
-        assert_eq!(end(&machine, 9_000), None, "it is there, and young");
+        assert_eq!(end(&machine, 9_000), None, "the record is there, and young");
         machine.apply(At { index: 11, term: 1, leader_ts: 0 }, &Payload::log_start(0, 1), &mut Out::default());
         assert_eq!([506, 507, 1_107].map(|now_ms| end(&machine, now_ms)), [None, Some(3), Some(9)]);
     }
@@ -163,7 +163,7 @@ mod tests {
         marks.push(Mark::of(machine.state(), 0));
         assert_eq!(RULES.work(0, &machine, marks.iter()).map(|work| work.end), Some(10));
         let last = RULES.work(i64::MAX, &machine, marks[3..].iter()).unwrap();
-        assert!(!last.overdue, "it may be all that is left: {last:?}");
+        assert!(!last.overdue, "the checkpoint may be all that is left: {last:?}");
     }
 
     #[test]
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn what_waits_too_long_is_overdue_whatever_the_ratio() {
+    fn compaction_is_due_after_the_maximum_lag_regardless_of_the_ratio() {
         let (machine, marks) = log();
         let rules = Rules { dirty_ratio_min: 2.0, lag_ms_max: 1_000, ..RULES };
         let work = |now_ms| rules.work(now_ms, &machine, marks.iter()).unwrap();

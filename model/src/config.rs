@@ -283,7 +283,7 @@ mod tests {
         assert_eq!(check("message.timestamp.type", "LogAppendTime"), Ok(()));
     }
     #[test]
-    fn what_clients_say_is_kept_in_words_that_every_build_reads() {
+    fn kafka_config_names_map_to_stored_names_that_every_build_reads() {
         for (kafka, kept) in KEPT_AS {
             assert!(broker_key(kept).is_some() && broker_key(kafka).is_none());
             assert_eq!((kept_name(kafka), kept_name(kept), kafka_name(kept)), (kept, kept, kafka));

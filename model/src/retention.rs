@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_retries_wrote_is_no_part_of_what_is_kept() {
+    fn bytes_written_only_by_retries_do_not_count_as_retained() {
         let mut marks = marks();
         let retries = Mark { position: 3_000, ..marks[1] };
         marks.insert(2, retries);
@@ -189,7 +189,7 @@ mod tests {
     #[test]
     fn a_record_from_the_future_that_was_deleted_keeps_nothing() {
         let mut log = Log::of(&[100, i64::MAX, 300, 390]);
-        assert_eq!(log.starts([9_000]), [Some(1)], "it is there, and young");
+        assert_eq!(log.starts([9_000]), [Some(1)], "the record is there, and young");
         log.apply(Payload::log_start(0, 2));
         assert_eq!(log.starts([1_300, 1_301, 1_400, 1_401]), [None, Some(3), Some(3), Some(4)]);
     }
@@ -205,7 +205,7 @@ mod tests {
         log.marks.remove(1);
         assert_eq!(log.starts([1_300, 1_301, 1_401]), [None, Some(3), Some(4)]);
         log.marks.clear();
-        assert_eq!(log.starts([i64::MAX]), [None], "nobody knows");
+        assert_eq!(log.starts([i64::MAX]), [None], "the age is unknown");
     }
 
     #[test]

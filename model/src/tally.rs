@@ -52,10 +52,10 @@ mod tests {
     use super::Tally;
 
     #[test]
-    fn measures_only_where_that_decides() {
+    fn the_tally_measures_only_when_its_estimate_cannot_decide() {
         let mut tally = Tally::default();
         let unasked = || unreachable!("what is known decides");
-        assert!(tally.admit(0, 0, unasked), "what does not grow needs no room");
+        assert!(tally.admit(0, 0, unasked), "a command that adds nothing needs no room");
         assert!(tally.admit(30, 100, || 20));
         assert!(tally.admit(50, 100, unasked));
         assert!(!tally.admit(1, 100, unasked), "nothing was applied since the measurement");

@@ -385,7 +385,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn who_refuses_connections_and_does_not_beat_is_dead_at_once() {
+    async fn a_node_that_refuses_connections_and_sends_no_heartbeat_is_dead_at_once() {
         const CHECK_INTERVAL: Duration = Duration::from_millis(10);
         let (dead_after, other) = (Duration::from_millis(500), NodeId(2));
         let router = Router::new(NodeId(1), dead_after);
@@ -396,13 +396,13 @@ mod tests {
         advance(CHECK_INTERVAL).await;
         let refused = Instant::now();
         router.refused(other, refused);
-        assert!(router.is_alive(other) && !router.has_dead(), "it can be heard: only the way there is closed");
+        assert!(router.is_alive(other) && !router.has_dead(), "heartbeats arrive: only the way there is closed");
         advance(dead_after / 2).await;
         router.refused(other, before);
-        assert!(router.is_alive(other) && !router.has_ended(other), "it is late, and was not there before it came");
+        assert!(router.is_alive(other) && !router.has_ended(other), "the refusal predates the node's heartbeat");
         router.refused(other, refused);
         assert!(!router.is_alive(other) && router.has_dead() && router.has_ended(other));
         beat();
-        assert!(router.is_alive(other) && !router.has_dead() && !router.has_ended(other), "it is back");
+        assert!(router.is_alive(other) && !router.has_dead() && !router.has_ended(other), "the node is back");
     }
 }

@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn one_step_from_wherever_it_stands() {
+    fn each_membership_state_has_the_expected_next_step() {
         let add = |ids| Step::AddLearner(replicas(ids).pop_first().unwrap());
         let vote = |ids| Step::Vote(replicas(ids));
         let over = |node| Step::HandOver(NodeId(node));
@@ -294,7 +294,7 @@ mod tests {
     /// With all replicas alive and caught up, a few steps lead from any members to any goal. The number of voters never
     /// falls below that of the smaller end.
     #[test]
-    fn every_way_ends() {
+    fn every_membership_change_reaches_its_goal() {
         let sets: Vec<BTreeSet<ReplicaId>> =
             ["1", "1 2", "1 2 3", "2 3 4", "1 2 3 4 5", "4 5 6", "1.2 2 3"].map(replicas).into();
         for (from, to) in sets.iter().flat_map(|from| sets.iter().map(move |to| (from, to))) {

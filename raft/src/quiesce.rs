@@ -226,9 +226,9 @@ mod tests {
         view.living.insert(NodeId(1), lives(11, false, Some(7)));
         assert!(follower(&view), "another start");
         view.living.insert(NodeId(1), lives(10, false, None));
-        assert!(follower(&view), "it does not lead");
+        assert!(follower(&view), "the watched node does not lead");
         view.living.insert(NodeId(1), lives(10, false, Some(8)));
-        assert!(follower(&view), "it leads another term");
+        assert!(follower(&view), "the watched node leads another term");
         view.living.clear();
         assert!(follower(&view), "dead");
         let watched = vec![(NodeId(2), Some(20)), (NodeId(3), None)];
@@ -236,9 +236,9 @@ mod tests {
         view.living.insert(NodeId(2), lives(20, true, None));
         assert!(!leader(&view));
         view.living.insert(NodeId(2), lives(20, false, None));
-        assert!(leader(&view), "it does not hear us");
+        assert!(leader(&view), "the follower does not hear the leader");
         view.living.insert(NodeId(2), lives(20, true, Some(8)));
-        assert!(leader(&view), "it leads a later term");
+        assert!(leader(&view), "the watched node leads a later term");
         view.living.insert(NodeId(2), lives(20, true, None));
         view.living.insert(NodeId(3), lives(30, true, None));
         assert!(leader(&view), "a dead one is back");

@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_second_lets_a_second_through() {
+    async fn the_throttle_keeps_its_rate_and_does_not_save_up_a_pause() {
         let throttle = Throttle::new(1_000_000);
         let start = Instant::now();
         for _ in 0..101 {
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn without_a_limit_nobody_waits() {
+    async fn a_throttle_without_a_limit_never_waits() {
         let start = Instant::now();
         Throttle::new(0).pass(usize::MAX).await;
         assert_eq!(start.elapsed(), Duration::ZERO);

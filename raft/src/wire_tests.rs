@@ -68,7 +68,7 @@ fn an_append_is_cut_into_some_that_follow_each_other() {
     let indexes =
         |part: &AppendEntriesRequest<TypeConfig>| part.entries.iter().map(|entry| entry.log_id.index).collect();
     let found: Vec<Vec<u64>> = parts.iter().map(indexes).collect();
-    assert_eq!(found, [vec![1, 2], vec![3], vec![4], vec![5]], "one that is larger goes alone");
+    assert_eq!(found, [vec![1, 2], vec![3], vec![4], vec![5]], "a larger entry goes alone");
     let before: Vec<_> = parts.iter().map(|part| part.prev_log_id.unwrap().index).collect();
     assert_eq!(before, [0, 2, 3, 4]);
     assert!(parts.iter().all(|part| part.vote == request().vote && part.leader_commit == request().leader_commit));

@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn what_begins_ends_and_ends_come_first() {
+    fn faults_end_on_schedule_and_ends_come_before_starts_at_the_same_time() {
         let schedule = Schedule::new(vec![
             act(20, Some(30), Fault::Kill { node: 2 }),
             act(10, Some(20), Fault::Cut { from: 1, to: 2 }),

@@ -202,7 +202,7 @@ mod tests {
         assert_eq!(take_clean_shutdown(disk.open().as_ref()).unwrap(), None);
         note_clean_shutdown(disk.open().as_ref(), led.clone()).unwrap();
         disk.crash(0);
-        assert_eq!(take_clean_shutdown(disk.open().as_ref()).unwrap(), Some(led), "it is durable");
+        assert_eq!(take_clean_shutdown(disk.open().as_ref()).unwrap(), Some(led), "the note is durable");
         disk.crash(0);
         assert_eq!(take_clean_shutdown(disk.open().as_ref()).unwrap(), None, "and so is that it was taken");
     }

@@ -56,7 +56,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_sync_makes_them_durable() {
+    fn peer_disks_are_durable_after_the_next_sync() {
         let device = SimDisk::new(1);
         let engine = device.open();
         assert_eq!(read(engine.as_ref()).unwrap(), Disks::new());

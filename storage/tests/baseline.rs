@@ -37,7 +37,7 @@ impl Found {
             .expect("a folder")
             .any(|file| file.expect("a file").file_name().to_string_lossy().ends_with(".values"));
         let engine = open(folder);
-        let scan = |table| engine.scan(table, &[], &[0xff; 32], ALL, false).expect("it can be read");
+        let scan = |table| engine.scan(table, &[], &[0xff; 32], ALL, false).expect("the table can be read");
         self.rows.extend(scan(Table::Meta).iter().map(|(key, _)| key[0]));
         for (_, entry) in scan(Table::Log) {
             let tag = entry[1];

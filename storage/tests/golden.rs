@@ -80,7 +80,7 @@ fn how_far_a_disk_is_synced() {
         let stored = golden.bytes("SYNCED", &std::fs::read(folder.path().join("SYNCED")).unwrap());
         let old = tempfile::tempdir().unwrap();
         std::fs::write(old.path().join("SYNCED"), stored).unwrap();
-        let refused = open(old.path()).err().expect("what was confirmed is missing").to_string();
+        let refused = open(old.path()).err().expect("confirmed writes are missing").to_string();
         assert!(refused.contains("ends at 0, but 2 was confirmed"), "{refused}");
     });
 }

@@ -49,7 +49,7 @@ async fn entries_are_readable_at_once_and_durable_at_done() {
 
 /// A process that is killed before its fsync leaves entries that the next process can read.
 #[tokio::test(start_paused = true)]
-async fn what_a_killed_process_left_is_durable_once_it_is_found() {
+async fn entries_left_by_a_killed_process_are_durable_once_they_are_found() {
     let disk = SimDisk::new(1);
     disk.set_fsync(Duration::from_secs(1), Duration::from_secs(1));
     let (killed, _) = start(&disk, 1 << 20);
@@ -296,11 +296,11 @@ async fn rows_that_nobody_waits_for_go_with_the_next_change_or_at_the_end() {
     assert_eq!((read(), disk.unsynced()), (Some(Bytes::from("2")), 0), "one of them needs a sync");
     (0..1_024).for_each(|_| writer.put_deferred(applied("3")));
     settle().await;
-    assert_eq!(read(), Some(Bytes::from("3")), "they are many");
+    assert_eq!(read(), Some(Bytes::from("3")), "many rows are written without waiting");
     let large = Row { value: Some(Bytes::from(vec![b'x'; 256 << 10])), ..applied("x").remove(0) };
     writer.put_deferred(vec![large]);
     writer.below(1).await;
-    assert_eq!(read().map(|value| value.len()), Some(256 << 10), "it is large: who waits for room gets some");
+    assert_eq!(read().map(|value| value.len()), Some(256 << 10), "a wait for room writes the large row");
     writer.put_deferred(applied("4"));
     settle().await;
     assert_ne!(read(), Some(Bytes::from("4")));
@@ -376,7 +376,7 @@ async fn a_reader_at_the_end_of_a_quiet_log_never_reads_the_engine_beside_busy_o
     }
     assert_eq!(cold(&writer), 0);
     let first = reader.entries(quiet, 1, 2, 1000).await.unwrap();
-    assert_eq!((first.len(), cold(&writer)), (1, 1), "what is old is not kept for being in a quiet log");
+    assert_eq!((first.len(), cold(&writer)), (1, 1), "an old entry is not kept for being in a quiet log");
 }
 
 #[tokio::test(start_paused = true)]
@@ -399,7 +399,7 @@ async fn old_reads_step_aside_while_the_store_commits() {
         reader.entries_aside(GROUP, index, index + 1, usize::MAX).await.unwrap();
     }
     assert_eq!(since.elapsed(), Duration::from_millis(8));
-    assert_eq!(reader.entries(GROUP, 1, 101, usize::MAX).await.unwrap().len(), 100, "who does not step aside");
+    assert_eq!(reader.entries(GROUP, 1, 101, usize::MAX).await.unwrap().len(), 100, "a plain read does not pause");
     tokio::time::sleep(Duration::from_secs(1)).await;
     let idle = Instant::now();
     assert_eq!(reader.entries_aside(GROUP, 1, 101, usize::MAX).await.unwrap().len(), 100);
@@ -407,7 +407,7 @@ async fn old_reads_step_aside_while_the_store_commits() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn old_reads_leave_a_slow_device_alone_for_longer_and_outrun_who_writes() {
+async fn old_reads_pause_longer_on_a_slow_device_and_outrun_the_writer() {
     let gate = Arc::new(Semaphore::new(0));
     let engine = Arc::new(Gated { inner: SimDisk::new(1).open(), gate: gate.clone() });
     let (writer, reader) =
@@ -567,5 +567,5 @@ async fn a_log_cut_during_a_read_is_read_again() {
     let found = read.await.unwrap().unwrap();
     let found: Vec<(u64, u64)> = found.iter().map(|entry| (entry.index, entry.term)).collect();
     assert_eq!(found, [(1, 1), (2, 1), (3, 1), (4, 2), (5, 2), (6, 2), (7, 2), (8, 2), (9, 2)]);
-    assert_eq!(gate.available_permits(), 0, "it was read twice");
+    assert_eq!(gate.available_permits(), 0, "the log was read twice");
 }

@@ -53,7 +53,7 @@ fn open_all(ending: &str, end: fn(&mut Server)) {
 }
 
 #[test]
-fn what_is_lacking_is_named() {
+fn missing_and_changed_json_values_are_named() {
     let json = |text: &str| serde_json::from_str(text).expect("JSON");
     let old = json(r#"{"a": {"b": [1, {"c": "x"}]}, "d": null}"#);
     assert!(lacks(&old, &json(r#"{"a": {"b": [1, {"c": "x", "new": 1}], "new": 2}, "d": null}"#)).is_empty());
@@ -65,7 +65,7 @@ fn what_is_lacking_is_named() {
 }
 
 #[test]
-fn what_differs_from_run_to_run_is_left_out() {
+fn values_that_differ_between_runs_are_left_out() {
     let json = |text: &str| serde_json::from_str(text).expect("JSON");
     let mut dropped = Vec::new();
     let both = common(

@@ -101,7 +101,7 @@ fn come_and_go(servers: &mut Servers) {
 /// Archives the folders without RocksDB's text logs.
 fn pack(servers: &Servers, set: &Set) {
     let archive = set.archive();
-    std::fs::create_dir_all(archive.parent().expect("a folder of the release")).expect("it can be made");
+    std::fs::create_dir_all(archive.parent().expect("a folder of the release")).expect("the folder can be made");
     let mut tar = Command::new("tar");
     tar.env("XZ_OPT", "-9e").args(["-cJf"]).arg(archive).arg("-C").arg(servers.home.path());
     tar.args(["--sparse", "--sort=name", "--owner=0", "--group=0", "--exclude=LOG", "--exclude=LOG.old.*"]);

@@ -105,7 +105,7 @@ impl Open {
 
 /// Seconds since 1970.
 pub fn today() -> i64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).expect("it is later than 1970").as_secs() as i64
+    SystemTime::now().duration_since(UNIX_EPOCH).expect("the clock is past 1970").as_secs() as i64
 }
 
 /// Runs one of the programs in `client` against these servers; gives what it prints.
@@ -118,7 +118,7 @@ pub fn run(servers: &Servers, program: &str, arguments: &[&str]) -> String {
     command.env("CLOCK_SHIFT", &servers.nodes[0].environment["CLOCK_SHIFT"]);
     let output = command.output().expect("tests/clients/run starts");
     succeeded(program, &output);
-    String::from_utf8(output.stdout).expect("it prints text")
+    String::from_utf8(output.stdout).expect("the program prints text")
 }
 
 pub fn succeeded(what: &str, output: &Output) {

@@ -5,7 +5,7 @@ use std::process::Command;
 use crate::{flotilla, ok};
 
 #[test]
-fn all_errors_of_a_file_are_told_at_once() {
+fn all_errors_of_a_file_are_reported_at_once() {
     let folder = tempfile::tempdir().expect("a folder");
     let file = folder.path().join("node.toml");
     std::fs::write(&file, "node_idd = 1\n[listeners]\nkafka = \"0.0.0.0:9092\"\n[raft]\nnode_heartbeat = \"soon\"\n")

@@ -31,7 +31,7 @@ fn a_command_asks_the_cluster_of_the_context_in_use() {
     assert!(with(&file, "", &["context", "use", "one"]).status.success());
     assert!(info("", &[]).contains(&one), "{}", info("", &[]));
     assert!(info("two", &[]).contains(&two), "{}", info("two", &[]));
-    assert!(info("two", &["--admin", &other]).contains(&other), "what is said comes first");
+    assert!(info("two", &["--admin", &other]).contains(&other), "the flag wins over the context");
     assert!(info("three", &[]).contains("there is no context \"three\""), "{}", info("three", &[]));
     let listed = said(&with(&file, "", &["context", "ls"]));
     assert!(listed.contains("*  one   127.0.0.1:9"), "{listed}");
@@ -41,5 +41,5 @@ fn a_command_asks_the_cluster_of_the_context_in_use() {
     assert!(!said(&with(&file, "", &["context", "ls"])).contains("one"));
     std::fs::write(&file, "in_use = 1").unwrap();
     assert!(info("", &[]).contains("contexts.toml"), "a broken file is named: {}", info("", &[]));
-    assert!(with(&file, "", &["completion", "bash"]).status.success(), "what asks no cluster needs no context");
+    assert!(with(&file, "", &["completion", "bash"]).status.success(), "a local command needs no context");
 }

@@ -67,7 +67,7 @@ fn a_child_that_dies_by_itself_is_reported_and_stays_down() {
     let exited = cluster.expect_exit(Duration::from_secs(10));
     assert_eq!((exited["id"].as_u64(), exited["signal"].as_u64()), (Some(3), Some(9)), "{exited}");
     std::thread::sleep(Duration::from_millis(500));
-    assert!(TcpStream::connect(&cluster.nodes[2].kafka).is_err(), "it must stay down");
+    assert!(TcpStream::connect(&cluster.nodes[2].kafka).is_err(), "the node must stay down");
     cluster.restart(3);
     cluster.stop();
 }
@@ -127,7 +127,7 @@ fn the_end_of_input_stops_nothing_and_sigterm_stops_all() {
     let folder = tempfile::tempdir().expect("a folder");
     let (mut child, pids) = start_without_input(folder.path());
     std::thread::sleep(Duration::from_millis(500));
-    assert!(child.try_wait().expect("asked").is_none(), "it must go on without input");
+    assert!(child.try_wait().expect("asked").is_none(), "the process must go on without input");
     signal(child.id(), "TERM");
     within(Duration::from_secs(20), "it ends", || child.try_wait().expect("asked").is_some());
     within(Duration::from_secs(5), "every child is gone", || pids.iter().all(|pid| !lives(*pid)));

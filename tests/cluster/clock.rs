@@ -35,10 +35,10 @@ fn a_clock_that_is_days_ahead_deletes_nothing() {
     flotilla(&["topic", "produce", "kept"], "one\ntwo\nthree\n").expect("three records");
     within(PATIENCE, || flotilla(&["leader", "transfer", "kept", "0", "--to", "1"], ""));
     sleep(LOOKS);
-    let replicas = flotilla(&["partition", "describe", "kept", "0", "-o", "json"], "").expect("they can be described");
+    let replicas = flotilla(&["partition", "describe", "kept", "0", "-o", "json"], "").expect("a list of the replicas");
     let replicas: Vec<Value> = serde_json::from_str(&replicas).expect("JSON");
     assert!(replicas.iter().all(|one| one["log_start"] == 0 && one["high_watermark"] == 3), "{replicas:?}");
-    let read = flotilla(&["topic", "consume", "kept", "--start", "earliest", "-n", "3"], "").expect("they are there");
+    let read = flotilla(&["topic", "consume", "kept", "--start", "earliest", "-n", "3"], "").expect("the records stay");
     assert_eq!(read, "one\ntwo\nthree\n");
     assert!(servers.nodes[0].said(0).contains("this machine's clock is wrong"), "its operator is told");
 }

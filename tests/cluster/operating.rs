@@ -36,7 +36,7 @@ fn nodes_are_emptied_filled_and_drained_under_load() {
     let begun: Value = serde_json::from_str(&said(&servers, 2, &["rebalance", "apply", "-o", "json"])).expect("JSON");
     let id = begun["operation"].as_u64().expect("there is something to do").to_string();
     let cluster: Value = serde_json::from_str(&said(&servers, 2, &["cluster", "info", "-o", "json"])).expect("JSON");
-    let controller = cluster["controller"].as_u64().expect("somebody leads the controller") as u32;
+    let controller = cluster["controller"].as_u64().expect("the controller has a leader") as u32;
     servers.node(controller).kill();
     let other = servers.ids().into_iter().find(|id| *id != controller).expect("another node");
     servers.start(controller);

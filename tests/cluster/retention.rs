@@ -64,7 +64,7 @@ fn disk_space_comes_back_and_consumers_begin_at_the_log_start() {
 pub fn flotilla(servers: &Servers, arguments: &[&str]) -> String {
     let mut command = Command::new(binary());
     command.args(arguments).env("FLOTILLA_BOOTSTRAP", servers.bootstrap());
-    let output = command.env("FLOTILLA_ADMIN", servers.nodes[0].admin().to_string()).output().expect("it runs");
+    let output = command.env("FLOTILLA_ADMIN", servers.nodes[0].admin().to_string()).output().expect("flotilla runs");
     assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8_lossy(&output.stdout).into_owned()
 }

@@ -109,7 +109,7 @@ fn an_old_copy_of_a_folder_is_refused_and_marked() {
 fn an_old_volume_costs_nothing_though_all_nodes_had_stopped() {
     let _turn = turn();
     let mut world = World::start(3);
-    let id = world.servers.leader().expect("somebody leads");
+    let id = world.servers.leader().expect("a node leads");
     let folder = world.data(id).join("db");
     let aside = |world: &World| TempDir::new_in(world.servers.home.path()).expect("a folder");
     let (old, whole) = (aside(&world), aside(&world));

@@ -23,7 +23,7 @@ fn clients_leave_the_store_its_files() {
     let clients: Vec<_> = (0..CLIENTS).map(|_| TcpStream::connect(node.kafka()).expect("the system accepts")).collect();
     let deadline = Instant::now() + Duration::from_secs(20);
     while refused(&http::ask(node.admin(), "/metrics").1) < CLIENTS - FILES {
-        assert!(Instant::now() < deadline, "nobody is refused");
+        assert!(Instant::now() < deadline, "too few clients are refused");
         std::thread::sleep(Duration::from_millis(50));
     }
     let open = std::fs::read_dir(format!("/proc/{}/fd", node.pid())).expect("the node runs").count();

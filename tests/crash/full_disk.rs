@@ -45,7 +45,7 @@ fn nearly(world: &mut World) -> String {
     fill(world, LOW_KIB);
     let refused = refused(world, &topic, &partition);
     let read = world.ok(&["topic", "consume", &topic, "-p", &partition, "--exit"], "");
-    assert!(read.starts_with("before\n"), "what was written before is read: {read}");
+    assert!(read.starts_with("before\n"), "earlier records are read: {read}");
     assert!(!read.contains(&refused), "{refused} was refused: {read}");
     until(STEADY_WITHIN, "a node with a full disk beats", || beats(world).then_some(()));
     until(STEADY_WITHIN, "a full disk is no reason to lose a leadership", || {
@@ -90,7 +90,7 @@ fn completely(world: &mut World) -> String {
         }
     }
     let (ended, said) = (Instant::now(), world.servers.node(SMALL).said(from).to_lowercase());
-    assert!(said.contains("no space left"), "it did not say why: {said}");
+    assert!(said.contains("no space left"), "the node did not say why: {said}");
     while !world.probe().status.success() {
         assert!(ended.elapsed() < healed_within(), "the two others do not take over");
     }

@@ -13,7 +13,7 @@ fn passes(wrapper: &mut Command, script: &str, case: &str) {
     let work = tempfile::tempdir().expect("a temporary folder");
     let tests = repository().join("tests");
     wrapper.arg(tests.join("clients/run")).arg("--python").arg(tests.join("deploy").join(script)).arg(case);
-    let status = wrapper.env("FLOTILLA_BIN", binary()).env("FLOTILLA_WORK", work.path()).status().expect("it starts");
+    let status = wrapper.env("FLOTILLA_BIN", binary()).env("FLOTILLA_WORK", work.path()).status().expect("a process");
     assert!(status.success(), "{script} {case}: {status}");
 }
 

@@ -62,8 +62,8 @@ pub fn repository() -> PathBuf {
 /// Runs a command with `input` on its stdin.
 pub fn feed(command: &mut Command, input: &str) -> Output {
     let mut child =
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts");
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("a child process");
     // A program that does not read its input closes it early.
     drop(child.stdin.take().expect("stdin is piped").write_all(input.as_bytes()));
-    child.wait_with_output().expect("it ends")
+    child.wait_with_output().expect("the child ends")
 }

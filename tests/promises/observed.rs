@@ -83,7 +83,7 @@ pub fn kafka(cluster: &Cluster) -> Promises {
     // ApiVersions, version 0, correlation 1, no client id.
     const REQUEST: [u8; 14] = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0xff, 0xff];
     let mut stream = TcpStream::connect(&cluster.nodes[0].kafka).expect("the Kafka port answers");
-    stream.write_all(&REQUEST).expect("it reads");
+    stream.write_all(&REQUEST).expect("the node reads");
     let mut length = [0; 4];
     stream.read_exact(&mut length).expect("an answer");
     let mut answer = vec![0; u32::from_be_bytes(length) as usize];

@@ -55,7 +55,7 @@ fn compare(listed: &Sums, found: &Sums) -> Vec<String> {
 }
 
 #[test]
-fn what_is_changed_lost_or_new_is_told() {
+fn changed_lost_and_new_golden_files_are_reported() {
     let sums =
         |pairs: &[(&str, &str)]| parse(&pairs.iter().map(|(path, sum)| format!("{sum} {path}\n")).collect::<String>());
     let listed = sums(&[("changed", "1"), ("lost", "2"), ("same", "3")]);

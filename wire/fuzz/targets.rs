@@ -17,7 +17,7 @@ pub fn request(bytes: &[u8]) {
         let _ = produce_legacy::refuse(frame.clone());
         let Ok(request) = frame::parse_request(frame) else { continue };
         let Ok(body) = AnyRequest::decode(request.api, request.version, request.body) else { continue };
-        let written = body.encode(request.version, 1, None).expect("what decoded encodes");
+        let written = body.encode(request.version, 1, None).expect("a decoded request encodes");
         let mut buf = BytesMut::from(&written[..]);
         let frame = frame::next_request(&mut buf, frame::MAX_FRAME_BYTES).unwrap().expect("a whole frame");
         let again = frame::parse_request(frame).expect("our own header");
@@ -34,7 +34,7 @@ pub fn response(bytes: &[u8]) {
         return;
     }
     if let Ok((id, body)) = AnyResponse::decode(api, version, Bytes::copy_from_slice(frame)) {
-        let written = body.encode(version, id).expect("what decoded encodes");
+        let written = body.encode(version, id).expect("a decoded response encodes");
         assert_eq!(AnyResponse::decode(api, version, written.slice(4..)).expect("our own bytes"), (id, body));
     }
 }
@@ -68,8 +68,8 @@ fn read_records(batch: &batch::Batch) {
         assert!(batch.check_crc().is_ok());
         let records = batch
             .records(DECOMPRESSED_BYTES_MAX)
-            .expect("it was decompressed")
-            .map(|record| record.expect("it was checked"));
+            .expect("the batch was decompressed")
+            .map(|record| record.expect("the record was checked"));
         let base = batch.header().base_offset;
         for (place, record) in (0..).zip(records) {
             assert_eq!(record.offset, base.wrapping_add(place));
@@ -118,7 +118,7 @@ fn amqp_method(frame: &amqp::Frame) {
         walk(&declare.arguments);
     }
     let mut written = BytesMut::new();
-    amqp::frame::put_method(&mut written, frame.channel, &method, AMQP_FRAME_BYTES).expect("what decoded encodes");
+    amqp::frame::put_method(&mut written, frame.channel, &method, AMQP_FRAME_BYTES).expect("a decoded method encodes");
     let again = amqp::frame::next_frame(&mut written, AMQP_FRAME_BYTES).expect("our own frame").expect("a whole frame");
     assert_eq!(amqp::Method::decode(again.payload), Ok(method));
 }
@@ -141,6 +141,6 @@ fn walk(table: &amqp::Table) {
         }
         builder = builder.put(&*name, &value);
     }
-    let again = builder.build().expect("what was read is written");
+    let again = builder.build().expect("a decoded table encodes");
     assert_eq!(again.iter().count(), table.iter().count());
 }

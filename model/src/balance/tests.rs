@@ -76,7 +76,7 @@ fn a_node_that_leaves_is_emptied_into_its_rack_or_stays_where_no_place_is() {
 }
 
 #[test]
-fn only_what_must_leaves_and_a_node_that_dies_meanwhile_is_replaced() {
+fn only_replicas_of_a_leaving_node_move_and_a_lost_target_is_replaced() {
     let mut fleet = fleet(&[None; 5], &[(MIB, &[1, 2, 3]), (MIB, &[2, 3, 4]), (MIB, &[2, 3, 4])]);
     fleet.nodes.get_mut(&NodeId(1)).unwrap().leaves = true;
     let moves = plan_leaving(&fleet).moves;
@@ -90,7 +90,7 @@ fn only_what_must_leaves_and_a_node_that_dies_meanwhile_is_replaced() {
 }
 
 #[test]
-fn what_a_move_leaves_gets_it_back_only_if_no_other_can_have_it() {
+fn a_replica_returns_to_its_source_node_only_if_no_other_node_can_take_it() {
     // The change has begun: node 3 counts as free of it already, and is the lightest.
     let mut fleet = fleet(&[None; 5], &[(MIB, &[1, 2, 4]), (MIB, &[5, 1, 2])]);
     let [from, to] = [[1, 2, 3], [1, 2, 4]].map(|nodes| nodes.map(NodeId).into());
@@ -119,7 +119,7 @@ fn leaders_are_levelled_along_chains() {
 }
 
 #[test]
-fn who_is_drained_leads_nothing_and_who_lags_is_not_asked_to() {
+fn neither_a_drained_nor_a_lagging_node_is_planned_as_leader() {
     let mut fleet = fleet(&[None; 3], &[(0, &[1, 2, 3]), (0, &[1, 2, 3])]);
     fleet.nodes.get_mut(&NodeId(1)).unwrap().leads = false;
     fleet.pieces.iter_mut().for_each(|piece| piece.well.retain(|node| node.0 != 2));
@@ -135,7 +135,7 @@ fn a_node_can_stop_while_majorities_stay() {
         |fleet: &Fleet, node| quorum_lost(fleet, NodeId(node)).iter().map(|risk| risk.index.0).collect::<Vec<_>>();
     assert_eq!([lost(&fleet, 1), lost(&fleet, 2), lost(&fleet, 3)], [vec![2], vec![1], vec![2]]);
     fleet.pieces[0].well.remove(&NodeId(3));
-    assert_eq!(lost(&fleet, 1), [0, 2], "one that lags does not count");
+    assert_eq!(lost(&fleet, 1), [0, 2], "a lagging replica does not count");
     assert_eq!(
         quorum_lost(&fleet, NodeId(2))[0],
         Risk { topic: "t0".into(), index: PartitionIndex(0), left: 1, needed: 2 }

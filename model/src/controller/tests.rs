@@ -91,7 +91,7 @@ fn a_creation_that_is_repeated_has_one_effect_also_after_a_deletion() {
     apply(&mut machine, Command::DeleteTopics(DeleteTopics { topics: vec![TopicRef::Name("t".to_owned())] }));
     let mut machine = ControllerMachine::restore(machine.snapshot());
     assert_eq!(created(&apply(&mut machine, create(vec![topic("t", 1)]))), [None]);
-    assert!(machine.image().topic("t").is_none(), "it was made, and deleted since");
+    assert!(machine.image().topic("t").is_none(), "the topic was made, and deleted since");
     assert_eq!(created(&apply(&mut machine, create(vec![topic("t", 3)]))), [None]);
     assert!(machine.image().topic("t").is_some());
 }
@@ -506,7 +506,7 @@ proptest! {
             let changed = reply.version != before.image().version;
             prop_assert_eq!(out.effects.len(), usize::from(changed));
             if !changed {
-                prop_assert_eq!(&machine, &before, "what is refused or only checked changes nothing");
+                prop_assert_eq!(&machine, &before, "a refused or validate-only command changes nothing");
             }
             if command.is_dry() {
                 prop_assert!(!changed);

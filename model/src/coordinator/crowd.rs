@@ -103,7 +103,7 @@ fn ten_thousand_members_share_a_group_and_a_storm_stays_outside() {
 }
 
 #[test]
-fn what_members_of_the_classic_protocol_say_is_bounded() {
+fn member_metadata_of_the_classic_protocol_is_bounded() {
     let mut machine = CoordinatorMachine::default();
     let fit = (GROUP_METADATA_BYTES_MAX / (MEBIBYTE + 5)) as u32;
     for member in 0..fit {
@@ -118,7 +118,7 @@ fn what_members_of_the_classic_protocol_say_is_bounded() {
 }
 
 #[test]
-fn what_members_of_the_consumer_protocol_say_is_bounded() {
+fn member_metadata_of_the_consumer_protocol_is_bounded() {
     let mut machine = CoordinatorMachine::default();
     let fit = (GROUP_METADATA_BYTES_MAX / MEBIBYTE) as u32;
     for member in 0..fit {
@@ -154,7 +154,7 @@ fn a_storm_of_the_consumer_protocol_stays_outside_too() {
 }
 
 #[test]
-fn what_the_leader_assigns_is_bounded() {
+fn the_assignments_of_the_group_leader_are_bounded() {
     let mut machine = CoordinatorMachine::default();
     assert_eq!(machine.apply(at(0), join("m0", true, 1)), OK);
     assert_eq!(machine.apply(at(0), end_join(0)), OK);
@@ -200,14 +200,14 @@ fn a_shard_holds_so_many_groups_and_offsets_and_goes_on_with_those() {
     assert_eq!(machine.apply(at(0), beat("m0", consumer::JOINS, 1, CROWD)), BEATEN_FULL);
     assert!(machine == before, "refused and changed");
     assert_eq!(machine.apply(at(0), bound(1, 1)), OK);
-    assert_eq!(machine.apply(at(7), commit("a", 3)), OK, "whoever is in it goes on");
+    assert_eq!(machine.apply(at(7), commit("a", 3)), OK, "an existing group goes on");
     assert_eq!(machine.apply(at(8), Command::DeleteGroup("b".to_owned())), OK);
     assert_eq!(machine.apply(at(8), bound(2, 5)), OK);
     let spots = (0..2).map(|index| Spot { topic: TopicId([1; 16]), partition: PartitionIndex(index) });
     let spots = spots.map(|spot| (spot, "t".to_owned())).collect();
     let removed = machine.apply(at(8), Command::DeleteOffsets { group: "a".to_owned(), spots });
     assert_eq!(removed, Reply::Each(vec![Ok(()), Ok(())]));
-    assert_eq!(machine.apply(at(8), commit("b", 4)), OK, "what was deleted counts no more");
+    assert_eq!(machine.apply(at(8), commit("b", 4)), OK, "deleted groups do not count");
     assert_eq!(machine.apply(at(8), commit("b", 5)), full);
     assert_eq!(machine.apply(at(8), Command::ForgetTopics(vec![TopicId([1; 16])])), Reply::Forgotten(5));
     assert_eq!(machine.apply(at(8), commit("b", 5)), OK);

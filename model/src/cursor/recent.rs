@@ -75,14 +75,14 @@ mod tests {
         let mut recent = Recent::default();
         assert_eq!(recent.take(Once { until: 10, key: 1 }, 0), []);
         assert!(recent.knows(1, 9) && !recent.knows(1, 10) && !recent.knows(2, 0));
-        assert_eq!(recent.take(Once { until: 30, key: 1 }, 10), [], "it came again, and stands once");
+        assert_eq!(recent.take(Once { until: 30, key: 1 }, 10), [], "the key came again, and is kept once");
         assert!(recent.knows(1, 29));
         assert_eq!(recent.take(Once { until: 40, key: 2 }, 30), [1]);
         assert_eq!(recent.all().collect::<Vec<_>>(), [Once { until: 40, key: 2 }]);
     }
 
     #[test]
-    fn those_that_end_first_make_room() {
+    fn the_keys_that_expire_first_are_evicted_first() {
         let mut recent = Recent::default();
         let count = limits::RECENT_KEYS_MAX as u128 + 10;
         let gone: Vec<u128> =

@@ -78,7 +78,7 @@ fn a_star_is_one_word_and_a_hash_any_number() {
 }
 
 #[test]
-fn what_is_unbound_is_not_found_and_leaves_nothing() {
+fn a_removed_binding_no_longer_matches_and_leaves_no_trace() {
     let mut topic = table(ExchangeKind::Topic, &[("a.#", "1"), ("a.#", "2"), ("a.b", "1"), ("#.b", "3")]);
     assert!(!topic.insert(&binding("a.b", "1", &[])), "a binding is one however often it is made");
     assert!(topic.remove(&binding("a.#", "1", &[])));
@@ -126,7 +126,7 @@ fn a_hash_takes_one_by_weight_and_moves_little() {
     for number in 0..4_000 {
         let queue = of(&before, number);
         if queue != "b" {
-            assert_eq!(of(&after, number), queue, "who keeps its queue stays there");
+            assert_eq!(of(&after, number), queue, "keys of the other queues stay there");
         }
         *counts.entry(queue).or_default() += 1;
     }

@@ -192,7 +192,7 @@ fn passed_points_and_dead_batches_are_forgotten() {
 }
 
 #[test]
-fn what_one_entry_does_not_forget_counts_for_nothing_and_the_next_ones_do() {
+fn forgetting_is_bounded_per_entry_and_later_entries_finish_it() {
     let mut log = Log { term: 1, ..Log::default() };
     let large = sample_batch(&plain(1), limits::SPARSE_BYTES as usize);
     for _ in 0..limits::FORGET_PER_APPLY_MAX + 10 {
@@ -278,7 +278,7 @@ fn an_entry_that_is_not_applied_yet_is_not_walked() {
 }
 
 #[test]
-fn rows_that_cannot_belong_together_are_told() {
+fn inconsistent_rows_are_reported_as_a_breach() {
     let mut log = Log { term: 3, ..Log::default() };
     log.append(&[BatchFacts { producer_id: 1, producer_epoch: 0, base_sequence: 0, ..plain(5) }]);
     log.apply(Payload::append(0, vec![Bytes::from_static(b"junk")]));
@@ -338,7 +338,7 @@ fn a_checkpoint_and_the_entries_after_it_are_the_whole_state() {
     assert_eq!(log.machine.locate(7).map(|point| point.index), Some(3), "reads begin behind the checkpoint");
     let young = successor_of(&log, checkpoint.clone(), log.machine.applied().0 + 1);
     assert_eq!((young.log_start(), young.breach()), (0, None));
-    assert_eq!((young.place(6), young.place(7).map(|place| place.index)), (None, Some(3)), "what it never had");
+    assert_eq!((young.place(6), young.place(7).map(|place| place.index)), (None, Some(3)), "offset 6 is not held");
     assert_eq!(young.producers(), log.machine.producers(), "so it refuses the same retries");
     assert_eq!(young.state(), log.machine.state());
     log.apply(Payload::log_start(0, 8));

@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn who_leaves_makes_room_for_another_voter() {
+    fn a_leaving_node_makes_room_for_another_voter() {
         let mut image = image(&[1, 1, 1, 1]);
         image.duties.insert(NodeId(2), Duty::Leaving);
         let voters = |voters: &[(u32, u32)], learners: &[(u32, u32)]| {

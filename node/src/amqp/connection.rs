@@ -326,7 +326,7 @@ mod tests {
             let mut beat = BytesMut::new();
             frame::put_heartbeat(&mut beat);
             for _ in 0..360 {
-                client.write_all(&beat).await.expect("it is read");
+                client.write_all(&beat).await.expect("the heartbeat is read");
                 sleep(Duration::from_secs(10)).await;
             }
             std::future::pending::<()>().await;

@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn silence_goes_on_while_nobody_listens() {
+    async fn the_idle_timeout_keeps_running_across_cancelled_reads() {
         let (_client, reader) = tokio::io::duplex(64);
         let (mut input, begun) = (Input::new(reader, Duration::from_secs(25)), Instant::now());
         let ended = loop {
@@ -135,7 +135,7 @@ mod tests {
             if let Ok(ended) = tokio::time::timeout(Duration::from_secs(10), input.frame()).await {
                 break ended;
             }
-            assert!(begun.elapsed() < Duration::from_secs(60), "nobody notices");
+            assert!(begun.elapsed() < Duration::from_secs(60), "the silence is not noticed");
         };
         assert!(matches!(ended, Err(Error::Silent(_))), "{ended:?}");
         assert_eq!(begun.elapsed(), Duration::from_secs(25));

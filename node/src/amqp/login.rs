@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_login_is_none() {
+    fn a_malformed_login_or_an_unknown_mechanism_gives_no_credentials() {
         for (mechanism, response) in [
             (&b"PLAIN"[..], &b"ann\0secret"[..]),
             (b"PLAIN", b"\0ann\0secret\0more"),

@@ -148,7 +148,7 @@ mod tests {
     const MS: Duration = Duration::from_millis(1);
 
     #[test]
-    fn only_what_comes_between_start_and_stop_counts() {
+    fn only_records_between_start_and_stop_are_counted() {
         let meter = Meter::default();
         meter.count(1, 10, Some(MS));
         meter.start();
@@ -175,7 +175,7 @@ mod tests {
         acknowledge(2, 5, 8);
         acknowledge(2, 6, 9);
         acknowledge(3, 6, 9);
-        assert_eq!(meter.all_back(), None, "what was due before says nothing");
+        assert_eq!(meter.all_back(), None, "records that were due earlier do not count");
         acknowledge(1, 7, 15);
         assert_eq!(meter.all_back(), Some(vec![3 * MS, 10 * MS]));
         assert_eq!(meter.all_back(), None);

@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn fsyncs_are_unknown_unless_every_process_tells() {
+    async fn fsyncs_are_unknown_unless_every_process_reports_them() {
         let silent = Node { admin: None, pid: Some(std::process::id()) };
         let sample = Sample::of(&[silent]).await;
         assert_eq!(sample.fsyncs, None);

@@ -49,11 +49,11 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn it_wakes_after_the_moment_and_not_before() {
+    async fn the_ticker_never_wakes_before_the_deadline() {
         let ticker = Ticker::new().expect("a timer");
         for us in [0, 1, 300, 2_500] {
             let moment = Instant::now() + Duration::from_micros(us);
-            ticker.until(moment).await.expect("it sleeps");
+            ticker.until(moment).await.expect("the ticker sleeps");
             assert!(Instant::now() >= moment, "{us}");
         }
     }

@@ -183,7 +183,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_single_replica_leads_before_it_is_heard_of() {
+    fn a_single_replica_is_shown_as_leader_before_its_first_report() {
         let View { image, alive, behind, .. } = view(&[1, 2, 3], &[("t", 1)]);
         let unheard = View { image, alive, leader: |_| Leader { node: None, epoch: NONE }, behind };
         let mut partition = unheard.image.topic("t").unwrap().partition(PartitionIndex(0)).unwrap().clone();
@@ -191,7 +191,7 @@ pub(super) mod tests {
         partition.replicas = vec![ReplicaId::new(NodeId(2), 1)];
         let seen = unheard.partition(0, &partition);
         assert_eq!((seen.error, seen.leader, seen.epoch), (ErrorCode::None, 2, NONE));
-        assert!(!unheard.is_led(unheard.image.topic("t").unwrap()), "who made the topic waits until it is true");
+        assert!(!unheard.is_led(unheard.image.topic("t").unwrap()), "the topic's creator waits for a real leader");
         partition.replicas = vec![ReplicaId::new(NodeId(9), 1)];
         assert_eq!(unheard.partition(0, &partition).error, ErrorCode::LeaderNotAvailable, "a dead one does not");
     }

@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn readers_that_do_not_read_leave_less_and_less_but_not_nothing() {
+    async fn stalled_readers_shrink_the_fetch_budget_but_do_not_block_all_others() {
         let budget = Budget::new(16 << 20);
         let mut held = Vec::new();
         for reader in 0..1_000 {

@@ -107,14 +107,14 @@ mod tests {
     #[test]
     fn a_burst_is_waited_for_and_goes_together() {
         let now = Instant::now();
-        assert_eq!(Linger::default().wanted(now), 1, "nobody is expected: at once");
+        assert_eq!(Linger::default().wanted(now), 1, "no burst is expected: at once");
         let mut linger = half_decided(now);
         assert_eq!((linger.wanted(now), linger.until()), (BURST - BURST / STRAGGLERS, Some(now + TOOK)));
         linger.proposed(BURST);
         assert_eq!((linger.wanted(now), linger.until()), (BURST.max(FULL_ENTRY_BYTES), None));
         linger.decided(BURST, TOOK, 0, now);
-        assert_eq!(linger.wanted(now), BURST - BURST / STRAGGLERS, "who is answered comes again");
-        assert_eq!(linger.wanted(now + TOOK), 1, "nobody waits for longer than the last proposal took");
+        assert_eq!(linger.wanted(now), BURST - BURST / STRAGGLERS, "answered producers come again");
+        assert_eq!(linger.wanted(now + TOOK), 1, "the wait is no longer than the last proposal took");
         linger.proposed(BURST);
         linger.decided(BURST, 10 * LINGER_MAX, 0, now);
         assert_eq!(linger.until(), Some(now + LINGER_MAX));
@@ -135,11 +135,11 @@ mod tests {
             linger.proposed(BURST);
             linger.decided(BURST, TOOK, 0, now);
         }
-        assert!(linger.skips == 0 && linger.until().is_some(), "it comes again, and is waited for again");
+        assert!(linger.skips == 0 && linger.until().is_some(), "the burst comes again, and is waited for again");
     }
 
     #[test]
-    fn few_bytes_and_many_are_not_waited_for() {
+    fn very_small_and_very_large_bursts_do_not_linger() {
         let now = Instant::now();
         for bytes in [BURST_BYTES.start() - 1, BURST_BYTES.end() + 1] {
             let mut linger = Linger::default();

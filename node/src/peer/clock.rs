@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_is_silent_does_not_count() {
+    async fn the_clock_of_a_silent_node_does_not_count() {
         let clock = SharedClock::new(Machine::at(NOON));
         clock.heard(NodeId(2), NOON - DAY);
         clock.heard(NodeId(3), NOON - DAY);

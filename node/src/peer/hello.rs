@@ -294,13 +294,13 @@ mod tests {
         assert_eq!(leader.address(NodeId(1)).as_deref(), Some("elsewhere:7"));
         leader.learn(old);
         assert_eq!(leader.address(NodeId(1)).as_deref(), Some("elsewhere:7"), "an old registration came later");
-        assert_eq!(moved.address(NodeId(2)).as_deref(), Some("n2:1"), "who tells nothing is where it was");
+        assert_eq!(moved.address(NodeId(2)).as_deref(), Some("n2:1"), "a node that names no address keeps its own");
         leader.hear(NodeId(1), StoreId(11), "thief:1".to_owned());
         assert_eq!(leader.address(NodeId(1)).as_deref(), Some("elsewhere:7"));
     }
 
     #[tokio::test]
-    async fn an_old_copy_of_a_disk_is_refused_and_told_so() {
+    async fn an_old_copy_of_a_disk_is_refused_with_the_reason() {
         let disk = SimDisk::new(1);
         let write = |count| {
             let op = |_| Op::Put { table: Table::Meta, key: Bytes::from_static(b"key"), parts: Vec::new() };
@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_those_who_share_the_secret_are_heard() {
+    async fn only_nodes_that_share_the_secret_can_connect() {
         let with = |node, text| directory(node, u64::from(node) * 10, Some("c")).with_secret(Secret::new(text));
         let (near, far) = meet(with(1, "a shared secret"), with(2, "a shared secret"), Lane::Append).await;
         assert_eq!((near.unwrap().node, far.unwrap().node), (NodeId(2), NodeId(1)));
@@ -393,7 +393,7 @@ mod tests {
             let words = refused.unwrap_err().to_string();
             assert!(words.contains("build of node 1 knows levels up to 1: start a newer build there"), "{words}");
         }
-        meet(&directory_of(1), &second, HELLO).await.expect("it has been upgraded");
+        meet(&directory_of(1), &second, HELLO).await.expect("the node has been upgraded");
         assert_eq!(second.storage_known_by(NodeId(1), StoreId(10)), Some(Formats::OURS.storage));
     }
 }

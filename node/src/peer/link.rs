@@ -422,7 +422,7 @@ mod tests {
         tokio::task::yield_now().await;
         let _answers = [2_000, 3_000].map(|bytes| link.request(frame(bytes)));
         tokio::task::yield_now().await;
-        assert!(link.state.queued_bytes.load(Ordering::Relaxed) > 5_000, "they are being written");
+        assert!(link.state.queued_bytes.load(Ordering::Relaxed) > 5_000, "the bytes are being written");
         far.shutdown().await.unwrap();
         let (ended, _task) = driven.await.unwrap();
         ended.expect("the other side has said its last");
@@ -461,6 +461,6 @@ mod tests {
             assert!(!driven.is_finished(), "given up after {taken} bytes");
         }
         let ended = driven.await.unwrap().unwrap_err();
-        assert_eq!(ended.kind(), io::ErrorKind::TimedOut, "nobody answers: that counts again");
+        assert_eq!(ended.kind(), io::ErrorKind::TimedOut, "the peer is silent: the timeout counts again");
     }
 }

@@ -84,7 +84,7 @@ mod tests {
         super::write(&two, engine.as_ref()).unwrap();
         engine.sync().unwrap();
         let again = start(2, 2, &disks[1]);
-        assert_eq!(again.disks(), two.disks(), "what nobody told anew is kept");
+        assert_eq!(again.disks(), two.disks(), "disks without a new report are kept");
         meet(&start(1, 2, &disks[0]), &again).await.unwrap();
         assert!(disks[0].roll_back());
         let (old, again) = (start(1, 3, &disks[0]), start(2, 3, &disks[1]));

@@ -174,6 +174,6 @@ mod tests {
         assert_eq!(put(&half), Response::Done);
         drop((inbox.recv().await, inbox.recv().await));
         let larger = Bytes::from(vec![0; MAILBOX_BYTES_MAX * 2]);
-        assert_eq!(put(&larger), Response::Done, "one that is larger has all of the room");
+        assert_eq!(put(&larger), Response::Done, "a larger reply has all of the room");
     }
 }

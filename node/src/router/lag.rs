@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn who_does_not_answer_is_not_in_sync_though_the_log_is_idle() {
+    fn a_silent_follower_is_not_in_sync_though_the_log_is_idle() {
         let (mut lag, start) = (Lag::default(), Instant::now());
         assert!(lag.update(&metrics(7, 50, 50, 50), start, MAX).is_empty());
         let later = start + Duration::from_secs(40);
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn who_reaches_the_end_is_in_sync_again_and_an_idle_log_makes_nobody_late() {
+    fn a_follower_that_catches_up_is_in_sync_again_and_stays_so_on_an_idle_log() {
         let (mut lag, start) = (Lag::default(), Instant::now());
         let mut update = |second, metrics| lag.update(&metrics, start + Duration::from_secs(second), MAX);
         assert!(update(0, metrics(7, 50, 10, 50)).is_empty());

@@ -16,7 +16,7 @@ fn framed(kind: Kind, channel: u16, payload: &[u8]) -> BytesMut {
 }
 
 #[tokio::test]
-async fn what_is_no_frame_or_comes_out_of_order_closes_the_connection() {
+async fn a_malformed_or_unexpected_frame_closes_the_connection() {
     let node = start().await;
     let mut header = BytesMut::new();
     let content = ContentHeader { body_bytes: 1, properties: RawProperties::default() };
@@ -96,7 +96,7 @@ async fn closes_of_both_sides_may_cross() {
 }
 
 #[tokio::test]
-async fn what_is_not_done_is_said() {
+async fn unsupported_methods_close_the_connection_and_harmless_ones_are_answered() {
     let node = start().await;
     let cases: [(u16, Method); 4] = [
         (540, channel::Flow { active: false }.into()),
@@ -170,7 +170,7 @@ async fn exchanges_are_declared_bound_and_deleted() {
     };
     assert_eq!(client.ask(1, unbind).await, exchange::UnbindOk {}.into());
     assert_eq!(client.ask(1, in_use.clone()).await, exchange::DeleteOk {}.into());
-    assert_eq!(client.ask(1, in_use).await, exchange::DeleteOk {}.into(), "what is gone is gone");
+    assert_eq!(client.ask(1, in_use).await, exchange::DeleteOk {}.into(), "deleting a missing exchange succeeds");
 }
 
 #[tokio::test]

@@ -31,7 +31,7 @@ async fn a_close_is_answered_though_the_client_still_sends() {
 
 /// pika cancels a channel's consumers before it closes the channel.
 #[tokio::test]
-async fn what_a_cancelled_consumer_gave_back_is_in_its_queue_before_close_ok() {
+async fn a_message_requeued_after_a_cancel_is_in_its_queue_before_close_ok() {
     let node = start().await;
     let mut other = Frames::channel(&node).await;
     other.declare("jobs", Default::default()).await;
@@ -69,7 +69,7 @@ async fn a_dead_client_is_reset_and_what_it_did_not_take_forgotten() {
 }
 
 #[tokio::test]
-async fn one_connection_too_many_hears_so() {
+async fn a_connection_over_the_limit_is_refused_with_the_reason() {
     let node = start_with(|config| {
         listening(config);
         config.limits.connections_max = 2;

@@ -56,7 +56,7 @@ pub struct Frames {
 impl Frames {
     pub async fn connect(node: &Node) -> Self {
         let stream =
-            TcpStream::connect(node.running.addresses().amqp.expect("it was told to")).await.expect("the node listens");
+            TcpStream::connect(node.running.addresses().amqp.expect("AMQP is set up")).await.expect("the node listens");
         stream.set_nodelay(true).expect("an option of every socket");
         Self { stream, input: BytesMut::new(), output: BytesMut::new() }
     }

@@ -9,7 +9,7 @@ use wire::amqp::{Kind, frame};
 use crate::frames::{Frames, listening, short, start};
 
 #[tokio::test]
-async fn a_client_that_speaks_something_else_is_told_what_is_spoken_here() {
+async fn a_client_of_another_protocol_gets_the_supported_protocol_header() {
     let node = start().await;
     for other in [&b"AMQP\x00\x01\x00\x00"[..], b"GET / HTTP/1.1\r\n\r\n", b"\x16\x03\x01"] {
         let mut client = Frames::connect(&node).await;
@@ -106,7 +106,7 @@ async fn a_silent_connection_beats_and_a_dead_client_is_noticed() {
 }
 
 #[tokio::test]
-async fn a_close_is_answered_and_a_stop_is_told() {
+async fn a_close_is_answered_and_a_stopping_node_sends_connection_forced() {
     let node = start().await;
     let mut client = Frames::channel(&node).await;
     let close = connection::Close { reply_code: 200, ..Default::default() };

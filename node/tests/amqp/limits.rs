@@ -105,7 +105,7 @@ async fn a_full_queue_refuses_and_may_bury_what_it_refused() {
 
 /// As in RabbitMQ, a queue with a length limit and TTL of 0 delivers a message only to a waiting consumer.
 #[tokio::test]
-async fn who_waits_gets_a_message_that_may_not_wait_itself() {
+async fn a_waiting_consumer_gets_messages_from_a_queue_with_zero_length_and_ttl() {
     let node = start().await;
     let mut client = Frames::channel(&node).await;
     client.declare("at once", rules(&[("x-max-length", Value::I32(0)), ("x-message-ttl", Value::I32(0))])).await;
@@ -118,7 +118,7 @@ async fn who_waits_gets_a_message_that_may_not_wait_itself() {
 }
 
 #[tokio::test]
-async fn what_a_full_queue_has_already_is_confirmed() {
+async fn a_full_queue_confirms_a_duplicate_of_a_message_that_it_holds() {
     let node = start().await;
     let mut client = Frames::channel(&node).await;
     client.declare("graves", Table::default()).await;
@@ -166,7 +166,7 @@ async fn what_a_full_queue_has_already_is_confirmed() {
 }
 
 #[tokio::test]
-async fn a_queue_and_a_consumer_get_so_many_a_second_and_no_more() {
+async fn a_queue_and_a_consumer_keep_to_their_maximum_rate() {
     const COUNT: u32 = 30;
     const RATE: i32 = 20;
     // The first three messages arrive as a burst.

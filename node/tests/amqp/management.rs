@@ -15,7 +15,7 @@ pub async fn send(node: &Node, what: &str, headers: &str, body: &[u8]) -> TcpStr
     let mut stream = TcpStream::connect(node.running.addresses().admin).await.expect("the node listens");
     let head = format!("{what} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n{headers}");
     let head = format!("{head}Content-Length: {}\r\n\r\n", body.len());
-    stream.write_all(&[head.as_bytes(), body].concat()).await.expect("it is open");
+    stream.write_all(&[head.as_bytes(), body].concat()).await.expect("the connection is open");
     stream
 }
 
@@ -57,7 +57,7 @@ async fn only_users_are_answered() {
 }
 
 #[tokio::test]
-async fn queues_tell_what_scalers_ask() {
+async fn queues_report_the_fields_that_autoscalers_read() {
     let node = start().await;
     let mut client = Frames::channel(&node).await;
     for name in ["jobs", "other"] {
@@ -214,7 +214,7 @@ async fn every_page_answers_and_is_measured() {
     assert_eq!(get(&node, "/api/exchanges/%2F/amq.default").await["type"], "direct");
     assert_eq!(get(&node, "/api/nodes").await[0]["running"], true);
     let critical = raw(&node, "GET /api/health/checks/node-is-quorum-critical", GUEST, "").await;
-    assert_eq!((critical.0, &critical.2["status"]), (503, &"failed".into()), "it is alone");
+    assert_eq!((critical.0, &critical.2["status"]), (503, &"failed".into()), "the node is alone");
     assert!(names(&critical.2["queues"]).contains(&"q"), "{critical:?}");
     let measured = node.rooms().metrics().encode();
     for page in pages.iter().chain(&["health/checks/node-is-quorum-critical"]) {

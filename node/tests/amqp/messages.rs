@@ -67,7 +67,7 @@ async fn properties_and_body_arrive_as_they_were_sent() {
 }
 
 #[tokio::test]
-async fn what_a_client_sent_before_it_closed_is_done() {
+async fn methods_sent_just_before_a_close_take_effect() {
     const COUNT: u32 = 40;
     let node = start().await;
     let mut client = Frames::channel(&node).await;
@@ -281,7 +281,7 @@ async fn nothing_overtakes_a_message_on_its_way_back() {
 }
 
 #[tokio::test]
-async fn what_a_dead_client_had_is_delivered_to_another() {
+async fn the_unacked_message_of_a_dead_client_is_redelivered_to_another() {
     let node = start().await;
     let mut client = Frames::channel(&node).await;
     client.declare("heir", Default::default()).await;
@@ -402,7 +402,7 @@ async fn hears_of_the_disk(client: &mut Frames) {
 }
 
 #[tokio::test]
-async fn who_publishes_without_confirms_waits_for_a_full_disk() {
+async fn a_publisher_without_confirms_is_blocked_by_a_full_disk() {
     let node = full().await;
     let mut client = Frames::channel(&node).await;
     client.declare("q", Table::default()).await;

@@ -53,7 +53,7 @@ async fn a_policy_changes_queues_that_live_and_what_they_bury() {
     assert_eq!((&*content.body, redelivered), (&b"3"[..], false));
     let row = get(&node, "/api/queues/%2F/jobs").await;
     assert_eq!((&row["policy"], &row["effective_policy_definition"]), (&json!("short"), &short_one));
-    assert_eq!(row["arguments"], json!({}), "what it was declared with stays");
+    assert_eq!(row["arguments"], json!({}), "the declared arguments stay");
 
     assert_eq!(put(&node, "short", json!({ "pattern": "^jobs$", "definition": dead, "priority": 2 })).await, 204);
     // The queue's leader applies the new policy after a short delay.
@@ -87,7 +87,7 @@ async fn policies_are_refused_listed_and_go_through_definitions() {
     let refused =
         json!({ "vhosts": [{ "name": "new" }], "policies": [{ "name": "p", "pattern": "(", "definition": {} }] });
     assert_eq!(import(&node, &refused).await.0, 200);
-    assert_eq!(names(&get(&node, "/api/vhosts").await), ["/", "new"], "what can be had is there");
+    assert_eq!(names(&get(&node, "/api/vhosts").await), ["/", "new"], "the valid parts are imported");
     let policy = json!({
         "vhost": "/", "name": "p", "pattern": "^q", "apply-to": "classic_queues", "priority": -1,
         "definition": { "message-ttl": 5_000 },

@@ -180,7 +180,7 @@ async fn every_error_has_a_reason() {
 }
 
 #[tokio::test]
-async fn what_clients_switch_on_by_the_version_works() {
+async fn features_that_clients_enable_by_the_server_version_work() {
     let node = start().await;
     let mut client = Frames::connect(&node).await;
     client.raw(&frame::PROTOCOL_HEADER).await;

@@ -19,7 +19,7 @@ struct Lines(Arc<Mutex<Vec<u8>>>);
 
 impl Write for Lines {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.lock().expect("nobody panicked").extend(bytes);
+        self.0.lock().expect("no thread panicked").extend(bytes);
         Ok(bytes.len())
     }
 
@@ -38,13 +38,13 @@ impl MakeWriter<'_> for Lines {
 
 impl Lines {
     fn all(&self) -> Vec<Json> {
-        let text = String::from_utf8(self.0.lock().expect("nobody panicked").clone()).expect("text");
+        let text = String::from_utf8(self.0.lock().expect("no thread panicked").clone()).expect("text");
         text.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
     }
 }
 
 #[tokio::test]
-async fn what_happens_to_a_message_is_logged_where_that_is_switched_on() {
+async fn message_events_are_logged_for_queues_with_tracing_on() {
     let lines = Lines::default();
     let subscriber = tracing_subscriber::fmt().json().flatten_event(true).with_writer(lines.clone());
     let filtered = subscriber.with_env_filter("flotilla::trace=info").finish();
@@ -83,5 +83,5 @@ async fn what_happens_to_a_message_is_logged_where_that_is_switched_on() {
         ]
     );
     assert!(seen.iter().all(|line| line["latency_ms"].is_i64()), "{seen:?}");
-    assert!(!lines.0.lock().expect("nobody panicked").windows(6).any(|word| word == b"secret"));
+    assert!(!lines.0.lock().expect("no thread panicked").windows(6).any(|word| word == b"secret"));
 }

@@ -67,7 +67,7 @@ async fn the_console_says_what_a_node_of_an_older_build_cannot_tell() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nodes_tell_their_state_and_older_builds_are_not_asked() {
+async fn nodes_report_their_state_and_older_builds_are_not_asked() {
     let mut world = World::new(3, 3);
     world.formats.insert(3, Formats { newest: 15, ..Formats::OURS });
     let nodes = world.found().await;
@@ -253,7 +253,7 @@ async fn every_answer_is_what_the_document_says() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_wrong_is_a_problem_in_words() {
+async fn a_bad_request_is_answered_with_a_problem_document() {
     let world = World::new(1, 1);
     let node = world.start(1).await;
     ready(node.rooms()).await;

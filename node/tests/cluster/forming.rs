@@ -52,7 +52,7 @@ async fn three_founders_agree_and_spread_leaders() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn everybody_restarts_and_nothing_is_lost() {
+async fn all_nodes_restart_and_nothing_is_lost() {
     let world = World::new(3, 3);
     let nodes = world.found().await;
     let brokers: Vec<_> = nodes.iter().map(|node| node.rooms()).collect();
@@ -98,7 +98,7 @@ async fn a_disk_says_whether_its_node_stopped_in_order() {
 /// The leader knows only the last node's old address, and that node cannot register its new address until it is in
 /// contact with the leader.
 #[tokio::test(flavor = "multi_thread")]
-async fn everybody_moves_and_the_last_one_finds_the_others() {
+async fn all_nodes_change_address_and_the_last_one_finds_the_others() {
     let mut world = World::new(3, 3);
     for node in world.found().await {
         node.stop().await;

@@ -82,7 +82,7 @@ async fn a_partition_moves_grows_and_shrinks_with_all_it_holds() {
         eventually("only their disks hold it", kept).await;
     }
     let ids: Vec<ReplicaId> = placed(brokers[0], partition).replicas;
-    assert!(ids.iter().all(|replica| replica.revision() > 1), "who came back is another replica: {ids:?}");
+    assert!(ids.iter().all(|replica| replica.revision() > 1), "a returned node has a new replica: {ids:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -125,7 +125,7 @@ async fn a_change_waits_for_a_dead_node_and_can_be_cancelled_or_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_next_leader_goes_on_and_a_deleted_topic_ends_it() {
+async fn the_next_leader_continues_a_move_and_deleting_the_topic_ends_a_move() {
     let mut world = World::new(4, 3);
     let mut nodes = grown(&mut world, 1).await;
     let all = brokers(&nodes);

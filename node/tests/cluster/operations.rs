@@ -151,7 +151,7 @@ async fn a_node_is_emptied_if_its_replicas_have_another_place() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_dies_while_it_is_filled_is_replaced_and_a_paused_move_waits() {
+async fn a_target_node_that_dies_is_replaced_and_a_paused_move_waits() {
     let world = World::new(5, 3);
     let mut nodes = Vec::new();
     for id in 1..=5 {
@@ -251,7 +251,7 @@ async fn a_decommissioned_node_is_removed_when_it_is_dead_and_only_an_empty_fold
     eventually("the controller's group has, too", || !member(&rooms)).await;
 
     let mut returned = world.start(4).await;
-    let error = tokio::time::timeout(Duration::from_secs(20), returned.failed()).await.expect("it ends");
+    let error = tokio::time::timeout(Duration::from_secs(20), returned.failed()).await.expect("the node ends");
     assert!(error.to_string().starts_with("node 4 was removed from the cluster"), "{error}");
     returned.kill().await;
     assert!(gone(&rooms));

@@ -46,7 +46,7 @@ async fn one_old_message_is_kept_without_the_log_behind_it() {
     assert!(offsets.iter().zip(&texts).all(|(offset, text)| offset.to_string() == **text), "{offsets:?} {texts:?}");
     assert_eq!((offsets[0], offsets[1]), (0, 200), "{offsets:?}");
     assert_eq!(offsets.last(), Some(&(MESSAGES - 1)));
-    assert!(offsets.len() < 150, "what is settled and too old is gone: {}", offsets.len());
+    assert!(offsets.len() < 150, "old settled messages are gone: {}", offsets.len());
     let state = raft.partition(|machine| *machine.cursor(0).unwrap().state()).unwrap();
     assert_eq!((state.floor, state.next), (0, MESSAGES));
     node.stop().await;

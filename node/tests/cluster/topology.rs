@@ -30,7 +30,7 @@ fn route(rooms: &Rooms, exchange: &str, key: &str) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_one_node_declares_all_route_by() {
+async fn a_topology_declared_on_one_node_routes_on_all_nodes() {
     let world = World::new(3, 3);
     let nodes = world.found().await;
     let brokers: Vec<&Rooms> = nodes.iter().map(node::Node::rooms).collect();
@@ -70,7 +70,7 @@ async fn a_queue_of_an_older_incarnation_is_not_the_present_one() {
     rooms.queues.delete_this_queue(&first).await.unwrap();
     assert_eq!(rooms.queues.queue(DEFAULT_VHOST, "q"), Some(second));
     rooms.queues.delete_this_queue(&log).await.unwrap();
-    assert!(rooms.image().topic("log").is_some(), "it was there before the queue");
+    assert!(rooms.image().topic("log").is_some(), "the topic was there before the queue");
     let named = declare(rooms, "", exclusive(rooms)).await;
     assert!(named.name.starts_with("amq.gen-"), "{named:?}");
     node.stop().await;

@@ -174,7 +174,7 @@ pub async fn append(nodes: &[&Rooms], partition: PartitionRef, value: &str) -> A
                 Err(error) => panic!("{error}"),
             }
         }
-        assert!(Instant::now() < until, "nobody takes an append");
+        assert!(Instant::now() < until, "no node takes an append");
         sleep(Duration::from_millis(20)).await;
     }
 }
@@ -194,7 +194,7 @@ pub async fn read_all(nodes: &[&Rooms], partition: PartitionRef) -> Vec<(i64, St
                 Err(error) => refusals.push((rooms.node_id(), error)),
             }
         }
-        assert!(Instant::now() < until, "nobody answers a read: {:?}", &refusals[refusals.len() - nodes.len()..]);
+        assert!(Instant::now() < until, "no node answers a read: {:?}", &refusals[refusals.len() - nodes.len()..]);
         sleep(Duration::from_millis(20)).await;
     }
 }

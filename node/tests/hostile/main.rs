@@ -169,7 +169,7 @@ async fn promised_bytes_that_never_come_cost_nothing() {
 
 /// Two such requests use up the memory budget for large requests, and would block all others while they wait.
 #[tokio::test]
-async fn who_promises_much_and_sends_nothing_is_soon_gone() {
+async fn a_client_that_announces_a_large_frame_and_stalls_is_soon_disconnected() {
     let _turn = turn().await;
     let node = start().await;
     let (mut client, since) = (node.client().await, Instant::now());
@@ -210,7 +210,7 @@ async fn random_frames() {
 
 /// An accepted batch stays in memory for tail readers, but must not keep its whole request frame allocated.
 #[tokio::test]
-async fn a_little_that_is_taken_lets_go_of_much_that_is_refused() {
+async fn a_small_accepted_batch_does_not_keep_a_large_refused_one_in_memory() {
     let _turn = turn().await;
     let node = start().await;
     node.topic("t", 1).await;

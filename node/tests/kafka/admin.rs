@@ -48,7 +48,7 @@ async fn only_validated_is_not_created() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_created_is_named_and_the_rest_is_made() {
+async fn invalid_topics_get_their_error_codes_and_valid_ones_are_created() {
     let node = start().await;
     node.topic("first", 1).await;
     let mut client = node.client().await;
@@ -221,7 +221,7 @@ async fn a_config_has_its_effect_until_it_is_deleted() {
 }
 
 #[tokio::test]
-async fn log_append_time_is_stamped_and_told() {
+async fn log_append_time_is_stamped_and_returned() {
     let node = start().await;
     node.topic("t", 1).await;
     let mut client = node.client().await;

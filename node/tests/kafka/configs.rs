@@ -10,7 +10,7 @@ const CLIENT_METRICS: i8 = 16;
 const GROUP: i8 = 32;
 
 #[tokio::test]
-async fn what_is_set_reads_back_with_its_source() {
+async fn a_config_reads_back_with_its_value_and_source() {
     let node = start().await;
     node.topic("t", 1).await;
     let mut client = node.client().await;
@@ -34,7 +34,7 @@ async fn what_is_set_reads_back_with_its_source() {
 }
 
 #[tokio::test]
-async fn what_is_unsafe_to_ignore_is_refused_with_advice() {
+async fn a_config_that_is_unsafe_to_ignore_is_refused_with_advice() {
     let node = start().await;
     node.topic("t", 1).await;
     let mut client = node.client().await;
@@ -55,7 +55,7 @@ async fn what_is_unsafe_to_ignore_is_refused_with_advice() {
 }
 
 #[tokio::test]
-async fn a_client_may_set_any_broker_name_but_an_operator_hears_of_typos() {
+async fn a_client_may_set_any_broker_key_but_an_operators_typo_is_refused() {
     let node = start().await;
     let mut client = node.client().await;
     for key in ["plugin.token", "ssl.key.password", "listener.name.outer.plain.sasl.jaas.config"] {

@@ -178,7 +178,7 @@ async fn a_partition_is_let_go_before_another_gets_it() {
     let answer = client.call(1, &lagging).await;
     assert_eq!(answer.error_code, 0);
     second.round(&mut client).await;
-    assert!(second.has.is_empty(), "it said that it has them still");
+    assert!(second.has.is_empty(), "the first member still reports the partitions");
     let answer = client.call(1, &first.beats(true)).await;
     first.hears(&answer);
     second.round(&mut client).await;
@@ -384,7 +384,7 @@ async fn a_cluster_whose_group_version_is_zero_has_classic_groups_only() {
     };
     let finals: Vec<Str> =
         client.call(4, &told).await.finalized_features.into_iter().map(|feature| feature.name).collect();
-    assert_eq!(finals, ["metadata.version", "storage.version"].map(Str::from_static), "what is off is not final");
+    assert_eq!(finals, ["metadata.version", "storage.version"].map(Str::from_static), "a feature at 0 is not final");
     let lowest = |versions: ApiVersionsResponse| versions.supported_features[0].min_version;
     assert_eq!((lowest(client.call(3, &told).await), lowest(client.call(4, &told).await)), (1, 0), "KIP-1022");
 

@@ -73,7 +73,7 @@ async fn leadership_returns_to_the_preferred_replica_from_wherever_it_was_moved(
         move_to(&nodes[asked], partition, other).await;
         assert_eq!(leader(&nodes[asked]).await, i32::try_from(other).unwrap());
         let appended = nodes[other as usize - 1].client().await.call(9, &produce(TOPIC, 0, batch(&["a"]))).await;
-        assert_eq!(produced(&appended).error_code, 0, "who was given the leadership serves");
+        assert_eq!(produced(&appended).error_code, 0, "the new leader serves");
         let mut client = nodes[asked].client().await;
         until("the preferred leader", || async {
             let told = codes(&nodes[asked].client().await.call(2, &elect(0, Some(&[0]))).await);
@@ -84,7 +84,7 @@ async fn leadership_returns_to_the_preferred_replica_from_wherever_it_was_moved(
         assert_eq!(leader(&nodes[asked]).await, 2);
         assert_eq!(codes(&client.call(1, &elect(0, Some(&[0, 7]))).await), [(0, 84), (7, 3)]);
         assert_eq!(codes(&client.call(0, &elect(0, None)).await), [], "nothing to do is not told of all partitions");
-        assert_eq!(codes(&client.call(2, &elect(1, Some(&[0]))).await), [(0, 84)], "it has a leader");
+        assert_eq!(codes(&client.call(2, &elect(1, Some(&[0]))).await), [(0, 84)], "the partition has a leader");
         assert_eq!(codes(&client.call(2, &elect(9, Some(&[0]))).await), [(0, 42)]);
     }
     move_to(&nodes[0], partition, 3).await;
@@ -99,7 +99,7 @@ async fn leadership_returns_to_the_preferred_replica_from_wherever_it_was_moved(
 }
 
 #[tokio::test]
-async fn every_node_tells_the_same_quorum_of_the_controller() {
+async fn every_node_describes_the_same_controller_quorum() {
     let nodes = start_three().await;
     let asked = |name| {
         let partitions = vec![PartitionData::default(), PartitionData { partition_index: 1, ..Default::default() }];
@@ -129,7 +129,7 @@ async fn every_node_tells_the_same_quorum_of_the_controller() {
 }
 
 #[tokio::test]
-async fn producers_are_told_with_their_last_sequence() {
+async fn producers_are_described_with_their_last_sequence() {
     let node = start().await;
     node.topic(TOPIC, 1).await;
     let mut client = node.client().await;

@@ -89,7 +89,7 @@ async fn limits_leave_at_least_one_batch() {
 
 /// The client's `min_bytes` equals its byte limit, and whole batches never add up to exactly that size.
 #[tokio::test]
-async fn who_lags_waits_for_nothing() {
+async fn a_lagging_consumer_is_answered_at_once() {
     let (_node, mut client, _) = filled().await;
     let mut request = FetchRequest { max_wait_ms: 60_000, min_bytes: 180, ..fetch(0) };
     request.topics[0].partitions[0].partition_max_bytes = 180;
@@ -141,7 +141,7 @@ async fn many_readers_of_a_batch_larger_than_their_part_take_turns() {
 
 /// Requests pipelined behind a waiting fetch are held until the fetch completes.
 #[tokio::test]
-async fn who_is_not_answered_leaves_room_for_others() {
+async fn a_connection_with_a_waiting_fetch_leaves_request_memory_for_others() {
     let node = start_with(|config| {
         (config.limits.request_memory_bytes, config.limits.request_bytes_max) = (2 << 20, 1 << 20);
     })

@@ -258,7 +258,7 @@ async fn every_version_deletes_groups_without_members() {
 }
 
 #[tokio::test]
-async fn offsets_are_deleted_unless_somebody_subscribes() {
+async fn offsets_are_deleted_unless_a_member_subscribes_to_their_topic() {
     let (node, id) = ready().await;
     let mut client = node.client().await;
     let topic = |name: &'static str| OffsetDeleteRequestTopic {
@@ -328,7 +328,7 @@ async fn a_second_member_rebalances_and_zombies_are_fenced() {
     let stale = commits(&mut second, 9, &commit(Some(&old), 9, 99, id)).await;
     assert_eq!(stale, ErrorCode::IllegalGeneration.code());
     let early = commits(&mut second, 9, &commit(Some(&other), 9, 99, id)).await;
-    assert_eq!(early, ErrorCode::RebalanceInProgress.code(), "it does not know what it reads yet");
+    assert_eq!(early, ErrorCode::RebalanceInProgress.code(), "the member has no assignment yet");
     second.send(5, &sync(&other, 5, &[])).await;
     let synced = first.call(5, &sync(&again, 5, &[&old.member_id, &other.member_id])).await;
     let (_, theirs) = second.receive::<wire::kafka::messages::SyncGroupResponse>(5).await;
@@ -342,7 +342,7 @@ async fn a_second_member_rebalances_and_zombies_are_fenced() {
 
 /// librdkafka generates its own member id, and clients that assign partitions manually also send `group.instance.id`.
 #[tokio::test]
-async fn who_assigns_itself_commits_whatever_ids_it_has() {
+async fn a_consumer_with_manual_assignment_commits_with_any_member_id() {
     let (node, id) = ready().await;
     let mut client = node.client().await;
     for offset in [1, 2] {
@@ -357,7 +357,7 @@ async fn who_assigns_itself_commits_whatever_ids_it_has() {
 }
 
 #[tokio::test]
-async fn who_is_silent_is_expired_and_who_waits_is_not() {
+async fn a_silent_member_expires_and_a_member_waiting_to_join_does_not() {
     let (node, _) = ready().await;
     set_cluster_config(&mut node.client().await, &[("group.min.session.timeout.ms", "100")]).await;
     let (mut first, mut second) = (node.client().await, node.client().await);

@@ -24,7 +24,7 @@ async fn the_node_names_itself_as_the_client_sees_it() {
 }
 
 #[tokio::test]
-async fn all_or_none_depends_on_the_version() {
+async fn an_empty_topic_list_means_all_topics_in_version_0_only() {
     let node = start().await;
     node.topic("t", 1).await;
     let mut client = node.client().await;
@@ -103,7 +103,7 @@ async fn a_topic_is_found_by_id() {
 }
 
 #[tokio::test]
-async fn operations_are_told_when_asked_for() {
+async fn authorized_operations_are_returned_when_asked_for() {
     let node = start().await;
     node.topic("t", 1).await;
     let mut client = node.client().await;
@@ -158,7 +158,7 @@ async fn the_cluster_is_described() {
 }
 
 #[tokio::test]
-async fn a_node_that_stops_answers_who_was_not_answered_yet() {
+async fn a_stopping_node_answers_the_first_request_of_a_new_client() {
     let node = start().await;
     let (mut known, mut new, mut silent) = (node.client().await, node.client().await, node.client().await);
     known.call(4, &ask_for("t", false)).await;
@@ -174,5 +174,5 @@ async fn a_node_that_stops_answers_who_was_not_answered_yet() {
     }
     let reset = silent.end().await.map_err(|error| error.kind());
     assert_eq!(reset, Err(std::io::ErrorKind::ConnectionReset), "an end in good order could be a refusal");
-    stopping.await.expect("it stops");
+    stopping.await.expect("the node stops");
 }

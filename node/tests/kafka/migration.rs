@@ -133,7 +133,7 @@ async fn the_policy_of_the_node_is_honoured() {
     set_cluster_config(&mut client, &[(policy, "upgrade")]).await;
     assert_eq!(client.call(1, &beat(0)).await.error_code, 0);
     assert_eq!(client.call(1, &beat(-1)).await.error_code, 0);
-    assert_eq!(kind(&mut client).await, "consumer", "it may not go back");
+    assert_eq!(kind(&mut client).await, "consumer", "the group may not go back");
     set_cluster_config(&mut client, &[(policy, "disabled")]).await;
     let other = JoinGroupRequest { group_instance_id: Some(Str::from_static("j")), ..join(&Str::default()) };
     assert_eq!(client.call(9, &other).await.error_code, ErrorCode::InconsistentGroupProtocol.code());
@@ -142,7 +142,7 @@ async fn the_policy_of_the_node_is_honoured() {
 }
 
 #[tokio::test]
-async fn who_does_not_fetch_its_assignment_in_time_is_no_member_any_more() {
+async fn a_member_that_does_not_fetch_its_assignment_in_time_is_expelled() {
     const TIMEOUT_MS: i32 = 800;
     let (_node, mut client) = ready().await;
     let join = |member: &Str| JoinGroupRequest { rebalance_timeout_ms: TIMEOUT_MS, ..join(member) };
@@ -154,7 +154,7 @@ async fn who_does_not_fetch_its_assignment_in_time_is_no_member_any_more() {
     let pause = std::time::Duration::from_millis(100);
     for _ in 0..2 * TIMEOUT_MS / 100 {
         tokio::time::sleep(pause).await;
-        assert_eq!(heartbeat(&mut client, &fetches).await, 0, "it has fetched it");
+        assert_eq!(heartbeat(&mut client, &fetches).await, 0, "the member has fetched its assignment");
     }
     let begun = tokio::time::Instant::now();
     let idle = client.call(9, &join(&joined.member_id)).await;
@@ -164,6 +164,6 @@ async fn who_does_not_fetch_its_assignment_in_time_is_no_member_any_more() {
             tokio::time::sleep(pause).await;
         }
     };
-    tokio::time::timeout(std::time::Duration::from_secs(20), expired).await.expect("it is expired though it beats");
+    tokio::time::timeout(std::time::Duration::from_secs(20), expired).await.expect("the beating member expires");
     assert!(begun.elapsed().as_millis() >= TIMEOUT_MS as u128, "{:?}", begun.elapsed());
 }

@@ -83,7 +83,7 @@ impl Consumer {
                 other => panic!("{other:?}"),
             }
         }
-        self.heard.pop_front().expect("it was heard")
+        self.heard.pop_front().expect("a delivery has arrived")
     }
 
     pub async fn take(&mut self, count: usize) -> Vec<Delivered> {
@@ -185,7 +185,7 @@ async fn a_new_leader_lets_consumers_keep_what_they_hold() {
     let queue = declare(nodes[0].rooms(), "work", Arguments::default()).await;
     let (leader, other) = leader_and_other(&nodes, &queue).await;
     let (leader, other) = (leader.id, other.id);
-    let place = |nodes: &[Node], id| nodes.iter().position(|node| node.id == id).expect("it is there");
+    let place = |nodes: &[Node], id| nodes.iter().position(|node| node.id == id).expect("the node is there");
     let gateway = place(&nodes, other);
     let gateway = nodes.remove(gateway);
     publish(gateway.rooms(), &queue, numbers(0..30)).await;
@@ -350,7 +350,7 @@ async fn queues_end_by_their_own_rules() {
 
 /// A publish to an exchange is reported as lost only if a queue that still exists did not get the message.
 #[tokio::test]
-async fn who_publishes_while_a_queue_is_deleted_hears_just_that() {
+async fn a_publish_during_the_deletion_of_its_queue_fails_with_not_found() {
     let nodes = start_three().await;
     let rooms = nodes[0].rooms();
     for name in numbers(0..10) {
@@ -393,7 +393,7 @@ async fn any_node_tells_how_a_queue_stands() {
     assert_eq!((standing.traffic.delivered, standing.traffic.redelivered), (5, 0));
     sleep(Duration::from_millis(50)).await;
     let all = rooms.queues.queue_standings().await;
-    let oldest = all[&queue.partition_group].counts.oldest_unacked_ms.expect("it holds four");
+    let oldest = all[&queue.partition_group].counts.oldest_unacked_ms.expect("the consumer holds four");
     assert!((50..15_000).contains(&oldest), "{oldest} ms");
 
     until("a rate", || async {
@@ -407,5 +407,5 @@ async fn any_node_tells_how_a_queue_stands() {
     let leader = leader.id;
     nodes.retain(|node| node.id != leader);
     let after = until("another leader", || async { rooms.queues.queue_standing(&queue).await }).await;
-    assert_eq!((after.counts.ready, after.dead), (before.counts.ready, before.dead), "what is replicated stays");
+    assert_eq!((after.counts.ready, after.dead), (before.counts.ready, before.dead), "replicated counts stay");
 }

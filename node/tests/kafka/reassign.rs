@@ -60,7 +60,7 @@ async fn replicas_go_and_come_back_as_kafkas_tools_ask() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_is_refused_in_kafkas_words() {
+async fn an_invalid_reassignment_is_refused_with_kafkas_error_code() {
     let nodes = start_three().await;
     nodes[0].topic("t", 2).await;
     let mut client = nodes[0].client().await;

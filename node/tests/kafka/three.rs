@@ -49,7 +49,7 @@ async fn the_wrong_node_names_the_leader_and_its_address() {
 }
 
 #[tokio::test]
-async fn a_fetch_from_the_wrong_node_does_too() {
+async fn a_fetch_from_the_wrong_node_names_the_leader() {
     let nodes = start_three().await;
     let id = nodes[0].topic("t", 1).await;
     let (leader_id, leader, other) = leader_and_other(&nodes).await;
@@ -103,7 +103,7 @@ async fn leaders(client: &mut Client, topic: &str) -> Vec<i32> {
 }
 
 #[tokio::test]
-async fn whoever_made_a_topic_finds_its_leaders_at_once() {
+async fn the_client_that_created_a_topic_finds_its_leaders_at_once() {
     // A busy machine must not make a node look dead for a moment, or the node would lose its leaderships.
     let nodes = start_three_with(|config| config.raft.node_dead_after = Duration::from_secs(10)).await;
     nodes[0].topic("first", 1).await;

@@ -115,7 +115,7 @@ fn commands() {
 }
 
 #[test]
-fn what_places_replicas() {
+fn commands_that_place_replicas() {
     check("1/controller-placing", |golden| {
         variants!(golden, Placing {
             CreateTopics: Placing::CreateTopics(create_topics());

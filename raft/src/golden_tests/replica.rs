@@ -73,7 +73,7 @@ async fn marks_of_a_log() {
 }
 
 #[tokio::test]
-async fn what_is_applied() {
+async fn the_applied_state() {
     let engine = SimDisk::new(1).open();
     let (writer, reader) = stores(engine.clone());
     let mut machine = StateMachine::open(GROUP, Kind::Partition, writer.clone(), reader, None).unwrap();

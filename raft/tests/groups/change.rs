@@ -84,7 +84,7 @@ async fn three_grow_to_five_and_shrink_to_the_three_that_came_last() {
 
 /// All three replicas move. After the `nth` step the leader loses power, and is back a little later.
 #[tokio::test(start_paused = true)]
-async fn whoever_leads_next_goes_on_where_the_leader_died() {
+async fn the_next_leader_continues_a_change_when_the_leader_dies() {
     for nth in 0..8 {
         let mut cluster = Cluster::new(6, 3, Kind::Partition).await;
         write(&cluster.group(cluster.leader().await), "before").await.unwrap();
@@ -133,7 +133,7 @@ async fn another_goal_half_way_undoes_what_was_done() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nobody_votes_before_it_has_the_bytes() {
+async fn a_learner_becomes_a_voter_only_after_catching_up() {
     let mut cluster = Cluster::new(4, 3, Kind::Partition).await;
     let leader = cluster.leader().await;
     let large = "x".repeat(300_000);
@@ -212,7 +212,7 @@ async fn data_of_an_earlier_replica_is_never_a_later_ones() {
 
 /// A learner does not count as caught up merely because it has answered the new leader.
 #[tokio::test(start_paused = true)]
-async fn a_new_leader_lets_nobody_vote_who_lacks_most_of_the_log() {
+async fn a_new_leader_does_not_promote_a_learner_that_lacks_most_of_the_log() {
     let options = raft::Options { catch_up_bytes_per_second: 100_000, ..raft::Options::default() };
     let cluster = Cluster::with_options(4, 3, Kind::Partition, options).await;
     let first = cluster.group(cluster.leader().await);

@@ -88,7 +88,7 @@ async fn a_controller_recovers_from_snapshot_and_log_and_serves_late_replicas() 
     leader.caught_up(replica(4), Duration::from_secs(10)).await.unwrap();
     leader.change_voters((1..=4).map(replica).collect()).await.unwrap();
     assert_eq!(same_image(&cluster).await, 10_700);
-    assert!(cluster.group(4).metrics().snapshot.is_some(), "it came by snapshot");
+    assert!(cluster.group(4).metrics().snapshot.is_some(), "the replica got a snapshot");
 
     for node in 1..=4 {
         cluster.crash(node, 0).await;

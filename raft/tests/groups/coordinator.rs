@@ -83,7 +83,7 @@ async fn a_late_replica_gets_a_snapshot() {
     leader.caught_up(replica(4), Duration::from_secs(10)).await.unwrap();
     let members = same(&cluster).await.group("g").and_then(|group| group.classic()).map(|group| group.members.len());
     assert_eq!(members, Some(40));
-    assert!(cluster.group(4).metrics().snapshot.is_some(), "it came by snapshot");
+    assert!(cluster.group(4).metrics().snapshot.is_some(), "the replica got a snapshot");
 }
 
 /// One commit each, of a group whose id is as long as Kafka's strings may be.

@@ -185,7 +185,7 @@ async fn one_old_message_that_nobody_settles_does_not_keep_the_disk() {
     let returned = cluster.restart(late).await;
     cluster.converge().await;
     assert_eq!(cursor(&returned), cursor(&group));
-    assert_eq!(moved(&cluster.disks[&late], &returned).await, [0, 17], "it has the message from the move");
+    assert_eq!(moved(&cluster.disks[&late], &returned).await, [0, 17], "the replica has the message from the move");
     settle(&group, Verdict::Accept, &[(0, 1), (17, 18)]).await;
     let start = group.expired(&rules, 1).unwrap();
     assert_eq!(propose(&group, Payload::log_start(1, start)).await, Reply::LogStart(start));
@@ -220,7 +220,7 @@ async fn a_message_that_fails_for_ever_does_not_fill_the_disk() {
 }
 
 #[test]
-fn what_a_cursor_remembers_is_encoded_half_as_large_again_at_most() {
+fn an_encoded_cursor_is_at_most_one_and_a_half_times_its_counted_size() {
     let at = At { index: 1, term: 1, leader_ts: 0 };
     let next = 1 << 40;
     let late = i64::MAX / 2;

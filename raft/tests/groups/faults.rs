@@ -155,7 +155,7 @@ async fn a_replica_with_other_bytes_stops_for_good_instead_of_serving_them() {
     let stopped = status.borrow().stopped.clone().unwrap();
     assert!(stopped.contains("quarantined: its log differs from its leader's"), "{stopped}");
     assert!(bad.quarantined().is_some() && !bad.status_now().leads());
-    assert!(leader.metrics().matched[&replica(3)] < leader.metrics().last, "it acknowledges nothing");
+    assert!(leader.metrics().matched[&replica(3)] < leader.metrics().last, "the bad replica acknowledges nothing");
     assert!(cluster.group(2).status_now().stopped.is_none());
 
     cluster.crash(3, 0).await;
@@ -192,7 +192,7 @@ async fn a_follower_that_lost_acknowledged_entries_gets_them_again() {
 
 /// openraft stops before its state machine does, so a write may still be in progress.
 #[tokio::test(start_paused = true)]
-async fn who_is_destroyed_writes_nothing_more() {
+async fn a_destroyed_replica_writes_nothing_more() {
     let mut cluster = Cluster::new(3, 3, Kind::Partition).await;
     write(&cluster.group(cluster.leader().await), "one").await.unwrap();
     cluster.crash(3, 0).await;

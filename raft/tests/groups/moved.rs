@@ -39,7 +39,7 @@ fn places(group: &Group) -> Vec<(i64, i64)> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_moved_frees_the_log_below_and_a_replica_that_was_down_follows() {
+async fn moved_records_free_the_log_below_and_a_replica_that_was_down_follows() {
     let mut cluster = Cluster::new(3, 3, Kind::Partition).await;
     for node in 1..=3 {
         cluster.group(node).set_segment(SEGMENT);

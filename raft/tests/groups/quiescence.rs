@@ -26,7 +26,7 @@ async fn wake_and_write(cluster: &Cluster, node: u32, text: &str) -> Result<u64,
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_sleeps_says_nothing_and_leads_on() {
+async fn a_sleeping_leader_sends_nothing_and_stays_leader() {
     let (cluster, leader) = sleeping().await;
     let term = cluster.group(leader).status_now().term;
     let before = cluster.net.lock().unwrap().bytes;
@@ -52,7 +52,7 @@ async fn a_write_wakes_and_a_linearizable_read_does_not() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nobody_sleeps_on_an_entry_that_is_missing_somewhere() {
+async fn a_leader_does_not_sleep_on_an_unreplicated_entry() {
     let cluster = Cluster::new(3, 3, Kind::Partition).await;
     let leader = cluster.leader().await;
     let one = 1 + leader % 3;

@@ -45,7 +45,7 @@ async fn a_new_group_has_its_first_founder_as_leader_at_once() {
 
 /// Clients arrive as soon as a leader is known, before a quorum has answered it.
 #[tokio::test(start_paused = true)]
-async fn who_was_just_elected_takes_entries() {
+async fn a_newly_elected_leader_accepts_entries() {
     let cluster = Cluster::new(3, 3, Kind::Partition).await;
     let leader = cluster.group(1);
     leader.status().wait_for(raft::Status::leads).await.unwrap();
@@ -66,7 +66,7 @@ async fn a_quorum_that_answers_late_is_waited_for() {
     assert!(asked.await.unwrap().is_ok());
     cluster.isolate(leader);
     let refused = cluster.group(leader).linearize().await;
-    assert_eq!(refused, Err(ProposeError::NotLeader { leader: None }), "who is gone for good is not");
+    assert_eq!(refused, Err(ProposeError::NotLeader { leader: None }), "a lost quorum is not waited for");
 }
 
 #[tokio::test(start_paused = true)]
@@ -255,7 +255,7 @@ async fn a_failed_sync_stops_the_group_and_acknowledges_nothing() {
     let id = group.id();
     assert!(groups.close(id).await.is_err());
     let again = groups.open(id, Kind::Partition, replica(leader), None).await;
-    assert!(matches!(again, Err(raft::Error::Stopped { .. })), "it holds entries that are not on disk");
+    assert!(matches!(again, Err(raft::Error::Stopped { .. })), "the group holds entries that are not on disk");
 }
 
 async fn stop_all(cluster: &mut Cluster) {
@@ -315,7 +315,7 @@ async fn a_leader_that_goes_on_knows_the_end_when_it_has_applied_all_that_it_had
 
 /// The stored vote still names the node as leader, but its disk has lost entries that the followers acknowledged.
 #[tokio::test(start_paused = true)]
-async fn who_crashed_and_then_stops_in_order_before_an_election_does_not_go_on() {
+async fn a_leader_that_crashed_does_not_resume_after_a_later_clean_stop() {
     let mut cluster = Cluster::new(3, 3, Kind::Partition).await;
     let leader = cluster.leader().await;
     write(&cluster.group(leader), "one").await.unwrap();
@@ -351,7 +351,7 @@ async fn a_leader_that_stopped_in_order_and_stays_away_is_replaced() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_goes_on_serves_nobody_before_a_quorum_answers() {
+async fn a_resumed_leader_does_not_serve_before_a_quorum_answers() {
     let mut cluster = Cluster::new(3, 3, Kind::Partition).await;
     let leader = cluster.leader().await;
     write(&cluster.group(leader), "one").await.unwrap();
@@ -366,7 +366,7 @@ async fn a_leader_that_goes_on_serves_nobody_before_a_quorum_answers() {
         let status = old.status_now();
         assert!(!status.leads() && !old.knows_end(), "{status:?}");
     }
-    assert!(old.status_now().is_leader, "it does not know better");
+    assert!(old.status_now().is_leader, "the old leader does not know of the new one");
     cluster.heal();
     let lost = tokio::time::timeout(Duration::from_secs(5), write(&old, "three")).await;
     assert!(!matches!(lost, Ok(Ok(_))), "{lost:?}");
@@ -386,7 +386,7 @@ async fn with_an_old_volume(nth: u32, between: u32) -> (Cluster, u32) {
     for node in 1..=3 {
         cluster.restart(node).await;
     }
-    assert_eq!(cluster.leader().await, leader, "it goes on");
+    assert_eq!(cluster.leader().await, leader, "the leader stays");
     for n in 0..between {
         write(&cluster.group(leader), &n.to_string()).await.unwrap();
     }
@@ -420,7 +420,7 @@ async fn an_old_volume_among_new_ones_costs_nothing_that_was_acknowledged() {
 
 /// The leader neither reports the log end nor accepts an entry, although the followers answer its heartbeats.
 #[tokio::test(start_paused = true)]
-async fn a_leader_with_an_old_volume_serves_nobody() {
+async fn a_leader_with_an_old_volume_does_not_serve() {
     let (mut cluster, old) = with_an_old_volume(0, 5).await;
     for node in 1..=3 {
         cluster.restart(node).await;

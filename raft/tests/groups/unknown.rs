@@ -31,10 +31,10 @@ async fn stopped_by(kind: Kind, entry: Payload) -> String {
     cluster.leader().await;
     let group = cluster.group(1);
     let outcome = group.propose(vec![entry]).await.remove(0);
-    assert!(outcome.is_err(), "nobody is told that it was applied: {outcome:?}");
+    assert!(outcome.is_err(), "the entry is not reported as applied: {outcome:?}");
     let mut status = group.status();
     let stopped = timeout(Duration::from_secs(5), status.wait_for(|status| status.stopped.is_some())).await;
-    let why = stopped.expect("it stops").unwrap().stopped.clone().unwrap();
+    let why = stopped.expect("the replica stops").unwrap().stopped.clone().unwrap();
     assert_eq!(group.quarantined(), None, "a replica in quarantine would be replaced, and its data deleted");
     let words = group.unknown_entry().expect("its owner is told not to open it again");
     assert!(why.contains(&words), "{why}");
@@ -49,7 +49,7 @@ async fn stopped_by(kind: Kind, entry: Payload) -> String {
         Ok(again) => {
             let mut status = again.status();
             let stopped = timeout(Duration::from_secs(5), status.wait_for(|status| status.stopped.is_some())).await;
-            drop(stopped.expect("it stops again"));
+            drop(stopped.expect("the replica stops again"));
             assert_eq!(again.unknown_entry(), Some(words.clone()));
         }
     }
@@ -100,7 +100,7 @@ async fn unknown_kinds_of_entries_stop_the_replica() {
 
 /// Bad input from a client gets a reply, and never stops a replica.
 #[tokio::test(start_paused = true)]
-async fn what_clients_send_stops_nothing() {
+async fn invalid_client_payloads_do_not_stop_the_replica() {
     let cluster = Cluster::new(3, 3, Kind::Partition).await;
     let leader = cluster.group(cluster.leader().await);
     let junk = Payload::append(1, vec![Bytes::from_static(b"no batch")]);

@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_deleted_may_be_gone() {
+    fn a_record_below_the_log_start_may_be_gone() {
         let mut history = sample::ledger();
         history.read.found.remove(0);
         assert_eq!(check(&history).len(), 1);

@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_replaced_or_an_old_tombstone_may_be_gone() {
+    fn only_a_replaced_record_or_an_old_tombstone_may_be_gone() {
         assert!(check(&history(&[("a", Some(1), false), ("b", Some(2), true), ("a", Some(3), true)])).is_empty());
         assert_eq!(check(&history(&[("a", Some(1), true), ("a", Some(3), false)])).len(), 2);
         assert_eq!(check(&history(&[("a", Some(1), false)])).len(), 2);
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_behind_a_deletion_was_not_deleted() {
+    fn a_deletion_does_not_excuse_a_missing_record_beyond_it() {
         let mut history = history(&[("a", Some(1), false), ("b", Some(2), false)]);
         history.deleted.insert(PARTITION, Deleted { asked: 1, ..Deleted::default() });
         assert_eq!(check(&history).len(), 2);
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn who_followed_has_what_is_found() {
+    fn a_following_reader_must_end_with_the_values_in_the_log() {
         let mut history = history(&[("a", Some(1), true), ("b", Some(2), true)]);
         history.table.followed.insert((PARTITION, "a".to_owned()), (7, Some(9)));
         assert_eq!(check(&history).len(), 1);

@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_read_once_is_not_gone_at_the_next_read() {
+    fn a_commit_that_was_read_once_is_not_gone_at_the_next_read() {
         let mut sample = GroupSample::default();
         sample.join(1, "a", None, 1);
         sample.commit("a", None, 1, (1, 2), 5, Outcome::Done);

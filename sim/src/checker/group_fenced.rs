@@ -65,7 +65,7 @@ mod tests {
 
     #[test]
     fn a_commit_of_an_older_generation_is_seen() {
-        assert_eq!(violations(1, 4, Outcome::Done), 0, "nobody had been told of the next one");
+        assert_eq!(violations(1, 4, Outcome::Done), 0, "no member knew of the next generation");
         assert_eq!(violations(1, 6, Outcome::Refused), 0);
         assert_eq!(violations(1, 6, Outcome::Done), 1);
         assert_eq!(violations(2, 6, Outcome::Done), 0);

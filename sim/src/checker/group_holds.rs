@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_of_the_one_before_is_seen() {
+    fn a_commit_of_the_previous_holder_is_seen() {
         let mut sample = GroupSample::default();
         hold(&mut sample, "a", 1, 2);
         sample.commit("a", None, 1, (3, 4), 5, Outcome::Done);

@@ -65,12 +65,12 @@ mod tests {
         sample.lead("b", 2);
         assert!(check(&sample.history).is_empty());
         sample.share("b", 1, &[1]);
-        assert_eq!(check(&sample.history).len(), 2, "it is not b's, and a has it");
+        assert_eq!(check(&sample.history).len(), 2, "the partition is not b's, and a has it");
         sample.lead("b", 1);
         assert_eq!(check(&sample.history).len(), 3);
         sample.share("c", 1, &[]);
-        assert_eq!(check(&sample.history).len(), 3, "who is not named has nothing");
+        assert_eq!(check(&sample.history).len(), 3, "a member that is not named has nothing");
         sample.share("c", 3, &[]);
-        assert_eq!(check(&sample.history).len(), 4, "nobody has assigned");
+        assert_eq!(check(&sample.history).len(), 4, "no leader has assigned");
     }
 }

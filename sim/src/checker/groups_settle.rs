@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn who_does_not_come_to_rest_is_seen() {
+    fn a_group_that_does_not_settle_is_seen() {
         let all: Vec<i32> = (0..JOBS.partitions).collect();
         assert_eq!(violations(HEAL, &all, Some(WORKLOAD_END)), 0);
         assert_eq!(violations(HEAL + 2 * REST, &all, None), 2, "never settled, and late");

@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_majority_survives_is_no_stall() {
+    fn a_stall_without_a_surviving_majority_is_excused() {
         let two = [(at(9), Fault::PowerLoss { node: 2 }), (at(11), Fault::Pause { node: 1 })];
         assert!(check(&two, &history(9)).is_empty());
         let isolated = [(at(9), Fault::Cut { from: 1, to: 2 }), (at(9), Fault::Cut { from: 1, to: 3 })];

@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn what_hangs_or_fails_in_a_healthy_cluster_is_seen() {
+    fn an_operation_that_hangs_or_fails_in_a_healthy_cluster_is_seen() {
         let (sick, healed) = (Duration::from_secs(9), HEAL + GRACE);
         let (short, long) = (Duration::from_millis(900), Duration::from_millis(2_000));
         assert_eq!(violations(sick, Some((long, Kind::Info))), 0);

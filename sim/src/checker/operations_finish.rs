@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_end_is_seen_once() {
+    fn an_operation_that_does_not_end_is_seen_once() {
         let mut checker = OperationsFinish::default();
         for state in [OperationState::Running, OperationState::Paused] {
             assert_eq!(look(&mut checker, HEAL, 7, state).0, 0);
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn what_ended_and_changes_is_seen() {
+    fn an_operation_that_changes_after_its_end_is_seen() {
         let mut checker = OperationsFinish::default();
         let first = look(&mut checker, Duration::from_secs(1), 7, OperationState::Running);
         assert_eq!(first, (0, vec![News::Begun]));

@@ -40,11 +40,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_sleeps_on_without_a_leader_is_seen() {
+    fn a_replica_that_sleeps_on_without_a_leader_is_seen() {
         let mut checker = OrphansWake::default();
         let mut look = |second, gone| checker.look(Duration::from_secs(second), 2, GroupId(1), gone).is_some();
         assert!(!look(1, Some(1)) && !look(3, Some(1)) && look(4, Some(1)));
-        assert!(!look(5, None) && !look(6, Some(1)), "it woke, or its leader is back");
+        assert!(!look(5, None) && !look(6, Some(1)), "the replica woke, or its leader is back");
         assert!(!look(9 - 1, Some(3)), "another leader");
         assert!(!look(10, Some(3)) && look(11, Some(3)));
     }

@@ -40,7 +40,7 @@ mod tests {
     use crate::checker::sample::QueueSample;
 
     #[test]
-    fn what_vanished_and_what_is_there_twice_are_seen() {
+    fn lost_duplicated_and_invented_messages_are_seen() {
         let mut sample = QueueSample::default();
         let (kept, unknown) = (sample.publish("q", 1, Outcome::Confirmed), sample.publish("q", 2, Outcome::Unknown));
         sample.log("q", kept, None);

@@ -30,7 +30,7 @@ mod tests {
     use crate::history::queues::{Outcome, Verdict};
 
     #[test]
-    fn two_who_have_the_same_message_are_seen() {
+    fn two_consumers_that_hold_the_same_message_are_seen() {
         let mut sample = QueueSample::default();
         let number = sample.publish("plain", 1, Outcome::Confirmed);
         let (one, other) = (sample.consume("plain", 1), sample.consume("plain", 1));
@@ -38,11 +38,11 @@ mod tests {
         sample.deliver(number, other, 5, 0);
         assert_eq!(check(&sample.history).len(), 1);
         sample.settle(first, Verdict::Done, Some(7));
-        assert_eq!(check(&sample.history).len(), 1, "it had not settled it yet");
+        assert_eq!(check(&sample.history).len(), 1, "the first consumer had not settled yet");
         sample.settle(first, Verdict::Failed, Some(4));
         assert!(check(&sample.history).is_empty());
         sample.history.queues.deliveries[first].settled = None;
         sample.history.queues.consumers[one].heard = at(4);
-        assert!(check(&sample.history).is_empty(), "it may have been dead");
+        assert!(check(&sample.history).is_empty(), "the first consumer may have been dead");
     }
 }

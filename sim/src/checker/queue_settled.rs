@@ -54,6 +54,6 @@ mod tests {
         sample.history.queues.troubles.note(at(7), &Fault::Reset { one: 1, other: 2 });
         assert!(check(&sample.history).is_empty(), "the node may have forgotten");
         sample.history.queues.consumers[consumer].begun = at(8);
-        assert_eq!(check(&sample.history).len(), 1, "nobody may forget what was known");
+        assert_eq!(check(&sample.history).len(), 1, "a known acknowledgement may not be forgotten");
     }
 }

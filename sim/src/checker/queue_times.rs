@@ -68,7 +68,7 @@ mod tests {
     use crate::history::queues::Outcome;
 
     #[test]
-    fn those_who_come_too_early_are_seen() {
+    fn messages_that_come_too_early_are_seen() {
         let mut sample = QueueSample::default();
         let number = sample.publish("brief", 10, Outcome::Confirmed);
         let consumer = sample.consume(DEAD_LETTERS, 1);
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn who_fails_at_once_was_not_too_early() {
+    fn a_redelivery_after_the_death_of_a_consumer_is_not_too_early() {
         let mut sample = QueueSample::default();
         let number = sample.publish("patient", 1, Outcome::Confirmed);
         let consumer = sample.consume("patient", 1);

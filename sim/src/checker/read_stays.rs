@@ -30,6 +30,6 @@ mod tests {
         history.read.found.remove(1);
         assert_eq!(check(&history).len(), 1);
         history.read.starts.insert(sample::place(1).partition, 2);
-        assert!(check(&history).is_empty(), "it was deleted");
+        assert!(check(&history).is_empty(), "the record was deleted");
     }
 }

@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn who_sleeps_on_another_log_for_long_is_seen() {
+    fn a_replica_that_sleeps_long_on_a_different_log_is_seen() {
         let mut checker = SleepersAgree::default();
         let mut look =
             |second, sleepers: &[Sleeper]| checker.look(Duration::from_secs(second), GroupId(1), sleepers).len();
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn who_sleeps_with_work_left_is_seen_at_once() {
+    fn a_replica_that_sleeps_with_uncommitted_entries_is_seen_at_once() {
         let mut checker = SleepersAgree::default();
         let uncommitted = Sleeper { stands: [Some(9), Some(8), Some(8)], ..sleeper(1, 1, 7, 9) };
         assert_eq!(checker.look(Duration::ZERO, GroupId(1), &[uncommitted]).len(), 1);

@@ -130,7 +130,7 @@ mod tests {
     }
 
     fn of(replicas: &mut Replicas, node: u32) -> &mut (Mark, u64) {
-        replicas.running.get_mut(&node).expect("it runs")
+        replicas.running.get_mut(&node).expect("the replica runs")
     }
 
     #[test]
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_is_not_well_is_seen() {
+    fn every_kind_of_unhealthy_replica_is_seen() {
         assert_eq!(broken(|_| {}), (0, 0));
         assert_eq!(broken(|replicas| replicas.running.retain(|node, _| *node != 1)), (1, 0));
         assert_eq!(broken(|replicas| of(replicas, 1).0.stopped = true), (1, 0));

@@ -35,7 +35,7 @@ pub async fn append(writer: &Writer, group: GroupId, entries: Vec<LogEntry>) -> 
     let (done, wait) = done();
     let taken = writer.append(group, entries, done);
     let durable = wait.await;
-    assert!(taken || durable.is_err(), "what is refused is never durable");
+    assert!(taken || durable.is_err(), "a refused append is never durable");
     durable
 }
 

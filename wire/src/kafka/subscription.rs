@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_and_what_is_owned_too() {
+    fn written_assignments_and_owned_partitions_are_read_back() {
         let written = super::assignment(&[("t", vec![0, 7]), ("u", vec![])]);
         let read = vec![("t".to_owned(), vec![0, 7]), ("u".to_owned(), vec![])];
         assert_eq!(only_partitions(written.clone()), Some(read.clone()));

@@ -71,7 +71,7 @@ fn a_full_image_refuses_what_grows_and_lets_the_rest_go_on() {
         "{refused:?}"
     );
     assert!((IMAGE_BYTES_MAX - machine.image().stored_bytes()) < 2 * ARGUMENT_BYTES_MAX, "{bound} bindings");
-    assert_eq!(apply(&mut machine, change(TopologyChange::Bind(binding(0)))), done, "it is there already");
+    assert_eq!(apply(&mut machine, change(TopologyChange::Bind(binding(0)))), done, "the binding exists already");
     let configs = [("retention.ms".to_owned(), "1".repeat(ARGUMENT_BYTES_MAX))].into();
     let alter = AlterConfigs { changes: vec![(ConfigResource::Cluster, configs)], validate_only: false };
     let refused = apply(&mut machine, Command::AlterConfigs(alter));

@@ -106,7 +106,7 @@ fn a_node_is_drained_or_leaves_until_it_is_restored() {
     let id = world.start(2, drain).unwrap();
     assert_eq!(world.0.image().duty(NodeId(2)), Some(Duty::Drained));
     world.steer(id, OperationState::Finished).unwrap();
-    assert_eq!(world.0.image().duty(NodeId(2)), Some(Duty::Drained), "it stays so");
+    assert_eq!(world.0.image().duty(NodeId(2)), Some(Duty::Drained), "the node stays drained");
     let id = world.start(3, leave).unwrap();
     assert_eq!(world.0.image().duty(NodeId(2)), Some(Duty::Leaving));
     assert!(world.start(4, drain).unwrap_err().contains("includes"));
@@ -115,7 +115,7 @@ fn a_node_is_drained_or_leaves_until_it_is_restored() {
 }
 
 #[test]
-fn somebody_is_left_to_lead() {
+fn draining_the_last_node_that_can_lead_a_partition_is_refused() {
     let mut world = World::new();
     let placed = world.0.image().topic("t").unwrap().partitions[0].nodes();
     world.start(1, OperationKind::Drain(placed[0])).unwrap();
@@ -126,7 +126,7 @@ fn somebody_is_left_to_lead() {
 }
 
 #[test]
-fn who_leaves_gets_no_replica_while_others_suffice() {
+fn a_leaving_node_gets_no_replica_while_other_nodes_suffice() {
     let mut world = World::new();
     world.start(1, OperationKind::Decommission(NodeId(3))).unwrap();
     let topic = NewTopic { partitions: 4, replication: 2, ..NewTopic::named("u", TopicId([2; 16])) };
@@ -136,7 +136,7 @@ fn who_leaves_gets_no_replica_while_others_suffice() {
 }
 
 #[test]
-fn what_has_ended_is_forgotten_in_time_and_a_snapshot_keeps_the_rest() {
+fn old_finished_operations_are_forgotten_and_a_snapshot_keeps_the_rest() {
     let mut world = World::new();
     let count = limits::OPERATIONS_KEPT as u64 + 9;
     for token in 1..=count {

@@ -26,7 +26,7 @@ fn change(machine: &mut ControllerMachine, resource: &ConfigResource, key: &str,
 }
 
 #[test]
-fn what_older_builds_refuse_waits_for_level_3() {
+fn configs_that_older_builds_refuse_need_level_3() {
     let cases = [
         (ConfigResource::Topic("t".into()), "compression.type", Some("lz4")),
         (ConfigResource::Topic("t".into()), "unclean.leader.election.enable", Some("true")),

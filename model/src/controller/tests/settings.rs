@@ -25,7 +25,7 @@ fn features_change_together_and_go_down_only_on_purpose() {
 }
 
 #[test]
-fn what_is_stored_rises_by_a_command_of_its_own_and_never_falls() {
+fn the_storage_version_rises_only_by_an_upgrade_and_never_falls() {
     let mut machine = cluster(1);
     let mut set = |command: fn(UpdateFeatures) -> Command, level| {
         let update = FeatureUpdate { name: "storage.version".into(), level, may_lower: true };
@@ -37,7 +37,7 @@ fn what_is_stored_rises_by_a_command_of_its_own_and_never_falls() {
     };
     let refused = Some(Code::InvalidUpdateVersion);
     assert_eq!(set(Command::UpdateFeatures, 2), (vec![refused], 1), "as builds of level 1 have it");
-    assert_eq!(set(Command::Upgrade, STORAGE_VERSION.max + 1), (vec![refused], 1), "nobody reads that yet");
+    assert_eq!(set(Command::Upgrade, STORAGE_VERSION.max + 1), (vec![refused], 1), "no build reads that level yet");
     assert_eq!(set(Command::Upgrade, 2), (vec![None], 2));
     assert_eq!(set(Command::Upgrade, 1), (vec![refused], 2));
     assert_eq!(set(Command::Upgrade, 3), (vec![None], 3));
@@ -68,9 +68,9 @@ fn changes_of_configs_are_remembered_and_the_oldest_forgotten() {
     };
     assert_eq!(image.settings.changes, [first]);
     let image = set(ConfigResource::Topic("t".into()), "retention.ms", Some("5000".into()));
-    assert_eq!(image.settings.changes.len(), 1, "what is set to what it was is no change");
+    assert_eq!(image.settings.changes.len(), 1, "setting the same value is no change");
     let image = set(ConfigResource::Topic("t".into()), "retention.ms", Some("-7".into()));
-    assert_eq!(image.settings.changes.len(), 1, "what is refused is no change");
+    assert_eq!(image.settings.changes.len(), 1, "a refused value is no change");
     let image = set(ConfigResource::Topic("t".into()), "retention.ms", None);
     let last = image.settings.changes.back().unwrap();
     assert_eq!((last.before.as_deref(), last.after.as_deref()), (Some("5000"), None));

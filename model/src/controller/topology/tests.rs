@@ -95,7 +95,7 @@ impl World {
 
     fn topic_of(&self, queue: &str) -> String {
         let queue = self.vhost().queue(queue).cloned().expect("declared");
-        self.machine.image().topic_by_id(queue.topic).expect("it has one").name.clone()
+        self.machine.image().topic_by_id(queue.topic).expect("the queue has a topic").name.clone()
     }
 
     fn route(&self, exchange: &str, key: &str) -> Vec<String> {
@@ -191,7 +191,7 @@ fn a_name_that_no_topic_can_have_is_derived() {
 }
 
 #[test]
-fn who_declares_again_says_the_same() {
+fn a_redeclaration_must_match_the_existing_queue() {
     let mut world = World::new();
     let arguments = with(&[("x-message-ttl", ArgValue::Int(60_000))]).expect("legal");
     let spec = QueueSpec { durable: true, arguments, ..QueueSpec::default() };
@@ -214,7 +214,7 @@ fn who_declares_again_says_the_same() {
         ..QueueSpec::default()
     };
     assert_eq!(world.declare("imported", of_type("classic")), Ok(()));
-    assert_eq!(world.declare("imported", QueueSpec::default()), Ok(()), "who names no type takes any");
+    assert_eq!(world.declare("imported", QueueSpec::default()), Ok(()), "a declaration without a type fits any");
     assert!(words(world.declare("imported", of_type("quorum"))).contains("'x-queue-type'"));
     assert_eq!(
         words(world.exchange("amq.topic", of_kind("direct"))),
@@ -257,7 +257,7 @@ fn a_declaration_that_is_repeated_does_not_bring_back_what_was_deleted() {
 }
 
 #[test]
-fn the_servers_exchanges_are_the_servers() {
+fn clients_cannot_change_the_default_and_reserved_exchanges() {
     let mut world = World::new();
     let delete = |name: &str| TopologyChange::DeleteExchange { name: name.to_owned(), if_unused: false };
     let default = "operation not permitted on the default exchange";
@@ -304,7 +304,7 @@ fn exchanges_lead_to_exchanges_and_cycles_end() {
 }
 
 #[test]
-fn what_has_no_place_goes_to_the_alternate_exchange() {
+fn an_unroutable_message_goes_to_the_alternate_exchange() {
     let mut world = World::new();
     let first = ExchangeSpec { alternate: Some("rest".to_owned()), ..of_kind("direct") };
     assert_eq!(world.exchange("first", first), Ok(()));
@@ -336,7 +336,7 @@ fn keys_are_asked_for_together() {
 }
 
 #[test]
-fn only_what_is_behind_a_delayed_exchange_is_late() {
+fn only_queues_behind_a_delayed_exchange_get_a_message_late() {
     let mut world = World::new();
     assert_eq!(world.exchange("events", of_kind("fanout")), Ok(()));
     assert_eq!(world.exchange("later", ExchangeSpec { delayed: true, ..of_kind("fanout") }), Ok(()));
@@ -505,7 +505,7 @@ fn arguments_of_queues_are_read_and_none_is_forgotten() {
 }
 
 #[test]
-fn a_message_dies_of_one_failure_more_than_the_limit_that_somebody_named() {
+fn a_message_dies_after_one_failure_more_than_the_delivery_limit() {
     let limit = |limit: Option<i32>| Arguments { delivery_limit: limit, ..Arguments::default() }.cursor().failures_max;
     assert_eq!(
         (limit(None), limit(Some(0)), limit(Some(3)), limit(Some(-1)), limit(Some(i32::MAX))),
@@ -548,7 +548,7 @@ proptest! {
 
     /// Each apply checks that the topology has no dangling reference (`TopologyWhole`).
     #[test]
-    fn whatever_is_declared_and_deleted_the_topology_is_whole(
+    fn any_topology_changes_leave_an_image_that_a_snapshot_restores(
         changes in proptest::collection::vec(change(), 1..60),
         topics in proptest::collection::vec(0..60usize, 0..4),
     ) {

@@ -162,7 +162,7 @@ fn a_member_that_comes_gets_its_share_when_the_others_have_let_go() {
     b.epoch = 2;
     let told = heartbeat(&mut group, clients[0].beat(false)).unwrap();
     let kept = told.assigned.clone().unwrap();
-    assert_eq!((told.epoch, kept.len()), (1, 3), "it keeps three, in its epoch until it has let go");
+    assert_eq!((told.epoch, kept.len()), (1, 3), "the member keeps three, and its epoch until it has let go");
     assert_eq!(
         heartbeat(&mut group, clients[0].beat(false)),
         Ok(told),
@@ -210,7 +210,7 @@ fn a_static_member_comes_back_to_what_it_had() {
     assert_eq!(heartbeat(&mut group, leaving.beat(false)).unwrap().epoch, LEAVES_FOR_NOW);
     clients[0] = fixed("a2");
     settle(&mut group, &mut clients);
-    assert_eq!((clients[0].reads.clone(), group.epoch), (had, epoch), "nobody else noticed");
+    assert_eq!((clients[0].reads.clone(), group.epoch), (had, epoch), "no other member noticed");
     let leaving = Client { epoch: LEAVES, ..clients[0].clone() };
     heartbeat(&mut group, leaving.beat(false)).unwrap();
     clients.remove(0);
@@ -253,7 +253,7 @@ fn a_rebalance_on_demand_is_a_new_epoch_in_which_nothing_moves_that_need_not() {
     let Reply::Beaten(Ok(beaten)) = machine.apply(at(0), Command::Beat(a.beat(false))) else { panic!("refused") };
     assert_eq!((beaten.epoch, beaten.assigned), (before.epoch + 1, before.target.get("a").cloned()));
     machine.apply(at(0), Command::Beat(Client { epoch: LEAVES, ..a }.beat(false)));
-    assert_eq!(demand(&mut machine), Reply::Done(Err(Code::UnknownMemberId)), "nobody is there");
+    assert_eq!(demand(&mut machine), Reply::Done(Err(Code::UnknownMemberId)), "the group is empty");
 }
 
 #[test]

@@ -129,7 +129,7 @@ fn above_the_last_bound_nothing_grows_until_something_goes() {
         machine.admit(&commit("full", -1, 1_000), &mut tally),
         Err(Refusal::Full(Code::InvalidCommitOffsetSize))
     );
-    assert_eq!(machine.admit(&commit("full", 0, 1_000), &mut tally), Ok(0), "what is there may change");
+    assert_eq!(machine.admit(&commit("full", 0, 1_000), &mut tally), Ok(0), "an existing offset may change");
     let gone =
         Command::DeleteOffsets { group: "full".to_owned(), spots: (0..2).map(|n| (spot(n), String::new())).collect() };
     assert_eq!(machine.admit(&gone, &mut tally), Ok(0));

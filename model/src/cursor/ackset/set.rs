@@ -352,7 +352,7 @@ mod tests {
         #![proptest_config(crate::testing::config())]
 
         #[test]
-        fn it_is_a_set(
+        fn an_offset_set_behaves_like_a_btree_set(
             dense in 0u8..8,
             steps in proptest::collection::vec((any::<bool>(), 65_000i64..66_200, 1i64..90), 1..40),
         ) {

@@ -221,7 +221,7 @@ fn the_worst_pattern_of_acknowledgements_costs_a_bitmap_a_chunk() {
 }
 
 #[test]
-fn what_is_remembered_is_bounded_and_accepting_goes_on() {
+fn the_cursor_state_is_bounded_and_accepts_still_succeed() {
     // Bitmaps up to half a MiB below the bound.
     let holes = Value::Chunk(Chunk::Bits(vec![0x5555_5555_5555_5555; 1_024]));
     let chunks = (limits::CURSOR_BYTES_MAX - (1 << 19)) as i64 / (8_192 + 64);

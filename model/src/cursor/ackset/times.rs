@@ -233,7 +233,7 @@ mod tests {
         #![proptest_config(crate::testing::config())]
 
         #[test]
-        fn it_is_a_map_with_an_order(
+        fn times_behave_like_a_btree_map(
             steps in proptest::collection::vec((0u8..4, 900i64..3_200, 1i64..200, 0i64..50), 1..60),
             now in 0i64..50,
         ) {

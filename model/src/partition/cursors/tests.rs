@@ -57,12 +57,12 @@ fn ok(base_offset: i64) -> AppendReply {
 }
 
 #[test]
-fn a_cursor_begins_at_the_log_start_and_hears_of_every_append() {
+fn a_cursor_begins_at_the_log_start_and_tracks_every_append() {
     let mut log = log();
     publish(&mut log, &[], 5);
     log.apply(Payload::log_start(0, 2));
     let config = Config { priority: 4, ..Config::default() };
-    assert_eq!(open(&mut log, 0, config), Ok(Reply::Changed(3)), "what is there is ready");
+    assert_eq!(open(&mut log, 0, config), Ok(Reply::Changed(3)), "existing messages are ready");
     let told = MessageMeta { ordinal: 1, priority: Some(9), not_before: Some(5_000), ..MessageMeta::default() };
     assert_eq!(publish(&mut log, &[told], 2), [ok(5), ok(6)]);
     log.apply(Payload::append(0, vec![sample_batch(&sample_facts(3, 0), 0)]));
@@ -124,7 +124,7 @@ fn each_command_of_a_batch_is_answered_and_none_reaches_beyond_the_log() {
         assert!(open(&mut log, cursor, Config::default()).is_ok());
     }
     assert_eq!(open(&mut log, 0, Config::default()), refused(Refusal::TooMany));
-    assert!(open(&mut log, most, Config::default()).is_ok(), "one that is open is none more");
+    assert!(open(&mut log, most, Config::default()).is_ok(), "reopening adds no cursor");
 }
 
 #[test]
@@ -140,7 +140,7 @@ fn a_letter_arrives_once_and_in_its_turn() {
     assert_eq!(publish(&mut log, &[meta(0, 2, 2), meta(1, 9, 9)], 2), [known, ok(3)], "3 to 8 are never sent");
     assert_eq!(log.machine.inbox().sources().collect::<Vec<_>>(), [(SOURCE, 9)]);
     assert_eq!(log.machine.state().dead_batches, 4);
-    assert_eq!(log.read(0).len(), 4, "what was refused is not read");
+    assert_eq!(log.read(0).len(), 4, "refused letters are not read");
     let fresh = BatchFacts { producer_id: 4, producer_epoch: 0, base_sequence: 0, ..sample_facts(1, 0) };
     let again = |number| vec![MessageMeta { letter: letter(number, number), ..MessageMeta::default() }];
     let retry = |log: &mut Log, number| {
@@ -157,25 +157,25 @@ fn a_letter_arrives_once_and_in_its_turn() {
 }
 
 #[test]
-fn what_shall_come_once_comes_once_for_its_time() {
+fn a_duplicate_key_is_dropped_until_its_window_ends() {
     let mut log = log();
     let once = |ordinal, key, until| MessageMeta { ordinal, once: Some(Once { key, until }), ..MessageMeta::default() };
     let known = AppendReply::Duplicate { base_offset: -1 };
     let some = [once(0, 7, 1_100), once(1, 7, 1_100), once(2, 8, 1_100)];
     assert_eq!(publish(&mut log, &some, 4), [ok(0), known, ok(1), ok(2)]);
     log.now = 1_099;
-    assert_eq!(publish(&mut log, &[once(0, 8, 2_000)], 1), [known], "it does not begin anew");
+    assert_eq!(publish(&mut log, &[once(0, 8, 2_000)], 1), [known], "the window does not begin anew");
     let checkpoint = log.checkpoint();
     log.now = 1_100;
     assert_eq!(publish(&mut log, &[once(0, 8, 2_000)], 1), [ok(3)]);
-    assert_eq!(log.read(0).len(), 4, "what came before is not read");
+    assert_eq!(log.read(0).len(), 4, "duplicates are not read");
     assert_eq!((log.restored(), log.rows.len()), (log.machine.clone(), log.machine.rows().len()));
     log.apply(Payload::log_start(log.now, -1));
     assert_eq!(successor(&log, checkpoint), log.machine);
 }
 
 #[test]
-fn one_too_many_is_dead_where_it_is_appended() {
+fn a_surplus_message_is_dead_as_soon_as_it_is_appended() {
     let mut log = log();
     open(&mut log, 0, Config { dead_letters: true, ..Config::default() }).unwrap();
     let once = Some(Once { key: 7, until: 9_000 });
@@ -188,7 +188,7 @@ fn one_too_many_is_dead_where_it_is_appended() {
     assert_eq!(publish(&mut log, &[surplus(0)], 1), [ok(3)]);
     let cursor = log.machine.cursor(0).unwrap();
     assert_eq!((cursor.counts(0).ready, cursor.state().dead), (2, [0, 0, 0, 2]), "without dead letters it is dropped");
-    assert!(!log.machine.knows(7, 1_000), "what was refused may come again");
+    assert!(!log.machine.knows(7, 1_000), "a refused message may come again");
     assert_eq!(publish(&mut log, &[MessageMeta { once, ..MessageMeta::default() }], 1), [ok(4)]);
     assert_eq!(publish(&mut log, &[surplus(0)], 1), [AppendReply::Duplicate { base_offset: -1 }]);
     assert!(log.machine.knows(7, 8_999) && !log.machine.knows(7, 9_000));
@@ -224,7 +224,7 @@ fn a_full_cursor_takes_what_says_nothing_of_itself() {
 }
 
 #[test]
-fn what_is_not_to_be_understood_changes_nothing() {
+fn an_undecodable_entry_changes_nothing() {
     let mut log = log();
     open(&mut log, 0, Config::default()).unwrap();
     let before = log.machine.cursor(0).cloned();

@@ -283,7 +283,7 @@ fn a_checkpoint_within_a_pass_covers_what_its_replica_gets() {
         let checkpoint = log.checkpoint();
         let mark = Mark::of(checkpoint.state().unwrap(), 0);
         log.apply(moved(1, 5, 10, vec![7, 9]));
-        assert_eq!(log.machine.is_covered_by(&mark), kept.is_empty(), "what was moved before is not in it");
+        assert_eq!(log.machine.is_covered_by(&mark), kept.is_empty(), "earlier moves are not covered");
         log.apply(Payload::log_start(0, 6));
         assert!(log.machine.is_covered_by(&mark));
         assert_eq!(successor(&log, checkpoint), log.machine);

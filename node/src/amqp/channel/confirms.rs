@@ -158,7 +158,7 @@ mod tests {
         assert!(confirms.next().now_or_never().is_none());
         confirms.push(1, async move { sent(1) }.boxed());
         assert_eq!(confirms.next().await.len(), 1);
-        tell.send(()).expect("somebody listens");
+        tell.send(()).expect("the receiver is alive");
         assert_eq!(confirms.next().await.len(), 1);
         assert!(confirms.has_room());
     }

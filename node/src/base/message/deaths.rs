@@ -225,7 +225,7 @@ mod tests {
         let alive = with_headers(TableBuilder::default());
         let death = |queue, reason| Death { queue, reason, at_ms: NOW_MS };
         let (same, nowhere) = alive.clone().revived();
-        assert_eq!((same, nowhere), (alive.clone(), None), "it is no dead letter");
+        assert_eq!((same, nowhere), (alive.clone(), None), "the message is no dead letter");
         let once = alive.dead(&death("work", Reason::Rejected), "dlx", Some("dead"));
         let (revived, queue) = once.dead(&death("retry", Reason::Expired), "", Some("work")).revived();
         assert_eq!((&*revived.exchange, &*revived.routing_key), (&b"dlx"[..], &b"dead"[..]));
@@ -269,15 +269,15 @@ mod tests {
     }
 
     #[test]
-    fn a_circle_is_one_lap_that_nobody_rejected() {
+    fn a_circle_is_one_lap_without_a_rejection() {
         let new = with_headers(TableBuilder::default());
         let rejected = after(&new, &[("work", Reason::Rejected)]);
-        assert!(!is_circle(&rejected, "retry", Reason::Expired, "work"), "somebody rejected it there");
+        assert!(!is_circle(&rejected, "retry", Reason::Expired, "work"), "a consumer rejected the message there");
         let again = after(&rejected, &[("retry", Reason::Expired)]);
         assert!(!is_circle(&again, "work", Reason::Rejected, "retry"), "and does again");
-        assert!(is_circle(&again, "work", Reason::Expired, "retry"), "nobody rejected it since it was there");
+        assert!(is_circle(&again, "work", Reason::Expired, "retry"), "no rejection since the message was there");
         assert!(!is_circle(&new, "work", Reason::Expired, "retry"));
-        assert!(is_circle(&new, "work", Reason::Expired, "work"), "it would die there for ever");
+        assert!(is_circle(&new, "work", Reason::Expired, "work"), "the message would die there for ever");
     }
 
     #[test]
@@ -285,7 +285,7 @@ mod tests {
         let old = after(&with_headers(TableBuilder::default()), &[("work", Reason::Failed), ("dlq", Reason::Expired)]);
         assert!(is_circle(&old, "wait", Reason::Expired, "work"));
         let again = Content { new_deaths: Some(0), ..old };
-        assert!(!is_circle(&again, "wait", Reason::Expired, "work"), "it was published anew");
+        assert!(!is_circle(&again, "wait", Reason::Expired, "work"), "the message was published anew");
         let back = after(&again, &[("wait", Reason::Expired)]);
         let back = Content::from_batch(&back.to_batch(NOW_MS).expect("small"), 0, "work").expect("a message");
         assert!(!is_circle(&back, "work", Reason::Failed, "dlq"));

@@ -38,7 +38,7 @@ fn flag_wins_over_environment_over_file_over_default() {
 }
 
 #[test]
-fn all_problems_are_told_at_once_each_with_its_source() {
+fn all_problems_are_reported_at_once_each_with_its_source() {
     let mut sources = with_file(
         "node_id = 0\nnode_idd = 3\nseed = [\"a:1\"]\n[listeners]\nkafka = \"0.0.0.0:9092\"\npeer = \"here\"\n\n[limits]\nrequest_bytes_max = \"8 elephants\"\nconnections_max = \"few\"\n[raft]\nnode_dead_after = \"200ms\"\n[what]\nnot = 1\n",
     );

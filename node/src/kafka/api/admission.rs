@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_brokers_or_transactions_write_is_refused() {
+    fn control_and_transactional_batches_are_refused() {
         assert_eq!(code(Some(with_attributes(1 << 4)), 9), ErrorCode::InvalidTxnState);
         assert_eq!(code(Some(with_attributes(1 << 5)), 9), ErrorCode::InvalidRecord);
     }
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_record_is_refused_compressed_or_not() {
+    fn malformed_records_are_refused_compressed_or_not() {
         let good = batch(Compression::None);
         for compression in Compression::ALL {
             let with_body = |body: &[u8]| {

@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn twice_is_refused_everywhere_once_stays() {
+    fn every_copy_of_a_duplicate_key_is_refused_and_unique_keys_pass() {
         let items = vec![("a", 1), ("b", 2), ("a", 3), ("c", 4)];
         let judged = refuse_twice(items, |key| format!("Duplicate '{key}'"));
         assert_eq!(judged[1], Ok(("b", 2)));

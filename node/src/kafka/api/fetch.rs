@@ -237,7 +237,7 @@ mod tests {
     use crate::log::StoredBatch;
 
     #[test]
-    fn who_is_sent_back_here_waits() {
+    fn a_fetch_that_is_redirected_to_the_same_node_waits() {
         let is_due = |error, leader| {
             let mut round = Round::default();
             round.add(FetchedPartition { current_leader: leader, ..FetchedPartition::empty(0, error) }, 1);
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn who_reads_from_a_new_leader_waits_for_its_first_commit() {
+    fn a_fetch_from_a_new_leader_waits_for_its_first_commit() {
         for error in [BaseError::OffsetNotAvailable, BaseError::Busy, BaseError::Timeout] {
             let mut round = Round::default();
             let answer = refused(0, &error, &mut round, 1);

@@ -31,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_member_hears_nothing_of_a_coordinator_that_loads() {
+    fn a_heartbeat_gets_no_error_while_the_coordinator_loads() {
         assert_eq!(refusal(&Denied::Loading), ErrorCode::None);
         assert_eq!(refusal(&Denied::NotCoordinator), ErrorCode::NotCoordinator);
     }

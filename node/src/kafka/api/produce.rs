@@ -259,7 +259,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_who_waits_for_all_replicas_limits_the_wait() {
+    fn the_produce_timeout_applies_only_with_acks_all() {
         assert_eq!(patience(ACKS_ALL, 1_500), Duration::from_millis(1_500));
         assert_eq!(patience(ACKS_ALL, -1), Duration::ZERO);
         assert_eq!(patience(ACKS_ALL, i32::MAX), TIMEOUT_MAX);

@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_known_is_forgotten_with_the_image() {
+    fn cached_rules_are_dropped_when_the_image_version_changes() {
         let known = Known::default();
         let mut image = Image::default();
         assert_eq!(known.rules(&image, &topic(&[]), NodeId(1)).bytes_max, 1_048_588);

@@ -132,7 +132,7 @@ async fn names_and_ids_of_topics_do_not_mix() {
 }
 
 #[tokio::test]
-async fn only_news_are_told() {
+async fn an_incremental_response_holds_only_changed_partitions() {
     let sessions = sessions(BOUNDS);
     let id = begun(&sessions, &[0, 1, 2]);
     let mut epoch = 0;
@@ -155,7 +155,7 @@ async fn only_news_are_told() {
 }
 
 #[tokio::test]
-async fn errors_are_told_every_time_and_so_is_their_end() {
+async fn a_partition_error_is_sent_every_time_and_the_recovery_once() {
     let sessions = sessions(BOUNDS);
     let id = begun(&sessions, &[0, 1]);
     let fails = |partition| if partition == 0 { failed(0) } else { read(partition, 0, 5) };
@@ -168,7 +168,7 @@ async fn errors_are_told_every_time_and_so_is_their_end() {
 }
 
 #[tokio::test]
-async fn what_gave_records_is_read_last_next_time() {
+async fn a_partition_that_returned_records_is_read_last_next_time() {
     let sessions = sessions(BOUNDS);
     let id = begun(&sessions, &[0, 1, 2]);
     // Each round has room for one partition's records: the first that is read takes it.
@@ -221,7 +221,7 @@ async fn names_are_not_slices_of_a_frame() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_in_use_is_not_evicted_and_the_next_client_does_without() {
+async fn a_session_in_use_is_not_evicted_and_the_next_client_gets_none() {
     let sessions = sessions(BOUNDS);
     let first = begun(&sessions, &[0]);
     let second = begun(&sessions, &[0, 1]);
@@ -247,13 +247,13 @@ async fn partitions_of_all_sessions_are_bounded() {
     assert_eq!(kept(&sessions), (2, 4));
     let grown = request(second, 1, &[(2, 0)]);
     assert_eq!(sessions.accept(&grown, false).unwrap_err(), ErrorCode::FetchSessionIdNotFound);
-    assert_eq!(kept(&sessions), (1, 2), "it begins anew");
+    assert_eq!(kept(&sessions), (1, 2), "the client begins anew");
     go_on(&sessions, &request(first, 1, &[(2, 0), (3, 0)]), |partition| read(partition, 0, 5));
     assert_eq!(kept(&sessions), (1, 4));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_session_that_ended_while_it_was_read_for_tells_everything() {
+async fn a_session_that_ends_during_a_read_returns_all_partitions() {
     let sessions = sessions(BOUNDS);
     let id = begun(&sessions, &[0, 1]);
     let accepted = sessions.accept(&request(id, 1, &[]), false).unwrap();

@@ -13,7 +13,7 @@ use crate::seams::formats::Formats;
 /// A message as it is on the connection.
 fn pin<T: Debug + Serialize + DeserializeOwned>((golden, format): (&mut Golden, u16), name: &str, message: &T) {
     let mut written = Vec::new();
-    write(&mut written, format, message).now_or_never().expect("there is room").expect("it fits");
+    write(&mut written, format, message).now_or_never().expect("there is room").expect("the message fits");
     let stored = golden.bytes(&label(name), &written);
     let read: io::Result<T> = read(&mut &stored[..], format).now_or_never().expect("all is there");
     assert_eq!(format!("{:?}", read.expect("a message")), format!("{message:?}"), "{name}");

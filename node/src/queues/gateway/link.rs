@@ -454,22 +454,22 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_is_in_doubt_is_published_again_to_the_next_leader() {
+    async fn a_publish_in_doubt_is_sent_again_to_the_next_leader() {
         let (mut state, mut nack, mut nothing) = in_doubt();
-        assert!(!state.settle_doubts(3, Instant::now()), "nobody knows yet whether it is dead");
+        assert!(!state.settle_doubts(3, Instant::now()), "the leader is not yet known to be dead");
         assert!(state.settle_doubts(4, Instant::now()));
         assert_eq!(state.take_publishes().len(), 2);
         assert!(nack.try_recv().is_err() && nothing.try_recv().is_err());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_leader_that_leads_on_would_take_it_twice() {
+    async fn a_publish_in_doubt_is_nacked_if_the_same_leader_stays_unless_it_has_no_confirm() {
         let (mut state, mut nack, mut nothing) = in_doubt();
         tokio::time::advance(LEADS_ON).await;
         assert!(state.settle_doubts(3, Instant::now()));
         assert!(matches!(nack.try_recv(), Ok(Err(PublishError::Unavailable(_)))));
         assert!(nothing.try_recv().is_err());
         let left = state.take_publishes();
-        assert_eq!(left.iter().map(|one| one.message.insists).collect::<Vec<_>>(), [true], "nobody would hear of it");
+        assert_eq!(left.iter().map(|one| one.message.insists).collect::<Vec<_>>(), [true], "no nack can report a loss");
     }
 }

@@ -478,11 +478,11 @@ mod tests {
     }
 
     #[test]
-    fn what_a_consumer_held_is_back_when_its_last_settlement_is_committed_and_the_leader_knows() {
+    fn a_departure_completes_when_the_last_settlement_is_committed_and_the_leader_has_synced() {
         let (mut state, number) = holding();
         let item = Item { consumer: number, offset: 8, failures: 0, redelivered: false, part: 0 };
         state.hold(&item, &Bytes::new());
-        let mut back = state.watch_departure(number).expect("nobody else waits");
+        let mut back = state.watch_departure(number).expect("the first watcher");
         assert!(state.watch_departure(number).is_none());
         state.settle(number, 7, Verdict::Accept);
         state.leave(number);
@@ -497,7 +497,7 @@ mod tests {
     }
 
     #[test]
-    fn who_lost_messages_hears_it_and_who_never_joined_hears_that_another_is_exclusive() {
+    fn a_refusal_reports_a_loss_to_a_joined_consumer_and_exclusivity_to_a_joining_one() {
         let (mut state, number) = holding();
         state.synced(&Report { consumers: vec![number], ..report(1) }, &[], "");
         let mut lost = state.watch_loss(number);
@@ -510,7 +510,7 @@ mod tests {
     }
 
     #[test]
-    fn who_settles_and_goes_is_gone_when_that_is_committed() {
+    fn a_consumer_that_settles_and_leaves_is_gone_once_the_settlement_is_committed() {
         let (mut state, number) = holding();
         state.settle(number, 7, Verdict::Accept);
         let settling = state.take_settlements();
@@ -524,7 +524,7 @@ mod tests {
     }
 
     #[test]
-    fn leaders_know_who_has_left_until_what_it_settled_is_committed() {
+    fn a_new_leader_learns_of_a_departed_consumer_until_its_settlements_are_committed() {
         let (mut state, number) = holding();
         state.settle(number, 7, Verdict::Accept);
         state.leave(number);
@@ -542,13 +542,13 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_did_not_listen_hears_that_nobody_is_left() {
+    fn a_detached_link_is_needed_until_the_leader_learns_that_no_consumer_is_left() {
         let (mut state, number) = holding();
         state.leave(number);
         assert_eq!(state.take_changes().1, [number]);
         assert!(!state.is_needed());
         state.detach(1);
-        assert!(state.is_needed(), "it may think that the consumer is there");
+        assert!(state.is_needed(), "the leader may think that the consumer is there");
         state.attach(NodeId(1), 1, None);
         state.synced(&report(1), &[], "");
         assert!(state.is_needed(), "an answer of before says nothing");
@@ -566,7 +566,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_given_back_uncounted_is_claimed_of_no_leader() {
+    fn a_message_released_uncounted_is_no_longer_claimed_as_held() {
         let (mut state, number) = holding();
         assert_eq!(state.all_consumers()[0].holds.len(), 1);
         state.settle(number, 7, Verdict::Release { counted: false, delay_ms: None });

@@ -82,7 +82,7 @@ mod tests {
     use crate::router::PeerState;
 
     #[tokio::test(start_paused = true)]
-    async fn it_is_over_when_all_are_known_or_its_time_is() {
+    async fn discovery_ends_when_all_nodes_are_known_or_the_grace_period_is_over() {
         let nodes = [NodeId(1), NodeId(2), NodeId(3)];
         let nobody = |node: NodeId| -> BoxFuture<'static, Option<NodeId>> { Box::pin(async move { Some(node) }) };
         let answers = [nobody(nodes[1]), Box::pin(async { None })].into_iter().collect();
@@ -139,6 +139,6 @@ mod tests {
         beat(still);
         tokio::time::advance(5 * GRACE).await;
         discovery.look(&router);
-        assert!(discovery.is_over(), "it is gone");
+        assert!(discovery.is_over(), "the node is gone");
     }
 }

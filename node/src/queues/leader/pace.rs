@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn so_many_go_and_little_more_after_a_rest() {
+    fn the_pace_keeps_its_rate_and_allows_a_small_burst_after_a_rest() {
         for rate in [1, 3, 10, 700, 100_000] {
             let mut pace = Pace::new(rate);
             let (fair, burst) = (10 * rate as usize, rate as usize / 10 + 2);
@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_had_enough_knows_when_to_ask_again() {
+    fn an_exhausted_pace_knows_when_it_has_room_again() {
         let mut pace = Pace::new(2);
         assert_eq!((pace.room(7_000), pace.again_at(7_000)), (1, None));
         pace.spend(7_000);
@@ -82,6 +82,6 @@ mod tests {
         assert!((7_390..=7_501).contains(&at), "{at}");
         assert_eq!((pace.room(at - 2), pace.room(at)), (0, 1));
         (0..1_000).for_each(|_| pace.spend(at));
-        assert_eq!(pace.again_at(at), Some(at + 1_001), "nobody waits for what was taken without waiting");
+        assert_eq!(pace.again_at(at), Some(at + 1_001), "messages taken without waiting add no delay");
     }
 }

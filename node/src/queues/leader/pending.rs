@@ -275,7 +275,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_not_committed_is_wanted_again_with_those_who_wait_for_it() {
+    fn a_failed_commit_is_put_back_with_its_waiting_responders() {
         let (responder, mut answer) = oneshot::channel();
         let (mut failed, mut later) = (PendingCommit::default(), PendingCommit::default());
         failed.settle(3, Verdict::Accept);
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn what_there_is_no_room_for_is_wanted_again() {
+    fn a_settlement_refused_for_lack_of_room_is_kept_for_a_retry() {
         let mut pending = PendingCommit::default();
         pending.settle(3, Verdict::Accept);
         pending.settle(5, Verdict::Expire);

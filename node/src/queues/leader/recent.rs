@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_marked_message_is_known_until_nobody_publishes_it_again() {
+    async fn a_marked_message_is_remembered_until_the_time_for_republishing_ends() {
         let marked = |timestamp, number| {
             sample_batch(&BatchFacts { producer_epoch: 3, base_sequence: number, ..sample_facts(1, timestamp) }, 9)
         };

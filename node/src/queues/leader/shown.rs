@@ -76,7 +76,7 @@ mod tests {
         let (mut meter, start) = (Meter::default(), Instant::now());
         let at = |published, delivered| QueueTraffic { published, delivered, ..QueueTraffic::default() };
         meter.look(start, at(1_000, 7));
-        assert_eq!(meter.rates, (0.0, 0.0), "nobody knows how long the first thousand took");
+        assert_eq!(meter.rates, (0.0, 0.0), "the time of the first thousand is unknown");
         meter.look(start + RATE_OVER / 2, at(2_000, 7));
         assert_eq!(meter.rates, (0.0, 0.0));
         meter.look(start + RATE_OVER * 2, at(2_000, 27));

@@ -112,7 +112,7 @@ fn a_gateway_that_comes_anew_keeps_what_it_says_it_holds() {
             1_000,
         )
         .ok();
-    assert_eq!(leaves(&mut deliveries, &cursor).len(), 4, "what an earlier process held is given back");
+    assert_eq!(leaves(&mut deliveries, &cursor).len(), 4, "messages of an earlier process are given back");
 }
 
 #[test]
@@ -127,7 +127,7 @@ fn a_new_leader_takes_claims_and_flags_what_is_old() {
 }
 
 #[test]
-fn what_was_given_back_is_not_held_by_who_did_not_hear_of_that_yet() {
+fn a_stale_claim_does_not_hold_a_message_that_was_already_released() {
     let mut cursor = published(1);
     let ranges = Ranges::of([(0, 1)]);
     apply(&mut cursor, Command::Settle(vec![Settlement { verdict: AGAIN, ranges }]));
@@ -140,7 +140,7 @@ fn what_was_given_back_is_not_held_by_who_did_not_hear_of_that_yet() {
 }
 
 #[test]
-fn a_failure_that_is_told_twice_is_counted_once() {
+fn a_failure_that_is_reported_twice_is_counted_once() {
     let mut cursor = published(2);
     let mut deliveries = Deliveries::new(0, &Arguments::default());
     sync_consumers(&mut deliveries, &cursor, HERE, 1, &[consumer(1, 1)]);
@@ -154,7 +154,7 @@ fn a_failure_that_is_told_twice_is_counted_once() {
 }
 
 #[test]
-fn what_was_done_is_done_whoever_has_it_now() {
+fn an_accept_counts_even_if_another_consumer_holds_the_message() {
     let mut cursor = published(2);
     let mut deliveries = Deliveries::new(0, &Arguments::default());
     sync_consumers(&mut deliveries, &cursor, HERE, 1, &[consumer(1, 2)]);
@@ -167,7 +167,7 @@ fn what_was_done_is_done_whoever_has_it_now() {
 }
 
 #[test]
-fn settlements_of_those_who_have_gone_count_while_nobody_has_the_message() {
+fn settlements_of_departed_consumers_count_while_the_message_is_not_held() {
     let mut cursor = published(2);
     let mut deliveries = Deliveries::new(2, &Arguments::default());
     assert!(settle(&mut deliveries, &mut cursor, THERE, settled(3, 0, 0, AGAIN)));
@@ -211,7 +211,7 @@ fn the_most_important_consumers_are_full_before_others_get_any() {
 }
 
 #[test]
-fn who_may_have_so_many_a_second_leaves_the_others_theirs() {
+fn a_rate_limited_consumer_leaves_the_other_consumers_their_share() {
     let cursor = published(40);
     let mut deliveries = Deliveries::new(0, &Arguments { max_rate: Some(100), ..Arguments::default() });
     let slow = ConsumerState { max_rate: Some(10), ..consumer(1, 9) };
@@ -245,7 +245,7 @@ fn less_credit_takes_back_what_did_not_leave() {
 }
 
 #[test]
-fn a_message_that_is_got_stays_with_who_got_it() {
+fn a_message_taken_by_get_stays_with_its_consumer() {
     let cursor = published(2);
     let mut deliveries = Deliveries::new(0, &Arguments::default());
     let get = |deliveries: &mut Deliveries, number, consumer| {
@@ -290,12 +290,12 @@ fn a_gateway_that_stands_still_for_seconds_keeps_what_its_consumers_hold() {
     assert_eq!(leaves(&mut deliveries, &cursor), [(2, 1, 0, false)]);
     deliveries.look(|_| None, |_| false);
     assert_eq!(look_in_vain(&mut deliveries, 8, false), []);
-    assert_eq!(leaves(&mut deliveries, &cursor), [], "it may go on");
+    assert_eq!(leaves(&mut deliveries, &cursor), [], "the gateway may go on");
     assert_eq!(look_in_vain(&mut deliveries, 1, false), [HERE, THERE]);
 }
 
 #[test]
-fn who_comes_back_hears_which_of_its_consumers_lost_messages() {
+fn a_returning_gateway_learns_which_of_its_consumers_lost_messages() {
     let cursor = published(3);
     let mut deliveries = Deliveries::new(0, &Arguments::default());
     sync_consumers(&mut deliveries, &cursor, THERE, 1, &[consumer(1, 1), consumer(2, 1)]);
@@ -319,7 +319,7 @@ fn who_comes_back_hears_which_of_its_consumers_lost_messages() {
 }
 
 #[test]
-fn what_a_node_holds_that_no_leader_waited_for_may_be_lost() {
+fn a_node_that_the_new_leader_did_not_wait_for_may_lose_its_held_messages() {
     let cursor = published(2);
     let mut deliveries = Deliveries::new(2, &Arguments::default());
     deliveries.missed(&cursor, [THERE]);
@@ -364,7 +364,7 @@ fn the_active_consumer_is_the_one_that_works() {
     sync_consumers(&mut deliveries, &cursor, THERE, 1, &[consumer(1, 9)]);
     let holding = ConsumerState { holds: vec![hold(0, 0)], ..consumer(1, 9) };
     sync_consumers(&mut deliveries, &cursor, HERE, 1, std::slice::from_ref(&holding));
-    assert_eq!(leaves(&mut deliveries, &cursor), [(1, 1, 1, false), (1, 1, 2, false)], "whoever came first");
+    assert_eq!(leaves(&mut deliveries, &cursor), [(1, 1, 1, false), (1, 1, 2, false)], "the first consumer is active");
     let holding = ConsumerState { holds: vec![hold(0, 0), hold(1, 0), hold(2, 0)], ..holding };
     sync_consumers(&mut deliveries, &cursor, HERE, 2, &[holding]);
     deliveries.gone(HERE, [1]);
@@ -372,7 +372,7 @@ fn the_active_consumer_is_the_one_that_works() {
 }
 
 #[test]
-fn who_asks_for_a_message_gets_it_and_nobody_else_does() {
+fn a_get_takes_one_message_and_pushes_none_to_other_consumers() {
     let (cursor, mut deliveries) =
         (published(4), Deliveries::new(0, &Arguments { single_active_consumer: true, ..Arguments::default() }));
     sync_consumers(&mut deliveries, &cursor, HERE, 1, &[consumer(1, 1)]);

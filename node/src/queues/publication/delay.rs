@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_waited_does_not_wait_again() {
+    fn a_message_that_was_delayed_once_is_not_delayed_again() {
         let after = over(&with(&Value::text("2000")), 2_000);
         let headers = after.headers.clone().expect("headers");
         assert_eq!((headers.get("a"), headers.get(NAME)), (Some(Value::I32(1)), Some(Value::I64(-2_000))));

@@ -227,7 +227,7 @@ mod tests {
         let read = perf.metric(PerfMetric::BlockReadByte);
         assert!(read < 2 << 20, "{read} bytes were read for 100 rows that are not there");
         assert_eq!(engine.get(Table::Meta, &key(1_000)).unwrap().map(|row| row.len()), Some(1 << 20));
-        assert!(perf.metric(PerfMetric::BlockReadByte) > read, "what is read is counted");
+        assert!(perf.metric(PerfMetric::BlockReadByte) > read, "bytes that are read are counted");
         set_perf_stats(PerfStatsLevel::Disable);
         drop(engine);
         assert!(wait_closed(folder.path(), std::time::Duration::from_secs(30)));

@@ -138,7 +138,7 @@ mod tests {
     use crate::keys;
 
     #[test]
-    fn what_lies_at_the_bottom_already_is_rewritten_without_its_garbage() {
+    fn bottom_level_files_are_rewritten_without_their_garbage() {
         let folder = tempfile::tempdir().unwrap();
         let options = RocksOptions::default();
         let size = Size { bytes: 32 << 20, count: 4 };

@@ -108,7 +108,7 @@ mod tests {
                 SHORT_TIMEOUT,
                 SHORT_INTERVAL,
                 move || stuck,
-                move || ended.send(()).expect("somebody waits"),
+                move || ended.send(()).expect("the test waits"),
             )
             .expect("a thread"),
             end,

@@ -51,7 +51,7 @@ fn problem(result: Result<Method, Error>) -> &'static str {
 }
 
 #[test]
-fn what_nests_too_deep_is_refused_before_login() {
+fn a_table_that_nests_too_deep_is_refused_before_login() {
     let fits = start_ok(&nested(1_600));
     assert!((7_500..=frame::UNTUNED_FRAME_BYTES).contains(&fits.len()), "of the size that kills: {}", fits.len());
     assert_eq!(problem(decode(&fits)), "nested too deep");
@@ -159,7 +159,7 @@ fn headers_with_unknown_flags_or_of_other_classes_are_refused() {
 }
 
 #[test]
-fn what_is_no_frame_is_refused_at_its_first_byte() {
+fn a_malformed_frame_is_refused_at_its_first_wrong_byte() {
     for first in [b'G', 0x16, b'A', 0, 4, 255] {
         let error = frame::next_frame(&mut BytesMut::from(&[first][..]), FRAME_BYTES).unwrap_err();
         assert_eq!(error.reply_code(), ReplyCode::FrameError, "{first}");

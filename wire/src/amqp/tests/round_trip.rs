@@ -106,7 +106,7 @@ fn a_body_is_split_by_frame_max() {
 }
 
 #[test]
-fn what_a_peer_does_not_take_is_not_written() {
+fn a_frame_over_the_limit_of_the_peer_is_not_written() {
     let long = Value::Str(vec![b'x'; 5_000].into());
     let headers = TableBuilder::default().put("long", &long).build().unwrap();
     let properties = Properties { headers: Some(headers.clone()), ..Properties::default() };

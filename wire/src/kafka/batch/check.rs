@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_record_is_named() {
+    fn a_malformed_record_is_named_with_its_index_and_problem() {
         let record = |delta: u8| [14, 0, 0, 2 * delta, 0, 2, b'x', 0];
         let two = [record(0), record(1)].concat();
         for (count, records, index, problem) in [

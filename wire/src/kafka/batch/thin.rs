@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_is_untouched_and_keeps_its_offset() {
+    fn kept_records_are_untouched_and_keep_their_offsets() {
         for codec in Compression::ALL {
             let whole = batch(codec);
             let all: Vec<_> = whole.records(MAX).unwrap().map(Result::unwrap).collect();
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn all_or_nothing_is_left_as_it_was() {
+    fn keeping_all_records_leaves_the_batch_and_keeping_none_drops_it() {
         let whole = batch(Compression::Zstd);
         let placed = whole.thin(9, 2, MAX, |_| true).unwrap().unwrap();
         assert_eq!(placed, whole.placed(9, 2));

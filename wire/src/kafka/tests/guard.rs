@@ -29,7 +29,7 @@ fn mutate(random: &mut Random, mut bytes: Vec<u8>) -> Vec<u8> {
 }
 
 #[test]
-fn what_the_guard_passes_the_codec_reads() {
+fn the_codec_reads_every_request_that_the_guard_passes() {
     let mut passed = 0;
     let mut refused = 0;
     for api in APIS {

@@ -40,7 +40,7 @@ fn declared_arguments_are_kept_bounded_and_never_compared() {
 }
 
 #[test]
-fn what_older_builds_would_not_carry_out_needs_level_3() {
+fn topology_changes_that_older_builds_would_not_apply_need_level_3() {
     let needs = |policy| TopologyChange::SetPolicy { name: "p".to_owned(), policy }.needs_level3();
     assert!(!needs(policy(AppliesTo::Classic, &[("ha-mode", ArgValue::text("all"))])));
     assert!(needs(policy(AppliesTo::Exchanges, &[])));

@@ -44,7 +44,7 @@ fn commit(dispatch: &mut Dispatch, cursor: &mut AckSet, now: i64, offset: i64, v
 const AGAIN: Verdict = Verdict::Release { counted: true, delay_ms: None };
 
 #[test]
-fn what_is_too_much_is_the_least_important_and_oldest_that_nobody_has() {
+fn the_surplus_is_the_oldest_unheld_messages_of_the_lowest_priority() {
     let high = Fact { offset: 1, priority: Some(5), ..Fact::default() };
     let late = Fact { offset: 2, not_before: Some(1_000), ..Fact::default() };
     let cursor = published(6, &[high, late]);
@@ -94,7 +94,7 @@ fn a_message_goes_back_to_its_place_once_that_is_committed() {
 }
 
 #[test]
-fn what_waits_is_delivered_in_its_place_when_it_is_due() {
+fn a_delayed_message_is_delivered_in_its_place_when_it_is_due() {
     let later = Fact { offset: 0, not_before: Some(50), ..Fact::default() };
     let mut cursor = published(3, &[later]);
     let mut dispatch = consumers(&[(ONE, 1)]);
@@ -108,7 +108,7 @@ fn what_waits_is_delivered_in_its_place_when_it_is_due() {
 }
 
 #[test]
-fn what_is_over_is_not_delivered_and_what_is_in_flight_does_not_expire() {
+fn an_expired_message_is_not_delivered_and_one_in_flight_does_not_expire() {
     let short = |offset| Fact { offset, expires_at: Some(10), ..Fact::default() };
     let cursor = published(4, &[short(0), short(2)]);
     let mut dispatch = consumers(&[(ONE, 1)]);
@@ -120,7 +120,7 @@ fn what_is_over_is_not_delivered_and_what_is_in_flight_does_not_expire() {
 }
 
 #[test]
-fn nobody_keeps_a_message_for_ever() {
+fn a_message_is_released_when_its_consumer_times_out_or_is_removed() {
     let mut cursor = published(2, &[]);
     let mut dispatch = consumers(&[(ONE, 1), (TWO, 1)]);
     assert_eq!(deliver(&mut dispatch, &cursor, 0), [(1, 0), (2, 1)]);

@@ -384,7 +384,7 @@ mod tests {
 
     /// Reads and purges run while the sweeper moves values.
     #[test]
-    fn what_is_moved_is_read_and_what_is_deleted_stays_so() {
+    fn values_stay_readable_while_they_are_moved_and_deleted_ones_stay_deleted() {
         let (folder, engine) = store();
         purge(&engine, 1, 2_999);
         std::thread::scope(|threads| {
@@ -398,7 +398,7 @@ mod tests {
                 purge(&engine, 2, upto);
                 assert_eq!(indexes(&engine, 2), (upto + 1..3_000).collect::<Vec<_>>());
             }
-            assert!(upto > 3, "nobody read meanwhile");
+            assert!(upto > 3, "no read ran during the move");
         });
         assert_eq!(engine.values.numbers().unwrap(), [3, 4]);
         close(folder, engine);
