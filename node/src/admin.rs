@@ -147,15 +147,15 @@ async fn timed(State(rooms): State<Rooms>, request: Request, next: Next) -> Resp
 }
 
 /// Whether the process runs
-#[utoipa::path(get, path = "/livez", tag = "health", responses((status = 200, description = "It does", body = String, content_type = "text/plain")))]
+#[utoipa::path(get, path = "/livez", tag = "health", responses((status = 200, description = "The process runs", body = String, content_type = "text/plain")))]
 async fn live() -> &'static str {
     "ok\n"
 }
 
 /// Whether this node is ready: all its replicas have caught up
 #[utoipa::path(get, path = "/readyz", tag = "health", responses(
-    (status = 200, description = "It does", body = String, content_type = "text/plain"),
-    (status = 503, description = "What is missing", body = String, content_type = "text/plain")))]
+    (status = 200, description = "The node is ready", body = String, content_type = "text/plain"),
+    (status = 503, description = "Why the node is not ready", body = String, content_type = "text/plain")))]
 async fn ready(State(rooms): State<Rooms>) -> (StatusCode, String) {
     let readiness = rooms.cluster.readiness();
     match readiness.ready {
@@ -165,7 +165,7 @@ async fn ready(State(rooms): State<Rooms>) -> (StatusCode, String) {
 }
 
 /// Metrics, in the text format of OpenMetrics
-#[utoipa::path(get, path = "/metrics", tag = "health", responses((status = 200, description = "All of this node", body = String,
+#[utoipa::path(get, path = "/metrics", tag = "health", responses((status = 200, description = "This node's metrics", body = String,
     content_type = "application/openmetrics-text")))]
 async fn metrics(State(rooms): State<Rooms>) -> Response {
     // A client's DeleteRecords past the log end also makes a dead entry, which is no bug.

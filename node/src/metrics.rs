@@ -209,20 +209,24 @@ impl Collector for Store {
                 .encode_descriptor(name, help, unit, MetricType::Histogram)?
                 .encode_histogram::<NoLabelSet>(sum, count, &buckets, None)
         };
-        histogram("fsync", "Writes made durable", Some(&Unit::Seconds), &stats.sync_us, US)?;
-        histogram("write", "Writes not made durable by themselves", Some(&Unit::Seconds), &stats.write_us, US)?;
-        histogram("group_commit_bytes", "Bytes of one write", None, &stats.batch_bytes, 1.0)?;
-        histogram("group_commit_submissions", "Submissions sharing one write", None, &stats.batch_submissions, 1.0)?;
+        histogram("fsync", "Duration of writes with an fsync", Some(&Unit::Seconds), &stats.sync_us, US)?;
+        histogram("write", "Duration of writes without an fsync", Some(&Unit::Seconds), &stats.write_us, US)?;
+        histogram("group_commit_bytes", "Bytes per write", None, &stats.batch_bytes, 1.0)?;
+        histogram("group_commit_submissions", "Submissions per write", None, &stats.batch_submissions, 1.0)?;
         let mut counter = |name, help, value: &AtomicU64| {
             let counter = ConstCounter::new(value.load(Ordering::Relaxed));
             counter.encode(encoder.encode_descriptor(name, help, None, counter.metric_type())?)
         };
-        counter("cold_entries", "Log entries read from the engine", &stats.cold_entries)?;
-        counter("aside_bytes", "Bytes of these read in small steps beside commits", &stats.aside_bytes)?;
+        counter("cold_entries", "Log entries read from the store", &stats.cold_entries)?;
+        counter("aside_bytes", "Bytes of old log entries read at low priority", &stats.aside_bytes)?;
         counter("tail_entries", "Log entries read from the tail cache", &stats.tail_entries)?;
         let cached = ConstGauge::new(stats.tail_bytes.load(Ordering::Relaxed) as i64);
-        let descriptor =
-            encoder.encode_descriptor("tail_cache", "In the tail cache", Some(&Unit::Bytes), cached.metric_type())?;
+        let descriptor = encoder.encode_descriptor(
+            "tail_cache",
+            "Size of the tail cache",
+            Some(&Unit::Bytes),
+            cached.metric_type(),
+        )?;
         cached.encode(descriptor)
     }
 }
@@ -265,7 +269,7 @@ impl Lags {
     fn register(&self, registry: &mut Registry) {
         let registry = registry.sub_registry_with_prefix("consumer_group");
         registry.register("lag_records", "Records between the committed offset and the end", self.records.clone());
-        let seconds = "Age of the first record behind the committed offset, seconds; 0 at the end";
+        let seconds = "Age of the oldest unconsumed record in seconds; 0 without lag";
         registry.register("lag_seconds", seconds, self.seconds.clone());
         registry.register("members", "Members of the group", self.members.clone());
     }
@@ -369,38 +373,38 @@ impl Metrics {
 
     fn register_requests(&mut self) {
         let registry = &mut self.registry;
-        registry.register_with_unit("request", "Requests by API", Unit::Seconds, self.requests.clone());
-        registry.register("request_errors", "Errors answered by API", self.request_errors.clone());
+        registry.register_with_unit("request", "Request time by API", Unit::Seconds, self.requests.clone());
+        registry.register("request_errors", "Error responses by API", self.request_errors.clone());
         registry.register("connections", "Open connections by listener", self.connections.clone());
-        registry.register("connections_refused", "Closed at once, over the bound", self.connections_refused.clone());
-        registry.register("connections_failed", "Closed for what came on them", self.connections_failed.clone());
+        registry.register("connections_refused", "Connections over the limit", self.connections_refused.clone());
+        registry.register("connections_failed", "Connections ended by an error", self.connections_failed.clone());
     }
 
     fn register_traffic(&mut self) {
         let (registry, traffic) = (&mut self.registry, &self.traffic);
         registry.register_with_unit(
             "produced",
-            "Committed through this node",
+            "Bytes committed through this node",
             Unit::Bytes,
             traffic.produced_bytes.clone(),
         );
         registry.register("produced_records", "Records committed through this node", traffic.produced_records.clone());
-        registry.register_with_unit("fetched", "Read from this node", Unit::Bytes, traffic.fetched_bytes.clone());
+        registry.register_with_unit("fetched", "Bytes read by clients", Unit::Bytes, traffic.fetched_bytes.clone());
         registry.register("fetched_batches", "Batches read from this node", traffic.fetched_batches.clone());
     }
 
     fn register_storage(&mut self) {
         let (registry, storage) = (&mut self.registry, &self.storage);
-        registry.register_with_unit("commit", "From proposal to commit", Unit::Seconds, storage.commit_seconds.clone());
+        registry.register_with_unit("commit", "Raft commit latency", Unit::Seconds, storage.commit_seconds.clone());
         registry.register_with_unit(
             "append_queued",
-            "Admitted, not yet committed",
+            "Bytes of appends that await their commit",
             Unit::Bytes,
             storage.append_bytes_queued.clone(),
         );
         let (free, used) = (storage.disk_free_bytes.clone(), storage.disk_used_bytes.clone());
-        registry.register_with_unit("disk_free", "Left on the device of the log", Unit::Bytes, free);
-        registry.register_with_unit("disk_used", "Taken by the log and tables", Unit::Bytes, used);
+        registry.register_with_unit("disk_free", "Free space on the data folder's disk", Unit::Bytes, free);
+        registry.register_with_unit("disk_used", "Disk space used by logs and tables", Unit::Bytes, used);
         registry.register("batches_per_entry", "Batches proposed in one entry", storage.batches_per_entry.clone());
     }
 
@@ -408,17 +412,17 @@ impl Metrics {
         let (registry, raft) = (&mut self.registry, &self.raft);
         registry.register("raft_term", "Term by group", raft.term.clone());
         registry.register("raft_leader", "Leading node by group, 0 if unknown", raft.leader.clone());
-        registry.register("raft_is_leader", "1 where this node leads", raft.is_leader.clone());
-        registry.register("raft_elections", "Changes of leadership seen", raft.elections.clone());
+        registry.register("raft_is_leader", "1 for groups that this node leads", raft.is_leader.clone());
+        registry.register("raft_elections", "Leader changes seen by this node", raft.elections.clone());
         registry.register(
             "under_replicated_partitions",
-            "Led here with fewer replicas alive and in sync than placed",
+            "Partitions led by this node that have a dead or lagging replica",
             raft.under_replicated.clone(),
         );
-        registry.register("quiescent_groups", "Replicas of idle partitions here that sleep", raft.quiescent.clone());
+        registry.register("quiescent_groups", "Sleeping replicas of idle partitions", raft.quiescent.clone());
         registry.register(
             "quarantined_replicas",
-            "Replicas here that take no part any more; /readyz says which, why and what to do",
+            "Replicas on this node that are out of service; /readyz says which, why and what to do",
             raft.quarantined.clone(),
         );
         registry.register(
@@ -432,7 +436,7 @@ impl Metrics {
             raft.broken_invariants.clone(),
         );
         registry.register("actor_restarts", "Partition actors restarted after a failure", raft.actor_restarts.clone());
-        registry.register("image_version", "Controller image applied here", raft.image_version.clone());
+        registry.register("image_version", "Version of this node's cluster metadata", raft.image_version.clone());
     }
 }
 

@@ -82,7 +82,7 @@ impl Io for tokio::net::TcpStream {
             sockopt::set_tcp_user_timeout(self, DEAD_AFTER.as_millis() as u32)
         };
         if let Err(error) = set() {
-            tracing::debug!(%error, "a connection cannot be told to notice the death of the other side");
+            tracing::debug!(%error, "cannot set a connection's TCP timeout");
         }
     }
 
@@ -96,7 +96,7 @@ impl Io for tokio::net::TcpStream {
             sockopt::set_tcp_keepcnt(self, PROBES)
         };
         if let Err(error) = set() {
-            tracing::debug!(%error, "a connection cannot be told to probe the other side");
+            tracing::debug!(%error, "cannot turn on a connection's TCP keepalive");
         }
     }
 }

@@ -25,7 +25,7 @@ const POSITIVE_LONG: Rule = Range(1, i64::MAX);
 /// The broker keys of every storage level. A key that is added here changes what older entries of the controller do.
 #[rustfmt::skip]
 pub const BROKER_KEYS: &[Key] = &[
-    unset("advertised.listeners", String, "Addresses that clients are told."),
+    unset("advertised.listeners", String, "Addresses advertised to clients."),
     key("auto.create.topics.enable", Boolean, "true", Any, Honoured, "Whether a topic is made when a client names it."),
     unset("broker.rack", String, "Rack of the node; replicas of a partition are spread over racks."),
     key("compression.gzip.level", Int, "-1", Range(-1, 9), Kept(LEVEL), "Level used when the broker compresses with gzip."),

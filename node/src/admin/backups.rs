@@ -25,7 +25,7 @@ impl From<Refusal> for Problem {
 
 /// Begins a backup: this node acknowledges nothing until it is resumed, for two seconds at most
 #[utoipa::path(post, path = "/v1/backups/{id}/pause", tag = "backups", operation_id = "pause_for_backup",
-    params(("id" = u64, Path, description = "A random number")), request_body = Object,
+    params(("id" = u64, Path, description = "A random number that names the backup")), request_body = Object,
     responses((status = 200, description = "The node is paused", body = Object),
         (status = "default", description = "No backup began", body = Problem, content_type = "application/problem+json")))]
 pub async fn pause(
@@ -39,7 +39,7 @@ pub async fn pause(
 
 /// Ends the pause of a backup
 #[utoipa::path(post, path = "/v1/backups/{id}/resume", tag = "backups", operation_id = "resume_for_backup",
-    params(("id" = u64, Path, description = "As in the pause")), request_body = Object,
+    params(("id" = u64, Path, description = "The id that the pause was given")), request_body = Object,
     responses((status = 200, description = "The position of each replica during the pause", body = NodeCut),
         (status = "default", description = "The pause had ended", body = Problem, content_type = "application/problem+json")))]
 pub async fn resume(
@@ -52,9 +52,9 @@ pub async fn resume(
 
 /// A piece of a replica as it was during the pause
 #[utoipa::path(get, path = "/v1/backups/{id}/rafts/{group}/{index}", tag = "backups", operation_id = "read_backup",
-    params(("id" = u64, Path, description = "As in the pause"), ("group" = u32, Path, description = "The Raft group"),
+    params(("id" = u64, Path, description = "The id that the pause was given"), ("group" = u32, Path, description = "The Raft group"),
         ("index" = u64, Path, description = "The first Raft index to return")),
-    responses((status = 200, description = "Whole frames", content_type = "application/octet-stream"),
+    responses((status = 200, description = "One or more whole frames of the copy", content_type = "application/octet-stream"),
         (status = "default", description = "The replica cannot be read", body = Problem, content_type = "application/problem+json")))]
 pub async fn read(
     State(rooms): State<Rooms>,
@@ -65,7 +65,7 @@ pub async fn read(
 
 /// Ends a backup, so that retention frees disk space again
 #[utoipa::path(delete, path = "/v1/backups/{id}", tag = "backups", operation_id = "end_backup",
-    params(("id" = u64, Path, description = "As in the pause")),
+    params(("id" = u64, Path, description = "The id that the pause was given")),
     responses((status = 200, description = "The node keeps nothing for the backup", body = Object)))]
 pub async fn end(State(rooms): State<Rooms>, InPath(id): InPath<u64>) -> Json<Value> {
     rooms.backups.end(id);

@@ -8,14 +8,14 @@ use crate::cluster::{FeatureChange, FeatureReport, Setting, SettingChanged, Sett
 use crate::rooms::Rooms;
 
 /// The settings of the cluster
-#[utoipa::path(get, path = "/v1/configs", tag = "cluster", responses((status = 200, description = "By key", body = Vec<Setting>)))]
+#[utoipa::path(get, path = "/v1/configs", tag = "cluster", responses((status = 200, description = "The settings, sorted by key", body = Vec<Setting>)))]
 pub async fn list(State(rooms): State<Rooms>) -> Json<Vec<Setting>> {
     Json(rooms.cluster.settings())
 }
 
 /// Changes settings of the cluster, or of one node
 #[utoipa::path(post, path = "/v1/configs", tag = "cluster", request_body = SettingsChange,
-    responses((status = 200, description = "Those that are not what they were", body = Vec<SettingChanged>),
+    responses((status = 200, description = "The settings whose value changed", body = Vec<SettingChanged>),
         (status = "default", description = "A key or a value is refused; nothing is changed", body = Problem, content_type = "application/problem+json")))]
 pub async fn change(
     State(rooms): State<Rooms>,
@@ -25,20 +25,20 @@ pub async fn change(
 }
 
 /// The latest changes of settings, including those of topics
-#[utoipa::path(get, path = "/v1/configs/changes", tag = "cluster", responses((status = 200, description = "The latest first", body = Vec<SettingChanged>)))]
+#[utoipa::path(get, path = "/v1/configs/changes", tag = "cluster", responses((status = 200, description = "The changes, newest first", body = Vec<SettingChanged>)))]
 pub async fn changes(State(rooms): State<Rooms>) -> Json<Vec<SettingChanged>> {
     Json(rooms.cluster.settings_changes())
 }
 
 /// The features of the cluster, with their levels
-#[utoipa::path(get, path = "/v1/features", tag = "cluster", responses((status = 200, description = "By name", body = Vec<FeatureReport>)))]
+#[utoipa::path(get, path = "/v1/features", tag = "cluster", responses((status = 200, description = "The features, sorted by name", body = Vec<FeatureReport>)))]
 pub async fn features(State(rooms): State<Rooms>) -> Json<Vec<FeatureReport>> {
     Json(rooms.cluster.features())
 }
 
 /// Raises or lowers features
 #[utoipa::path(post, path = "/v1/features", tag = "cluster", request_body = FeatureChange,
-    responses((status = 200, description = "What they are now", body = Vec<FeatureReport>),
+    responses((status = 200, description = "The features with their new levels", body = Vec<FeatureReport>),
         (status = "default", description = "A level is refused; nothing is changed", body = Problem, content_type = "application/problem+json")))]
 pub async fn change_features(
     State(rooms): State<Rooms>,

@@ -8,37 +8,37 @@ use crate::cluster::{ConnectionReport, GroupReport, NodeReport, PartitionReport}
 use crate::rooms::Rooms;
 
 /// The cluster in one object
-#[utoipa::path(get, path = "/v1/cluster", tag = "cluster", responses((status = 200, description = "As this node sees it", body = views::Cluster)))]
+#[utoipa::path(get, path = "/v1/cluster", tag = "cluster", responses((status = 200, description = "The cluster as this node sees it", body = views::Cluster)))]
 pub async fn cluster(State(rooms): State<Rooms>) -> Json<views::Cluster> {
     Json(views::cluster(&rooms))
 }
 
 /// The nodes, with version, uptime, disk and memory
-#[utoipa::path(get, path = "/v1/nodes", tag = "nodes", responses((status = 200, description = "By id", body = Vec<NodeReport>)))]
+#[utoipa::path(get, path = "/v1/nodes", tag = "nodes", responses((status = 200, description = "The nodes, sorted by id", body = Vec<NodeReport>)))]
 pub async fn nodes(State(rooms): State<Rooms>) -> Json<Vec<NodeReport>> {
     Json(rooms.cluster.nodes_with_state().await)
 }
 
 /// The replicas of partitions on this node
-#[utoipa::path(get, path = "/v1/partitions", tag = "topics", responses((status = 200, description = "What they hold, and why", body = Vec<PartitionReport>)))]
+#[utoipa::path(get, path = "/v1/partitions", tag = "topics", responses((status = 200, description = "The replicas, with what each one stores and why", body = Vec<PartitionReport>)))]
 pub async fn partitions(State(rooms): State<Rooms>) -> Json<Vec<PartitionReport>> {
     Json(rooms.cluster.partitions())
 }
 
 /// The Raft groups of this node
-#[utoipa::path(get, path = "/v1/rafts", tag = "nodes", responses((status = 200, description = "The controller's first", body = Vec<GroupReport>)))]
+#[utoipa::path(get, path = "/v1/rafts", tag = "nodes", responses((status = 200, description = "The Raft groups, the controller's first", body = Vec<GroupReport>)))]
 pub async fn rafts(State(rooms): State<Rooms>) -> Json<Vec<GroupReport>> {
     Json(rooms.cluster.groups())
 }
 
 /// The topics, with the leader of each partition
-#[utoipa::path(get, path = "/v1/topics", tag = "topics", responses((status = 200, description = "By name", body = Vec<views::TopicView>)))]
+#[utoipa::path(get, path = "/v1/topics", tag = "topics", responses((status = 200, description = "The topics, sorted by name", body = Vec<views::TopicView>)))]
 pub async fn topics(State(rooms): State<Rooms>) -> Json<Vec<views::TopicView>> {
     Json(views::topics(&rooms))
 }
 
 /// The AMQP connections of all nodes
-#[utoipa::path(get, path = "/v1/connections", tag = "nodes", responses((status = 200, description = "By name", body = Vec<ConnectionReport>)))]
+#[utoipa::path(get, path = "/v1/connections", tag = "nodes", responses((status = 200, description = "The connections, sorted by name", body = Vec<ConnectionReport>)))]
 pub async fn connections(State(rooms): State<Rooms>) -> Json<Vec<ConnectionReport>> {
     Json(rooms.cluster.connections().await)
 }

@@ -9,14 +9,14 @@ use crate::groups::{ConsumerGroup, Rebalanced};
 use crate::rooms::Rooms;
 
 /// The consumer groups, with the lag of each in records and seconds
-#[utoipa::path(get, path = "/v1/groups", tag = "groups", responses((status = 200, description = "By id, of all nodes", body = Vec<ConsumerGroup>)))]
+#[utoipa::path(get, path = "/v1/groups", tag = "groups", responses((status = 200, description = "The groups of all coordinators, sorted by id", body = Vec<ConsumerGroup>)))]
 pub async fn list(State(rooms): State<Rooms>) -> Json<Vec<ConsumerGroup>> {
     Json(rooms.groups.consumer_groups().await)
 }
 
 /// One consumer group, with its lag in records and seconds
-#[utoipa::path(get, path = "/v1/groups/{group}", operation_id = "describe_group", tag = "groups", params(("group" = String, Path, description = "Its id")),
-    responses((status = 200, description = "As its coordinator sees it", body = ConsumerGroup),
+#[utoipa::path(get, path = "/v1/groups/{group}", operation_id = "describe_group", tag = "groups", params(("group" = String, Path, description = "The group's id")),
+    responses((status = 200, description = "The group as its coordinator sees it", body = ConsumerGroup),
         (status = "default", description = "There is no such group, or its coordinator does not answer", body = Problem, content_type = "application/problem+json")))]
 pub async fn describe(
     State(rooms): State<Rooms>,
@@ -30,9 +30,9 @@ pub async fn describe(
 }
 
 /// Makes a consumer group rebalance, though nothing has changed in it
-#[utoipa::path(post, path = "/v1/groups/{group}/rebalance", tag = "groups", params(("group" = String, Path, description = "Its id")),
+#[utoipa::path(post, path = "/v1/groups/{group}/rebalance", tag = "groups", params(("group" = String, Path, description = "The group's id")),
     request_body = Trial,
-    responses((status = 200, description = "It is begun, or could be", body = Rebalanced),
+    responses((status = 200, description = "The rebalance has begun, or the dry run has passed", body = Rebalanced),
         (status = "default", description = "There is no such group, or it has no members", body = Problem, content_type = "application/problem+json")))]
 pub async fn rebalance(
     State(rooms): State<Rooms>,

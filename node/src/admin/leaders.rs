@@ -28,12 +28,12 @@ pub struct LedBy {
     node: NodeId,
 }
 
-/// Hands a partition over to another of its replicas
+/// Transfers a partition's leadership to another of its replicas
 #[utoipa::path(post, path = "/v1/topics/{topic}/partitions/{partition}/leader", tag = "leaders",
-    params(("topic" = String, Path, description = "Its name"), ("partition" = i32, Path, description = "From 0")),
+    params(("topic" = String, Path, description = "The topic's name"), ("partition" = i32, Path, description = "The partition's index, from 0")),
     request_body = Successor,
-    responses((status = 200, description = "That node leads", body = LedBy),
-        (status = "default", description = "The leadership stays where it is", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, description = "The chosen node leads the partition", body = LedBy),
+        (status = "default", description = "The leadership was not transferred", body = Problem, content_type = "application/problem+json")))]
 pub async fn transfer(
     State(rooms): State<Rooms>,
     InPath((topic, partition)): InPath<(String, i32)>,
@@ -44,10 +44,10 @@ pub async fn transfer(
     led_by(rooms.cluster.transfer(partition, to.node).await)
 }
 
-/// Hands the controller over to another of its voters
+/// Transfers the controller's leadership to another of its voters
 #[utoipa::path(post, path = "/v1/controller/leader", tag = "leaders", request_body = Successor,
-    responses((status = 200, description = "That node leads", body = LedBy),
-        (status = "default", description = "The leadership stays where it is", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, description = "The chosen node leads the controller", body = LedBy),
+        (status = "default", description = "The leadership was not transferred", body = Problem, content_type = "application/problem+json")))]
 pub async fn transfer_controller(
     State(rooms): State<Rooms>,
     InBody(to): InBody<Successor>,
@@ -68,8 +68,8 @@ fn led_by(moved: Result<NodeId, Unmoved>) -> Result<Json<LedBy>, Problem> {
 
 /// The members of the controller's group, as its leader sees them
 #[utoipa::path(get, path = "/v1/quorum", tag = "leaders",
-    responses((status = 200, description = "Voters first", body = Quorum),
-        (status = "default", description = "Nobody leads it", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, description = "The members, voters first", body = Quorum),
+        (status = "default", description = "The controller has no leader", body = Problem, content_type = "application/problem+json")))]
 pub async fn quorum(State(rooms): State<Rooms>) -> Result<Json<Quorum>, Problem> {
     let quorum = rooms.cluster.quorum(GroupId::CONTROLLER).await;
     quorum.map(Json).map_err(|why| Problem::new(axum::http::StatusCode::SERVICE_UNAVAILABLE, why))

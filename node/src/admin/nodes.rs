@@ -39,9 +39,9 @@ pub struct Leaving {
 }
 
 /// Whether a node can stop without a partition losing its majority
-#[utoipa::path(get, path = "/v1/nodes/{node}/can-stop", tag = "nodes", params(("node" = u32, Path, description = "Its id")),
-    responses((status = 200, description = "And if not, why", body = CanStop),
-        (status = "default", description = "There is none", body = Problem, content_type = "application/problem+json")))]
+#[utoipa::path(get, path = "/v1/nodes/{node}/can-stop", tag = "nodes", params(("node" = u32, Path, description = "The node's id")),
+    responses((status = 200, description = "The answer, with the reasons if the node cannot stop", body = CanStop),
+        (status = "default", description = "The node does not exist", body = Problem, content_type = "application/problem+json")))]
 pub async fn can_stop(State(rooms): State<Rooms>, InPath(node): InPath<u32>) -> Result<Json<CanStop>, Problem> {
     let node = known(&rooms, node)?;
     let risks: Vec<RiskView> = rooms.cluster.stop_risks(node).await.into_iter().map(RiskView::from).collect();
@@ -49,9 +49,9 @@ pub async fn can_stop(State(rooms): State<Rooms>, InPath(node): InPath<u32>) -> 
 }
 
 /// Takes all leaderships from a node, before it is stopped
-#[utoipa::path(post, path = "/v1/nodes/{node}/drain", tag = "nodes", params(("node" = u32, Path, description = "Its id")),
+#[utoipa::path(post, path = "/v1/nodes/{node}/drain", tag = "nodes", params(("node" = u32, Path, description = "The node's id")),
     request_body = Trial,
-    responses((status = 200, description = "It is begun, or could be", body = Begun),
+    responses((status = 200, description = "The drain has begun, or the dry run has passed", body = Begun),
         (status = "default", description = "Partitions would lose their majority", body = Problem, content_type = "application/problem+json")))]
 pub async fn drain(
     State(rooms): State<Rooms>,
@@ -63,10 +63,10 @@ pub async fn drain(
 }
 
 /// Takes all replicas from a node, before it is removed
-#[utoipa::path(post, path = "/v1/nodes/{node}/decommission", tag = "nodes", params(("node" = u32, Path, description = "Its id")),
+#[utoipa::path(post, path = "/v1/nodes/{node}/decommission", tag = "nodes", params(("node" = u32, Path, description = "The node's id")),
     request_body = Trial,
-    responses((status = 200, description = "It is begun, or could be", body = Leaving),
-        (status = "default", description = "Its replicas have no other place", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, description = "The decommission has begun, or the dry run has passed", body = Leaving),
+        (status = "default", description = "No other node can take the node's replicas", body = Problem, content_type = "application/problem+json")))]
 pub async fn decommission(
     State(rooms): State<Rooms>,
     InPath(node): InPath<u32>,
@@ -81,10 +81,10 @@ pub async fn decommission(
 }
 
 /// Removes a decommissioned, stopped node from the cluster; its data folder cannot be used again
-#[utoipa::path(delete, path = "/v1/nodes/{node}", tag = "nodes", params(("node" = u32, Path, description = "Its id")),
+#[utoipa::path(delete, path = "/v1/nodes/{node}", tag = "nodes", params(("node" = u32, Path, description = "The node's id")),
     request_body = Trial,
-    responses((status = 200, description = "It is gone, or could be", body = Nothing),
-        (status = "default", description = "It is still in use", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, description = "The node is removed, or the dry run has passed", body = Nothing),
+        (status = "default", description = "The node is still in use", body = Problem, content_type = "application/problem+json")))]
 pub async fn remove(
     State(rooms): State<Rooms>,
     InPath(node): InPath<u32>,
@@ -95,10 +95,10 @@ pub async fn remove(
 }
 
 /// Lets a drained node lead again
-#[utoipa::path(post, path = "/v1/nodes/{node}/undrain", tag = "nodes", params(("node" = u32, Path, description = "Its id")),
+#[utoipa::path(post, path = "/v1/nodes/{node}/undrain", tag = "nodes", params(("node" = u32, Path, description = "The node's id")),
     request_body = Nothing,
-    responses((status = 200, description = "It serves", body = Nothing),
-        (status = "default", description = "It does already", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, description = "The node is back in service", body = Nothing),
+        (status = "default", description = "The node is in service already", body = Problem, content_type = "application/problem+json")))]
 pub async fn undrain(
     State(rooms): State<Rooms>,
     InPath(node): InPath<u32>,
@@ -108,10 +108,10 @@ pub async fn undrain(
 }
 
 /// Lets a decommissioned node hold replicas again
-#[utoipa::path(post, path = "/v1/nodes/{node}/recommission", tag = "nodes", params(("node" = u32, Path, description = "Its id")),
+#[utoipa::path(post, path = "/v1/nodes/{node}/recommission", tag = "nodes", params(("node" = u32, Path, description = "The node's id")),
     request_body = Nothing,
-    responses((status = 200, description = "It serves", body = Nothing),
-        (status = "default", description = "It does already", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, description = "The node is back in service", body = Nothing),
+        (status = "default", description = "The node is in service already", body = Problem, content_type = "application/problem+json")))]
 pub async fn recommission(
     State(rooms): State<Rooms>,
     InPath(node): InPath<u32>,

@@ -140,14 +140,14 @@ async fn whole(rooms: &Rooms, image: &Image, operation: &Operation) -> Operation
     OperationView { moves: join_all(moves).await, ..view(operation) }
 }
 
-/// The operations, those that have ended lately included
-#[utoipa::path(get, path = "/v1/operations", tag = "operations", responses((status = 200, description = "Oldest first", body = Vec<OperationView>)))]
+/// The running and the recently ended operations
+#[utoipa::path(get, path = "/v1/operations", tag = "operations", responses((status = 200, description = "The operations, oldest first", body = Vec<OperationView>)))]
 pub async fn list(State(rooms): State<Rooms>) -> Json<Vec<OperationView>> {
     Json(rooms.image().operations.values().map(|operation| view(operation)).collect())
 }
 
 /// The partitions that move outside of any operation, such as those that Kafka's tools reassign
-#[utoipa::path(get, path = "/v1/reassignments", tag = "operations", responses((status = 200, description = "By topic and partition", body = Vec<MoveView>)))]
+#[utoipa::path(get, path = "/v1/reassignments", tag = "operations", responses((status = 200, description = "The moves, sorted by topic and partition", body = Vec<MoveView>)))]
 pub async fn reassignments(State(rooms): State<Rooms>) -> Json<Vec<MoveView>> {
     let image = rooms.image();
     let moves = rooms.cluster.reassignments().await;
@@ -158,19 +158,19 @@ pub async fn reassignments(State(rooms): State<Rooms>) -> Json<Vec<MoveView>> {
 }
 
 /// An operation with its moves
-#[utoipa::path(get, path = "/v1/operations/{id}", tag = "operations", params(("id" = u64, Path, description = "Its number")),
-    responses((status = 200, description = "How far it is", body = OperationView),
-        (status = "default", description = "There is none", body = Problem, content_type = "application/problem+json")))]
+#[utoipa::path(get, path = "/v1/operations/{id}", tag = "operations", params(("id" = u64, Path, description = "The operation's id")),
+    responses((status = 200, description = "The operation with its progress", body = OperationView),
+        (status = "default", description = "The operation does not exist", body = Problem, content_type = "application/problem+json")))]
 pub async fn get(State(rooms): State<Rooms>, InPath(id): InPath<u64>) -> Result<Json<OperationView>, Problem> {
     let image = rooms.image();
     let operation = image.operations.get(&id).ok_or_else(|| unknown(id))?;
     Ok(Json(whole(&rooms, &image, operation).await))
 }
 
-/// An operation as it goes on: one event for each change, the last when it has ended
-#[utoipa::path(get, path = "/v1/operations/{id}/events", tag = "operations", params(("id" = u64, Path, description = "Its number")),
-    responses((status = 200, description = "Events with an operation each", body = String, content_type = "text/event-stream"),
-        (status = "default", description = "There is none", body = Problem, content_type = "application/problem+json")))]
+/// Follows an operation: one event for each change, the last when it has ended
+#[utoipa::path(get, path = "/v1/operations/{id}/events", tag = "operations", params(("id" = u64, Path, description = "The operation's id")),
+    responses((status = 200, description = "A stream of events, each with the whole operation", body = String, content_type = "text/event-stream"),
+        (status = "default", description = "The operation does not exist", body = Problem, content_type = "application/problem+json")))]
 pub async fn watch(
     State(rooms): State<Rooms>,
     InPath(id): InPath<u64>,
@@ -199,10 +199,10 @@ pub async fn watch(
 
 /// Pauses, resumes or cancels an operation
 #[utoipa::path(post, path = "/v1/operations/{id}/{verb}", tag = "operations",
-    params(("id" = u64, Path, description = "Its number"), ("verb" = Steering, Path, description = "What to do with it")),
+    params(("id" = u64, Path, description = "The operation's id"), ("verb" = Steering, Path, description = "pause, resume or cancel")),
     request_body = Nothing,
-    responses((status = 200, description = "Done", body = Nothing),
-        (status = "default", description = "It has ended, or there is none", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, description = "The operation is paused, resumed or cancelled", body = Nothing),
+        (status = "default", description = "The operation has ended, or does not exist", body = Problem, content_type = "application/problem+json")))]
 pub async fn steer(
     State(rooms): State<Rooms>,
     InPath((id, verb)): InPath<(u64, Steering)>,
@@ -223,25 +223,25 @@ pub async fn steer(
 /// What a rebalance would do; nothing is begun
 #[utoipa::path(post, path = "/v1/rebalance/plan", tag = "operations", request_body = Levelling,
     responses((status = 200, description = "The moves, what does not move and why, and loads before and after", body = PlanView),
-        (status = "default", description = "Not understood", body = Problem, content_type = "application/problem+json")))]
+        (status = "default", description = "The request is invalid", body = Problem, content_type = "application/problem+json")))]
 pub async fn plan(State(rooms): State<Rooms>, InBody(what): InBody<Levelling>) -> Result<Json<PlanView>, Problem> {
     Ok(Json(PlanView::new(rooms.cluster.plan_rebalance(what.leaders_only).await)))
 }
 
 /// Plans and starts a rebalance
 #[utoipa::path(post, path = "/v1/rebalance", tag = "operations", request_body = Levelling,
-    responses((status = 200, description = "No operation if all is level", body = Begun),
-        (status = "default", description = "Another has not ended", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, description = "The operation that began; none if the cluster is balanced", body = Begun),
+        (status = "default", description = "Another operation is still running", body = Problem, content_type = "application/problem+json")))]
 pub async fn rebalance(State(rooms): State<Rooms>, InBody(what): InBody<Levelling>) -> Result<Json<Begun>, Problem> {
     Ok(Json(Begun { operation: rooms.cluster.rebalance(what.leaders_only).await? }))
 }
 
 /// Moves the replicas of a partition
 #[utoipa::path(post, path = "/v1/topics/{topic}/partitions/{partition}/replicas", tag = "operations",
-    params(("topic" = String, Path, description = "Its name"), ("partition" = i32, Path, description = "From 0")),
+    params(("topic" = String, Path, description = "The topic's name"), ("partition" = i32, Path, description = "The partition's index, from 0")),
     request_body = Replicas,
-    responses((status = 200, description = "It is begun", body = Begun),
-        (status = "default", description = "They cannot go there", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, description = "The move has begun", body = Begun),
+        (status = "default", description = "The replicas cannot be placed on these nodes", body = Problem, content_type = "application/problem+json")))]
 pub async fn move_partition(
     State(rooms): State<Rooms>,
     InPath((topic, partition)): InPath<(String, i32)>,

@@ -67,9 +67,9 @@ fn find(rooms: &Rooms, vhost: Option<&str>, name: &str) -> Result<Arc<Queue>, Pr
 }
 
 /// Shows the messages of a queue without consuming them
-#[utoipa::path(get, path = "/v1/queues/{queue}/messages", tag = "queues", params(("queue" = String, Path, description = "Its name"), Look),
-    responses((status = 200, description = "In the order of the log", body = Vec<MessageReport>),
-        (status = "default", description = "There is none, or its leader does not answer", body = Problem, content_type = "application/problem+json")))]
+#[utoipa::path(get, path = "/v1/queues/{queue}/messages", tag = "queues", params(("queue" = String, Path, description = "The queue's name"), Look),
+    responses((status = 200, description = "The messages, in log order", body = Vec<MessageReport>),
+        (status = "default", description = "The queue does not exist, or its leader does not answer", body = Problem, content_type = "application/problem+json")))]
 pub async fn peek(
     State(rooms): State<Rooms>,
     InPath(queue): InPath<String>,
@@ -80,10 +80,10 @@ pub async fn peek(
 }
 
 /// Drops the messages of a queue that no consumer holds
-#[utoipa::path(post, path = "/v1/queues/{queue}/purge", tag = "queues", params(("queue" = String, Path, description = "Its name")),
+#[utoipa::path(post, path = "/v1/queues/{queue}/purge", tag = "queues", params(("queue" = String, Path, description = "The queue's name")),
     request_body = Purge,
-    responses((status = 200, description = "They are forgotten", body = QueueChange),
-        (status = "default", description = "There is none, or its leader does not answer", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, description = "The messages are dropped", body = QueueChange),
+        (status = "default", description = "The queue does not exist, or its leader does not answer", body = Problem, content_type = "application/problem+json")))]
 pub async fn purge(
     State(rooms): State<Rooms>,
     InPath(queue): InPath<String>,
@@ -94,10 +94,10 @@ pub async fn purge(
 }
 
 /// Moves the position of a queue; acknowledged messages after it are delivered again
-#[utoipa::path(post, path = "/v1/queues/{queue}/seek", tag = "queues", params(("queue" = String, Path, description = "Its name")),
+#[utoipa::path(post, path = "/v1/queues/{queue}/seek", tag = "queues", params(("queue" = String, Path, description = "The queue's name")),
     request_body = Seek,
-    responses((status = 200, description = "It goes on from there", body = QueueChange),
-        (status = "default", description = "There is none, the offset is past its end, or its leader does not answer", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, description = "The queue delivers from the new position", body = QueueChange),
+        (status = "default", description = "The queue does not exist, the offset is past its end, or its leader does not answer", body = Problem, content_type = "application/problem+json")))]
 pub async fn seek(
     State(rooms): State<Rooms>,
     InPath(name): InPath<String>,
@@ -117,10 +117,10 @@ pub async fn seek(
 }
 
 /// Sends the dead letters in a queue back to where they died, or to another queue
-#[utoipa::path(post, path = "/v1/queues/{queue}/redrive", tag = "queues", params(("queue" = String, Path, description = "Where they are")),
+#[utoipa::path(post, path = "/v1/queues/{queue}/redrive", tag = "queues", params(("queue" = String, Path, description = "The queue that holds the dead letters")),
     request_body = Redrive,
-    responses((status = 200, description = "What became of them; there may be more", body = Redriven),
-        (status = "default", description = "There is none, or somebody consumes exclusively", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, description = "How many messages moved or stayed; more may be waiting", body = Redriven),
+        (status = "default", description = "The queue does not exist, or has an exclusive consumer", body = Problem, content_type = "application/problem+json")))]
 pub async fn redrive(
     State(rooms): State<Rooms>,
     InPath(queue): InPath<String>,

@@ -49,7 +49,7 @@ impl Deletion {
 }
 
 /// The queues
-#[utoipa::path(get, path = "/v1/queues", tag = "queues", params(OneQueue), responses((status = 200, description = "By name", body = Vec<QueueReport>)))]
+#[utoipa::path(get, path = "/v1/queues", tag = "queues", params(OneQueue), responses((status = 200, description = "The queues, sorted by name", body = Vec<QueueReport>)))]
 pub async fn queues(State(rooms): State<Rooms>, InQuery(only): InQuery<OneQueue>) -> Json<Vec<QueueReport>> {
     let Some(name) = only.queue else { return Json(rooms.queues.queue_reports().await) };
     match rooms.queues.queue(only.vhost.as_deref().unwrap_or(DEFAULT_VHOST), &name) {
@@ -60,8 +60,8 @@ pub async fn queues(State(rooms): State<Rooms>, InQuery(only): InQuery<OneQueue>
 
 /// Declares a queue; succeeds if an equivalent one exists
 #[utoipa::path(post, path = "/v1/queues", tag = "queues", request_body = QueueDeclaration,
-    responses((status = 200, description = "It is there", body = QueueReport),
-        (status = "default", description = "It is refused, or is there with other arguments", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, description = "The queue exists", body = QueueReport),
+        (status = "default", description = "The declaration is refused, or the queue exists with other arguments", body = Problem, content_type = "application/problem+json")))]
 pub async fn declare_queue(
     State(rooms): State<Rooms>,
     InBody(wanted): InBody<QueueDeclaration>,
@@ -70,10 +70,10 @@ pub async fn declare_queue(
 }
 
 /// Deletes a queue with its messages and bindings
-#[utoipa::path(delete, path = "/v1/queues/{queue}", tag = "queues", params(("queue" = String, Path, description = "Its name")),
+#[utoipa::path(delete, path = "/v1/queues/{queue}", tag = "queues", params(("queue" = String, Path, description = "The queue's name")),
     request_body = Deletion,
-    responses((status = 200, description = "It is gone", body = Nothing),
-        (status = "default", description = "There is none", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, description = "The queue is deleted", body = Nothing),
+        (status = "default", description = "The queue does not exist", body = Problem, content_type = "application/problem+json")))]
 pub async fn delete_queue(
     State(rooms): State<Rooms>,
     InPath(queue): InPath<String>,
@@ -84,39 +84,39 @@ pub async fn delete_queue(
 }
 
 /// The virtual hosts
-#[utoipa::path(get, path = "/v1/vhosts", tag = "queues", responses((status = 200, description = "By name", body = Vec<VhostReport>)))]
+#[utoipa::path(get, path = "/v1/vhosts", tag = "queues", responses((status = 200, description = "The virtual hosts, sorted by name", body = Vec<VhostReport>)))]
 pub async fn vhosts(State(rooms): State<Rooms>) -> Json<Vec<VhostReport>> {
     Json(rooms.queues.vhost_reports())
 }
 
 /// Creates a virtual host; succeeds if it exists
 #[utoipa::path(post, path = "/v1/vhosts", tag = "queues", request_body = NewVhost,
-    responses((status = 200, description = "It is there", body = Nothing),
-        (status = "default", description = "It is refused", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, description = "The virtual host exists", body = Nothing),
+        (status = "default", description = "The virtual host is refused", body = Problem, content_type = "application/problem+json")))]
 pub async fn add_vhost(State(rooms): State<Rooms>, InBody(wanted): InBody<NewVhost>) -> Result<Json<Nothing>, Problem> {
     rooms.queues.add_vhost(&wanted.name).await?;
     Ok(Json(Nothing {}))
 }
 
 /// Deletes a virtual host with its queues, their messages, and its exchanges
-#[utoipa::path(delete, path = "/v1/vhosts/{vhost}", tag = "queues", params(("vhost" = String, Path, description = "Its name")),
-    responses((status = 200, description = "It is gone", body = Nothing),
-        (status = "default", description = "There is none, or it is the default one", body = Problem, content_type = "application/problem+json")))]
+#[utoipa::path(delete, path = "/v1/vhosts/{vhost}", tag = "queues", params(("vhost" = String, Path, description = "The virtual host's name")),
+    responses((status = 200, description = "The virtual host is deleted", body = Nothing),
+        (status = "default", description = "The virtual host does not exist, or is the default one", body = Problem, content_type = "application/problem+json")))]
 pub async fn delete_vhost(State(rooms): State<Rooms>, InPath(vhost): InPath<String>) -> Result<Json<Nothing>, Problem> {
     rooms.queues.drop_vhost(&vhost).await?;
     Ok(Json(Nothing {}))
 }
 
 /// The policies
-#[utoipa::path(get, path = "/v1/policies", tag = "queues", responses((status = 200, description = "By virtual host and name", body = Vec<PolicyReport>)))]
+#[utoipa::path(get, path = "/v1/policies", tag = "queues", responses((status = 200, description = "The policies, sorted by virtual host and name", body = Vec<PolicyReport>)))]
 pub async fn policies(State(rooms): State<Rooms>) -> Json<Vec<PolicyReport>> {
     Json(rooms.queues.policy_reports())
 }
 
-/// Makes a policy, or changes it
+/// Creates or replaces a policy
 #[utoipa::path(post, path = "/v1/policies", tag = "queues", request_body = PolicyDeclaration,
-    responses((status = 200, description = "It is there", body = Nothing),
-        (status = "default", description = "It is refused", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, description = "The policy is set", body = Nothing),
+        (status = "default", description = "The policy is refused", body = Problem, content_type = "application/problem+json")))]
 pub async fn set_policy(
     State(rooms): State<Rooms>,
     InBody(wanted): InBody<PolicyDeclaration>,
@@ -126,10 +126,10 @@ pub async fn set_policy(
 }
 
 /// Deletes a policy
-#[utoipa::path(delete, path = "/v1/policies/{policy}", tag = "queues", params(("policy" = String, Path, description = "Its name")),
+#[utoipa::path(delete, path = "/v1/policies/{policy}", tag = "queues", params(("policy" = String, Path, description = "The policy's name")),
     request_body = Deletion,
-    responses((status = 200, description = "It is gone", body = Nothing),
-        (status = "default", description = "There is none", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, description = "The policy is deleted", body = Nothing),
+        (status = "default", description = "The policy does not exist", body = Problem, content_type = "application/problem+json")))]
 pub async fn delete_policy(
     State(rooms): State<Rooms>,
     InPath(policy): InPath<String>,
@@ -140,15 +140,15 @@ pub async fn delete_policy(
 }
 
 /// The exchanges
-#[utoipa::path(get, path = "/v1/exchanges", tag = "queues", responses((status = 200, description = "By name", body = Vec<ExchangeReport>)))]
+#[utoipa::path(get, path = "/v1/exchanges", tag = "queues", responses((status = 200, description = "The exchanges, sorted by name", body = Vec<ExchangeReport>)))]
 pub async fn exchanges(State(rooms): State<Rooms>) -> Json<Vec<ExchangeReport>> {
     Json(rooms.queues.exchange_reports())
 }
 
 /// Declares an exchange; succeeds if an equivalent one exists
 #[utoipa::path(post, path = "/v1/exchanges", tag = "queues", request_body = ExchangeDeclaration,
-    responses((status = 200, description = "It is there", body = ExchangeReport),
-        (status = "default", description = "It is refused, or is there with other arguments", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, description = "The exchange exists", body = ExchangeReport),
+        (status = "default", description = "The declaration is refused, or the exchange exists with other arguments", body = Problem, content_type = "application/problem+json")))]
 pub async fn declare_exchange(
     State(rooms): State<Rooms>,
     InBody(wanted): InBody<ExchangeDeclaration>,
@@ -157,10 +157,10 @@ pub async fn declare_exchange(
 }
 
 /// Deletes an exchange with its bindings
-#[utoipa::path(delete, path = "/v1/exchanges/{exchange}", tag = "queues", params(("exchange" = String, Path, description = "Its name")),
+#[utoipa::path(delete, path = "/v1/exchanges/{exchange}", tag = "queues", params(("exchange" = String, Path, description = "The exchange's name")),
     request_body = Deletion,
-    responses((status = 200, description = "It is gone", body = Nothing),
-        (status = "default", description = "There is none, or it is in use", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, description = "The exchange is deleted", body = Nothing),
+        (status = "default", description = "The exchange does not exist, or is in use", body = Problem, content_type = "application/problem+json")))]
 pub async fn delete_exchange(
     State(rooms): State<Rooms>,
     InPath(exchange): InPath<String>,
@@ -171,7 +171,7 @@ pub async fn delete_exchange(
 }
 
 /// The bindings
-#[utoipa::path(get, path = "/v1/bindings", tag = "queues", params(OneQueue), responses((status = 200, description = "By exchange and key", body = Vec<BindingReport>)))]
+#[utoipa::path(get, path = "/v1/bindings", tag = "queues", params(OneQueue), responses((status = 200, description = "The bindings, sorted by exchange and key", body = Vec<BindingReport>)))]
 pub async fn bindings(State(rooms): State<Rooms>, InQuery(only): InQuery<OneQueue>) -> Json<Vec<BindingReport>> {
     Json(match only.queue {
         Some(name) => rooms.queues.binding_reports_of(only.vhost.as_deref().unwrap_or(DEFAULT_VHOST), name),
@@ -181,8 +181,8 @@ pub async fn bindings(State(rooms): State<Rooms>, InQuery(only): InQuery<OneQueu
 
 /// Binds a queue or an exchange to an exchange
 #[utoipa::path(post, path = "/v1/bindings", tag = "queues", request_body = BindingReport,
-    responses((status = 200, description = "It is bound", body = Nothing),
-        (status = "default", description = "One of both is not there", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, description = "The binding exists", body = Nothing),
+        (status = "default", description = "The source or the destination does not exist", body = Problem, content_type = "application/problem+json")))]
 pub async fn bind(State(rooms): State<Rooms>, InBody(wanted): InBody<BindingReport>) -> Result<Json<Nothing>, Problem> {
     let vhost = wanted.vhost.clone();
     rooms.queues.bind(&vhost, wanted.into()).await?;
@@ -191,8 +191,8 @@ pub async fn bind(State(rooms): State<Rooms>, InBody(wanted): InBody<BindingRepo
 
 /// Removes a binding; succeeds if it does not exist
 #[utoipa::path(delete, path = "/v1/bindings", tag = "queues", request_body = BindingReport,
-    responses((status = 200, description = "It is not bound", body = Nothing),
-        (status = "default", description = "It is refused", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, description = "The binding is removed, or did not exist", body = Nothing),
+        (status = "default", description = "The request is refused", body = Problem, content_type = "application/problem+json")))]
 pub async fn unbind(
     State(rooms): State<Rooms>,
     InBody(wanted): InBody<BindingReport>,

@@ -78,7 +78,7 @@ async fn measure(load: &Load, target: &mut Target, meter: &Meter) -> anyhow::Res
     sleep(SETTLE).await;
     let admin = fleet.members().first().map(|member| member.admin.clone()).context("no node")?;
     let begun: Begun = post(&admin, "/v1/rebalance", &json!({})).await?.json()?;
-    let id = begun.operation.context("nothing is to be moved")?;
+    let id = begun.operation.context("the plan has no moves")?;
     let started = Instant::now();
     let (meanwhile, intervals) = phase(target, meter, over(&admin, id)).await?;
     let took = started.elapsed();

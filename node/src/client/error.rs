@@ -7,10 +7,7 @@ use wire::kafka::ErrorCode;
 pub enum Error {
     /// The connection was refused, or the name does not resolve.
     #[error("cannot connect to {address}: {cause} (is a node running?)")]
-    Connect {
-        address: String,
-        cause: std::io::Error,
-    },
+    Connect { address: String, cause: std::io::Error },
     /// The connection ended before the answer came.
     #[error("{address} closed the connection")]
     Disconnected { address: String },

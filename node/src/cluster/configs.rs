@@ -120,7 +120,7 @@ impl Cluster {
     /// A key or a value is refused, or the controller cannot be reached.
     pub async fn change_settings(&self, change: SettingsChange) -> Result<Vec<SettingChanged>, NotSet> {
         if let Some(key) = change.unset.iter().find(|key| change.set.contains_key(*key)) {
-            let message = format!("{key} is to be set and unset");
+            let message = format!("{key} cannot be both set and unset");
             return Err(NotSet::Refused(controller::Error { code: Code::InvalidRequest, message }));
         }
         let resource = change.node.map_or(ConfigResource::Cluster, |node| ConfigResource::Node(NodeId(node)));

@@ -42,25 +42,25 @@ impl Compaction {
     }
 
     pub(super) fn register(&self, registry: &mut Registry) {
-        registry.register("compaction_passes", "Passes over logs that came to their end", self.passes.clone());
-        registry.register("compaction_abandoned", "Passes that could not go on", self.abandoned.clone());
+        registry.register("compaction_passes", "Completed compaction passes", self.passes.clone());
+        registry.register("compaction_abandoned", "Abandoned compaction passes", self.abandoned.clone());
         registry.register("compaction_not_worth", "Passes that would move more than they free", self.not_worth.clone());
-        registry.register_with_unit("compaction_moved", "Moved by passes", Unit::Bytes, self.moved_bytes.clone());
-        registry.register_with_unit("compaction_freed", "Freed by passes", Unit::Bytes, self.freed_bytes.clone());
+        registry.register_with_unit("compaction_moved", "Bytes rewritten", Unit::Bytes, self.moved_bytes.clone());
+        registry.register_with_unit("compaction_freed", "Bytes freed", Unit::Bytes, self.freed_bytes.clone());
         registry.register_with_unit(
             "compaction_dirty",
-            "Not compacted yet, of logs led here",
+            "Uncompacted bytes in the logs that this node leads",
             Unit::Bytes,
             self.dirty_bytes.clone(),
         );
         registry.register(
             "compaction_dirty_ratio_max",
-            "Largest part of a log led here that is not compacted",
+            "Highest uncompacted share among the logs that this node leads",
             self.dirty_ratio_max.clone(),
         );
         registry.register_with_unit(
             "compaction_last_pass_timestamp",
-            "When the last pass ended",
+            "Time at which the last compaction pass ended",
             Unit::Seconds,
             self.last_pass.clone(),
         );

@@ -104,10 +104,10 @@ impl Collector for Page {
                 value.encode(family.encode_family(&[("queue", &**queue), ("vhost", vhost)])?)
             })
         };
-        gauge("queue_messages_ready", "Messages to be delivered", |row| row.ready)?;
-        gauge("queue_messages_unacked", "Messages with consumers", |row| row.unacked)?;
-        gauge("queue_messages_delayed", "Messages that wait for their time", |row| row.delayed)?;
-        gauge("queue_consumers", "Who consumes", |row| row.consumers)?;
+        gauge("queue_messages_ready", "Messages ready for delivery", |row| row.ready)?;
+        gauge("queue_messages_unacked", "Messages delivered and not yet acknowledged", |row| row.unacked)?;
+        gauge("queue_messages_delayed", "Messages whose delay has not passed", |row| row.delayed)?;
+        gauge("queue_consumers", "Consumers of the queue", |row| row.consumers)?;
         let mut counter = |name, help, of: fn(&QueueRow) -> u64| {
             let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
             rows.iter().try_for_each(|((vhost, queue), row)| {
@@ -115,9 +115,9 @@ impl Collector for Page {
             })
         };
         counter("queue_published", "Messages ever published, by Kafka clients too", |row| row.published)?;
-        counter("queue_delivered", "Deliveries of this leader", |row| row.delivered)?;
-        counter("queue_redelivered", "Those of messages that may have been delivered before", |row| row.redelivered)?;
-        let (name, help) = ("queue_oldest_unacked", "For how long the oldest delivery is out");
+        counter("queue_delivered", "Deliveries since this node became the leader", |row| row.delivered)?;
+        counter("queue_redelivered", "Deliveries marked as redelivered", |row| row.redelivered)?;
+        let (name, help) = ("queue_oldest_unacked", "Age of the oldest unacknowledged delivery");
         let mut family = encoder.encode_descriptor(name, help, Some(&Unit::Seconds), MetricType::Gauge)?;
         rows.iter().try_for_each(|((vhost, queue), row)| {
             ConstGauge::new(row.oldest_unacked_seconds)

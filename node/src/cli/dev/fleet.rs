@@ -37,9 +37,7 @@ pub struct Member {
 #[serde(tag = "event", rename_all = "lowercase")]
 pub enum Event {
     /// All nodes serve and a record went through.
-    Ready {
-        nodes: Vec<Member>,
-    },
+    Ready { nodes: Vec<Member> },
     /// Killed as asked.
     Killed { id: u32 },
     /// Started again as asked, and ready.

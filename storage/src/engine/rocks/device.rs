@@ -39,7 +39,7 @@ pub(super) fn warn_of_read_ahead(path: &Path) {
             path = %path.display(),
             kib = bytes >> 10,
             setting,
-            "this device reads far ahead: who reads old records holds commits up; write 256 to the setting"
+            "this device reads far ahead, so consumers of old records delay commits; write 256 to the setting"
         );
     }
 }
