@@ -11,9 +11,10 @@ mod member;
 mod producer;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use wire::kafka::messages::{MetadataRequest, MetadataResponse, RequestBody, metadata::MetadataRequestTopic};
 use wire::kafka::{ErrorCode, Str};
@@ -84,13 +85,9 @@ impl Client {
         Self(Arc::new(Inner { seeds, links: Default::default(), view: Default::default() }))
     }
 
-    fn view(&self) -> std::sync::MutexGuard<'_, View> {
-        self.0.view.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     async fn link(&self, address: &str) -> Result<Arc<Connection>, Error> {
         let link = {
-            let mut links = self.0.links.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut links = self.0.links.lock();
             links.entry(address.to_owned()).or_default().clone()
         };
         let mut link = link.lock().await;
@@ -106,7 +103,7 @@ impl Client {
 
     /// A connection to any broker that answers: known brokers first, then the bootstrap addresses.
     pub async fn any(&self) -> Result<Arc<Connection>, Error> {
-        let known: Vec<String> = self.view().brokers.values().cloned().collect();
+        let known: Vec<String> = self.0.view.lock().brokers.values().cloned().collect();
         let mut first = None;
         for address in known.iter().chain(&self.0.seeds) {
             match self.link(address).await {
@@ -123,7 +120,7 @@ impl Client {
     }
 
     fn address(&self, id: i32) -> Result<String, Error> {
-        self.view().brokers.get(&id).cloned().ok_or(Error::NoLeader)
+        self.0.view.lock().brokers.get(&id).cloned().ok_or(Error::NoLeader)
     }
 
     /// A connection to the leader of a partition; asks for metadata if it is not known.
@@ -142,13 +139,13 @@ impl Client {
 
     /// The leader's address according to the cached metadata.
     pub fn known_leader_address(&self, topic: &str, partition: i32) -> Option<String> {
-        let view = self.view();
+        let view = self.0.view.lock();
         view.brokers.get(view.leaders.get(&(topic.to_owned(), partition))?).cloned()
     }
 
     /// Forgets a partition's cached leader, after an error or a disconnect shows that it is stale.
     pub fn forget_leader(&self, topic: &str, partition: i32) {
-        self.view().leaders.remove(&(topic.to_owned(), partition));
+        self.0.view.lock().leaders.remove(&(topic.to_owned(), partition));
     }
 
     /// One metadata request: all topics, or those named. Remembers brokers and leaders.
@@ -165,7 +162,7 @@ impl Client {
     }
 
     fn remember(&self, response: &MetadataResponse) {
-        let mut view = self.view();
+        let mut view = self.0.view.lock();
         if !response.brokers.is_empty() {
             let address = |host: &Str, port: i32| {
                 if host.as_str().contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }

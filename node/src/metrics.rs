@@ -6,10 +6,11 @@ mod queues;
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use model::GroupId;
+use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric, NoLabelSet, text};
 use prometheus_client::metrics::MetricType;
@@ -350,7 +351,7 @@ impl Metrics {
 
     /// The bounded label of a topic.
     pub fn topic(&self, name: &str) -> TopicLabel {
-        let mut labelled = self.topics_labelled.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut labelled = self.topics_labelled.lock();
         let known = labelled.contains(name);
         if !known && labelled.len() < TOPICS_LABELLED_MAX {
             labelled.insert(name.to_owned());

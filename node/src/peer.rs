@@ -21,12 +21,13 @@ pub mod tools;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use model::{GroupId, NodeId};
+use parking_lot::Mutex;
 use raft::{Lane, TransportError};
 use tokio::time::{Instant, timeout};
 
@@ -72,7 +73,7 @@ impl Peers {
     }
 
     fn pair(&self, to: NodeId) -> Arc<Pair> {
-        let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut links = self.links.lock();
         let start = |lane| self.link(to, lane);
         let make = || {
             let (append, control) = (start(hello::Lane::Append), start(hello::Lane::Control));
@@ -83,13 +84,13 @@ impl Peers {
 
     /// Whether the control connection to `node` is up.
     pub fn is_connected(&self, node: NodeId) -> bool {
-        let links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        let links = self.links.lock();
         links.get(&node).is_some_and(|pair| pair.control.is_up())
     }
 
     /// The nodes that refused a TCP connection, each with the time of the last refusal.
     pub fn refusals(&self) -> Vec<(NodeId, Instant)> {
-        let links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        let links = self.links.lock();
         links.iter().filter_map(|(node, pair)| Some((*node, pair.control.refused_at()?))).collect()
     }
 

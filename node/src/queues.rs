@@ -20,13 +20,14 @@ mod types;
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, ready};
 use model::cursor::ackset::AckSet;
 use model::{GroupId, NodeId};
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use self::gateway::Link;
@@ -83,14 +84,6 @@ struct Inner {
 impl Inner {
     fn session(&self) -> u64 {
         self.session
-    }
-
-    fn links(&self) -> MutexGuard<'_, BTreeMap<GroupId, Arc<Link>>> {
-        self.links.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn leaders(&self) -> MutexGuard<'_, BTreeMap<GroupId, Arc<Handle>>> {
-        self.leaders.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Hands a task to the keeper, which aborts it when the node stops.
@@ -172,7 +165,7 @@ impl Queues {
             }
             request => request,
         };
-        let Some(handle) = self.0.leaders().get(&group).cloned() else {
+        let Some(handle) = self.0.leaders.lock().get(&group).cloned() else {
             return bare(ready(not_here(&request)));
         };
         match request {

@@ -11,10 +11,11 @@ mod pause;
 pub mod shard;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use model::{GroupId, NodeId};
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::broadcast;
 use tokio::time::Instant;
 
@@ -87,14 +88,6 @@ pub struct Router {
     leads: leads::Cache,
 }
 
-fn lock<T>(table: &RwLock<T>) -> std::sync::RwLockReadGuard<'_, T> {
-    table.read().unwrap_or_else(PoisonError::into_inner)
-}
-
-fn lock_mut<T>(table: &RwLock<T>) -> std::sync::RwLockWriteGuard<'_, T> {
-    table.write().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Router {
     /// Empty tables of `node`; another node is dead after `dead_after` without a heartbeat.
     pub fn new(node: NodeId, dead_after: Duration) -> Self {
@@ -124,59 +117,59 @@ impl Router {
 
     /// The running replica of `group`.
     pub fn local(&self, group: GroupId) -> Option<Arc<LocalPartition>> {
-        lock(&self.local).get(&group).cloned()
+        self.local.read().get(&group).cloned()
     }
 
     /// How many replicas run here.
     pub fn replicas(&self) -> usize {
-        lock(&self.local).len()
+        self.local.read().len()
     }
 
     /// All running replicas.
     pub fn locals(&self) -> Vec<Arc<LocalPartition>> {
-        lock(&self.local).values().cloned().collect()
+        self.local.read().values().cloned().collect()
     }
 
     /// Adds a replica that has started.
     pub fn insert(&self, partition: Arc<LocalPartition>) {
         let group = partition.group();
-        lock_mut(&self.quarantined).remove(&group);
-        lock_mut(&self.unopened).remove(&group);
-        lock_mut(&self.local).insert(group, partition);
+        self.quarantined.write().remove(&group);
+        self.unopened.write().remove(&group);
+        self.local.write().insert(group, partition);
         self.changed(group);
     }
 
     /// Records that a replica is quarantined.
     pub fn quarantine(&self, group: GroupId, reason: String) {
-        lock_mut(&self.quarantined).insert(group, reason);
+        self.quarantined.write().insert(group, reason);
     }
 
     /// Records why a replica could not be opened.
     pub fn failed_to_open(&self, group: GroupId, reason: String) {
-        lock_mut(&self.unopened).insert(group, reason);
+        self.unopened.write().insert(group, reason);
     }
 
     /// Why the replica of `group` could not be opened the last time.
     pub fn unopened(&self, group: GroupId) -> Option<String> {
-        lock(&self.unopened).get(&group).cloned()
+        self.unopened.read().get(&group).cloned()
     }
 
     /// Why the local replica of `group` is quarantined, if it is.
     pub fn quarantined(&self, group: GroupId) -> Option<String> {
         match self.local(group) {
             Some(local) => local.raft().quarantined(),
-            None => lock(&self.quarantined).get(&group).cloned(),
+            None => self.quarantined.read().get(&group).cloned(),
         }
     }
 
     /// The groups whose local replica is quarantined, or was when it was removed.
     pub fn all_quarantined(&self) -> Vec<GroupId> {
-        lock(&self.quarantined).keys().copied().collect()
+        self.quarantined.read().keys().copied().collect()
     }
 
     /// Removes a replica that has stopped, and wakes its readers.
     pub fn remove(&self, group: GroupId) {
-        if let Some(gone) = lock_mut(&self.local).remove(&group) {
+        if let Some(gone) = self.local.write().remove(&group) {
             gone.pulse();
         }
         self.changed(group);
@@ -184,12 +177,12 @@ impl Router {
 
     /// The controller's Raft group, once it runs here.
     pub fn controller(&self) -> Option<raft::Group> {
-        lock(&self.controller).clone()
+        self.controller.read().clone()
     }
 
     /// Sets the controller's replica when it starts, and clears it when it stops.
     pub fn set_controller(&self, group: Option<raft::Group>) {
-        *lock_mut(&self.controller) = group;
+        *self.controller.write() = group;
     }
 
     /// The groups whose replica on this node starts or ends from now on.
@@ -204,7 +197,7 @@ impl Router {
 
     /// Records a heartbeat; `leads` is `None` if the led groups are unchanged. Returns whether the node has restarted.
     pub fn heard(&self, from: NodeId, reported: PeerState, leads: Option<BTreeMap<GroupId, Led>>) -> bool {
-        let mut peers = lock_mut(&self.peers);
+        let mut peers = self.peers.write();
         let state = peers.entry(from).or_insert_with(|| reported.clone());
         let restarted = state.boot != reported.boot;
         let before = std::mem::replace(state, reported);
@@ -223,18 +216,18 @@ impl Router {
 
     /// The boot id of another node, if it is alive.
     pub fn hears(&self, node: NodeId) -> Option<u64> {
-        let peers = lock(&self.peers);
+        let peers = self.peers.read();
         peers.get(&node).filter(|peer| peer.lives(self.dead_after)).map(|peer| peer.boot)
     }
 
     /// The last known boot id of another node, alive or not.
     pub fn heard_last(&self, node: NodeId) -> Option<u64> {
-        lock(&self.peers).get(&node).map(|peer| peer.boot)
+        self.peers.read().get(&node).map(|peer| peer.boot)
     }
 
     /// The state of the other nodes, from which `raft` decides which groups may sleep.
     pub fn cluster_view(&self) -> raft::ClusterView {
-        let peers = lock(&self.peers);
+        let peers = self.peers.read();
         let living = peers.iter().filter(|(_, peer)| peer.lives(self.dead_after));
         let neighbour = |(node, peer): (&NodeId, &PeerState)| {
             let PeerState { boot, hears_us, terms, .. } = peer;
@@ -246,42 +239,42 @@ impl Router {
 
     /// Whether `node` is this node or has sent a heartbeat recently.
     pub fn is_alive(&self, node: NodeId) -> bool {
-        node == self.node || lock(&self.peers).get(&node).is_some_and(|peer| peer.lives(self.dead_after))
+        node == self.node || self.peers.read().get(&node).is_some_and(|peer| peer.lives(self.dead_after))
     }
 
     /// Records that `node` refused a TCP connection at `at`. If no heartbeat has arrived since and one is overdue, its
     /// process has ended, and it counts as dead at once.
     pub fn refused(&self, node: NodeId, at: Instant) {
-        if let Some(peer) = lock_mut(&self.peers).get_mut(&node) {
+        if let Some(peer) = self.peers.write().get_mut(&node) {
             peer.ended |= at > peer.seen && peer.seen.elapsed() >= self.dead_after / 2;
         }
     }
 
     /// Whether the process of `node` is known to have ended.
     pub fn has_ended(&self, node: NodeId) -> bool {
-        lock(&self.peers).get(&node).is_some_and(|peer| peer.ended)
+        self.peers.read().get(&node).is_some_and(|peer| peer.ended)
     }
 
     /// Whether `node` is alive and not stopping.
     pub fn stays(&self, node: NodeId) -> bool {
-        self.is_alive(node) && !lock(&self.peers).get(&node).is_some_and(|peer| peer.stopping)
+        self.is_alive(node) && !self.peers.read().get(&node).is_some_and(|peer| peer.stopping)
     }
 
     /// Whether to avoid `node` for new replicas: its heartbeats have stopped, or never began.
     pub fn is_given_up(&self, node: NodeId) -> bool {
-        let heard = lock(&self.peers).contains_key(&node);
+        let heard = self.peers.read().contains_key(&node);
         !self.is_alive(node) && (heard || self.started.elapsed() >= GONE)
     }
 
     /// Whether `node` is silent but may resume: its process is not known to have ended, and it is not gone.
     pub fn is_paused(&self, node: NodeId) -> bool {
         let paused = |peer: &PeerState| !peer.ended && !peer.lives(self.dead_after);
-        lock(&self.peers).get(&node).is_some_and(paused) && !self.is_gone(node)
+        self.peers.read().get(&node).is_some_and(paused) && !self.is_gone(node)
     }
 
     /// Whether `node` has been silent long enough that its node id and its exclusive queues may be released.
     pub fn is_gone(&self, node: NodeId) -> bool {
-        let silent = lock(&self.peers).get(&node).map_or(self.started.elapsed(), |peer| peer.seen.elapsed());
+        let silent = self.peers.read().get(&node).map_or(self.started.elapsed(), |peer| peer.seen.elapsed());
         node != self.node && silent >= GONE.max(self.dead_after)
     }
 
@@ -295,12 +288,12 @@ impl Router {
 
     /// Whether `node` lives and its disk takes writes.
     pub fn has_space(&self, node: NodeId) -> bool {
-        self.is_alive(node) && lock(&self.peers).get(&node).is_none_or(|peer| peer.disk_ok)
+        self.is_alive(node) && self.peers.read().get(&node).is_none_or(|peer| peer.disk_ok)
     }
 
     /// The state from the last heartbeat of `node`.
     pub fn peer(&self, node: NodeId) -> Option<PeerState> {
-        lock(&self.peers).get(&node).cloned()
+        self.peers.read().get(&node).cloned()
     }
 
     /// Whether another node that lives says that it leads `group`.
@@ -310,7 +303,7 @@ impl Router {
 
     /// The newest claim of a living node to lead `group`.
     fn claim(&self, group: GroupId) -> Option<Leadership> {
-        let peers = lock(&self.peers);
+        let peers = self.peers.read();
         let living = peers.iter().filter(|(_, peer)| peer.lives(self.dead_after));
         let claims = living
             .filter_map(|(node, peer)| Some(Leadership { node: Some(*node), term: peer.leads.get(&group)?.term }));
@@ -337,7 +330,7 @@ impl Router {
 
     /// Whether the heartbeats of any node have stopped.
     pub fn has_dead(&self) -> bool {
-        lock(&self.peers).values().any(|peer| !peer.lives(self.dead_after))
+        self.peers.read().values().any(|peer| !peer.lives(self.dead_after))
     }
 
     /// The role of a partition here may have changed.
@@ -360,7 +353,7 @@ impl Router {
     pub fn behind(&self, group: GroupId) -> BTreeSet<NodeId> {
         match self.leader(group).node {
             Some(node) if node == self.node => self.local(group).map(|local| local.behind()),
-            Some(node) => lock(&self.peers).get(&node).and_then(|peer| Some(peer.leads.get(&group)?.behind.clone())),
+            Some(node) => self.peers.read().get(&node).and_then(|peer| Some(peer.leads.get(&group)?.behind.clone())),
             None => None,
         }
         .unwrap_or_default()

@@ -1,8 +1,8 @@
 //! Keeps a repeated event from flooding the log: a line at once, then one a minute with the count. Remembers at most `SUBJECTS_MAX` subjects.
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// The minimum time between two lines about one subject.
@@ -22,7 +22,7 @@ struct Logged {
 impl Throttle {
     /// Counts an event. If a line about `subject` is due, returns the number of events since the last line.
     pub fn count(&self, subject: &str) -> Option<u64> {
-        let mut subjects = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut subjects = self.0.lock();
         let now = Logged { at: Instant::now(), events_since: 0 };
         if let Some(logged) = subjects.get_mut(subject) {
             logged.events_since += 1;

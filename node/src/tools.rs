@@ -12,12 +12,13 @@ mod search;
 mod send;
 
 use std::ops::Deref;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
 use model::coordinator::Command;
 use model::{GroupId, NodeId};
+use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use crate::base::{Ask, Base};

@@ -3,7 +3,7 @@
 //! Must never wait for a disk or a peer in a method that is not async.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -17,6 +17,7 @@ use model::{GroupId, NodeId, ReplicaId, Reply};
 use openraft::errors::{ClientWriteError, Fatal, ForwardToLeader, LinearizableReadError, RaftError};
 use openraft::raft::{TransferLeaderRequest, WriteResult};
 use openraft::{ChangeMembers, LinearizerOption, ReadPolicy};
+use parking_lot::{Mutex, MutexGuard};
 use storage::{Reader, Writer};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, unconstrained};
@@ -141,7 +142,7 @@ impl Group {
     }
 
     pub(crate) fn last_plan(&self) -> MutexGuard<'_, Option<(u64, u64)>> {
-        self.inner.last_plan.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.last_plan.lock()
     }
 
     pub(crate) fn published(&self) -> &Published {

@@ -7,9 +7,10 @@ mod sleep;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::Arc;
 
 use model::{GroupId, ReplicaId};
+use parking_lot::{Mutex, RwLock};
 use storage::{Reader, Writer};
 use tokio::time::Instant;
 
@@ -79,7 +80,7 @@ struct Reservation<'a> {
 
 impl Drop for Reservation<'_> {
     fn drop(&mut self) {
-        let mut open = self.inner.open();
+        let mut open = self.inner.open.lock();
         match self.becomes.take() {
             Some(group) => drop(open.insert(self.group, Slot::Open(group))),
             None => drop(open.remove(&self.group)),
@@ -88,20 +89,12 @@ impl Drop for Reservation<'_> {
 }
 
 impl Inner {
-    fn open(&self) -> MutexGuard<'_, BTreeMap<GroupId, Slot>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn resumable(&self) -> MutexGuard<'_, ResumableTerms> {
-        self.resumable.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// After a clean shutdown a leader may resume its term without an election, once. After a crash it must not: its
     /// disk may lack entries that followers already have, and it would write different ones at the same index. The
     /// stored vote does not suffice as proof, since it outlasts a crash followed by a clean shutdown.
     /// Returns the term to resume, and whether to wait for another node that may resume.
     fn resumes(&self, group: GroupId, kind: Kind, me: ReplicaId, log: &LogStore) -> (Option<u64>, bool) {
-        let mut led = self.resumable();
+        let mut led = self.resumable.lock();
         let is_first = led.begun.insert(group);
         let closed = led.closed.remove(&group);
         drop(led);
@@ -240,7 +233,7 @@ impl Groups {
     }
 
     fn reserve(&self, group: GroupId) -> Result<Reservation<'_>, Error> {
-        let mut open = self.inner.open();
+        let mut open = self.inner.open.lock();
         if open.contains_key(&group) {
             return Err(Error::AlreadyOpen(group));
         }
@@ -250,7 +243,7 @@ impl Groups {
 
     /// The group, if it is open here.
     pub fn get(&self, group: GroupId) -> Option<Group> {
-        match self.inner.open().get(&group) {
+        match self.inner.open.lock().get(&group) {
             Some(Slot::Open(group)) => Some(group.clone()),
             Some(Slot::Busy) | None => None,
         }
@@ -258,7 +251,7 @@ impl Groups {
 
     /// Every open group, by id.
     pub fn all(&self) -> Vec<Group> {
-        let open = self.inner.open();
+        let open = self.inner.open.lock();
         open.values()
             .filter_map(|slot| match slot {
                 Slot::Open(group) => Some(group.clone()),
@@ -276,7 +269,7 @@ impl Groups {
         let _reservation = self.shut_down(group).await?;
         self.settled(group).await?;
         let led = mark.filter(|mark| mark.is_leader && !mark.stopped);
-        self.inner.resumable().closed.extend(led.map(|mark| (group, mark.term)));
+        self.inner.resumable.lock().closed.extend(led.map(|mark| (group, mark.term)));
         Ok(())
     }
 
@@ -300,13 +293,13 @@ impl Groups {
             other => other?,
         };
         self.settled(group).await?;
-        self.inner.resumable().forget(group);
+        self.inner.resumable.lock().forget(group);
         owner::destroy(&self.inner.writer, &self.inner.reader, group, replica).await
     }
 
     async fn shut_down(&self, group: GroupId) -> Result<Reservation<'_>, Error> {
         let closing = {
-            let mut open = self.inner.open();
+            let mut open = self.inner.open.lock();
             match open.get(&group).cloned() {
                 Some(Slot::Open(closing)) => {
                     open.insert(group, Slot::Busy);
@@ -335,8 +328,8 @@ impl Groups {
 
     /// The terms that the next process may resume. `None` unless all groups are closed and the store has not failed.
     pub fn resumable_terms(&self) -> Option<Terms> {
-        let at_rest = self.inner.open().is_empty() && self.inner.writer.closed().borrow().is_none();
-        at_rest.then(|| self.inner.resumable().closed.clone())
+        let at_rest = self.inner.open.lock().is_empty() && self.inner.writer.closed().borrow().is_none();
+        at_rest.then(|| self.inner.resumable.lock().closed.clone())
     }
 }
 

@@ -6,7 +6,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::Stream;
@@ -14,6 +14,7 @@ use model::{GroupId, ReplicaId};
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{LogState, RaftLogReader};
+use parking_lot::Mutex;
 use storage::{Closed, Done, Reader, Row, RowKind, Writer, codec};
 use tokio::sync::oneshot;
 
@@ -102,11 +103,11 @@ impl LogStore {
     }
 
     fn marks(&self) -> Marks {
-        *self.marks.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.marks.lock()
     }
 
     fn set_marks(&self, set: impl FnOnce(&mut Marks)) {
-        set(&mut self.marks.lock().unwrap_or_else(PoisonError::into_inner));
+        set(&mut self.marks.lock());
     }
 
     fn row(&self, kind: RowKind, value: Bytes) -> Row {

@@ -3,7 +3,7 @@
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, OnceLock};
 
 use model::controller::Image;
 use model::coordinator::CoordinatorMachine;
@@ -11,6 +11,7 @@ use model::partition::PartitionMachine;
 use model::planted::{self, Bug};
 use model::retention::Segment;
 use model::{GroupId, Out, ReplicaId, Reply};
+use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use storage::Row;
 use tokio::sync::{Notify, watch};
 
@@ -142,11 +143,11 @@ impl Published {
     }
 
     pub(crate) fn read(&self) -> RwLockReadGuard<'_, State> {
-        self.state.read().unwrap_or_else(PoisonError::into_inner)
+        self.state.read()
     }
 
     pub(crate) fn write(&self) -> RwLockWriteGuard<'_, State> {
-        self.state.write().unwrap_or_else(PoisonError::into_inner)
+        self.state.write()
     }
 
     pub(crate) fn kind(&self) -> Kind {
@@ -225,7 +226,7 @@ impl Published {
     }
 
     pub(crate) fn digests(&self) -> MutexGuard<'_, Digests> {
-        self.digests.lock().unwrap_or_else(PoisonError::into_inner)
+        self.digests.lock()
     }
 
     /// The digest of a partition's log up to the last applied entry.

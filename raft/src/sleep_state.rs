@@ -2,10 +2,11 @@
 //! Invariant: the Raft ticks are switched under the lock of the state, so an awake replica always ticks.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use model::{GroupId, ReplicaId};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
@@ -27,7 +28,7 @@ pub(crate) struct NeedsCheck(Mutex<BTreeSet<GroupId>>);
 
 impl NeedsCheck {
     fn groups(&self) -> MutexGuard<'_, BTreeSet<GroupId>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(crate) fn insert(&self, group: GroupId) {
@@ -147,23 +148,19 @@ impl SleepState {
         self.resumed.is_some_and(|resumed| resumed.last.term == term && applied < resumed.last.index)
     }
 
-    fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn is_awake(&self) -> bool {
-        matches!(self.inner().state, State::Awake)
+        matches!(self.inner.lock().state, State::Awake)
     }
 
     /// Whether the replica is awake and can propose without reaching a quorum first.
     pub(crate) fn can_propose(&self) -> bool {
-        let inner = self.inner();
+        let inner = self.inner.lock();
         matches!(inner.state, State::Awake) && !inner.stale
     }
 
     /// The agreement under which the replica sleeps, or which it is offering.
     pub(crate) fn agreement(&self) -> Option<SleepAgreement> {
-        match &self.inner().state {
+        match &self.inner.lock().state {
             State::Awake => None,
             State::Offering(agreement) | State::Asleep(Sleep { agreement, .. }) => Some(*agreement),
         }
@@ -171,7 +168,7 @@ impl SleepState {
 
     /// The agreement under which the replica sleeps.
     pub(crate) fn asleep(&self) -> Option<SleepAgreement> {
-        match &self.inner().state {
+        match &self.inner.lock().state {
             State::Asleep(sleep) => Some(sleep.agreement),
             State::Awake | State::Offering(_) => None,
         }
@@ -179,12 +176,12 @@ impl SleepState {
 
     /// When the replica last woke.
     pub(crate) fn woken(&self) -> Option<Instant> {
-        self.inner().woken
+        self.inner.lock().woken
     }
 
     /// Starts the ticks. Returns false if the replica was awake already.
     pub(crate) fn wake(&self, raft: &Raft) -> bool {
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         if matches!(inner.state, State::Awake) {
             return false;
         }
@@ -199,27 +196,27 @@ impl SleepState {
 
     /// Records an election win. openraft refuses proposals until a quorum has also answered an append.
     pub(crate) fn note_elected(&self) {
-        self.inner().stale = true;
+        self.inner.lock().stale = true;
     }
 
     /// Records that a quorum has answered, unless the leader has fallen asleep again.
     pub(crate) fn note_quorum(&self) {
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         inner.stale &= !matches!(inner.state, State::Awake);
     }
 
     /// Records that the leader of `term` begins a transfer.
     pub(crate) fn note_transfer(&self, term: u64) {
-        self.inner().transfer_term = Some(term);
+        self.inner.lock().transfer_term = Some(term);
     }
 
     pub(crate) fn is_transferring(&self, term: u64) -> bool {
-        self.inner().transfer_term == Some(term)
+        self.inner.lock().transfer_term == Some(term)
     }
 
     /// Records a proposal, which keeps the leader awake until openraft has seen it. Returns [`Self::can_propose`].
     pub(crate) fn note_proposal(&self) -> bool {
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         inner.used = true;
         inner.proposed_at = Some(Instant::now());
         matches!(inner.state, State::Awake) && !inner.stale
@@ -228,7 +225,7 @@ impl SleepState {
     /// Whether `last` has been the leader's last entry for `after`. A leader without a proposal in its term waits at
     /// most `UNUSED`, so that thousands of partitions fall asleep quickly after a failover.
     pub(crate) fn is_idle(&self, last: Position, after: Duration) -> bool {
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         let since = match inner.idle {
             Some((seen, since)) if seen == last => since,
             Some((seen, _)) if seen.term == last.term => Instant::now(),
@@ -246,7 +243,7 @@ impl SleepState {
     /// Stops the leader's ticks before it offers the agreement. Returns false if the leader is not awake or had a
     /// recent proposal.
     pub(crate) fn begin_offer(&self, raft: &Raft, agreement: SleepAgreement) -> bool {
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         let is_quiet = inner.proposed_at.is_none_or(|at| at.elapsed() >= AWAKE_MIN);
         let awake = matches!(inner.state, State::Awake) && is_quiet;
         if awake {
@@ -259,7 +256,7 @@ impl SleepState {
 
     /// Puts the leader to sleep after the followers have agreed. Returns false if it woke meanwhile.
     pub(crate) fn sleep_as_leader(&self, agreement: SleepAgreement, watched: Watched) -> bool {
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         let asking = matches!(inner.state, State::Offering(asked) if asked == agreement);
         if asking {
             inner.state = State::asleep(agreement, watched);
@@ -271,13 +268,13 @@ impl SleepState {
 
     /// Records the arrival of an entry, which openraft may not have processed yet.
     pub(crate) fn note_entry(&self, last: Position) {
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         inner.seen = inner.seen.max(Some(last));
     }
 
     /// Puts a follower to sleep. Returns false if an entry beyond the agreement has arrived.
     pub(crate) fn sleep_as_follower(&self, raft: &Raft, agreement: SleepAgreement, watched: Watched) -> bool {
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         if inner.seen > Some(agreement.last) {
             return false;
         }
@@ -297,7 +294,7 @@ impl SleepState {
         view: &ClusterView,
         delay: impl FnOnce(ReplicaId) -> Duration,
     ) -> SleepCheck {
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         let State::Asleep(sleep) = &mut inner.state else { return SleepCheck::Awake };
         if !quiesce::must_wake(self.group, me, &sleep.agreement, &sleep.watched, view) {
             sleep.changed_at = None;
@@ -313,7 +310,7 @@ impl SleepState {
 
     /// Whether a leader without a quorum should send `Wake` again. True at most once per `ALARM`.
     pub(crate) fn alarm_is_due(&self) -> bool {
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         let due = inner.alarmed.is_none_or(|at| at.elapsed() >= ALARM);
         if due {
             inner.alarmed = Some(Instant::now());

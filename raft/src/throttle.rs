@@ -2,9 +2,9 @@
 //! Appends to voters are never throttled.
 //! Invariant: requests pass in their order of arrival.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
@@ -42,7 +42,7 @@ impl Throttle {
             let is_new = *cluster_limit != bytes_per_second;
             if is_new {
                 *cluster_limit = bytes_per_second;
-                *self.spent_until.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+                *self.spent_until.lock() = Instant::now();
             }
             is_new
         });
@@ -70,7 +70,7 @@ impl Throttle {
     fn reserve(&self, bytes: usize, bytes_per_second: u64) -> Instant {
         let takes = Duration::from_secs_f64(bytes as f64 / bytes_per_second as f64);
         let now = Instant::now();
-        let mut spent_until = self.spent_until.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut spent_until = self.spent_until.lock();
         let begin = (*spent_until).max(now.checked_sub(BURST).unwrap_or(now));
         *spent_until = begin + takes;
         begin

@@ -3,9 +3,10 @@
 //! Invariants: requests enter in their order of arrival; a request larger than the window goes alone.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use model::NodeId;
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::settings::{FRAME_BYTES, FRAMES_IN_FLIGHT};
@@ -23,7 +24,7 @@ pub(crate) struct Window(Arc<Semaphore>);
 
 impl Windows {
     pub(crate) fn of(&self, node: NodeId) -> Window {
-        let mut windows = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut windows = self.0.lock();
         windows.entry(node).or_insert_with(|| Window(Arc::new(Semaphore::new(WINDOW_BYTES)))).clone()
     }
 }

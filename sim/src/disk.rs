@@ -2,13 +2,14 @@
 //! unsynced ones that the seed chooses.
 
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use model::{GroupId, ReplicaId};
 use node::config;
 use node::seams::EngineFactory;
+use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use storage::RowKind;
@@ -103,7 +104,7 @@ impl Disks {
     }
 
     fn dice(&self, sides: usize) -> usize {
-        self.rng.lock().expect("one thread").random_range(0..sides)
+        self.rng.lock().random_range(0..sides)
     }
 
     /// Term and stored bytes of an entry that `node` can not lose any more.

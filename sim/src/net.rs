@@ -4,9 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use tokio::sync::Notify;
@@ -80,12 +81,12 @@ impl Network {
 
     /// `node` has the address `ip`. Every other address is a client's.
     pub fn name(&self, ip: IpAddr, node: End) {
-        self.lock().names.insert(ip, node);
+        self.state.lock().names.insert(ip, node);
     }
 
     /// The node with this address, or [`CLIENTS`].
     pub fn end_of(&self, ip: IpAddr) -> End {
-        self.lock().names.get(&ip).copied().unwrap_or(CLIENTS)
+        self.state.lock().names.get(&ip).copied().unwrap_or(CLIENTS)
     }
 
     /// Cuts or heals one direction of a link; bytes wait while it is cut. Returns whether that changed anything.
@@ -132,7 +133,7 @@ impl Network {
 
     /// The digest of all chunks so far, and their number.
     pub fn digest(&self) -> (u64, u64) {
-        let state = self.lock();
+        let state = self.state.lock();
         (state.digest, state.chunks)
     }
 
@@ -148,7 +149,7 @@ impl Network {
 
     /// A new connection between this kernel's end and another.
     pub fn connection(&self, own: End, other: End) -> Handle {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.opened += 1;
         let id = state.opened;
         state.connections.insert(id, Connection { ends: (own, other), silent: false, reset: false });
@@ -158,7 +159,7 @@ impl Network {
     async fn until(&self, ready: impl Fn(&State) -> bool) {
         loop {
             let changed = self.changed.notified();
-            if ready(&self.lock()) {
+            if ready(&self.state.lock()) {
                 return;
             }
             changed.await;
@@ -166,13 +167,9 @@ impl Network {
     }
 
     fn change<R>(&self, change: impl FnOnce(&mut State) -> R) -> R {
-        let result = change(&mut self.lock());
+        let result = change(&mut self.state.lock());
         self.changed.notify_waiters();
         result
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -194,7 +191,7 @@ impl State {
 impl Handle {
     /// The extra delay of a chunk sent now: zero unless the link is slow.
     pub fn delay(&self, outwards: bool) -> Duration {
-        let mut state = self.network.lock();
+        let mut state = self.network.state.lock();
         let Link { delay, loss, .. } = *state.link(self.from(outwards), self.to(outwards));
         if delay.is_zero() && loss == 0 {
             return Duration::ZERO;
@@ -221,7 +218,7 @@ impl Handle {
 
     /// Adds a chunk to the digest.
     pub fn note(&self, outwards: bool, at: Duration, bytes: &[u8]) {
-        let mut state = self.network.lock();
+        let mut state = self.network.state.lock();
         let direction = u64::from(self.from(outwards)) << 32 | u64::from(self.to(outwards)) << 1 | u64::from(outwards);
         let at = u64::try_from(at.as_nanos()).unwrap_or(u64::MAX);
         let words = bytes.chunks(8).map(|chunk| {
@@ -251,6 +248,6 @@ impl Handle {
 
 impl Drop for Handle {
     fn drop(&mut self) {
-        self.network.lock().connections.remove(&self.id);
+        self.network.state.lock().connections.remove(&self.id);
     }
 }

@@ -2,7 +2,7 @@
 //! Dropping it kills it without a clean shutdown.
 //! Never uses turmoil: the kernel owns its sockets.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -10,6 +10,7 @@ use model::GroupId;
 use node::config::Config;
 use node::rooms::Rooms;
 use node::seams::Seams;
+use parking_lot::Mutex;
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -76,7 +77,7 @@ impl Process {
 
     /// The node's rooms, once it has started. The simulation only reads them.
     pub fn rooms(&self) -> Option<Rooms> {
-        self.rooms.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.rooms.lock().clone()
     }
 
     /// How the process ended, if it did.
@@ -88,7 +89,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        *self.rooms.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.rooms.lock() = None;
     }
 }
 
@@ -99,7 +100,7 @@ async fn run(
     mut orders: mpsc::Receiver<Order>,
 ) -> Result<(), String> {
     let mut node = node::Node::start(config, seams).await.map_err(|error| error.to_string())?;
-    *rooms.lock().unwrap_or_else(PoisonError::into_inner) = Some(node.rooms().clone());
+    *rooms.lock() = Some(node.rooms().clone());
     let ended = loop {
         tokio::select! { biased;
             error = node.failed() => break Err(error.to_string()),

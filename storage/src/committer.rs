@@ -5,14 +5,15 @@
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
 use model::GroupId;
 use model::planted::{self, Bug};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use crate::engine::{Engine, Op, Table};
@@ -106,10 +107,6 @@ pub(crate) fn queue(tails: Arc<Tails>, engine: Arc<dyn Engine>, batch_bytes: usi
 }
 
 impl Queue {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Puts a change at the end of the queue and returns its number, or gives `done` back when closed: the caller
     /// completes it outside of its own locks.
     pub(crate) fn submit(&self, change: Change, done: Done) -> Result<u64, (Done, Closed)> {
@@ -123,7 +120,7 @@ impl Queue {
 
     fn push(&self, change: Change, done: Done, due: bool) -> Result<u64, (Done, Closed)> {
         let bytes = change.bytes();
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if let Some(closed) = &state.closed {
             return Err((done, closed.clone()));
         }
@@ -144,7 +141,7 @@ impl Queue {
     }
 
     pub(crate) fn end(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.ending = true;
         let waker = state.waker.take();
         drop(state);
@@ -181,7 +178,7 @@ impl Queue {
 
     /// Closes the queue permanently and fails all queued changes. Keeps and returns the first reason.
     fn close(&self, why: Closed) -> Closed {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let closed = state.closed.get_or_insert(why).clone();
         let waiting = std::mem::take(&mut state.waiting);
         drop(state);
@@ -228,7 +225,7 @@ impl Committer {
 
     /// As `next_batch`, for a driver without a runtime.
     pub fn poll_batch(&mut self, context: &mut Context<'_>) -> Poll<Option<Batch>> {
-        let mut state = self.queue.lock();
+        let mut state = self.queue.state.lock();
         if !state.is_due() {
             if state.ending || state.closed.is_some() {
                 return Poll::Ready(None);

@@ -5,12 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use model::GroupId;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::committer::{Change, Done, Queue};
@@ -126,10 +127,6 @@ impl Tails {
         Ok(Tails { inner: Mutex::new(inner), stats: Arc::default() })
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Checks that the entries fit, submits them, and makes them readable, in one step.
     pub(crate) fn append(
         &self,
@@ -138,7 +135,7 @@ impl Tails {
         queue: &Queue,
         done: Done,
     ) -> Result<(), (Done, Closed)> {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         if let Err(why) = fits(inner.groups.get(&group).and_then(|tail| tail.bounds), &entries) {
             return Err((done, Closed::new(format!("group {group}: {why}"))));
         }
@@ -160,7 +157,7 @@ impl Tails {
         queue: &Queue,
         done: Done,
     ) -> Result<(), (Done, Closed)> {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let swept = inner.groups.get(&group).map_or(0, |tail| tail.swept);
         queue.submit(change(swept), done)?;
         inner.edit(group, edit);
@@ -170,7 +167,7 @@ impl Tails {
 
     /// Records that all submissions up to `number` are written, so that their entries may be evicted.
     pub(crate) fn flushed(&self, number: u64) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         inner.flushed = number;
         inner.flushed_at = Some(Instant::now());
         inner.evict();
@@ -183,7 +180,7 @@ impl Tails {
 
     /// Finds `from..to`: the cached entries up to `max_bytes` (at least one), and the uncached range before them.
     pub(crate) fn find(&self, group: GroupId, from: u64, to: u64, max_bytes: usize) -> Found {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         let Some((bounds, tail)) = inner.groups.get(&group).and_then(|tail| Some((tail.bounds?, tail))) else {
             return Found { cold: 0..0, entries: Vec::new(), edited: inner.edited(group), busy: false };
         };
@@ -210,36 +207,36 @@ impl Tails {
 
     /// The group's `Tail::edited`; 0 for an unknown group.
     pub(crate) fn edited(&self, group: GroupId) -> u64 {
-        self.lock().edited(group)
+        self.inner.lock().edited(group)
     }
 
     pub(crate) fn first(&self, group: GroupId) -> Option<u64> {
-        Some(self.lock().groups.get(&group)?.bounds?.first)
+        Some(self.inner.lock().groups.get(&group)?.bounds?.first)
     }
 
     pub(crate) fn last(&self, group: GroupId) -> Option<Last> {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         let tail = inner.groups.get(&group)?;
         let bounds = tail.bounds?;
         Some(Last { index: bounds.last, term: bounds.last_term, edited: tail.edited })
     }
 
     pub(crate) fn bytes(&self, group: GroupId) -> u64 {
-        self.lock().groups.get(&group).map_or(0, |tail| tail.size.bytes())
+        self.inner.lock().groups.get(&group).map_or(0, |tail| tail.size.bytes())
     }
 
     pub(crate) fn bytes_upto(&self, group: GroupId, index: u64) -> u64 {
-        self.lock().groups.get(&group).map_or(0, |tail| tail.size.bytes_upto(index))
+        self.inner.lock().groups.get(&group).map_or(0, |tail| tail.size.bytes_upto(index))
     }
 
     /// Groups that have a log.
     pub(crate) fn groups(&self) -> Vec<GroupId> {
-        self.lock().groups.iter().filter(|(_, tail)| tail.bounds.is_some()).map(|(group, _)| *group).collect()
+        self.inner.lock().groups.iter().filter(|(_, tail)| tail.bounds.is_some()).map(|(group, _)| *group).collect()
     }
 
     /// Bytes in the cache.
     pub(crate) fn cached_bytes(&self) -> usize {
-        self.lock().bytes
+        self.inner.lock().bytes
     }
 }
 

@@ -6,7 +6,7 @@ use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -18,6 +18,7 @@ use axum::middleware::Next;
 use axum::response::Response;
 use axum::serve::IncomingStream;
 use http_body_util::BodyExt;
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::{Instant, Sleep, sleep};
@@ -89,12 +90,6 @@ pub struct Peer {
     deadline: Arc<Mutex<Option<Instant>>>,
 }
 
-impl Peer {
-    fn deadline(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.deadline.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 impl Connected<IncomingStream<'_, Connections>> for Peer {
     fn connect_info(stream: IncomingStream<'_, Connections>) -> Self {
         stream.io().peer.clone()
@@ -115,11 +110,11 @@ pub async fn pause_deadline(ConnectInfo(peer): ConnectInfo<Peer>, request: Reque
         biased;
         response = &mut work => response,
         _ = body_dropped => {
-            *peer.deadline() = None;
+            *peer.deadline.lock() = None;
             work.await
         }
     };
-    *peer.deadline() = Some(Instant::now() + CLIENT_TIME);
+    *peer.deadline.lock() = Some(Instant::now() + CLIENT_TIME);
     if peer.accepted.elapsed() >= CONNECTION_LIFE {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
@@ -143,7 +138,7 @@ impl Drop for Connection {
 
 impl Connection {
     fn is_over(&mut self, cx: &mut Context<'_>) -> bool {
-        let Some(deadline) = *self.peer.deadline() else { return false };
+        let Some(deadline) = *self.peer.deadline.lock() else { return false };
         if self.timer.deadline() != deadline {
             self.timer.as_mut().reset(deadline);
         }

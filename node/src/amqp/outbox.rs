@@ -3,10 +3,10 @@
 //! `ANSWERS_BYTES_MAX`. Invariant: a method, its header and its body lie together.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::BytesMut;
+use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::Notify;
 use tokio::time::timeout;
@@ -47,10 +47,6 @@ pub struct Content<'a> {
 }
 
 impl Outbox {
-    fn state(&self) -> std::sync::MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Applies the negotiated frame size and heartbeat.
     pub fn tune(&self, frame_bytes_max: usize, beat: Duration) {
         self.frame_bytes_max.store(frame_bytes_max, Ordering::Relaxed);
@@ -98,7 +94,7 @@ impl Outbox {
     }
 
     fn put(&self, write: impl FnOnce(&mut BytesMut)) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if !state.is_closed {
             write(&mut state.buffer);
             self.filled.notify_one();
@@ -107,7 +103,7 @@ impl Outbox {
 
     /// Nothing more is put; the writer ends when all is written.
     pub fn close(&self) {
-        self.state().is_closed = true;
+        self.state.lock().is_closed = true;
         self.filled.notify_one();
     }
 
@@ -129,7 +125,7 @@ impl Outbox {
     async fn below(&self, bytes: usize) {
         loop {
             let emptied = self.emptied.notified();
-            if self.state().buffer.len() < bytes {
+            if self.state.lock().buffer.len() < bytes {
                 return;
             }
             emptied.await;
@@ -163,7 +159,7 @@ impl Outbox {
     }
 
     fn take(&self) -> (BytesMut, bool) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let bytes = state.buffer.split();
         if bytes.len() > KEPT_BYTES {
             state.buffer = BytesMut::new();

@@ -1,11 +1,12 @@
 //! What the channels of one connection share: user, outbox and exclusive queues.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use model::TopicId;
 use model::controller::topology::{Owner, Queue};
+use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use super::outbox::Outbox;
@@ -36,13 +37,9 @@ impl Session {
         &self.shared.rooms
     }
 
-    fn exclusive(&self) -> MutexGuard<'_, BTreeMap<TopicId, Arc<Queue>>> {
-        self.exclusive.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// This queue ends with the connection.
     pub fn own(&self, queue: &Arc<Queue>) {
-        self.exclusive().insert(queue.topic, queue.clone());
+        self.exclusive.lock().insert(queue.topic, queue.clone());
     }
 
     /// Waits during a disk alarm. A publisher without confirms would not notice refusals, so it is blocked, as in RabbitMQ.
@@ -53,10 +50,10 @@ impl Session {
 
     /// Deletes the exclusive queues, as far as that is possible now.
     pub async fn end(&self) {
-        let queues: Vec<_> = self.exclusive().values().cloned().collect();
+        let queues: Vec<_> = self.exclusive.lock().values().cloned().collect();
         for queue in queues {
             if let Ok(Ok(())) = timeout(QUEUES_GONE, self.rooms().queues.delete_this_queue(&queue)).await {
-                self.exclusive().remove(&queue.topic);
+                self.exclusive.lock().remove(&queue.topic);
             }
         }
     }
@@ -65,7 +62,7 @@ impl Session {
 /// Hands the remaining exclusive queues to the listener's clean-up: after a failed write [`Session::end`] does not run.
 impl Drop for Session {
     fn drop(&mut self) {
-        for queue in std::mem::take(&mut *self.exclusive()).into_values() {
+        for queue in std::mem::take(&mut *self.exclusive.lock()).into_values() {
             self.shared.left_over.send(queue).ok();
         }
     }

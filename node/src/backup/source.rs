@@ -3,11 +3,12 @@
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use model::GroupId;
 use model::controller::Image;
+use parking_lot::Mutex;
 use raft::backup::{Cut, Pause, Progress};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -82,10 +83,6 @@ impl Backups {
         Self { cluster, running: Arc::default() }
     }
 
-    fn running(&self) -> MutexGuard<'_, BTreeMap<u64, Backup>> {
-        self.running.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Begins a backup. The caller pauses every node before it resumes any, so all cuts show the same moment.
     ///
     /// # Errors
@@ -108,7 +105,7 @@ impl Backups {
                 .insert(group.id(), ReplicaCut { progress, indexes: cut.indexes(), bytes: cut.bytes() });
             cuts.insert(group.id(), Arc::new(cut));
         }
-        let mut running = self.running();
+        let mut running = self.running.lock();
         if running.len() >= BACKUPS_MAX {
             return Err(Refusal::TooMany);
         }
@@ -122,7 +119,7 @@ impl Backups {
     /// # Errors
     /// `TooSlow`: the pause has ended by itself, and the backup with it.
     pub fn resume(&self, id: u64) -> Result<NodeCut, Refusal> {
-        let paused = self.running().get_mut(&id).and_then(|backup| {
+        let paused = self.running.lock().get_mut(&id).and_then(|backup| {
             backup.expires = Instant::now() + IDLE_MAX;
             backup.paused.take()
         });
@@ -144,7 +141,7 @@ impl Backups {
     /// # Errors
     /// `Unknown`, `Deleted` or `Unreadable`.
     pub async fn read(&self, id: u64, group: GroupId, from: u64) -> Result<Vec<u8>, Refusal> {
-        let cut = self.running().get_mut(&id).filter(|backup| backup.paused.is_none()).and_then(|backup| {
+        let cut = self.running.lock().get_mut(&id).filter(|backup| backup.paused.is_none()).and_then(|backup| {
             backup.expires = Instant::now() + IDLE_MAX;
             backup.cuts.get(&group).cloned()
         });
@@ -155,12 +152,12 @@ impl Backups {
     }
 
     pub fn end(&self, id: u64) {
-        self.running().remove(&id);
+        self.running.lock().remove(&id);
     }
 
     async fn expire(self, id: u64) {
         loop {
-            let Some(expires) = self.running().get(&id).map(|backup| backup.expires) else { return };
+            let Some(expires) = self.running.lock().get(&id).map(|backup| backup.expires) else { return };
             if expires <= Instant::now() {
                 tracing::warn!(id, "a backup was abandoned");
                 return self.end(id);

@@ -2,7 +2,7 @@
 //! Owns the slots and the schedule. Invariant: at a rate the intended times depend on nothing that the cluster does; a
 //! failed request is sent again and keeps its intended time.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{Semaphore, mpsc};
@@ -87,7 +87,7 @@ impl Flow {
         futures::future::join_all(all_back).await;
         let mut all = Retries::new();
         for sink in self.sinks {
-            for (why, count) in std::mem::take(&mut *sink.retries.lock().unwrap_or_else(PoisonError::into_inner)) {
+            for (why, count) in std::mem::take(&mut *sink.retries.lock()) {
                 *all.entry(why).or_default() += count;
             }
         }
@@ -128,7 +128,7 @@ impl Sender {
                 }
                 slot = free_slot(&schedule, &sink.slots) => {
                     if !slot? {
-                        let failure = sink.failure.lock().unwrap_or_else(PoisonError::into_inner).take();
+                        let failure = sink.failure.lock().take();
                         return failure.map_or(Ok(()), Err);
                     }
                     let intended = if schedule.period.is_some() { schedule.next } else { Instant::now() };

@@ -3,9 +3,10 @@
 //! Its queue is bounded by the slots of its client.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -70,14 +71,14 @@ impl Sink {
 
     /// Queues a job for a retry.
     pub fn redo(&self, job: Job, why: &str) {
-        *self.retries.lock().unwrap_or_else(PoisonError::into_inner).entry(why.to_owned()).or_default() += 1;
+        *self.retries.lock().entry(why.to_owned()).or_default() += 1;
         // The receiver is dropped only at the end of the run, when no retry is needed.
         self.again.send(job).ok();
     }
 
     /// Ends the client.
     pub fn fail(&self, error: Error) {
-        self.failure.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(error);
+        self.failure.lock().get_or_insert(error);
         self.slots.close();
     }
 }
@@ -133,7 +134,7 @@ impl Lane {
 
     /// Takes a job, or gives it back if the connection is gone.
     pub fn push(&self, job: Job) -> Result<(), Job> {
-        let mut state = self.pipeline.state();
+        let mut state = self.pipeline.state.lock();
         if state.closed {
             return Err(job);
         }
@@ -145,14 +146,10 @@ impl Lane {
 }
 
 impl Pipeline {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Puts waiting requests into the buffer; returns whether there are any.
     fn fill(&self, buffer: &mut BytesMut, frames: &mut Frames) -> Result<bool, Error> {
         buffer.clear();
-        let mut state = self.state();
+        let mut state = self.state.lock();
         while buffer.len() < WRITE_BYTES {
             let Some(job) = state.to_send.pop_front() else { break };
             state.correlation = state.correlation.wrapping_add(1);
@@ -168,14 +165,14 @@ impl Pipeline {
         let now = Instant::now();
         while let Some(frame) = frame::next_response(buffer, ANSWER_BYTES_MAX)? {
             let (correlation, answer) = messages::decode_response::<ProduceResponse>(version, frame)?;
-            let Some((expected, job)) = self.state().awaited.pop_front() else { return Err(Error::NoLeader) };
+            let Some((expected, job)) = self.state.lock().awaited.pop_front() else { return Err(Error::NoLeader) };
             sink.settle(job, if expected == correlation { outcome(answer) } else { Err(Error::NoLeader) }, now);
         }
         Ok(())
     }
 
     fn close(&self, sink: &Sink) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.closed = true;
         let awaited: Vec<Job> = state.awaited.drain(..).map(|(_, job)| job).collect();
         awaited.into_iter().chain(state.to_send.drain(..)).for_each(|job| sink.redo(job, CLOSED));

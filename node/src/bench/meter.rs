@@ -2,9 +2,9 @@
 //! Invariant: nothing counts before `start` or after `stop`, which excludes the warm-up and requests still in flight.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use serde::Serialize;
 use tokio::time::Instant;
 
@@ -59,7 +59,7 @@ pub struct Interval {
 
 impl Meter {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Counts from now on.

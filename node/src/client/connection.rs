@@ -2,11 +2,12 @@
 //! request order.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -84,7 +85,7 @@ impl Connection {
 
     /// Whether requests can still be sent.
     pub fn is_open(&self) -> bool {
-        self.pipeline.lock().unwrap_or_else(PoisonError::into_inner).is_some()
+        self.pipeline.lock().is_some()
     }
 
     /// What the broker offers.
@@ -115,7 +116,7 @@ impl Connection {
         let (sender, answer) = oneshot::channel();
         {
             let mut writer = self.writer.lock().await;
-            match self.pipeline.lock().unwrap_or_else(PoisonError::into_inner).as_mut() {
+            match self.pipeline.lock().as_mut() {
                 Some(pipeline) => pipeline.push_back((correlation, sender)),
                 None => return Err(gone()),
             }
@@ -133,7 +134,7 @@ impl Connection {
 /// Reads responses until the connection ends, then fails all requests in flight.
 async fn read_answers(mut read: OwnedReadHalf, pipeline: Arc<Pipeline>) {
     let mut buffer = BytesMut::new();
-    let take = || pipeline.lock().unwrap_or_else(PoisonError::into_inner).as_mut().and_then(VecDeque::pop_front);
+    let take = || pipeline.lock().as_mut().and_then(VecDeque::pop_front);
     'connection: loop {
         while let Ok(Some(frame)) = frame::next_response(&mut buffer, FRAME_BYTES_MAX) {
             let correlation = frame.first_chunk().map(|id| i32::from_be_bytes(*id));
@@ -148,5 +149,5 @@ async fn read_answers(mut read: OwnedReadHalf, pipeline: Arc<Pipeline>) {
             _ => break,
         }
     }
-    pipeline.lock().unwrap_or_else(PoisonError::into_inner).take();
+    pipeline.lock().take();
 }

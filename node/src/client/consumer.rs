@@ -150,12 +150,12 @@ impl Client {
         let mut groups: std::collections::BTreeMap<i32, Vec<Position>> = Default::default();
         for position in positions {
             let key = (position.topic.clone(), position.partition);
-            let known = self.view().leaders.get(&key).copied();
+            let known = self.0.view.lock().leaders.get(&key).copied();
             let leader = match known {
                 Some(leader) => leader,
                 None => {
                     self.metadata(Some(&[&position.topic]), false).await?;
-                    self.view().leaders.get(&key).copied().ok_or(Error::NoLeader)?
+                    self.0.view.lock().leaders.get(&key).copied().ok_or(Error::NoLeader)?
                 }
             };
             groups.entry(leader).or_default().push(position);

@@ -2,12 +2,12 @@
 //! per connection and per node limit the rate. The caller never waits: the client retries.
 //! Bounded by `WAITING_MAX` names of at most 249 bytes.
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use model::TopicId;
 use model::controller::{Code, Command, CreateTopics, Error, NewTopic, Outcome};
 use model::limits::AUTO_CREATED_PER_ENTRY_MAX;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -47,7 +47,7 @@ impl TokenBucket {
     }
 
     fn take(&self) -> bool {
-        let mut bucket = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut bucket = self.0.lock();
         let gained = bucket.filled.elapsed().as_secs_f64() * bucket.rate;
         bucket.filled = Instant::now();
         bucket.tokens = (bucket.tokens + gained).min(bucket.burst);
@@ -78,12 +78,8 @@ impl PendingTopics {
         Self { node: TokenBucket::new(NODE), names: Mutex::default(), arrived: Notify::new() }
     }
 
-    fn names(&self) -> std::sync::MutexGuard<'_, Names> {
-        self.names.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn request(&self, topic: &str, connection: &TokenBucket) -> AutoCreation {
-        let mut names = self.names();
+        let mut names = self.names.lock();
         if names.waiting.contains(topic) || names.under_way.contains(topic) {
             return AutoCreation::Pending;
         }
@@ -100,7 +96,7 @@ impl PendingTopics {
     }
 
     fn take(&self) -> Vec<String> {
-        let mut names = self.names();
+        let mut names = self.names.lock();
         let mut taken = Vec::new();
         while taken.len() < AUTO_CREATED_PER_ENTRY_MAX {
             let Some(name) = names.waiting.pop_first() else { break };
@@ -111,7 +107,7 @@ impl PendingTopics {
     }
 
     fn settle(&self, refused: Vec<String>) {
-        let mut names = self.names();
+        let mut names = self.names.lock();
         names.under_way.clear();
         names.refused.retain(|_, at| at.elapsed() < REFUSED_FOR);
         names.refused.extend(refused.into_iter().map(|name| (name, Instant::now())));

@@ -8,10 +8,11 @@ mod seek;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use model::NodeId;
 use model::controller::Registration;
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use super::Cluster;
@@ -96,10 +97,6 @@ impl Bootstrap {
         self.peers.directory()
     }
 
-    fn state(&self) -> std::sync::MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// What this node says of itself to the other nodes.
     fn me(&self) -> Member {
         let address = self.peer_endpoint();
@@ -114,7 +111,7 @@ impl Bootstrap {
             return advertised;
         }
         let bound = listener.bind.ip();
-        let ip = if bound.is_unspecified() { self.state().my_ip.unwrap_or(bound) } else { bound };
+        let ip = if bound.is_unspecified() { self.state.lock().my_ip.unwrap_or(bound) } else { bound };
         (ip.to_string(), self.ports.peer)
     }
 

@@ -1,9 +1,10 @@
 //! The AMQP channels of a connection as operators see them. Each channel keeps its own entry up to date, so a look never waits for a
 //! channel that is blocked. Invariant: a channel is listed as long as its [`ListedChannel`] lives.
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use model::GroupId;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::peer::channels::ChannelReport;
 
@@ -17,7 +18,7 @@ pub struct ListedChannel(Arc<Mutex<ChannelReport>>);
 
 impl ListedChannel {
     pub fn report(&self) -> MutexGuard<'_, ChannelReport> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -3,11 +3,12 @@
 //! A connection takes a permit first, and is listed as long as its [`Registered`] lives.
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use model::GroupId;
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::Cluster;
@@ -54,7 +55,7 @@ pub struct Registered {
 impl Registered {
     /// Lists a channel of the connection.
     pub fn list_channel(&self, number: u16) -> ListedChannel {
-        let mut open = self.cluster.0.connections.open();
+        let mut open = self.cluster.0.connections.open.lock();
         open.get_mut(&self.number).map(|open| open.channels.add(number)).unwrap_or_default()
     }
 
@@ -66,7 +67,7 @@ impl Registered {
 
 impl Drop for Registered {
     fn drop(&mut self) {
-        self.cluster.0.connections.open().remove(&self.number);
+        self.cluster.0.connections.open.lock().remove(&self.number);
     }
 }
 
@@ -75,16 +76,12 @@ impl Connections {
         let places = Arc::new(Semaphore::new(max.min(Semaphore::MAX_PERMITS)));
         Self { places, last: AtomicU64::default(), open: Mutex::default() }
     }
-
-    fn open(&self) -> MutexGuard<'_, BTreeMap<u64, Open>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Cluster {
     /// How many connections this node has had, and how many are open.
     pub fn connections_made(&self) -> (u64, u64) {
-        let open = self.0.connections.open().len() as u64;
+        let open = self.0.connections.open.lock().len() as u64;
         (self.0.connections.last.load(Ordering::Relaxed).max(open), open)
     }
 
@@ -112,20 +109,20 @@ impl Cluster {
         let connections = &self.0.connections;
         let number = connections.last.fetch_add(1, Ordering::Relaxed);
         let (close, closed) = oneshot::channel();
-        connections.open().insert(number, Open { report, channels: ChannelList::default(), close });
+        connections.open.lock().insert(number, Open { report, channels: ChannelList::default(), close });
         Registered { cluster: self.clone(), number, closed }
     }
 
     /// The connections of this node.
     pub(super) fn connections_here(&self) -> Vec<ConnectionReport> {
-        let open = self.0.connections.open();
+        let open = self.0.connections.open.lock();
         let report = |open: &Open| ConnectionReport { channels: open.channels.count(), ..open.report.clone() };
         open.values().map(report).collect()
     }
 
     pub(crate) fn channels_here(&self, queue: Option<GroupId>) -> Vec<(ConnectionReport, Vec<ChannelReport>)> {
         let mut by_connection = Vec::new();
-        for open in self.0.connections.open().values() {
+        for open in self.0.connections.open.lock().values() {
             let channels = open.channels.reports(queue);
             if !channels.is_empty() {
                 by_connection.push((open.report.clone(), channels));
@@ -140,7 +137,7 @@ impl Cluster {
             tokio::time::sleep(CHECK_INTERVAL).await;
             let image = self.image();
             let is_lost = |_: &u64, open: &mut Open| image.topology.vhost(&open.report.vhost).is_none();
-            for (_, Open { report, close, .. }) in self.0.connections.open().extract_if(.., is_lost) {
+            for (_, Open { report, close, .. }) in self.0.connections.open.lock().extract_if(.., is_lost) {
                 let _gone = close.send(format!("vhost '{}' is deleted", report.vhost));
             }
         }
@@ -168,7 +165,7 @@ impl Cluster {
 
     /// Closes the named connection if this node has it.
     pub(super) fn close_connection_here(&self, name: &str, why: &str) -> bool {
-        let mut open = self.0.connections.open();
+        let mut open = self.0.connections.open.lock();
         let number = open.iter().find(|(_, open)| open.report.name == name).map(|(number, _)| *number);
         let Some(found) = number.and_then(|number| open.remove(&number)) else { return false };
         found.close.send(why.to_owned()).is_ok()

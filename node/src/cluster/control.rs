@@ -1,7 +1,7 @@
 //! Controller commands: proposed here if this node leads the controller, else forwarded to the leader.
 //! Owns this node's block of producer ids. Invariant: when a caller gets a reply, this node's image has the change.
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,6 +12,7 @@ use model::machine::Reply;
 use model::planted::{self, Bug};
 use model::tally::Tally;
 use model::{GroupId, limits};
+use parking_lot::Mutex;
 use raft::ProposeError;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -137,7 +138,7 @@ impl Cluster {
         // The growth counts until the command is decided, even if the caller stops waiting.
         let decided = tokio::spawn(async move {
             let decided = proposing.await;
-            lock(&image_size).tally.landed(growth);
+            image_size.lock().tally.landed(growth);
             decided
         });
         match decided.await.unwrap_or_default().into_iter().next() {
@@ -158,7 +159,7 @@ impl Cluster {
             return Err(command
                 .refused(&format!("one request may change {most} MiB of the cluster's metadata: send it in parts")));
         }
-        let mut image_size = lock(&self.0.control.image_size);
+        let mut image_size = self.0.control.image_size.lock();
         if image_size.term != term {
             *image_size = ImageSize { term, tally: Tally::default() };
         }
@@ -202,10 +203,6 @@ impl Cluster {
         }
         block.next().map(|id| (id, 0)).ok_or_else(|| Error::Unavailable("an empty block of producer ids".to_owned()))
     }
-}
-
-fn lock(image_size: &Mutex<ImageSize>) -> MutexGuard<'_, ImageSize> {
-    image_size.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Whether the command is idempotent.

@@ -2,7 +2,6 @@
 //! The coordinator asks each partition's leader for the end and for the timestamp at the committed offset.
 //! Never guesses: if a leader does not answer, the lag is unknown.
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -11,6 +10,7 @@ use model::controller::features::STORAGE_VERSION;
 use model::controller::level3;
 use model::coordinator::{Group, Kind};
 use model::{GroupId, NodeId};
+use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 use wire::kafka::subscription;
 
@@ -89,7 +89,7 @@ impl Groups {
     pub async fn groups_coordinated_here(&self) -> Vec<ConsumerGroup> {
         let mut groups = self.reports_here();
         self.look_up(&mut groups, |row| row.committed).await;
-        let mut lags = self.0.lags.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lags = self.0.lags.lock();
         *lags = grow(&mut groups, &lags);
         groups.into_iter().map(|report| report.group).collect()
     }
@@ -117,7 +117,7 @@ impl Groups {
         let report = self.read_group(id, |group| group.map(|group| self.report(id, group))).await;
         let mut report = report.map_err(|denied| denied.to_string())?;
         self.look_up(report.as_mut_slice(), |row| row.committed).await;
-        let mut lags = self.0.lags.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lags = self.0.lags.lock();
         let samples = grow(report.as_mut_slice(), &lags);
         lags.extend(samples);
         Ok(report.into_iter().map(|report| report.group).collect())

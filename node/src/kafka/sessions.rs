@@ -2,9 +2,9 @@
 //! that is idle for `EVICT_AFTER`, or a smaller one of that age; otherwise the client goes on with full fetches.
 //! Invariant: accepting a request raises the session's epoch, so no request is answered twice.
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use wire::kafka::ErrorCode;
 use wire::kafka::fetch_writer::FetchedPartition;
@@ -96,7 +96,7 @@ impl Sessions {
     /// # Errors
     /// The session is not there (any more), the request is not its next one, or it names topics in the other way.
     pub fn accept(&self, request: &FetchRequest, by_id: bool) -> Result<Accepted, ErrorCode> {
-        let mut cache = self.lock();
+        let mut cache = self.cache.lock();
         let accepted = match request.session_epoch {
             EPOCH_NEW | EPOCH_FINAL => Ok(cache.accept_full(request, by_id)),
             _ => cache.accept_incremental(request, by_id, self.bounds, Instant::now()),
@@ -124,7 +124,7 @@ impl Sessions {
                 self.keep(session, by_id)
             }
             Mode::Incremental(id) => {
-                let mut cache = self.lock();
+                let mut cache = self.cache.lock();
                 // If the session ended meanwhile, the response lists every partition, and the next request is refused.
                 if let Some(entry) = cache.entries.get_mut(&id) {
                     answers.retain(|(key, answer)| entry.session.record_response(key, answer));
@@ -139,17 +139,13 @@ impl Sessions {
     fn keep(&self, session: Session, by_id: bool) -> i32 {
         let size = session.len();
         let now = Instant::now();
-        let mut cache = self.lock();
+        let mut cache = self.cache.lock();
         let before = cache.entries.len();
         let fits = size > 0 && cache.make_room(size, self.bounds, now);
         self.gauges.evicted(before - cache.entries.len());
         let id = if fits { cache.insert(session, by_id, now) } else { NONE };
         self.gauges.show(cache.entries.len(), cache.partitions);
         id
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Cache> {
-        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,8 +2,9 @@
 //! queue disappears. Bounded: `QUEUES_LABELLED_MAX` queues get their own label, the rest share one.
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Error;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
@@ -67,7 +68,7 @@ pub struct Queues {
 impl Queues {
     /// Replaces all rows. Queues keep their labels, and new queues get one up to the limit.
     pub fn show(&self, all: BTreeMap<QueueLabel, QueueRow>) {
-        let mut rows = lock(&self.rows);
+        let mut rows = self.rows.lock();
         let others = (String::new(), OTHERS.to_owned());
         let kept: BTreeSet<&QueueLabel> = all.keys().filter(|queue| rows.contains_key(*queue)).collect();
         let mut room = QUEUES_LABELLED_MAX.saturating_sub(kept.len());
@@ -87,16 +88,12 @@ impl Queues {
     }
 }
 
-fn lock(rows: &Mutex<Rows>) -> MutexGuard<'_, Rows> {
-    rows.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 #[derive(Debug)]
 struct Page(Arc<Mutex<Rows>>);
 
 impl Collector for Page {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
-        let rows = lock(&self.0);
+        let rows = self.0.lock();
         let mut gauge = |name, help, of: fn(&QueueRow) -> u64| {
             let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
             rows.iter().try_for_each(|((vhost, queue), row)| {
@@ -146,7 +143,7 @@ mod tests {
     }
 
     fn rows(queues: &Queues) -> Rows {
-        lock(&queues.rows).clone()
+        queues.rows.lock().clone()
     }
 
     #[test]

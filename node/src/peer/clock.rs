@@ -2,11 +2,12 @@
 //! Retention, expiry and delays follow the leader's clock. A clock that is days ahead would delete fresh records on all
 //! replicas, and a clock that is set back would hold delayed messages too long.
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use model::NodeId;
 use model::planted::{self, Bug};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use crate::seams::Clock;
@@ -88,7 +89,7 @@ impl SharedClock {
     }
 
     fn now(&self) -> (MutexGuard<'_, Known>, i64) {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
         let uptime = millis(self.own.uptime());
         known.follow(self.own.wall_ms() - uptime, uptime);
         (known, uptime)

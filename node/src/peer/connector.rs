@@ -2,9 +2,10 @@
 //! Remembers the nodes that support only peer format 14, since they refuse any other hello.
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use model::NodeId;
+use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use super::directory::Directory;
@@ -38,18 +39,18 @@ impl Connector {
         if self.directory.formats().newest < HELLO {
             return self.connect_in(BASELINE, address, lane, expected).await;
         }
-        let known = self.baseline().get(address).copied();
+        let known = self.baseline.lock().get(address).copied();
         if let Some(boot) = known {
             let met = self.connect_in(BASELINE, address, lane, expected).await;
             if met.as_ref().is_ok_and(|(_, hello)| hello.boot == boot) {
                 return met;
             }
-            self.baseline().remove(address);
+            self.baseline.lock().remove(address);
         }
         match self.connect_in(HELLO, address, lane, expected).await {
             Err(error) if OtherFormat::of(&error) == Some(BASELINE) => {
                 let met = self.connect_in(BASELINE, address, lane, expected).await?;
-                self.baseline().insert(address.to_owned(), met.1.boot);
+                self.baseline.lock().insert(address.to_owned(), met.1.boot);
                 Ok(met)
             }
             met => met,
@@ -68,9 +69,5 @@ impl Connector {
         stream.notice_death();
         let hello = hello::call(&mut stream, &self.directory, lane, expected, format).await?;
         Ok((stream, hello))
-    }
-
-    fn baseline(&self) -> MutexGuard<'_, BTreeMap<String, u64>> {
-        self.baseline.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

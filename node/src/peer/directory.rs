@@ -2,11 +2,12 @@
 //! Invariants: Raft traffic passes only from a registered (node id, store id). A node that returns with less synced data
 //! than it reported is refused, since it could vote twice and lacks acknowledged writes.
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use model::controller::Retirements;
 use model::planted::{self, Bug};
 use model::{NodeId, StoreId};
+use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
 use storage::peers::{Disk, Disks};
 use tokio::sync::watch;
@@ -142,7 +143,7 @@ impl Directory {
         if (node, store) == (self.me.0, self.me.1) {
             return Some(self.formats);
         }
-        let known = self.read();
+        let known = self.known.read();
         let entry = known.members.get(&node).filter(|entry| entry.member.store == store)?;
         entry.formats
     }
@@ -175,22 +176,22 @@ impl Directory {
 
     /// The cluster, once this node belongs to one.
     pub fn cluster(&self) -> Option<String> {
-        self.read().cluster.clone()
+        self.known.read().cluster.clone()
     }
 
     /// This node belongs to `cluster` from now on.
     pub fn set_cluster(&self, cluster: String) {
-        self.write().cluster = Some(cluster);
+        self.known.write().cluster = Some(cluster);
     }
 
     /// Others reach this node's peer listener at `address`.
     pub fn set_address(&self, address: String) {
-        self.write().address = address;
+        self.known.write().address = address;
     }
 
     /// Forgets the nodes that were removed from the cluster, and refuses their data folders.
     pub fn retire(&self, retired: Arc<Retirements>) {
-        let mut known = self.write();
+        let mut known = self.known.write();
         known.members.retain(|node, entry| !retired.has(*node, entry.member.store));
         known.retired = retired;
     }
@@ -198,7 +199,7 @@ impl Directory {
     /// Adds or updates members from registrations; never removes one. An address that a member reported itself is newer
     /// than its registration, and stays.
     pub fn learn(&self, members: impl IntoIterator<Item = Member>) {
-        let mut known = self.write();
+        let mut known = self.known.write();
         for member in members {
             if known.retired.has(member.node, member.store) {
                 continue;
@@ -217,7 +218,7 @@ impl Directory {
 
     /// Updates the address of a known member. Never adds a member.
     pub fn hear(&self, node: NodeId, store: StoreId, address: String) {
-        let mut known = self.write();
+        let mut known = self.known.write();
         if let Some(entry) = known.members.get_mut(&node).filter(|entry| entry.member.store == store)
             && !address.is_empty()
         {
@@ -229,7 +230,8 @@ impl Directory {
     /// Records the hello of an admitted member.
     pub(super) fn met(&self, hello: &Hello) {
         self.hear(hello.node, hello.store, hello.address.clone());
-        if let Some(entry) = self.write().members.get_mut(&hello.node).filter(|entry| entry.member.store == hello.store)
+        if let Some(entry) =
+            self.known.write().members.get_mut(&hello.node).filter(|entry| entry.member.store == hello.store)
         {
             entry.synced = entry.synced.max(hello.synced);
             // A newer build also sends hellos in format 14, to probe for an upgrade. Such a hello must not lower its
@@ -242,7 +244,7 @@ impl Directory {
 
     /// Records the sync position that a member reports.
     pub fn record_synced(&self, node: NodeId, store: StoreId, synced: u64) {
-        if let Some(entry) = self.write().members.get_mut(&node).filter(|entry| entry.member.store == store) {
+        if let Some(entry) = self.known.write().members.get_mut(&node).filter(|entry| entry.member.store == store) {
             entry.synced = entry.synced.max(synced);
         }
     }
@@ -250,13 +252,13 @@ impl Directory {
     /// Loads the sync positions that other nodes reported before this node started.
     pub fn recall(&self, disks: Disks) {
         if !planted::is(Bug::RestoredUnasked) {
-            self.write().recalled = disks;
+            self.known.write().recalled = disks;
         }
     }
 
     /// The highest sync position that each other node has reported.
     pub fn disks(&self) -> Disks {
-        let known = self.read();
+        let known = self.known.read();
         let told = known.members.iter().filter(|(_, entry)| entry.synced > 0);
         let mut disks = known.recalled.clone();
         disks.extend(told.map(|(node, entry)| (*node, Disk { store: entry.member.store, synced: entry.synced })));
@@ -277,18 +279,18 @@ impl Directory {
 
     /// A member's peer address.
     pub fn address(&self, node: NodeId) -> Option<String> {
-        self.read().members.get(&node).map(|entry| entry.member.address.clone())
+        self.known.read().members.get(&node).map(|entry| entry.member.address.clone())
     }
 
     /// All known members, including this node if it is registered.
     pub fn members(&self) -> Vec<Member> {
-        self.read().members.values().map(|entry| entry.member.clone()).collect()
+        self.known.read().members.values().map(|entry| entry.member.clone()).collect()
     }
 
     /// This node's own hello.
     pub fn hello(&self, lane: Lane) -> Hello {
         let (node, store, boot) = self.me;
-        let known = self.read();
+        let known = self.known.read();
         let (cluster, address) = (known.cluster.clone(), known.address.clone());
         Hello { cluster, node, store, boot, lane, address, synced: self.synced(), formats: self.formats }
     }
@@ -298,7 +300,7 @@ impl Directory {
     /// # Errors
     /// See [`Refusal`].
     pub fn admit(&self, hello: &Hello) -> Result<(), Refusal> {
-        let known = self.read();
+        let known = self.known.read();
         if known.retired.has(hello.node, hello.store) {
             return Err(Refusal::OldCopy(format!(
                 "node {} was removed from the cluster; set its data folder aside, and it may join anew with an empty one",
@@ -346,14 +348,6 @@ impl Directory {
             )),
             None => Err(format!("node {} is not registered in this cluster yet", hello.node)),
         }
-    }
-
-    fn read(&self) -> std::sync::RwLockReadGuard<'_, Known> {
-        self.known.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn write(&self) -> std::sync::RwLockWriteGuard<'_, Known> {
-        self.known.write().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

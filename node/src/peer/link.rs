@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::io;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use model::NodeId;
+use parking_lot::Mutex;
 use rand::Rng;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::sync::{mpsc, oneshot};
@@ -140,7 +141,7 @@ impl Link {
 
     /// When the other node last refused a TCP connection.
     pub fn refused_at(&self) -> Option<Instant> {
-        *self.state.refused.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.state.refused.lock()
     }
 
     /// Queues a frame that wants no answer; dropped when there is no connection, or too much waits for it.
@@ -158,7 +159,7 @@ impl Link {
         let (sender, receiver) = oneshot::channel();
         let state = self.state.clone();
         let queued = self.admit().map(|()| {
-            state.waiting().insert(id, sender);
+            state.waiting.lock().insert(id, sender);
             self.push(id, frame);
         });
         let forget = Forget { state, id };
@@ -182,7 +183,7 @@ impl Link {
         let slices = frame.encode();
         let queued = Queued::new(self.state.clone(), slices.iter().map(Bytes::len).sum());
         if self.queue.send(Outgoing { id, slices, queued }).is_err() {
-            self.state.waiting().remove(&id);
+            self.state.waiting.lock().remove(&id);
         }
     }
 }
@@ -195,29 +196,25 @@ struct Forget {
 
 impl Drop for Forget {
     fn drop(&mut self) {
-        self.state.waiting().remove(&self.id);
+        self.state.waiting.lock().remove(&self.id);
     }
 }
 
 impl State {
-    fn waiting(&self) -> std::sync::MutexGuard<'_, BTreeMap<u64, oneshot::Sender<Result<Frame, Failure>>>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn last_error(&self) -> String {
-        self.last_error.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.last_error.lock().clone()
     }
 
     /// Notes why there is no connection; says so in the log when the reason is new.
     fn down(&self, reason: String) {
         self.up.store(false, Ordering::Release);
-        let mut last_error = self.last_error.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last_error = self.last_error.lock();
         if *last_error != reason {
             tracing::info!(node = self.to.0, lane = ?self.lane, reason, "no connection to a node");
             last_error.clone_from(&reason);
         }
         drop(last_error);
-        let waiting = std::mem::take(&mut *self.waiting());
+        let waiting = std::mem::take(&mut *self.waiting.lock());
         for (_, sender) in waiting {
             let _gone = sender.send(Err(Failure::Broken(reason.clone())));
         }
@@ -236,7 +233,7 @@ impl Dialler {
         loop {
             let connected = self.connect().await;
             if connected.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused) {
-                *self.state.refused.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+                *self.state.refused.lock() = Some(Instant::now());
             }
             let ended = match connected {
                 Ok((stream, hello)) => {
@@ -278,7 +275,7 @@ impl Dialler {
     }
 
     fn drop_frame(&self, lost: &Outgoing) {
-        if let Some(sender) = self.state.waiting().remove(&lost.id) {
+        if let Some(sender) = self.state.waiting.lock().remove(&lost.id) {
             let _gone = sender.send(Err(Failure::Unreachable(self.state.last_error())));
         }
     }
@@ -314,11 +311,11 @@ impl Default for Alive {
 
 impl Alive {
     fn seen(&self) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+        *self.0.lock() = Instant::now();
     }
 
     fn last(&self) -> Instant {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.0.lock()
     }
 }
 
@@ -327,7 +324,7 @@ async fn read_answers(state: &State, reader: impl AsyncRead + Unpin, alive: &Ali
     while let Some(length) = read_length(&mut reader, FRAME_BYTES_MAX).await? {
         let frame = read_rest(&mut reader, length).await?;
         alive.seen();
-        let Some(sender) = state.waiting().remove(&frame.id) else { continue };
+        let Some(sender) = state.waiting.lock().remove(&frame.id) else { continue };
         let answer = match frame.kind {
             Kind::Failure => Err(Failure::Refused(String::from_utf8_lossy(&frame.head).into_owned())),
             _ => Ok(frame),
@@ -348,7 +345,7 @@ async fn write_frames(
         let mut next = Some(first);
         while let Some(frame) = next {
             // Skip cancelled requests, which would only delay later ones.
-            if frame.id == NOTICE || state.waiting().contains_key(&frame.id) {
+            if frame.id == NOTICE || state.waiting.lock().contains_key(&frame.id) {
                 slices.push(frame.slices);
                 queued.push(frame.queued);
             }
@@ -382,7 +379,7 @@ async fn watch_silence(state: &State, alive: &Alive) -> io::Result<()> {
     let mut idle_since = Instant::now();
     loop {
         sleep(SILENCE_MAX / 5).await;
-        if state.waiting().is_empty() {
+        if state.waiting.lock().is_empty() {
             idle_since = Instant::now();
         } else if alive.last().max(idle_since).elapsed() > SILENCE_MAX {
             return Err(io::Error::new(io::ErrorKind::TimedOut, "the node does not answer"));

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,6 +12,7 @@ use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use model::{GroupId, NodeId};
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
@@ -134,7 +135,7 @@ async fn connection(server: Arc<Server>, newest: Arc<Newest>, refusals: Arc<Thro
         }
         Lane::Append | Lane::Control | Lane::Queue | Lane::Snapshot => {
             let (place, replaced) = oneshot::channel();
-            newest.lock().unwrap_or_else(PoisonError::into_inner).insert((node, lane), place);
+            newest.lock().insert((node, lane), place);
             tokio::select! {
                 ended = converse(server, hello, stream) => ended,
                 _ = replaced => Err(io::Error::other("the node has connected anew")),

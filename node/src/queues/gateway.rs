@@ -135,7 +135,7 @@ impl Queues {
 
     fn link(&self, queue: &Arc<Queue>) -> Arc<Link> {
         let queues = &self.0;
-        let mut links = queues.links();
+        let mut links = queues.links.lock();
         let link = links.entry(queue.partition_group).or_insert_with(|| {
             let link = Link::new(self.clone(), queue.clone(), queues.session());
             queues.work(Box::pin(link.clone().run()));
@@ -145,7 +145,7 @@ impl Queues {
     }
 
     pub(super) fn linked(&self, group: GroupId) -> Option<Arc<Link>> {
-        self.0.links().get(&group).cloned()
+        self.0.links.lock().get(&group).cloned()
     }
 }
 

@@ -29,7 +29,7 @@ struct Links<'a>(&'a Queues);
 
 impl Drop for Links<'_> {
     fn drop(&mut self) {
-        let links = std::mem::take(&mut *self.0.0.links());
+        let links = std::mem::take(&mut *self.0.0.links.lock());
         drop(links);
     }
 }
@@ -45,7 +45,7 @@ struct Kept {
 impl Queues {
     /// Runs until the node stops.
     pub async fn keep_queues(&self) {
-        let begun = self.0.begun.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take();
+        let begun = self.0.begun.lock().take();
         let Some(mut begun) = begun else { return };
         let _links = Links(self);
         let mut image = self.image_watch();
@@ -90,7 +90,7 @@ impl Queues {
     fn match_queues(&self, kept: &mut Kept) {
         let mut groups: BTreeSet<GroupId> = self.router.locals().iter().map(|local| local.group()).collect();
         groups.extend(kept.leaders.keys());
-        groups.extend(self.0.links().keys());
+        groups.extend(self.0.links.lock().keys());
         groups.into_iter().for_each(|group| self.match_queue(group, kept));
         kept.leaders.values().for_each(|(handle, _)| handle.measure());
     }
@@ -118,21 +118,21 @@ impl Queues {
         self.end_leader(group, kept);
         let (handle, commands) = Handle::new(queue, rules, local);
         let task = kept.tasks.spawn(Leader::new(self.clone(), handle.clone()).run(commands));
-        self.0.leaders().insert(group, handle.clone());
+        self.0.leaders.lock().insert(group, handle.clone());
         kept.leaders.insert(group, (handle, task));
     }
 
     fn end_leader(&self, group: GroupId, kept: &mut Kept) {
         if let Some((_, task)) = kept.leaders.remove(&group) {
             task.abort();
-            self.0.leaders().remove(&group);
+            self.0.leaders.lock().remove(&group);
         }
     }
 
     /// Ends this node's link to the queue of `group`, if the queue is deleted.
     fn end_link(&self, group: GroupId) {
         if let Some(link) = self.linked(group).filter(|link| self.is_over(link.queue())) {
-            self.0.links().remove(&group);
+            self.0.links.lock().remove(&group);
             link.end("the queue was deleted");
         }
     }

@@ -77,7 +77,7 @@ impl Queues {
 
     /// The cursor of a queue, if it is led here.
     pub(crate) async fn view_here(&self, queue: GroupId, from: i64, count: usize) -> Option<CursorView> {
-        let handle = self.0.leaders().get(&queue).cloned()?;
+        let handle = self.0.leaders.lock().get(&queue).cloned()?;
         handle.view(from, count).await
     }
 

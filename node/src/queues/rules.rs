@@ -2,9 +2,10 @@
 //! refreshes them when the image has other policies.
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use model::controller::topology::{Arguments, Policy, Queue, Topology, TypedRetry};
+use parking_lot::Mutex;
 
 use super::Pattern;
 
@@ -70,7 +71,7 @@ impl Policies {
         let policies_of =
             |vhost: &str| topology.vhost(vhost).map(|known| &known.policies).filter(|all| !all.is_empty());
         let policies = policies_of(vhost)?;
-        let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = self.0.lock();
         let known = cache.get(vhost).cloned().unwrap_or_default();
         if known.iter().map(|one| Arc::as_ptr(&one.policy)).eq(policies.values().map(Arc::as_ptr)) {
             return Some(known);

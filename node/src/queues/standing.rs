@@ -50,7 +50,7 @@ impl Queues {
 
     /// The queues that are led here: all, or that of one group.
     pub fn queues_led_here(&self, of: Option<GroupId>) -> Vec<(Arc<Queue>, QueueStanding)> {
-        let leaders = self.0.leaders();
+        let leaders = self.0.leaders.lock();
         let wanted = of.map_or_else(|| leaders.range(..), |of| leaders.range(of..=of));
         let handles: Vec<_> = wanted.map(|(_, handle)| handle.clone()).collect();
         drop(leaders);
@@ -72,7 +72,7 @@ impl Queues {
 
     /// The single active consumers of the queues that are led here: all queues, or only the one in group `of`.
     fn single_active_here(&self, of: Option<GroupId>) -> BTreeMap<GroupId, ConsumerKey> {
-        let leaders = self.0.leaders();
+        let leaders = self.0.leaders.lock();
         let wanted = of.map_or_else(|| leaders.range(..), |of| leaders.range(of..=of));
         wanted.filter_map(|(group, handle)| Some((*group, handle.single_active()?))).collect()
     }

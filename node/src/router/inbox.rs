@@ -2,12 +2,12 @@
 //! Invariant: jobs leave in arrival order. The actor is woken by the first job, and again when the queued bytes reach the
 //! threshold that it has set.
 use std::collections::VecDeque;
-use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
 use model::NodeId;
 use model::cursor::MessageMeta;
 use model::machine::AppendError;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::budget::Admission;
@@ -72,7 +72,7 @@ struct Inner {
 impl Inbox {
     /// Queues a job. Wakes the actor if it has not been signalled yet, or if the job reaches the threshold.
     pub fn push(&self, job: AppendJob) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let before = inner.bytes;
         inner.bytes += job.bytes;
         inner.jobs.push_back(job);
@@ -84,7 +84,7 @@ impl Inbox {
 
     /// Sets how the actor is woken, and wakes it if jobs wait already.
     pub fn attach(&self, signal: Signal) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         inner.signal = Some(signal);
         inner.signalled = false;
         if !inner.jobs.is_empty() {
@@ -93,17 +93,17 @@ impl Inbox {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.lock().jobs.is_empty()
+        self.inner.lock().jobs.is_empty()
     }
 
     /// Bytes that wait.
     pub fn bytes(&self) -> usize {
-        self.lock().bytes
+        self.inner.lock().bytes
     }
 
     /// Whether at least `bytes` are queued. Also sets `bytes` as the threshold for waking the actor.
     pub fn has(&self, bytes: usize) -> bool {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         inner.wanted = bytes;
         inner.bytes >= bytes
     }
@@ -111,7 +111,7 @@ impl Inbox {
     /// Takes jobs from the front, at least one if any waits, until they hold `max_bytes` or `max_batches`. When nothing
     /// is left, the next push wakes the actor again.
     pub fn take(&self, max_bytes: usize, max_batches: usize) -> Vec<AppendJob> {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let (mut bytes, mut batches) = (0, 0);
         let mut taken = Vec::new();
         while let Some(next) = inner.jobs.front() {
@@ -132,10 +132,6 @@ impl Inbox {
     /// Takes everything.
     pub fn drain(&self) -> Vec<AppendJob> {
         self.take(usize::MAX, usize::MAX)
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,9 +1,10 @@
 //! The groups that this node leads, as its heartbeats list them. Only groups whose role may have changed are asked again.
 //! Invariant: the list is ordered by group, and stays the same allocation while nothing in it changes.
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use model::{GroupId, NodeId};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 /// What a leader says of a group it leads.
@@ -25,13 +26,13 @@ pub(super) struct Cache {
 
 impl Cache {
     pub fn invalidate(&self, group: GroupId) {
-        self.stale.lock().unwrap_or_else(PoisonError::into_inner).insert(group);
+        self.stale.lock().insert(group);
     }
 
     /// Returns the list, after calling `ask` for each stale group to learn whether this node leads it.
     pub fn get(&self, mut ask: impl FnMut(GroupId) -> Option<Led>) -> Leads {
-        let mut leads = self.leads.lock().unwrap_or_else(PoisonError::into_inner);
-        let stale = std::mem::take(&mut *self.stale.lock().unwrap_or_else(PoisonError::into_inner));
+        let mut leads = self.leads.lock();
+        let stale = std::mem::take(&mut *self.stale.lock());
         for group in stale {
             match (leads.binary_search_by_key(&group, |(known, _)| *known), ask(group)) {
                 (Ok(place), Some(led)) if leads[place].1 != led => Arc::make_mut(&mut *leads)[place].1 = led,

@@ -1,10 +1,11 @@
 //! One running replica on this node: its Raft group, its queue of appends, and the signal that wakes its readers.
 //! Owns the read cursors, which remember where recent readers stopped. Never appends or reads the log itself.
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use model::{GroupId, NodeId, PartitionIndex, TopicId};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -107,7 +108,7 @@ impl LocalPartition {
 
     /// Updates the set of followers that have been behind for longer than `max`.
     pub fn update_in_sync(&self, max: Duration) {
-        let mut lag = self.lag();
+        let mut lag = self.lag.lock();
         // Sleeping followers have confirmed that they hold the whole log, and send no answers while they sleep.
         lag.1 = match self.role().is_leader && !self.raft.is_asleep() {
             true => lag.0.update(&self.raft.metrics(), Instant::now(), max),
@@ -121,12 +122,8 @@ impl LocalPartition {
     /// The nodes that were out of sync at the last check, if that check was in the current term.
     pub fn behind(&self) -> BTreeSet<NodeId> {
         let term = self.role().term;
-        let lag = self.lag();
+        let lag = self.lag.lock();
         if lag.0.is_of(term) { lag.1.clone() } else { BTreeSet::new() }
-    }
-
-    fn lag(&self) -> MutexGuard<'_, (Lag, BTreeSet<NodeId>)> {
-        self.lag.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Wakes the readers after new records, a new leader, or the end of the replica.
@@ -141,15 +138,11 @@ impl LocalPartition {
 
     /// Remembers that the entry at `index` begins with `offset`.
     pub fn remember(&self, offset: i64, index: u64) {
-        self.cursors().remember(offset, index);
+        self.cursors.lock().remember(offset, index);
     }
 
     /// The nearest remembered (offset, index) at or below `offset`.
     pub fn recall(&self, offset: i64) -> Option<(i64, u64)> {
-        self.cursors().recall(offset)
-    }
-
-    fn cursors(&self) -> MutexGuard<'_, Cursors> {
-        self.cursors.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cursors.lock().recall(offset)
     }
 }

@@ -2,13 +2,12 @@
 //! heartbeats yet, so their silence proves nothing.
 //! Only responses to clients and log lines depend on this; elections and leases never do.
 use std::ops::Range;
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use model::NodeId;
 use tokio::time::Instant;
 
-use super::{Router, lock};
+use super::Router;
 
 /// Shorter pauses get no line in the log.
 const LOGGED_FROM: Duration = Duration::from_secs(1);
@@ -23,7 +22,7 @@ impl Router {
     /// Records that this process runs; called for each heartbeat that it sends. If a pause has just ended, returns its
     /// start.
     pub fn tick(&self) -> Option<Instant> {
-        let mut pauses = self.pauses.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pauses = self.pauses.lock();
         let now = Instant::now();
         let before = pauses.ticked.replace(now)?;
         let gap = now - before;
@@ -43,7 +42,7 @@ impl Router {
     /// Whether `node` is alive, or was when this process began a pause that has just ended.
     pub fn is_presumed_alive(&self, node: NodeId) -> bool {
         let lived_at =
-            |then| lock(&self.peers).get(&node).is_some_and(|peer| !peer.ended && peer.seen + self.dead_after > then);
+            |then| self.peers.read().get(&node).is_some_and(|peer| !peer.ended && peer.seen + self.dead_after > then);
         self.is_alive(node) || self.tick().is_some_and(lived_at)
     }
 }

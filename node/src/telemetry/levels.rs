@@ -2,8 +2,8 @@
 //! Owns the changes, which are laid over the filter that the process started with. A process that does not log has no loggers.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::{EnvFilter, Registry, reload};
 
@@ -35,14 +35,14 @@ struct Levels {
 pub(super) fn adjustable(filter: EnvFilter) -> reload::Layer<EnvFilter, Registry> {
     let configured = filter.to_string();
     let (layer, filter) = reload::Layer::new(filter);
-    let mut levels = LEVELS.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut levels = LEVELS.lock();
     levels.get_or_insert(Levels { configured, changed: BTreeMap::new(), filter });
     layer
 }
 
 /// Every logger with the level in force.
 pub fn all() -> BTreeMap<&'static str, LevelFilter> {
-    let levels = LEVELS.lock().unwrap_or_else(PoisonError::into_inner);
+    let levels = LEVELS.lock();
     let in_force = levels.as_ref().and_then(|levels| levels.filter.with_current(EnvFilter::to_string).ok());
     let Some(directives) = in_force else { return BTreeMap::new() };
     LOGGERS.into_iter().map(|logger| (logger, level_of(logger, &directives))).collect()
@@ -50,7 +50,7 @@ pub fn all() -> BTreeMap<&'static str, LevelFilter> {
 
 /// Gives a logger a level; without one, the logger returns to the configured filter.
 pub fn set(logger: &'static str, level: Option<LevelFilter>) {
-    let mut levels = LEVELS.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut levels = LEVELS.lock();
     let Some(levels) = levels.as_mut() else { return };
     match level {
         Some(level) => levels.changed.insert(logger, level),

@@ -3,7 +3,8 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::{MutexGuard, PoisonError};
+
+use parking_lot::MutexGuard;
 
 use super::Tools;
 use crate::peer::tools::{Point, Request, Response, Series, Span, Subject};
@@ -148,7 +149,7 @@ impl Tools {
     }
 
     pub(super) fn history_here(&self) -> MutexGuard<'_, History> {
-        self.history.lock().unwrap_or_else(PoisonError::into_inner)
+        self.history.lock()
     }
 }
 

@@ -3,12 +3,13 @@
 //! Invariant: a sleeping replica that refuses a vote wakes its leader, whose heartbeats end the campaign.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
 use model::planted::{self, Bug};
 use model::{GroupId, ReplicaId};
+use parking_lot::MutexGuard;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Groups;
@@ -191,33 +192,33 @@ impl Groups {
 
     /// The partitions that a change of the cluster view woke recently, and when.
     fn woken(&self) -> MutexGuard<'_, BTreeMap<GroupId, Instant>> {
-        self.inner.woken.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.woken.lock()
     }
 
     /// The open partitions.
     fn partitions(&self) -> BTreeSet<GroupId> {
-        self.inner.open().keys().copied().filter(|group| group.is_partition()).collect()
+        self.inner.open.lock().keys().copied().filter(|group| group.is_partition()).collect()
     }
 
     fn partition_count(&self) -> usize {
         // This runs often, so count the few groups that are not partitions.
-        let open = self.inner.open();
+        let open = self.inner.open.lock();
         open.len() - open.range(..GroupId::FIRST_PARTITION).count()
     }
 
     /// Whether a group is open, or opens or closes.
     fn is_reserved(&self, group: GroupId) -> bool {
-        self.inner.open().contains_key(&group)
+        self.inner.open.lock().contains_key(&group)
     }
 
     /// The view that `check_idle` received last.
     pub(super) fn view(&self) -> Arc<ClusterView> {
-        self.inner.view.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.inner.view.read().clone()
     }
 
     /// Stores the view. Returns it, and whether it has changed.
     fn update_view(&self, now: ClusterView) -> (Arc<ClusterView>, bool) {
-        let mut view = self.inner.view.write().unwrap_or_else(PoisonError::into_inner);
+        let mut view = self.inner.view.write();
         let changed = **view != now;
         if changed {
             *view = Arc::new(now);

@@ -4,11 +4,12 @@
 //! Never uses threads or real time: its committer is a task, and an fsync takes virtual time.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use model::GroupId;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{BoxFuture, DiskUsage, Engine, Op, Rows, ScanLimit, Table};
 use crate::{Committer, Error, RowKind, keys};
@@ -90,7 +91,7 @@ impl SimDisk {
 
     /// Attaches a new engine and detaches the previous one. As after a process crash, all writes stay, synced or not.
     pub fn open(&self) -> Arc<SimEngine> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.generation += 1;
         state.faults.forgot = false;
         Arc::new(SimEngine { disk: self.clone(), generation: state.generation })
@@ -99,7 +100,7 @@ impl SimDisk {
     /// Power failure: the first `keep` unsynced batches survive, the rest is gone, the attached engine is cut off.
     /// Clears planned errors. Returns how many batches were lost.
     pub fn crash(&self, keep: usize) -> usize {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.generation += 1;
         state.faults.fail_write = false;
         state.faults.fail_sync = false;
@@ -114,54 +115,54 @@ impl SimDisk {
 
     /// How many batches a crash could lose now.
     pub fn unsynced(&self) -> usize {
-        self.lock().journal.len()
+        self.state.lock().journal.len()
     }
 
     /// Each fsync takes a time between the two, chosen by the seed.
     pub fn set_fsync(&self, min: Duration, max: Duration) {
-        self.lock().fsync = (min, max.max(min));
+        self.state.lock().fsync = (min, max.max(min));
     }
 
     /// Delays each read by a seeded time of up to `max`, both before and after it accesses the tables.
     pub fn set_read(&self, max: Duration) {
-        self.lock().read_max = max;
+        self.state.lock().read_max = max;
     }
 
     /// The device holds this many bytes: a write beyond fails with `Full`.
     pub fn set_capacity(&self, bytes: u64) {
-        self.lock().capacity = bytes;
+        self.state.lock().capacity = bytes;
     }
 
     /// The next write fails and leaves nothing.
     pub fn fail_next_write(&self) {
-        self.lock().faults.fail_write = true;
+        self.state.lock().faults.fail_write = true;
     }
 
     /// The next sync fails; what it should have synced stays at risk.
     pub fn fail_next_sync(&self) {
-        self.lock().faults.fail_sync = true;
+        self.state.lock().faults.fail_sync = true;
     }
 
     /// Makes every sync take at least `least`; zero ends the fault.
     pub fn set_sync_min(&self, least: Duration) {
-        self.lock().faults.sync_min = least;
+        self.state.lock().faults.sync_min = least;
     }
 
     /// Sets the capacity so that `bytes` are free.
     pub fn set_free(&self, bytes: u64) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.capacity = state.used.saturating_add(bytes);
     }
 
     /// Restores the default capacity.
     pub fn free(&self) {
-        self.lock().capacity = CAPACITY_BYTES;
+        self.state.lock().capacity = CAPACITY_BYTES;
     }
 
     /// Damages a random durable log entry, so that reading it fails. Returns its group and index; `None` if all logs
     /// are empty.
     pub fn rot(&self) -> Option<(GroupId, u64)> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let count = u64::try_from(state.durable.log.len()).ok().filter(|count| *count > 0)?;
         let nth = usize::try_from(state.next_random() % count).ok()?;
         let key = state.durable.log.keys().nth(nth)?.clone();
@@ -172,7 +173,7 @@ impl SimDisk {
 
     /// Cuts off up to `entries` entries at the end of every log, synced or not. Returns how many are gone.
     pub fn cut_off(&self, entries: usize) -> usize {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let mut last = BTreeMap::<GroupId, Vec<Bytes>>::new();
         for key in state.durable.log.keys().rev() {
             let Ok((group, _, _)) = keys::parse_log(key) else { continue };
@@ -191,23 +192,23 @@ impl SimDisk {
 
     /// Whether synced entries are missing. The RocksDB engine detects this with its `SYNCED` file.
     pub fn is_cut_off(&self) -> bool {
-        self.lock().faults.cut_off
+        self.state.lock().faults.cut_off
     }
 
     /// Replaces the device with an empty one.
     pub fn wipe(&self) {
-        self.lock().replace(Tables::default());
+        self.state.lock().replace(Tables::default());
     }
 
     /// Saves a copy of the durable state.
     pub fn backup(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.backup = Some(state.durable.copy());
     }
 
     /// Replaces the contents with the backup. Returns false if there is none.
     pub fn restore(&self) -> bool {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let Some(copy) = state.backup.as_ref().map(Tables::copy) else { return false };
         state.replace(copy);
         true
@@ -215,20 +216,20 @@ impl SimDisk {
 
     /// Like `restore`, but keeps `Engine::place`, as rolling back a whole volume does.
     pub fn roll_back(&self) -> bool {
-        let place = self.lock().place;
+        let place = self.state.lock().place;
         let restored = self.restore();
-        self.lock().place = place;
+        self.state.lock().place = place;
         restored
     }
 
     /// Makes `Engine::place` return 0, like a file system without creation times.
     pub fn hide_place(&self) {
-        self.lock().place = 0;
+        self.state.lock().place = 0;
     }
 
     /// Flips one bit of a log entry, in the live and the durable table. Returns false if there is no such entry.
     pub fn corrupt(&self, group: GroupId, index: u64, byte: usize) -> bool {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let from = keys::log_from(group, index);
         let to = keys::log_from(group, index + 1);
         let State { live, durable, .. } = &mut *state;
@@ -247,33 +248,29 @@ impl SimDisk {
 
     /// Term and stored bytes of a log entry if a crash now could not lose it.
     pub fn durable(&self, group: GroupId, index: u64) -> Option<(u64, Bytes)> {
-        self.lock().durable.entry(group, index)
+        self.state.lock().durable.entry(group, index)
     }
 
     /// Term and stored bytes of a log entry as it was last written, synced or not.
     pub fn written(&self, group: GroupId, index: u64) -> Option<(u64, Bytes)> {
-        self.lock().live.entry(group, index)
+        self.state.lock().live.entry(group, index)
     }
 
     /// The last durable entry of a log: index and term.
     pub fn durable_last(&self, group: GroupId) -> Option<(u64, u64)> {
-        let state = self.lock();
+        let state = self.state.lock();
         let (key, _) = state.durable.log.range(keys::log_from(group, 0)..keys::log_end(group)).next_back()?;
         keys::parse_log(key).ok().map(|(_, index, term)| (index, term))
     }
 
     /// A row that a crash now could not lose.
     pub fn durable_row(&self, group: GroupId, kind: RowKind) -> Option<Bytes> {
-        self.lock().durable.meta.get(&keys::meta(kind, group, &[])).cloned()
+        self.state.lock().durable.meta.get(&keys::meta(kind, group, &[])).cloned()
     }
 
     /// A row as it was last written, synced or not.
     pub fn written_row(&self, group: GroupId, kind: RowKind) -> Option<Bytes> {
-        self.lock().live.meta.get(&keys::meta(kind, group, &[])).cloned()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().live.meta.get(&keys::meta(kind, group, &[])).cloned()
     }
 }
 
@@ -422,7 +419,7 @@ pub struct SimEngine {
 impl SimEngine {
     /// The device, if this engine is still attached to it.
     fn attached(&self) -> Result<MutexGuard<'_, State>, Error> {
-        let state = self.disk.lock();
+        let state = self.disk.state.lock();
         match state.generation == self.generation {
             true => Ok(state),
             false => Err(Error::Io("the process that opened this disk is gone".into())),
@@ -485,7 +482,7 @@ impl Engine for SimEngine {
     }
 
     fn synced(&self) -> u64 {
-        self.disk.lock().durable.batches
+        self.disk.state.lock().durable.batches
     }
 
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Error> {
@@ -508,7 +505,7 @@ impl Engine for SimEngine {
     }
 
     fn run(&self, job: Box<dyn FnOnce() + Send>) -> BoxFuture<()> {
-        let mut state = self.disk.lock();
+        let mut state = self.disk.state.lock();
         let max = state.read_max;
         let times = [(); 2].map(|()| state.time(Duration::ZERO, max));
         Box::pin(async move {
@@ -519,7 +516,7 @@ impl Engine for SimEngine {
     }
 
     fn place(&self) -> u64 {
-        self.disk.lock().place
+        self.disk.state.lock().place
     }
 
     fn drive(self: Arc<Self>, mut committer: Committer) {

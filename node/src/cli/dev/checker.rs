@@ -2,9 +2,10 @@
 //! reads them back, and counts the acknowledged records that are missing. Its tasks end when it is dropped.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use wire::compression::Compression;
@@ -85,7 +86,7 @@ impl Checker {
 }
 
 fn with<T>(tally: &Mutex<Tally>, f: impl FnOnce(&mut Tally) -> T) -> T {
-    f(&mut tally.lock().unwrap_or_else(PoisonError::into_inner))
+    f(&mut tally.lock())
 }
 
 /// Readers use their own connections: a waiting fetch would delay the produce responses behind it.

@@ -27,7 +27,7 @@ impl Bootstrap {
     fn seen(&self) -> Seen {
         let me = self.me();
         let cluster = self.directory().cluster();
-        let state = self.state();
+        let state = self.state.lock();
         let mut sees: Vec<_> = state.sees.keys().copied().chain([me.node]).collect();
         sees.sort_unstable();
         let founded = state.roster.as_ref().filter(|roster| !roster.founders.is_empty());

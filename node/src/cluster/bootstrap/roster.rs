@@ -72,7 +72,7 @@ impl Bootstrap {
 
     /// Stores `roster` durably. Fails if the folder has a different one.
     pub(super) fn decide(&self, roster: Roster) -> Result<(), String> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         match &state.roster {
             Some(known) if known.cluster == roster.cluster && known.founders == roster.founders => return Ok(()),
             Some(known) => {

@@ -31,13 +31,13 @@ impl Bootstrap {
     pub async fn settle(self: &Arc<Self>) -> Result<Roster, String> {
         loop {
             let decided = self.decided.notified();
-            if let Some(roster) = self.state().roster.clone() {
+            if let Some(roster) = self.state.lock().roster.clone() {
                 self.standing.send_replace(Standing::Seeking("waiting for the controller".to_owned()));
                 return Ok(roster);
             }
             let round = match self.round().await {
                 // The deciding founder reached this node during the round.
-                Err(_) if self.state().roster.is_some() => continue,
+                Err(_) if self.state.lock().roster.is_some() => continue,
                 round => round?,
             };
             let pause = match round {
@@ -80,7 +80,7 @@ impl Bootstrap {
             };
         }
         let sees: BTreeMap<NodeId, Seen> = answers.into_iter().map(|(_, seen)| (seen.me.node, seen)).collect();
-        self.state().sees = sees.clone();
+        self.state.lock().sees = sees.clone();
         let expect = self.config.bootstrap_expect;
         if expect <= 1 {
             return Ok(Standing::Seeking("looking for a cluster to join: no seed belongs to one yet".to_owned()));
@@ -105,7 +105,7 @@ impl Bootstrap {
         let asked = addresses.iter().map(|address| async move {
             match self.peers.bootstrap(address, &BootstrapRequest::Probe).await {
                 Ok((hello, BootstrapResponse::Seen(mut seen), mine)) if hello.node != self.directory().node() => {
-                    self.state().my_ip = Some(mine);
+                    self.state.lock().my_ip = Some(mine);
                     self.tell_address();
                     // The identity comes from the hello; the seed address is known to work.
                     seen.me = Member { node: hello.node, store: hello.store, address: address.clone() };

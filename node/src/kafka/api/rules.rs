@@ -1,10 +1,10 @@
 //! What a topic's configs ask of a batch, worked out once per topic and version of the image.
 //! Bounded by the topics of the cluster; emptied whenever the image changes.
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
 use model::controller::{Image, Topic};
 use model::{NodeId, TopicId};
+use parking_lot::Mutex;
 
 /// The configs that admission reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,7 +44,7 @@ pub(in crate::kafka) struct Known(Mutex<(u64, BTreeMap<TopicId, Rules>)>);
 impl Known {
     /// The rules of a topic of this image.
     pub(super) fn rules(&self, image: &Image, topic: &Topic, node: NodeId) -> Rules {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         if known.0 != image.version {
             *known = (image.version, BTreeMap::new());
         }

@@ -69,7 +69,7 @@ fn go_on(
 }
 
 fn kept(sessions: &Sessions) -> (usize, usize) {
-    let cache = sessions.lock();
+    let cache = sessions.cache.lock();
     assert_eq!(cache.by_use.len(), cache.entries.len());
     assert!(cache.by_size.len() <= cache.entries.len());
     assert_eq!(cache.partitions, cache.entries.values().map(|entry| entry.size).sum::<usize>());
@@ -110,7 +110,7 @@ async fn epochs_come_one_after_the_other() {
         }
         go_on(&sessions, &request(id, epoch, &[]), |partition| read(partition, 0, 5));
     }
-    sessions.lock().entries.get_mut(&id).unwrap().epoch = i32::MAX;
+    sessions.cache.lock().entries.get_mut(&id).unwrap().epoch = i32::MAX;
     go_on(&sessions, &request(id, i32::MAX, &[]), |partition| read(partition, 0, 5));
     go_on(&sessions, &request(id, 1, &[]), |partition| read(partition, 0, 5));
 }
@@ -174,7 +174,7 @@ async fn a_partition_that_returned_records_is_read_last_next_time() {
     // Each round has room for one partition's records: the first that is read takes it.
     let served: Vec<i32> = (1..=6)
         .map(|epoch| {
-            let first = sessions.lock().entries[&id].session.wanted()[0].key.partition;
+            let first = sessions.cache.lock().entries[&id].session.wanted()[0].key.partition;
             go_on(&sessions, &request(id, epoch, &[]), |at| read(at, usize::from(at == first), 5)).1[0]
         })
         .collect();

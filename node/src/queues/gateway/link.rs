@@ -4,7 +4,7 @@
 mod subscription;
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,6 +14,7 @@ use futures::stream::FuturesUnordered;
 use model::NodeId;
 use model::controller::topology::Queue;
 use model::cursor::ackset::Verdict;
+use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -94,12 +95,8 @@ impl Link {
         Arc::new(Self { queues, queue, session, state: Mutex::default(), wake: Notify::new() })
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn change<R>(&self, change: impl FnOnce(&mut State) -> R) -> R {
-        let changed = change(&mut self.state());
+        let changed = change(&mut self.state.lock());
         self.wake.notify_one();
         changed
     }
@@ -151,11 +148,11 @@ impl Link {
     }
 
     pub(super) fn watch_departure(&self, consumer: u64) -> Option<oneshot::Receiver<()>> {
-        self.state().watch_departure(consumer)
+        self.state.lock().watch_departure(consumer)
     }
 
     pub(super) fn watch_loss(&self, consumer: u64) -> oneshot::Receiver<String> {
-        self.state().watch_loss(consumer)
+        self.state.lock().watch_loss(consumer)
     }
 
     pub(super) fn leave(&self, consumer: u64) {
@@ -194,7 +191,7 @@ impl Link {
         let all = FuturesUnordered::new();
         let mut in_flight =
             InFlight { all, publishing: false, settles: 0, again_at: now, pauses: Pauses::default(), reminded: now };
-        while !self.state().is_over() {
+        while !self.state.lock().is_over() {
             let next = self.step(&mut in_flight);
             tokio::select! {
                 biased;
@@ -208,7 +205,7 @@ impl Link {
     /// Sends the pending requests. Returns when to run again if nothing wakes the link.
     fn step(&self, in_flight: &mut InFlight) -> Option<Instant> {
         let now = Instant::now();
-        let mut state = self.state();
+        let mut state = self.state.lock();
         self.expire(&mut state, now);
         if !state.is_waiting() && !state.is_needed() {
             return None;
@@ -325,7 +322,7 @@ impl Link {
     }
 
     fn completed(&self, completed: Completed, in_flight: &mut InFlight) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         match completed {
             Completed::Published(waiting, term, answer) => {
                 in_flight.publishing = false;

@@ -1,14 +1,15 @@
 //! The handle of a queue's leader loop: its command channel, and the state that other tasks read. Bounded by `COMMANDS_MAX`;
 //! beyond that a caller gets `NotHere` and retries.
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use model::NodeId;
 use model::controller::topology::{Arguments, Queue};
 use model::cursor::ackset::{AckSet, Place, Reason};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
@@ -116,12 +117,12 @@ impl Handle {
     }
 
     pub(super) fn remember(&self, recent: Recent) {
-        *self.recent.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(recent);
+        *self.recent.lock() = Arc::new(recent);
     }
 
     /// The marks of earlier leaders' last appends; empty once no gateway can resend them.
     pub(super) fn recent(&self) -> Arc<Recent> {
-        let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recent = self.recent.lock();
         if recent.is_over() {
             *recent = Arc::default();
         }
@@ -134,7 +135,7 @@ impl Handle {
 
     /// Records whether `target` is missing. Returns whether it was missing at every check for `long`.
     pub(super) fn is_missing_for(&self, long: Duration, target: Place, is_missing: bool) -> bool {
-        let mut missing = self.missing.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut missing = self.missing.lock();
         if !is_missing {
             missing.remove(&target);
             return false;
@@ -169,11 +170,11 @@ impl Handle {
 
     /// The statistics that only the loop knows, as of its last turn.
     pub(super) fn shown(&self) -> MutexGuard<'_, Shown> {
-        self.shown.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shown.lock()
     }
 
     pub(super) fn meter(&self) -> MutexGuard<'_, Meter> {
-        self.meter.lock().unwrap_or_else(PoisonError::into_inner)
+        self.meter.lock()
     }
 
     /// Whether messages may be appended.

@@ -3,9 +3,9 @@
 //! since RocksDB stalls writes for seconds once all memtables are full.
 //! Invariant: size times count of the memtables is constant.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// No memtable is made smaller than this, bytes.
@@ -51,7 +51,7 @@ impl Memtables {
     }
 
     pub(super) fn size(&self) -> Size {
-        self.largest.halved(self.state.lock().unwrap_or_else(PoisonError::into_inner).halved)
+        self.largest.halved(self.state.lock().halved)
     }
 
     /// The committer's pause after a commit that lasted `took`, with `unflushed` bytes in memtables.
@@ -64,7 +64,7 @@ impl Memtables {
 
     /// Counts a write, and returns the new size if the size changes.
     pub(super) fn note(&self, bytes: usize, now: Instant) -> Option<Size> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         state.written += bytes;
         let passed = now - state.since;
         if passed < INTERVAL {

@@ -8,10 +8,11 @@ use std::fs::{File, OpenOptions, read_dir, remove_file};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 use crate::{Error, codec};
@@ -207,7 +208,7 @@ impl ValueLog {
 
     /// Locks the head. Hold the lock while writing to the log table.
     pub(super) fn head(&self) -> MutexGuard<'_, Head> {
-        self.head.lock().unwrap_or_else(PoisonError::into_inner)
+        self.head.lock()
     }
 
     /// Makes sure that there is a file to which values can be added.
@@ -249,7 +250,7 @@ impl ValueLog {
     }
 
     fn file(&self, number: u64) -> io::Result<Arc<File>> {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.open.lock();
         if let Some(file) = open.get(&number) {
             return Ok(file.clone());
         }
@@ -267,7 +268,7 @@ impl ValueLog {
             _ => drop(self.head().tallies.remove(&number)),
         }
         // Close the file last: until it is removed, a reader may open it again.
-        self.open.lock().unwrap_or_else(PoisonError::into_inner).remove(&number);
+        self.open.lock().remove(&number);
         Ok(())
     }
 

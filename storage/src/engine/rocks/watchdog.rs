@@ -2,11 +2,12 @@
 //! write is waiting for that flush, the write and the recovery wait for each other (`DBImpl::DelayWrite`, 11.8).
 //! Invariant: a write is aborted only if it has waited long and the store is stuck. It then returns an error.
 
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::Error;
@@ -77,7 +78,7 @@ impl Watchdog {
 }
 
 fn lock<R>(write: &Mutex<Write>, with: impl FnOnce(&mut Write) -> R) -> R {
-    with(&mut write.lock().unwrap_or_else(PoisonError::into_inner))
+    with(&mut write.lock())
 }
 
 impl Drop for Watchdog {
