@@ -14,7 +14,8 @@ pub enum AppendReply {
     },
     /// A retry of a batch that is live at this offset: to the client a success.
     Duplicate {
-        /// Offset of the original's first record; -1 for a dead letter or a deduplicated message, whose offset is not kept.
+        /// Offset of the original's first record; -1 for a dead letter or a deduplicated message, whose offset is not
+        /// kept.
         base_offset: i64,
     },
     /// Refused; the batch took no offset.

@@ -1,7 +1,7 @@
 //! Where replicas and leaders should be: a pure plan that levels what nodes carry, or empties nodes that leave.
-//! Invariants: a partition keeps its number of replicas (but in `replication`), each on another node, and never loses a rack; nothing moves to a node that
-//! takes nothing; a move only makes loads more equal, so that planning ends and a plan of the planned cluster is empty.
-//! Same input, same plan: ties go to the lower node id and the earlier partition.
+//! Invariants: a partition keeps its number of replicas (but in `replication`), each on another node, and never loses a
+//! rack; nothing moves to a node that takes nothing; a move only makes loads more equal, so that planning ends and a
+//! plan of the planned cluster is empty. Same input, same plan: ties go to the lower node id and the earlier partition.
 
 mod leaders;
 mod replication;
@@ -275,7 +275,8 @@ impl<'a> Draft<'a> {
         self.count(place, to, is_leader, 1);
     }
 
-    /// Moves replicas off the leaving nodes, the largest first. With `spread`, also moves a replica if that adds a rack.
+    /// Moves replicas off the leaving nodes, the largest first.
+    /// With `spread`, also moves a replica if that adds a rack.
     fn relocate_all(&mut self, spread: bool) {
         let mut order: Vec<usize> = (0..self.placed.len()).filter(|place| !self.fixed.contains(place)).collect();
         order.sort_by_key(|place| (std::cmp::Reverse(self.fleet.pieces[*place].bytes), *place));
@@ -337,7 +338,8 @@ impl<'a> Draft<'a> {
         None
     }
 
-    /// The heaviest partition up to `wish`, else the lightest below `gap`: a heavier one would only reverse the imbalance.
+    /// The heaviest partition up to `wish`, else the lightest below `gap`: a heavier one would only reverse the
+    /// imbalance.
     fn best_piece(&self, from: NodeId, to: NodeId, wish: u64, gap: u64) -> Option<usize> {
         let held = self.held.get(&from)?.iter().copied();
         let movable: Vec<(u64, usize)> = held

@@ -1,6 +1,6 @@
 //! The replicated entry: a fixed little-endian header, then the producer's batches verbatim.
-//! Layout: format u8, tag u8, version u16, flags u16, batch count u16, leader_ts i64, queue u32, count x length u32, crc32c u32.
-//! Invariant: the payload is never copied to get its header; one stored value splits into slices of itself.
+//! Layout: format u8, tag u8, version u16, flags u16, batch count u16, leader_ts i64, queue u32, count x length u32,
+//! crc32c u32. Invariant: the payload is never copied to get its header; one stored value splits into slices of itself.
 //! Must never trust a length before it is checked against the bytes present.
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -232,8 +232,9 @@ impl Payload {
         Ok(header)
     }
 
-    /// Splits a stored value into header and parts, all slices of `stored`. Checks the header's CRC and every length, but not the tag:
-    /// an entry of a newer build is stored and replicated like any other, and stops a replica only when it is applied.
+    /// Splits a stored value into header and parts, all slices of `stored`. Checks the header's CRC and every length,
+    /// but not the tag: an entry of a newer build is stored and replicated like any other, and stops a replica only
+    /// when it is applied.
     pub fn from_bytes(stored: Bytes) -> Result<Self, Error> {
         let (parts, header_bytes) = measure_header(&stored)?;
         let mut body = Vec::with_capacity(parts);

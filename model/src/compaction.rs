@@ -25,7 +25,8 @@ pub struct Rules {
 /// A part of a log that may be compacted.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Work {
-    /// The offset after the last record that may be removed. The log's last batch always stays, so that readers reach the end.
+    /// The offset after the last record that may be removed.
+    /// The log's last batch always stays, so that readers reach the end.
     pub end: i64,
     /// Bytes that were compacted before and must be moved again.
     pub clean_bytes: u64,
@@ -79,9 +80,11 @@ impl Rules {
         let passed = |mark: &Mark| machine.dated(mark).newest().is_some_and(|newest| newest <= oldest);
         let old = |mark: &&Mark| self.lag_ms_min == 0 || passed(mark);
         let mut dirty = marks.filter(dirty);
-        // The records before the first checkpoint are at least as old as it is. Half of the maximum lag is left for the pass.
+        // The records before the first checkpoint are at least as old as it is.
+        // Half of the maximum lag is left for the pass.
         let first = dirty.next().filter(old)?;
-        // A checkpoint at the end of the log is never overdue: only the last batch may be left before it, and that batch stays.
+        // A checkpoint at the end of the log is never overdue: only the last batch may be left before it, and that
+        // batch stays.
         let waits = first.next_offset < machine.next_offset();
         let overdue = waits && now_ms.saturating_sub(first.leader_ts) >= self.lag_ms_max / 2;
         let last = dirty.rfind(old).unwrap_or(first);

@@ -83,7 +83,8 @@ pub enum Command {
     UpdateFeatures(UpdateFeatures),
     /// Exchanges, queues and bindings.
     Topology(Box<TopologyCommand>),
-    /// An UpdateFeatures that may name `storage.version`, which storage level 1 does not know. Proposed when all nodes know the new level.
+    /// An UpdateFeatures that may name `storage.version`, which storage level 1 does not know.
+    /// Proposed when all nodes know the new level.
     Upgrade(UpdateFeatures),
 }
 
@@ -101,13 +102,15 @@ pub struct Reply {
 pub enum Outcome {
     /// Of Found: the cluster's id.
     Cluster(String),
-    /// Of RegisterNode, UpdateNode, ReplaceStore and RemoveNode: the node's epoch (the version in which it was first registered).
+    /// Of RegisterNode, UpdateNode, ReplaceStore and RemoveNode: the node's epoch (the version in which it was first
+    /// registered).
     Node(Result<u64, Error>),
     /// Of CreateTopics.
     Created(Vec<Result<CreatedTopic, Error>>),
     /// Of DeleteTopics.
     Deleted(Vec<Result<DeletedTopic, Error>>),
-    /// Of CreatePartitions, AlterConfigs, IncrementalAlterConfigs, AlterReplicas, ReportReplicas, UpdateFeatures and Upgrade.
+    /// Of CreatePartitions, AlterConfigs, IncrementalAlterConfigs, AlterReplicas, ReportReplicas, UpdateFeatures and
+    /// Upgrade.
     Each(Vec<Result<(), Error>>),
     /// Of AllocateProducerIds.
     ProducerIds(Result<ProducerIdBlock, Error>),
@@ -210,8 +213,8 @@ impl ControllerMachine {
 }
 
 impl Command {
-    /// Turns an update of `storage.version` into [`Command::Upgrade`]. Other updates keep the form that builds of storage
-    /// level 1 can decode.
+    /// Turns an update of `storage.version` into [`Command::Upgrade`]. Other updates keep the form that builds of
+    /// storage level 1 can decode.
     #[must_use]
     pub fn in_its_form(self) -> Self {
         match self {

@@ -1,5 +1,5 @@
-//! A coordinator shard: consumer groups and their committed offsets, replicated. Leaders, generations and fencing are decided
-//! in apply, so that a new coordinator continues from the same state, even in the middle of a rebalance.
+//! A coordinator shard: consumer groups and their committed offsets, replicated. Leaders, generations and fencing are
+//! decided in apply, so that a new coordinator continues from the same state, even in the middle of a rebalance.
 //! Heartbeats, timers and waiting requests are not replicated: only their outcomes arrive here, as commands.
 //! Invariant: a refused command changes nothing. Responses to members are derived from the state (`answers`).
 
@@ -134,7 +134,8 @@ pub enum Code {
     UnknownMemberId = 25,
     #[error("the group is rebalancing")]
     RebalanceInProgress = 27,
-    /// INVALID_COMMIT_OFFSET_SIZE: Kafka's answer to a commit that cannot be kept; clients give up rather than ask again.
+    /// INVALID_COMMIT_OFFSET_SIZE: Kafka's answer to a commit that cannot be kept; clients give up rather than ask
+    /// again.
     #[error("the coordinator holds as many groups or offsets as it may")]
     InvalidCommitOffsetSize = 28,
     #[error("the group has members")]
@@ -356,7 +357,8 @@ impl CoordinatorMachine {
         }
     }
 
-    /// Members of the classic protocol must join again; those of the consumer protocol get a new epoch with a target made anew.
+    /// Members of the classic protocol must join again; those of the consumer protocol get a new epoch with a target
+    /// made anew.
     fn rebalance(&mut self, at: At, id: &str) -> Result<(), Code> {
         match self.groups.get_mut(id) {
             None => Err(Code::GroupIdNotFound),

@@ -1,5 +1,5 @@
-//! Matches a message's keys and headers against an exchange's bindings. Pure; owns the copy-on-write routing tables. Apply must
-//! never route: no replicated state depends on a route.
+//! Matches a message's keys and headers against an exchange's bindings. Pure; owns the copy-on-write routing tables.
+//! Apply must never route: no replicated state depends on a route.
 
 mod hash;
 mod headers;

@@ -20,7 +20,8 @@ pub const BINDINGS_MAX: usize = 100_000;
 pub const ARGUMENT_BYTES_MAX: usize = 16 * 1024;
 /// Partitions of one topic: one controller entry must describe them all.
 pub const PARTITIONS_PER_TOPIC_MAX: i32 = 10_000;
-/// Replicas on one node; `limits.partitions_max` is what an operator allows. A sleeping replica costs about 140 KB of memory: 2.8 GB.
+/// Replicas on one node; `limits.partitions_max` is what an operator allows.
+/// A sleeping replica costs about 140 KB of memory: 2.8 GB.
 pub const REPLICAS_PER_NODE_MAX: usize = 20_000;
 /// Topics that one auto-creation entry may make, so that a Metadata request with 10,000 names stays cheap.
 pub const AUTO_CREATED_PER_ENTRY_MAX: usize = 64;
@@ -28,8 +29,8 @@ pub const AUTO_CREATED_PER_ENTRY_MAX: usize = 64;
 pub const DEFAULT_PARTITIONS: i32 = 4;
 /// Default replicas of a partition, if there are so many nodes.
 pub const DEFAULT_REPLICATION: usize = 3;
-/// Coordinator shards, unless the cluster is told otherwise before the first consumer group: enough to spread groups over a few
-/// nodes, few enough for their heartbeats to cost nothing.
+/// Coordinator shards, unless the cluster is told otherwise before the first consumer group: enough to spread groups
+/// over a few nodes, few enough for their heartbeats to cost nothing.
 pub const SHARDS: i32 = 8;
 /// Default limit on the groups of one shard.
 pub const GROUPS_PER_SHARD: u32 = 50_000;
@@ -37,22 +38,22 @@ pub const GROUPS_PER_SHARD: u32 = 50_000;
 pub const OFFSETS_PER_SHARD: u32 = 1_000_000;
 /// A committed offset counts once more for so many bytes of its topic's name and of its metadata.
 pub const BYTES_PER_OFFSET: usize = 64;
-/// Bytes of the protocols and subscriptions of one group's members, typically 200 for each. The leader of a classic group
-/// gets them all in one response. The same limit applies separately to the leader's assignments.
+/// Bytes of the protocols and subscriptions of one group's members, typically 200 for each. The leader of a classic
+/// group gets them all in one response. The same limit applies separately to the leader's assignments.
 pub const GROUP_METADATA_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Bytes of a group id, member id or instance id. Kafka limits only `group.instance.id`, to 249. A consumer-protocol
 /// group stores a member's id once for each of its partitions.
 pub const GROUP_ID_BYTES_MAX: usize = 1_024;
-/// Bytes of a shard above which no group is created. The default limits on offsets and groups stay below it with names of
-/// 30 bytes. A shard is one snapshot, see [`SNAPSHOT_BYTES_MAX`].
+/// Bytes of a shard above which no group is created. The default limits on offsets and groups stay below it with names
+/// of 30 bytes. A shard is one snapshot, see [`SNAPSHOT_BYTES_MAX`].
 pub const SHARD_BYTES_MAX: usize = 96 * 1024 * 1024;
 /// Bytes of a shard above which existing groups stop growing too.
 pub const SHARD_BYTES_LAST: usize = 112 * 1024 * 1024;
-/// Bytes of the cluster's metadata above which clients add nothing: 100,000 bindings, or a million partitions. They are in memory on every
-/// node, and one snapshot, see [`SNAPSHOT_BYTES_MAX`].
+/// Bytes of the cluster's metadata above which clients add nothing: 100,000 bindings, or a million partitions. They are
+/// in memory on every node, and one snapshot, see [`SNAPSHOT_BYTES_MAX`].
 pub const IMAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Bytes of metadata above which reassignments and operations are refused too. The margin over [`IMAGE_BYTES_MAX`] leaves
-/// room to repair a full cluster.
+/// Bytes of metadata above which reassignments and operations are refused too. The margin over [`IMAGE_BYTES_MAX`]
+/// leaves room to repair a full cluster.
 pub const IMAGE_BYTES_LAST: usize = 96 * 1024 * 1024;
 /// Nodes of one cluster.
 pub const NODES_MAX: usize = 1_000;
@@ -64,7 +65,8 @@ pub const LISTENERS_PER_NODE_MAX: usize = 16;
 pub const NAME_BYTES_MAX: usize = 255;
 /// Bytes of one config value: the image is held in memory on every node.
 pub const CONFIG_VALUE_BYTES_MAX: usize = 16 * 1024;
-/// Keys that the cluster, or one node, may set: clients choose the names of broker keys. Well above what the tables have.
+/// Keys that the cluster, or one node, may set: clients choose the names of broker keys.
+/// Well above what the tables have.
 pub const CONFIG_KEYS_MAX: usize = 256;
 /// Groups and subscriptions to client metrics that have configs: their configs stay until a client deletes them.
 pub const CONFIGURED_NAMES_MAX: usize = 10_000;
@@ -83,17 +85,19 @@ pub const OPERATION_MOVES_MAX: usize = 10_000;
 pub const OPERATIONS_OPEN_MAX: usize = 64;
 /// Ended operations that operators can still look up.
 pub const OPERATIONS_KEPT: usize = 64;
-/// Moves that an ended operation keeps: those of all kept operations together are no more than one running operation may have.
+/// Moves that an ended operation keeps: those of all kept operations together are no more than one running operation
+/// may have.
 pub const OPERATION_MOVES_KEPT: usize = 150;
 
 /// Batches in one entry: small batches that waited together. The count is a u16 in the header.
 pub const BATCHES_PER_ENTRY_MAX: usize = 1_024;
 /// Bytes of one entry, header included. Above Kafka's largest sensible message; below u32 lengths.
 pub const ENTRY_BYTES_MAX: usize = 128 * 1024 * 1024;
-/// Bytes of the state of a controller, a shard or a checkpoint: it is one value in the store and one frame between nodes. The log behind a
-/// larger one is not purged, since nobody could read it back.
+/// Bytes of the state of a controller, a shard or a checkpoint: it is one value in the store and one frame between
+/// nodes. The log behind a larger one is not purged, since nobody could read it back.
 pub const SNAPSHOT_BYTES_MAX: usize = ENTRY_BYTES_MAX;
-/// Bytes of one encoded command of the controller or a shard: the entry that holds it, and the frame that carries that, have room for more.
+/// Bytes of one encoded command of the controller or a shard: the entry that holds it, and the frame that carries that,
+/// have room for more.
 pub const COMMAND_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Payload bytes between two points of a partition's sparse index: at most this much is read in vain by a fetch.
 pub const SPARSE_BYTES: u64 = 256 * 1024;
@@ -131,14 +135,16 @@ pub const CURSOR_MESSAGE_BYTES: usize = 448;
 pub const CURSORS_PER_LOG_MAX: usize = 1;
 /// Records of one publish that carry per-message metadata: as many as fit into an entry of usual batches.
 pub const CURSOR_FACTS_MAX: usize = 64 * 1024;
-/// Messages that one settlement releases or sends to dead letters, so that no apply stalls. Accepting has no bound: it is cheap.
+/// Messages that one settlement releases or sends to dead letters, so that no apply stalls.
+/// Accepting has no bound: it is cheap.
 pub const CURSOR_SETTLE_MAX: usize = 64 * 1024;
 
-/// Unacknowledged messages that a consumer may always hold. A leader of a build below storage level 3 takes over no more of one consumer.
+/// Unacknowledged messages that a consumer may always hold.
+/// A leader of a build below storage level 3 takes over no more of one consumer.
 pub const CONSUMER_HELD_SHARE: usize = 20_000;
 
-/// Unacknowledged messages of a queue from which no consumer gets more than its share. A gateway names all that it holds to a new
-/// leader in one request of 16 MiB, with up to 23 bytes for a message.
+/// Unacknowledged messages of a queue from which no consumer gets more than its share. A gateway names all that it
+/// holds to a new leader in one request of 16 MiB, with up to 23 bytes for a message.
 pub const QUEUE_HELD_MAX: usize = 500_000;
 /// Elapsed delays that one apply clears, so that no apply stalls.
 pub const CURSOR_WAKE_PER_APPLY_MAX: usize = 1_024;
@@ -154,8 +160,8 @@ pub const DEAD_TARGETS_MAX: usize = 1_000;
 pub const TARGETS_MAX: usize = 10_000;
 /// See [`TARGETS_MAX`].
 pub const SOURCES_MAX: usize = 10_000;
-/// TTL, expiry and the other times of queues and messages, ms: ten years, as in RabbitMQ. Celery declares queues with a TTL of four years, where
-/// messages wait for their time.
+/// TTL, expiry and the other times of queues and messages, ms: ten years, as in RabbitMQ. Celery declares queues with a
+/// TTL of four years, where messages wait for their time.
 pub const QUEUE_MS_MAX: i64 = 10 * 365 * 24 * 60 * 60 * 1000;
 
 const _: () = assert!(BATCHES_PER_ENTRY_MAX <= u16::MAX as usize);
@@ -176,7 +182,8 @@ const _: () = assert!(SHARD_BYTES_MAX < SHARD_BYTES_LAST && IMAGE_BYTES_MAX < IM
 const _: () = assert!(SHARD_BYTES_LAST < SNAPSHOT_BYTES_MAX);
 // A group with the largest allowed metadata and assignments leaves room for other groups.
 const _: () = assert!(2 * GROUP_METADATA_BYTES_MAX < SHARD_BYTES_MAX);
-// What is never refused, and bounded by number: nodes with their listeners, removed nodes, deleted topics, changed config keys.
+// What is never refused, and bounded by number: nodes with their listeners, removed nodes, deleted topics, changed
+// config keys.
 const _: () = assert!(
     IMAGE_BYTES_LAST
         + NODES_MAX * (LISTENERS_PER_NODE_MAX + 1) * 2 * (NAME_BYTES_MAX + 8)

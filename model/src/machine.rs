@@ -1,6 +1,7 @@
-//! The replicated machines as their host sees them: an entry and its [`At`] go in; writes, effects and a [`Reply`] come out.
-//! Invariant: the same entries give the same writes, effects and replies on every replica, in every build.
-//! A machine must never read a clock, a random number, the order of a HashMap, or anything outside the entry and its own state.
+//! The replicated machines as their host sees them: an entry and its [`At`] go in; writes, effects and a [`Reply`] come
+//! out. Invariant: the same entries give the same writes, effects and replies on every replica, in every build. A
+//! machine must never read a clock, a random number, the order of a HashMap, or anything outside the entry and its own
+//! state.
 
 use serde::{Deserialize, Serialize};
 

@@ -62,7 +62,8 @@ impl PartitionMachine {
         self.apply_decoded(at, payload, None, out)
     }
 
-    /// Like [`Self::apply`], for an entry that may be a cursor batch. `batch` is its decoded body, or `None` if decoding failed.
+    /// Like [`Self::apply`], for an entry that may be a cursor batch.
+    /// `batch` is its decoded body, or `None` if decoding failed.
     pub fn apply_decoded(&mut self, at: At, payload: &Payload, batch: Option<Batch>, out: &mut Out) -> Reply {
         let State { applied_index, applied_term, next_offset, log_start, .. } = self.state;
         let in_order = at.index > applied_index && at.term >= applied_term;

@@ -141,8 +141,8 @@ impl Producers {
         check!(ids == ages, ProducersBounded, "{ids} producers and {ages} ages");
     }
 
-    /// Forgets producers silent for longer than [`limits::PRODUCER_EXPIRATION_MS`] at `leader_ts`, oldest first, and those
-    /// beyond [`limits::PRODUCERS_PER_PARTITION_MAX`]. Returns their ids.
+    /// Forgets producers silent for longer than [`limits::PRODUCER_EXPIRATION_MS`] at `leader_ts`, oldest first, and
+    /// those beyond [`limits::PRODUCERS_PER_PARTITION_MAX`]. Returns their ids.
     pub fn forget_old(&mut self, leader_ts: i64) -> Vec<i64> {
         let mut gone = Vec::new();
         while let Some((last_ts, id)) = self.by_age.first().copied() {

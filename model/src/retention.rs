@@ -1,6 +1,6 @@
 //! How long a topic keeps records: where the log start may move to, and how far apart checkpoints should be.
-//! The unit is what lies between two checkpoints, which is to Flotilla what a segment is to Kafka: deleted whole or not.
-//! Invariant: no record is chosen that is younger than `retention.ms`, and the newest `retention.bytes` stay.
+//! The unit is what lies between two checkpoints, which is to Flotilla what a segment is to Kafka: deleted whole or
+//! not. Invariant: no record is chosen that is younger than `retention.ms`, and the newest `retention.bytes` stay.
 
 use crate::limits;
 use crate::partition::{Mark, NO_TIMESTAMP, State};

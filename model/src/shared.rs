@@ -1,6 +1,6 @@
 //! Ordered maps whose versions share their entries: a clone copies one pointer, a change copies the path to its key.
-//! The controller's image is made of them, since every command makes a new version of it while readers keep the old ones.
-//! Invariant: they iterate in the order of `BTreeMap` and `BTreeSet`, which is the order of the stored bytes.
+//! The controller's image is made of them, since every command makes a new version of it while readers keep the old
+//! ones. Invariant: they iterate in the order of `BTreeMap` and `BTreeSet`, which is the order of the stored bytes.
 
 use std::borrow::Borrow;
 use std::ops::Deref;

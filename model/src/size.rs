@@ -1,5 +1,6 @@
-//! An upper bound on the stored size of a value, counted without encoding it. A number counts as its longest encoding, so overwriting
-//! one, such as an offset, never changes the size. Invariant: never less than `storage::codec` writes (`raft/tests`).
+//! An upper bound on the stored size of a value, counted without encoding it. A number counts as its longest encoding,
+//! so overwriting one, such as an offset, never changes the size. Invariant: never less than `storage::codec` writes
+//! (`raft/tests`).
 
 use std::fmt;
 

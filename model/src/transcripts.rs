@@ -88,7 +88,8 @@ fn batch(text: &str) -> Bytes {
     sample_batch(&facts, words.number("body", 0))
 }
 
-/// Parses message metadata: `priority=`, `due=`, `expires=`, `letter=GROUP.QUEUE number= lowest=`, `once=KEY until=`, `surplus`.
+/// Parses message metadata: `priority=`, `due=`, `expires=`, `letter=GROUP.QUEUE number= lowest=`, `once=KEY until=`,
+/// `surplus`.
 fn meta((ordinal, text): (usize, &str)) -> Option<MessageMeta> {
     let words = Words::of(text);
     let time = |key| words.get(key).map(|time| time.parse().unwrap());

@@ -1,5 +1,5 @@
-//! The HTTP listener: metrics, health and the admin API with its OpenAPI document. `listener` bounds the connections, and
-//! `foreign` keeps other sites' web pages out. Never decides anything, never reaches below the rooms.
+//! The HTTP listener: metrics, health and the admin API with its OpenAPI document. `listener` bounds the connections,
+//! and `foreign` keeps other sites' web pages out. Never decides anything, never reaches below the rooms.
 
 mod backups;
 mod configs;
@@ -37,7 +37,8 @@ use crate::seams::{Listener, Stop};
 use listener::Peer;
 use problem::Problem;
 
-/// Serves the admin API and the routes of `console` on `listener` until `stop`; returns once every connection is closed.
+/// Serves the admin API and the routes of `console` on `listener` until `stop`; returns once every connection is
+/// closed.
 ///
 /// # Errors
 /// The listener itself failed.

@@ -1,5 +1,5 @@
-//! The AMQP 0-9-1 listener: translates RabbitMQ's protocol into calls on [`Rooms`]. Owns connections and channels, one task
-//! each. Never names another protocol, never reaches below its rooms.
+//! The AMQP 0-9-1 listener: translates RabbitMQ's protocol into calls on [`Rooms`]. Owns connections and channels, one
+//! task each. Never names another protocol, never reaches below its rooms.
 use std::net::SocketAddr;
 use std::ops::Deref;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! What all rooms of a node stand on: configuration, clock, metrics, the controller's image, the router, peers and the disk's state.
-//! Every room dereferences to [`Base`]. Never knows a room.
+//! What all rooms of a node stand on: configuration, clock, metrics, the controller's image, the router, peers and the
+//! disk's state. Every room dereferences to [`Base`]. Never knows a room.
 mod ask;
 mod context;
 mod error;

@@ -1,5 +1,5 @@
-//! A small Kafka client for the commands, the probe of `dev` and the load generator: it speaks the protocol, because the
-//! commands must work against any cluster. Owns connections, the map of brokers and leaders, and the retries.
+//! A small Kafka client for the commands, the probe of `dev` and the load generator: it speaks the protocol, because
+//! the commands must work against any cluster. Owns connections, the map of brokers and leaders, and the retries.
 //! Invariant: one connection per broker, requests on it pipelined in call order. Never used by the server.
 
 mod admin;

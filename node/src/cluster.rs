@@ -1,5 +1,5 @@
-//! The cluster as a whole: membership, commands to the controller, leaderships, moves of replicas, settings, and reports for operators.
-//! Never reads or appends records, and knows neither consumer groups nor queues.
+//! The cluster as a whole: membership, commands to the controller, leaderships, moves of replicas, settings, and
+//! reports for operators. Never reads or appends records, and knows neither consumer groups nor queues.
 mod auto_create;
 pub mod bootstrap;
 mod channels;

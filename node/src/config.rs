@@ -30,7 +30,8 @@ pub struct Config {
     pub listeners: Listeners,
     /// Peer addresses (`host:port`) asked to find the cluster.
     pub seeds: Vec<String>,
-    /// How many founders form a new cluster. 1 without seeds: a cluster of one. 1 with seeds: only join an existing one.
+    /// How many founders form a new cluster. 1 without seeds: a cluster of one.
+    /// 1 with seeds: only join an existing one.
     pub bootstrap_expect: u32,
     /// The failure domain of this node, reported to clients.
     pub rack: Option<String>,
@@ -144,7 +145,8 @@ pub struct Raft {
     pub replica_lag_max: Duration,
     /// A partition that is idle for this long stops its Raft ticks and heartbeats. Zero: never.
     pub quiesce_after: Duration,
-    /// How often leaderships are given back to their preferred leaders (`leader.imbalance.check.interval.seconds`). Zero: never.
+    /// How often leaderships are given back to their preferred leaders (`leader.imbalance.check.interval.seconds`).
+    /// Zero: never.
     pub leader_balance_check: Duration,
     /// Bytes a second that this node sends to replicas that catch up before they vote, all together; 0: no limit.
     pub catch_up_bytes_per_second: u64,

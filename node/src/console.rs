@@ -1,6 +1,6 @@
 //! The web console on the admin port: `/` and `/console/NAME`. Renders what the rooms report and decides nothing.
-//! Invariants: maud escapes all text, nothing is inline, and no page asks another address. Names travel in the query, where
-//! any text is safe, and links are relative, so that a proxy may add a prefix.
+//! Invariants: maud escapes all text, nothing is inline, and no page asks another address. Names travel in the query,
+//! where any text is safe, and links are relative, so that a proxy may add a prefix.
 
 mod actions;
 mod assets;

@@ -1,5 +1,6 @@
 //! The logs of partitions: append, read, wait for records, compact, retain.
-//! Invariant: the appends of one caller to one partition are proposed in the order of the calls. Never names a protocol.
+//! Invariant: the appends of one caller to one partition are proposed in the order of the calls.
+//! Never names a protocol.
 mod append;
 mod compact;
 pub(crate) mod entries;

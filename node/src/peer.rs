@@ -1,6 +1,6 @@
-//! Communication between nodes: one listener, up to four outgoing connections (lanes) per node, heartbeats, and bootstrap
-//! requests, which found or join a cluster, each on its own connection.
-//! Owns the connections and the directory of members. Implements `raft::Transport`; never decodes or retries its messages.
+//! Communication between nodes: one listener, up to four outgoing connections (lanes) per node, heartbeats, and
+//! bootstrap requests, which found or join a cluster, each on its own connection. Owns the connections and the
+//! directory of members. Implements `raft::Transport`; never decodes or retries its messages.
 pub mod channels;
 pub mod clock;
 pub mod connector;

@@ -1,6 +1,7 @@
 //! Queues as the protocols see them: messages in, deliveries out, settlements back.
-//! A queue is a topic of one partition with an ack-set cursor in that partition's own raft. The node of a client is its gateway to the
-//! queue (`gateway`); the partition's leader gives messages to consumers (`leader`). Both speak by `peer::queues`, or by calls.
+//! A queue is a topic of one partition with an ack-set cursor in that partition's own raft. The node of a client is its
+//! gateway to the queue (`gateway`); the partition's leader gives messages to consumers (`leader`). Both speak by
+//! `peer::queues`, or by calls.
 pub mod fields;
 mod gateway;
 pub mod headers;
@@ -110,8 +111,8 @@ impl Queues {
         }))
     }
 
-    /// Sends a request about the queue in `group`. The request is queued before this returns, so requests keep the order of the
-    /// calls.
+    /// Sends a request about the queue in `group`. The request is queued before this returns, so requests keep the
+    /// order of the calls.
     fn send_request(&self, to: NodeId, group: GroupId, request: Request, parts: Vec<Bytes>) -> Answer {
         if to == self.node_id() {
             let response = self.serve_request(to, group, request, parts);

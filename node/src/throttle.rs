@@ -1,4 +1,5 @@
-//! Keeps a repeated event from flooding the log: a line at once, then one a minute with the count. Remembers at most `SUBJECTS_MAX` subjects.
+//! Keeps a repeated event from flooding the log: a line at once, then one a minute with the count.
+//! Remembers at most `SUBJECTS_MAX` subjects.
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -1,5 +1,6 @@
 //! An operator's tools, which work from any node: search, cursors, history, findings, test messages and group resets.
-//! Each asks the leader of its subject. Looking never moves a cursor and never wakes a partition. Errors are words for a person.
+//! Each asks the leader of its subject. Looking never moves a cursor and never wakes a partition.
+//! Errors are words for a person.
 
 mod cursor;
 mod findings;

@@ -1,5 +1,5 @@
-//! Copies a group into another cluster (ADR 018). A copy holds what a new replica would get: a snapshot, if the log is purged,
-//! and the applied entries after it.
+//! Copies a group into another cluster (ADR 018). A copy holds what a new replica would get: a snapshot, if the log is
+//! purged, and the applied entries after it.
 
 mod cut;
 mod frame;

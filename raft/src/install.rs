@@ -1,6 +1,7 @@
 //! Hands the snapshots that a replica receives to openraft, one at a time.
-//! openraft forgets the ids of the entries below a snapshot when the snapshot arrives, and panics if it still has to apply some of
-//! them (databendlabs/openraft#2116). Entries wait to be applied like that only behind an earlier snapshot that is being written.
+//! openraft forgets the ids of the entries below a snapshot when the snapshot arrives, and panics if it still has to
+//! apply some of them (databendlabs/openraft#2116). Entries wait to be applied like that only behind an earlier
+//! snapshot that is being written.
 
 use std::sync::Arc;
 

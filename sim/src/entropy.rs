@@ -1,6 +1,6 @@
 //! The operating system's randomness, replaced in this binary by a stream that the seed decides.
-//! Election timeouts, store ids and hash-map keys all come from `getrandom(2)`; with these two symbols linked in, a run is a
-//! function of its seed. Must never be linked into the product: it lives in the simulation's binary only.
+//! Election timeouts, store ids and hash-map keys all come from `getrandom(2)`; with these two symbols linked in, a run
+//! is a function of its seed. Must never be linked into the product: it lives in the simulation's binary only.
 #![allow(unsafe_code, reason = "two C symbols are overridden; see the SAFETY comments")]
 
 use std::cell::Cell;

@@ -1,5 +1,6 @@
 //! Decides whether a fault explains that a node stopped by itself.
-//! Invariant: a failed sync excuses one stop, a full disk excuses stops for a limited time, and only lasting damage excuses all.
+//! Invariant: a failed sync excuses one stop, a full disk excuses stops for a limited time, and only lasting damage
+//! excuses all.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,6 @@
-//! Everything that can go wrong in the world, as data: a schedule of these is a run, and can be printed, counted and shortened.
-//! Owns no behaviour: `world` inflicts, `nemesis` chooses. Numbers in brackets are the cases of docs/simulation.md.
+//! Everything that can go wrong in the world, as data: a schedule of these is a run, and can be printed, counted and
+//! shortened. Owns no behaviour: `world` inflicts, `nemesis` chooses. Numbers in brackets are the cases of
+//! docs/simulation.md.
 
 use std::fmt;
 
@@ -10,7 +11,8 @@ use serde::{Deserialize, Serialize};
 pub enum Fault {
     /// A node's process is killed; what it wrote stays, synced or not (9, 10, 14, 15).
     Kill { node: u32 },
-    /// A node loses power: of what was not synced a part survives, chosen by the seed; the last batch may be torn (17, 18, 19).
+    /// A node loses power: of what was not synced a part survives, chosen by the seed; the last batch may be torn (17,
+    /// 18, 19).
     PowerLoss { node: u32 },
     /// A node is told to stop, as by SIGTERM (11).
     Stop { node: u32 },

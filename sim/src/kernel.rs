@@ -1,6 +1,6 @@
-//! The operating system of a simulated node, as far as sockets go: it runs on the node's turmoil host, owns the real (turmoil)
-//! sockets and moves bytes between them and the process, through bounded buffers. It lives on when the process is killed,
-//! paused, or without power, so that peers see of each what they would see of a real machine.
+//! The operating system of a simulated node, as far as sockets go: it runs on the node's turmoil host, owns the real
+//! (turmoil) sockets and moves bytes between them and the process, through bounded buffers. It lives on when the
+//! process is killed, paused, or without power, so that peers see of each what they would see of a real machine.
 //! Never interprets a byte. At most `WINDOW_BYTES` of each direction of a connection are under way in here.
 
 use std::collections::{BTreeMap, VecDeque};

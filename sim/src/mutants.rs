@@ -1,6 +1,7 @@
-//! Does the simulation find bugs? Plants each of `model::planted` in turn and runs seeds until a checker names a broken promise.
-//! A run that ends without a verdict (the simulation itself failed) finds nothing, nor does a seed that fails without the bug.
-//! Invariant: the table holds the lowest seed that finds the bug, however many processes ran at a time.
+//! Does the simulation find bugs? Plants each of `model::planted` in turn and runs seeds until a checker names a broken
+//! promise. A run that ends without a verdict (the simulation itself failed) finds nothing, nor does a seed that fails
+//! without the bug. Invariant: the table holds the lowest seed that finds the bug, however many processes ran at a
+//! time.
 
 use std::process::ExitCode;
 

@@ -1,6 +1,7 @@
 //! The state of the network: links that are open, cut or slow, nodes without power, and reset or half-open connections.
 //! The world sets it and the kernels obey it.
-//! Invariant: as with TCP, a live connection delivers all bytes in order. Every chunk enters the digest, with its direction and time.
+//! Invariant: as with TCP, a live connection delivers all bytes in order.
+//! Every chunk enters the digest, with its direction and time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -94,7 +95,8 @@ impl Network {
         self.change(|state| std::mem::replace(&mut state.link(from, to).cut, cut) != cut)
     }
 
-    /// Sets the delay, with up to as much jitter, and the percentage of retransmitted chunks. Returns whether they changed.
+    /// Sets the delay, with up to as much jitter, and the percentage of retransmitted chunks.
+    /// Returns whether they changed.
     pub fn slow(&self, from: End, to: End, delay: Duration, loss: u8) -> bool {
         self.change(|state| {
             let link = state.link(from, to);
@@ -120,7 +122,8 @@ impl Network {
         })
     }
 
-    /// Switches a node's power. Its connections are silent while it is off, and reset when it returns. Returns whether it changed.
+    /// Switches a node's power. Its connections are silent while it is off, and reset when it returns.
+    /// Returns whether it changed.
     pub fn power(&self, node: End, on: bool) -> bool {
         self.change(|state| {
             let changed = if on { state.unpowered.remove(&node) } else { state.unpowered.insert(node) };

@@ -363,8 +363,9 @@ impl Probe {
         }
     }
 
-    /// Compares the replica's written entries with the committed ones, from where the last comparison ended. A replica may know that an
-    /// entry is committed before it has overwritten an older one on disk, so only a lasting difference is a violation.
+    /// Compares the replica's written entries with the committed ones, from where the last comparison ended. A replica
+    /// may know that an entry is committed before it has overwritten an older one on disk, so only a lasting difference
+    /// is a violation.
     fn compare_entries(&mut self, at: Duration, node: u32, group: GroupId, disks: &Disks) -> Option<String> {
         let observation = self.observations.get_mut(&(node, group)).filter(|_| !self.damaged.contains(&node))?;
         while observation.mark.committed.is_some_and(|committed| observation.compared <= committed) {

@@ -1,5 +1,5 @@
-//! One run in a process of its own: process-global state would leak from run to run. Used by every command that runs many.
-//! A trial that hangs is ended after `DEADLINE`; its outcome is then a failure like any other.
+//! One run in a process of its own: process-global state would leak from run to run. Used by every command that runs
+//! many. A trial that hangs is ended after `DEADLINE`; its outcome is then a failure like any other.
 
 use std::path::PathBuf;
 use std::process::Stdio;

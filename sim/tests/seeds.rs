@@ -1,5 +1,5 @@
-//! The simulation as every test run sees it: a sweep of seeds, every seed that ever failed, and the proof that a seed decides
-//! everything. Runs the commands that a person would; `make test-long` sweeps more.
+//! The simulation as every test run sees it: a sweep of seeds, every seed that ever failed, and the proof that a seed
+//! decides everything. Runs the commands that a person would; `make test-long` sweeps more.
 #![forbid(unsafe_code)]
 
 use std::path::Path;

@@ -1,7 +1,7 @@
 //! Committed bytes per second of the committer on RocksDB, beside plain files with append + fdatasync in the same run.
-//! `cargo bench -p storage --features rocks -- [key=value ..]`; keys: seconds entry batch inflight pace groups rounds folder, and every
-//! RocksDB option under its name (memtable memtables recycle wal direct rate blob). Two settings can be compared in
-//! turns: values separated by `/` (direct=true/false).
+//! `cargo bench -p storage --features rocks -- [key=value ..]`; keys: seconds entry batch inflight pace groups rounds
+//! folder, and every RocksDB option under its name (memtable memtables recycle wal direct rate blob). Two settings can
+//! be compared in turns: values separated by `/` (direct=true/false).
 #![allow(clippy::disallowed_methods, reason = "measures real time on real threads")]
 
 use std::fs::File;

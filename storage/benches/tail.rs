@@ -1,4 +1,5 @@
-//! What the tail cache costs: entries on their way into it, and reads that it answers. `cargo bench -p storage --bench tail`.
+//! What the tail cache costs: entries on their way into it, and reads that it answers.
+//! `cargo bench -p storage --bench tail`.
 #![allow(clippy::disallowed_methods, reason = "measures real time")]
 
 use bytes::Bytes;

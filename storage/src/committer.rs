@@ -1,5 +1,5 @@
-//! The committer of a node: takes queued changes, has the engine write them as one batch with one sync, and completes them.
-//! The queue itself is unbounded; senders apply backpressure with `Writer::queued_bytes` and `Writer::below`.
+//! The committer of a node: takes queued changes, has the engine write them as one batch with one sync, and completes
+//! them. The queue itself is unbounded; senders apply backpressure with `Writer::queued_bytes` and `Writer::below`.
 //! Invariants: changes complete in submission order; after the first error nothing is written or confirmed.
 //! Never blocks a sender, never retries a failed write.
 
@@ -209,7 +209,8 @@ pub struct Batch {
     reclaims: Vec<(Table, Bytes, Bytes)>,
 }
 
-/// Drains the queue. An engine drives it: `next_batch`, write (and sync), `finish`, again, until `next_batch` is `None`.
+/// Drains the queue. An engine drives it: `next_batch`, write (and sync), `finish`, again, until `next_batch` is
+/// `None`.
 pub struct Committer {
     queue: Arc<Queue>,
     tails: Arc<Tails>,

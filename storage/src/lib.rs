@@ -1,6 +1,7 @@
-//! The log and the tables of one node: the trait `Engine` (RocksDB, or a simulated disk), the committer, the tail cache.
-//! Owns rocksdb, the key layout, every fsync, and `codec` (bincode). Never knows consensus or a client protocol.
-//! Invariants: changes are written in the order in which `Writer` accepts them; a synced change whose `Done` got `Ok` survives any crash.
+//! The log and the tables of one node: the trait `Engine` (RocksDB, or a simulated disk), the committer, the tail
+//! cache. Owns rocksdb, the key layout, every fsync, and `codec` (bincode). Never knows consensus or a client protocol.
+//! Invariants: changes are written in the order in which `Writer` accepts them; a synced change whose `Done` got `Ok`
+//! survives any crash.
 #![forbid(unsafe_code)]
 
 pub mod codec;

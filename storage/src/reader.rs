@@ -43,7 +43,8 @@ impl Reader {
         Reader { engine, tails, aside_pauses }
     }
 
-    /// The entries in `from..to`, as far as the log has them, until `max_bytes` of payload; one at least if there is one.
+    /// The entries in `from..to`, as far as the log has them, until `max_bytes` of payload; one at least if there is
+    /// one.
     ///
     /// # Errors
     /// `Broken` or `Corrupt`: this replica must not serve. `Io`, or `Closed` while the engine shuts down.

@@ -1,4 +1,5 @@
 //! The budgets of the code: lengths, counts, leftovers, unsafe code.
+//! Lengths count lines of code, so that a comment or a blank line costs nothing.
 
 use syn::spanned::Spanned;
 use syn::visit::{self, Visit};
@@ -8,6 +9,7 @@ use crate::tree::{Source, Tree};
 const FILE_LINES_MAX: usize = 600;
 const FILE_LINES_MEDIAN: usize = 150;
 const FUNCTION_LINES_MAX: usize = 70;
+const COMMENT_COLUMNS_MAX: usize = 120;
 const STRUCT_FIELDS_MAX: usize = 15;
 const ERROR_VARIANTS_MAX: usize = 10;
 /// Markers of unfinished work, split in two so that this file does not contain them.
@@ -17,10 +19,10 @@ pub fn files(tree: &Tree) -> Vec<String> {
     let mut violations = Vec::new();
     let mut lengths = Vec::new();
     for source in &tree.sources {
-        let lines = source.text.lines().count();
+        let lines = lines_of_code(source.text.lines());
         lengths.push(lines);
         if lines > FILE_LINES_MAX {
-            violations.push(format!("{}: {lines} lines, more than {FILE_LINES_MAX}", source.path));
+            violations.push(format!("{}: {lines} lines of code, more than {FILE_LINES_MAX}", source.path));
         }
         let opening = source.text.trim_start();
         if !opening.starts_with("//!") && !opening.starts_with("#!") {
@@ -33,6 +35,18 @@ pub fn files(tree: &Tree) -> Vec<String> {
         violations.push(format!("median file length {median}: the wish is {FILE_LINES_MEDIAN}"));
     }
     violations
+}
+
+/// The formatter breaks long lines of code, but leaves comments alone.
+pub fn comments(tree: &Tree) -> Vec<String> {
+    each(tree, |source, found| {
+        for (index, line) in source.text.lines().enumerate() {
+            let columns = line.chars().count();
+            if is_comment(line) && columns > COMMENT_COLUMNS_MAX {
+                found.push(format!("{}:{}: a comment of {columns} columns", source.path, index + 1));
+            }
+        }
+    })
 }
 
 pub fn types(tree: &Tree) -> Vec<String> {
@@ -68,11 +82,19 @@ pub fn unsafe_code(tree: &Tree) -> Vec<String> {
         for (index, line) in lines.iter().enumerate() {
             let block = concat!("unsafe", " {");
             let explained = lines[index.saturating_sub(4)..index].iter().any(|above| above.contains("// SAFETY:"));
-            if line.contains(block) && !line.trim_start().starts_with("//") && !explained {
+            if line.contains(block) && !is_comment(line) && !explained {
                 found.push(format!("{}:{}: unsafe block without a SAFETY comment", source.path, index + 1));
             }
         }
     })
+}
+
+fn is_comment(line: &str) -> bool {
+    line.trim_start().starts_with("//")
+}
+
+fn lines_of_code<'a>(lines: impl Iterator<Item = &'a str>) -> usize {
+    lines.filter(|line| !line.trim().is_empty() && !is_comment(line)).count()
 }
 
 fn each(tree: &Tree, check: impl Fn(&Source, &mut Vec<String>)) -> Vec<String> {
@@ -112,9 +134,10 @@ struct Functions<'a> {
 
 impl Functions<'_> {
     fn measure(&mut self, name: &syn::Ident, block: &syn::Block) {
-        let lines = block.span().end().line - block.span().start().line;
+        let span = block.span();
+        let lines = lines_of_code(self.source.text.lines().take(span.end().line).skip(span.start().line));
         if lines > FUNCTION_LINES_MAX {
-            self.found.push(format!("{}: fn {name} has {lines} lines", self.source.path));
+            self.found.push(format!("{}: fn {name} has {lines} lines of code", self.source.path));
         }
     }
 }
@@ -129,4 +152,17 @@ impl<'ast> Visit<'ast> for Functions<'_> {
         self.measure(&item.sig.ident, &item.block);
         visit::visit_impl_item_fn(self, item);
     }
+}
+
+#[test]
+fn comments_and_blank_lines_do_not_count_against_a_function() {
+    let violations = |step: &str, steps: usize| {
+        let source = Source::parse("long.rs", &format!("fn long() {{\n{}}}\n", step.repeat(steps)));
+        let mut found = Vec::new();
+        Functions { source: &source, found: &mut found }.visit_file(&source.syntax);
+        found
+    };
+
+    assert_eq!(violations("// A reason.\nstep();\n\n", FUNCTION_LINES_MAX - 1), [""; 0]);
+    assert_eq!(violations("step();\n", FUNCTION_LINES_MAX), ["long.rs: fn long has 71 lines of code"]);
 }

@@ -16,6 +16,7 @@ type Law = (&'static str, fn(&Tree) -> Vec<String>);
 
 const LAWS: &[Law] = &[
     ("files are short and open with their purpose", budgets::files),
+    ("comments end at 120 columns", budgets::comments),
     ("structs and errors are small", budgets::types),
     ("functions fit in the head", budgets::functions),
     ("parameters are not tuples", parameters::tuples),

@@ -66,16 +66,7 @@ pub struct Tree {
 impl Tree {
     pub fn load() -> Self {
         let root = harness::repository();
-        let listed = Command::new("git")
-            .args(["ls-files", "--cached", "--others", "--exclude-standard"])
-            .current_dir(&root)
-            .output()
-            .expect("git lists the tracked files");
-        let tracked: Vec<String> = String::from_utf8_lossy(&listed.stdout)
-            .lines()
-            .filter(|path| root.join(path).exists())
-            .map(str::to_owned)
-            .collect();
+        let tracked = files_not_ignored(&root);
         assert!(tracked.iter().any(|path| path == "Cargo.toml"), "not a checkout of the repository: {root:?}");
         let sources = tracked.iter().filter(|path| path.ends_with(".rs")).map(|path| read(&root, path)).collect();
         Self { root, tracked, sources }
@@ -105,6 +96,20 @@ impl Tree {
     pub fn text(&self, path: &str) -> String {
         std::fs::read_to_string(self.root.join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
     }
+}
+
+/// Git reads the `.gitignore` files. It gets an empty repository, because a source archive has none.
+fn files_not_ignored(root: &Path) -> Vec<String> {
+    let repository = tempfile::tempdir().expect("a temporary folder");
+    let git = |args: &[&str]| {
+        let mut git = Command::new("git");
+        git.env("GIT_DIR", repository.path()).env("GIT_WORK_TREE", root).current_dir(root);
+        git.args(args).output().expect("git runs").stdout
+    };
+
+    git(&["init"]);
+    let listed = git(&["ls-files", "--others", "--exclude-standard"]);
+    String::from_utf8_lossy(&listed).lines().map(str::to_owned).collect()
 }
 
 fn read(root: &Path, path: &str) -> Source {

@@ -33,11 +33,12 @@
 //! # assert_eq!(serve(&mut BytesMut::from(&bytes[..])).unwrap().len(), 1);
 //! ```
 //! Produce: hand each partition's `records` to [`kafka::batch::split_batches`]; the batches are slices of the frame.
-//! Fetch: answer with [`kafka::fetch_writer::encode_fetch_response`], which never copies records. Errors of a batch name their Kafka code.
+//! Fetch: answer with [`kafka::fetch_writer::encode_fetch_response`], which never copies records.
+//! Errors of a batch name their Kafka code.
 //!
 //! # The life of an AMQP frame
-//! [`amqp::frame::next_frame`] takes it off the input; [`amqp::Method::decode`] or [`amqp::ContentHeader::decode`] reads
-//! its payload, or it is a part of a body. An [`amqp::Error`] has the reply code for connection.close.
+//! [`amqp::frame::next_frame`] takes it off the input; [`amqp::Method::decode`] or [`amqp::ContentHeader::decode`]
+//! reads its payload, or it is a part of a body. An [`amqp::Error`] has the reply code for connection.close.
 #![forbid(unsafe_code)]
 
 pub mod amqp;

@@ -50,7 +50,8 @@ impl Draft<'_> {
         self.loads.entry(node).or_default().leaders += 1;
     }
 
-    /// Takes leadership from nodes that may not lead, then balances the rest. Each chain lowers the sum of squares, so this ends.
+    /// Takes leadership from nodes that may not lead, then balances the rest.
+    /// Each chain lowers the sum of squares, so this ends.
     pub(super) fn level_leaders(&mut self) {
         let mut edges = Edges::new();
         (0..self.placed.len()).for_each(|place| self.link(&mut edges, place));
@@ -75,7 +76,8 @@ impl Draft<'_> {
         order.iter().find_map(|(leaders, node)| self.chain(edges, *node, *leaders))
     }
 
-    /// The shortest chain from `from` to the reachable node that leads the fewest partitions, at least two fewer than `leaders`.
+    /// The shortest chain from `from` to the reachable node that leads the fewest partitions, at least two fewer than
+    /// `leaders`.
     fn chain(&self, edges: &Edges, from: NodeId, leaders: usize) -> Option<Vec<NodeId>> {
         let mut came: BTreeMap<NodeId, NodeId> = BTreeMap::from([(from, from)]);
         let mut queue = VecDeque::from([from]);

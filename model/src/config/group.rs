@@ -1,4 +1,5 @@
-//! The tables of Kafka 4.3's keys for groups (KIP-848) and for subscriptions to client metrics (KIP-714), in order of name.
+//! The tables of Kafka 4.3's keys for groups (KIP-848) and for subscriptions to client metrics (KIP-714), in order of
+//! name.
 
 use super::Kind::{Boolean, Int, List, String};
 use super::Rule::{Any, OneOf, Range};

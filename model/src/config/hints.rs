@@ -1,5 +1,5 @@
-//! Broker keys that tune parts of Kafka which Flotilla does not have, in order of name. They are taken from storage level 3 on.
-//! With the table of `broker`, these are all keys that a running Kafka 4.3 lets a client change.
+//! Broker keys that tune parts of Kafka which Flotilla does not have, in order of name. They are taken from storage
+//! level 3 on. With the table of `broker`, these are all keys that a running Kafka 4.3 lets a client change.
 //! A hint has no default: Kafka's would describe nothing that a node does.
 
 use super::Kind::{Boolean, Class, Double, Int, List, Long, Password, String};
@@ -24,7 +24,8 @@ const fn hint(name: &'static str, kind: Kind, rule: Rule, why: &'static str) -> 
     Key { name, kind, default: None, rule, support: Kept(why), broker_name: "", doc: "A setting of Kafka's brokers." }
 }
 
-/// Stands for each broker key that no table has. Kafka takes any name, for its plugins, and treats the value as a secret.
+/// Stands for each broker key that no table has.
+/// Kafka takes any name, for its plugins, and treats the value as a secret.
 pub const UNKNOWN_BROKER_KEY: Key =
     Key { doc: "A name that Flotilla does not know.", ..hint("of an unknown name", Password, Any, PLUGINS) };
 

@@ -1,5 +1,5 @@
-//! AlterConfigs and IncrementalAlterConfigs (KIP-339) of topics, nodes, the cluster's defaults, groups and client metrics.
-//! Invariant: only values that `rules` accepts enter the image; a resource changes wholly or not at all.
+//! AlterConfigs and IncrementalAlterConfigs (KIP-339) of topics, nodes, the cluster's defaults, groups and client
+//! metrics. Invariant: only values that `rules` accepts enter the image; a resource changes wholly or not at all.
 
 mod rules;
 

@@ -1,6 +1,6 @@
 //! What a config value is, and where it comes from: Kafka's DescribeConfigs and every reader of a setting.
-//! Order of sources: topic or group, node, cluster default, the table's default; of a read-only key the node's config file.
-//! Invariant: what is described is what is in force.
+//! Order of sources: topic or group, node, cluster default, the table's default; of a read-only key the node's config
+//! file. Invariant: what is described is what is in force.
 
 use std::collections::BTreeSet;
 

@@ -24,8 +24,9 @@ pub struct Feature {
 pub const GROUP_VERSION: Feature = Feature { name: "group.version", min: 0, max: 1, founded: 1 };
 /// The Kafka version reported to clients and tools: 25 is 4.0. No behaviour depends on it.
 pub const METADATA_VERSION: Feature = Feature { name: "metadata.version", min: 25, max: 25, founded: 25 };
-/// What the cluster stores. A level is the number of the data folders' format, and of all that is written first at that level: commands,
-/// rows, snapshots. Raised when all nodes know the new level; never lowered, since an older build cannot read what was written since.
+/// What the cluster stores. A level is the number of the data folders' format, and of all that is written first at that
+/// level: commands, rows, snapshots. Raised when all nodes know the new level; never lowered, since an older build
+/// cannot read what was written since.
 pub const STORAGE_VERSION: Feature = Feature { name: "storage.version", min: 1, max: 3, founded: 1 };
 pub const FEATURES: [Feature; 3] = [GROUP_VERSION, METADATA_VERSION, STORAGE_VERSION];
 

@@ -231,8 +231,8 @@ impl Image {
         })
     }
 
-    /// The partitions that came, went, were placed anew, or gained or lost a queue after `version`. `None` if any of them may have
-    /// changed: the version is too old, a snapshot was installed, or a policy changed.
+    /// The partitions that came, went, were placed anew, or gained or lost a queue after `version`. `None` if any of
+    /// them may have changed: the version is too old, a snapshot was installed, or a policy changed.
     pub fn changed_since(&self, version: u64) -> Option<Changed> {
         self.journal.since(version)
     }

@@ -23,7 +23,8 @@ impl Topic {
 }
 
 impl Image {
-    /// The shard that coordinates a group, once the topic exists. Kafka's rule: the hash that Java gives the group's id.
+    /// The shard that coordinates a group, once the topic exists.
+    /// Kafka's rule: the hash that Java gives the group's id.
     pub fn shard_of(&self, group: &str) -> Option<(TopicId, PartitionIndex)> {
         let topic = self.topic(CONSUMER_OFFSETS)?;
         let count = i32::try_from(topic.partitions.len()).ok().filter(|count| *count > 0)?;

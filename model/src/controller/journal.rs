@@ -1,5 +1,5 @@
-//! Which partitions the last versions of the image changed, so that a node follows a new image without walking all partitions.
-//! Invariant: an answer names every change, or there is no answer. Never stored, and never read by apply.
+//! Which partitions the last versions of the image changed, so that a node follows a new image without walking all
+//! partitions. Invariant: an answer names every change, or there is no answer. Never stored, and never read by apply.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

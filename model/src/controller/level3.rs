@@ -1,6 +1,6 @@
-//! What the controller stores from level 3 of `storage.version` on (ADR 016), and the commands that wait for that level.
-//! The types of level 1 keep their bytes: a field that they gain is `#[serde(skip)]` there, and is stored in [`Level3`].
-//! Invariant: below level 3 the image holds none of this state, so version 1 of the snapshot loses nothing.
+//! What the controller stores from level 3 of `storage.version` on (ADR 016), and the commands that wait for that
+//! level. The types of level 1 keep their bytes: a field that they gain is `#[serde(skip)]` there, and is stored in
+//! [`Level3`]. Invariant: below level 3 the image holds none of this state, so version 1 of the snapshot loses nothing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

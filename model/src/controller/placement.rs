@@ -1,5 +1,5 @@
-//! Places new replicas: live nodes first, then unused racks, then the least loaded nodes. Balances preferred leaders too.
-//! Deterministic: ties go to the lower node id, and the command's [`Terms`] say which nodes are dead.
+//! Places new replicas: live nodes first, then unused racks, then the least loaded nodes. Balances preferred leaders
+//! too. Deterministic: ties go to the lower node id, and the command's [`Terms`] say which nodes are dead.
 //! Invariant: dead nodes are never a majority of a placed partition, and never its preferred leader.
 
 use std::collections::{BTreeMap, BTreeSet};

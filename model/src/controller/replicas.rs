@@ -1,6 +1,7 @@
 //! Reassigns the replicas of a partition, with the fields of KRaft's PartitionRecord (replicas, adding, removing).
 //! The partition's leader changes its Raft membership and reports the result, which finishes the reassignment.
-//! Invariants: a replica id is given once in a group; no replica is dropped before the change that removes it is finished.
+//! Invariants: a replica id is given once in a group; no replica is dropped before the change that removes it is
+//! finished.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,6 @@
-//! Exchanges, queues and bindings, by virtual host. A queue is a topic of one partition, whose machine holds its messages.
-//! Invariant: both ends of a binding and the topic of a queue exist; a deletion removes whatever refers to the deleted thing.
+//! Exchanges, queues and bindings, by virtual host. A queue is a topic of one partition, whose machine holds its
+//! messages. Invariant: both ends of a binding and the topic of a queue exist; a deletion removes whatever refers to
+//! the deleted thing.
 
 mod arguments;
 mod declared;
@@ -113,7 +114,8 @@ pub struct QueueSpec {
     /// The queue is deleted when its last consumer leaves.
     pub auto_delete: bool,
     pub arguments: Arguments,
-    /// The arguments as the client gave them, unknown ones too; never compared. `None` if it was declared below storage level 3.
+    /// The arguments as the client gave them, unknown ones too; never compared.
+    /// `None` if it was declared below storage level 3.
     #[serde(skip)]
     pub declared: Option<Args>,
 }
@@ -155,7 +157,8 @@ pub struct ExchangeSpec {
     pub alternate: Option<String>,
     /// What a consistent hash is taken of.
     pub hash_on: HashOn,
-    /// The arguments as the client gave them, unknown ones too; never compared. `None` if it was declared below storage level 3.
+    /// The arguments as the client gave them, unknown ones too; never compared.
+    /// `None` if it was declared below storage level 3.
     #[serde(skip)]
     pub declared: Option<Args>,
 }
@@ -309,7 +312,8 @@ impl Image {
         self.topology.queue_of_topic(topic)
     }
 
-    /// Applies a change to a private copy of the image, to learn what the controller would do. Tells whether anything changed.
+    /// Applies a change to a private copy of the image, to learn what the controller would do.
+    /// Tells whether anything changed.
     ///
     /// # Errors
     /// The change is refused, and the copy stays as it was.

@@ -1,5 +1,6 @@
 //! Turns the metadata in a backup into that of a new cluster, on new data folders.
-//! Invariants: no address of the copied cluster remains; equal inputs give equal images, so each machine can restore alone.
+//! Invariants: no address of the copied cluster remains; equal inputs give equal images, so each machine can restore
+//! alone.
 
 use std::collections::{BTreeMap, BTreeSet};
 

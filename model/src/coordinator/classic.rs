@@ -1,5 +1,6 @@
 //! A group of the classic protocol: its members, its phase, its generation.
-//! Invariants: generations only rise; from the end of a join on, the leader is a member; a group without members is Empty.
+//! Invariants: generations only rise; from the end of a join on, the leader is a member; a group without members is
+//! Empty.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -61,8 +62,8 @@ pub struct Member {
     pub assignment: Vec<u8>,
     /// Whether it has rejoined (Preparing), or asked for its assignment (Completing).
     pub ready: bool,
-    /// The partitions that the member may be reading: those it owned at its last join and those assigned since. `None` if
-    /// its metadata is not a consumer's, or its assignment holds more than partitions.
+    /// The partitions that the member may be reading: those it owned at its last join and those assigned since. `None`
+    /// if its metadata is not a consumer's, or its assignment holds more than partitions.
     pub owns: Option<BTreeSet<Spot>>,
 }
 
@@ -147,8 +148,8 @@ impl Member {
         self.protocols.iter().any(|known| known.name == protocol)
     }
 
-    /// Whether both members have the same subscription. Consumers are compared by topics and assignor names, since their
-    /// metadata also holds a generation and owned partitions, which a restart resets.
+    /// Whether both members have the same subscription. Consumers are compared by topics and assignor names, since
+    /// their metadata also holds a generation and owned partitions, which a restart resets.
     pub(super) fn is_alike(&self, other: &Member) -> bool {
         let names = |member: &Member| member.protocols.iter().map(|known| known.name.clone()).collect::<Vec<_>>();
         let topics = |member: &Member| member.topics.iter().cloned().collect::<BTreeSet<_>>();

@@ -63,8 +63,8 @@ pub struct Beat {
 pub struct Beaten {
     /// The member's epoch from now on.
     pub epoch: i32,
-    /// The member's assignment; `None` if it leaves. Every response carries it: after a lost response a client may repeat
-    /// the same heartbeat (librdkafka does), and would otherwise miss the change.
+    /// The member's assignment; `None` if it leaves. Every response carries it: after a lost response a client may
+    /// repeat the same heartbeat (librdkafka does), and would otherwise miss the change.
     pub assigned: Option<BTreeSet<Spot>>,
 }
 

@@ -1,4 +1,5 @@
-//! Tests of limits: huge groups, floods of joins and oversized metadata get Kafka's codes and leave the group unchanged.
+//! Tests of limits: huge groups, floods of joins and oversized metadata get Kafka's codes and leave the group
+//! unchanged.
 
 use super::*;
 use crate::ids::PartitionIndex;

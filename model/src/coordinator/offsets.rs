@@ -21,7 +21,8 @@ pub struct Offset {
     pub leader_epoch: i32,
     /// Whatever the client wants kept.
     pub metadata: String,
-    /// How long it is kept, where the client says so (`retention_time_ms` of OffsetCommit 2-4); else `offsets.retention.minutes`.
+    /// How long it is kept, where the client says so (`retention_time_ms` of OffsetCommit 2-4); else
+    /// `offsets.retention.minutes`.
     pub retention_ms: Option<i64>,
     /// When it was committed, the leader's wall clock, ms since 1970. Set by apply.
     pub committed_ms: i64,
@@ -47,7 +48,8 @@ pub struct Retention {
 }
 
 impl Offset {
-    /// How much this offset counts against the shard's limit. Long texts count extra, since a snapshot's size is limited.
+    /// How much this offset counts against the shard's limit.
+    /// Long texts count extra, since a snapshot's size is limited.
     fn weight(&self) -> usize {
         1 + (self.name.len() + self.metadata.len()) / BYTES_PER_OFFSET
     }
@@ -181,8 +183,8 @@ impl Group {
     }
 
     /// The expired offsets (KIP-211). In an empty group, retention counts from the commit or from when the last member
-    /// left, whichever is later. In an active group of consumers only offsets of unsubscribed topics expire. A retention
-    /// time given by the client counts from the commit, as in Kafka.
+    /// left, whichever is later. In an active group of consumers only offsets of unsubscribed topics expire. A
+    /// retention time given by the client counts from the commit, as in Kafka.
     fn expired(&self, now_ms: i64, retention_ms: i64, at_most: usize) -> Vec<Spot> {
         let had_members = self.classic().is_none_or(|group| group.protocol_type.is_some());
         let settled = self.classic().is_none_or(|group| group.phase == Phase::Stable);

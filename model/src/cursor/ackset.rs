@@ -77,7 +77,8 @@ impl AckSet {
         Ok(Reply::Changed(changed))
     }
 
-    /// Drops due times that have passed, to free memory. Delivery does not depend on this: it compares due times with the clock.
+    /// Drops due times that have passed, to free memory.
+    /// Delivery does not depend on this: it compares due times with the clock.
     fn wake(&mut self, leader_ts: i64) {
         for offset in self.due.reached(leader_ts, limits::CURSOR_WAKE_PER_APPLY_MAX) {
             self.due.remove(offset, offset + 1);

@@ -1,7 +1,7 @@
 //! The metadata of queue messages: the last part of an append entry of version 1.
-//! Layout of each item, little endian: ordinal u16, fields u8, then those that `fields` names among priority u8, not_before i64,
-//! expires_at i64, letter (group u32, queue u32, number u64, lowest u64) and once (until i64, key u128).
-//! Invariant: at most one item per batch, in batch order. Any malformed item makes the whole part invalid.
+//! Layout of each item, little endian: ordinal u16, fields u8, then those that `fields` names among priority u8,
+//! not_before i64, expires_at i64, letter (group u32, queue u32, number u64, lowest u64) and once (until i64, key
+//! u128). Invariant: at most one item per batch, in batch order. Any malformed item makes the whole part invalid.
 
 use bytes::{BufMut, Bytes, BytesMut};
 

@@ -1,6 +1,6 @@
-//! The deduplication keys of the messages recently published to a log. A message with a known key is not appended again.
-//! Invariants: at most [`limits::RECENT_KEYS_MAX`] keys, and those that expire first are evicted first; an expired key
-//! counts as unknown even while it is still stored.
+//! The deduplication keys of the messages recently published to a log. A message with a known key is not appended
+//! again. Invariants: at most [`limits::RECENT_KEYS_MAX`] keys, and those that expire first are evicted first; an
+//! expired key counts as unknown even while it is still stored.
 
 use std::collections::{BTreeMap, BTreeSet};
 

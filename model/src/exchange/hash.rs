@@ -1,5 +1,5 @@
-//! Weighted rendezvous hashing: each binding scores a message, and the highest score wins. Adding or removing a binding moves
-//! only the messages that it wins.
+//! Weighted rendezvous hashing: each binding scores a message, and the highest score wins. Adding or removing a binding
+//! moves only the messages that it wins.
 
 use super::{Destination, HashOn, Routed};
 

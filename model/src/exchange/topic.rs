@@ -1,5 +1,6 @@
-//! Patterns of words, as a tree of words: `*` is one word, `#` any number of them. Copy-on-write along the path that changes.
-//! Invariant: a pattern is found at most once, and the work is bounded by words times nodes, whatever the patterns are.
+//! Patterns of words, as a tree of words: `*` is one word, `#` any number of them. Copy-on-write along the path that
+//! changes. Invariant: a pattern is found at most once, and the work is bounded by words times nodes, whatever the
+//! patterns are.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Argument and header values, as far as two of them are compared. Flat: what nests is kept as bytes, so that nothing here recurses.
+//! Argument and header values, as far as two of them are compared.
+//! Flat: what nests is kept as bytes, so that nothing here recurses.
 
 use std::collections::BTreeMap;
 

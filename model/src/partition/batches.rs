@@ -93,7 +93,8 @@ impl PartitionMachine {
         Ok(Judgement::New(facts))
     }
 
-    /// Gives a new batch its offsets, updates the index and the producer, and collects in `entry` what the cursors must learn.
+    /// Gives a new batch its offsets, updates the index and the producer, and collects in `entry` what the cursors must
+    /// learn.
     fn accept(
         &mut self,
         at: At,

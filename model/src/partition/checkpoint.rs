@@ -96,8 +96,9 @@ impl PartitionMachine {
         (clean != Clean::default()).then_some(Write::Clean(clean))
     }
 
-    /// Restores a replica that has no entry before the checkpoint. The sender had applied up to `covered` and needed no such entry
-    /// ([`Self::is_covered_by`]). Until this replica applies `covered`, it lacks records that later entries move or delete.
+    /// Restores a replica that has no entry before the checkpoint. The sender had applied up to `covered` and needed no
+    /// such entry ([`Self::is_covered_by`]). Until this replica applies `covered`, it lacks records that later entries
+    /// move or delete.
     ///
     /// # Errors
     /// The first invariant that the rows break.

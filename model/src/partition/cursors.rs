@@ -263,13 +263,14 @@ impl PartitionMachine {
         &self.cursors.inbox
     }
 
-    /// The lowest offset whose record some cursor still needs: age and size do not move the log start beyond it. None without cursors.
+    /// The lowest offset whose record some cursor still needs: age and size do not move the log start beyond it.
+    /// None without cursors.
     pub fn needed_from(&self) -> Option<i64> {
         self.cursors.open.values().map(AckSet::needed_from).min()
     }
 
-    /// The records of from..to that a cursor still needs, in order; and the last one of the log, so that a reader's position can reach
-    /// its end.
+    /// The records of from..to that a cursor still needs, in order; and the last one of the log, so that a reader's
+    /// position can reach its end.
     pub fn needed(&self, from: i64, to: i64) -> Vec<(i64, i64)> {
         let last = self.state.next_offset - 1;
         let last = (from..to).contains(&last).then_some((last, last + 1));

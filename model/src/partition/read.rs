@@ -112,8 +112,9 @@ impl PartitionMachine {
         all.iter().map(|mark| self.dated(mark)).collect()
     }
 
-    /// Caps the timestamp of `mark` at the leader's clock once the record with the largest timestamp is deleted. Marks carry the
-    /// largest timestamp ever, so one record from the far future would otherwise keep all later records for ever.
+    /// Caps the timestamp of `mark` at the leader's clock once the record with the largest timestamp is deleted. Marks
+    /// carry the largest timestamp ever, so one record from the far future would otherwise keep all later records for
+    /// ever.
     pub fn dated(&self, mark: &Mark) -> Mark {
         let gone = self.state.max_timestamp_offset < self.state.log_start && mark.leader_ts != 0;
         let newest = if gone { mark.leader_ts } else { i64::MAX };
@@ -131,7 +132,8 @@ impl PartitionMachine {
         self.moved.bytes()
     }
 
-    /// Where to read the record at `offset`, or the next one. `None` outside the log, and for records that this replica still lacks.
+    /// Where to read the record at `offset`, or the next one.
+    /// `None` outside the log, and for records that this replica still lacks.
     pub fn place(&self, offset: i64) -> Option<Place> {
         if offset < self.state.log_start || offset >= self.state.next_offset {
             return None;
@@ -147,13 +149,15 @@ impl PartitionMachine {
         Some(Place { index: point.index, offset: point.base_offset, end: None })
     }
 
-    /// Whether a reader at `offset` may still use `place`. An original entry is invalid once its records are moved or deleted.
+    /// Whether a reader at `offset` may still use `place`.
+    /// An original entry is invalid once its records are moved or deleted.
     pub fn is_place(&self, place: &Place, offset: i64) -> bool {
         let kept = self.sparse.front().is_some_and(|first| first.index <= place.index);
         place.end.is_some() || (offset >= self.moved.clean.end && kept)
     }
 
-    /// The index point from which a walk finds `offset` in its original entry. `None` outside the log and for relocated records.
+    /// The index point from which a walk finds `offset` in its original entry.
+    /// `None` outside the log and for relocated records.
     pub fn locate(&self, offset: i64) -> Option<Sparse> {
         if offset < self.first_in_place() || offset >= self.state.next_offset {
             return None;
@@ -162,7 +166,8 @@ impl PartitionMachine {
         after.checked_sub(1).and_then(|place| self.sparse.get(place)).copied()
     }
 
-    /// Where to begin to look for the first record with a timestamp of at least `timestamp`; none if no record can have one.
+    /// Where to begin to look for the first record with a timestamp of at least `timestamp`; none if no record can have
+    /// one.
     pub fn offset_for_timestamp(&self, timestamp: i64) -> Option<i64> {
         let empty = self.state.log_start == self.state.next_offset;
         if empty || timestamp > self.state.max_timestamp {
@@ -175,8 +180,8 @@ impl PartitionMachine {
         Some(first.max(self.state.log_start))
     }
 
-    /// Kafka's answer to OffsetForLeaderEpoch (KIP-320): the largest epoch not above `term` and the offset where it ends.
-    /// None when `term` is above every epoch known; an epoch before the history ends where the history begins.
+    /// Kafka's answer to OffsetForLeaderEpoch (KIP-320): the largest epoch not above `term` and the offset where it
+    /// ends. None when `term` is above every epoch known; an epoch before the history ends where the history begins.
     pub fn epoch_end(&self, term: u64) -> Option<(u64, i64)> {
         let (last, _) = self.epochs.last_key_value()?;
         if *last == term {
@@ -210,8 +215,9 @@ impl PartitionMachine {
         &self.producers
     }
 
-    /// The live batches of one applied entry, the first of which is at `base_offset`, those that were moved left out. Begin
-    /// at a point of [`locate`](Self::locate), then give each following entry the `next_offset()` of the walk before it.
+    /// The live batches of one applied entry, the first of which is at `base_offset`, those that were moved left out.
+    /// Begin at a point of [`locate`](Self::locate), then give each following entry the `next_offset()` of the walk
+    /// before it.
     pub fn walk<'a>(&'a self, index: u64, term: u64, base_offset: i64, payload: &'a Payload) -> Walk<'a> {
         let readable = index <= self.state.applied_index && payload.fits();
         let header = payload.header().ok().filter(|_| readable);

@@ -49,7 +49,8 @@ pub enum DeadReason {
 }
 
 impl DeadReason {
-    /// Whether another build may understand the entry. A replica that skipped it would diverge from replicas of that build.
+    /// Whether another build may understand the entry.
+    /// A replica that skipped it would diverge from replicas of that build.
     pub fn is_unknown(&self) -> bool {
         match self {
             DeadReason::Header(_) | DeadReason::Foreign(_) | DeadReason::Body => true,

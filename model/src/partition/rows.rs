@@ -144,7 +144,8 @@ pub struct State {
     pub max_timestamp: i64,
     /// Base offset of the first batch that has it, -1 before the first.
     pub max_timestamp_offset: i64,
-    /// Bytes of all append and cursor entries ever, headers and dead batches included: what the log costs, moved records apart.
+    /// Bytes of all append and cursor entries ever, headers and dead batches included: what the log costs, moved
+    /// records apart.
     pub log_bytes: u64,
     /// Batches ever that took no offset.
     pub dead_batches: u64,
@@ -219,8 +220,10 @@ pub struct Moved {
 pub struct Clean {
     /// Records below this offset are relocated; the others are in their original entries.
     pub end: i64,
-    /// The number of accepted relocations. Each relocation states the number that it expects, so a stale one is refused.
+    /// The number of accepted relocations. Each relocation states the number that it expects, so a stale one is
+    /// refused.
     pub moves: u64,
-    /// On a replica that started from a checkpoint: the entry that it must apply before it can read the earlier records.
+    /// On a replica that started from a checkpoint: the entry that it must apply before it can read the earlier
+    /// records.
     pub missing: Option<u64>,
 }

@@ -181,8 +181,8 @@ impl Root {
         placed.chain(state.partitions.keys().copied()).collect()
     }
 
-    /// Starts the replica of `group` that is placed here, or ends the one that is not. A replica that takes the place of an
-    /// earlier one on this node is started when that one is gone.
+    /// Starts the replica of `group` that is placed here, or ends the one that is not. A replica that takes the place
+    /// of an earlier one on this node is started when that one is gone.
     fn follow(&self, myself: &ActorRef<Message>, group: GroupId, state: &mut State) {
         let wanted = self.assignment(group, state);
         if wanted.is_some() {

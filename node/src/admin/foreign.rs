@@ -1,5 +1,5 @@
-//! Refuses cross-site requests and DNS rebinding, by `Host`, `Origin` and `Sec-Fetch-Site`. Programs send neither of the last
-//! two headers. Authentication is the job of `management/auth`.
+//! Refuses cross-site requests and DNS rebinding, by `Host`, `Origin` and `Sec-Fetch-Site`. Programs send neither of
+//! the last two headers. Authentication is the job of `management/auth`.
 use std::net::IpAddr;
 
 use axum::extract::{Request, State};

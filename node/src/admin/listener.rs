@@ -1,6 +1,7 @@
 //! The seam's listener as axum wants it. A connection holds a permit; further ones wait in the system's queue.
-//! Invariant: a client has `CLIENT_TIME` to take a response and send its next request, however slowly it trickles, so that idle or
-//! hostile connections cannot keep health checks out. The time in which the node works on a request does not count.
+//! Invariant: a client has `CLIENT_TIME` to take a response and send its next request, however slowly it trickles, so
+//! that idle or hostile connections cannot keep health checks out. The time in which the node works on a request does
+//! not count.
 
 use std::future::Future;
 use std::io;

@@ -1,5 +1,5 @@
-//! `/api`: the part of RabbitMQ's management API that scalers, health checks and rabbitmqadmin use. Fields without a meaning in
-//! Flotilla are left out. Every page requires an AMQP user's name and password.
+//! `/api`: the part of RabbitMQ's management API that scalers, health checks and rabbitmqadmin use. Fields without a
+//! meaning in Flotilla are left out. Every page requires an AMQP user's name and password.
 mod absent;
 mod auth;
 mod bindings;
@@ -114,7 +114,8 @@ fn monitoring_routes() -> Router<Rooms> {
         .route("/api/health/checks/protocol-listener/{protocol}", get(health::protocol))
 }
 
-/// Serves `/api/queues/` as `/api/queues`, as RabbitMQ does. A layer of `pages` itself would run after the route is chosen.
+/// Serves `/api/queues/` as `/api/queues`, as RabbitMQ does.
+/// A layer of `pages` itself would run after the route is chosen.
 pub fn ignoring_last_slash(pages: Router) -> Router {
     Router::new().fallback_service(pages).layer(map_request(drop_last_slash))
 }

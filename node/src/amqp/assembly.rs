@@ -1,5 +1,6 @@
-//! Assembles a channel's frames into commands: a method, with header and body if it has content. Bound: a body counts against
-//! the node's request budget from its header on, and has a deadline. One above `BODY_BYTES_MAX` is discarded as it arrives.
+//! Assembles a channel's frames into commands: a method, with header and body if it has content. Bound: a body counts
+//! against the node's request budget from its header on, and has a deadline. One above `BODY_BYTES_MAX` is discarded as
+//! it arrives.
 
 use std::time::Duration;
 

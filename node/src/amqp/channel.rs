@@ -1,5 +1,5 @@
-//! One channel: runs its commands in order, delivers to its consumers and confirms its publishes. Invariant: its unsettled
-//! messages are requeued, if their queues answer in time, before the client hears that it is closed.
+//! One channel: runs its commands in order, delivers to its consumers and confirms its publishes. Invariant: its
+//! unsettled messages are requeued, if their queues answer in time, before the client hears that it is closed.
 
 mod acknowledge;
 mod basic;
@@ -66,7 +66,8 @@ pub struct Channel {
     unacked: Unacked,
     /// See [`Subscription::loss`].
     losses: FuturesUnordered<oneshot::Receiver<String>>,
-    /// One for each subscription, cancelled ones too: resolves once it has ended and its messages are requeued or settled.
+    /// One for each subscription, cancelled ones too: resolves once it has ended and its messages are requeued or
+    /// settled.
     departures: FuturesUnordered<oneshot::Receiver<()>>,
     replies: Option<Replies>,
     listed: ListedChannel,

@@ -1,6 +1,7 @@
 //! One client connection: its frames go to its channels, what they put into the outbox goes to the client.
-//! Owns the channels: a task each, ended with the connection. Invariant: exclusive queues are gone before the client hears that the connection
-//! is; what a client sent before it closed is carried out; a connection that fails says why with connection.close, and waits a moment for the answer.
+//! Owns the channels: a task each, ended with the connection. Invariant: exclusive queues are gone before the client
+//! hears that the connection is; what a client sent before it closed is carried out; a connection that fails says why
+//! with connection.close, and waits a moment for the answer.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -279,8 +280,8 @@ impl Connection<'_> {
     }
 }
 
-/// Reads the next frame once the outbox has room. Until then any bytes that the client sends or reads prove it alive. Cancel
-/// safe.
+/// Reads the next frame once the outbox has room. Until then any bytes that the client sends or reads prove it alive.
+/// Cancel safe.
 async fn next_frame<R: AsyncRead + Unpin>(input: &mut Input<R>, outbox: &Outbox) -> Result<Frame, input::Error> {
     loop {
         tokio::select! {

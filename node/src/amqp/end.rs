@@ -1,5 +1,5 @@
-//! Closes a connection. Invariant: the last frames arrive even if the client is still sending. Closing a socket with unread
-//! bytes resets the connection, which discards what the client has not read.
+//! Closes a connection. Invariant: the last frames arrive even if the client is still sending. Closing a socket with
+//! unread bytes resets the connection, which discards what the client has not read.
 
 use std::time::Duration;
 
@@ -13,7 +13,8 @@ use super::input::{self, Input};
 use super::outbox::Outbox;
 use crate::seams::Stop;
 
-/// The limit for each step of closing: finishing commands, waiting for close-ok, flushing, and waiting for the socket to close.
+/// The limit for each step of closing: finishing commands, waiting for close-ok, flushing, and waiting for the socket
+/// to close.
 pub const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a client may keep its socket open after an orderly close.
 const FORGET_MAX: Duration = Duration::from_secs(30);

@@ -1,5 +1,5 @@
-//! Reads a client's frames. Bound: one frame and one read ahead; a frame's size is checked at its header. Invariant: `frame` is
-//! cancel safe, and keeps both the buffered bytes and the heartbeat deadline.
+//! Reads a client's frames. Bound: one frame and one read ahead; a frame's size is checked at its header. Invariant:
+//! `frame` is cancel safe, and keeps both the buffered bytes and the heartbeat deadline.
 
 use std::time::Duration;
 

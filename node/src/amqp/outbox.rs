@@ -1,6 +1,6 @@
 //! What a connection has to write: channels encode straight into one buffer, the connection's writer empties it.
-//! Bound: deliveries wait while it holds `DELIVERIES_BYTES_MAX`, and nothing more is read from a client that lets it grow to
-//! `ANSWERS_BYTES_MAX`. Invariant: a method, its header and its body lie together.
+//! Bound: deliveries wait while it holds `DELIVERIES_BYTES_MAX`, and nothing more is read from a client that lets it
+//! grow to `ANSWERS_BYTES_MAX`. Invariant: a method, its header and its body lie together.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -132,8 +132,8 @@ impl Outbox {
         }
     }
 
-    /// Writes the buffer until it is closed, and a heartbeat after each idle `beat`. Writes have no timeout: `input` and the
-    /// socket detect a dead client.
+    /// Writes the buffer until it is closed, and a heartbeat after each idle `beat`. Writes have no timeout: `input`
+    /// and the socket detect a dead client.
     pub async fn write_all(&self, mut writer: impl AsyncWriteExt + Unpin) -> std::io::Result<()> {
         loop {
             let filled = self.filled.notified();

@@ -42,7 +42,8 @@ impl Session {
         self.exclusive.lock().insert(queue.topic, queue.clone());
     }
 
-    /// Waits during a disk alarm. A publisher without confirms would not notice refusals, so it is blocked, as in RabbitMQ.
+    /// Waits during a disk alarm. A publisher without confirms would not notice refusals, so it is blocked, as in
+    /// RabbitMQ.
     pub async fn disks_have_room(&self) {
         let mut low = self.shared.disks_low.clone();
         let _stopping = low.wait_for(|low| !low).await;

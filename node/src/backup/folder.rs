@@ -1,5 +1,6 @@
-//! The folder of a backup: a file of frames for each Raft group, a manifest with their checksums, and the manifest's checksum.
-//! Invariant: that last checksum is written after all else is durable, so a folder without it is an interrupted backup.
+//! The folder of a backup: a file of frames for each Raft group, a manifest with their checksums, and the manifest's
+//! checksum. Invariant: that last checksum is written after all else is durable, so a folder without it is an
+//! interrupted backup.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, File};

@@ -1,6 +1,6 @@
 //! Fills the stores of a new cluster from a verified backup. The nodes later find each other through their seeds.
-//! Invariant: store ids follow from the backup, the cluster id and the number of nodes, so folders of different restores
-//! refuse each other.
+//! Invariant: store ids follow from the backup, the cluster id and the number of nodes, so folders of different
+//! restores refuse each other.
 
 use std::collections::BTreeMap;
 use std::io;

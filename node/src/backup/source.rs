@@ -1,5 +1,6 @@
 //! A node's part in a backup: it pauses and cuts all its replicas, resumes them, and serves the cuts.
-//! Invariant: whatever becomes of the caller, a pause ends within `PAUSE_MAX`, and the cuts are dropped after `IDLE_MAX`.
+//! Invariant: whatever becomes of the caller, a pause ends within `PAUSE_MAX`, and the cuts are dropped after
+//! `IDLE_MAX`.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

@@ -1,5 +1,5 @@
-//! Converts between AMQP messages and Kafka records, for publishing, delivery and dead-lettering. Invariant: properties keep
-//! their exact bytes unless a rule of the queue changes them; a Kafka client's record is a message like any other.
+//! Converts between AMQP messages and Kafka records, for publishing, delivery and dead-lettering. Invariant: properties
+//! keep their exact bytes unless a rule of the queue changes them; a Kafka client's record is a message like any other.
 
 mod deaths;
 
@@ -58,7 +58,8 @@ impl Content {
         let new_deaths = self.new_deaths.map(|new| new.to_string());
         headers.extend(new_deaths.as_ref().map(|new| (NEW_DEATHS, Some(new.as_bytes()))));
         headers.extend(application.iter().map(|(name, text)| (&**name, text.as_deref())));
-        // Kafka clients ignore epoch and sequence without a producer id. Queue leaders use them to recognise a resent message.
+        // Kafka clients ignore epoch and sequence without a producer id.
+        // Queue leaders use them to recognise a resent message.
         let high = rand::random::<u16>() >> 1;
         let low = rand::random::<u32>() >> 1;
         let mut batch = BatchBuilder::new(Compression::None).producer(-1, high.cast_signed(), low.cast_signed());
@@ -66,8 +67,8 @@ impl Content {
         batch.build()
     }
 
-    /// The message at `offset`; `None` if it is compacted away or unreadable. A Kafka client's record gets `queue` as its
-    /// routing key.
+    /// The message at `offset`; `None` if it is compacted away or unreadable. A Kafka client's record gets `queue` as
+    /// its routing key.
     pub fn from_batch(batch: &Bytes, offset: i64, queue: &str) -> Option<Self> {
         Some(Self::from_record(record(batch, offset)?, queue))
     }

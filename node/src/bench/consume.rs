@@ -1,5 +1,5 @@
-//! `bench consume`: fills the topics for some seconds, then drains them: every consumer reads everything from the start.
-//! Invariant: only whole record batches that came with a good CRC count.
+//! `bench consume`: fills the topics for some seconds, then drains them: every consumer reads everything from the
+//! start. Invariant: only whole record batches that came with a good CRC count.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! One connection of the load: ready-made Produce requests, pipelined, written together and answered in order.
-//! Owns the socket and the pipeline of answers awaited. Invariant: a job that enters leaves exactly once, by its `Sink`.
-//! Its queue is bounded by the slots of its client.
+//! Owns the socket and the pipeline of answers awaited. Invariant: a job that enters leaves exactly once, by its
+//! `Sink`. Its queue is bounded by the slots of its client.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

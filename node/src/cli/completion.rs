@@ -1,5 +1,6 @@
-//! `flotilla completion`: clap's script for a shell, and a hook by which bash, zsh and fish complete the names in a cluster.
-//! Names come from `flotilla NOUN ls`, with the addresses on the line. A cluster that does not answer gives none, silently.
+//! `flotilla completion`: clap's script for a shell, and a hook by which bash, zsh and fish complete the names in a
+//! cluster. Names come from `flotilla NOUN ls`, with the addresses on the line. A cluster that does not answer gives
+//! none, silently.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -16,7 +17,8 @@ pub const HOOK: &str = "--complete";
 /// The user waits at the prompt meanwhile.
 const DEADLINE: Duration = Duration::from_secs(3);
 
-// Names come from clients, so no hook lets the shell expand them. Bash's own words are split at the colon of `host:port`.
+// Names come from clients, so no hook lets the shell expand them.
+// Bash's own words are split at the colon of `host:port`.
 const BASH: &str = r#"
 _flotilla_names() {
     local line=${COMP_LINE:0:COMP_POINT} words name

@@ -1,6 +1,7 @@
 //! `flotilla context`: named clusters, kept in a file of the user. The current context supplies the defaults of
 //! `--bootstrap` and `--admin`; the command line, FLOTILLA_BOOTSTRAP and FLOTILLA_ADMIN take precedence.
-//! A second file remembers the other nodes of each cluster, so that a context works while the node that it names is down.
+//! A second file remembers the other nodes of each cluster, so that a context works while the node that it names is
+//! down.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

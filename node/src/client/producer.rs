@@ -35,7 +35,8 @@ impl Producer {
         Ok(Self { client, id, epoch, sequences: BTreeMap::new(), patience })
     }
 
-    /// Writes the records of `batch` to a partition and gives the offset of the first, once a majority has them on disk.
+    /// Writes the records of `batch` to a partition and gives the offset of the first, once a majority has them on
+    /// disk.
     pub async fn send(&mut self, topic: &str, partition: i32, batch: BatchBuilder) -> Result<i64, Error> {
         let records = batch.len();
         let offset = self.deliver(topic, partition, batch).await?;

@@ -1,5 +1,5 @@
-//! Creates topics on their first use. Duplicate names are merged, at most 64 go into one controller entry, and token buckets
-//! per connection and per node limit the rate. The caller never waits: the client retries.
+//! Creates topics on their first use. Duplicate names are merged, at most 64 go into one controller entry, and token
+//! buckets per connection and per node limit the rate. The caller never waits: the client retries.
 //! Bounded by `WAITING_MAX` names of at most 249 bytes.
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! The AMQP channels of a connection as operators see them. Each channel keeps its own entry up to date, so a look never waits for a
-//! channel that is blocked. Invariant: a channel is listed as long as its [`ListedChannel`] lives.
+//! The AMQP channels of a connection as operators see them. Each channel keeps its own entry up to date, so a look
+//! never waits for a channel that is blocked. Invariant: a channel is listed as long as its [`ListedChannel`] lives.
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 

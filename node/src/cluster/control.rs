@@ -64,7 +64,8 @@ impl Cluster {
     pub async fn control(&self, command: Command) -> Result<controller::Reply, Error> {
         let deadline = Instant::now() + DEADLINE;
         let command = command.in_its_form();
-        // Checked before the command is sent, since a leader of an older build could not decode it. The level never falls.
+        // Checked before the command is sent, since a leader of an older build could not decode it.
+        // The level never falls.
         if command.needs_level3() && !self.has_level3().await {
             return Ok(controller::Reply { version: self.image().version, outcome: command.refused_below_level3() });
         }

@@ -1,5 +1,6 @@
 //! The features of the cluster and their levels, for operators. Kafka's UpdateFeatures changes the same.
-//! Invariant: `storage.version` rises only to a level that every registered node has shown the controller's leader to know.
+//! Invariant: `storage.version` rises only to a level that every registered node has shown the controller's leader to
+//! know.
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -86,8 +87,8 @@ impl Cluster {
         }
     }
 
-    /// Whether the cluster stores at level 3. The image of a new cluster, or of a node that starts, reaches the level of the data folder
-    /// a moment late: the answer waits for that.
+    /// Whether the cluster stores at level 3. The image of a new cluster, or of a node that starts, reaches the level
+    /// of the data folder a moment late: the answer waits for that.
     pub async fn has_level3(&self) -> bool {
         let folder = self.peers.directory().storage();
         let mut images = self.image_watch();

@@ -77,8 +77,8 @@ impl Cluster {
         plan
     }
 
-    /// A move for each partition outside of `planned` that its preferred leader could lead and does not. The replicas are in place
-    /// already, so an operation only hands the leadership over.
+    /// A move for each partition outside of `planned` that its preferred leader could lead and does not. The replicas
+    /// are in place already, so an operation only hands the leadership over.
     fn handovers(&self, planned: &[Move]) -> Vec<Move> {
         let image = self.image();
         let planned: BTreeSet<_> = planned.iter().map(|one| (&one.topic, one.index)).collect();

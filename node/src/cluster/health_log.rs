@@ -1,5 +1,5 @@
-//! The lines of the log that tell an operator how the node is: what it waits for, which nodes are down, why it takes no writes.
-//! A condition that lasts is repeated once a minute. Only reads.
+//! The lines of the log that tell an operator how the node is: what it waits for, which nodes are down, why it takes no
+//! writes. A condition that lasts is repeated once a minute. Only reads.
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::time::Duration;

@@ -1,6 +1,6 @@
-//! Moves leaderships automatically: a drained node transfers all that it gets, and a preferred leader gets its partitions
-//! back (Kafka's `auto.leader.rebalance.enable`).
-//! Bounded: `AT_ONCE` transfers at a time, each of which pauses its partition for some milliseconds.
+//! Moves leaderships automatically: a drained node transfers all that it gets, and a preferred leader gets its
+//! partitions back (Kafka's `auto.leader.rebalance.enable`). Bounded: `AT_ONCE` transfers at a time, each of which
+//! pauses its partition for some milliseconds.
 use std::time::Duration;
 
 use futures::StreamExt;

@@ -1,5 +1,5 @@
-//! Operations: long work that the controller's leader carries out step by step. Progress is in the image, so a new leader
-//! resumes it. Also the methods that plan, start, pause and cancel operations.
+//! Operations: long work that the controller's leader carries out step by step. Progress is in the image, so a new
+//! leader resumes it. Also the methods that plan, start, pause and cancel operations.
 //! Bounded: `MOVES_AT_ONCE` partitions change at a time. Never decides where replicas may be: `model` does.
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! Layers: default, file, environment, flag; the later wins. Owns the record of where each value came from.
-//! Invariant: every problem of every source is reported in one go, each with its source. Never touches the process environment itself:
-//! the caller hands it in.
+//! Invariant: every problem of every source is reported in one go, each with its source. Never touches the process
+//! environment itself: the caller hands it in.
 
 mod check;
 

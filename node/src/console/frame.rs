@@ -105,7 +105,8 @@ impl Page {
     }
 }
 
-/// Names the nodes that are missing. The notice about this node is sent ahead, and the browser shows it when requests fail.
+/// Names the nodes that are missing. The notice about this node is sent ahead, and the browser shows it when requests
+/// fail.
 pub fn status(request: &Request) -> Markup {
     let image = request.image();
     let me = request.node_id();

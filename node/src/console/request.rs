@@ -68,7 +68,8 @@ impl Deref for Request {
 }
 
 impl Request {
-    /// Every request passes here, so this is where a user's role decides. Without users, every client may do everything.
+    /// Every request passes here, so this is where a user's role decides.
+    /// Without users, every client may do everything.
     pub async fn read(rooms: Rooms, http: extract::Request) -> Result<Self> {
         let page = http.uri().path().rsplit('/').next().unwrap_or_default().to_owned();
         let Query(query) = Query::try_from_uri(http.uri())?;

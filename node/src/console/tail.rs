@@ -1,5 +1,5 @@
-//! The live tail of a topic, as server-sent events. An event's id holds the offsets reached, so a browser that reconnects goes on
-//! from there.
+//! The live tail of a topic, as server-sent events. An event's id holds the offsets reached, so a browser that
+//! reconnects goes on from there.
 
 use std::convert::Infallible;
 use std::time::Duration;

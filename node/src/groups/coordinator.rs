@@ -1,5 +1,5 @@
-//! The actor of a coordinator shard: proposes members' requests in batches and replies after the commit, holds joins and
-//! syncs until their generation is ready, and expires silent members.
+//! The actor of a coordinator shard: proposes members' requests in batches and replies after the commit, holds joins
+//! and syncs until their generation is ready, and expires silent members.
 //! Bounded: queued requests by the shard's handle, held requests by the connections, sessions by `MEMBERS_MAX`.
 //! Never decides for a group: the replicated machine admits members, picks leaders and fences.
 mod answers;
@@ -70,7 +70,8 @@ pub struct Coordinator {
     tally: Tally,
     /// The last deleted topic that this actor has handled.
     deletion: Option<model::TopicId>,
-    /// The version of the image that subscriptions were last compared with. Without one, the next image is compared with all groups.
+    /// The version of the image that subscriptions were last compared with.
+    /// Without one, the next image is compared with all groups.
     refreshed: Option<u64>,
 }
 

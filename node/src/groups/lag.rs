@@ -194,7 +194,8 @@ impl Groups {
         Report { group, rows }
     }
 
-    /// Queries the partitions' leaders and fills in the ends and lags. The lag in seconds is the age of the record at `aged`.
+    /// Queries the partitions' leaders and fills in the ends and lags.
+    /// The lag in seconds is the age of the record at `aged`.
     async fn look_up(&self, groups: &mut [Report], aged: fn(&PartitionLag) -> Option<i64>) {
         let mut by_leader = BTreeMap::<NodeId, Vec<Wanted>>::new();
         for (index, Report { group, rows }) in groups.iter().enumerate() {
@@ -218,7 +219,8 @@ impl Groups {
             let group = &mut groups[*group].group;
             let row = &mut group.partitions[*row];
             row.end = Some(place.end);
-            // Without a commit the whole log is unread: a consumer that fails on its first record must not look healthy.
+            // Without a commit the whole log is unread: a consumer that fails on its first record must not look
+            // healthy.
             let committed = row.committed.unwrap_or(0);
             let lag = (place.end - committed.max(place.log_start)).max(0);
             let waits_ms = place.timestamp_ms.map_or(0, |timestamp| (now_ms - timestamp).max(0));

@@ -1,5 +1,5 @@
-//! Compaction of the logs led here. In compacted topics it drops superseded records; in other topics it drops the expired
-//! records around those that a cursor still needs. One pass at a time, dirtiest log first, at a bounded rate.
+//! Compaction of the logs led here. In compacted topics it drops superseded records; in other topics it drops the
+//! expired records around those that a cursor still needs. One pass at a time, dirtiest log first, at a bounded rate.
 //! A pass may stop anywhere. It moves more bytes than it frees only if `min.cleanable.dirty.ratio` or
 //! `max.compaction.lag.ms` demands it, or the new keys do not fit into memory.
 mod keys;

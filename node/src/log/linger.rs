@@ -1,6 +1,6 @@
 //! Decides when queued appends are proposed. Pure. Every entry has a fixed cost, so fewer and fuller ones are faster.
-//! While a proposal is in flight, small appends wait. After the commit, pipelining clients send their next requests at once,
-//! so the bytes that were in flight or queued (the burst) soon queue up again and can share one entry.
+//! While a proposal is in flight, small appends wait. After the commit, pipelining clients send their next requests at
+//! once, so the bytes that were in flight or queued (the burst) soon queue up again and can share one entry.
 //! If the burst does not arrive, waiting backs off exponentially.
 use std::ops::RangeInclusive;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Retention: advances the log starts of the partitions led here, and lets every local replica purge up to its log start.
-//! Bounded: one check every `storage.retention_check`, `MOVES_AT_ONCE` proposals at a time.
+//! Retention: advances the log starts of the partitions led here, and lets every local replica purge up to its log
+//! start. Bounded: one check every `storage.retention_check`, `MOVES_AT_ONCE` proposals at a time.
 //! Never deletes directly: the log start is replicated, and each replica purges up to its own checkpoint below it.
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! Scans the live batches of a log in offset order, whether they are in their original entry or compaction moved them.
-//! Invariants: if the log changes during a scan, the position is looked up again; no batch is visited twice; a successful
-//! scan has reached its end, however much was deleted meanwhile.
+//! Invariants: if the log changes during a scan, the position is looked up again; no batch is visited twice; a
+//! successful scan has reached its end, however much was deleted meanwhile.
 use model::command::Payload;
 use model::partition::{PartitionMachine, Place, moved_batches};
 use model::record::LiveBatch;

@@ -1,5 +1,5 @@
-//! Metrics of the queues that this node leads, collected at each scrape. Each queue appears on one node only, and a deleted
-//! queue disappears. Bounded: `QUEUES_LABELLED_MAX` queues get their own label, the rest share one.
+//! Metrics of the queues that this node leads, collected at each scrape. Each queue appears on one node only, and a
+//! deleted queue disappears. Bounded: `QUEUES_LABELLED_MAX` queues get their own label, the rest share one.
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Error;
 use std::sync::Arc;

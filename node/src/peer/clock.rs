@@ -1,6 +1,6 @@
-//! The node's time of day: its wall clock with jumps smoothed out, or the median of the live nodes if its own is far off.
-//! Retention, expiry and delays follow the leader's clock. A clock that is days ahead would delete fresh records on all
-//! replicas, and a clock that is set back would hold delayed messages too long.
+//! The node's time of day: its wall clock with jumps smoothed out, or the median of the live nodes if its own is far
+//! off. Retention, expiry and delays follow the leader's clock. A clock that is days ahead would delete fresh records
+//! on all replicas, and a clock that is set back would hold delayed messages too long.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

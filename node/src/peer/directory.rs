@@ -1,6 +1,6 @@
 //! The members that may connect and their addresses, learned from registrations, hellos and heartbeats. Never connects.
-//! Invariants: Raft traffic passes only from a registered (node id, store id). A node that returns with less synced data
-//! than it reported is refused, since it could vote twice and lacks acknowledged writes.
+//! Invariants: Raft traffic passes only from a registered (node id, store id). A node that returns with less synced
+//! data than it reported is refused, since it could vote twice and lacks acknowledged writes.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -133,7 +133,8 @@ impl Directory {
         self.formats.common(hello.formats).unwrap_or(BASELINE)
     }
 
-    /// The highest level of `storage.version` that a member knows; `None` while it has not said hello since this node started.
+    /// The highest level of `storage.version` that a member knows; `None` while it has not said hello since this node
+    /// started.
     pub fn storage_known_by(&self, node: NodeId, store: StoreId) -> Option<i16> {
         self.formats_of(node, store).map(|formats| formats.storage)
     }

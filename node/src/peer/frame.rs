@@ -1,6 +1,7 @@
-//! Frames between nodes: `length u32 | kind u8 | service u8 | id u64 | group u32 | head u32 | parts u32 | part lengths | head | parts`,
-//! little-endian. Payload parts are slices on both sides: never copied for the frame, never decoded here.
-//! Invariant: every length is checked against the frame's length, and that against a limit, before anything is allocated.
+//! Frames between nodes:
+//! `length u32 | kind u8 | service u8 | id u64 | group u32 | head u32 | parts u32 | part lengths | head | parts`,
+//! little-endian. Payload parts are slices on both sides: never copied for the frame, never decoded here. Invariant:
+//! every length is checked against the frame's length, and that against a limit, before anything is allocated.
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! The handshake between nodes: the caller's opening, the called node's opening and proof, the caller's proof, the verdict.
-//! A refusal carries its reason. Invariant: a node without the cluster's secret learns nothing but a hello.
+//! The handshake between nodes: the caller's opening, the called node's opening and proof, the caller's proof, the
+//! verdict. A refusal carries its reason. Invariant: a node without the cluster's secret learns nothing but a hello.
 use std::io;
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! The listener for other nodes: hello first, then frames; requests are started in arrival order and answered as they end.
-//! Owns the byte budget of append frames: it is taken before a frame is read and given back when it is answered.
+//! The listener for other nodes: hello first, then frames; requests are started in arrival order and answered as they
+//! end. Owns the byte budget of append frames: it is taken before a frame is read and given back when it is answered.
 //! Invariant: without an accepted hello nothing but a short hello is read.
 use std::collections::BTreeMap;
 use std::convert::Infallible;

@@ -57,7 +57,8 @@ pub enum Question {
     State,
     /// The AMQP channels of the node: all, or those that consume from the queue of this group.
     Channels(Option<GroupId>),
-    /// The consumer group of this id; answered by `ConsumerGroups` with one group or none. Asked from storage level 3 on.
+    /// The consumer group of this id; answered by `ConsumerGroups` with one group or none.
+    /// Asked from storage level 3 on.
     ConsumerGroup(String),
     Tools(tools::Request),
 }
@@ -229,7 +230,8 @@ pub struct PartitionLag {
     pub committed: Option<i64>,
     /// The offset after the last record. Null if the partition's leader does not answer.
     pub end: Option<i64>,
-    /// Records to read: from the committed offset to the end; from the log start if that is higher, or nothing is committed.
+    /// Records to read: from the committed offset to the end; from the log start if that is higher, or nothing is
+    /// committed.
     pub lag: Option<i64>,
     /// The age of the next record to read, in seconds. It is 0 if the group has read everything.
     pub lag_seconds: Option<f64>,

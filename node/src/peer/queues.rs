@@ -1,5 +1,5 @@
-//! Requests and responses between a queue's leader and its gateways, the nodes that its clients are connected to. Heads are
-//! encoded by `storage::codec`; record batches travel as the parts of the frame and are never decoded here.
+//! Requests and responses between a queue's leader and its gateways, the nodes that its clients are connected to. Heads
+//! are encoded by `storage::codec`; record batches travel as the parts of the frame and are never decoded here.
 use std::io;
 
 use bytes::Bytes;
@@ -108,8 +108,8 @@ pub struct ConsumerState {
     pub holds: Vec<Hold>,
 }
 
-/// A range of messages that one consumer holds. The leader ignores a message whose failure count has changed: that message was
-/// requeued, and the gateway has not heard of the commit yet.
+/// A range of messages that one consumer holds. The leader ignores a message whose failure count has changed: that
+/// message was requeued, and the gateway has not heard of the commit yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hold {
     pub first: i64,
@@ -157,8 +157,8 @@ pub enum Unpublished {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ConsumerRefused {
-    /// The consumer conflicts with an exclusive one. Also sent for a consumer whose messages went to others while its node was
-    /// silent.
+    /// The consumer conflicts with an exclusive one. Also sent for a consumer whose messages went to others while its
+    /// node was silent.
     Exclusive,
 }
 
@@ -290,8 +290,8 @@ pub enum Response {
     Peeked(Vec<Peeked>),
     /// To Seek: how many messages changed state.
     Sought(u64),
-    /// The node cannot serve the request now, for example because it does not lead the queue or does not know the attachment or
-    /// mailbox.
+    /// The node cannot serve the request now, for example because it does not lead the queue or does not know the
+    /// attachment or mailbox.
     NotHere,
     /// To Reply: the mailbox is full.
     Full,

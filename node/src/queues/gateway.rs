@@ -1,5 +1,5 @@
-//! Publishing and consuming for this node's clients, wherever the queue's leader is. Each queue gets one link on first use,
-//! which tracks deliveries until their settlement is committed.
+//! Publishing and consuming for this node's clients, wherever the queue's leader is. Each queue gets one link on first
+//! use, which tracks deliveries until their settlement is committed.
 mod holder;
 mod link;
 mod state;
@@ -38,7 +38,8 @@ pub struct Got {
 }
 
 impl Queues {
-    /// Publishes a message: queued in the order of the calls, done when a majority has it. Dropping the future takes nothing back.
+    /// Publishes a message: queued in the order of the calls, done when a majority has it.
+    /// Dropping the future takes nothing back.
     pub fn publish(&self, queue: &Arc<Queue>, message: Message) -> BoxFuture<'static, Result<(), PublishError>> {
         let outcome = self.link(queue).publish(message);
         let queues = self.clone();
@@ -127,7 +128,8 @@ impl Queues {
         is_deleted(&self.image.borrow(), queue)
     }
 
-    /// Waits briefly for the image to show the queue as deleted: the leader may learn of a deletion before this node does.
+    /// Waits briefly for the image to show the queue as deleted: the leader may learn of a deletion before this node
+    /// does.
     pub async fn is_deleted_within(&self, queue: &Queue, within: Duration) -> bool {
         let mut image = self.image.clone();
         matches!(timeout(within, image.wait_for(|image| is_deleted(image, queue))).await, Ok(Ok(_)))

@@ -1,5 +1,6 @@
-//! Runs a leader loop for each queue with a replica on this node, and cleans up after deleted queues. Owns all tasks of queues.
-//! A change of one queue or replica is handled at once; a periodic scan measures rates and restarts failed loops.
+//! Runs a leader loop for each queue with a replica on this node, and cleans up after deleted queues. Owns all tasks of
+//! queues. A change of one queue or replica is handled at once; a periodic scan measures rates and restarts failed
+//! loops.
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,8 +18,8 @@ use crate::router::LocalPartition;
 
 /// The shortest interval of the periodic scan.
 const LOOK: Duration = Duration::from_secs(2);
-/// A scan of thousands of queues is slow, so the next one waits `*_REST` times as long as it took, up to `*_MAX`. `GATHER_*`
-/// applies after a change that may concern all queues, `LOOK_*` otherwise.
+/// A scan of thousands of queues is slow, so the next one waits `*_REST` times as long as it took, up to `*_MAX`.
+/// `GATHER_*` applies after a change that may concern all queues, `LOOK_*` otherwise.
 const GATHER_REST: u32 = 20;
 const GATHER_MAX: Duration = Duration::from_millis(500);
 const LOOK_REST: u32 = 500;

@@ -1,6 +1,7 @@
-//! The leader of one queue: opens the cursor, delivers messages, and proposes pending settlements as one entry. Owns the timers
-//! for expiry, delays and consumer timeouts. Lives as long as the replica, and acts while the replica leads. Bounded: commands
-//! by `COMMANDS_MAX`, deliveries by credit. Only the replicated cursor decides the state of a message.
+//! The leader of one queue: opens the cursor, delivers messages, and proposes pending settlements as one entry. Owns
+//! the timers for expiry, delays and consumer timeouts. Lives as long as the replica, and acts while the replica leads.
+//! Bounded: commands by `COMMANDS_MAX`, deliveries by credit. Only the replicated cursor decides the state of a
+//! message.
 pub(super) mod append;
 mod consumed;
 mod deliver;
@@ -57,8 +58,8 @@ const CONSUMER_TIMEOUT_MS: i64 = QUEUE_MS_MAX;
 const AGAIN: Duration = Duration::from_millis(50);
 /// The pause after a full cursor refuses settlements: dead letters have to leave first.
 const FULL_PAUSE: Duration = Duration::from_millis(200);
-/// How often sources of dead letters are checked, and how long a deleted one is remembered, so that its last letters arrive
-/// first.
+/// How often sources of dead letters are checked, and how long a deleted one is remembered, so that its last letters
+/// arrive first.
 const FORGET: Duration = Duration::from_secs(60);
 /// The first and the longest pause after a failed round of dead letters; it doubles each time.
 const LETTERS_PAUSES: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(200));
@@ -202,7 +203,8 @@ impl Leader {
         self.handle.open.load(Ordering::Relaxed)
     }
 
-    /// Takes over once this node leads and knows all committed entries. Deliveries are kept while the term stays the same.
+    /// Takes over once this node leads and knows all committed entries.
+    /// Deliveries are kept while the term stays the same.
     fn follow_role(&mut self) {
         let raft = self.handle.local.raft();
         let leads = raft.knows_end();

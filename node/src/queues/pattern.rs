@@ -40,7 +40,8 @@ impl Pattern {
         Some(Self(vec![(excluded, false)]))
     }
 
-    /// Look-aheads behind `^` and a literal text, and look-behinds before `$`. Both look from a fixed place in the name.
+    /// Look-aheads behind `^` and a literal text, and look-behinds before `$`.
+    /// Both look from a fixed place in the name.
     fn anchored(text: &str) -> Option<Self> {
         let mut conditions = Vec::new();
         let (start, mut rest) = text.split_at(literal_start(text));

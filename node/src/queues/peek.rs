@@ -1,5 +1,5 @@
-//! Shows messages to operators without consuming them: properties and headers as JSON, the body on request. Bounded: `PEEK_MAX`
-//! messages and about `PEEK_BYTES` per request.
+//! Shows messages to operators without consuming them: properties and headers as JSON, the body on request. Bounded:
+//! `PEEK_MAX` messages and about `PEEK_BYTES` per request.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

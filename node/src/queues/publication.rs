@@ -1,5 +1,5 @@
-//! Validates a published message once, and makes a copy for each queue that it is routed to. Every listener that publishes uses
-//! it. Must never name a connection or a page.
+//! Validates a published message once, and makes a copy for each queue that it is routed to. Every listener that
+//! publishes uses it. Must never name a connection or a page.
 mod delay;
 
 use std::sync::Arc;
@@ -75,8 +75,8 @@ impl Publication {
         self.content.body.len() + self.content.properties.as_bytes().len()
     }
 
-    /// The deduplication key: half a SHA-256 of the header `x-dedup-key`, or else of the message id. Void and empty values count
-    /// as absent.
+    /// The deduplication key: half a SHA-256 of the header `x-dedup-key`, or else of the message id. Void and empty
+    /// values count as absent.
     fn key(&self) -> Option<u128> {
         let is_some = |key: &ArgValue| *key != ArgValue::Void && *key != ArgValue::Bytes(Vec::new());
         let id = || Some(ArgValue::Bytes(self.headers.0.message_id.as_ref()?.to_vec()));
@@ -87,7 +87,8 @@ impl Publication {
 }
 
 impl Queues {
-    /// Routes the message and returns a copy for each queue, delayed behind a delayed exchange. See [`Message::insists`].
+    /// Routes the message and returns a copy for each queue, delayed behind a delayed exchange.
+    /// See [`Message::insists`].
     pub fn copies(
         &self,
         vhost: &str,

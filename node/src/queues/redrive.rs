@@ -1,5 +1,6 @@
-//! Moves dead letters back to the queues that they died in, or to another queue. A message is acknowledged only after its target
-//! has committed it, so a failure may duplicate it but never loses it. Bounded by `HELD_MAX` and `REDRIVE_TIME`.
+//! Moves dead letters back to the queues that they died in, or to another queue. A message is acknowledged only after
+//! its target has committed it, so a failure may duplicate it but never loses it. Bounded by `HELD_MAX` and
+//! `REDRIVE_TIME`.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,7 +50,8 @@ struct Redrive<'a> {
 }
 
 impl Queues {
-    /// Moves up to `limit` of the messages that are ready in `from`: to the queue `to`, or each to the queue that it died in.
+    /// Moves up to `limit` of the messages that are ready in `from`: to the queue `to`, or each to the queue that it
+    /// died in.
     pub async fn redrive(
         &self,
         from: &Arc<Queue>,

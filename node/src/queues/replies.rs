@@ -1,5 +1,6 @@
-//! Direct replies, which bypass queues. A mailbox lives in the memory of the requester's node and ends with the requester. Its
-//! unguessable address is the permission to write. Bound: `MAILBOX_BYTES_MAX`. Invariant: a reply is delivered at most once.
+//! Direct replies, which bypass queues. A mailbox lives in the memory of the requester's node and ends with the
+//! requester. Its unguessable address is the permission to write. Bound: `MAILBOX_BYTES_MAX`. Invariant: a reply is
+//! delivered at most once.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -120,8 +121,8 @@ impl Queues {
         Mailbox { queues: self.clone(), address, inbox }
     }
 
-    /// Sends a reply; without a batch it only checks that the mailbox exists. Replies keep the order of the calls, except while
-    /// the connection to the other node is being made.
+    /// Sends a reply; without a batch it only checks that the mailbox exists. Replies keep the order of the calls,
+    /// except while the connection to the other node is being made.
     pub fn reply(&self, to: Address, batch: Option<Bytes>) -> BoxFuture<'static, Replied> {
         if !self.is_alive(to.node) {
             return ready(Replied::Gone).boxed();

@@ -1,5 +1,5 @@
-//! Finds the policy of a queue or exchange, and merges it with a queue's arguments. Owns this node's compiled patterns, and
-//! refreshes them when the image has other policies.
+//! Finds the policy of a queue or exchange, and merges it with a queue's arguments. Owns this node's compiled patterns,
+//! and refreshes them when the image has other policies.
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;

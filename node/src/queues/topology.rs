@@ -1,6 +1,6 @@
-//! Exchanges, queues and bindings: declared and deleted by commands of the controller, looked up and routed on this node's image.
-//! Invariant: what a caller declared is in this node's image when the answer comes, and in that of every other node that lives and
-//! answers in time. Owns the names of queues that clients left nameless.
+//! Exchanges, queues and bindings: declared and deleted by commands of the controller, looked up and routed on this
+//! node's image. Invariant: what a caller declared is in this node's image when the answer comes, and in that of every
+//! other node that lives and answers in time. Owns the names of queues that clients left nameless.
 mod draft;
 mod owners;
 mod policies;
@@ -165,8 +165,8 @@ impl Queues {
         self.change_topology(name, TopologyChange::AddVhostAs(metadata)).await
     }
 
-    /// Deletes a virtual host; its connections end soon after. Its queues are deleted first, each by its own command, to keep
-    /// the controller's applies short. After a failure some of them may be gone.
+    /// Deletes a virtual host; its connections end soon after. Its queues are deleted first, each by its own command,
+    /// to keep the controller's applies short. After a failure some of them may be gone.
     pub async fn drop_vhost(&self, name: &str) -> Result<(), TopologyFailure> {
         let vhost = self.image().topology.vhost(name).filter(|_| name != DEFAULT_VHOST).cloned();
         let queues: Vec<_> = vhost.map(|vhost| vhost.queues.values().cloned().collect()).unwrap_or_default();

@@ -28,8 +28,8 @@ pub struct Delivered {
     pub failures: u32,
     /// Whether it may have been delivered before.
     pub redelivered: bool,
-    /// The batch that holds the record of this offset: one that a Kafka client made may hold others. Base offset and leader epoch
-    /// are in its header.
+    /// The batch that holds the record of this offset: one that a Kafka client made may hold others. Base offset and
+    /// leader epoch are in its header.
     pub record: Bytes,
 }
 

@@ -1,6 +1,6 @@
 //! The queue of appends in front of a partition actor. Bounded in bytes by the admission that every job carries.
-//! Invariant: jobs leave in arrival order. The actor is woken by the first job, and again when the queued bytes reach the
-//! threshold that it has set.
+//! Invariant: jobs leave in arrival order. The actor is woken by the first job, and again when the queued bytes reach
+//! the threshold that it has set.
 use std::collections::VecDeque;
 
 use bytes::Bytes;

@@ -1,5 +1,5 @@
-//! Which followers are in sync, by Kafka's rule (`replica.lag.time.max.ms`): those that recently held the leader's whole
-//! log. The distance in entries does not count, since under load every follower is a few behind.
+//! Which followers are in sync, by Kafka's rule (`replica.lag.time.max.ms`): those that recently held the leader's
+//! whole log. The distance in entries does not count, since under load every follower is a few behind.
 //! Pure. A new leader starts with all voters in sync. Callers check separately whether a node is alive.
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

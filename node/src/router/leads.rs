@@ -1,5 +1,5 @@
-//! The groups that this node leads, as its heartbeats list them. Only groups whose role may have changed are asked again.
-//! Invariant: the list is ordered by group, and stays the same allocation while nothing in it changes.
+//! The groups that this node leads, as its heartbeats list them. Only groups whose role may have changed are asked
+//! again. Invariant: the list is ordered by group, and stays the same allocation while nothing in it changes.
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

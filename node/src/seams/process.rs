@@ -1,4 +1,5 @@
-//! What Linux says of this process and its machine; `None` where there is no `/proc`. For reports only: no decision depends on it.
+//! What Linux says of this process and its machine; `None` where there is no `/proc`.
+//! For reports only: no decision depends on it.
 use std::fs;
 
 /// Resident memory of this process.

@@ -1,5 +1,6 @@
-//! Log levels that change while the process runs. A logger is a module's path, with dots, and covers the modules below it.
-//! Owns the changes, which are laid over the filter that the process started with. A process that does not log has no loggers.
+//! Log levels that change while the process runs. A logger is a module's path, with dots, and covers the modules below
+//! it. Owns the changes, which are laid over the filter that the process started with. A process that does not log has
+//! no loggers.
 
 use std::collections::BTreeMap;
 

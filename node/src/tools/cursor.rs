@@ -20,7 +20,8 @@ impl Tools {
         }
     }
 
-    /// Counts the first ready messages, at most `count`, by the queue that they died in; `None` counts those that never died.
+    /// Counts the first ready messages, at most `count`, by the queue that they died in; `None` counts those that never
+    /// died.
     pub async fn origins(&self, queue: GroupId, count: usize) -> Result<BTreeMap<Option<String>, u64>, String> {
         let messages = self.cursor(queue, 0, PEEK_MAX).await?.messages.into_iter();
         let ready = messages.filter(|message| message.peeked.state == PeekState::Ready);

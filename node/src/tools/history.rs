@@ -1,5 +1,5 @@
-//! The last day of rates and backlogs, in memory. Each node keeps its share, measured on what it led at the time, and a reader adds
-//! the shares up. Bounded by `BYTES_MAX`; a subject whose figures are all zero takes no memory.
+//! The last day of rates and backlogs, in memory. Each node keeps its share, measured on what it led at the time, and a
+//! reader adds the shares up. Bounded by `BYTES_MAX`; a subject whose figures are all zero takes no memory.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -70,7 +70,8 @@ impl History {
         self.slots.end = self.slots.end.max(slot + 1);
     }
 
-    /// Forgets subjects that have been zero for a day, or for an hour if memory is short, and adds new ones while they fit.
+    /// Forgets subjects that have been zero for a day, or for an hour if memory is short, and adds new ones while they
+    /// fit.
     fn admit(&mut self, slot: i64, sample: &BTreeMap<Subject, Point>) {
         let kept = if std::mem::take(&mut self.is_full) { HOUR_SLOTS } else { DAY_SLOTS };
         self.tracks.retain(|_, track| slot - track.active <= kept);

@@ -1,5 +1,6 @@
-//! Feeds the history with the logs, queues and consumer groups that this node leads. Reads only counters in memory, here and on the
-//! leaders of the groups' partitions: never a disk, and never through Raft, so sleeping partitions stay asleep.
+//! Feeds the history with the logs, queues and consumer groups that this node leads. Reads only counters in memory,
+//! here and on the leaders of the groups' partitions: never a disk, and never through Raft, so sleeping partitions stay
+//! asleep.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -61,7 +62,8 @@ impl Sample {
 }
 
 impl Tools {
-    /// Samples for as long as the node runs. All nodes sample at the same times, so that a moving leader is counted once.
+    /// Samples for as long as the node runs. All nodes sample at the same times, so that a moving leader is counted
+    /// once.
     pub async fn keep_history(self) {
         let _stopping = self.standing().wait_for(|standing| *standing == Standing::Member).await.is_err();
         let mut before = Counters { next_log: Some(self.image().next_group), ..Counters::default() };

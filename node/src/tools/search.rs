@@ -1,5 +1,5 @@
-//! Browses, searches and follows topics. A partition's leader scans in bounded steps and keeps nothing between them, so a search
-//! can stop anywhere and go on through any node.
+//! Browses, searches and follows topics. A partition's leader scans in bounded steps and keeps nothing between them, so
+//! a search can stop anywhere and go on through any node.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -64,8 +64,8 @@ impl Tools {
         Ok(found)
     }
 
-    /// The newest records from the offsets in `seen` on, newest first. Advances `seen`, which has an offset for each log, and
-    /// skips what does not fit one response. A log whose leader does not answer is left for the next call.
+    /// The newest records from the offsets in `seen` on, newest first. Advances `seen`, which has an offset for each
+    /// log, and skips what does not fit one response. A log whose leader does not answer is left for the next call.
     pub async fn newest(&self, logs: &[GroupId], seen: &mut [i64]) -> Vec<RecordView> {
         let states = self.logs(logs.to_vec(), SeekTo::End).await;
         let mut reads = Vec::new();

@@ -1,4 +1,5 @@
-//! Cursors on a partition's log: every replica has them, whatever it began with, and they hold back retention but no purge.
+//! Cursors on a partition's log: every replica has them, whatever it began with, and they hold back retention but no
+//! purge.
 
 use std::time::Duration;
 

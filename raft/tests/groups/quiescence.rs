@@ -1,4 +1,5 @@
-//! Idle partitions sleep and wake (docs/adr/006): the harness's cuts and deaths stand for what heartbeats between nodes say.
+//! Idle partitions sleep and wake (docs/adr/006): the harness's cuts and deaths stand for what heartbeats between nodes
+//! say.
 
 use std::time::Duration;
 

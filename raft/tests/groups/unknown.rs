@@ -1,5 +1,5 @@
-//! Entries that this build does not understand, as a newer one would write them: a replica stops there, and says so. It neither skips
-//! them nor deletes anything.
+//! Entries that this build does not understand, as a newer one would write them: a replica stops there, and says so. It
+//! neither skips them nor deletes anything.
 
 use std::time::Duration;
 

@@ -1,5 +1,6 @@
 //! S3: an entry that any replica takes for committed is durable on a majority of the voters (of both sets while members
-//! change), counting only what the disks have synced: never what a node claims. From the Raft paper, sections 5.3 and 6.
+//! change), counting only what the disks have synced: never what a node claims.
+//! From the Raft paper, sections 5.3 and 6.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,6 @@
-//! S7: zombies cannot commit. A member's commit is refused once any member has learned of a later generation, or a new incarnation of
-//! the same static member has joined. Generations only rise. (KIP-62, KIP-345; ILLEGAL_GENERATION and FENCED_INSTANCE_ID.)
+//! S7: zombies cannot commit. A member's commit is refused once any member has learned of a later generation, or a new
+//! incarnation of the same static member has joined. Generations only rise. (KIP-62, KIP-345; ILLEGAL_GENERATION and
+//! FENCED_INSTANCE_ID.)
 
 use std::collections::BTreeMap;
 

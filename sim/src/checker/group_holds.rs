@@ -1,5 +1,6 @@
-//! S7 for the consumer protocol (KIP-848): one member holds a partition at a time, from its assignment to the start of the member's
-//! last successful heartbeat with it. Once another member holds the partition, commits of the previous one fail.
+//! S7 for the consumer protocol (KIP-848): one member holds a partition at a time, from its assignment to the start of
+//! the member's last successful heartbeat with it. Once another member holds the partition, commits of the previous one
+//! fail.
 
 use std::collections::BTreeMap;
 

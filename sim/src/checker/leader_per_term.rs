@@ -1,5 +1,6 @@
-//! S1: a term has one leader, elected by votes that no crash can take back; and what a replica knows of its term and of the
-//! commit never goes back while it runs. From the Raft paper's Election Safety, and section 5.1 on votes in stable storage.
+//! S1: a term has one leader, elected by votes that no crash can take back; and what a replica knows of its term and of
+//! the commit never goes back while it runs. From the Raft paper's Election Safety, and section 5.1 on votes in stable
+//! storage.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,6 @@
-//! S4, for what is deleted on purpose: retention by bytes leaves at least so many bytes of the newest records (Kafka deletes a segment
-//! only if the limit is met without it), and no disk lacks an entry that the log start has not passed.
-//! The machine that replays the committed entries says where the log start is; no node is asked.
+//! S4, for what is deleted on purpose: retention by bytes leaves at least so many bytes of the newest records (Kafka
+//! deletes a segment only if the limit is met without it), and no disk lacks an entry that the log start has not
+//! passed. The machine that replays the committed entries says where the log start is; no node is asked.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +27,8 @@ pub fn retained<'a>(committed: impl Iterator<Item = (u64, &'a StoredEntry)>, lea
     violations
 }
 
-/// The last entry that a disk may lack once all of `committed` is applied: all records up to it are deleted or relocated.
+/// The last entry that a disk may lack once all of `committed` is applied: all records up to it are deleted or
+/// relocated.
 pub fn passed<'a>(committed: impl Iterator<Item = (u64, &'a StoredEntry)>) -> u64 {
     let mut ends = Vec::new();
     let machine = replay(committed, |index, machine| ends.push((index, machine.next_offset())));

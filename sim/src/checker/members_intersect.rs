@@ -14,8 +14,8 @@ pub struct MembersIntersect {
 }
 
 impl MembersIntersect {
-    /// `leader` leads `group` in `term` with these voters. A leader cannot be seen skipping a configuration: between two lies a
-    /// round of messages.
+    /// `leader` leads `group` in `term` with these voters. A leader cannot be seen skipping a configuration: between
+    /// two lies a round of messages.
     pub fn see(&mut self, group: GroupId, term: u64, leader: ReplicaId, sets: &VoterSets) -> Option<String> {
         let before = self.last.insert(group, (term, sets.clone()));
         let (before, same_leader) = match before {

@@ -1,5 +1,6 @@
-//! S5: from the log start on, a partition's offsets have no gap and no repetition. The log start lies between the last acknowledged
-//! DeleteRecords and the last requested one. `workload::read` checks that the high watermark and the log start never go back.
+//! S5: from the log start on, a partition's offsets have no gap and no repetition. The log start lies between the last
+//! acknowledged DeleteRecords and the last requested one. `workload::read` checks that the high watermark and the log
+//! start never go back.
 
 use crate::history::History;
 use crate::plan::LEDGER;

@@ -16,7 +16,8 @@ pub struct OrphansWake {
 }
 
 impl OrphansWake {
-    /// Checks the replica of `group` on `node`. `gone` is its leader's node if the replica sleeps and that node does not run.
+    /// Checks the replica of `group` on `node`.
+    /// `gone` is its leader's node if the replica sleeps and that node does not run.
     pub fn look(&mut self, at: Duration, node: u32, group: GroupId, gone: Option<u32>) -> Option<String> {
         let Some(leader) = gone else {
             self.since.remove(&(node, group));

@@ -49,7 +49,8 @@ fn came_back_early(queues: &Queues, deliveries: &[&Delivery], delivery: &Deliver
             all_known &= settled.heard.is_some() && !queues.in_trouble(one, settled.sent, delivery.at);
         }
     }
-    // The last failure is known only if these failures explain the whole count: a lost consumer also counts, but adds no delay.
+    // The last failure is known only if these failures explain the whole count: a lost consumer also counts, but adds
+    // no delay.
     let is_last = all_known && failed.len() == delivery.failures as usize;
     let Some(last) = failed.iter().max().filter(|_| is_last) else { return false };
     let wait = first_ms.saturating_mul(1 << (failed.len() - 1).min(32)).min(max_ms);

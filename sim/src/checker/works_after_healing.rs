@@ -1,5 +1,6 @@
-//! L1: five seconds after healing, each group has one leader that all its replicas follow. Every replica in the metadata runs and has
-//! applied what was committed a few seconds earlier, and no deleted replica runs. Nodes with lasting damage are excused.
+//! L1: five seconds after healing, each group has one leader that all its replicas follow. Every replica in the
+//! metadata runs and has applied what was committed a few seconds earlier, and no deleted replica runs. Nodes with
+//! lasting damage are excused.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -38,7 +39,8 @@ impl WorksAfterHealing {
         !self.has_looked
     }
 
-    /// Checks that every group has a leader. The first and the `last` call also check that its replicas run and have caught up.
+    /// Checks that every group has a leader. The first and the `last` call also check that its replicas run and have
+    /// caught up.
     pub fn look(&mut self, at: Duration, groups: &BTreeMap<GroupId, Replicas>, last: bool) -> Vec<String> {
         let of_all = |check: fn(GroupId, &Replicas) -> Vec<String>| -> Vec<String> {
             groups.iter().flat_map(|(group, replicas)| check(*group, replicas)).collect()

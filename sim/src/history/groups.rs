@@ -130,7 +130,8 @@ impl Groups {
         self.produced.get(&partition).and_then(|offsets| offsets.last()).map_or(0, |last| last + 1)
     }
 
-    /// Whether the producers are done and the group has committed all their acknowledged records. Records the first such time.
+    /// Whether the producers are done and the group has committed all their acknowledged records.
+    /// Records the first such time.
     pub fn settle(&mut self, at: Duration, group: &'static str, partitions: i32) -> bool {
         let committed = |partition| {
             let done = self.commits.iter().filter(|commit| commit.who.group == group && commit.is_done());

@@ -117,7 +117,8 @@ pub struct Queues {
     pub kinds: Vec<Kind>,
     /// By number.
     pub publications: Vec<Publication>,
-    /// The number and send time of each unconfirmed attempt. A deduplicated message may be confirmed by a later attempt.
+    /// The number and send time of each unconfirmed attempt.
+    /// A deduplicated message may be confirmed by a later attempt.
     pub unconfirmed: Vec<(usize, Duration)>,
     /// By number.
     pub consumers: Vec<Consumer>,
@@ -164,8 +165,9 @@ impl Queues {
         found
     }
 
-    /// The most failures that lost consumers may have added to a message by `at`. With a delivery limit, a consumer that ends fails
-    /// every message sent to it, even one that it never received. `but` is a consumer known to be alive.
+    /// The most failures that lost consumers may have added to a message by `at`. With a delivery limit, a consumer
+    /// that ends fails every message sent to it, even one that it never received. `but` is a consumer known to be
+    /// alive.
     pub fn losses_max(&self, queue: &str, at: Duration, but: Option<usize>) -> usize {
         let is_limited = self.kind(queue).is_some_and(|kind| kind.failures_max.is_some());
         let others = self.consumers.iter().enumerate().filter(|(number, _)| is_limited && Some(*number) != but);

@@ -1,8 +1,8 @@
 //! The rules for schedules. Beyond them a cluster of three could lose acknowledged records without a bug.
 //! 1. At most one node per run suffers lasting damage (a flipped bit, a truncated log, a lost disk, an old copy).
-//! 2. That node has been down for [`UNDISTURBED_MS`] without any other fault. By then both other nodes have synced every
-//!    acknowledged record, and know every term in which it may have voted. No replicas move in such a run, because a record
-//!    might then be on the damaged node and only one more.
+//! 2. That node has been down for [`UNDISTURBED_MS`] without any other fault. By then both other nodes have synced
+//!    every acknowledged record, and know every term in which it may have voted. No replicas move in such a run,
+//!    because a record might then be on the damaged node and only one more.
 //! 3. After a node gets an old copy of its disk, no other node restarts: it could forget how far that disk had come.
 //! 4. A volume is rolled back only after all nodes shut down cleanly, in a run without other faults. Every acknowledged
 //!    record is then on at least one of the other two nodes, and they elect a leader that has it.

@@ -8,7 +8,8 @@ use super::{MOVED, Scenario, Stage, operating, upgrading};
 use crate::fault::Fault;
 use crate::plan::{BEGIN_MS, JOINER};
 
-/// Partitions that a fault may name, counted from 1 in the order in which they were made: the coordinator shards, and those of the ledger.
+/// Partitions that a fault may name, counted from 1 in the order in which they were made: the coordinator shards, and
+/// those of the ledger.
 const PARTITIONS: u32 = 6;
 /// The partitions created after the movable ones, which include all queues.
 const QUEUES_AMONG: std::ops::RangeInclusive<u32> = 9..=16;

@@ -1,5 +1,6 @@
-//! Clients that concurrently create, grow, configure and delete topics, and record the responses for the linearizability checker. They
-//! abandon a topic after two unknown outcomes, because each one makes more orders valid and weakens the check.
+//! Clients that concurrently create, grow, configure and delete topics, and record the responses for the
+//! linearizability checker. They abandon a topic after two unknown outcomes, because each one makes more orders valid
+//! and weakens the check.
 
 use std::cell::Cell;
 use std::rc::Rc;

@@ -73,7 +73,8 @@ impl Monitor {
             history.count("ends told to monitors");
             let words = known.end(history, &format!("node {}", self.node), found.offset);
             violate(history, words);
-            // Only this answer is recorded, because a quorum confirmed it. A deposed leader may not know where its epoch ended.
+            // Only this answer is recorded, because a quorum confirmed it.
+            // A deposed leader may not know where its epoch ended.
             history.record_epoch_end(partition, found.leader_epoch, found.offset, self.node, now());
         }
         Ok(())

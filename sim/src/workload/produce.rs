@@ -146,7 +146,8 @@ impl Producer {
         self.processes[batch.slot].ok(sending(partition, &batch.serials, Some(base)));
     }
 
-    /// All batches before the first one of a round are acknowledged: a sequence error can only mean that the cluster forgot one.
+    /// All batches before the first one of a round are acknowledged: a sequence error can only mean that the cluster
+    /// forgot one.
     fn refused(&self, partition: Partition, code: i16, first: bool, waited: Duration) {
         let mut history = self.history.borrow_mut();
         history.count("produces refused");

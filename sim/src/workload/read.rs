@@ -1,6 +1,6 @@
-//! Three readers: one follows the topics during the faults, one replays them repeatedly, and one reads everything at the end.
-//! They check what a client may rely on: the high watermark and the log start never go back, a record once read never
-//! changes, and the end offset covers everything acknowledged before the request.
+//! Three readers: one follows the topics during the faults, one replays them repeatedly, and one reads everything at
+//! the end. They check what a client may rely on: the high watermark and the log start never go back, a record once
+//! read never changes, and the end offset covers everything acknowledged before the request.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Deletes records from the beginning of a topic, so that readers and compactions meet a log start that moves while faults go on.
+//! Deletes records from the beginning of a topic, so that readers and compactions meet a log start that moves while
+//! faults go on.
 
 use std::time::Duration;
 
@@ -19,7 +20,8 @@ const DELETE_RECORDS_VERSION: i16 = 2;
 /// Number of the first process.
 const PROCESS: u32 = 290;
 
-/// Every second or two, deletes some acknowledged records of the topic. `nth` gives each such client its own process number.
+/// Every second or two, deletes some acknowledged records of the topic.
+/// `nth` gives each such client its own process number.
 pub async fn run(
     nodes: u32,
     nth: u32,

@@ -126,8 +126,8 @@ pub mod rocks {
         try_open(path).expect("open")
     }
 
-    /// Waits for the folder's lock: threads of an earlier engine may have it, and so has a child process (another test's
-    /// `mount`) between its fork and its exec.
+    /// Waits for the folder's lock: threads of an earlier engine may have it, and so has a child process (another
+    /// test's `mount`) between its fork and its exec.
     #[allow(clippy::disallowed_methods, reason = "waits for threads in real time")]
     pub fn try_open(path: &std::path::Path) -> Result<Arc<RocksEngine>, Error> {
         let started = Instant::now();

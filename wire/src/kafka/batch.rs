@@ -95,7 +95,8 @@ pub struct Batch {
 /// record count and producer fields are valid. Batches are slices of `records`. A field without a batch gives none.
 ///
 /// Not checked: the records ([`Batch::check_records`]); and, since the answer depends on topic and state, size
-/// ([`Batch::check_size`]), the control and transactional bits, zstd before Produce 7, more than one batch in a field (Kafka: INVALID_RECORD).
+/// ([`Batch::check_size`]), the control and transactional bits, zstd before Produce 7, more than one batch in a field
+/// (Kafka: INVALID_RECORD).
 ///
 /// # Errors
 /// [`BatchError`]; nothing of the field is to be appended then.

@@ -1,5 +1,6 @@
 //! The arguments of a queue: read from what a client sent, compared when a queue is declared again.
-//! Holds only the arguments that have an effect; `declared` keeps all of them. Invariant: a known argument with a wrong value is refused by name.
+//! Holds only the arguments that have an effect; `declared` keeps all of them.
+//! Invariant: a known argument with a wrong value is refused by name.
 
 use std::collections::BTreeMap;
 

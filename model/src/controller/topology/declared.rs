@@ -1,6 +1,6 @@
 //! Arguments of queues and exchanges and definitions of policies, as clients gave them. Kept from storage level 3 on.
-//! The stored types of level 1 skip their field `declared`: it travels in commands of its own, and in [`Declared`] in a snapshot.
-//! Invariant: what is kept here is never compared when something is declared again.
+//! The stored types of level 1 skip their field `declared`: it travels in commands of its own, and in [`Declared`] in a
+//! snapshot. Invariant: what is kept here is never compared when something is declared again.
 
 use std::collections::BTreeMap;
 

@@ -19,7 +19,8 @@ fn refused(why: String) -> TopologyError {
 }
 
 impl ExchangeSpec {
-    /// Reads type and arguments of `exchange.declare`. The type `x-delayed-message` names the true one in `x-delayed-type`.
+    /// Reads type and arguments of `exchange.declare`.
+    /// The type `x-delayed-message` names the true one in `x-delayed-type`.
     ///
     /// # Errors
     /// A type that is not known, or an argument of another kind.
@@ -135,7 +136,8 @@ impl Vhost {
         (source.spec.auto_delete && source.bindings.is_empty()).then(|| Destination::Exchange(source.name.clone()))
     }
 
-    /// Removes a queue or an exchange with its bindings, and the auto-delete exchanges that lose their last binding by that.
+    /// Removes a queue or an exchange with its bindings, and the auto-delete exchanges that lose their last binding by
+    /// that.
     pub(super) fn remove(&mut self, first: Destination) {
         let mut ending = vec![first];
         while let Some(gone) = ending.pop() {

@@ -1,5 +1,5 @@
-//! Policies: arguments for the queues and exchanges of a virtual host whose names match. Apply never matches a pattern, so that
-//! replicas agree though their builds have other versions of the regular expressions.
+//! Policies: arguments for the queues and exchanges of a virtual host whose names match. Apply never matches a pattern,
+//! so that replicas agree though their builds have other versions of the regular expressions.
 //! Invariant: a policy sets only what can change while a queue lives.
 
 use std::sync::Arc;
@@ -19,7 +19,8 @@ const FIXED: [&str; 3] = ["max-priority", "single-active-consumer", "queue-type"
 /// The only key for exchanges.
 const ALTERNATE: &str = "alternate-exchange";
 
-/// RabbitMQ's keys for placing and storing its replicas. No message is lost by ignoring them, so they are kept without effect.
+/// RabbitMQ's keys for placing and storing its replicas.
+/// No message is lost by ignoring them, so they are kept without effect.
 const WITHOUT_EFFECT: [&str; 24] = [
     "cancel-on-ha-failover",
     "consumer-disconnected-timeout",
@@ -172,7 +173,8 @@ impl Arguments {
         named.map(|(name, value)| (name.strip_prefix("x-").unwrap_or(name).to_owned(), value)).collect()
     }
 
-    /// Merges these arguments with a policy's. The lower limit wins, as in RabbitMQ; otherwise the queue's own value wins.
+    /// Merges these arguments with a policy's. The lower limit wins, as in RabbitMQ; otherwise the queue's own value
+    /// wins.
     #[must_use]
     pub fn with(&self, policy: &Arguments) -> Arguments {
         let own = self.clone();

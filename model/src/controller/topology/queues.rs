@@ -1,5 +1,5 @@
-//! Declares and deletes queues. Invariant: each queue has its own topic of one partition; a topic that existed before its queue
-//! outlives it.
+//! Declares and deletes queues. Invariant: each queue has its own topic of one partition; a topic that existed before
+//! its queue outlives it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -38,7 +38,8 @@ impl QueueSpec {
         if self.has_quorum_priorities() { QUORUM_PRIORITY_DEFAULT } else { 0 }
     }
 
-    /// A queue that was declared below storage level 3 keeps its order: its log does not note the priorities of its messages.
+    /// A queue that was declared below storage level 3 keeps its order: its log does not note the priorities of its
+    /// messages.
     fn has_quorum_priorities(&self) -> bool {
         let is_quorum = self.arguments.queue_type.as_deref() == Some("quorum");
         is_quorum && self.arguments.max_priority.is_none() && self.declared.is_some()

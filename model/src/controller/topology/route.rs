@@ -23,9 +23,9 @@ pub struct Route {
 pub struct NoExchange;
 
 impl Vhost {
-    /// The queues that get a message. The empty name is the default exchange, which routes by queue name. An unmatched message
-    /// goes to the alternate exchange, declared or else from `by_policy`. Each exchange is visited once, and once more behind a
-    /// delay, so cycles end.
+    /// The queues that get a message. The empty name is the default exchange, which routes by queue name. An unmatched
+    /// message goes to the alternate exchange, declared or else from `by_policy`. Each exchange is visited once, and
+    /// once more behind a delay, so cycles end.
     pub fn route(
         &self,
         exchange: &str,

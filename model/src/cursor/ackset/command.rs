@@ -169,7 +169,8 @@ impl Ranges {
     }
 }
 
-/// A queue as a source or target of dead letters. A later queue may reuse the place, because dead-letter numbers only rise.
+/// A queue as a source or target of dead letters.
+/// A later queue may reuse the place, because dead-letter numbers only rise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Place {
     /// The Raft group of the log.

@@ -1,7 +1,8 @@
-//! Decides which consumer gets which message next. This is the leader's side of an ack-set cursor, never replicated or stored: a new
-//! leader starts empty and lets gateways claim what they hold. Owns credit, deliveries and their deadlines.
-//! Invariants: one consumer holds a message at a time; the highest priority goes first, then the lowest offset; a requeued message
-//! keeps its position; consumers with credit take turns; every delivery has a deadline, so none is orphaned.
+//! Decides which consumer gets which message next. This is the leader's side of an ack-set cursor, never replicated or
+//! stored: a new leader starts empty and lets gateways claim what they hold. Owns credit, deliveries and their
+//! deadlines. Invariants: one consumer holds a message at a time; the highest priority goes first, then the lowest
+//! offset; a requeued message keeps its position; consumers with credit take turns; every delivery has a deadline, so
+//! none is orphaned.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -50,8 +51,8 @@ pub struct Dispatch {
     positions: BTreeMap<u8, i64>,
     /// When the next delayed message is due, so that the search must start over.
     due_at: Option<i64>,
-    /// Messages from this offset on have not been offered to consumers yet, and do not expire before they were. A time to live of 0
-    /// thus reaches a consumer that waits, however long the commit took.
+    /// Messages from this offset on have not been offered to consumers yet, and do not expire before they were. A time
+    /// to live of 0 thus reaches a consumer that waits, however long the commit took.
     unoffered: Option<i64>,
     /// Whether a consumer may hold more than [`CONSUMER_HELD_SHARE`].
     beyond_share: bool,
@@ -195,7 +196,8 @@ impl Dispatch {
         }
     }
 
-    /// As [`Dispatch::applied`] for messages that are not live any more: the search for the next one need not go back for them.
+    /// As [`Dispatch::applied`] for messages that are not live any more: the search for the next one need not go back
+    /// for them.
     pub fn finished(&mut self, from: i64, to: i64) {
         let held: Vec<i64> = self.in_flight.range(from..to).map(|(offset, _)| *offset).collect();
         self.land_all(&held);
@@ -203,7 +205,8 @@ impl Dispatch {
         self.taken.take_dirty();
     }
 
-    /// Resumes the search at `offset` or before. A seek, a new config or new metadata may have made earlier messages ready.
+    /// Resumes the search at `offset` or before.
+    /// A seek, a new config or new metadata may have made earlier messages ready.
     pub fn rewind(&mut self, offset: i64) {
         self.positions.values_mut().for_each(|position| *position = offset.min(*position));
     }

@@ -183,7 +183,8 @@ impl Outbox {
         last > 0 && std::mem::replace(&mut self.sequences.entry(target).or_default().last, last) == 0
     }
 
-    /// Whether every pending number was given out, and every resolved message has dead letters left, to distinct targets.
+    /// Whether every pending number was given out, and every resolved message has dead letters left, to distinct
+    /// targets.
     pub(super) fn is_sound(&self) -> bool {
         let numbered = |sequence: &Sequence| {
             let first = sequence.pending.first_key_value().is_none_or(|(number, _)| *number > 0);
@@ -246,7 +247,8 @@ impl Inbox {
         taking
     }
 
-    /// Forgets a deleted source, and returns whether it was known. A dead letter still in flight from it could arrive twice.
+    /// Forgets a deleted source, and returns whether it was known.
+    /// A dead letter still in flight from it could arrive twice.
     pub fn forget(&mut self, source: Place) -> bool {
         self.last.remove(&source).is_some()
     }

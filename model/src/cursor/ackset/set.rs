@@ -234,7 +234,8 @@ impl OffsetSet {
         self.count(offset, offset.saturating_add(1)) == 1
     }
 
-    /// The first half-open run that reaches `from` or lies after it, clipped to begin no earlier. A run never spans chunks.
+    /// The first half-open run that reaches `from` or lies after it, clipped to begin no earlier.
+    /// A run never spans chunks.
     pub fn next_run(&self, from: i64) -> Option<(i64, i64)> {
         self.chunks.range(from >> CHUNK_BITS..).find_map(|(key, chunk)| {
             let base = key << CHUNK_BITS;

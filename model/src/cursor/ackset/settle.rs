@@ -177,7 +177,8 @@ impl AckSet {
         self.settle_sent(sent)
     }
 
-    /// Marks these dead messages as changed, and settles those with nothing left to send. Returns the number of `offsets`.
+    /// Marks these dead messages as changed, and settles those with nothing left to send.
+    /// Returns the number of `offsets`.
     fn settle_sent(&mut self, offsets: impl IntoIterator<Item = i64>) -> u64 {
         let mut changed = 0;
         for offset in offsets {
@@ -242,7 +243,8 @@ impl AckSet {
         Ok(open.flat_map(|(from, to)| from..to).filter(|offset| !self.outbox.dead.contains_key(offset)).collect())
     }
 
-    /// The expired offsets in `ranges`. The scan is bounded so that no apply stalls; the leader proposes the rest again.
+    /// The expired offsets in `ranges`. The scan is bounded so that no apply stalls; the leader proposes the rest
+    /// again.
     fn expired_in(&self, at: At, ranges: &[(i64, i64)]) -> Vec<i64> {
         let timed = |(from, to): &(i64, i64)| {
             let (first, to) = (self.expiry.next(*from), *to);
@@ -252,7 +254,8 @@ impl AckSet {
         ranges.iter().flat_map(timed).take(limits::CURSOR_SETTLE_MAX).filter(over).collect()
     }
 
-    /// Checks that there is memory for the metadata of `messages` more messages. An append asks before it assigns offsets.
+    /// Checks that there is memory for the metadata of `messages` more messages.
+    /// An append asks before it assigns offsets.
     ///
     /// # Errors
     /// [`Refusal::Full`].

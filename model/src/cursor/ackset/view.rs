@@ -1,5 +1,5 @@
-//! Queries of an ack-set cursor: which messages are ready and in which order, delayed, dead, or still needed in the log.
-//! The queue's leader delivers by them. Nothing here changes the state.
+//! Queries of an ack-set cursor: which messages are ready and in which order, delayed, dead, or still needed in the
+//! log. The queue's leader delivers by them. Nothing here changes the state.
 
 use super::AckSet;
 use super::command::{Place, Reason};
@@ -159,13 +159,14 @@ impl AckSet {
         self.outbox.sendings(target)
     }
 
-    /// The lowest offset whose record is still needed: the log may be truncated to it. Dead messages need their record until
-    /// their targets have them.
+    /// The lowest offset whose record is still needed: the log may be truncated to it. Dead messages need their record
+    /// until their targets have them.
     pub fn needed_from(&self) -> i64 {
         self.state.floor
     }
 
-    /// The ranges of from..to whose records are still needed: what a relocation moves so that the log up to `to` can be purged.
+    /// The ranges of from..to whose records are still needed: what a relocation moves so that the log up to `to` can be
+    /// purged.
     pub fn pinned(&self, from: i64, to: i64) -> impl Iterator<Item = (i64, i64)> + '_ {
         self.done.gaps(from.max(self.state.floor), to.min(self.state.next))
     }

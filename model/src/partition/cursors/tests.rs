@@ -1,4 +1,5 @@
-//! Compares the cursors of a log with stand-alone cursors. Covers dead letters, malformed metadata, rows and checkpoints.
+//! Compares the cursors of a log with stand-alone cursors.
+//! Covers dead letters, malformed metadata, rows and checkpoints.
 
 use bytes::Bytes;
 use proptest::prelude::*;

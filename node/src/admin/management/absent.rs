@@ -1,5 +1,5 @@
-//! Pages of RabbitMQ for what Flotilla does not have. A list is empty where that is the truth, since monitors and Terraform read such
-//! lists unasked. Never pretends that a change was made, and never lists users or permissions.
+//! Pages of RabbitMQ for what Flotilla does not have. A list is empty where that is the truth, since monitors and
+//! Terraform read such lists unasked. Never pretends that a change was made, and never lists users or permissions.
 
 use axum::Json;
 use axum::http::{Method, StatusCode, Uri};

@@ -156,7 +156,8 @@ pub fn definition(binding: &BindingReport) -> Value {
     })
 }
 
-/// Tells a binding from others between the same ends. The routing key is escaped as RabbitMQ escapes it: Terraform splits its ids at `/`.
+/// Tells a binding from others between the same ends.
+/// The routing key is escaped as RabbitMQ escapes it: Terraform splits its ids at `/`.
 fn properties_key(binding: &BindingReport) -> String {
     with_arguments(&escaped(&binding.key).replace("%20", "+"), binding)
 }

@@ -1,6 +1,7 @@
 //! Queues, exchanges, bindings and policies read from JSON, alike in a request and in a definitions document.
-//! Takes the spellings of tools and templates: `autoDelete` for `auto_delete`, `"true"` for `true`, `[]` for `{}`, `null` for nothing.
-//! Invariant: an error names its field, and a field that was not read stays behind, so that the caller can report it.
+//! Takes the spellings of tools and templates: `autoDelete` for `auto_delete`, `"true"` for `true`, `[]` for `{}`,
+//! `null` for nothing. Invariant: an error names its field, and a field that was not read stays behind, so that the
+//! caller can report it.
 
 use std::fmt::Display;
 

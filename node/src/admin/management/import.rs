@@ -1,6 +1,7 @@
-//! Imports definitions: reads the document, tries each row on a draft of the image, then proposes the rows that change something.
-//! A dry run ends before the last step. Owns the task of the import, which goes on when its client hangs up and ends with the listener.
-//! Invariant: a node runs one import at a time, so a client that tries again waits for the first attempt and finds its work done.
+//! Imports definitions: reads the document, tries each row on a draft of the image, then proposes the rows that change
+//! something. A dry run ends before the last step. Owns the task of the import, which goes on when its client hangs up
+//! and ends with the listener. Invariant: a node runs one import at a time, so a client that tries again waits for the
+//! first attempt and finds its work done.
 
 mod document;
 mod report;
@@ -26,8 +27,8 @@ use super::request::{Scope, switch};
 use crate::queues::TopologyFailure;
 use crate::rooms::Rooms;
 
-/// New queues that have no leader yet. Each keeps its Raft timers running for some seconds more, and too many of them make nodes miss
-/// heartbeats. With few at once the import slows down as soon as elections do.
+/// New queues that have no leader yet. Each keeps its Raft timers running for some seconds more, and too many of them
+/// make nodes miss heartbeats. With few at once the import slows down as soon as elections do.
 const QUEUES_AT_ONCE: usize = 8;
 const OTHERS_AT_ONCE: usize = 64;
 /// Between two lines of progress in the log.

@@ -1,4 +1,5 @@
-//! The query that every page takes: `columns`, and for lists `sort` and `page` with a filter by name. Works on the finished response.
+//! The query that every page takes: `columns`, and for lists `sort` and `page` with a filter by name.
+//! Works on the finished response.
 
 use std::cmp::Ordering;
 

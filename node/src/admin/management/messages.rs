@@ -1,4 +1,5 @@
-//! Publish, get and purge for people and set-up scripts. Bounded: `GET_MAX` messages and `GET_BYTES` of bodies per response.
+//! Publish, get and purge for people and set-up scripts.
+//! Bounded: `GET_MAX` messages and `GET_BYTES` of bodies per response.
 
 use std::time::Duration;
 

@@ -12,7 +12,8 @@ use super::{Refusal, node_name};
 use crate::queues::RABBITMQ_VERSION;
 use crate::rooms::Rooms;
 
-/// The flags of RabbitMQ that are shown as enabled, each with its reason: the feature works, or a client does not start without the flag.
+/// The flags of RabbitMQ that are shown as enabled, each with its reason: the feature works, or a client does not start
+/// without the flag.
 const FEATURE_FLAGS: [(&str, &str); 3] = [
     ("detailed_queues_endpoint", "GET /api/queues/detailed lists all queues."),
     ("quorum_queue", "Every queue is replicated by Raft."),
@@ -52,7 +53,8 @@ pub async fn overview(State(rooms): State<Rooms>) -> Json<Value> {
     }))
 }
 
-/// Connections opened and closed since this node started. Figures that are not counted are 0, since clients require them.
+/// Connections opened and closed since this node started.
+/// Figures that are not counted are 0, since clients require them.
 fn churn(rooms: &Rooms) -> Value {
     let (created, open) = rooms.cluster.connections_made();
     json!({

@@ -1,4 +1,5 @@
-//! Errors as RabbitMQ's tools read them. Invariant: every error under `/api` but a failed health check is JSON with `error` and `reason`.
+//! Errors as RabbitMQ's tools read them. Invariant: every error under `/api` but a failed health check is JSON with
+//! `error` and `reason`.
 
 use axum::Json;
 use axum::body::to_bytes;

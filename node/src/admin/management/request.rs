@@ -53,7 +53,8 @@ pub struct Conditions {
     pub if_empty: bool,
 }
 
-/// A switch in a query; its name alone turns it on. An unknown word is refused, since a safeguard must not be off by a typing error.
+/// A switch in a query; its name alone turns it on.
+/// An unknown word is refused, since a safeguard must not be off by a typing error.
 pub fn switch<'de, D: Deserializer<'de>>(from: D) -> Result<bool, D::Error> {
     match String::deserialize(from)?.to_ascii_lowercase().as_str() {
         "" | "true" | "1" | "yes" => Ok(true),

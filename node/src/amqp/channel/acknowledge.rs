@@ -1,5 +1,5 @@
-//! Unacknowledged deliveries by tag, and basic.ack, nack, reject and recover. Invariant: a tag is settled once; an unknown tag
-//! is refused with 406.
+//! Unacknowledged deliveries by tag, and basic.ack, nack, reject and recover. Invariant: a tag is settled once; an
+//! unknown tag is refused with 406.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -108,8 +108,8 @@ impl Unacked {
     }
 }
 
-/// Requeues the deliveries of an ended channel. They count as failures if the queue has a delivery limit, so that a message that
-/// crashes its consumers ends. They are delayed only if the queue's retry type says so.
+/// Requeues the deliveries of an ended channel. They count as failures if the queue has a delivery limit, so that a
+/// message that crashes its consumers ends. They are delayed only if the queue's retry type says so.
 pub(super) fn lose(rooms: &Rooms, held: &[Held]) {
     let mut by_queue = BTreeMap::new();
     for one in held {

@@ -1,5 +1,5 @@
-//! Publishes in flight, and their confirms. Bound: at `IN_FLIGHT_MAX` messages or `BYTES_MAX` bytes the channel's commands wait.
-//! Invariant: a message is confirmed once, and only after all its queues have it.
+//! Publishes in flight, and their confirms. Bound: at `IN_FLIGHT_MAX` messages or `BYTES_MAX` bytes the channel's
+//! commands wait. Invariant: a message is confirmed once, and only after all its queues have it.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -78,7 +78,8 @@ impl Confirms {
         all
     }
 
-    /// Marks `numbers` as done and sorts `acknowledged`. Returns how many of its first entries one ack with `multiple` covers.
+    /// Marks `numbers` as done and sorts `acknowledged`.
+    /// Returns how many of its first entries one ack with `multiple` covers.
     fn done(&mut self, numbers: &[u64], acknowledged: &mut [u64]) -> usize {
         for number in numbers {
             let was_open = self.unconfirmed.remove(number);

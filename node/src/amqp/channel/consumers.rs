@@ -1,5 +1,5 @@
-//! A channel's consumers, served round-robin with basic.deliver. Bounded by their credit and by the outbox. Invariant: a
-//! cancelled consumer gets nothing more; its undelivered messages are requeued.
+//! A channel's consumers, served round-robin with basic.deliver. Bounded by their credit and by the outbox. Invariant:
+//! a cancelled consumer gets nothing more; its undelivered messages are requeued.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -83,8 +83,8 @@ impl Consumers {
         self.by_tag.insert(tag, consumer);
     }
 
-    /// Cancels the consumer, which may still settle the messages that it holds. Deliveries in flight may still arrive and must
-    /// be requeued.
+    /// Cancels the consumer, which may still settle the messages that it holds. Deliveries in flight may still arrive
+    /// and must be requeued.
     pub(super) fn retire(&mut self, tag: &ShortStr) {
         if let Some(mut consumer) = self.by_tag.remove(tag) {
             consumer.subscription.retire();
@@ -151,7 +151,8 @@ impl Consumer {
 }
 
 impl Channel {
-    /// Waits until an auto-delete queue has gone with its last consumer: a client that declares the name again must get a new queue.
+    /// Waits until an auto-delete queue has gone with its last consumer: a client that declares the name again must get
+    /// a new queue.
     pub(super) async fn cancel_for_client(&mut self, tag: &ShortStr) {
         let queues = self.session.rooms().queues.clone();
         let Some(queue) = self.consumers.by_tag.get(tag).map(|consumer| consumer.queue.clone()) else {

@@ -1,5 +1,5 @@
-//! basic.publish: validates a message, routes it and sends it to its queues. Invariant: an unroutable mandatory message is
-//! returned before it is confirmed.
+//! basic.publish: validates a message, routes it and sends it to its queues. Invariant: an unroutable mandatory message
+//! is returned before it is confirmed.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! Direct reply-to: a requester consumes from a pseudo-queue, and its requests carry its address. Messages to that address
-//! bypass all queues and arrive at most once, while its channel is open.
+//! Direct reply-to: a requester consumes from a pseudo-queue, and its requests carry its address. Messages to that
+//! address bypass all queues and arrive at most once, while its channel is open.
 
 use wire::amqp::method::{basic, queue};
 use wire::amqp::{Properties, ShortStr};

@@ -1,6 +1,7 @@
-//! Class tx: what a channel publishes and acknowledges waits until it is committed. Bound: `MESSAGES_MAX` messages, `BYTES_MAX` bytes.
-//! A commit is answered when a majority of each queue has all messages; acknowledgements follow. Over several queues it is
-//! not atomic: if a node fails in the middle, some queues may have their messages and others not, as in RabbitMQ.
+//! Class tx: what a channel publishes and acknowledges waits until it is committed. Bound: `MESSAGES_MAX` messages,
+//! `BYTES_MAX` bytes. A commit is answered when a majority of each queue has all messages; acknowledgements follow.
+//! Over several queues it is not atomic: if a node fails in the middle, some queues may have their messages and others
+//! not, as in RabbitMQ.
 
 use model::cursor::ackset::Verdict;
 use wire::amqp::method::tx;

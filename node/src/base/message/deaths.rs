@@ -1,5 +1,5 @@
-//! The header `x-death` and its companions, as RabbitMQ writes them. Invariant: cycle detection counts only deaths that the
-//! cluster recorded since the publish, never those that the publisher sent.
+//! The header `x-death` and its companions, as RabbitMQ writes them. Invariant: cycle detection counts only deaths that
+//! the cluster recorded since the publish, never those that the publisher sent.
 
 use std::collections::BTreeSet;
 
@@ -62,8 +62,8 @@ impl Content {
         }
     }
 
-    /// Adds a death at the front of `x-death`, and returns the entry's former index too. Deaths with the same queue and reason
-    /// share one entry, which describes the first of them.
+    /// Adds a death at the front of `x-death`, and returns the entry's former index too. Deaths with the same queue and
+    /// reason share one entry, which describes the first of them.
     fn with_death(
         &self,
         headers: &Table,
@@ -71,7 +71,8 @@ impl Content {
         expiration: Option<&ShortStr>,
     ) -> (Option<Array>, Option<usize>) {
         let mut deaths = entries(headers);
-        // A broker writes one entry for a queue and a reason, with a count. Any other entry was made up by the publisher.
+        // A broker writes one entry for a queue and a reason, with a count.
+        // Any other entry was made up by the publisher.
         let mut seen = BTreeSet::new();
         deaths.retain(|entry| {
             let key = ["queue", "reason"].map(|name| entry.get(name).and_then(as_key));
@@ -109,8 +110,8 @@ impl Content {
         }
     }
 
-    /// Whether the message would return to `target` without a rejection since it was there: RabbitMQ's rule against dead-letter
-    /// cycles.
+    /// Whether the message would return to `target` without a rejection since it was there: RabbitMQ's rule against
+    /// dead-letter cycles.
     pub fn goes_in_a_circle(&self, death: &Death<'_>, target: &str) -> bool {
         if death.reason == Reason::Rejected || death.queue == target {
             return death.reason != Reason::Rejected;
@@ -128,7 +129,8 @@ impl Content {
         Some([text("queue")?, text("reason")?])
     }
 
-    /// Restores the exchange and routing key from the newest death, and returns the queue of that death. `x-death` stays.
+    /// Restores the exchange and routing key from the newest death, and returns the queue of that death.
+    /// `x-death` stays.
     #[must_use]
     pub fn revived(mut self) -> (Self, Option<String>) {
         let deaths = entries(&self.properties.read().headers.unwrap_or_default());

@@ -153,7 +153,8 @@ impl Fleet {
         self.started
     }
 
-    /// Waits until all nodes serve and the probe went through; a child that dies before is an error with the end of its log.
+    /// Waits until all nodes serve and the probe went through; a child that dies before is an error with the end of its
+    /// log.
     pub async fn ready(&mut self) -> anyhow::Result<Event> {
         let client = Client::new(&self.bootstrap());
         let admins: Vec<String> = self.nodes.iter().map(|node| node.member.admin.clone()).collect();

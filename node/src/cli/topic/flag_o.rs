@@ -1,4 +1,5 @@
-//! `-o` of the topic commands. It is `--output` everywhere; in kcat and rpk it is the offset, so `consume` takes that as well.
+//! `-o` of the topic commands. It is `--output` everywhere; in kcat and rpk it is the offset, so `consume` takes that
+//! as well.
 
 use std::ffi::OsStr;
 

@@ -1,5 +1,5 @@
-//! `flotilla topic alter --replication N`: plans from the cluster's metadata, and asks as Kafka's reassignment tool does.
-//! The partitions' leaders carry the change out, whether or not the command waits.
+//! `flotilla topic alter --replication N`: plans from the cluster's metadata, and asks as Kafka's reassignment tool
+//! does. The partitions' leaders carry the change out, whether or not the command waits.
 
 use std::time::Duration;
 

@@ -1,6 +1,7 @@
-//! Turns a config as a client writes it into the name and value that the controller is asked to store, and names the right key
-//! for a misplaced one. The controller checks the values; these rules may change without a storage level.
-//! Invariant: no secret gets past this file, so none is in a log, a snapshot or an answer. Nothing in a node would use one.
+//! Turns a config as a client writes it into the name and value that the controller is asked to store, and names the
+//! right key for a misplaced one. The controller checks the values; these rules may change without a storage level.
+//! Invariant: no secret gets past this file, so none is in a log, a snapshot or an answer. Nothing in a node would use
+//! one.
 use model::config::{self, BROKER_HINTS, BROKER_KEYS, GROUP_KEYS, Key, Kind, TOPIC_KEYS};
 use model::controller::{Code, ConfigOp, ConfigResource, Error};
 use model::limits::NAME_BYTES_MAX;

@@ -9,7 +9,8 @@ use super::duration::parse_duration;
 /// Numbers of ten digits: as seconds the years 2001 to 2286, as milliseconds the first months of 1970.
 pub const SECONDS: std::ops::Range<i64> = 1_000_000_000..10_000_000_000;
 
-/// Reads `now`, `2h`, `2026-01-31 12:00` or `@1769860800` as ms since 1970. The error for an unknown form is `expected`.
+/// Reads `now`, `2h`, `2026-01-31 12:00` or `@1769860800` as ms since 1970.
+/// The error for an unknown form is `expected`.
 pub fn parse_time(text: &str, now_ms: i64, expected: &str) -> Result<i64, String> {
     if let Ok(ago) = parse_duration(backwards(text).or(text.strip_suffix("ago")).unwrap_or(text)) {
         return Ok(now_ms - i64::try_from(ago.as_millis()).map_err(|_| expected)?);

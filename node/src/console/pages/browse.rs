@@ -1,4 +1,5 @@
-//! The records of a topic: the newest, a search with its progress, the live tail, and one record as each protocol sees it.
+//! The records of a topic: the newest, a search with its progress, the live tail, and one record as each protocol sees
+//! it.
 
 use maud::{Markup, html};
 use model::controller::Topic;

@@ -1,5 +1,5 @@
-//! Heartbeats of the consumer protocol (KIP-848): answered at once when they change nothing, proposed when they do; and the time
-//! that a member has to give partitions up.
+//! Heartbeats of the consumer protocol (KIP-848): answered at once when they change nothing, proposed when they do; and
+//! the time that a member has to give partitions up.
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -40,7 +40,8 @@ impl Coordinator {
         }
     }
 
-    /// A changed session timeout holds from a member's next heartbeat, whose answer tells the member the matching interval.
+    /// A changed session timeout holds from a member's next heartbeat, whose answer tells the member the matching
+    /// interval.
     fn renew_session(&mut self, who: &Who) {
         let timeout = self.session_timeout(&who.group);
         if self.session(who).is_some_and(|session| session.timeout != timeout && !session.beats) {

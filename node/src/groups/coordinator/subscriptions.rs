@@ -1,5 +1,6 @@
-//! What members of the consumer protocol subscribe to, as the image has it now: names, and expressions of names (KIP-848).
-//! Bounded: an expression is compiled within `PATTERN_BYTES_MAX`, matching is linear. Internal topics match no expression.
+//! What members of the consumer protocol subscribe to, as the image has it now: names, and expressions of names
+//! (KIP-848). Bounded: an expression is compiled within `PATTERN_BYTES_MAX`, matching is linear. Internal topics match
+//! no expression.
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::TopicId;

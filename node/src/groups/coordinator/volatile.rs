@@ -20,7 +20,8 @@ pub struct VolatileGroup {
     pub syncs: BTreeMap<String, Waiting<Synced>>,
     /// Members of the consumer protocol that have to give partitions up, and until when.
     pub revoking: BTreeMap<String, Instant>,
-    /// Members of the classic protocol in a group of the consumer protocol that were told to fetch their assignment, and until when.
+    /// Members of the classic protocol in a group of the consumer protocol that were told to fetch their assignment,
+    /// and until when.
     pub fetching: BTreeMap<String, Instant>,
     /// When the phase of a rebalance ends.
     pub phase_timer: Option<PhaseTimer>,

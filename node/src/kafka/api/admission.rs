@@ -17,7 +17,8 @@ const ZSTD_FROM: i16 = 7;
 /// Kafka's "no timestamp".
 const NO_TIMESTAMP: i64 = -1;
 
-/// Decompressed bytes of one batch. Clients limit a batch by its bytes before compression, to what they may send in one request.
+/// Decompressed bytes of one batch. Clients limit a batch by its bytes before compression, to what they may send in one
+/// request.
 const UNPACKED_BYTES_MAX: usize = 128 << 20;
 const _: () = assert!(UNPACKED_BYTES_MAX > wire::kafka::frame::MAX_FRAME_BYTES);
 /// A request may decompress to this multiple of its size, if that exceeds `UNPACKED_BYTES_MAX`.

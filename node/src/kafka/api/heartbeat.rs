@@ -17,8 +17,8 @@ pub(in crate::kafka) async fn answer(call: Call, request: HeartbeatRequest) -> H
     HeartbeatResponse { error_code: beaten.code(), ..Default::default() }
 }
 
-/// As in Kafka, a coordinator that still loads the group takes the member for alive: clients (aiokafka, sarama) end their session over any
-/// other answer.
+/// As in Kafka, a coordinator that still loads the group takes the member for alive: clients (aiokafka, sarama) end
+/// their session over any other answer.
 fn refusal(denied: &Denied) -> ErrorCode {
     match code(denied) {
         ErrorCode::CoordinatorLoadInProgress => ErrorCode::None,

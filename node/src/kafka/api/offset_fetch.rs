@@ -1,5 +1,5 @@
-//! OffsetFetch (9): what was committed, of some partitions or all; of several groups from version 8 on (KIP-709), by topic
-//! ids from version 10 on. Reads behind a proof of leadership, so that what was committed before is seen.
+//! OffsetFetch (9): what was committed, of some partitions or all; of several groups from version 8 on (KIP-709), by
+//! topic ids from version 10 on. Reads behind a proof of leadership, so that what was committed before is seen.
 use std::collections::BTreeMap;
 
 use futures::future::join_all;
@@ -72,7 +72,8 @@ async fn fetch(call: &Call, asked: OffsetFetchRequestGroup) -> OffsetFetchRespon
     let read = call.rooms().groups.read_group(asked.group_id.as_str(), read).await;
     match read.map_err(|denied| code(&denied)).and_then(|read| read) {
         Ok(topics) => OffsetFetchResponseGroup { group_id: asked.group_id, topics, ..Default::default() },
-        // Some clients (aiokafka, sarama) look at the partitions only: "nothing is committed" would make them skip their backlog.
+        // Some clients (aiokafka, sarama) look at the partitions only: "nothing is committed" would make them skip
+        // their backlog.
         Err(code) => OffsetFetchResponseGroup {
             topics: asked.topics.into_iter().flatten().map(|topic| nothing(topic, code)).collect(),
             group_id: asked.group_id,

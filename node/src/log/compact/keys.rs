@@ -1,5 +1,5 @@
-//! Where the newest record of each key is, as far as memory allows. Keys are known by 128 bits of hash, as Kafka's offset map does.
-//! Bounded: `bytes` of memory, about `KEY_BYTES` a key.
+//! Where the newest record of each key is, as far as memory allows. Keys are known by 128 bits of hash, as Kafka's
+//! offset map does. Bounded: `bytes` of memory, about `KEY_BYTES` a key.
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher};
 

@@ -1,7 +1,7 @@
-//! One compaction pass over one log: finds the records to keep (the newest of each key, or those that cursors need), then
-//! moves them in offset order, one committed entry at a time.
-//! Invariant: a tombstone is dropped only when it has expired and no older record of its key is left.
-//! Bounded: `storage.compaction_memory` for keys, `CHUNK_BYTES` of batches, `storage.compaction_bytes_per_second`.
+//! One compaction pass over one log: finds the records to keep (the newest of each key, or those that cursors need),
+//! then moves them in offset order, one committed entry at a time. Invariant: a tombstone is dropped only when it has
+//! expired and no older record of its key is left. Bounded: `storage.compaction_memory` for keys, `CHUNK_BYTES` of
+//! batches, `storage.compaction_bytes_per_second`.
 use std::time::Duration;
 
 use model::compaction::{Rules, Work};

@@ -1,5 +1,5 @@
-//! The consumers and getters of a queue on this node, with the messages that each holds. Invariant: a settled message stays held
-//! until the leader reports the commit.
+//! The consumers and getters of a queue on this node, with the messages that each holds. Invariant: a settled message
+//! stays held until the leader reports the commit.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -94,8 +94,8 @@ impl Consumer {
         }
     }
 
-    /// Notifies a consumer that the leader refuses it. Returns true if it had been accepted earlier, which means that it lost
-    /// its messages.
+    /// Notifies a consumer that the leader refuses it. Returns true if it had been accepted earlier, which means that
+    /// it lost its messages.
     pub(super) fn refuse(mut self, why_lost: &str) -> bool {
         if self.joined.is_some() {
             self.finish_join(Err(ConsumeError::Exclusive));
@@ -109,7 +109,8 @@ impl Consumer {
     }
 }
 
-/// The state of a consumer that has left with uncommitted settlements: it has no credit and does not count as a consumer.
+/// The state of a consumer that has left with uncommitted settlements: it has no credit and does not count as a
+/// consumer.
 pub(super) fn departed_state(consumer: u64, holds: Vec<Hold>) -> ConsumerState {
     ConsumerState { consumer, credit: 0, priority: 0, exclusive: false, max_rate: None, gets: true, holds }
 }

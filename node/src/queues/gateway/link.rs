@@ -1,6 +1,6 @@
-//! This node's link to one queue: finds the leader, sends it the pending requests, and sends them again after a change of
-//! leader. Bounded: one publish request and `SETTLES_MAX` settle requests in flight. Invariant: requests to one leader leave in
-//! order. Never decides what becomes of a message.
+//! This node's link to one queue: finds the leader, sends it the pending requests, and sends them again after a change
+//! of leader. Bounded: one publish request and `SETTLES_MAX` settle requests in flight. Invariant: requests to one
+//! leader leave in order. Never decides what becomes of a message.
 mod subscription;
 
 use std::fmt;
@@ -27,8 +27,8 @@ use crate::peer::queues::{Attachment, ConsumerRefused, Item, Request, Response, 
 use crate::queues::Queues;
 use crate::queues::types::{ConsumeError, ConsumerSpec, Events, Message, PublishError};
 
-/// The first and the longest pause between attempts to reach a leader; it doubles each time. A new queue has a leader within
-/// milliseconds.
+/// The first and the longest pause between attempts to reach a leader; it doubles each time. A new queue has a leader
+/// within milliseconds.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(30));
 /// How often a link with consumers checks for a new leader.
 const LOOK: Duration = Duration::from_millis(200);
@@ -180,7 +180,8 @@ impl Link {
         if taken { Response::Done } else { Response::NotHere }
     }
 
-    /// Whether the link has no consumers and nothing to report. Also wakes the link, so that it finds a new leader at once.
+    /// Whether the link has no consumers and nothing to report.
+    /// Also wakes the link, so that it finds a new leader at once.
     pub(in crate::queues) fn is_idle(&self) -> bool {
         self.change(|state| !state.is_needed())
     }
@@ -219,7 +220,8 @@ impl Link {
             return Some(in_flight.again_at);
         };
         if state.is_needed() {
-            // A new leader needs the consumers first. An attached leader needs the settlements before it hears of departures.
+            // A new leader needs the consumers first. An attached leader needs the settlements before it hears of
+            // departures.
             if state.is_attached(leader, leadership.term, self.boot_of(leader)) {
                 self.settle_all(&mut state, leader, in_flight);
             }
@@ -356,8 +358,8 @@ impl Link {
             }
             Completed::Got(_, (_, responder), Ok((Response::Got(None), _))) => drop(responder.send(Ok(None))),
             Completed::Got(attachment, (number, responder), Ok((Response::Got(Some((item, remaining))), parts))) => {
-                // The leader requeues unclaimed messages when an attachment ends, so a response from an earlier attachment is
-                // void.
+                // The leader requeues unclaimed messages when an attachment ends, so a response from an earlier
+                // attachment is void.
                 let current = state.attachment(self.session).number == attachment;
                 let record = parts.first().filter(|_| current);
                 let got = record.and_then(|record| state.hold(&item, record));

@@ -1,6 +1,6 @@
-//! The state of a link: consumers, their messages, pending settlements and pending publishes. Invariant: a settlement is kept,
-//! and resent unchanged, until it is reported committed. Until then leaders also hear of its consumer, even one that has left;
-//! otherwise they would redeliver the message.
+//! The state of a link: consumers, their messages, pending settlements and pending publishes. Invariant: a settlement
+//! is kept, and resent unchanged, until it is reported committed. Until then leaders also hear of its consumer, even
+//! one that has left; otherwise they would redeliver the message.
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -73,8 +73,8 @@ struct AttachmentState {
     number: u64,
     /// The number of the last push received in this attachment.
     pushes: u64,
-    /// The last update did not reach the leader, so it may still count consumers that have left. Send the full list again, even
-    /// if it is empty.
+    /// The last update did not reach the leader, so it may still count consumers that have left. Send the full list
+    /// again, even if it is empty.
     must_resync: bool,
 }
 
@@ -177,7 +177,8 @@ impl State {
         self.last_consumer
     }
 
-    /// Resolves once the consumer has left and all its messages are requeued or settled. `None` if it has a watcher already.
+    /// Resolves once the consumer has left and all its messages are requeued or settled.
+    /// `None` if it has a watcher already.
     pub(super) fn watch_departure(&mut self, number: u64) -> Option<oneshot::Receiver<()>> {
         let watchers = &mut self.consumers.get_mut(&number)?.watchers;
         let (finished, receiver) = oneshot::channel();
@@ -203,8 +204,8 @@ impl State {
         }
     }
 
-    /// Cancels the consumer, which may still settle the messages that it holds. Deliveries in flight may still arrive and must
-    /// be requeued.
+    /// Cancels the consumer, which may still settle the messages that it holds. Deliveries in flight may still arrive
+    /// and must be requeued.
     pub(super) fn retire(&mut self, number: u64) {
         if let Some(consumer) = self.consumers.get_mut(&number) {
             consumer.credit = 0;
@@ -268,8 +269,8 @@ impl State {
         late
     }
 
-    /// Whether publishing to the leader of `term` may go on. Messages in doubt wait for a later term. If the same leader
-    /// outlasts the wait, those that await a confirm fail and the others are sent again.
+    /// Whether publishing to the leader of `term` may go on. Messages in doubt wait for a later term. If the same
+    /// leader outlasts the wait, those that await a confirm fail and the others are sent again.
     pub(super) fn settle_doubts(&mut self, term: u64, now: Instant) -> bool {
         let is_in_doubt = |one: &&Waiting| one.doubt.as_ref().is_some_and(|doubt| doubt.term >= term);
         let Some(until) = self.publishes.front().filter(is_in_doubt).and_then(|one| Some(one.doubt.as_ref()?.until))

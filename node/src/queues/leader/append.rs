@@ -1,5 +1,5 @@
-//! Appends messages and dead letters on the queue's leader: checks the length limit, adds their metadata, and queues them for
-//! the partition in the order of the calls.
+//! Appends messages and dead letters on the queue's leader: checks the length limit, adds their metadata, and queues
+//! them for the partition in the order of the calls.
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -34,7 +34,8 @@ enum Taken {
 }
 
 impl Handle {
-    /// How many more messages the queue accepts. Appends in flight are not counted, so the limit may be exceeded a little.
+    /// How many more messages the queue accepts.
+    /// Appends in flight are not counted, so the limit may be exceeded a little.
     fn room(&self, now_ms: i64) -> u64 {
         let refuses = self.rules().overflow != Overflow::DropHead;
         let Some(max) = self.length_max().filter(|_| refuses) else { return u64::MAX };
@@ -59,8 +60,8 @@ impl Handle {
         key.is_some_and(|key| self.local.raft().partition(|machine| machine.knows(key, now_ms)).unwrap_or_default())
     }
 
-    /// Combines the message's options with the queue's rules. Dead letters are not deduplicated by key, since they may come
-    /// back.
+    /// Combines the message's options with the queue's rules. Dead letters are not deduplicated by key, since they may
+    /// come back.
     fn note(&self, options: &PublishOptions, now_ms: i64, letter: Option<DeadLetterMeta>) -> MessageMeta {
         let arguments = self.rules();
         let priority = self.queue.spec.priority_max().and_then(|max| Some(options.priority?.min(max)));

@@ -1,5 +1,5 @@
-//! Records for the next leader that an auto-delete queue had consumers. The mark is a backoff of zero in the cursor's config,
-//! which behaves like no backoff. A queue with delayed retry has a backoff of its own and gets no mark.
+//! Records for the next leader that an auto-delete queue had consumers. The mark is a backoff of zero in the cursor's
+//! config, which behaves like no backoff. A queue with delayed retry has a backoff of its own and gets no mark.
 use model::controller::topology::Arguments;
 use model::cursor::ackset::{Backoff, Config};
 

@@ -1,5 +1,5 @@
-//! One turn over a queue's messages: requeues overdue deliveries, delivers, then applies expiry and the length limit. Invariant:
-//! waiting consumers are offered a message before a rule of the queue can end it.
+//! One turn over a queue's messages: requeues overdue deliveries, delivers, then applies expiry and the length limit.
+//! Invariant: waiting consumers are offered a message before a rule of the queue can end it.
 use std::time::Duration;
 
 use model::controller::topology::Overflow;
@@ -78,7 +78,8 @@ impl Leader {
         self.pending.settles(verdict) || self.in_flight.as_ref().is_some_and(|in_flight| in_flight.settles(verdict))
     }
 
-    /// Whether an undelayed requeue awaits its commit. Delivery pauses meanwhile, so that later messages do not overtake it.
+    /// Whether an undelayed requeue awaits its commit.
+    /// Delivery pauses meanwhile, so that later messages do not overtake it.
     fn gives_back(&self) -> bool {
         let waits = self.handle.rules().retry.is_some();
         self.is_settling(|verdict| match verdict {

@@ -1,6 +1,6 @@
-//! The leader's unreplicated state: gateways, their consumers, and which consumer holds which message. Pure: the caller passes
-//! time and cursor. Bounded: deliveries by credit, unsent ones by `OUTBOX_MAX`. Invariant: removing a consumer frees its
-//! messages at once.
+//! The leader's unreplicated state: gateways, their consumers, and which consumer holds which message. Pure: the caller
+//! passes time and cursor. Bounded: deliveries by credit, unsent ones by `OUTBOX_MAX`. Invariant: removing a consumer
+//! frees its messages at once.
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use model::NodeId;
@@ -255,8 +255,8 @@ impl Deliveries {
             }
             return Ok(());
         }
-        // The peer format has no refusal for lost messages. The gateway infers the loss, since it knows that the consumer was
-        // accepted.
+        // The peer format has no refusal for lost messages. The gateway infers the loss, since it knows that the
+        // consumer was accepted.
         if self.strays.has_lost(from, &state.holds) {
             return Err(ConsumerRefused::Exclusive);
         }
@@ -335,8 +335,8 @@ impl Deliveries {
         self.dispatch.applied(held.into_iter().map(|offset| (offset, offset + 1)));
     }
 
-    /// Recounts the consumers and picks the single active one. It prefers one that holds messages, then the current one, then
-    /// the highest priority, then the oldest.
+    /// Recounts the consumers and picks the single active one. It prefers one that holds messages, then the current
+    /// one, then the highest priority, then the oldest.
     fn recount(&mut self) {
         let consuming = self.consumers.values().filter(|consumer| !consumer.gets);
         self.consuming = consuming.clone().count() as u64;
@@ -362,8 +362,8 @@ impl Deliveries {
         }
     }
 
-    /// Drops gateways that died, restarted or were silent too long, and returns the silent ones. `boot` gives a live node's boot
-    /// id.
+    /// Drops gateways that died, restarted or were silent too long, and returns the silent ones. `boot` gives a live
+    /// node's boot id.
     pub(super) fn look(
         &mut self,
         boot: impl Fn(NodeId) -> Option<u64>,

@@ -1,6 +1,6 @@
-//! A new leader asks every live node which messages its consumers still hold. An idle node says so; the others sync their
-//! consumers. A node has `GRACE` to answer, counted from when it resumes if it is paused. Nodes whose process has ended are not
-//! waited for.
+//! A new leader asks every live node which messages its consumers still hold. An idle node says so; the others sync
+//! their consumers. A node has `GRACE` to answer, counted from when it resumes if it is paused. Nodes whose process has
+//! ended are not waited for.
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -61,7 +61,8 @@ impl ConsumerDiscovery {
         self.silent.remove(&node);
     }
 
-    /// Stops waiting for ended or restarted nodes. At the deadline it returns the silent nodes, which may hold messages.
+    /// Stops waiting for ended or restarted nodes.
+    /// At the deadline it returns the silent nodes, which may hold messages.
     pub(super) fn look(&mut self, router: &Router) -> BTreeSet<NodeId> {
         let has_restarted = |node, asked: Option<u64>| asked.is_some() && router.heard_last(node) != asked;
         self.silent.retain(|node, asked| !router.has_ended(*node) && !has_restarted(*node, *asked));

@@ -1,5 +1,5 @@
-//! The handle of a queue's leader loop: its command channel, and the state that other tasks read. Bounded by `COMMANDS_MAX`;
-//! beyond that a caller gets `NotHere` and retries.
+//! The handle of a queue's leader loop: its command channel, and the state that other tasks read. Bounded by
+//! `COMMANDS_MAX`; beyond that a caller gets `NotHere` and retries.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

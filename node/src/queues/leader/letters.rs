@@ -1,5 +1,6 @@
-//! Routes each dead letter once, then sends it until its targets have it. The replicated outbox records both steps, and targets
-//! ignore numbers that they have seen. A round reads the outbox once and yields cursor commands. Bounded by `ROUND_MAX`.
+//! Routes each dead letter once, then sends it until its targets have it. The replicated outbox records both steps, and
+//! targets ignore numbers that they have seen. A round reads the outbox once and yields cursor commands. Bounded by
+//! `ROUND_MAX`.
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -119,8 +120,8 @@ impl Queues {
         round.commands.extend(through.map(|through| Command::Sent { target, through }));
     }
 
-    /// Whether the target queue is deleted. A topic without its queue may only mean a stale image, so that must last for
-    /// `STRAY`.
+    /// Whether the target queue is deleted. A topic without its queue may only mean a stale image, so that must last
+    /// for `STRAY`.
     fn is_gone(&self, handle: &Handle, target: Place) -> bool {
         let image = self.image();
         let Some((topic, _)) = image.partition_of_group(target.group) else { return target.group < image.next_group };

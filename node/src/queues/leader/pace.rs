@@ -1,5 +1,5 @@
-//! A rate limit with bursts of a tenth of a second (the generic cell rate algorithm, ITU-T I.371). Pure: the caller passes the
-//! time.
+//! A rate limit with bursts of a tenth of a second (the generic cell rate algorithm, ITU-T I.371). Pure: the caller
+//! passes the time.
 
 /// How far delivery may lag behind its schedule and still catch up.
 const BURST_NS: i64 = 100_000_000;

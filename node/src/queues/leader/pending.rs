@@ -1,6 +1,6 @@
-//! The changes that a queue's leader gathers while an entry is in flight, and then proposes as one entry. Callers get their
-//! reply after the commit, or a refusal if it may never come. If a proposal fails while this node still leads, it is proposed
-//! again; its messages are not delivered until then.
+//! The changes that a queue's leader gathers while an entry is in flight, and then proposes as one entry. Callers get
+//! their reply after the commit, or a refusal if it may never come. If a proposal fails while this node still leads, it
+//! is proposed again; its messages are not delivered until then.
 use std::collections::BTreeSet;
 
 use futures::future::BoxFuture;
@@ -133,8 +133,8 @@ impl PendingCommit {
             .for_each(|responder| drop(responder.send(Response::NotHere)));
     }
 
-    /// Proposes one entry, and returns it with the settlements that did not fit. A purge drops the messages below `end` except
-    /// `keep`.
+    /// Proposes one entry, and returns it with the settlements that did not fit. A purge drops the messages below `end`
+    /// except `keep`.
     pub(super) fn propose(
         mut self,
         raft: &raft::Group,
@@ -168,8 +168,8 @@ impl PendingCommit {
         (InFlight { decided, pending: self, first_change }, rest)
     }
 
-    /// Answers the waiting callers; the replies to changes begin at `first_change`. Callers do not wait for settlements that a
-    /// full cursor refused: if the leader dies before it retries them, their messages stay unsettled.
+    /// Answers the waiting callers; the replies to changes begin at `first_change`. Callers do not wait for settlements
+    /// that a full cursor refused: if the leader dies before it retries them, their messages stay unsettled.
     fn committed(mut self, mut replies: Vec<Result<Reply, CursorRefusal>>, first_change: usize) -> Decided {
         let changed = replies.split_off(first_change.min(replies.len()));
         let strained = changed.iter().skip(self.changes.len()).any(Result::is_err);

@@ -1,5 +1,5 @@
-//! Reads deliveries from the log and sends them to their gateway until they arrive. Invariant: a push that may have arrived is
-//! resent unchanged under the same number, so that the gateway can ignore the duplicate.
+//! Reads deliveries from the log and sends them to their gateway until they arrive. Invariant: a push that may have
+//! arrived is resent unchanged under the same number, so that the gateway can ignore the duplicate.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -87,8 +87,8 @@ pub(super) async fn run(queues: Queues, handle: Arc<Handle>, push: Push) -> Push
     again(queues, handle, Sent { to, request, parts, missing, left }).await
 }
 
-/// Whether the gateway is idle. Any other gateway attaches again soon and may bring settlements, so it keeps its messages until
-/// it does or dies.
+/// Whether the gateway is idle. Any other gateway attaches again soon and may bring settlements, so it keeps its
+/// messages until it does or dies.
 async fn is_deserted(queues: &Queues, gateway: NodeId, handle: &Handle) -> bool {
     let nobody = queues.send_request(gateway, handle.local.group(), Request::Call, Vec::new()).await;
     matches!(nobody, Ok((Response::Done, _)))

@@ -1,5 +1,5 @@
-//! The marks of the last messages that earlier leaders appended. A gateway resends publishes whose leader failed; the next
-//! leader confirms those that its log has, without appending them again. Bounded by `RECORDS_MAX`, and in time by
+//! The marks of the last messages that earlier leaders appended. A gateway resends publishes whose leader failed; the
+//! next leader confirms those that its log has, without appending them again. Bounded by `RECORDS_MAX`, and in time by
 //! `gateway::PATIENCE`.
 use std::collections::BTreeSet;
 use std::sync::Arc;

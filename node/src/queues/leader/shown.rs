@@ -1,5 +1,5 @@
-//! A queue's statistics. The leader loop publishes them each turn, and rates come from successive samples. Reading them does not
-//! wake the loop and does not count as using the queue.
+//! A queue's statistics. The leader loop publishes them each turn, and rates come from successive samples. Reading them
+//! does not wake the loop and does not count as using the queue.
 use std::time::Duration;
 
 use model::cursor::ackset::AckSet;

@@ -1,5 +1,5 @@
-//! Messages that were taken from silent nodes. When such a node returns, they show which of its consumers lost messages to
-//! others. Bounded by the ranges of offsets that the nodes may have held.
+//! Messages that were taken from silent nodes. When such a node returns, they show which of its consumers lost messages
+//! to others. Bounded by the ranges of offsets that the nodes may have held.
 use std::collections::BTreeSet;
 
 use model::NodeId;

@@ -1,5 +1,6 @@
 //! Deletes a queue that is not used: an auto-delete queue after its last consumer, any queue after its `x-expires`.
-//! Invariant: no consumer of an auto-delete queue gets consume-ok before the next leader could tell that there was one (`consumed`).
+//! Invariant: no consumer of an auto-delete queue gets consume-ok before the next leader could tell that there was one
+//! (`consumed`).
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -32,8 +33,8 @@ impl Leader {
         }
     }
 
-    /// When to delete an auto-delete queue that has lost its consumers. A new leader waits for `STRAY` while a node has not
-    /// reported.
+    /// When to delete an auto-delete queue that has lost its consumers. A new leader waits for `STRAY` while a node has
+    /// not reported.
     pub(super) fn is_unused_since(&self) -> Option<Instant> {
         let is_over = self.handle.queue.spec.auto_delete && self.had_consumers && !self.deliveries.has_consumers();
         let all_known = self.discovery.is_over() && !self.deliveries.has_strays();

@@ -1,5 +1,5 @@
-//! The header `x-delay` of `x-delayed-message` exchanges: milliseconds, as any number or as text. A delayed message carries it
-//! negated, as with RabbitMQ's plugin, so that it does not wait again when it is forwarded.
+//! The header `x-delay` of `x-delayed-message` exchanges: milliseconds, as any number or as text. A delayed message
+//! carries it negated, as with RabbitMQ's plugin, so that it does not wait again when it is forwarded.
 
 use model::limits::QUEUE_MS_MAX;
 use wire::amqp::{Properties, TableBuilder, Value};

@@ -1,5 +1,6 @@
-//! Many declarations at once. Each is tried on a private copy of the image by the controller's own rules, so that only those that
-//! change something are proposed. The controller still decides: other clients may change the topology in between.
+//! Many declarations at once. Each is tried on a private copy of the image by the controller's own rules, so that only
+//! those that change something are proposed. The controller still decides: other clients may change the topology in
+//! between.
 
 use std::time::Duration;
 
@@ -73,13 +74,15 @@ impl Queues {
     /// The controller cannot be reached.
     pub async fn draft_topology(&self) -> Result<Draft, TopologyFailure> {
         let has_level3 = self.0.cluster.has_level3().await;
-        // A command that changes nothing brings this node's image up to date. A stale one would show deleted things as present.
+        // A command that changes nothing brings this node's image up to date.
+        // A stale one would show deleted things as present.
         self.add_vhost(DEFAULT_VHOST).await?;
         let image = Image::clone(&self.image());
         Ok(Draft { terms: self.0.cluster.terms(&image), image, has_level3 })
     }
 
-    /// Proposes a command of a [`Draft`], and waits until a new queue has a leader. The caller calls [`Cluster::spread`] after the last one.
+    /// Proposes a command of a [`Draft`], and waits until a new queue has a leader.
+    /// The caller calls [`Cluster::spread`] after the last one.
     ///
     /// # Errors
     /// Refused, or the controller cannot be reached for about a minute.

@@ -1,5 +1,5 @@
-//! Deletes exclusive queues whose node could not: a restarted node deletes those of its earlier process, and the controller's
-//! leader deletes those of dead nodes.
+//! Deletes exclusive queues whose node could not: a restarted node deletes those of its earlier process, and the
+//! controller's leader deletes those of dead nodes.
 use std::collections::BTreeSet;
 use std::time::Duration;
 

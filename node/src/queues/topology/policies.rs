@@ -22,7 +22,8 @@ pub struct PolicyDeclaration {
     pub name: String,
     /// The regular expression that a queue's name has to match somewhere.
     pub pattern: String,
-    /// What the policy applies to: `all` (the default), `exchanges`, `queues`, `classic_queues`, `quorum_queues` or `streams`.
+    /// What the policy applies to: `all` (the default), `exchanges`, `queues`, `classic_queues`, `quorum_queues` or
+    /// `streams`.
     #[serde(rename = "apply-to", default = "all")]
     pub apply_to: String,
     /// Of the matching policies, the one with the highest priority applies. In a tie the first by name wins.
@@ -40,8 +41,8 @@ pub struct PolicyReport {
     pub policy: PolicyDeclaration,
     /// The number of queues that the policy applies to.
     pub queues: usize,
-    /// Queues without a declared type that the policy gains (`classic_queues`) or loses (`quorum_queues`) when it is set again. Above 0
-    /// only for a policy that was set below level 3 of `storage.version`.
+    /// Queues without a declared type that the policy gains (`classic_queues`) or loses (`quorum_queues`) when it is
+    /// set again. Above 0 only for a policy that was set below level 3 of `storage.version`.
     #[serde(default)]
     pub queues_changed_if_set_again: usize,
 }
@@ -98,7 +99,8 @@ impl Queues {
         reports
     }
 
-    /// Whether the policy gains or loses the queue when it is set again: only the type decides, and no other policy comes first.
+    /// Whether the policy gains or loses the queue when it is set again: only the type decides, and no other policy
+    /// comes first.
     fn changes_if_set_again(&self, image: &Image, policy: &Arc<Policy>, queue: &Queue) -> bool {
         let applies = |other: &Policy| std::ptr::eq(other, &**policy) || other.takes(&queue.spec);
         let first = || self.0.policies.find(&image.topology, &queue.vhost, &queue.name, applies);

@@ -1,5 +1,5 @@
-//! A group member of the classic protocol: joins, assigns if it leads, reads its partitions, sends heartbeats and commits.
-//! A record counts as consumed before its offset is committed, so a group delivers at least once.
+//! A group member of the classic protocol: joins, assigns if it leads, reads its partitions, sends heartbeats and
+//! commits. A record counts as consumed before its offset is committed, so a group delivers at least once.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -47,7 +47,8 @@ impl Member {
         Self { coordinator, who, next: BTreeMap::new(), joined: false, asked: None }
     }
 
-    /// Takes one step: joins, or reads and sends a heartbeat. With `crashes`, the member crashes if it becomes the leader.
+    /// Takes one step: joins, or reads and sends a heartbeat.
+    /// With `crashes`, the member crashes if it becomes the leader.
     pub async fn live(&mut self, crashes: bool, commits: bool) -> Result<(), Crashed> {
         let result = match self.joined {
             true => self.work(commits).await,

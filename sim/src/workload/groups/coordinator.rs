@@ -1,4 +1,5 @@
-//! A client of one group's coordinator. It finds the coordinator again when it moves, and records commits and offset fetches.
+//! A client of one group's coordinator. It finds the coordinator again when it moves, and records commits and offset
+//! fetches.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

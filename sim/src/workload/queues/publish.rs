@@ -25,7 +25,8 @@ const PAUSE_MS: std::ops::Range<u64> = 60..400;
 /// Bytes of a large body, and one in how many is large.
 const LARGE_BYTES: usize = 3_000;
 const LARGE_EVERY: usize = 23;
-/// One message in this many passes two exchanges: [`OUTER_EXCHANGE`] by its routing key, then the inner one by its CC header.
+/// One message in this many passes two exchanges: [`OUTER_EXCHANGE`] by its routing key, then the inner one by its CC
+/// header.
 const LONG_WAY_EVERY: usize = 4;
 
 /// A message, however often it is published.

@@ -1,7 +1,7 @@
-//! A value log (WiscKey, FAST '16): the large values of large batches go to append-only files, and RocksDB stores pointers to them. That
-//! halves the bytes written, since RocksDB writes a value twice: to its write-ahead log and to a blob file.
-//! Invariants: a pointer enters RocksDB only after its value is durable; a file is removed only after all pointers into it are durably
-//! gone.
+//! A value log (WiscKey, FAST '16): the large values of large batches go to append-only files, and RocksDB stores
+//! pointers to them. That halves the bytes written, since RocksDB writes a value twice: to its write-ahead log and to a
+//! blob file. Invariants: a pointer enters RocksDB only after its value is durable; a file is removed only after all
+//! pointers into it are durably gone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, OpenOptions, read_dir, remove_file};

@@ -1,5 +1,6 @@
-//! Reads a definitions document, of a cluster or of one virtual host, as RabbitMQ 3 and 4, Flotilla and other tools write it.
-//! Invariant: a row that cannot be read spoils no other, and what is not understood is named in the report. Never looks at the cluster.
+//! Reads a definitions document, of a cluster or of one virtual host, as RabbitMQ 3 and 4, Flotilla and other tools
+//! write it. Invariant: a row that cannot be read spoils no other, and what is not understood is named in the report.
+//! Never looks at the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -20,7 +21,8 @@ use crate::queues::{Declaration, Scalar};
 /// The most rows in one list. A request of the largest size holds fewer real rows.
 const ROWS_MAX: usize = 500_000;
 
-/// The lists of a document, in the order in which they are made. Policies come before queues, so that no queue starts without its policy.
+/// The lists of a document, in the order in which they are made.
+/// Policies come before queues, so that no queue starts without its policy.
 const LISTS: [(&str, Kind); 10] = [
     ("vhosts", Kind::Vhost),
     ("policies", Kind::Policy),
@@ -173,7 +175,8 @@ impl Document {
     }
 }
 
-/// `rabbitmqctl export_definitions` writes the type beside the arguments, in some versions as the name of its Erlang module.
+/// `rabbitmqctl export_definitions` writes the type beside the arguments, in some versions as the name of its Erlang
+/// module.
 fn queue(vhost: String, fields: &mut Fields) -> Result<Declaration, TopologyError> {
     let name = fields.required("name")?;
     let mut queue = fields.queue(vhost, name)?;
@@ -204,13 +207,15 @@ fn name_of(row: &Value) -> Option<String> {
     }
 }
 
-/// The part `file` of a form (RFC 7578), as `curl -F file=@definitions.json` sends it. No line of JSON begins with two dashes.
+/// The part `file` of a form (RFC 7578), as `curl -F file=@definitions.json` sends it.
+/// No line of JSON begins with two dashes.
 fn uploaded_file(body: &[u8]) -> Option<&[u8]> {
     let part = Regex::new(r#"(?s-u)\A--.*?; name="?file\b.*?\r\n\r\n(.*?)\r\n--"#).ok()?;
     Some(part.captures(body)?.get(1)?.as_bytes())
 }
 
-/// The top of a document. A key that comes twice, as in files joined by hand, is refused: a plain map would drop the first list.
+/// The top of a document. A key that comes twice, as in files joined by hand, is refused: a plain map would drop the
+/// first list.
 struct Keys(Map<String, Value>);
 
 impl<'de> Deserialize<'de> for Keys {

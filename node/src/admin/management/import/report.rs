@@ -1,4 +1,5 @@
-//! What becomes of a definitions document, for its sender and for the log. Bounded: `LISTED_MAX` rows are named, all are counted.
+//! What becomes of a definitions document, for its sender and for the log.
+//! Bounded: `LISTED_MAX` rows are named, all are counted.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};

@@ -1,5 +1,5 @@
-//! The input of `topic produce`, cut into lines while it arrives. A thread reads ahead, so that the next batch is ready when
-//! the last one is acknowledged. At most `PIECES_AHEAD` reads wait, each with the lines that it completes.
+//! The input of `topic produce`, cut into lines while it arrives. A thread reads ahead, so that the next batch is ready
+//! when the last one is acknowledged. At most `PIECES_AHEAD` reads wait, each with the lines that it completes.
 
 use std::fs::File;
 use std::io::{self, BufRead, ErrorKind, Read};

@@ -37,7 +37,8 @@ impl Subscription {
         self.link.set_credit(self.consumer, credit);
     }
 
-    /// Resolves once the consumer has left and all its messages are requeued or settled. `None` if it has a watcher already.
+    /// Resolves once the consumer has left and all its messages are requeued or settled.
+    /// `None` if it has a watcher already.
     pub fn departure(&self) -> Option<oneshot::Receiver<()>> {
         self.link.watch_departure(self.consumer)
     }
@@ -51,8 +52,8 @@ impl Subscription {
         self.link.queue()
     }
 
-    /// Cancels the consumer, which may still settle the messages that it holds. Deliveries in flight may still arrive and must
-    /// be requeued.
+    /// Cancels the consumer, which may still settle the messages that it holds. Deliveries in flight may still arrive
+    /// and must be requeued.
     pub fn retire(&self) {
         self.link.retire(self.consumer);
     }
