@@ -12,11 +12,13 @@ bootstrap:
 	@deploy/bootstrap build
 	@deploy/rocksdb-static > /dev/null
 
-build: bootstrap
-	@cargo build --locked --release -p flotilla
+build:
+	@deploy/bootstrap build
+	@deploy/build release
 
-dev: bootstrap
-	@cargo build --locked --profile quick -p flotilla
+dev:
+	@deploy/bootstrap build
+	@deploy/build quick
 	@$(TARGET)/quick/flotilla dev $(ARGS)
 
 # docs/install.md describes these. BINARY=path takes a ready binary instead of building one.
