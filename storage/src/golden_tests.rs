@@ -108,6 +108,21 @@ fn a_folder_says_whose_it_is() {
 }
 
 #[test]
+fn a_folder_of_level_3_says_so() {
+    let engine = SimDisk::new(1).open();
+    identity::claim(engine.as_ref(), &owner(), StoreId(0x0123_4567_89ab_cdef)).unwrap();
+    identity::raise(engine.as_ref(), 3).unwrap();
+    let key = keys::meta(RowKind::Identity, GroupId(0), b"");
+
+    check("3/folder", |golden| {
+        let stored = pin_tables(golden, &engine, &[(Table::Meta, "Identity", key)]);
+        let old = SimDisk::new(1).open();
+        old.write(&stored, true).unwrap();
+        assert_eq!(identity::claim(old.as_ref(), &owner(), StoreId(1)).unwrap().format, 3);
+    });
+}
+
+#[test]
 fn a_folder_that_was_condemned_says_why() {
     let engine = SimDisk::new(1).open();
     identity::condemn(engine.as_ref(), "an old copy").unwrap();

@@ -9,7 +9,7 @@ use model::{GroupId, NodeId, ReplicaId};
 use super::{Golden, check, label, member, variants};
 use crate::peer::messages::{BootstrapRequest, BootstrapResponse, Founding, Heartbeat, Joined, Joining, Seen};
 use crate::router::Led;
-use crate::seams::formats::{BASELINE, HELLO};
+use crate::seams::formats::{BASELINE, HELLO, NODE_STATE};
 
 /// A message that has a form for each peer format.
 trait Message: Debug + PartialEq + Sized {
@@ -48,7 +48,7 @@ fn founding(format: u16) -> Founding {
 
 #[test]
 fn heartbeats() {
-    for format in [BASELINE, HELLO] {
+    for format in [BASELINE, HELLO, NODE_STATE] {
         check(&format!("{format}/heartbeats"), |golden| {
             let led = |term, behind: &[u32]| Led { term, behind: behind.iter().copied().map(NodeId).collect() };
             let all = Heartbeat {
@@ -71,7 +71,7 @@ fn heartbeats() {
 
 #[test]
 fn bootstrap_requests() {
-    for format in [BASELINE, HELLO] {
+    for format in [BASELINE, HELLO, NODE_STATE] {
         check(&format!("{format}/visits"), |golden| {
             variants!((&mut *golden, format), BootstrapRequest {
                 Probe: BootstrapRequest::Probe;

@@ -3,15 +3,17 @@
 use std::collections::BTreeMap;
 
 use model::balance::Move;
-use model::controller::topology::TopologyChange;
+use model::controller::topology::{ExchangeSpec, TopologyChange};
 use model::controller::{
     AllocateProducerIds, AlterConfigs, AlterReplicas, Command, ConfigOp, ConfigResource, CreatePartitions,
     CreateTopics, DeleteTopics, Endpoint, FeatureUpdate, IncrementalAlterConfigs, IncrementalChange, MorePartitions,
     NewTopic, OpKind, Operate, OperationKind, OperationState, Placing, Progress, Registration, ReplicaChange,
     ReportReplicas, Terms, TopicRef, TopologyCommand, UpdateFeatures, Wanted,
 };
+use model::exchange::ExchangeKind;
 use model::{GroupId, NodeId, PartitionIndex, StoreId, TopicId};
 
+use super::topology::binding;
 use super::{check, pin, replica, variants};
 
 pub(super) const TOPIC: TopicId = TopicId([7; 16]);
@@ -111,6 +113,24 @@ fn commands() {
             Upgrade: Command::Upgrade(UpdateFeatures { updates: vec![upgrade], validate_only: false });
             Topology: Command::Topology(topology());
         });
+    });
+}
+
+/// Whole commands of level 3, in the form that the controller's leader proposes.
+#[test]
+fn commands_of_level_3() {
+    check("3/controller", |golden| {
+        let update = FeatureUpdate { name: "storage.version".to_owned(), level: 3, may_lower: true };
+        pin(golden, "Upgrade", &Command::Upgrade(UpdateFeatures { updates: vec![update], validate_only: false }));
+
+        let resources = [ConfigResource::Group("billing".to_owned()), ConfigResource::ClientMetrics("all".to_owned())];
+        let changes = resources.map(|resource| (resource, texts(&[("a.key", "1")]))).into();
+        pin(golden, "AlterConfigs", &Command::AlterConfigs(AlterConfigs { changes, validate_only: false }));
+
+        let spec = ExchangeSpec { kind: ExchangeKind::ModulusHash, ..ExchangeSpec::default() };
+        let change = TopologyChange::DeclareExchangeAs("spread".to_owned(), spec, binding().arguments);
+        let command = Command::Topology(Box::new(TopologyCommand { vhost: "/".to_owned(), change }));
+        pin(golden, "Place", &command.on(Terms { dead: [NodeId(3)].into(), replicas_per_node_max: 4_000 }));
     });
 }
 

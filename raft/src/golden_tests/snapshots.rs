@@ -149,5 +149,11 @@ fn at_level3() -> ControllerMachine {
 fn controller_at_level3() {
     let encode = |machine: &ControllerMachine| image_codec::encode(&machine.snapshot()).to_vec();
     let decode = |bytes: &[u8]| image_codec::decode(bytes, codec::LIMIT_MAX).map(ControllerMachine::restore);
-    check("3/controller-snapshot", |golden| golden.value("Snapshot", &at_level3(), encode, decode));
+    let mut empty = ControllerMachine::default().snapshot();
+    empty.settings.features.insert("storage.version".to_owned(), 3);
+
+    check("3/controller-snapshot", |golden| {
+        golden.value("Snapshot", &at_level3(), encode, decode);
+        golden.value("Snapshot of nothing", &ControllerMachine::restore(empty), encode, decode);
+    });
 }
