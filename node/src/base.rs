@@ -19,7 +19,7 @@ use crate::peer::Peers;
 use crate::router::{AppendBudget, LocalPartition, Router};
 use crate::seams::Clock;
 
-pub(crate) use ask::Ask;
+pub use ask::AskError;
 pub use context::Context;
 pub use error::{Error, Leader};
 

@@ -13,10 +13,10 @@ use model::coordinator::{Beaten, Code, Command, CoordinatorMachine, Group, Kind,
 use model::{GroupId, NodeId};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::base::{Ask, Base};
+use crate::base::{AskError, Base};
 use crate::cluster::{Cluster, random_topic_id};
 use crate::log::Log;
-use crate::peer::questions::{Answered, Question};
+use crate::peer::requests;
 use crate::router::LocalPartition;
 use crate::router::shard::GroupRequest;
 
@@ -37,9 +37,19 @@ pub enum NotRebalanced {
     Unknown,
     #[error("the group has no members: nobody could share its partitions anew")]
     Empty,
-    /// The coordinator could not be reached, or failed.
     #[error("the group was not made to rebalance: {0}")]
-    Failed(String),
+    Refused(Code),
+    #[error("the group was not made to rebalance: {0}")]
+    Coordinator(#[from] AskError),
+}
+
+/// Why a group cannot be reported.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NotReported {
+    #[error(transparent)]
+    NoCoordinator(#[from] Denied),
+    #[error(transparent)]
+    Coordinator(#[from] AskError),
 }
 
 /// A handle on the consumer groups; cheap to clone.
@@ -60,20 +70,6 @@ impl Deref for Groups {
 
     fn deref(&self) -> &Base {
         &self.0.log
-    }
-}
-
-impl Ask for Groups {
-    async fn answer(&self, question: Question) -> Result<Answered, String> {
-        match question {
-            Question::Places(asked) => Ok(Answered::Places(self.places(&asked).await)),
-            Question::ConsumerGroups => Ok(Answered::ConsumerGroups(self.groups_coordinated_here().await)),
-            Question::ConsumerGroup(id) => self.group_coordinated_here(&id).await.map(Answered::ConsumerGroups),
-            Question::Rebalance { group, dry_run } => {
-                self.rebalance_here(&group, dry_run).await.map(Answered::Rebalance).map_err(|denied| denied.to_string())
-            }
-            other => Err(format!("{other:?} is no question about consumer groups")),
-        }
     }
 }
 
@@ -194,20 +190,16 @@ impl Groups {
     /// See [`NotRebalanced`].
     pub async fn rebalance_group(&self, group: &str, dry_run: bool) -> Result<Rebalanced, NotRebalanced> {
         let shard = self.shard(group).ok_or(NotRebalanced::Unknown)?;
-        let late = || NotRebalanced::Failed("its coordinator is not known, or does not answer in time".to_owned());
-        let coordinator = self.leader(shard).node.ok_or_else(late)?;
-        let question = Question::Rebalance { group: group.to_owned(), dry_run };
-        let asked = timeout(COORDINATOR_TIMEOUT, self.ask(coordinator, question)).await.map_err(|_elapsed| late())?;
-        match asked.map_err(NotRebalanced::Failed)? {
-            Answered::Rebalance(Ok(rebalanced)) => Ok(rebalanced),
-            Answered::Rebalance(Err(Code::GroupIdNotFound)) => Err(NotRebalanced::Unknown),
-            Answered::Rebalance(Err(Code::UnknownMemberId)) => Err(NotRebalanced::Empty),
-            other => Err(NotRebalanced::Failed(format!("unexpected answer {other:?}"))),
+        match self.ask_leader(shard, requests::Rebalance { group: group.to_owned(), dry_run }).await? {
+            Ok(rebalanced) => Ok(rebalanced),
+            Err(Code::GroupIdNotFound) => Err(NotRebalanced::Unknown),
+            Err(Code::UnknownMemberId) => Err(NotRebalanced::Empty),
+            Err(code) => Err(NotRebalanced::Refused(code)),
         }
     }
 
     /// Rebalances a group that is coordinated here. The inner error is the group's own refusal.
-    pub(super) async fn rebalance_here(&self, group: &str, dry_run: bool) -> Result<Result<Rebalanced, Code>, Denied> {
+    pub(crate) async fn rebalance_here(&self, group: &str, dry_run: bool) -> Result<Result<Rebalanced, Code>, Denied> {
         let before = match self.read_group(group, |group| group.map(standing)).await? {
             None => return Ok(Err(Code::GroupIdNotFound)),
             Some(before) if before.members == 0 => return Ok(Err(Code::UnknownMemberId)),

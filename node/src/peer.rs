@@ -16,12 +16,14 @@ mod opening;
 mod proof;
 pub mod questions;
 pub mod queues;
+pub mod refusal;
+pub mod requests;
 pub mod tools;
 
 use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -38,6 +40,7 @@ use directory::Directory;
 use frame::{BOOTSTRAP_FRAME_BYTES_MAX, Frame, Kind, Service, Slices};
 use hello::Hello;
 use link::{Failure, Link};
+use listener::Services;
 use messages::{BootstrapRequest, BootstrapResponse};
 use questions::Question;
 
@@ -48,6 +51,8 @@ const BOOTSTRAP_DEADLINE: Duration = Duration::from_secs(5);
 pub struct Peers {
     connector: Arc<Connector>,
     stop: Stop,
+    /// Weak, because the services hold the rooms, which hold the peers.
+    own_services: OnceLock<Weak<dyn Services>>,
     links: Mutex<BTreeMap<NodeId, Arc<Pair>>>,
 }
 
@@ -61,7 +66,17 @@ struct Pair {
 
 impl Peers {
     pub fn new(directory: Arc<Directory>, net: Arc<dyn Net>, stop: Stop) -> Self {
-        Self { connector: Arc::new(Connector::new(net, directory)), stop, links: Mutex::default() }
+        let connector = Arc::new(Connector::new(net, directory));
+        Self { connector, stop, own_services: OnceLock::new(), links: Mutex::default() }
+    }
+
+    /// Lets `services` answer the questions that this node asks itself, for as long as the listener holds them.
+    pub fn set_own_services(&self, services: &Arc<dyn Services>) {
+        let _set_once = self.own_services.set(Arc::downgrade(services));
+    }
+
+    pub(crate) fn own_services(&self) -> Option<Arc<dyn Services>> {
+        self.own_services.get()?.upgrade()
     }
 
     pub fn directory(&self) -> &Arc<Directory> {
@@ -108,17 +123,18 @@ impl Peers {
         Box::pin(async move { answer.await.map(|frame| frame.head) })
     }
 
-    /// Sends a question to `to`, unless the build of that node does not know the question.
-    pub fn ask(&self, to: NodeId, question: &Question) -> BoxFuture<'static, Result<Bytes, Failure>> {
-        let link = &self.pair(to).control;
-        // A link that is down has the format of its last connection; the next one may lead to an older build.
-        let format = if link.is_up() { link.format() } else { BASELINE };
-        if format < question.since() {
-            let why = format!("there is no connection of peer format {} to node {to}", question.since());
-            return Box::pin(std::future::ready(Err(Failure::Unreachable(why))));
-        }
-        let (head, body) = (question.encode(), Vec::new());
-        let answer = link.request(Frame { kind: Kind::Request, service: Service::Ask, id: 0, group: 0, head, body });
+    /// The peer format of the control connection to `node`, if that is up. A link that is down only knows the format
+    /// of its last connection, and the next one may lead to an older build.
+    pub(crate) fn format(&self, node: NodeId) -> Option<u16> {
+        let link = &self.pair(node).control;
+        link.is_up().then(|| link.format())
+    }
+
+    /// Sends a question to `to`, whose format must have the question.
+    pub(crate) fn ask(&self, to: NodeId, question: &Question) -> BoxFuture<'static, Result<Bytes, Failure>> {
+        let head = question.encode();
+        let request = Frame { kind: Kind::Request, service: Service::Ask, id: 0, group: 0, head, body: Vec::new() };
+        let answer = self.pair(to).control.request(request);
         Box::pin(async move { answer.await.map(|frame| frame.head) })
     }
 
@@ -193,9 +209,8 @@ impl raft::Transport for Peers {
             match answer.await {
                 Ok(frame) => Ok(raft::Frame { head: frame.head, body: frame.body }),
                 Err(Failure::Unreachable(reason)) => Err(TransportError::Unreachable { node: to, reason }),
-                Err(Failure::Broken(reason) | Failure::Refused(reason)) => {
-                    Err(TransportError::Broken { node: to, reason })
-                }
+                Err(Failure::Broken(reason)) => Err(TransportError::Broken { node: to, reason }),
+                Err(Failure::Refused(refusal)) => Err(TransportError::Broken { node: to, reason: refusal.to_string() }),
             }
         })
     }

@@ -37,6 +37,7 @@ use crate::base::Base;
 use crate::cluster::Cluster;
 use crate::log::Log;
 use crate::peer::link::Failure;
+use crate::peer::refusal::Refusal;
 use crate::peer::queues::{Request, Response, Unpublished};
 
 pub use gateway::{Got, Subscription};
@@ -133,10 +134,10 @@ impl Queues {
         group: GroupId,
         head: Bytes,
         parts: Vec<Bytes>,
-    ) -> BoxFuture<'static, Result<(Bytes, Vec<Bytes>), String>> {
+    ) -> BoxFuture<'static, Result<(Bytes, Vec<Bytes>), Refusal>> {
         let response = match Request::decode(&head) {
             Ok(request) => self.serve_request(from, group, request, parts),
-            Err(error) => return Box::pin(ready(Err(error.to_string()))),
+            Err(error) => return Box::pin(ready(Err(Refusal::failed(error)))),
         };
         Box::pin(async move {
             let (response, parts) = response.await;

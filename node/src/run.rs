@@ -325,16 +325,18 @@ impl Start {
     ) -> Node {
         let (mut serving, mut background) = (JoinSet::new(), JoinSet::new());
         let limits = self.rooms.config().limits.clone();
+        let services: Arc<dyn listener::Services> = Arc::new(NodeServices {
+            boot: self.context.boot,
+            clock: self.clock.clone(),
+            groups: self.context.groups.clone(),
+            router: self.context.router.clone(),
+            rooms: self.rooms.clone(),
+            bootstrap: self.bootstrap.clone(),
+        });
+        self.peers.set_own_services(&services);
         let server = Server {
             directory: self.peers.directory().clone(),
-            services: Arc::new(NodeServices {
-                boot: self.context.boot,
-                clock: self.clock.clone(),
-                groups: self.context.groups.clone(),
-                router: self.context.router.clone(),
-                rooms: self.rooms.clone(),
-                bootstrap: self.bootstrap.clone(),
-            }),
+            services,
             append_budget: Arc::new(Semaphore::new(limits.peer_append_bytes)),
             queue_budget: Arc::new(Semaphore::new(limits.peer_append_bytes)),
             snapshot_budget: Arc::new(Semaphore::new(limits.peer_append_bytes)),

@@ -1,17 +1,18 @@
-//! Dispatches the requests of other nodes from the peer listener to the rooms.
+//! Dispatches requests to the rooms: those of other nodes, and the questions that this node asks itself.
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
 use model::{GroupId, NodeId};
 
-use crate::base::Ask;
 use crate::cluster::bootstrap::Bootstrap;
 use crate::peer::clock::SharedClock;
 use crate::peer::hello::Hello;
 use crate::peer::listener::Services;
 use crate::peer::messages::{BootstrapRequest, BootstrapResponse, Heartbeat};
 use crate::peer::questions::{Answered, Question};
+use crate::peer::refusal::Refusal;
+use crate::peer::tools::{Request, Response};
 use crate::rooms::Rooms;
 use crate::router::{PeerState, Router};
 
@@ -36,35 +37,18 @@ impl Services for NodeServices {
         from: NodeId,
         group: GroupId,
         request: raft::Frame,
-    ) -> BoxFuture<'static, Result<raft::Frame, String>> {
-        self.groups.handle(from, group, request).map(|done| done.map_err(|error| error.to_string())).boxed()
+    ) -> BoxFuture<'static, Result<raft::Frame, Refusal>> {
+        self.groups.handle(from, group, request).map(|done| done.map_err(Refusal::failed)).boxed()
     }
 
-    fn control(&self, _from: NodeId, command: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+    fn control(&self, _from: NodeId, command: Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>> {
         let rooms = self.rooms.clone();
         async move { rooms.cluster.serve_control(command).await }.boxed()
     }
 
-    fn ask(&self, _from: NodeId, question: Question) -> BoxFuture<'static, Result<Answered, String>> {
+    fn ask(&self, _from: NodeId, question: Question) -> BoxFuture<'static, Result<Answered, Refusal>> {
         let rooms = self.rooms.clone();
-        async move {
-            match question {
-                Question::Places(_)
-                | Question::ConsumerGroups
-                | Question::ConsumerGroup(_)
-                | Question::Rebalance { .. } => rooms.groups.answer(question).await,
-                Question::Queues(_) | Question::Channels(_) => rooms.queues.answer(question).await,
-                Question::Tools(_) => rooms.tools.answer(question).await,
-                Question::HandOver { .. }
-                | Question::Quorum(_)
-                | Question::Sizes
-                | Question::State
-                | Question::Connections
-                | Question::Image(_)
-                | Question::CloseConnection { .. } => rooms.cluster.answer(question).await,
-            }
-        }
-        .boxed()
+        async move { answer(&rooms, question).await }.boxed()
     }
 
     fn queue(
@@ -73,7 +57,7 @@ impl Services for NodeServices {
         group: GroupId,
         head: Bytes,
         body: Vec<Bytes>,
-    ) -> BoxFuture<'static, Result<(Bytes, Vec<Bytes>), String>> {
+    ) -> BoxFuture<'static, Result<(Bytes, Vec<Bytes>), Refusal>> {
         self.rooms.queues.serve_queue(from, group, head, body)
     }
 
@@ -93,8 +77,65 @@ impl Services for NodeServices {
         &self,
         from: Hello,
         request: BootstrapRequest,
-    ) -> BoxFuture<'static, Result<BootstrapResponse, String>> {
+    ) -> BoxFuture<'static, Result<BootstrapResponse, Refusal>> {
         let bootstrap = self.bootstrap.clone();
-        async move { bootstrap.answer(from, request).await }.boxed()
+        async move { bootstrap.answer(from, request).await.map_err(Refusal::failed) }.boxed()
     }
+}
+
+async fn answer(rooms: &Rooms, question: Question) -> Result<Answered, Refusal> {
+    let Rooms { cluster, groups, queues, .. } = rooms;
+    Ok(match question {
+        Question::HandOver { group, to } => {
+            cluster.hand_over_here(group, to).await?;
+            Answered::HandedOver
+        }
+        Question::Quorum(group) => Answered::Quorum(cluster.quorum_here(group)?),
+        Question::Sizes => Answered::Sizes(cluster.sizes_here()),
+        Question::Image(version) => {
+            cluster.await_image_here(version).await?;
+            Answered::Image
+        }
+        Question::State => Answered::State(cluster.state_here()),
+        Question::Connections => Answered::Connections(cluster.connections_here()),
+        Question::CloseConnection { name, why } => Answered::Closed(cluster.close_connection_here(&name, &why)),
+
+        Question::Places(offsets) => Answered::Places(groups.places(&offsets).await),
+        Question::ConsumerGroups => Answered::ConsumerGroups(groups.groups_coordinated_here().await),
+        Question::ConsumerGroup(id) => {
+            Answered::ConsumerGroups(groups.group_coordinated_here(&id).await.map_err(Refusal::failed)?)
+        }
+        Question::Rebalance { group, dry_run } => {
+            Answered::Rebalance(groups.rebalance_here(&group, dry_run).await.map_err(Refusal::failed)?)
+        }
+
+        Question::Queues(only) => Answered::Queues(queues.standings_here(only)),
+        Question::Channels(queue) => Answered::Channels(queues.channels_here(queue)),
+
+        Question::Tools(request) => Answered::Tools(answer_tools(rooms, request).await?),
+    })
+}
+
+async fn answer_tools(rooms: &Rooms, request: Request) -> Result<Response, Refusal> {
+    let Rooms { tools, .. } = rooms;
+    Ok(match request {
+        Request::Logs(logs, position) => Response::Logs(tools.logs_here(logs, position).await),
+        Request::Scan(scan) => Response::Scanned(tools.scan_here(scan).await.map_err(Refusal::failed)?),
+        Request::Append(log, batch) => {
+            Response::Appended(tools.append_here(log, batch).await.map_err(Refusal::failed)?)
+        }
+        Request::Cursor { queue, from, count } => {
+            Response::Cursor(tools.cursor_here(queue, from, count).await.map_err(Refusal::failed)?)
+        }
+        Request::DeadLetterRoutes => Response::DeadLetterRoutes(tools.dead_letter_routes_here()),
+        Request::ResetGroup(group, offsets) => {
+            tools.reset_group_here(&group, offsets).await.map_err(Refusal::failed)?;
+            Response::Done
+        }
+        Request::DeleteGroup(group) => {
+            tools.delete_group_here(&group).await.map_err(Refusal::failed)?;
+            Response::Done
+        }
+        Request::History(subject, span) => Response::History(tools.series_here(&subject, span)),
+    })
 }

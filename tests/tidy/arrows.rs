@@ -28,7 +28,7 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("router", &[]),
     ("peer", &["router"]),
     ("base", &["router", "peer"]),
-    ("log", &["router", "base"]),
+    ("log", &["router", "peer", "base"]),
     ("cluster", &["router", "peer", "base"]),
     ("groups", &["router", "peer", "base", "log", "cluster"]),
     ("queues", &["router", "peer", "base", "log", "cluster"]),

@@ -72,5 +72,5 @@ fn led_by(moved: Result<NodeId, Unmoved>) -> Result<Json<LedBy>, Problem> {
         (status = "default", description = "The controller has no leader", body = Problem, content_type = "application/problem+json")))]
 pub async fn quorum(State(rooms): State<Rooms>) -> Result<Json<Quorum>, Problem> {
     let quorum = rooms.cluster.quorum(GroupId::CONTROLLER).await;
-    quorum.map(Json).map_err(|why| Problem::new(axum::http::StatusCode::SERVICE_UNAVAILABLE, why))
+    quorum.map(Json).map_err(|error| Problem::unavailable(error.to_string()))
 }

@@ -80,7 +80,7 @@ impl From<NotRebalanced> for Problem {
         let status = match &why {
             NotRebalanced::Unknown => StatusCode::NOT_FOUND,
             NotRebalanced::Empty => StatusCode::CONFLICT,
-            NotRebalanced::Failed(_) => StatusCode::SERVICE_UNAVAILABLE,
+            NotRebalanced::Refused(_) | NotRebalanced::Coordinator(_) => StatusCode::SERVICE_UNAVAILABLE,
         };
         Self::new(status, why.to_string())
     }

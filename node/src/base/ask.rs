@@ -1,42 +1,95 @@
-//! Questions between nodes. A room asks the same room of another node, or itself where the node is this one.
-use std::ops::Deref;
-use std::time::Duration;
-
+//! Requests to the rooms of any node, this one included. `peer::requests` lists them; `services` answers them.
+//! The one place that checks a question's peer format, its time limit and the kind of its answer. Never retries.
 use futures::future::join_all;
-use model::NodeId;
+use model::{GroupId, NodeId};
 use tokio::time::timeout;
 
 use super::Base;
 use crate::peer::link::Failure;
 use crate::peer::questions::{Answered, Question};
+use crate::peer::refusal::Refusal;
+use crate::peer::requests::{Effect, Request};
 
-/// A room that asks and answers questions.
-pub(crate) trait Ask: Deref<Target = Base> {
-    /// Answers a question on this room's subject. `services` routes each question to its room.
-    async fn answer(&self, question: Question) -> Result<Answered, String>;
+/// Why a request has no response.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AskError {
+    /// Nothing was sent.
+    #[error("no leader is known at the moment")]
+    NoLeader,
+    /// Nothing was sent.
+    #[error("node {0} cannot be reached")]
+    Unreachable(NodeId),
+    /// Nothing was sent, because the node would end the connection on a question that it does not know.
+    #[error("node {0} runs an older version, and can answer this once it is upgraded")]
+    OlderBuild(NodeId),
+    /// A request that only reads ran out of time or lost its connection.
+    #[error("node {0} does not answer")]
+    NoAnswer(NodeId),
+    /// A request that changes something ran out of time or lost its connection.
+    #[error("node {0} does not answer, and may still make the change")]
+    OutcomeUnknown(NodeId),
+    /// The node answered with an error, such as [`Refusal::NotLeader`].
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    /// The answer cannot be decoded, or belongs to another question.
+    #[error("node {0} gave an unexpected answer")]
+    Unexpected(NodeId),
+}
 
-    async fn ask(&self, node: NodeId, question: Question) -> Result<Answered, String> {
-        if node == self.node_id() {
-            return Box::pin(self.answer(question)).await;
-        }
-        match self.peers.ask(node, &question).await {
-            Ok(answer) => Answered::decode(&answer).map_err(|error| error.to_string()),
-            Err(Failure::Unreachable(why) | Failure::Broken(why) | Failure::Refused(why)) => Err(why),
+impl Base {
+    /// Sends `request` to `node`, and waits for the response until the request's time limit.
+    pub(crate) async fn ask<R: Request>(&self, node: NodeId, request: R) -> Result<R::Response, AskError> {
+        let lost = match R::EFFECT {
+            Effect::Reads => AskError::NoAnswer(node),
+            Effect::Changes => AskError::OutcomeUnknown(node),
+        };
+
+        match timeout(R::WITHIN, self.send_question(node, request.question())).await {
+            Ok(Ok(answer)) => R::response(answer).ok_or(AskError::Unexpected(node)),
+            Ok(Err(AskError::NoAnswer(_))) | Err(_) => Err(lost),
+            Ok(Err(error)) => Err(error),
         }
     }
 
-    /// Asks every live node, including this one. Nodes that do not answer in time are left out.
-    async fn ask_all(&self, question: Question, within: Duration) -> Vec<Answered> {
+    /// Sends `request` to the node that leads `group`.
+    pub(crate) async fn ask_leader<R: Request>(&self, group: GroupId, request: R) -> Result<R::Response, AskError> {
+        let leader = self.leader(group).node.ok_or(AskError::NoLeader)?;
+        self.ask(leader, request).await
+    }
+
+    /// Sends `request` to every live node, including this one. Nodes that give no response are left out.
+    pub(crate) async fn ask_all<R: Request + Clone>(&self, request: R) -> Vec<R::Response> {
         let nodes: Vec<NodeId> = self.image().nodes.keys().copied().filter(|node| self.is_alive(*node)).collect();
-        let asked = nodes.into_iter().map(async |node| {
-            let answer = timeout(within, self.ask(node, question.clone())).await;
-            answer.map_err(|_elapsed| "not in time".to_owned()).flatten().map_err(|why| (node, why))
-        });
-        let answers = join_all(asked).await.into_iter();
-        answers
-            .filter_map(|answer| {
-                answer.inspect_err(|(node, why)| tracing::info!(%node, why, ?question, "a node does not answer")).ok()
-            })
-            .collect()
+        let results = join_all(nodes.iter().map(|node| self.ask(*node, request.clone()))).await;
+
+        let mut responses = Vec::new();
+        for (node, result) in nodes.into_iter().zip(results) {
+            match result {
+                Ok(response) => responses.push(response),
+                // An upgrade in progress is no fault, and open consoles would repeat the line every few seconds.
+                Err(AskError::OlderBuild(_)) => {}
+                Err(error) => tracing::info!(%node, %error, ?request, "a node does not answer"),
+            }
+        }
+        responses
+    }
+
+    async fn send_question(&self, node: NodeId, question: Question) -> Result<Answered, AskError> {
+        if node == self.node_id() {
+            let services = self.peers.own_services().ok_or(AskError::Unreachable(node))?;
+            return Ok(services.ask(node, question).await?);
+        }
+
+        let format = self.peers.format(node).ok_or(AskError::Unreachable(node))?;
+        if format < question.since() {
+            return Err(AskError::OlderBuild(node));
+        }
+
+        match self.peers.ask(node, &question).await {
+            Ok(bytes) => Answered::decode(&bytes).map_err(|_| AskError::Unexpected(node)),
+            Err(Failure::Unreachable(_)) => Err(AskError::Unreachable(node)),
+            Err(Failure::Broken(_)) => Err(AskError::NoAnswer(node)),
+            Err(Failure::Refused(refusal)) => Err(refusal.into()),
+        }
     }
 }

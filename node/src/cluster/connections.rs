@@ -13,14 +13,12 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::Cluster;
 use super::channels::{ChannelList, ListedChannel};
-use crate::base::Ask;
 use crate::peer::channels::ChannelReport;
-use crate::peer::questions::{Answered, ConnectionReport, Question};
+use crate::peer::questions::ConnectionReport;
+use crate::peer::requests;
 
 /// How often connections are checked for deleted virtual hosts.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a node may take to answer.
-const DEADLINE: Duration = Duration::from_secs(2);
 
 pub(super) struct Connections {
     places: Arc<Semaphore>,
@@ -114,7 +112,7 @@ impl Cluster {
     }
 
     /// The connections of this node.
-    pub(super) fn connections_here(&self) -> Vec<ConnectionReport> {
+    pub(crate) fn connections_here(&self) -> Vec<ConnectionReport> {
         let open = self.0.connections.open.lock();
         let report = |open: &Open| ConnectionReport { channels: open.channels.count(), ..open.report.clone() };
         open.values().map(report).collect()
@@ -145,26 +143,19 @@ impl Cluster {
 
     /// The connections of all nodes that answer, by name.
     pub async fn connections(&self) -> Vec<ConnectionReport> {
-        let answers = self.ask_all(Question::Connections, DEADLINE).await;
-        let mut all: Vec<ConnectionReport> = Vec::new();
-        for answer in answers {
-            if let Answered::Connections(connections) = answer {
-                all.extend(connections);
-            }
-        }
+        let mut all = self.ask_all(requests::Connections {}).await.concat();
         all.sort_by(|one, other| one.name.cmp(&other.name));
         all
     }
 
     /// Closes the named connection on whichever node has it. Returns whether it existed.
     pub async fn close_connection(&self, name: &str, why: &str) -> bool {
-        let question = Question::CloseConnection { name: name.to_owned(), why: why.to_owned() };
-        let answers = self.ask_all(question, DEADLINE).await;
-        answers.iter().any(|answer| matches!(answer, Answered::Closed(true)))
+        let request = requests::CloseConnection { name: name.to_owned(), why: why.to_owned() };
+        self.ask_all(request).await.contains(&true)
     }
 
     /// Closes the named connection if this node has it.
-    pub(super) fn close_connection_here(&self, name: &str, why: &str) -> bool {
+    pub(crate) fn close_connection_here(&self, name: &str, why: &str) -> bool {
         let mut open = self.0.connections.open.lock();
         let number = open.iter().find(|(_, open)| open.report.name == name).map(|(number, _)| *number);
         let Some(found) = number.and_then(|number| open.remove(&number)) else { return false };

@@ -17,20 +17,17 @@ use raft::ProposeError;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Cluster;
-use crate::base::{Ask, Error};
+use crate::base::Error;
 use crate::peer::link::Failure;
-use crate::peer::questions::Question;
+use crate::peer::refusal::Refusal;
+use crate::peer::requests::AwaitImage;
 
 /// How long a command may take, election of a controller included.
 const DEADLINE: Duration = Duration::from_secs(10);
-/// How long a client's change waits for other nodes to know it.
-pub(super) const SPREAD: Duration = Duration::from_millis(500);
 /// Between two attempts to find the controller's leader.
 const RETRY: Duration = Duration::from_millis(50);
 /// An encoded reply, at most.
 const REPLY_BYTES_MAX: usize = 64 << 20;
-/// The error response of a node that does not lead the controller.
-const NOT_LEADER: &str = "this node does not lead the controller";
 
 /// What a node keeps for the controller's commands.
 #[derive(Default)]
@@ -102,21 +99,21 @@ impl Cluster {
         }
         match self.peers.control(leader, encoded).await {
             Ok(reply) => storage::codec::decode(&reply, REPLY_BYTES_MAX).map_err(|e| Attempt::Unknown(e.to_string())),
-            Err(Failure::Refused(words)) if words == NOT_LEADER => Err(Attempt::Again),
-            Err(Failure::Unreachable(_)) => Err(Attempt::Again),
-            Err(Failure::Refused(why) | Failure::Broken(why)) => Err(Attempt::Unknown(why)),
+            Err(Failure::Refused(Refusal::NotController) | Failure::Unreachable(_)) => Err(Attempt::Again),
+            Err(Failure::Refused(refusal)) => Err(Attempt::Unknown(refusal.to_string())),
+            Err(Failure::Broken(why)) => Err(Attempt::Unknown(why)),
         }
     }
 
-    /// Runs a forwarded command on the leader. Returns the encoded reply, or the error as text.
+    /// Runs a forwarded command on the leader. Returns the encoded reply.
     ///
     /// # Errors
     /// Not the leader (then nothing was done), or the outcome is unknown.
-    pub async fn serve_control(&self, encoded: Bytes) -> Result<Bytes, String> {
+    pub async fn serve_control(&self, encoded: Bytes) -> Result<Bytes, Refusal> {
         match self.propose(encoded).await {
             Ok(reply) => Ok(storage::codec::encode(&reply)),
-            Err(Attempt::Again) => Err(NOT_LEADER.to_owned()),
-            Err(Attempt::Unknown(why)) => Err(why),
+            Err(Attempt::Again) => Err(Refusal::NotController),
+            Err(Attempt::Unknown(why)) => Err(Refusal::Failed(why)),
         }
     }
 
@@ -174,10 +171,10 @@ impl Cluster {
         Terms { dead, replicas_per_node_max }
     }
 
-    /// Waits up to `SPREAD` until the image of every live node has `version`, because the client that made a change may
+    /// Waits briefly until the image of every live node has `version`, because the client that made a change may
     /// tell a client of any other node about it.
     pub async fn spread(&self, version: u64) {
-        let _known = self.ask_all(Question::Image(version), SPREAD).await;
+        let _known = self.ask_all(AwaitImage { version }).await;
     }
 
     pub(super) async fn catch_up(&self, version: u64, deadline: Instant) -> Result<(), Error> {

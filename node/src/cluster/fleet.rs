@@ -1,20 +1,14 @@
 //! The input of the rebalance planner: placements, live nodes, in-sync replicas and replica sizes. Only reads.
 //! If a node does not answer, the sizes that the other replicas report are used.
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
-use futures::future::join_all;
 use model::balance::{self, Carrier, Fleet, Move, Piece, Plan, Risk};
 use model::controller::{Duty, Image};
 use model::{GroupId, NodeId, PartitionIndex};
-use tokio::time::timeout;
 
 use super::Cluster;
-use crate::base::Ask;
-use crate::peer::questions::{Answered, Question};
+use crate::peer::requests::Sizes;
 
-/// How long a node may take to report its sizes.
-const SIZES: Duration = Duration::from_secs(2);
 /// Kafka's name for the controller's log, used in the list of partitions at risk.
 const CONTROLLER: &str = "__cluster_metadata";
 
@@ -22,7 +16,7 @@ impl Cluster {
     /// The current state of the cluster, for the planner.
     pub async fn fleet(&self) -> Fleet {
         let image = self.image();
-        let sizes = self.sizes(&image).await;
+        let sizes = self.sizes().await;
         let alive: BTreeSet<NodeId> = image.nodes.keys().copied().filter(|node| self.is_alive(*node)).collect();
         let carrier = |node: &model::controller::Node| {
             let duty = image.duty(node.id);
@@ -50,16 +44,11 @@ impl Cluster {
     }
 
     /// Bytes of one replica of each group: of the largest, since the others catch up to it.
-    async fn sizes(&self, image: &Image) -> BTreeMap<GroupId, u64> {
-        let living = image.nodes.keys().copied().filter(|node| self.is_alive(*node));
-        let asked = living.map(|node| timeout(SIZES, self.ask(node, Question::Sizes)));
+    async fn sizes(&self) -> BTreeMap<GroupId, u64> {
         let mut sizes = BTreeMap::new();
-        for answer in join_all(asked).await {
-            let Ok(Ok(Answered::Sizes(reported))) = answer else { continue };
-            for (group, bytes) in reported {
-                let known = sizes.entry(group).or_insert(0);
-                *known = bytes.max(*known);
-            }
+        for (group, bytes) in self.ask_all(Sizes {}).await.into_iter().flatten() {
+            let known = sizes.entry(group).or_insert(0);
+            *known = bytes.max(*known);
         }
         sizes
     }

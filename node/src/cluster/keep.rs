@@ -10,8 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::Cluster;
 use super::leadership::Unmoved;
-use crate::base::Ask;
-use crate::peer::questions::Question;
+use crate::peer::requests::AwaitImage;
 
 /// How often a drained node looks for leaderships.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -106,7 +105,7 @@ impl Cluster {
         }
         let handing = async {
             // Wait for the node's image: a node that still believes it is drained would pass the leaderships on.
-            if !wanted.is_empty() && self.ask(node, Question::Image(image.version)).await.is_ok() {
+            if !wanted.is_empty() && self.ask(node, AwaitImage { version: image.version }).await.is_ok() {
                 self.hand_over(wanted).await;
             }
         };

@@ -3,15 +3,14 @@
 use std::time::Duration;
 
 use model::{GroupId, NodeId, ReplicaId};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep};
 
 use super::Cluster;
-use crate::base::{Ask, PartitionRef};
-use crate::peer::questions::{Answered, Question, Quorum};
+use crate::base::{AskError, PartitionRef};
+use crate::peer::questions::Quorum;
+use crate::peer::requests::{self, HandOver, Request};
 use crate::router::Leadership;
 
-/// How long a caller waits for a leadership transfer.
-const HAND_OVER: Duration = Duration::from_secs(5);
 /// How often the router is polled for the new leader.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -70,10 +69,9 @@ impl Cluster {
         if self.behind(group).contains(&to) {
             return Err(Unmoved::Ineligible { node: to, why: "its replica is not in sync" });
         }
-        let deadline = Instant::now() + HAND_OVER;
-        let late = |_elapsed| Unmoved::Failed("not in time".to_owned());
-        let asked = timeout_at(deadline, self.ask(leader, Question::HandOver { group, to })).await.map_err(late)?;
-        asked.map_err(Unmoved::Failed)?;
+        let deadline = Instant::now() + HandOver::WITHIN;
+        self.ask(leader, HandOver { group, to }).await.map_err(|error| Unmoved::Failed(error.to_string()))?;
+
         loop {
             let Leadership { node, term } = self.router.leader(group);
             match node {
@@ -91,11 +89,7 @@ impl Cluster {
     ///
     /// # Errors
     /// The group has no leader, or the leader does not answer.
-    pub async fn quorum(&self, group: GroupId) -> Result<Quorum, String> {
-        let leader = self.router.leader(group).node.ok_or_else(|| Unmoved::Leaderless.to_string())?;
-        match self.ask(leader, Question::Quorum(group)).await? {
-            Answered::Quorum(quorum) => Ok(quorum),
-            other => Err(format!("unexpected answer {other:?}")),
-        }
+    pub async fn quorum(&self, group: GroupId) -> Result<Quorum, AskError> {
+        self.ask_leader(group, requests::Quorum { group }).await
     }
 }

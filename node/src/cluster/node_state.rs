@@ -1,33 +1,25 @@
 //! Version, uptime, disk and memory of every node, asked of the nodes when an operator wants them. Only reads.
-use std::time::Duration;
-
 use futures::future::join_all;
-use tokio::time::timeout;
 
 use super::{Cluster, NodeReport};
-use crate::base::Ask;
-use crate::peer::questions::{Answered, NodeState, Question};
+use crate::peer::questions::NodeState;
+use crate::peer::requests;
 use crate::seams::files::Files;
 use crate::seams::process;
-
-/// A node that takes longer is reported without its state.
-const DEADLINE: Duration = Duration::from_secs(2);
 
 impl Cluster {
     /// The nodes of the cluster, with the state of each node that answers.
     pub async fn nodes_with_state(&self) -> Vec<NodeReport> {
         let asked = self.nodes().into_iter().map(async |mut node| {
-            if node.alive
-                && let Ok(Ok(Answered::State(state))) = timeout(DEADLINE, self.ask(node.id, Question::State)).await
-            {
-                node.state = Some(state);
+            if node.alive {
+                node.state = self.ask(node.id, requests::State {}).await.ok();
             }
             node
         });
         join_all(asked).await
     }
 
-    pub(super) fn state_here(&self) -> NodeState {
+    pub(crate) fn state_here(&self) -> NodeState {
         let disk = self.reader.disk_usage().ok();
         let readiness = self.readiness();
         NodeState {

@@ -121,7 +121,7 @@ impl Cluster {
     /// # Errors
     /// The node is still in use, or the controller cannot be reached.
     pub async fn remove_node(&self, node: NodeId, dry_run: bool) -> Result<(), NotBegun> {
-        let quorum = self.quorum(GroupId::CONTROLLER).await.map_err(Error::Unavailable)?;
+        let quorum = self.quorum(GroupId::CONTROLLER).await.map_err(|error| Error::Unavailable(error.to_string()))?;
         let mut against = self.image().stands_against_removal(node, self.router.is_given_up(node));
         // A decommissioned node never becomes a voter, so this check still holds when the controller decides.
         if quorum.members.iter().any(|member| member.node == node && member.votes) {

@@ -1,56 +1,50 @@
-//! This node's answers to questions about its replicas, its clients and its own state.
-use std::sync::Arc;
+//! This node's answers to questions about its replicas and its image.
 use std::time::Duration;
 
 use model::{GroupId, NodeId, ReplicaId};
 use tokio::time::Instant;
 
 use super::Cluster;
-use super::control::SPREAD;
-use crate::base::Ask;
-use crate::peer::questions::{Answered, Member, Question, Quorum};
-use crate::router::LocalPartition;
-
-impl Ask for Cluster {
-    async fn answer(&self, question: Question) -> Result<Answered, String> {
-        let raft = |group| self.raft(group).ok_or_else(|| format!("no replica of group {group} runs here"));
-        match question {
-            Question::HandOver { group, to } => {
-                raft(group)?.transfer_leader(to).await.map_err(|error| error.to_string())?;
-                Ok(Answered::HandedOver)
-            }
-            Question::Quorum(group) => members(&raft(group)?, self.node_id()).map(Answered::Quorum),
-            Question::Sizes => {
-                let size = |local: &Arc<LocalPartition>| (local.group(), self.reader.group_bytes(local.group()));
-                Ok(Answered::Sizes(self.router.locals().iter().map(size).collect()))
-            }
-            Question::State => Ok(Answered::State(self.state_here())),
-            Question::Connections => Ok(Answered::Connections(self.connections_here())),
-            Question::Image(version) => {
-                self.catch_up(version, Instant::now() + SPREAD).await.map_err(|error| error.to_string())?;
-                Ok(Answered::Image)
-            }
-            Question::CloseConnection { name, why } => Ok(Answered::Closed(self.close_connection_here(&name, &why))),
-            other => Err(format!("{other:?} is no question about the cluster")),
-        }
-    }
-}
+use crate::peer::questions::{Member, Quorum};
+use crate::peer::refusal::Refusal;
+use crate::peer::requests::{AwaitImage, Request};
 
 impl Cluster {
-    fn raft(&self, group: GroupId) -> Option<raft::Group> {
-        match group {
+    pub(crate) async fn hand_over_here(&self, group: GroupId, to: NodeId) -> Result<(), Refusal> {
+        self.raft(group)?.transfer_leader(to).await.map_err(Refusal::failed)
+    }
+
+    pub(crate) fn quorum_here(&self, group: GroupId) -> Result<Quorum, Refusal> {
+        members(&self.raft(group)?, self.node_id()).ok_or_else(|| not_leader(group))
+    }
+
+    pub(crate) fn sizes_here(&self) -> Vec<(GroupId, u64)> {
+        self.router.locals().iter().map(|local| (local.group(), self.reader.group_bytes(local.group()))).collect()
+    }
+
+    pub(crate) async fn await_image_here(&self, version: u64) -> Result<(), Refusal> {
+        self.catch_up(version, Instant::now() + AwaitImage::WITHIN).await.map_err(Refusal::failed)
+    }
+
+    fn raft(&self, group: GroupId) -> Result<raft::Group, Refusal> {
+        let raft = match group {
             GroupId::CONTROLLER => self.router.controller(),
             _ => self.router.local(group).map(|local| local.raft().clone()),
-        }
+        };
+        raft.ok_or_else(|| not_leader(group))
     }
 }
 
-/// What the leader on `me` knows of the members of its group.
-fn members(raft: &raft::Group, me: NodeId) -> Result<Quorum, String> {
+fn not_leader(group: GroupId) -> Refusal {
+    if group == GroupId::CONTROLLER { Refusal::NotController } else { Refusal::NotLeader }
+}
+
+/// What the replica on `me` knows of the members of its group, if it leads.
+fn members(raft: &raft::Group, me: NodeId) -> Option<Quorum> {
     let metrics = raft.metrics();
     let status = &metrics.status;
     if !status.leads() {
-        return Err(format!("node {me} does not lead group {}", raft.id()));
+        return None;
     }
     let member = |votes| {
         let (metrics, own) = (&metrics, raft.replica());
@@ -64,5 +58,5 @@ fn members(raft: &raft::Group, me: NodeId) -> Result<Quorum, String> {
     };
     let voters = status.voters.iter().map(member(true));
     let members = voters.chain(status.learners.iter().map(member(false))).collect();
-    Ok(Quorum { leader: me, term: status.term, committed: metrics.committed.unwrap_or(0), members })
+    Some(Quorum { leader: me, term: status.term, committed: metrics.committed.unwrap_or(0), members })
 }

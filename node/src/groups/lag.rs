@@ -11,16 +11,14 @@ use model::controller::level3;
 use model::coordinator::{Group, Kind};
 use model::{GroupId, NodeId};
 use parking_lot::Mutex;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 use wire::kafka::subscription;
 
-use super::{ConsumerGroup, GroupMember, Groups, PartitionLag};
-use crate::base::Ask;
+use super::{ConsumerGroup, Denied, GroupMember, Groups, NotReported, PartitionLag};
 use crate::log::bounds;
-use crate::peer::questions::{Answered, Place, Question};
+use crate::peer::questions::Place;
+use crate::peer::requests::{self, Places};
 
-/// How long another node may take to answer.
-const DEADLINE: Duration = Duration::from_secs(2);
 /// Offsets in one question, far below what a frame may hold.
 const PLACES_MAX: usize = 2_000;
 /// The shortest interval over which the growth of a lag is measured.
@@ -57,12 +55,7 @@ struct Wanted {
 impl Groups {
     /// All consumer groups of the cluster, by id; those of a node that does not answer are missing.
     pub async fn consumer_groups(&self) -> Vec<ConsumerGroup> {
-        let answers = self.ask_all(Question::ConsumerGroups, DEADLINE * 2).await;
-        let groups = answers.into_iter().filter_map(|answer| match answer {
-            Answered::ConsumerGroups(groups) => Some(groups),
-            _ => None,
-        });
-        let mut all: Vec<ConsumerGroup> = groups.flatten().collect();
+        let mut all = self.ask_all(requests::ConsumerGroups {}).await.concat();
         all.sort_by(|one, other| one.group.cmp(&other.group));
         all
     }
@@ -71,18 +64,18 @@ impl Groups {
     ///
     /// # Errors
     /// Why the coordinator does not answer.
-    pub async fn consumer_group(&self, id: &str) -> Result<Option<ConsumerGroup>, String> {
+    pub async fn consumer_group(&self, id: &str) -> Result<Option<ConsumerGroup>, NotReported> {
         if self.shard(id).is_none() {
             return Ok(None);
         }
-        let coordinator = self.coordinator(id).await.map_err(|denied| denied.to_string())?;
+        let coordinator = self.coordinator(id).await?;
+
         // Below level 3 the coordinator may be of a build that only lists all of its groups.
-        let by_name = coordinator == self.node_id() || self.image().feature(STORAGE_VERSION) >= level3::LEVEL;
-        let question = if by_name { Question::ConsumerGroup(id.to_owned()) } else { Question::ConsumerGroups };
-        match timeout(DEADLINE * 2, self.ask(coordinator, question)).await.map_err(|late| late.to_string())?? {
-            Answered::ConsumerGroups(groups) => Ok(groups.into_iter().find(|group| group.group == id)),
-            other => Err(format!("unexpected answer {other:?}")),
+        if coordinator == self.node_id() || self.image().feature(STORAGE_VERSION) >= level3::LEVEL {
+            return Ok(self.ask(coordinator, requests::ConsumerGroup { group: id.to_owned() }).await?);
         }
+        let groups = self.ask(coordinator, requests::ConsumerGroups {}).await?;
+        Ok(groups.into_iter().find(|group| group.group == id))
     }
 
     /// The groups that this node coordinates.
@@ -113,9 +106,8 @@ impl Groups {
     }
 
     /// The report of one group coordinated here; empty if the group does not exist.
-    pub(super) async fn group_coordinated_here(&self, id: &str) -> Result<Vec<ConsumerGroup>, String> {
-        let report = self.read_group(id, |group| group.map(|group| self.report(id, group))).await;
-        let mut report = report.map_err(|denied| denied.to_string())?;
+    pub(crate) async fn group_coordinated_here(&self, id: &str) -> Result<Vec<ConsumerGroup>, Denied> {
+        let mut report = self.read_group(id, |group| group.map(|group| self.report(id, group))).await?;
         self.look_up(report.as_mut_slice(), |row| row.committed).await;
         let mut lags = self.0.lags.lock();
         let samples = grow(report.as_mut_slice(), &lags);
@@ -125,11 +117,8 @@ impl Groups {
 
     /// The offset behind the last record of a log, if its leader answers.
     pub async fn log_end(&self, log: GroupId) -> Option<i64> {
-        let question = Question::Places(vec![(log, i64::MAX)]);
-        match timeout(DEADLINE, self.ask(self.leader(log).node?, question)).await {
-            Ok(Ok(Answered::Places(places))) => places.first()?.map(|place| place.end),
-            _ => None,
-        }
+        let places = self.ask_leader(log, Places { offsets: vec![(log, i64::MAX)] }).await.ok()?;
+        places.first()?.map(|place| place.end)
     }
 
     /// The group's partitions that are assigned or have a committed offset.
@@ -207,11 +196,8 @@ impl Groups {
         }
         let questions = by_leader.iter().flat_map(|(leader, all)| all.chunks(PLACES_MAX).map(|some| (*leader, some)));
         let asked = questions.map(async |(leader, some)| {
-            let places = some.iter().map(|one| (one.log, one.offset)).collect();
-            match timeout(DEADLINE, self.ask(leader, Question::Places(places))).await {
-                Ok(Ok(Answered::Places(places))) => some.iter().zip(places).collect(),
-                _ => Vec::new(),
-            }
+            let offsets = some.iter().map(|one| (one.log, one.offset)).collect();
+            some.iter().zip(self.ask(leader, Places { offsets }).await.unwrap_or_default())
         });
         let now_ms = self.clock.wall_ms();
         for (Wanted { row: (group, row), .. }, place) in join_all(asked).await.into_iter().flatten() {
@@ -230,7 +216,7 @@ impl Groups {
     }
 
     /// Looks up these offsets in the partitions that this node leads.
-    pub(super) async fn places(&self, asked: &[(GroupId, i64)]) -> Vec<Option<Place>> {
+    pub(crate) async fn places(&self, asked: &[(GroupId, i64)]) -> Vec<Option<Place>> {
         let mut places = Vec::with_capacity(asked.len());
         for (log, offset) in asked {
             places.push(self.place(*log, *offset).await);

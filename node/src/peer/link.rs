@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep};
 use super::connector::Connector;
 use super::frame::{FRAME_BYTES_MAX, Frame, Kind, Slices, read_length, read_rest};
 use super::hello::{Hello, Lane};
+use super::refusal::Refusal;
 use crate::seams::formats::BASELINE;
 use crate::seams::{Stop, Stream};
 
@@ -44,7 +45,7 @@ pub enum Failure {
     /// The request may have arrived.
     Broken(String),
     /// The other node answered with this error.
-    Refused(String),
+    Refused(Refusal),
 }
 
 /// The handle of one connection; the task behind it ends with the last handle or the stop signal.
@@ -326,7 +327,7 @@ async fn read_answers(state: &State, reader: impl AsyncRead + Unpin, alive: &Ali
         alive.seen();
         let Some(sender) = state.waiting.lock().remove(&frame.id) else { continue };
         let answer = match frame.kind {
-            Kind::Failure => Err(Failure::Refused(String::from_utf8_lossy(&frame.head).into_owned())),
+            Kind::Failure => Err(Failure::Refused(Refusal::decode(&frame.head))),
             _ => Ok(frame),
         };
         let _gone = sender.send(answer);

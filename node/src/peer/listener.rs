@@ -22,6 +22,7 @@ use super::frame::{BOOTSTRAP_FRAME_BYTES_MAX, FRAME_BYTES_MAX, Frame, Kind, Serv
 use super::hello::{self, Hello, Lane};
 use super::messages::{BootstrapRequest, BootstrapResponse, Heartbeat};
 use super::questions::{Answered, Question};
+use super::refusal::Refusal;
 use crate::metrics::{ListenerLabel, Metrics};
 use crate::seams::files::Files;
 use crate::seams::{Listener, Stop, Stream};
@@ -42,11 +43,11 @@ pub trait Services: Send + Sync + 'static {
         from: NodeId,
         group: GroupId,
         request: raft::Frame,
-    ) -> BoxFuture<'static, Result<raft::Frame, String>>;
+    ) -> BoxFuture<'static, Result<raft::Frame, Refusal>>;
     /// An encoded controller command for the leader, and its encoded outcome.
-    fn control(&self, from: NodeId, command: Bytes) -> BoxFuture<'static, Result<Bytes, String>>;
+    fn control(&self, from: NodeId, command: Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>>;
     /// A question of a member, and its answer.
-    fn ask(&self, from: NodeId, question: Question) -> BoxFuture<'static, Result<Answered, String>>;
+    fn ask(&self, from: NodeId, question: Question) -> BoxFuture<'static, Result<Answered, Refusal>>;
     /// A request about the queue in `group`. Requests are carried out in the order of the calls.
     fn queue(
         &self,
@@ -54,14 +55,14 @@ pub trait Services: Send + Sync + 'static {
         group: GroupId,
         head: Bytes,
         body: Vec<Bytes>,
-    ) -> BoxFuture<'static, Result<(Bytes, Vec<Bytes>), String>>;
+    ) -> BoxFuture<'static, Result<(Bytes, Vec<Bytes>), Refusal>>;
     fn heartbeat(&self, from: NodeId, heartbeat: Heartbeat);
     /// A request to found or join the cluster.
     fn bootstrap(
         &self,
         from: Hello,
         request: BootstrapRequest,
-    ) -> BoxFuture<'static, Result<BootstrapResponse, String>>;
+    ) -> BoxFuture<'static, Result<BootstrapResponse, Refusal>>;
 }
 
 /// The newest connection of each node and lane. Replacing an entry ends the previous connection, which a node that lost
@@ -232,7 +233,7 @@ impl Server {
         let member = hello.lane != Lane::Bootstrap;
         let (id, from) = (frame.id, hello.node);
         let services = &self.services;
-        let job: BoxFuture<'static, Result<(Bytes, Vec<Bytes>), String>> = match (frame.service, frame.kind) {
+        let job: BoxFuture<'static, Result<(Bytes, Vec<Bytes>), Refusal>> = match (frame.service, frame.kind) {
             (Service::Raft, Kind::Request) if member => {
                 let request = raft::Frame { head: frame.head, body: frame.body };
                 let done = services.raft(from, GroupId(frame.group), request);
@@ -266,7 +267,7 @@ impl Server {
         Ok(Some(Box::pin(async move {
             let (kind, head, body) = match job.await {
                 Ok((head, body)) => (Kind::Answer, head, body),
-                Err(words) => (Kind::Failure, Bytes::from(words), Vec::new()),
+                Err(refusal) => (Kind::Failure, refusal.encode(), Vec::new()),
             };
             drop(permit);
             Frame { kind, service, id, group, head, body }

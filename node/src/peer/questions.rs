@@ -277,8 +277,27 @@ impl Question {
     /// The first peer format that has this question. An older node would end the connection on it.
     pub fn since(&self) -> u16 {
         match self {
-            Self::State | Self::Channels(_) | Self::ConsumerGroup(_) | Self::Tools(_) => NODE_STATE,
-            _ => BASELINE,
+            Self::HandOver { .. }
+            | Self::Quorum(_)
+            | Self::Sizes
+            | Self::Places(_)
+            | Self::ConsumerGroups
+            | Self::Rebalance { .. }
+            | Self::Queues(_)
+            | Self::Connections
+            | Self::CloseConnection { .. }
+            | Self::Image(_) => BASELINE,
+            Self::State | Self::Channels(_) | Self::ConsumerGroup(_) => NODE_STATE,
+            Self::Tools(request) => match request {
+                tools::Request::Logs(..)
+                | tools::Request::Scan(_)
+                | tools::Request::Append(..)
+                | tools::Request::Cursor { .. }
+                | tools::Request::DeadLetterRoutes
+                | tools::Request::ResetGroup(..)
+                | tools::Request::DeleteGroup(_)
+                | tools::Request::History(..) => NODE_STATE,
+            },
         }
     }
 

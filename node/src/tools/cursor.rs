@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use model::GroupId;
 
-use super::{Tools, record, unexpected, words};
-use crate::peer::tools::{CursorView, DeadLetterRoute, Request, Response};
+use super::{Tools, record, words};
+use crate::peer::requests;
+use crate::peer::tools::{CursorView, DeadLetterRoute};
 use crate::queues::{PEEK_MAX, PeekState};
 
 /// The bytes of batches that one view reads, unless its first batch is larger.
@@ -14,10 +15,7 @@ const READ_BYTES: usize = 4 << 20;
 impl Tools {
     /// The cursor of a queue, with up to `count` unsettled messages from offset `from` on.
     pub async fn cursor(&self, queue: GroupId, from: i64, count: usize) -> Result<CursorView, String> {
-        match self.request_leader(queue, Request::Cursor { queue, from, count }).await? {
-            Response::Cursor(view) => Ok(view),
-            _ => Err(unexpected()),
-        }
+        self.ask_leader(queue, requests::Cursor { queue, from, count }).await.map_err(words)
     }
 
     /// Counts the first ready messages, at most `count`, by the queue that they died in; `None` counts those that never
@@ -33,16 +31,10 @@ impl Tools {
     }
 
     pub async fn dead_letter_routes(&self) -> Vec<DeadLetterRoute> {
-        let mut all = Vec::new();
-        for response in self.request_all(Request::DeadLetterRoutes).await {
-            if let Response::DeadLetterRoutes(routes) = response {
-                all.extend(routes);
-            }
-        }
-        all
+        self.ask_all(requests::DeadLetterRoutes {}).await.concat()
     }
 
-    pub(super) async fn cursor_here(&self, queue: GroupId, from: i64, count: usize) -> Result<CursorView, String> {
+    pub(crate) async fn cursor_here(&self, queue: GroupId, from: i64, count: usize) -> Result<CursorView, String> {
         let local = self.led(queue)?;
         let view = self.queues.view_here(queue, from, count.min(PEEK_MAX)).await;
         let mut view = view.ok_or("the queue's leader is not ready; try again")?;
@@ -61,7 +53,7 @@ impl Tools {
         Ok(view)
     }
 
-    pub(super) fn dead_letter_routes_here(&self) -> Vec<DeadLetterRoute> {
+    pub(crate) fn dead_letter_routes_here(&self) -> Vec<DeadLetterRoute> {
         let mut routes = Vec::new();
         for local in self.router.locals().iter().filter(|local| local.role().is_leader) {
             let target = local.group();

@@ -7,7 +7,8 @@ use std::ops::Range;
 use parking_lot::MutexGuard;
 
 use super::Tools;
-use crate::peer::tools::{Point, Request, Response, Series, Span, Subject};
+use crate::peer::requests;
+use crate::peer::tools::{Point, Series, Span, Subject};
 
 /// The time between two samples. A slot is a time in these steps since 1970.
 pub const STEP_MS: i64 = 10_000;
@@ -137,16 +138,15 @@ fn merge(mut shares: Vec<Series>, span: Span) -> Series {
 
 impl Tools {
     pub async fn history(&self, subject: Subject, span: Span) -> Series {
-        let mut shares = Vec::new();
-        for response in self.request_all(Request::History(subject, span)).await {
-            if let Response::History(share) = response {
-                shares.push(share);
-            }
-        }
+        let shares = self.ask_all(requests::History { subject, span }).await;
         let lacks_node = shares.len() < self.image().nodes.len();
         let mut series = merge(shares, span);
         series.is_partial |= lacks_node;
         series
+    }
+
+    pub(crate) fn series_here(&self, subject: &Subject, span: Span) -> Series {
+        self.history_here().series(subject, span)
     }
 
     pub(super) fn history_here(&self) -> MutexGuard<'_, History> {

@@ -7,7 +7,8 @@ use model::{GroupId, NodeId, ReplicaId};
 
 use super::Tools;
 use crate::log::bounds;
-use crate::peer::tools::{LogState, ReplicaState, Request, Response};
+use crate::peer::requests::Logs;
+use crate::peer::tools::{LogState, ReplicaState};
 use crate::queues::SeekTo;
 
 /// Logs in one request, far below what a question may hold.
@@ -25,19 +26,14 @@ impl Tools {
         let mut requests = Vec::new();
         for (leader, logs) in by_leader {
             for some in logs.chunks(LOGS_MAX) {
-                requests.push(self.request(leader, Request::Logs(some.to_vec(), position)));
+                requests.push(self.ask(leader, Logs { logs: some.to_vec(), position }));
             }
         }
-        let mut states = BTreeMap::new();
-        for response in join_all(requests).await {
-            if let Ok(Response::Logs(led)) = response {
-                states.extend(led.into_iter().map(|state| (state.log, state)));
-            }
-        }
-        states
+        let states = join_all(requests).await.into_iter().flatten().flatten();
+        states.map(|state| (state.log, state)).collect()
     }
 
-    pub(super) async fn logs_here(&self, logs: Vec<GroupId>, position: SeekTo) -> Vec<LogState> {
+    pub(crate) async fn logs_here(&self, logs: Vec<GroupId>, position: SeekTo) -> Vec<LogState> {
         let mut states = Vec::new();
         for log in logs {
             states.extend(self.log_here(log, position).await);

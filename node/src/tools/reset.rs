@@ -4,9 +4,9 @@ use model::PartitionIndex;
 use model::assign::Spot;
 use model::coordinator::{Code, Command, Commit, Offset, Reply, Who};
 
-use super::{Tools, unexpected, words};
+use super::{Tools, words};
 use crate::groups::{ConsumerGroup, PartitionLag};
-use crate::peer::tools::{Request, Response};
+use crate::peer::requests::{DeleteGroup, ResetGroup};
 use crate::queues::SeekTo;
 
 /// Offsets in one commit: with the longest topic names they still fit a question.
@@ -53,23 +53,31 @@ impl Tools {
 
     pub async fn reset_group(&self, group: &ConsumerGroup, plan: &[Reset<'_>]) -> Result<(), String> {
         for (index, some) in plan.chunks(OFFSETS_MAX).enumerate() {
-            let request = Request::ResetGroup(group.group.clone(), some.iter().map(Reset::committed).collect());
+            let request = ResetGroup { group: group.group.clone(), offsets: some.iter().map(Reset::committed).collect() };
             let partly = |why| format!("{why} ({} of {} partitions are reset)", index * OFFSETS_MAX, plan.len());
-            self.request(group.coordinator, request).await.map_err(partly)?;
+            self.ask(group.coordinator, request).await.map_err(partly)?;
         }
         Ok(())
     }
 
     pub async fn delete_group(&self, group: &ConsumerGroup) -> Result<(), String> {
-        self.request(group.coordinator, Request::DeleteGroup(group.group.clone())).await.map(drop)
+        self.ask(group.coordinator, DeleteGroup { group: group.group.clone() }).await.map_err(words)
     }
 
-    pub(super) async fn change_group(&self, group: &str, command: Command) -> Result<Response, String> {
+    pub(crate) async fn reset_group_here(&self, group: &str, offsets: Vec<(Spot, Offset)>) -> Result<(), String> {
+        self.change_group(group, commit(group, offsets)).await
+    }
+
+    pub(crate) async fn delete_group_here(&self, group: &str) -> Result<(), String> {
+        self.change_group(group, Command::DeleteGroup(group.to_owned())).await
+    }
+
+    async fn change_group(&self, group: &str, command: Command) -> Result<(), String> {
         match self.groups.group_command(group, command).await.map_err(words)? {
-            Reply::Done(Ok(())) => Ok(Response::Done),
+            Reply::Done(Ok(())) => Ok(()),
             Reply::Done(Err(Code::UnknownMemberId | Code::NonEmptyGroup)) => Err(HAS_MEMBERS.to_owned()),
             Reply::Done(Err(code)) => Err(words(code)),
-            _ => Err(unexpected()),
+            other => Err(format!("unexpected reply {other:?}")),
         }
     }
 }
@@ -83,7 +91,7 @@ impl Reset<'_> {
 }
 
 /// A commit from outside the group.
-pub fn commit(group: &str, offsets: Vec<(Spot, Offset)>) -> Command {
+fn commit(group: &str, offsets: Vec<(Spot, Offset)>) -> Command {
     let who = Who { group: group.to_owned(), member: String::new(), instance: None, generation: -1 };
     Command::Commit(Commit { who, offsets })
 }

@@ -10,9 +10,10 @@ use model::controller::Topic;
 use tokio::time::Instant;
 use wire::kafka::batch::Record;
 
-use super::{Tools, record, unexpected, words};
+use super::{Tools, record, words};
 use crate::log::{Step, StoredBatch, bounds};
-use crate::peer::tools::{Filter, LogState, RecordView, Request, Response, Scan, Scanned};
+use crate::peer::requests;
+use crate::peer::tools::{Filter, LogState, RecordView, Scan, Scanned};
 use crate::queues::{SeekTo, placed};
 
 /// The partitions whose newest records are read together.
@@ -109,13 +110,10 @@ impl Tools {
         if key.len() + header.len() + value.len() > FILTER_BYTES_MAX {
             return Err(format!("the texts of a search may have {FILTER_BYTES_MAX} bytes together"));
         }
-        match self.request_leader(scan.log, Request::Scan(scan)).await? {
-            Response::Scanned(scanned) => Ok(scanned),
-            _ => Err(unexpected()),
-        }
+        self.ask_leader(scan.log, requests::Scan { scan }).await.map_err(words)
     }
 
-    pub(super) async fn scan_here(&self, scan: Scan) -> Result<Scanned, String> {
+    pub(crate) async fn scan_here(&self, scan: Scan) -> Result<Scanned, String> {
         let local = self.led(scan.log)?;
         let from = self.queues.offset_of(&local, scan.from).await.map_err(words)?;
         let bounds = bounds(&local).map_err(words)?;

@@ -10,10 +10,10 @@ use wire::amqp::{Properties, ShortStr, TableBuilder, Value};
 use wire::compression::Compression;
 use wire::kafka::batch::BatchBuilder;
 
-use super::{Tools, WRITE_TIME, unexpected, words};
+use super::{Tools, words};
 use crate::base::PartitionRef;
 use crate::log::AppendRequest;
-use crate::peer::tools::{Request, Response};
+use crate::peer::requests::{Append, Request};
 use crate::queues::Message;
 use crate::queues::publication::Publication;
 
@@ -53,10 +53,7 @@ impl Tools {
 
     /// Appends a batch made by [`Self::batch`], and returns its offset.
     pub async fn produce(&self, log: GroupId, batch: Bytes) -> Result<i64, String> {
-        match self.request_leader(log, Request::Append(log, batch.into())).await? {
-            Response::Appended(offset) => Ok(offset),
-            _ => Err(unexpected()),
-        }
+        self.ask_leader(log, Append { log, batch: batch.into() }).await.map_err(words)
     }
 
     /// Routes the message, and returns a copy to publish to each queue.
@@ -82,10 +79,10 @@ impl Tools {
         self.queues.copies(vhost, &publication.map_err(words)?, false).map_err(words)
     }
 
-    pub(super) async fn append_here(&self, log: GroupId, batch: Vec<u8>) -> Result<i64, String> {
+    pub(crate) async fn append_here(&self, log: GroupId, batch: Vec<u8>) -> Result<i64, String> {
         let local = self.led(log)?;
         let partition = PartitionRef { topic: local.placement().id, index: local.placement().index };
-        let request = AppendRequest { partition, batches: vec![batch.into()], timeout: WRITE_TIME };
+        let request = AppendRequest { partition, batches: vec![batch.into()], timeout: Append::WITHIN };
         Ok(self.log.append(request).await.map_err(words)?.base_offset)
     }
 }

@@ -14,6 +14,7 @@ use node::peer::hello::{self, Hello};
 use node::peer::listener::{self, Server, Services};
 use node::peer::messages::{BootstrapRequest, BootstrapResponse, Heartbeat};
 use node::peer::questions::{Answered, Question};
+use node::peer::refusal::Refusal;
 use node::seams::formats::HELLO;
 use node::seams::{Net, Stop, Stopper, TcpNet};
 use raft::{Frame, Lane, Transport, TransportError};
@@ -31,17 +32,17 @@ struct Echo {
 }
 
 impl Services for Echo {
-    fn raft(&self, _: NodeId, _: GroupId, request: Frame) -> BoxFuture<'static, Result<Frame, String>> {
+    fn raft(&self, _: NodeId, _: GroupId, request: Frame) -> BoxFuture<'static, Result<Frame, Refusal>> {
         self.seen.lock().unwrap().push(request.head.clone());
         Box::pin(async move {
             tokio::time::sleep(Duration::from_millis(u64::from(request.head[0]) % 5)).await;
-            if request.head[0] == 255 { Err("no".to_owned()) } else { Ok(request) }
+            if request.head[0] == 255 { Err(Refusal::failed("no")) } else { Ok(request) }
         })
     }
-    fn control(&self, _: NodeId, command: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+    fn control(&self, _: NodeId, command: Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>> {
         Box::pin(async move { Ok(command) })
     }
-    fn ask(&self, _: NodeId, _: Question) -> BoxFuture<'static, Result<Answered, String>> {
+    fn ask(&self, _: NodeId, _: Question) -> BoxFuture<'static, Result<Answered, Refusal>> {
         Box::pin(async { Ok(Answered::HandedOver) })
     }
     fn queue(
@@ -50,11 +51,11 @@ impl Services for Echo {
         _: GroupId,
         head: Bytes,
         body: Vec<Bytes>,
-    ) -> BoxFuture<'static, Result<(Bytes, Vec<Bytes>), String>> {
+    ) -> BoxFuture<'static, Result<(Bytes, Vec<Bytes>), Refusal>> {
         Box::pin(async { Ok((head, body)) })
     }
     fn heartbeat(&self, _: NodeId, _: Heartbeat) {}
-    fn bootstrap(&self, _: Hello, _: BootstrapRequest) -> BoxFuture<'static, Result<BootstrapResponse, String>> {
+    fn bootstrap(&self, _: Hello, _: BootstrapRequest) -> BoxFuture<'static, Result<BootstrapResponse, Refusal>> {
         Box::pin(async { Ok(BootstrapResponse::Founded) })
     }
 }

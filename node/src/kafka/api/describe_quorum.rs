@@ -7,6 +7,7 @@ use wire::kafka::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
 use wire::kafka::{ErrorCode, Str, Uuid};
 
 use super::{NONE, node};
+use crate::base::AskError;
 use crate::cluster::{ListenerKind, Member, Quorum};
 use crate::kafka::Call;
 
@@ -29,7 +30,7 @@ pub(in crate::kafka) async fn answer(call: Call, request: DescribeQuorumRequest)
     DescribeQuorumResponse { topics, nodes, ..Default::default() }
 }
 
-fn describe_topic(call: &Call, asked: &AskedTopic, quorum: &Result<Quorum, String>) -> TopicData {
+fn describe_topic(call: &Call, asked: &AskedTopic, quorum: &Result<Quorum, AskError>) -> TopicData {
     let partition = |index: i32| {
         let is_known = asked.topic_name.as_str() == METADATA && index == 0;
         let refuse = |code: ErrorCode, words: Option<&str>| PartitionData {
@@ -44,7 +45,7 @@ fn describe_topic(call: &Call, asked: &AskedTopic, quorum: &Result<Quorum, Strin
         match quorum {
             _ if !is_known => refuse(ErrorCode::UnknownTopicOrPartition, None),
             Ok(quorum) => describe(call, index, quorum),
-            Err(why) => refuse(ErrorCode::LeaderNotAvailable, Some(why)),
+            Err(error) => refuse(ErrorCode::LeaderNotAvailable, Some(&error.to_string())),
         }
     };
     let partitions = asked.partitions.iter().map(|asked| partition(asked.partition_index)).collect();

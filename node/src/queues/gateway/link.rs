@@ -397,7 +397,7 @@ fn published(mut waiting: Vec<Waiting>, answer: Answer, doubt: impl Fn(String) -
             waiting.iter_mut().for_each(|one| one.doubt = Some(doubt(why.clone())));
             return waiting;
         }
-        Err(Failure::Refused(why)) => vec![Err(Unpublished::Failed(why)); waiting.len()],
+        Err(Failure::Refused(why)) => vec![Err(Unpublished::Failed(why.to_string())); waiting.len()],
     };
     let mut again = Vec::new();
     let silent = || Err(Unpublished::Failed("its leader says nothing of it".to_owned()));

@@ -1,0 +1,51 @@
+//! The error with which a node answers a request of a peer. It travels as text, and only this file knows which text
+//! stands for which variant. Released builds send and compare the same texts, so they never change.
+use std::fmt::Display;
+
+use bytes::Bytes;
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    /// Nothing was done, so the command may be sent again.
+    #[error("this node does not lead the controller")]
+    NotController,
+    /// Nothing was done: the node does not lead the partition, or has not yet applied all committed entries.
+    #[error("the partition's leader is changing; try again")]
+    NotLeader,
+    /// Any other error, in words for a person. A change may have been made.
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl Refusal {
+    pub fn failed(error: impl Display) -> Self {
+        Self::Failed(error.to_string())
+    }
+
+    pub(super) fn encode(&self) -> Bytes {
+        self.to_string().into()
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> Self {
+        let text = String::from_utf8_lossy(bytes);
+        let known = [Self::NotController, Self::NotLeader].into_iter().find(|known| known.to_string() == text);
+        known.unwrap_or_else(|| Self::Failed(text.into_owned()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refusals_travel_as_the_texts_of_released_builds() {
+        for (refusal, text) in [
+            (Refusal::NotController, "this node does not lead the controller"),
+            (Refusal::NotLeader, "the partition's leader is changing; try again"),
+            (Refusal::failed("the disk is full"), "the disk is full"),
+        ] {
+            assert_eq!(refusal.encode(), text);
+            assert_eq!(Refusal::decode(text.as_bytes()), refusal);
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! The requests that rooms send with `Base::ask`. Each type names its response, its time limit, and the variants of
+//! [`Question`] and [`Answered`] that carry the two. The variants say what each request means.
+use std::fmt::Debug;
+use std::time::Duration;
+
+use model::assign::Spot;
+use model::coordinator::{Code, Offset};
+use model::{GroupId, NodeId};
+
+use super::questions::{self, Answered, ConnectionReport, NodeState, Place, Question, Rebalanced};
+use super::queues::{QueueStanding, SeekTo};
+use super::tools::{self, CursorView, DeadLetterRoute, LogState, Response, Scanned, Series, Span, Subject};
+
+pub trait Request: Debug + Send {
+    type Response: Send;
+
+    const EFFECT: Effect;
+    /// How long the sender waits for the response.
+    const WITHIN: Duration;
+
+    fn question(self) -> Question;
+
+    /// `None` for the answer to another question.
+    fn response(answer: Answered) -> Option<Self::Response>;
+}
+
+/// Whether a request whose response is lost may have changed something.
+pub enum Effect {
+    Reads,
+    Changes,
+}
+
+macro_rules! requests {
+    ($($name:ident { $($field:ident: $type:ty),* } -> $response:ty, $effect:ident within $millis:literal ms {
+        $question:expr;
+        $answer:pat => $value:expr
+    })*) => {$(
+        #[derive(Clone, Debug)]
+        pub struct $name {
+            $(pub $field: $type),*
+        }
+
+        impl Request for $name {
+            type Response = $response;
+
+            const EFFECT: Effect = Effect::$effect;
+            const WITHIN: Duration = Duration::from_millis($millis);
+
+            fn question(self) -> Question {
+                let Self { $($field),* } = self;
+                $question
+            }
+
+            fn response(answer: Answered) -> Option<$response> {
+                match answer {
+                    $answer => Some($value),
+                    _ => None,
+                }
+            }
+        }
+    )*};
+}
+
+// The cluster.
+requests! {
+    HandOver { group: GroupId, to: NodeId } -> (), Changes within 5_000 ms {
+        Question::HandOver { group, to };
+        Answered::HandedOver => ()
+    }
+    Quorum { group: GroupId } -> questions::Quorum, Reads within 5_000 ms {
+        Question::Quorum(group);
+        Answered::Quorum(quorum) => quorum
+    }
+    Sizes {} -> Vec<(GroupId, u64)>, Reads within 2_000 ms {
+        Question::Sizes;
+        Answered::Sizes(sizes) => sizes
+    }
+    AwaitImage { version: u64 } -> (), Reads within 500 ms {
+        Question::Image(version);
+        Answered::Image => ()
+    }
+    State {} -> NodeState, Reads within 2_000 ms {
+        Question::State;
+        Answered::State(state) => state
+    }
+    Connections {} -> Vec<ConnectionReport>, Reads within 2_000 ms {
+        Question::Connections;
+        Answered::Connections(connections) => connections
+    }
+    CloseConnection { name: String, why: String } -> bool, Changes within 2_000 ms {
+        Question::CloseConnection { name, why };
+        Answered::Closed(existed) => existed
+    }
+    History { subject: Subject, span: Span } -> Series, Reads within 3_000 ms {
+        Question::Tools(tools::Request::History(subject, span));
+        Answered::Tools(Response::History(series)) => series
+    }
+}
+
+// Logs.
+requests! {
+    Places { offsets: Vec<(GroupId, i64)> } -> Vec<Option<Place>>, Reads within 2_000 ms {
+        Question::Places(offsets);
+        Answered::Places(places) => places
+    }
+    Logs { logs: Vec<GroupId>, position: SeekTo } -> Vec<LogState>, Reads within 3_000 ms {
+        Question::Tools(tools::Request::Logs(logs, position));
+        Answered::Tools(Response::Logs(states)) => states
+    }
+    Scan { scan: tools::Scan } -> Scanned, Reads within 3_000 ms {
+        Question::Tools(tools::Request::Scan(scan));
+        Answered::Tools(Response::Scanned(scanned)) => scanned
+    }
+    Append { log: GroupId, batch: Vec<u8> } -> i64, Changes within 15_000 ms {
+        Question::Tools(tools::Request::Append(log, batch));
+        Answered::Tools(Response::Appended(offset)) => offset
+    }
+}
+
+// Consumer groups.
+requests! {
+    ConsumerGroups {} -> Vec<questions::ConsumerGroup>, Reads within 4_000 ms {
+        Question::ConsumerGroups;
+        Answered::ConsumerGroups(groups) => groups
+    }
+    ConsumerGroup { group: String } -> Option<questions::ConsumerGroup>, Reads within 4_000 ms {
+        Question::ConsumerGroup(group);
+        Answered::ConsumerGroups(groups) => groups.into_iter().next()
+    }
+    Rebalance { group: String, dry_run: bool } -> Result<Rebalanced, Code>, Changes within 5_000 ms {
+        Question::Rebalance { group, dry_run };
+        Answered::Rebalance(result) => result
+    }
+    ResetGroup { group: String, offsets: Vec<(Spot, Offset)> } -> (), Changes within 15_000 ms {
+        Question::Tools(tools::Request::ResetGroup(group, offsets));
+        Answered::Tools(Response::Done) => ()
+    }
+    DeleteGroup { group: String } -> (), Changes within 15_000 ms {
+        Question::Tools(tools::Request::DeleteGroup(group));
+        Answered::Tools(Response::Done) => ()
+    }
+}
+
+// Queues.
+requests! {
+    Queues { only: Option<GroupId> } -> Vec<(GroupId, QueueStanding)>, Reads within 2_000 ms {
+        Question::Queues(only);
+        Answered::Queues(queues) => queues
+    }
+    Channels { queue: Option<GroupId> } -> questions::Channels, Reads within 2_000 ms {
+        Question::Channels(queue);
+        Answered::Channels(channels) => channels
+    }
+    Cursor { queue: GroupId, from: i64, count: usize } -> CursorView, Reads within 3_000 ms {
+        Question::Tools(tools::Request::Cursor { queue, from, count });
+        Answered::Tools(Response::Cursor(view)) => view
+    }
+    DeadLetterRoutes {} -> Vec<DeadLetterRoute>, Reads within 3_000 ms {
+        Question::Tools(tools::Request::DeadLetterRoutes);
+        Answered::Tools(Response::DeadLetterRoutes(routes)) => routes
+    }
+}
