@@ -112,12 +112,16 @@ impl Tree {
     }
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("its raft ended: {0}")]
+struct RaftEnded(String);
+
 /// Fails if the Raft group has ended by itself (a panic), so that actor and group restart together. A restart would not
 /// help a group that is quarantined or has met an entry that this build does not understand.
-fn check_runs(raft: &raft::Group) -> Result<(), String> {
+fn check_runs(raft: &raft::Group) -> Result<(), RaftEnded> {
     match raft.status_now().stopped {
         Some(why) if raft.quarantined().is_none() && raft.unknown_entry().is_none() => {
-            Err(format!("its raft ended: {why}"))
+            Err(RaftEnded(why))
         }
         _ => Ok(()),
     }

@@ -14,6 +14,7 @@ mod keep;
 mod leadership;
 mod node_state;
 mod operations;
+pub(crate) mod outcome;
 mod questions;
 mod replicas;
 mod topics;

@@ -429,7 +429,7 @@ impl Start {
 
     /// Finds the cluster, starts the actors, registers the node; then waits for the end.
     async fn take_part(self) -> Result<(), Error> {
-        let roster = self.bootstrap.settle().await.map_err(Error::Bootstrap)?;
+        let roster = self.bootstrap.settle().await.map_err(|error| Error::Bootstrap(error.to_string()))?;
         tokio::spawn(until(self.stop.clone(), self.bootstrap.clone().tell_founders(roster.clone())));
         tokio::spawn(until(self.stop.clone(), self.rooms.log.clone().compact()));
         let retention_check = self.rooms.config().storage.retention_check;

@@ -69,7 +69,7 @@ impl From<Unmoved> for Problem {
         let status = match &unmoved {
             Unmoved::UnknownPartition => StatusCode::NOT_FOUND,
             Unmoved::NotNeeded(_) | Unmoved::Ineligible { .. } => StatusCode::CONFLICT,
-            Unmoved::Leaderless | Unmoved::Failed(_) => StatusCode::SERVICE_UNAVAILABLE,
+            Unmoved::Leaderless | Unmoved::Leader(_) | Unmoved::OtherElected(_) | Unmoved::NoneElected => StatusCode::SERVICE_UNAVAILABLE,
         };
         Self::new(status, unmoved.to_string())
     }

@@ -24,6 +24,30 @@ use crate::peer::messages::Seen;
 
 pub use roster::{ControllerStart, Roster};
 
+/// Why this node does not found, join or let join.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("node {0} is configured for another cluster")]
+    OtherCluster(NodeId),
+    #[error("node {0} is not one of these founders")]
+    NotFounder(NodeId),
+    #[error("node {node} belongs to cluster {cluster} already")]
+    AlreadyMember { node: NodeId, cluster: String },
+    /// The joining node tries again.
+    #[error("this node belongs to no cluster yet")]
+    NoCluster,
+    /// The request names another node or folder than the sender's.
+    #[error("a node can join for itself only")]
+    NotItself,
+    /// The joining node tries again.
+    #[error("the registration is not here yet")]
+    NotRegistered,
+    #[error(transparent)]
+    Controller(#[from] crate::base::Error),
+    #[error(transparent)]
+    Storage(#[from] storage::Error),
+}
+
 /// The ports this node listens on.
 #[derive(Clone, Copy, Debug)]
 pub struct Ports {

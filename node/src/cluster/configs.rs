@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 use model::controller::image::Configs;
 use model::controller::{
     self, Code, Command, ConfigOp, ConfigResource, Described, IncrementalAlterConfigs, IncrementalChange, OpKind,
-    Outcome, Source,
+    Source,
 };
 use model::{NodeId, config};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::Cluster;
+use super::{Cluster, outcome};
 use crate::base::Error;
 pub use intake::{ConfigIntake, unknown_setting};
 
@@ -68,14 +68,14 @@ pub struct SettingChanged {
     pub after: Option<String>,
 }
 
-/// Why a change of settings failed.
+/// Why a change of settings, features or topics failed.
 #[derive(Debug, thiserror::Error)]
-#[error("{0}")]
 pub enum NotSet {
     /// The controller refuses.
-    Refused(controller::Error),
-    /// The controller could not be reached in time.
-    Controller(Error),
+    #[error(transparent)]
+    Refused(#[from] controller::Error),
+    #[error("the controller does not answer: {0}")]
+    Controller(#[from] Error),
 }
 
 impl Cluster {
@@ -140,10 +140,10 @@ impl Cluster {
         dry_run: bool,
     ) -> Result<Vec<SettingChanged>, NotSet> {
         let intake = self.config_intake().await;
-        let before = self.image().configs_of(&resource).map_err(NotSet::Refused)?.clone();
+        let before = self.image().configs_of(&resource)?.clone();
         let mut ops = Vec::new();
         for op in wanted {
-            let op = intake.op(&resource, op).map_err(NotSet::Refused)?;
+            let op = intake.op(&resource, op)?;
             // Kafka's protocol takes any name for a broker. A name that a person types and no table has is a typo.
             if resource.is_broker() && resource.key(&op.key).is_none() && !before.contains_key(&op.key) {
                 let message = unknown_setting(&op.key);
@@ -154,11 +154,9 @@ impl Cluster {
         let changed: Vec<_> = ops.iter().filter(|op| before.get(&op.key) != op.value.as_ref()).cloned().collect();
         let changes = vec![IncrementalChange { resource: resource.clone(), ops }];
         let command = IncrementalAlterConfigs { changes, validate_only: dry_run };
-        let reply = self.control(Command::IncrementalAlterConfigs(command)).await.map_err(NotSet::Controller)?;
-        match reply.outcome {
-            Outcome::Each(mut each) if each.len() == 1 => each.remove(0).map_err(NotSet::Refused)?,
-            other => return Err(NotSet::Controller(Error::Unavailable(format!("unexpected outcome {other:?}")))),
-        }
+        let reply = self.control(Command::IncrementalAlterConfigs(command)).await?;
+        outcome::only(outcome::each(reply.outcome)?)??;
+
         let at_ms = self.clock.wall_ms();
         let report = |op: ConfigOp| SettingChanged {
             at_ms,

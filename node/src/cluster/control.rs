@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use raft::ProposeError;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::Cluster;
+use super::{Cluster, outcome};
 use crate::base::Error;
 use crate::peer::link::Failure;
 use crate::peer::refusal::Refusal;
@@ -193,11 +193,8 @@ impl Cluster {
         if block.is_empty() {
             let allocate = AllocateProducerIds { node: self.node_id(), count: limits::PRODUCER_ID_BLOCK };
             let reply = self.control(Command::AllocateProducerIds(allocate)).await?;
-            match reply.outcome {
-                Outcome::ProducerIds(Ok(given)) => *block = given.first..given.first + given.count,
-                Outcome::ProducerIds(Err(error)) => return Err(Error::Unavailable(error.to_string())),
-                other => return Err(Error::Unavailable(format!("unexpected outcome {other:?}"))),
-            }
+            let given = outcome::producer_ids(reply.outcome)?.map_err(|error| Error::Unavailable(error.message))?;
+            *block = given.first..given.first + given.count;
         }
         block.next().map(|id| (id, 0)).ok_or_else(|| Error::Unavailable("an empty block of producer ids".to_owned()))
     }

@@ -12,8 +12,7 @@ use model::planted::{self, Bug};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{Cluster, NotSet};
-use crate::base::Error;
+use super::{Cluster, NotSet, outcome};
 
 /// The first level of `storage.version` at which [`Command::Upgrade`] is understood.
 const UPGRADE: i16 = 2;
@@ -66,14 +65,10 @@ impl Cluster {
         let update = |(name, level)| FeatureUpdate { name, level, may_lower: true };
         let updates = change.set.into_iter().map(update).collect();
         let command = Command::UpdateFeatures(UpdateFeatures { updates, validate_only: change.dry_run });
-        let reply = self.control(command).await.map_err(NotSet::Controller)?;
-        match reply.outcome {
-            Outcome::Each(results) => match results.into_iter().find_map(Result::err) {
-                Some(refused) => Err(NotSet::Refused(refused)),
-                None => Ok(self.features()),
-            },
-            other => Err(NotSet::Controller(Error::Unavailable(format!("unexpected outcome {other:?}")))),
+        for result in outcome::each(self.control(command).await?.outcome)? {
+            result?;
         }
+        Ok(self.features())
     }
 
     /// Raises a new cluster to the level of `storage.version` that its founders agreed on.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::balance::{self, Carrier, Fleet, Move, Piece, Plan, Risk};
-use model::controller::{Duty, Image};
+use model::controller::Duty;
 use model::{GroupId, NodeId, PartitionIndex};
 
 use super::Cluster;

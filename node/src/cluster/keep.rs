@@ -43,7 +43,7 @@ impl Cluster {
     pub(super) async fn hand_over(&self, wanted: impl IntoIterator<Item = (GroupId, NodeId)>) {
         let transfers = wanted.into_iter().map(async |(group, to)| {
             let moved = timeout(TRANSFER_TIMEOUT, self.transfer_group(group, to)).await;
-            if let Err(unmoved) = moved.unwrap_or_else(|_| Err(Unmoved::Failed("not in time".to_owned()))) {
+            if let Err(unmoved) = moved.unwrap_or(Err(Unmoved::NoneElected)) {
                 tracing::debug!(group = group.0, %unmoved, "a leadership stays for now");
             }
         });

@@ -26,9 +26,13 @@ pub enum Unmoved {
     /// The node has no replica that could lead now.
     #[error("node {node} cannot lead it: {why}")]
     Ineligible { node: NodeId, why: &'static str },
-    /// The leader refused or did not answer, or the target was not elected.
+    /// The leader refused or did not answer.
     #[error("it was not handed over: {0}")]
-    Failed(String),
+    Leader(#[from] AskError),
+    #[error("it was not handed over: node {0} was elected")]
+    OtherElected(NodeId),
+    #[error("it was not handed over: no other node was elected")]
+    NoneElected,
 }
 
 impl Cluster {
@@ -70,16 +74,16 @@ impl Cluster {
             return Err(Unmoved::Ineligible { node: to, why: "its replica is not in sync" });
         }
         let deadline = Instant::now() + HandOver::WITHIN;
-        self.ask(leader, HandOver { group, to }).await.map_err(|error| Unmoved::Failed(error.to_string()))?;
+        self.ask(leader, HandOver { group, to }).await?;
 
         loop {
             let Leadership { node, term } = self.router.leader(group);
             match node {
                 Some(now) if now == to => return Ok(()),
                 Some(now) if now != leader && term > before.term => {
-                    return Err(Unmoved::Failed(format!("node {now} was elected")));
+                    return Err(Unmoved::OtherElected(now));
                 }
-                _ if Instant::now() >= deadline => return Err(Unmoved::Failed("nobody else was elected".to_owned())),
+                _ if Instant::now() >= deadline => return Err(Unmoved::NoneElected),
                 _ => sleep(CHECK_INTERVAL).await,
             }
         }

@@ -7,14 +7,14 @@ use std::time::Duration;
 use model::balance::{self, Move, Risk, Stay, Why};
 use model::controller::operations::Standing;
 use model::controller::{
-    AlterReplicas, Command, Image, Operate, Operation, OperationKind, OperationState, Outcome, Placing, Progress,
+    self, AlterReplicas, Code, Command, Image, Operate, Operation, OperationKind, OperationState, Placing, Progress,
     ReplicaChange, Terms, Wanted,
 };
 use model::planted::{self, Bug};
 use model::{GroupId, NodeId, PartitionIndex, limits};
 use tokio::time::{sleep, timeout};
 
-use super::Cluster;
+use super::{Cluster, outcome};
 use crate::base::Error;
 
 /// How often operations are advanced.
@@ -37,8 +37,8 @@ pub enum NotBegun {
     #[error("node {0} cannot be removed")]
     InUse(NodeId, Vec<String>),
     /// The controller's refusal.
-    #[error("{0}")]
-    Refused(String),
+    #[error(transparent)]
+    Refused(#[from] controller::Error),
     /// The controller could not be reached in time.
     #[error(transparent)]
     Controller(#[from] Error),
@@ -134,11 +134,8 @@ impl Cluster {
             return Ok(());
         }
         let remove = Command::Place { terms: Terms::default(), what: Placing::RemoveNode(node) };
-        match self.control(remove).await?.outcome {
-            Outcome::Node(Ok(_)) => Ok(()),
-            Outcome::Node(Err(refusal)) => Err(NotBegun::Refused(refusal.to_string())),
-            other => Err(NotBegun::Refused(format!("unexpected outcome {other:?}"))),
-        }
+        outcome::node(self.control(remove).await?.outcome)??;
+        Ok(())
     }
 
     /// Returns a drained or decommissioned node to service, and gives its leaderships back.
@@ -169,7 +166,7 @@ impl Cluster {
 
     /// Refuses, before an operation starts, the targets that the controller would refuse later.
     fn check_targets(&self, to: &[NodeId]) -> Result<(), NotBegun> {
-        let refuse = |words: String| Err(NotBegun::Refused(words));
+        let refuse = |message| Err(NotBegun::Refused(controller::Error { code: Code::InvalidReplicaAssignment, message }));
         let image = self.image();
         let distinct: BTreeSet<&NodeId> = to.iter().collect();
         if to.is_empty() || distinct.len() < to.len() {
@@ -195,11 +192,7 @@ impl Cluster {
     }
 
     async fn operate(&self, operate: Operate) -> Result<u64, NotBegun> {
-        match self.control(Command::Operate(operate)).await?.outcome {
-            Outcome::Operation(Ok(id)) => Ok(id),
-            Outcome::Operation(Err(refusal)) => Err(NotBegun::Refused(refusal.to_string())),
-            other => Err(NotBegun::Refused(format!("unexpected outcome {other:?}"))),
-        }
+        Ok(outcome::operation(self.control(Command::Operate(operate)).await?.outcome)??)
     }
 
     /// Carries operations out while this node leads the controller, for ever.
@@ -284,9 +277,9 @@ impl Cluster {
             }
         }
         let (places, changes): (Vec<u32>, Vec<ReplicaChange>) = begun.into_iter().unzip();
-        for (place, refused) in places.into_iter().zip(self.alter(changes).await?) {
-            if let Some(words) = refused {
-                progress.note = words;
+        for (place, result) in places.into_iter().zip(self.alter(changes).await?) {
+            if let Err(refusal) = result {
+                progress.note = refusal.message;
                 progress.changed.remove(&place);
             }
         }
@@ -348,16 +341,13 @@ impl Cluster {
         self.operate(Operate::Steer { id, to, note }).await.map(drop)
     }
 
-    /// Requests changes of replicas. Returns the refusal of each change, if any.
-    async fn alter(&self, changes: Vec<ReplicaChange>) -> Result<Vec<Option<String>>, NotBegun> {
+    /// Requests changes of replicas. Returns the result of each change.
+    async fn alter(&self, changes: Vec<ReplicaChange>) -> Result<Vec<Result<(), controller::Error>>, NotBegun> {
         if changes.is_empty() {
             return Ok(Vec::new());
         }
         let what = Placing::AlterReplicas(AlterReplicas { changes, may_change_count: true });
-        match self.control(Command::Place { terms: Terms::default(), what }).await?.outcome {
-            Outcome::Each(results) => Ok(results.into_iter().map(|one| one.err().map(|e| e.to_string())).collect()),
-            other => Err(NotBegun::Refused(format!("unexpected outcome {other:?}"))),
-        }
+        Ok(outcome::each(self.control(Command::Place { terms: Terms::default(), what }).await?.outcome)?)
     }
 }
 

@@ -105,7 +105,7 @@ impl Log {
             }
             Outcome::Abandoned(why) => {
                 metrics.abandoned.inc();
-                tracing::info!(group = group.0, partition = local.name(), why, "a compaction was abandoned");
+                tracing::info!(group = group.0, partition = local.name(), %why, "a compaction was abandoned");
             }
             Outcome::NotWorth => {
                 metrics.not_worth.inc();

@@ -5,6 +5,7 @@ use model::limits::NAME_BYTES_MAX;
 use regex::{Regex, RegexBuilder};
 
 const COMPILED_BYTES_MAX: usize = 1 << 20;
+const LOOK_AROUNDS: [&str; 4] = ["(?=", "(?!", "(?<=", "(?<!"];
 /// The look-arounds that are understood, for a refusal.
 const FORMS: &str = "^text(?!a)b, ^text(?=a)b, a(?<!b)$, a(?<=b)$ and ^((?!a).)*$";
 
@@ -19,12 +20,12 @@ impl Pattern {
         if text.len() > NAME_BYTES_MAX {
             return Err(format!("a pattern may have {NAME_BYTES_MAX} bytes"));
         }
-        match compile(text).map_err(|error| error.to_string()) {
+        match compile(text) {
             Ok(plain) => Ok(Self(vec![(plain, true)])),
-            Err(why) if why.contains("look-around") => Self::nowhere(text)
+            Err(_) if LOOK_AROUNDS.iter().any(|opening| text.contains(opening)) => Self::nowhere(text)
                 .or_else(|| Self::anchored(text))
                 .ok_or_else(|| format!("Flotilla takes a look-around only in the forms {FORMS}")),
-            Err(why) => Err(why),
+            Err(error) => Err(error.to_string()),
         }
     }
 

@@ -14,10 +14,11 @@ use model::controller::topology::{
     DEFAULT_VHOST, Exchange, ExchangeSpec, NewQueue, NoExchange, Owner, Queue, QueueSpec, Route, TopologyChange,
     VhostMetadata,
 };
-use model::controller::{Command, Outcome, TopologyCommand, TopologyError};
+use model::controller::{Command, TopologyCommand, TopologyError};
 use model::exchange::{Binding, Routed};
 
 use super::Queues;
+use crate::cluster::outcome;
 use crate::base::Error;
 use crate::cluster::random_topic_id;
 
@@ -133,10 +134,8 @@ impl Queues {
     /// Gives the version of the image that has the change. Other nodes may not have that version yet.
     async fn commit_topology(&self, command: TopologyCommand) -> Result<u64, TopologyFailure> {
         let reply = self.0.cluster.control(Command::Topology(Box::new(command))).await?;
-        match reply.outcome {
-            Outcome::Topology(result) => Ok(result.map(|()| reply.version)?),
-            other => Err(TopologyFailure::Unavailable(format!("unexpected outcome {other:?}"))),
-        }
+        outcome::topology(reply.outcome)??;
+        Ok(reply.version)
     }
 
     /// The queue of this name, in this node's image.

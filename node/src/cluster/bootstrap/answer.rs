@@ -1,8 +1,8 @@
 //! The called side of founding and joining: answers probes, takes part in a founding once, takes joiners in.
-use model::controller::{self, Code, Command, Outcome, Placing, Registration, Terms};
+use model::controller::{self, Code, Command, Placing, Registration, Terms};
 
-use super::{Bootstrap, Roster};
-use crate::cluster::Cluster;
+use super::{Bootstrap, Error, Roster};
+use crate::cluster::{Cluster, outcome};
 use crate::peer::hello::Hello;
 use crate::peer::messages::{BootstrapRequest, BootstrapResponse, Founding, Joined, Joining, Seen};
 
@@ -13,14 +13,14 @@ impl Bootstrap {
     ///
     /// # Errors
     /// This node cannot serve the request, or not yet.
-    pub async fn answer(&self, from: Hello, request: BootstrapRequest) -> Result<BootstrapResponse, String> {
+    pub async fn answer(&self, from: Hello, request: BootstrapRequest) -> Result<BootstrapResponse, Error> {
         match request {
             BootstrapRequest::Probe => Ok(BootstrapResponse::Seen(self.seen())),
             BootstrapRequest::Found(founding) => self.take_part(&founding).map(|()| BootstrapResponse::Founded),
             BootstrapRequest::Join(joining) if joining.me.node == from.node && joining.me.store == from.store => {
                 self.register_joiner(joining).await
             }
-            BootstrapRequest::Join(_) => Err("a node can join for itself only".to_owned()),
+            BootstrapRequest::Join(_) => Err(Error::NotItself),
         }
     }
 
@@ -40,14 +40,14 @@ impl Bootstrap {
     }
 
     /// Accepts a founding that another node decided. Returns once the roster is on disk.
-    pub(super) fn take_part(&self, founding: &Founding) -> Result<(), String> {
+    pub(super) fn take_part(&self, founding: &Founding) -> Result<(), Error> {
         let me = self.me();
         if self.config.cluster_id.as_ref().is_some_and(|configured| *configured != founding.cluster) {
-            return Err(format!("node {} is configured for another cluster", me.node));
+            return Err(Error::OtherCluster(me.node));
         }
         let named = founding.founders.iter().any(|founder| founder.node == me.node && founder.store == me.store);
         if !named || founding.founders.len() != self.config.bootstrap_expect as usize {
-            return Err(format!("node {} is not one of these founders", me.node));
+            return Err(Error::NotFounder(me.node));
         }
         // The lowest founder repeats the founding after each of its starts.
         if self.directory().cluster().is_none() {
@@ -57,20 +57,19 @@ impl Bootstrap {
     }
 
     /// Raises the folder's storage level before it stores the roster, since the first entry may need that level.
-    pub(super) fn begin(&self, founding: &Founding) -> Result<(), String> {
-        self.raise_storage(founding.storage).map_err(|error| error.to_string())?;
+    pub(super) fn begin(&self, founding: &Founding) -> Result<(), Error> {
+        self.raise_storage(founding.storage)?;
         self.decide(Roster::founded(&self.me(), founding))
     }
 
     /// Registers a joining node with the controller. A refusal of the controller becomes [`BootstrapResponse::Never`].
-    async fn register_joiner(&self, joining: Joining) -> Result<BootstrapResponse, String> {
-        let not_yet = || "this node belongs to no cluster yet".to_owned();
-        let cluster_id = self.directory().cluster().ok_or_else(not_yet)?;
-        let cluster = self.cluster.get().ok_or_else(not_yet)?;
+    async fn register_joiner(&self, joining: Joining) -> Result<BootstrapResponse, Error> {
+        let cluster_id = self.directory().cluster().ok_or(Error::NoCluster)?;
+        let cluster = self.cluster.get().ok_or(Error::NoCluster)?;
         let registration: Registration =
-            storage::codec::decode(&joining.registration, REGISTRATION_BYTES_MAX).map_err(|error| error.to_string())?;
+            storage::codec::decode(&joining.registration, REGISTRATION_BYTES_MAX)?;
         if registration.id != joining.me.node || registration.store != joining.me.store {
-            return Err("a node can register itself only".to_owned());
+            return Err(Error::NotItself);
         }
         let node = registration.id;
         let what = Placing::ReplaceStore(registration.clone());
@@ -88,7 +87,7 @@ impl Bootstrap {
             return Ok(BootstrapResponse::Never(refusal.to_string()));
         }
         let registered = cluster.image().nodes.get(&node).map(|node| node.controller());
-        let replica = registered.ok_or("the registration is not here yet")?;
+        let replica = registered.ok_or(Error::NotRegistered)?;
         tracing::info!(node = node.0, %replica, "a node joins");
         self.directory().learn([joining.me]);
         let members = self.directory().members();
@@ -97,9 +96,6 @@ impl Bootstrap {
 }
 
 /// Runs `command` and returns the controller's refusal, if any.
-async fn register(cluster: &Cluster, command: Command) -> Result<Option<controller::Error>, String> {
-    match cluster.control(command).await.map_err(|error| error.to_string())?.outcome {
-        Outcome::Node(registered) => Ok(registered.err()),
-        other => Err(format!("unexpected outcome {other:?}")),
-    }
+async fn register(cluster: &Cluster, command: Command) -> Result<Option<controller::Error>, Error> {
+    Ok(outcome::node(cluster.control(command).await?.outcome)?.err())
 }

@@ -2,7 +2,7 @@
 use model::ReplicaId;
 use serde::{Deserialize, Serialize};
 
-use super::Bootstrap;
+use super::{Bootstrap, Error};
 use crate::peer::directory::Member;
 use crate::peer::messages::{Founding, Joined};
 
@@ -71,19 +71,18 @@ impl Bootstrap {
     }
 
     /// Stores `roster` durably. Fails if the folder has a different one.
-    pub(super) fn decide(&self, roster: Roster) -> Result<(), String> {
+    pub(super) fn decide(&self, roster: Roster) -> Result<(), Error> {
         let mut state = self.state.lock();
         match &state.roster {
             Some(known) if known.cluster == roster.cluster && known.founders == roster.founders => return Ok(()),
             Some(known) => {
-                return Err(format!("node {} belongs to cluster {} already", self.directory().node(), known.cluster));
+                return Err(Error::AlreadyMember { node: self.directory().node(), cluster: known.cluster.clone() });
             }
             None => {}
         }
         let owner = storage::Owner { node: self.directory().node(), cluster: Some(roster.cluster.clone()) };
-        storage::roster::write(self.engine.as_ref(), &roster)
-            .and_then(|()| storage::identity::claim(self.engine.as_ref(), &owner, self.directory().store()))
-            .map_err(|error| error.to_string())?;
+        storage::roster::write(self.engine.as_ref(), &roster)?;
+        storage::identity::claim(self.engine.as_ref(), &owner, self.directory().store())?;
         self.directory().set_cluster(roster.cluster.clone());
         self.directory().learn(roster.members.iter().cloned());
         state.roster = Some(roster);

@@ -10,7 +10,7 @@ use futures::future::join_all;
 use model::NodeId;
 use tokio::time::{sleep, timeout};
 
-use super::{Bootstrap, Roster};
+use super::{Bootstrap, Error, Roster};
 use crate::base::Standing;
 use crate::peer::directory::Member;
 use crate::peer::messages::{BootstrapRequest, BootstrapResponse, Founding, Joining, Seen};
@@ -28,7 +28,7 @@ impl Bootstrap {
     ///
     /// # Errors
     /// The store failed, or the configuration contradicts the folder.
-    pub async fn settle(self: &Arc<Self>) -> Result<Roster, String> {
+    pub async fn settle(self: &Arc<Self>) -> Result<Roster, Error> {
         loop {
             let decided = self.decided.notified();
             if let Some(roster) = self.state.lock().roster.clone() {
@@ -58,7 +58,7 @@ impl Bootstrap {
     }
 
     /// Probes the seeds once and acts on their answers.
-    async fn round(&self) -> Result<Standing, String> {
+    async fn round(&self) -> Result<Standing, Error> {
         let others = self.others();
         if others.is_empty() && self.config.bootstrap_expect == 1 {
             return self.found(vec![self.me()], self.directory().formats().storage).map(|()| Standing::Member);
@@ -71,7 +71,7 @@ impl Bootstrap {
     }
 
     /// Joins, founds or keeps waiting, depending on the answers of the seeds.
-    async fn act_on_probes(&self, answers: Vec<(String, Seen)>) -> Result<Standing, String> {
+    async fn act_on_probes(&self, answers: Vec<(String, Seen)>) -> Result<Standing, Error> {
         if let Some((address, seen)) = answers.iter().find(|(_, seen)| seen.cluster.is_some()) {
             return match seen.founding.as_ref().filter(|founding| self.is_founder(founding)) {
                 // The cluster is founded, but the deciding founder has not reached this node yet.
@@ -126,7 +126,7 @@ impl Bootstrap {
     }
 
     /// Founds the cluster if this node is the founder with the lowest id and all founders see the same nodes.
-    fn gather(&self, sees: &BTreeMap<NodeId, Seen>, expect: u32) -> Result<Standing, String> {
+    fn gather(&self, sees: &BTreeMap<NodeId, Seen>, expect: u32) -> Result<Standing, Error> {
         let me = self.me();
         let mut founders: Vec<NodeId> = sees.keys().copied().chain([me.node]).collect();
         founders.sort_unstable();
@@ -151,7 +151,7 @@ impl Bootstrap {
         self.found(members, known.min().unwrap_or_default()).map(|()| Standing::Member)
     }
 
-    fn found(&self, mut founders: Vec<Member>, storage: i16) -> Result<(), String> {
+    fn found(&self, mut founders: Vec<Member>, storage: i16) -> Result<(), Error> {
         founders.sort_unstable_by_key(|founder| founder.node);
         let cluster = self.config.cluster_id.clone().unwrap_or_else(|| crate::cluster::random_topic_id().to_string());
         tracing::info!(cluster, founders = founders.len(), "founding a cluster");
@@ -184,7 +184,7 @@ impl Bootstrap {
         }
     }
 
-    async fn join(&self, address: &str, seen: &Seen) -> Result<Standing, String> {
+    async fn join(&self, address: &str, seen: &Seen) -> Result<Standing, Error> {
         let cluster = seen.cluster.clone().unwrap_or_default();
         if let Some(configured) = self.config.cluster_id.as_ref().filter(|configured| **configured != cluster) {
             let words = format!("configured for cluster {configured}, but {address} belongs to cluster {cluster}");

@@ -65,7 +65,7 @@ impl Coordinator {
             return Ok(beat);
         }
         if let Some(pattern) = pattern.as_ref().filter(|pattern| !pattern.is_empty()) {
-            compile(pattern).map_err(Denied::BadPattern)?;
+            compile(pattern).map_err(|error| Denied::BadPattern(error.to_string()))?;
         }
         let known = self.read(|machine| {
             let members = &machine.group(&beat.who.group)?.consumer()?.members;

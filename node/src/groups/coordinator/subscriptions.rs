@@ -26,10 +26,10 @@ pub(super) struct Lookup<'a> {
 ///
 /// # Errors
 /// The expression is invalid or too large.
-pub(super) fn compile(pattern: &str) -> Result<Regex, String> {
+pub(super) fn compile(pattern: &str) -> Result<Regex, regex::Error> {
     let build = |pattern: &str| RegexBuilder::new(pattern).size_limit(PATTERN_BYTES_MAX).build();
     // Compile the bare pattern first: `a)|(?:b` is invalid, but becomes valid inside the added parentheses.
-    build(pattern).and_then(|_| build(&format!("^(?:{pattern})$"))).map_err(|error| error.to_string())
+    build(pattern).and_then(|_| build(&format!("^(?:{pattern})$")))
 }
 
 impl<'a> Lookup<'a> {

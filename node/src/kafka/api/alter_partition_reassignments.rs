@@ -1,13 +1,14 @@
 //! AlterPartitionReassignments (45): starts or cancels reassignments (KIP-455, KIP-860). The response does not wait for
 //! them: each partition's leader carries them out, and ListPartitionReassignments shows them meanwhile.
 use model::PartitionIndex;
-use model::controller::{AlterReplicas, Command, Outcome, Placing, ReplicaChange, Terms, Wanted};
+use model::controller::{AlterReplicas, Command, Placing, ReplicaChange, Terms, Wanted};
 use wire::kafka::messages::alter_partition_reassignments::{
     ReassignablePartition, ReassignablePartitionResponse, ReassignableTopicResponse,
 };
 use wire::kafka::messages::{AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse};
 
 use super::control::{self, patience, refuse_twice};
+use crate::cluster::outcome;
 use crate::kafka::Call;
 use crate::kafka::errors::Refusal;
 
@@ -30,11 +31,7 @@ pub(in crate::kafka) async fn answer(
         Command::Place { terms: Terms::default(), what }
     };
     let results =
-        control::each(&call, patience(request.timeout_ms), items.collect(), command, |outcome| match outcome {
-            Outcome::Each(results) => Some(results),
-            _ => None,
-        });
-    let results = results.await;
+        control::each(&call, patience(request.timeout_ms), items.collect(), command, outcome::each).await;
     let mut partitions = indexes.into_iter().zip(results).map(|(partition_index, result)| {
         let refusal = result.err();
         ReassignablePartitionResponse {

@@ -1,10 +1,11 @@
 //! What the four config APIs share: Kafka's resource types, and this node's own config file as Kafka keys.
 use model::NodeId;
 use model::controller::image::Configs;
-use model::controller::{Command, ConfigResource, Outcome};
+use model::controller::{Command, ConfigResource};
 use wire::kafka::{ErrorCode, Str};
 
 use super::control::{self, PATIENCE, refuse_twice};
+use crate::cluster::outcome;
 use crate::config::Config;
 use crate::kafka::Call;
 use crate::kafka::errors::Refusal;
@@ -58,11 +59,7 @@ pub(super) async fn alter<A, T>(
         let ((kind, name), asked) = item?;
         change(resource(kind, &name)?, asked)
     });
-    let results = control::each(call, PATIENCE, items.collect(), command, |outcome| match outcome {
-        Outcome::Each(results) => Some(results),
-        _ => None,
-    });
-    let results = results.await;
+    let results = control::each(call, PATIENCE, items.collect(), command, outcome::each).await;
     names.into_iter().zip(results).map(|((kind, name), result)| (kind, name, result.err())).collect()
 }
 

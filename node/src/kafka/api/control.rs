@@ -7,6 +7,7 @@ use model::controller::{self, Command, Outcome};
 use tokio::time::{Instant, sleep, timeout};
 use wire::kafka::ErrorCode;
 
+use crate::base;
 use crate::kafka::Call;
 use crate::kafka::errors::{Refusal, Verb};
 use crate::kafka::view;
@@ -17,6 +18,9 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(30);
 const PATIENCE_MAX: Duration = Duration::from_secs(300);
 /// How often a new partition's leader is looked for.
 const LEADER_TICK: Duration = Duration::from_millis(2);
+
+/// Splits an outcome by item: one of the functions of `cluster::outcome`.
+type Results<R> = fn(Outcome) -> Result<Vec<Result<R, controller::Error>>, base::Error>;
 
 /// A client's `timeout_ms`. Clients that send zero or less still expect the change to be made, which takes a commit.
 pub(super) fn patience(timeout_ms: i32) -> Duration {
@@ -32,7 +36,7 @@ pub(super) async fn each<T, R>(
     patience: Duration,
     items: Vec<Result<T, Refusal>>,
     command: impl FnOnce(Vec<T>) -> Command,
-    results: impl FnOnce(Outcome) -> Option<Vec<Result<R, controller::Error>>>,
+    results: Results<R>,
 ) -> Vec<Result<R, Refusal>> {
     let mut refusals = Vec::with_capacity(items.len());
     let mut proposed = Vec::new();
@@ -61,7 +65,7 @@ async fn propose<R>(
     call: &Call,
     patience: Duration,
     command: Command,
-    results: impl FnOnce(Outcome) -> Option<Vec<Result<R, controller::Error>>>,
+    results: Results<R>,
 ) -> Result<Vec<Result<R, Refusal>>, Refusal> {
     let reply = match timeout(patience, call.rooms().cluster.control(command)).await {
         Ok(reply) => reply.map_err(|error| Verb::Control.refusal(&error))?,
@@ -69,7 +73,7 @@ async fn propose<R>(
     };
     // The client may ask another node next, and some clients cache metadata for minutes.
     call.rooms().cluster.spread(reply.version).await;
-    let results = results(reply.outcome).ok_or_else(mismatch)?;
+    let results = results(reply.outcome).map_err(|_| mismatch())?;
     Ok(results.into_iter().map(|result| result.map_err(refusal)).collect())
 }
 

@@ -1,10 +1,11 @@
 //! CreatePartitions (37): a topic grows (KIP-195).
-use model::controller::{Command, CreatePartitions, MorePartitions, Outcome};
+use model::controller::{Command, CreatePartitions, MorePartitions};
 use tokio::time::Instant;
 use wire::kafka::messages::create_partitions::{CreatePartitionsTopic, CreatePartitionsTopicResult};
 use wire::kafka::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
 
 use super::control::{self, await_leaders, patience, refuse_twice};
+use crate::cluster::outcome;
 use crate::kafka::Call;
 use crate::kafka::errors::Refusal;
 
@@ -17,11 +18,7 @@ pub(in crate::kafka) async fn answer(call: Call, request: CreatePartitionsReques
     let items = refuse_twice(keyed, |name| format!("Duplicate topic '{name}' in request."));
     let items = items.into_iter().map(|item| more(item?.1)).collect();
     let command = |topics| Command::CreatePartitions(CreatePartitions { topics, validate_only });
-    let results = control::each(&call, patience, items, command, |outcome| match outcome {
-        Outcome::Each(results) => Some(results),
-        _ => None,
-    });
-    let mut results = results.await;
+    let mut results = control::each(&call, patience, items, command, outcome::each).await;
     if !validate_only {
         await_leaders(&call, deadline, &mut results, |place, ()| names[place].as_str().to_owned()).await;
     }

@@ -2,7 +2,7 @@
 use std::collections::BTreeMap;
 
 use model::controller::image::Configs;
-use model::controller::{Command, ConfigResource, CreateTopics, CreatedTopic, Image, NewTopic, Outcome, Topic};
+use model::controller::{Command, ConfigResource, CreateTopics, CreatedTopic, Image, NewTopic, Topic};
 use model::{NodeId, TopicId};
 use tokio::time::Instant;
 use wire::kafka::messages::create_topics::{CreatableTopic, CreatableTopicConfigs, CreatableTopicResult};
@@ -12,6 +12,7 @@ use wire::kafka::{ErrorCode, Str};
 use super::configs::statics;
 use super::control::{self, await_leaders, patience};
 use super::uuid;
+use crate::cluster::outcome;
 use crate::cluster::ConfigIntake;
 use crate::kafka::Call;
 use crate::kafka::errors::Refusal;
@@ -35,11 +36,7 @@ pub(in crate::kafka) async fn answer(call: Call, request: CreateTopicsRequest) -
     let stored = items.iter().map(|item| item.as_ref().map(|new| new.configs.clone()).unwrap_or_default());
     let names: Vec<(Str, Configs)> = request.topics.iter().map(|asked| asked.name.clone()).zip(stored).collect();
     let command = |topics| Command::CreateTopics(CreateTopics { topics, validate_only, auto: false });
-    let results = control::each(&call, patience, items, command, |outcome| match outcome {
-        Outcome::Created(results) => Some(results),
-        _ => None,
-    });
-    let mut results = results.await;
+    let mut results = control::each(&call, patience, items, command, outcome::created).await;
     if !validate_only {
         await_leaders(&call, deadline, &mut results, |_, created| created.name.clone()).await;
     }

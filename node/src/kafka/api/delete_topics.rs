@@ -1,12 +1,13 @@
 //! DeleteTopics (20): by name, or by id from version 6 on (KIP-516).
 use model::TopicId;
-use model::controller::{Command, DeleteTopics, Outcome, TopicRef};
+use model::controller::{Command, DeleteTopics, TopicRef};
 use wire::kafka::messages::delete_topics::{DeletableTopicResult, DeleteTopicState};
 use wire::kafka::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
 use wire::kafka::{ErrorCode, Str, Uuid};
 
 use super::control::{self, patience, refuse_twice};
 use super::uuid;
+use crate::cluster::outcome;
 use crate::kafka::Call;
 use crate::kafka::errors::Refusal;
 
@@ -29,10 +30,7 @@ pub(in crate::kafka) async fn answer(call: Call, request: DeleteTopicsRequest) -
     let items = refuse_twice(keys.collect(), words);
     let items = items.into_iter().map(|item| reference(&item?.1)).collect();
     let command = |topics| Command::DeleteTopics(DeleteTopics { topics });
-    let results = control::each(&call, patience(request.timeout_ms), items, command, |outcome| match outcome {
-        Outcome::Deleted(results) => Some(results),
-        _ => None,
-    });
+    let results = control::each(&call, patience(request.timeout_ms), items, command, outcome::deleted);
     let responses = asked.into_iter().zip(results.await).map(|(asked, result)| match result {
         Ok(deleted) => {
             DeletableTopicResult { name: Some(deleted.name.into()), topic_id: uuid(deleted.id), ..Default::default() }

@@ -1,10 +1,11 @@
 //! UpdateFeatures (57): raises or lowers finalized feature levels (KIP-584). Either all updates apply or none does.
-use model::controller::{Command, FeatureUpdate, Outcome, UpdateFeatures};
+use model::controller::{Command, FeatureUpdate, UpdateFeatures};
 use wire::kafka::messages::update_features::{FeatureUpdateKey, UpdatableFeatureResult};
 use wire::kafka::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 use wire::kafka::{ErrorCode, Str};
 
 use super::control::{self, patience, refuse_twice};
+use crate::cluster::outcome;
 use crate::kafka::Call;
 use crate::kafka::errors::Refusal;
 
@@ -24,10 +25,7 @@ pub(in crate::kafka) async fn answer(call: Call, request: UpdateFeaturesRequest)
     let results = match items.iter().find_map(|item| item.as_ref().err().cloned()) {
         Some(refusal) => names.iter().map(|_| Err(refusal.clone())).collect(),
         None => {
-            control::each(&call, patience(request.timeout_ms), items, command, |outcome| match outcome {
-                Outcome::Each(results) => Some(results),
-                _ => None,
-            })
+            control::each(&call, patience(request.timeout_ms), items, command, outcome::each)
             .await
         }
     };

@@ -41,7 +41,26 @@ pub(super) enum Outcome {
     /// More bytes would be moved than freed.
     NotWorth,
     /// The pass cannot continue, for this reason.
-    Abandoned(String),
+    Abandoned(Abandoned),
+}
+
+/// Why a pass ends early. The next pass begins anew.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Abandoned {
+    #[error("its topic is not compacted any more")]
+    NotCompacted,
+    #[error("{0}")]
+    NoSpace(&'static str),
+    #[error("what is at offset {0} is no batch")]
+    NoBatch(i64),
+    #[error("it was not decided in time")]
+    Undecided,
+    #[error("refused: {0:?}")]
+    Refused(Box<Reply>),
+    #[error(transparent)]
+    Raft(#[from] raft::ProposeError),
+    #[error(transparent)]
+    Log(#[from] Error),
 }
 
 /// Which records stay.
@@ -100,13 +119,10 @@ impl<'a> Pass<'a> {
     }
 
     pub(super) async fn run(mut self) -> Outcome {
-        match self.go().await {
-            Ok(outcome) => outcome,
-            Err(error) => Outcome::Abandoned(error.to_string()),
-        }
+        self.go().await.unwrap_or_else(Outcome::Abandoned)
     }
 
-    async fn go(&mut self) -> Result<Outcome, Error> {
+    async fn go(&mut self) -> Result<Outcome, Abandoned> {
         if let Task::Newest(_) = self.task {
             if !self.leave_last_batch().await? {
                 return Ok(Outcome::NotWorth);
@@ -203,19 +219,19 @@ impl<'a> Pass<'a> {
         (bytes * kept).checked_div(all).unwrap_or(bytes)
     }
 
-    async fn move_all(&mut self) -> Result<Outcome, Error> {
+    async fn move_all(&mut self) -> Result<Outcome, Abandoned> {
         let Some(mut after) = self.local.raft().partition(|machine| machine.clean().moves) else {
-            return Err(Error::UnknownPartition);
+            return Err(Error::UnknownPartition.into());
         };
         let (mut moved, mut read) = (0, 0);
         let mut at = bounds(self.local)?.log_start;
         while at < self.end {
             if matches!(self.task, Task::Newest(_)) && self.log.compaction_of(self.local).is_none() {
-                return Ok(Outcome::Abandoned("its topic is not compacted any more".to_owned()));
+                return Err(Abandoned::NotCompacted);
             }
             // Moving records uses space before it frees any.
             if let Some(why) = self.log.lacks_space(self.local) {
-                return Ok(Outcome::Abandoned(why.to_owned()));
+                return Err(Abandoned::NoSpace(why));
             }
             let chunk = self.chunk(at).await?;
             if chunk.from >= chunk.to {
@@ -225,17 +241,12 @@ impl<'a> Pass<'a> {
             let now_ms = self.log.clock.wall_ms();
             let mut batches = Vec::new();
             for batch in &chunk.batches {
-                match self.thin(batch, now_ms) {
-                    Ok(left) => batches.extend(left),
-                    Err(why) => return Ok(Outcome::Abandoned(why)),
-                }
+                batches.extend(self.thin(batch, now_ms)?);
             }
             let bytes: usize = batches.iter().map(|batch| batch.bytes.len()).sum();
             let from = chunk.batches.first().map_or(chunk.from, |first| chunk.from.min(first.base_offset));
             let moves = Relocation { after, from, to: chunk.to, batches };
-            if let Err(why) = self.propose(moves, bytes, now_ms).await {
-                return Ok(Outcome::Abandoned(why));
-            }
+            self.propose(moves, bytes, now_ms).await?;
             after += 1;
             moved += bytes as u64;
             read += before as u64;
@@ -245,16 +256,15 @@ impl<'a> Pass<'a> {
         Ok(Outcome::Finished { moved, read })
     }
 
-    async fn propose(&self, moves: Relocation, bytes: usize, now_ms: i64) -> Result<(), String> {
+    async fn propose(&self, moves: Relocation, bytes: usize, now_ms: i64) -> Result<(), Abandoned> {
         let permit = self.log.budget.take(bytes).await;
         let proposed = timeout(DEADLINE, self.local.raft().propose(vec![moves.payload(now_ms)])).await;
         drop(permit);
-        let outcome = proposed.map_err(|_elapsed| "it was not decided in time".to_owned())?.into_iter().next();
-        match outcome {
-            Some(Ok(proposed)) if proposed.reply == Reply::Relocated(true) => Ok(()),
-            Some(Ok(proposed)) => Err(format!("refused: {:?}", proposed.reply)),
-            Some(Err(error)) => Err(error.to_string()),
-            None => Err("no outcome".to_owned()),
+
+        let outcome = proposed.unwrap_or_default().into_iter().next().ok_or(Abandoned::Undecided)?;
+        match outcome?.reply {
+            Reply::Relocated(true) => Ok(()),
+            other => Err(Abandoned::Refused(Box::new(other))),
         }
     }
 
@@ -301,8 +311,8 @@ impl<'a> Pass<'a> {
 
     /// Removes the dropped records from a batch. A batch with unreadable records is kept whole, and bytes that are no
     /// batch end the pass.
-    fn thin(&self, batch: &LiveBatch, now_ms: i64) -> Result<Option<MovedBatch>, String> {
-        let (view, _) = view(batch).ok_or_else(|| format!("what is at offset {} is no batch", batch.base_offset))?;
+    fn thin(&self, batch: &LiveBatch, now_ms: i64) -> Result<Option<MovedBatch>, Abandoned> {
+        let (view, _) = view(batch).ok_or(Abandoned::NoBatch(batch.base_offset))?;
         let mut tombstones = false;
         let thinned = view.thin(batch.base_offset, batch.leader_epoch, RECORDS_BYTES_MAX, |record| {
             let keeps = self.keeps(record, batch.horizon_ms, now_ms);
