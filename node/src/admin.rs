@@ -14,7 +14,7 @@ mod operations;
 mod problem;
 mod queues;
 mod topology;
-mod views;
+pub(crate) mod views;
 
 use std::io;
 
@@ -35,7 +35,7 @@ use crate::queues::QueueStanding;
 use crate::rooms::Rooms;
 use crate::seams::{Listener, Stop};
 use listener::Peer;
-use problem::Problem;
+pub(crate) use problem::Problem;
 
 /// Serves the admin API and the routes of `console` on `listener` until `stop`; returns once every connection is
 /// closed.

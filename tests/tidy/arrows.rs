@@ -42,9 +42,9 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("admin", &["backup", "base", "log", "cluster", "groups", "queues", "rooms"]),
     ("console", &["cluster", "groups", "queues", "tools", "rooms"]),
     ("client", &[]),
-    ("bench", &["client", "cli"]),
+    ("bench", &["client", "cli", "cluster", "admin"]),
     // The commands read `/v1` with the types that wrote it.
-    ("cli", &["client", "bench", "backup", "base", "cluster", "groups", "queues"]),
+    ("cli", &["client", "bench", "backup", "base", "cluster", "groups", "queues", "admin"]),
 ];
 
 /// A dependency, and the only places that may name it.

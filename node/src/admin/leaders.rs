@@ -3,10 +3,11 @@
 use axum::Json;
 use axum::extract::State;
 use model::{GroupId, NodeId, PartitionIndex};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use utoipa::ToSchema;
 
 use super::problem::{InBody, InPath, Problem};
+use super::views::LedBy;
 use crate::base::PartitionRef;
 use crate::cluster::{Quorum, Unmoved};
 use crate::rooms::Rooms;
@@ -18,14 +19,6 @@ pub struct Successor {
     /// The id of the new leader. For a partition the default is its preferred leader.
     #[schema(value_type = Option<u32>)]
     node: Option<NodeId>,
-}
-
-/// The result of a leadership transfer.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct LedBy {
-    /// The id of the node that leads.
-    #[schema(value_type = u32)]
-    node: NodeId,
 }
 
 /// Transfers a partition's leadership to another of its replicas

@@ -3,22 +3,13 @@
 use axum::Json;
 use axum::extract::State;
 use model::NodeId;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use utoipa::ToSchema;
 
-use super::operations::{Begun, Nothing};
+use super::operations::Nothing;
 use super::problem::{InBody, InPath, Problem};
-use super::views::{MoveView, RiskView};
+use super::views::{Begun, CanStop, Leaving, MoveView, RiskView};
 use crate::rooms::Rooms;
-
-/// Whether a node can stop.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct CanStop {
-    /// Every partition keeps a majority of replicas in sync.
-    safe: bool,
-    /// The partitions that would lose their majority.
-    risks: Vec<RiskView>,
-}
 
 /// The options of a change.
 #[derive(Debug, Default, Deserialize, ToSchema)]
@@ -27,15 +18,6 @@ pub struct Trial {
     /// Only say what would be done.
     #[serde(default)]
     pub dry_run: bool,
-}
-
-/// The result of a decommission request.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct Leaving {
-    /// The id of the operation; null in a dry run.
-    operation: Option<u64>,
-    /// The planned moves; only in a dry run.
-    moves: Vec<MoveView>,
 }
 
 /// Whether a node can stop without a partition losing its majority
@@ -59,7 +41,7 @@ pub async fn drain(
     InBody(trial): InBody<Trial>,
 ) -> Result<Json<Begun>, Problem> {
     let node = known(&rooms, node)?;
-    Ok(Json(Begun::new(rooms.cluster.drain(node, trial.dry_run).await?)))
+    Ok(Json(Begun { operation: rooms.cluster.drain(node, trial.dry_run).await? }))
 }
 
 /// Takes all replicas from a node, before it is removed

@@ -17,47 +17,11 @@ use tokio::time::sleep;
 use utoipa::ToSchema;
 
 use super::problem::{InBody, InPath, Problem};
-use super::views::{MoveView, PlanView};
+use super::views::{Begun, MoveView, OperationView, PlanView};
 use crate::rooms::Rooms;
 
 /// How often a watched operation is checked for changes.
 const TELL: Duration = Duration::from_millis(500);
-
-/// A long-running operation and its progress.
-#[derive(Clone, Debug, PartialEq, Serialize, ToSchema)]
-pub struct OperationView {
-    id: u64,
-    /// `rebalance`, `move`, `drain` or `decommission`.
-    kind: &'static str,
-    /// The node that is drained or decommissioned, if any.
-    node: Option<u32>,
-    /// `running`, `paused`, `cancelled`, `finished` or `failed`.
-    state: &'static str,
-    /// When the operation started, in ms since 1970.
-    started_ms: i64,
-    /// When the operation last changed, in ms since 1970.
-    changed_ms: i64,
-    /// Partitions to move, or leaderships to hand over.
-    total: u32,
-    /// How many of them are done.
-    finished: u32,
-    /// Bytes to copy.
-    bytes: u64,
-    /// Bytes of the moves that are done.
-    bytes_done: u64,
-    /// What it waits for, or how it ended.
-    note: String,
-    /// The moves, shown only when the operation is requested by id. An ended operation keeps the first 150.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    moves: Vec<MoveView>,
-}
-
-/// The operation that a request started.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct Begun {
-    /// The id of the operation; null in a dry run or if there was nothing to do.
-    operation: Option<u64>,
-}
 
 /// The options of a rebalance.
 #[derive(Debug, Default, Deserialize, ToSchema)]
@@ -110,9 +74,9 @@ fn view(operation: &Operation) -> OperationView {
     };
     OperationView {
         id: operation.id,
-        kind,
+        kind: kind.to_owned(),
         node: operation.kind.node().map(|node| node.0),
-        state,
+        state: state.to_owned(),
         started_ms: operation.started_ms,
         changed_ms: operation.changed_ms,
         total: operation.total,
@@ -255,8 +219,3 @@ fn unknown(id: u64) -> Problem {
     Problem::not_found(format!("there is no operation {id}"))
 }
 
-impl Begun {
-    pub fn new(operation: Option<u64>) -> Self {
-        Self { operation }
-    }
-}

@@ -1,6 +1,8 @@
 //! What goes wrong, as problem details (RFC 9457); and extractors that say so in the same form.
 //! Invariant: every answer that is no success has the media type of a problem, a status and words for a person.
 
+use std::fmt;
+
 use axum::Json;
 use axum::extract::{FromRequest, FromRequestParts, Request};
 use axum::http::request::Parts;
@@ -8,8 +10,8 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use model::balance::Risk;
 use model::controller::{Code, TopologyError};
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::base;
@@ -20,26 +22,26 @@ use crate::queues::TopologyFailure;
 const MEDIA_TYPE: HeaderValue = HeaderValue::from_static("application/problem+json");
 
 /// Why a request failed.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
 pub struct Problem {
     /// Always `about:blank`: the status says what kind it is.
     #[serde(rename = "type")]
-    kind: &'static str,
+    kind: String,
     /// The status in words.
-    title: &'static str,
+    title: String,
     /// The HTTP status.
     status: u16,
     /// What is wrong with this request.
     detail: String,
     /// The partitions or other things that cause the problem, one per entry.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     causes: Vec<String>,
 }
 
 impl Problem {
     pub fn new(status: StatusCode, detail: impl Into<String>) -> Self {
-        let title = status.canonical_reason().unwrap_or("Error");
-        Self { kind: "about:blank", title, status: status.as_u16(), detail: detail.into(), causes: Vec::new() }
+        let title = status.canonical_reason().unwrap_or("Error").to_owned();
+        Self { kind: "about:blank".to_owned(), title, status: status.as_u16(), detail: detail.into(), causes: Vec::new() }
     }
 
     pub fn not_found(detail: impl Into<String>) -> Self {
@@ -52,6 +54,14 @@ impl Problem {
 
     pub fn conflict(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::CONFLICT, detail)
+    }
+}
+
+/// The detail, and a line for each cause.
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.detail)?;
+        self.causes.iter().try_for_each(|cause| write!(f, "\n  {cause}"))
     }
 }
 

@@ -1,27 +1,30 @@
-//! The JSON bodies of the admin API. The command line reads the same fields.
+//! The JSON bodies of the admin API. The command line reads them with the same types, also from older nodes, so a new
+//! field needs a default.
 
 use model::NodeId;
 use model::balance::{Load, Move, Plan, Risk, Stay};
 use model::controller::operations::Standing;
 use model::controller::{Retirements, Topic};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::cluster::NodeReport;
 use crate::rooms::Rooms;
 
 /// A summary of the cluster.
-#[derive(Serialize, ToSchema)]
+#[derive(Deserialize, Serialize, ToSchema)]
 pub struct Cluster {
-    cluster_id: String,
-    node_id: u32,
-    controller: Option<u32>,
-    topics: usize,
-    partitions: usize,
-    leaderless: usize,
+    pub cluster_id: String,
+    pub node_id: u32,
+    pub controller: Option<u32>,
+    pub topics: usize,
+    pub partitions: usize,
+    pub leaderless: usize,
     /// How many of the nodes that founded the cluster have not registered yet.
-    founders_missing: usize,
-    nodes: Vec<NodeReport>,
+    #[serde(default)]
+    #[schema(required = true)]
+    pub founders_missing: usize,
+    pub nodes: Vec<NodeReport>,
 }
 
 /// A topic with its partitions.
@@ -83,62 +86,133 @@ fn view(rooms: &Rooms, topic: &Topic) -> TopicView {
 }
 
 /// A partition to move.
-#[derive(Clone, Debug, PartialEq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Deserialize, Serialize, ToSchema)]
 pub struct MoveView {
-    topic: String,
-    partition: i32,
+    pub topic: String,
+    pub partition: i32,
     /// Nodes before, the preferred leader first.
-    from: Vec<u32>,
+    pub from: Vec<u32>,
     /// Nodes afterwards.
-    to: Vec<u32>,
+    pub to: Vec<u32>,
     /// Bytes to copy; 0 if only another replica shall lead.
-    bytes: u64,
+    pub bytes: u64,
     /// `waiting`, `copying`, `done`, `cancelled`, or `overtaken` by another change.
-    state: &'static str,
+    pub state: String,
     /// How much of the log the new replicas hold.
-    copied_percent: Option<u8>,
+    pub copied_percent: Option<u8>,
 }
 
 /// What a rebalance would do.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
 pub struct PlanView {
     /// Bytes to copy in all.
-    bytes: u64,
-    moves: Vec<MoveView>,
+    pub bytes: u64,
+    pub moves: Vec<MoveView>,
     /// Partitions that should move and do not.
-    stays: Vec<StayView>,
-    nodes: Vec<LoadView>,
+    pub stays: Vec<StayView>,
+    pub nodes: Vec<LoadView>,
 }
 
 /// A partition that should move and does not.
-#[derive(Debug, Serialize, ToSchema)]
-struct StayView {
-    topic: String,
-    partition: i32,
-    why: String,
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+pub struct StayView {
+    pub topic: String,
+    pub partition: i32,
+    pub why: String,
 }
 
 /// What a node carries before and after.
-#[derive(Debug, Serialize, ToSchema)]
-struct LoadView {
-    node: u32,
-    replicas: usize,
-    replicas_after: usize,
-    leaders: usize,
-    leaders_after: usize,
-    bytes: u64,
-    bytes_after: u64,
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+pub struct LoadView {
+    pub node: u32,
+    pub replicas: usize,
+    pub replicas_after: usize,
+    pub leaders: usize,
+    pub leaders_after: usize,
+    pub bytes: u64,
+    pub bytes_after: u64,
 }
 
 /// A partition that would lose its majority.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
 pub struct RiskView {
-    topic: String,
-    partition: i32,
+    pub topic: String,
+    pub partition: i32,
     /// Replicas in sync that would be left.
-    left: usize,
+    pub left: usize,
     /// Replicas that it needs.
-    needed: usize,
+    pub needed: usize,
+}
+
+/// A long-running operation and its progress.
+#[derive(Clone, Debug, PartialEq, Deserialize, Serialize, ToSchema)]
+pub struct OperationView {
+    pub id: u64,
+    /// `rebalance`, `move`, `drain` or `decommission`.
+    pub kind: String,
+    /// The node that is drained or decommissioned, if any.
+    pub node: Option<u32>,
+    /// `running`, `paused`, `cancelled`, `finished` or `failed`.
+    pub state: String,
+    /// When the operation started, in ms since 1970.
+    pub started_ms: i64,
+    /// When the operation last changed, in ms since 1970.
+    pub changed_ms: i64,
+    /// Partitions to move, or leaderships to hand over.
+    pub total: u32,
+    /// How many of them are done.
+    pub finished: u32,
+    /// Bytes to copy.
+    pub bytes: u64,
+    /// Bytes of the moves that are done.
+    pub bytes_done: u64,
+    /// What it waits for, or how it ended.
+    pub note: String,
+    /// The moves; empty unless the operation is requested by id. An ended operation keeps the first 150.
+    #[serde(default)]
+    pub moves: Vec<MoveView>,
+}
+
+/// The operation that a request started.
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+pub struct Begun {
+    /// The id of the operation; null in a dry run or if there was nothing to do.
+    pub operation: Option<u64>,
+}
+
+/// Whether a node can stop.
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+pub struct CanStop {
+    /// Every partition keeps a majority of replicas in sync.
+    pub safe: bool,
+    /// The partitions that would lose their majority.
+    pub risks: Vec<RiskView>,
+}
+
+/// The result of a decommission request.
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+pub struct Leaving {
+    /// The id of the operation; null in a dry run.
+    pub operation: Option<u64>,
+    /// The planned moves; only in a dry run.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub moves: Vec<MoveView>,
+}
+
+/// The result of a leadership transfer.
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+pub struct LedBy {
+    /// The id of the node that leads.
+    #[schema(value_type = u32)]
+    pub node: NodeId,
+}
+
+impl OperationView {
+    /// Whether the operation has ended, with or without success.
+    pub fn is_over(&self) -> bool {
+        !matches!(self.state.as_str(), "running" | "paused")
+    }
 }
 
 impl From<Risk> for RiskView {
@@ -162,12 +236,12 @@ impl MoveView {
         let from = numbers(&one.from);
         let to = numbers(&one.to);
         let bytes = one.bytes;
-        Self { topic, partition, from, to, bytes, state, copied_percent }
+        Self { topic, partition, from, to, bytes, state: state.to_owned(), copied_percent }
     }
 
     /// A move that was not done when its operation ended.
     pub fn cancelled(one: &Move) -> Self {
-        Self { state: "cancelled", ..Self::planned(one) }
+        Self { state: "cancelled".to_owned(), ..Self::planned(one) }
     }
 
     pub fn planned(one: &Move) -> Self {

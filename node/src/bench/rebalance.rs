@@ -14,10 +14,10 @@ use super::load::Load;
 use super::meter::{Interval, Meter};
 use super::report::{Report, Special, round};
 use super::{Topic, produce};
-use crate::cli::operation::{self, Begun};
+use crate::cli::operation;
 use crate::cli::output::bytes;
 use crate::cli::post;
-use crate::cli::rebalance::Plan;
+use crate::admin::views::{Begun, LoadView, PlanView};
 
 const POLL: Duration = Duration::from_millis(200);
 /// Time for a new node to finish starting.
@@ -86,8 +86,8 @@ async fn measure(load: &Load, target: &mut Target, meter: &Meter) -> anyhow::Res
     if done.state != "finished" {
         bail!("the rebalance is {}: {}", done.state, done.note);
     }
-    let plan: Plan = post(&admin, "/v1/rebalance/plan", &json!({})).await?.json()?;
-    let off = |of: fn(&crate::cli::rebalance::Load) -> f64| {
+    let plan: PlanView = post(&admin, "/v1/rebalance/plan", &json!({})).await?.json()?;
+    let off = |of: fn(&LoadView) -> f64| {
         let mean = plan.nodes.iter().map(of).sum::<f64>() / plan.nodes.len().max(1) as f64;
         (plan.nodes.iter().map(|node| (of(node) - mean).abs()).fold(0.0, f64::max), mean.max(1e-9))
     };

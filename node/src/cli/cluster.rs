@@ -8,12 +8,11 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use serde::{Deserialize, Serialize};
 
-use super::node::Node;
 use super::output::{Format, list, pairs, print, table};
 use super::{Admin, Output, get};
 use crate::config::units::parse_duration;
+use crate::admin::views::{CanStop, Cluster, RiskView};
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -59,24 +58,6 @@ enum Verb {
     },
 }
 
-/// The response of `/v1/cluster`.
-#[derive(Clone, Debug, Deserialize, Serialize)]
-pub struct Cluster {
-    pub cluster_id: String,
-    /// The node that responded.
-    pub node_id: u32,
-    /// The controller's leader.
-    pub controller: Option<u32>,
-    pub topics: usize,
-    /// Partitions of all topics.
-    pub partitions: usize,
-    /// Partitions without a leader.
-    pub leaderless: usize,
-    #[serde(default)]
-    pub founders_missing: usize,
-    pub nodes: Vec<Node>,
-}
-
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let address = &options.admin.admin;
     let format = options.output.output;
@@ -91,28 +72,13 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     }
 }
 
-/// The response of `/v1/nodes/N/can-stop`.
-#[derive(Deserialize, Serialize)]
-struct CanStop {
-    safe: bool,
-    risks: Vec<Risk>,
-}
-
-#[derive(Deserialize, Serialize)]
-struct Risk {
-    topic: String,
-    partition: i32,
-    left: usize,
-    needed: usize,
-}
-
 async fn can_stop(address: &str, node: u32, format: Format) -> anyhow::Result<ExitCode> {
     let answer: CanStop = get(address, &format!("/v1/nodes/{node}/can-stop")).await?.json()?;
     print(format, &answer, |answer| {
         if answer.safe {
             return format!("safe: node {node} can stop\n");
         }
-        let row = |risk: &Risk| {
+        let row = |risk: &RiskView| {
             [format!("{}-{}", risk.topic, risk.partition), risk.left.to_string(), risk.needed.to_string()]
         };
         let rows: Vec<_> = answer.risks.iter().map(row).collect();
@@ -125,7 +91,7 @@ async fn can_stop(address: &str, node: u32, format: Format) -> anyhow::Result<Ex
 async fn info(address: &str, format: Format) -> anyhow::Result<ExitCode> {
     let cluster: Cluster = get(address, "/v1/cluster").await?.json()?;
     print(format, &cluster, |cluster| {
-        let alive: Vec<u32> = cluster.nodes.iter().filter(|node| node.alive).map(|node| node.id).collect();
+        let alive: Vec<_> = cluster.nodes.iter().filter(|node| node.alive).map(|node| node.id).collect();
         pairs(&[
             ("cluster", cluster.cluster_id.clone()),
             ("controller", cluster.controller.map_or_else(|| "none".to_owned(), |id| format!("node {id}"))),

@@ -5,30 +5,15 @@ use std::collections::BTreeMap;
 
 use futures::future::join_all;
 use model::NodeId;
-use serde::Deserialize;
 
 use super::http::{get, parse};
+use crate::admin::views::Cluster;
 
 pub struct Nodes {
     pub cluster_id: String,
     pub addresses: BTreeMap<NodeId, String>,
     /// For the end of an error: a line on each node that does not answer.
     pub silent: String,
-}
-
-/// Part of `/v1/cluster`.
-#[derive(Deserialize)]
-struct Cluster {
-    cluster_id: String,
-    node_id: NodeId,
-    nodes: Vec<Node>,
-}
-
-#[derive(Deserialize)]
-struct Node {
-    id: NodeId,
-    admin: String,
-    alive: bool,
 }
 
 impl Nodes {
@@ -51,7 +36,7 @@ impl Nodes {
             if let Ok(answer) = answer.and_then(|answer| answer.json::<Cluster>())
                 && answer.cluster_id == self.cluster_id
             {
-                self.addresses.entry(answer.node_id).or_insert(address);
+                self.addresses.entry(NodeId(answer.node_id)).or_insert(address);
             }
         }
     }

@@ -1,7 +1,6 @@
 //! HTTP requests to the admin port, of the first node in a list that serves. Bodies are bounded; no TLS, no redirects.
 //! Invariant: a request is sent to one node only, so a change is never made twice.
 
-use std::fmt;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
@@ -11,10 +10,11 @@ use hyper::header::{CONNECTION, CONTENT_TYPE, HOST};
 use hyper::{Method, Request};
 use hyper_util::rt::TokioIo;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::net::TcpStream;
+
+use crate::admin::Problem;
 
 const DEFAULT_PORT: u16 = 9640;
 const DEADLINE: Duration = Duration::from_secs(5);
@@ -42,21 +42,6 @@ fn failure(status: u16, body: &str) -> String {
     match serde_json::from_str::<Problem>(body) {
         Ok(problem) => problem.to_string(),
         Err(_) => format!("HTTP status {status}: {}", body.trim()),
-    }
-}
-
-/// Problem details (RFC 9457), as far as they are shown.
-#[derive(Deserialize)]
-struct Problem {
-    detail: String,
-    #[serde(default)]
-    causes: Vec<String>,
-}
-
-impl fmt::Display for Problem {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.detail)?;
-        self.causes.iter().try_for_each(|cause| write!(f, "\n  {cause}"))
     }
 }
 

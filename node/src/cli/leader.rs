@@ -3,11 +3,11 @@
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::output::{Format, print};
 use super::{Admin, Output, post, segment};
+use crate::admin::views::LedBy;
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -32,11 +32,6 @@ enum Verb {
         #[arg(long)]
         to: Option<u32>,
     },
-}
-
-#[derive(Deserialize, Serialize)]
-struct LedBy {
-    node: u32,
 }
 
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {

@@ -6,14 +6,13 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
-use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::operation::{self, Begun, Move};
+use super::operation;
 use super::output::{Format, print};
 use super::{Admin, Output, context, delete, get, post};
-use crate::cluster::NodeState;
-use crate::seams::formats::Formats;
+use crate::admin::views::{Begun, Leaving};
+use crate::cluster::NodeReport;
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -78,45 +77,6 @@ struct Taking {
     watch: bool,
 }
 
-/// A node as `/v1/nodes` gives it.
-#[derive(Clone, Debug, Deserialize, Serialize)]
-pub struct Node {
-    pub id: u32,
-    /// Kafka address.
-    pub kafka: String,
-    /// HTTP address.
-    pub admin: String,
-    /// Address for the other nodes.
-    pub peer: String,
-    /// Failure domain.
-    pub rack: Option<String>,
-    /// Heartbeats arrive.
-    pub alive: bool,
-    /// Partitions it leads.
-    pub leads: usize,
-    /// Leads the controller.
-    pub controller: bool,
-    /// `serving`, `drained` or `leaving`.
-    #[serde(default)]
-    pub duty: String,
-    /// The peer and storage formats that the node's build supports.
-    pub formats: Option<Formats>,
-    /// Absent if the node is down or runs an older build.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub state: Option<NodeState>,
-}
-
-impl Node {
-    /// The node's role in the cluster, in one word.
-    pub fn role(&self) -> &'static str {
-        match (self.alive, self.controller) {
-            (false, _) => "down",
-            (true, true) => "controller",
-            (true, false) => "member",
-        }
-    }
-}
-
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let address = &options.admin.admin;
     let format = options.output.output;
@@ -147,20 +107,13 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     }
 }
 
-#[derive(Deserialize, Serialize)]
-struct Taken {
-    #[serde(flatten)]
-    begun: Begun,
-    #[serde(default)]
-    moves: Vec<Move>,
-}
-
 async fn take(address: &str, verb: &str, taking: &Taking, format: Format) -> anyhow::Result<ExitCode> {
     let Taking { node, dry_run, watch } = taking;
     let answer = post(address, &format!("/v1/nodes/{node}/{verb}"), &json!({ "dry_run": dry_run })).await?;
-    let taken: Taken = answer.json()?;
+    // The answer to a drain has no moves.
+    let taken: Leaving = answer.json()?;
     if !dry_run {
-        return operation::begun(address, &taken.begun, *watch, format).await;
+        return operation::begun(address, &Begun { operation: taken.operation }, *watch, format).await;
     }
     print(format, &taken, |taken| match taken.moves.is_empty() {
         true => format!("it can be done: {verb} of node {node}\n"),
@@ -169,7 +122,7 @@ async fn take(address: &str, verb: &str, taking: &Taking, format: Format) -> any
     Ok(ExitCode::SUCCESS)
 }
 
-async fn nodes(address: &str) -> anyhow::Result<Vec<Node>> {
+async fn nodes(address: &str) -> anyhow::Result<Vec<NodeReport>> {
     get(address, "/v1/nodes").await?.json()
 }
 
@@ -178,7 +131,7 @@ async fn describe(address: &str, id: Option<u32>, format: Format) -> anyhow::Res
     match id {
         None => print(format, &nodes, |nodes| nodes.iter().map(show::details).collect::<Vec<_>>().join("\n"))?,
         Some(id) => {
-            let node = nodes.iter().find(|node| node.id == id);
+            let node = nodes.iter().find(|node| node.id.0 == id);
             print(
                 format,
                 node.with_context(|| format!("there is no node {id} (see `flotilla node ls`)"))?,

@@ -6,12 +6,12 @@ use std::time::Duration;
 use anyhow::bail;
 use clap::{Args, Subcommand};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressStyle};
-use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::time::sleep;
 
 use super::output::{Format, bytes, list, pairs, print, table, write};
 use super::{Admin, Output, get, post};
+use crate::admin::views::{Begun, MoveView, OperationView};
 
 /// The polling interval.
 const LOOK: Duration = Duration::from_millis(300);
@@ -67,74 +67,14 @@ enum Verb {
     },
 }
 
-/// An operation as `/v1/operations` gives it.
-#[derive(Clone, Debug, Deserialize, Serialize)]
-pub struct Operation {
-    pub id: u64,
-    pub kind: String,
-    /// The node that the operation concerns.
-    pub node: Option<u32>,
-    pub state: String,
-    /// Start time, in ms since 1970.
-    pub started_ms: i64,
-    /// Time of the last change, in ms since 1970.
-    pub changed_ms: i64,
-    /// Units of work in all.
-    pub total: u32,
-    /// Units of work done.
-    pub finished: u32,
-    /// Bytes to copy.
-    pub bytes: u64,
-    /// Bytes copied.
-    pub bytes_done: u64,
-    /// What the operation waits for, or how it ended.
-    pub note: String,
-    #[serde(default)]
-    pub moves: Vec<Move>,
-}
-
-/// A partition that moves.
-#[derive(Clone, Debug, Deserialize, Serialize)]
-pub struct Move {
-    pub topic: String,
-    pub partition: i32,
-    /// Nodes before.
-    pub from: Vec<u32>,
-    /// Nodes afterwards.
-    pub to: Vec<u32>,
-    /// Bytes to copy.
-    pub bytes: u64,
-    pub state: String,
-    /// How much is copied.
-    pub copied_percent: Option<u8>,
-}
-
-/// The response to a request that starts an operation.
-#[derive(Clone, Debug, Deserialize, Serialize)]
-pub struct Begun {
-    /// The operation, if there was something to do.
-    pub operation: Option<u64>,
-}
-
-impl Operation {
-    /// Whether the operation has ended, with or without success.
-    pub fn is_over(&self) -> bool {
-        !matches!(self.state.as_str(), "running" | "paused")
-    }
-
-    fn what(&self) -> String {
-        self.node.map_or_else(|| self.kind.clone(), |node| format!("{} of node {node}", self.kind))
-    }
-}
-
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let address = &options.admin.admin;
     let format = options.output.output;
     let (id, verb) = match options.verb {
         Verb::Ls => {
-            let operations: Vec<Operation> = get(address, "/v1/operations").await?.json()?;
+            let operations: Vec<OperationView> = get(address, "/v1/operations").await?.json()?;
             // An older node does not have this page.
-            let others: Vec<Move> = get(address, "/v1/reassignments").await?.json().unwrap_or_default();
+            let others: Vec<MoveView> = get(address, "/v1/reassignments").await?.json().unwrap_or_default();
             print(format, &operations, |operations| match others.is_empty() {
                 true => show(operations),
                 false => show(operations) + "\nmoving outside of operations:\n" + &moves(&others),
@@ -170,7 +110,7 @@ pub async fn begun(address: &str, begun: &Begun, follow: bool, format: Format) -
 }
 
 /// Fetches one operation.
-pub async fn look(address: &str, id: u64) -> anyhow::Result<Operation> {
+pub async fn look(address: &str, id: u64) -> anyhow::Result<OperationView> {
     get(address, &format!("/v1/operations/{id}")).await?.json()
 }
 
@@ -187,7 +127,7 @@ pub async fn watch(address: &str, id: u64, format: Format) -> anyhow::Result<Exi
                 failures = 0;
                 let line = format!(
                     "operation {id}  {}  {}/{}  {}",
-                    operation.what(),
+                    what(&operation),
                     operation.finished,
                     operation.total,
                     status(&operation)
@@ -199,7 +139,7 @@ pub async fn watch(address: &str, id: u64, format: Format) -> anyhow::Result<Exi
                     } else {
                         bar.set_length(operation.total.into());
                         bar.set_position(operation.finished.into());
-                        bar.set_prefix(operation.what());
+                        bar.set_prefix(what(&operation));
                         bar.set_message(status(&operation));
                     }
                     told = line;
@@ -222,8 +162,12 @@ pub async fn watch(address: &str, id: u64, format: Format) -> anyhow::Result<Exi
     }
 }
 
+fn what(operation: &OperationView) -> String {
+    operation.node.map_or_else(|| operation.kind.clone(), |node| format!("{} of node {node}", operation.kind))
+}
+
 /// Bytes, state, note, and the partitions that are being copied.
-fn status(operation: &Operation) -> String {
+fn status(operation: &OperationView) -> String {
     let mut parts = vec![operation.state.clone(), operation.note.clone()];
     if operation.bytes > 0 {
         parts.insert(0, format!("{} of {}", bytes(operation.bytes_done), bytes(operation.bytes)));
@@ -234,11 +178,11 @@ fn status(operation: &Operation) -> String {
     parts.join("  ")
 }
 
-pub(super) fn show(operations: &[Operation]) -> String {
-    let row = |operation: &Operation| {
+pub(super) fn show(operations: &[OperationView]) -> String {
+    let row = |operation: &OperationView| {
         [
             operation.id.to_string(),
-            operation.what(),
+            what(operation),
             operation.state.clone(),
             format!("{}/{}", operation.finished, operation.total),
             format!("{} of {}", bytes(operation.bytes_done), bytes(operation.bytes)),
@@ -248,10 +192,10 @@ pub(super) fn show(operations: &[Operation]) -> String {
     table(["ID", "WHAT", "STATE", "DONE", "COPIED", "NOTE"], &operations.iter().map(row).collect::<Vec<_>>())
 }
 
-fn describe(operation: &Operation) -> String {
+fn describe(operation: &OperationView) -> String {
     let head = pairs(&[
         ("operation", operation.id.to_string()),
-        ("what", operation.what()),
+        ("what", what(operation)),
         ("state", operation.state.clone()),
         ("done", format!("{} of {}", operation.finished, operation.total)),
         ("copied", format!("{} of {}", bytes(operation.bytes_done), bytes(operation.bytes))),
@@ -267,8 +211,8 @@ fn describe(operation: &Operation) -> String {
 }
 
 /// A table of moves.
-pub fn moves(moves: &[Move]) -> String {
-    let row = |one: &Move| {
+pub fn moves(moves: &[MoveView]) -> String {
+    let row = |one: &MoveView| {
         let percent = one.copied_percent.map(|percent| format!(" {percent}%")).unwrap_or_default();
         let state = format!("{}{percent}", one.state);
         [format!("{}-{}", one.topic, one.partition), list(&one.from), list(&one.to), bytes(one.bytes), state]

@@ -4,13 +4,14 @@ use std::process::ExitCode;
 
 use anyhow::bail;
 use clap::{Args, Subcommand};
-use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::discover::Nodes;
-use super::operation::{self, Begun};
+use super::operation;
 use super::output::{Format, print};
 use super::{Admin, Output, get, post, segment, terminal};
+use crate::admin::views::Begun;
+use crate::cluster::PartitionReport;
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -48,32 +49,6 @@ enum Verb {
     },
 }
 
-/// A replica as `/v1/partitions` gives it.
-#[derive(Clone, Debug, Deserialize, Serialize)]
-pub struct Replica {
-    pub topic: String,
-    pub partition: u32,
-    pub node: u32,
-    /// The replica's role in its Raft group.
-    pub role: String,
-    /// Bytes of its log on disk.
-    pub bytes: u64,
-    /// Offset of the first record.
-    pub log_start: i64,
-    /// Offset after the last record.
-    pub high_watermark: i64,
-    /// Records below were compacted.
-    pub clean_end: i64,
-    /// Last Raft entry removed.
-    pub purged: Option<u64>,
-    /// Raft index of the newest checkpoint.
-    pub checkpoint: Option<u64>,
-    /// Bytes that its records need.
-    pub retained_bytes: u64,
-    /// What keeps the log from shrinking.
-    pub pinned_by: String,
-}
-
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let address = &options.admin.admin;
     let format = options.output.output;
@@ -94,9 +69,9 @@ async fn describe(address: &str, topic: &str, partition: Option<u32>, format: Fo
     }
     let mut replicas = Vec::new();
     for address in nodes.addresses.values() {
-        let all: Vec<Replica> = get(address, "/v1/partitions").await?.json()?;
+        let all: Vec<PartitionReport> = get(address, "/v1/partitions").await?.json()?;
         replicas.extend(all.into_iter().filter(|replica| {
-            replica.topic == topic && partition.is_none_or(|partition| replica.partition == partition)
+            replica.topic == topic && partition.is_none_or(|partition| u32::try_from(replica.partition.0) == Ok(partition))
         }));
     }
     if replicas.is_empty() {
@@ -106,7 +81,7 @@ async fn describe(address: &str, topic: &str, partition: Option<u32>, format: Fo
     replicas.sort_by_key(|replica| (replica.partition, replica.node));
     print(format, &replicas, |replicas| {
         let number = |number: Option<u64>| number.map_or_else(|| "-".to_owned(), |number| number.to_string());
-        let row = |replica: &Replica| {
+        let row = |replica: &PartitionReport| {
             [
                 format!("{}-{}", replica.topic, replica.partition),
                 replica.node.to_string(),

@@ -3,11 +3,11 @@
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use serde::{Deserialize, Serialize};
 
 use super::leader::transfer;
 use super::output::{Format, list, print, table};
 use super::{Admin, Output, get, terminal};
+use crate::cluster::{GroupReport, Member, Quorum};
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -36,30 +36,6 @@ enum Verb {
     },
 }
 
-/// A group as `/v1/rafts` gives it.
-#[derive(Clone, Debug, Deserialize, Serialize)]
-pub struct Group {
-    pub group: u32,
-    /// `controller` or `topic-partition`.
-    pub name: String,
-    /// The leader this replica knows.
-    pub leader: Option<u32>,
-    /// Raft term, which is the leader epoch.
-    pub term: u64,
-    /// This replica's role in the group.
-    pub role: String,
-    /// Idle, without heartbeats of its own.
-    #[serde(default)]
-    pub asleep: bool,
-    /// Last log index here.
-    pub last_index: u64,
-    /// Committed index known here.
-    pub committed: u64,
-    pub applied: u64,
-    pub voters: Vec<u32>,
-    pub learners: Vec<u32>,
-}
-
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let address = &options.admin.admin;
     let format = options.output.output;
@@ -68,24 +44,6 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
         Verb::Quorum => quorum(address, format).await,
         Verb::Transfer { to } => transfer(address, "/v1/controller/leader", Some(to), format).await,
     }
-}
-
-/// The controller's members as `/v1/quorum` gives them.
-#[derive(Deserialize, Serialize)]
-struct Quorum {
-    leader: u32,
-    term: u64,
-    committed: u64,
-    members: Vec<Member>,
-}
-
-#[derive(Deserialize, Serialize)]
-struct Member {
-    node: u32,
-    votes: bool,
-    matched: Option<u64>,
-    heard_ms_ago: Option<u64>,
-    is_caught_up: bool,
 }
 
 async fn quorum(address: &str, format: Format) -> anyhow::Result<ExitCode> {
@@ -109,9 +67,9 @@ async fn quorum(address: &str, format: Format) -> anyhow::Result<ExitCode> {
 }
 
 async fn ls(address: &str, format: Format) -> anyhow::Result<ExitCode> {
-    let groups: Vec<Group> = get(address, "/v1/rafts").await?.json()?;
+    let groups: Vec<GroupReport> = get(address, "/v1/rafts").await?.json()?;
     print(format, &groups, |groups| {
-        let row = |group: &Group| {
+        let row = |group: &GroupReport| {
             [
                 group.group.to_string(),
                 group.name.clone(),

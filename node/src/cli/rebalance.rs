@@ -3,12 +3,12 @@
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::operation::{self, Begun, Move, Operation};
+use super::operation;
 use super::output::{bytes, counted, print, table};
 use super::{Admin, Output, get, post};
+use crate::admin::views::{Begun, LoadView, OperationView, PlanView, StayView};
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -49,45 +49,13 @@ enum Verb {
     Status,
 }
 
-/// A plan as `/v1/rebalance/plan` gives it.
-#[derive(Clone, Debug, Deserialize, Serialize)]
-pub struct Plan {
-    bytes: u64,
-    moves: Vec<Move>,
-    stays: Vec<Stay>,
-    /// The load of each node.
-    pub nodes: Vec<Load>,
-}
-
-/// What does not move, and why.
-#[derive(Clone, Debug, Deserialize, Serialize)]
-pub struct Stay {
-    topic: String,
-    partition: i32,
-    why: String,
-}
-
-/// A node of a plan.
-#[derive(Clone, Debug, Deserialize, Serialize)]
-pub struct Load {
-    node: u32,
-    replicas: usize,
-    replicas_after: usize,
-    /// Partitions that it leads.
-    pub leaders: usize,
-    leaders_after: usize,
-    /// Bytes of its replicas.
-    pub bytes: u64,
-    bytes_after: u64,
-}
-
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let address = &options.admin.admin;
     let format = options.output.output;
     match options.verb {
         Verb::Plan { leaders } | Verb::Apply { leaders, dry_run: true, .. } => {
             let asked = json!({ "leaders_only": leaders });
-            let plan: Plan = post(address, "/v1/rebalance/plan", &asked).await?.json()?;
+            let plan: PlanView = post(address, "/v1/rebalance/plan", &asked).await?.json()?;
             print(format, &plan, show)?;
             Ok(ExitCode::SUCCESS)
         }
@@ -97,9 +65,9 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
             operation::begun(address, &begun, watch, format).await
         }
         Verb::Status => {
-            let all: Vec<Operation> = get(address, "/v1/operations").await?.json()?;
-            let open = |one: &&Operation| one.kind == "rebalance" && !one.is_over();
-            let open: Vec<Operation> = all.iter().filter(open).cloned().collect();
+            let all: Vec<OperationView> = get(address, "/v1/operations").await?.json()?;
+            let open = |one: &&OperationView| one.kind == "rebalance" && !one.is_over();
+            let open: Vec<OperationView> = all.iter().filter(open).cloned().collect();
             print(format, &open, |open| match open.is_empty() {
                 true => "no rebalance goes on\n".to_owned(),
                 false => operation::show(open),
@@ -109,8 +77,8 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     }
 }
 
-fn show(plan: &Plan) -> String {
-    let load = |load: &Load| {
+fn show(plan: &PlanView) -> String {
+    let load = |load: &LoadView| {
         [
             load.node.to_string(),
             format!("{} -> {}", load.replicas, load.replicas_after),
@@ -124,7 +92,7 @@ fn show(plan: &Plan) -> String {
         text += &operation::moves(&plan.moves);
     }
     if !plan.stays.is_empty() {
-        let stay = |stay: &Stay| [format!("{}-{}", stay.topic, stay.partition), stay.why.clone()];
+        let stay = |stay: &StayView| [format!("{}-{}", stay.topic, stay.partition), stay.why.clone()];
         text += "\n";
         text += &table(["STAYS", "WHY"], &plan.stays.iter().map(stay).collect::<Vec<_>>());
     }

@@ -11,7 +11,7 @@ pub enum ListenerKind {
 }
 
 /// One Raft group, as its replica on this node sees it.
-#[derive(Clone, Debug, serde::Serialize, utoipa::ToSchema)]
+#[derive(Clone, Debug, serde::Deserialize, serde::Serialize, utoipa::ToSchema)]
 pub struct GroupReport {
     /// The id of the Raft group.
     #[schema(value_type = u32)]
@@ -24,8 +24,10 @@ pub struct GroupReport {
     /// The Raft term, which is also the leader epoch.
     pub term: u64,
     /// `leader`, `follower`, `learner`, `candidate`, `stopped` or `quarantined`.
-    pub role: &'static str,
+    pub role: String,
     /// Whether the partition is idle and sends no Raft heartbeats until it is used again.
+    #[serde(default)]
+    #[schema(required = true)]
     pub asleep: bool,
     /// Last log index on this node.
     pub last_index: u64,
@@ -42,7 +44,7 @@ pub struct GroupReport {
 }
 
 /// One node as this node sees it.
-#[derive(Clone, Debug, serde::Serialize, utoipa::ToSchema)]
+#[derive(Clone, Debug, serde::Deserialize, serde::Serialize, utoipa::ToSchema)]
 pub struct NodeReport {
     /// Node id.
     #[schema(value_type = u32)]
@@ -62,12 +64,25 @@ pub struct NodeReport {
     /// Whether the node leads the controller.
     pub controller: bool,
     /// `serving`, `drained` (it leads nothing) or `leaving` (it holds nothing).
-    pub duty: &'static str,
+    #[serde(default)]
+    #[schema(required = true)]
+    pub duty: String,
     /// The peer and storage formats of the node's build. Null if the answering node has not heard from it yet.
     pub formats: Option<crate::seams::formats::Formats>,
     /// Only in `/v1/nodes`. Absent if the node does not answer, or its newest peer format is below 16.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state: Option<super::NodeState>,
+}
+
+impl NodeReport {
+    /// The node's role in the cluster, in one word.
+    pub fn role(&self) -> &'static str {
+        match (self.alive, self.controller) {
+            (false, _) => "down",
+            (true, true) => "controller",
+            (true, false) => "member",
+        }
+    }
 }
 
 /// Bytes on disk of one local replica.
@@ -82,7 +97,7 @@ pub struct DirEntry {
 }
 
 /// The disk use of one replica on this node.
-#[derive(Clone, Debug, serde::Serialize, utoipa::ToSchema)]
+#[derive(Clone, Debug, serde::Deserialize, serde::Serialize, utoipa::ToSchema)]
 pub struct PartitionReport {
     /// The name of the topic.
     pub topic: String,
@@ -93,7 +108,7 @@ pub struct PartitionReport {
     #[schema(value_type = u32)]
     pub node: NodeId,
     /// `leader`, `follower`, `learner`, `candidate`, `stopped` or `quarantined`.
-    pub role: &'static str,
+    pub role: String,
     /// The size of the replica's log in bytes.
     pub bytes: u64,
     /// Offset of the first record that may be read.

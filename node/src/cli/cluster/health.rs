@@ -8,7 +8,7 @@ use futures::future::join_all;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
-use super::Cluster;
+use crate::admin::views::Cluster;
 use crate::cli::output::{Format, list, pairs, print};
 use crate::cli::{context, get, http, terminal};
 
@@ -52,7 +52,7 @@ async fn look(list: &str) -> anyhow::Result<Health> {
     let cluster: Cluster = get(&address, "/v1/cluster").await?.json()?;
     let mut health = Health { reached: true, controller: cluster.controller, ..Health::default() };
     // A node that has found no cluster is not in its own list, and knows the reason.
-    let others = cluster.nodes.iter().filter(|node| node.id != cluster.node_id).map(|node| (node.id, &node.admin));
+    let others = cluster.nodes.iter().filter(|node| node.id.0 != cluster.node_id).map(|node| (node.id.0, &node.admin));
     let mut nodes: Vec<_> = others.chain([(cluster.node_id, &address)]).collect();
     nodes.sort_unstable();
     for (id, answer) in join_all(nodes.into_iter().map(async |(id, admin)| (id, get(admin, "/readyz").await))).await {

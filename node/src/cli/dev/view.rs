@@ -12,7 +12,7 @@ use super::checker::Checker;
 use super::fleet::{Event, Fleet, Order, State};
 use super::window::Window;
 use super::{Home, Options};
-use crate::cli::cluster::Cluster;
+use crate::admin::views::Cluster;
 use crate::cli::output::bytes;
 use crate::cli::{get, terminal};
 
@@ -156,7 +156,7 @@ impl Screen {
     fn busiest(&self, fleet: &Fleet) -> Option<u32> {
         let up = fleet.states().into_iter().filter(|(_, state)| *state == State::Up).map(|(id, _)| id);
         up.max_by_key(|id| {
-            let node = self.cluster.iter().flat_map(|cluster| &cluster.nodes).find(|node| node.id == *id);
+            let node = self.cluster.iter().flat_map(|cluster| &cluster.nodes).find(|node| node.id.0 == *id);
             node.map_or((0, false), |node| (node.leads, node.controller))
         })
     }
@@ -225,7 +225,7 @@ impl Screen {
             .iter()
             .zip(states)
             .map(|(member, (id, state))| {
-                let node = self.cluster.iter().flat_map(|cluster| &cluster.nodes).find(|node| node.id == id);
+                let node = self.cluster.iter().flat_map(|cluster| &cluster.nodes).find(|node| node.id.0 == id);
                 // A node without a majority still believes that it leads.
                 let up = state == State::Up && has_majority;
                 let role = if up { node.map_or("member", |node| node.role()) } else { "" };

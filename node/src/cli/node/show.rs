@@ -1,13 +1,13 @@
 //! Nodes as `node ls` and `node describe` show them to people. A figure that is not known is `-`.
 
-use super::Node;
 use crate::cli::output::{bytes, pairs};
 use crate::cli::terminal;
 use crate::seams::formats::NODE_STATE;
+use crate::cluster::NodeReport;
 
 /// One row for each node.
-pub fn table(nodes: &[Node]) -> String {
-    let row = |node: &Node| {
+pub fn table(nodes: &[NodeReport]) -> String {
+    let row = |node: &NodeReport| {
         let state = node.state.as_ref();
         [
             node.id.to_string(),
@@ -44,7 +44,7 @@ pub fn table(nodes: &[Node]) -> String {
 }
 
 /// All that is known of one node.
-pub fn details(node: &Node) -> String {
+pub fn details(node: &NodeReport) -> String {
     let formats = node
         .formats
         .map(|formats| format!("peer {} to {}, storage up to {}", formats.oldest, formats.newest, formats.storage));
@@ -76,7 +76,7 @@ pub fn details(node: &Node) -> String {
     pairs(&rows)
 }
 
-fn version(node: &Node) -> String {
+fn version(node: &NodeReport) -> String {
     match (&node.state, node.formats) {
         (Some(state), _) => state.version.clone(),
         (None, Some(formats)) if formats.newest < NODE_STATE => "older".to_owned(),

@@ -96,7 +96,7 @@ fn nodes(request: &Request, nodes: &[NodeReport]) -> Markup {
             tr {
                 td.time { b { "Node " (node.id) } @if node.controller { span.faint { " controller" } } }
                 td {
-                    @if node.alive { (badge(if is_serving { "good" } else { "warn" }, node.duty)) }
+                    @if node.alive { (badge(if is_serving { "good" } else { "warn" }, &node.duty)) }
                     @else { (badge("bad", "down")) }
                 }
                 td.time { (known(request.address(node.id, ListenerKind::Kafka))) }
