@@ -120,9 +120,7 @@ struct RaftEnded(String);
 /// help a group that is quarantined or has met an entry that this build does not understand.
 fn check_runs(raft: &raft::Group) -> Result<(), RaftEnded> {
     match raft.status_now().stopped {
-        Some(why) if raft.quarantined().is_none() && raft.unknown_entry().is_none() => {
-            Err(RaftEnded(why))
-        }
+        Some(why) if raft.quarantined().is_none() && raft.unknown_entry().is_none() => Err(RaftEnded(why)),
         _ => Ok(()),
     }
 }

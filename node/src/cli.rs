@@ -1,30 +1,26 @@
-//! The command line: noun, then verb; one file per noun. Owns parsing, the runtime of a command and its exit code.
+//! The command line: noun, then verb; one file per noun, and `common` for what they share.
+//! Owns parsing, the runtime of a command and its exit code.
 //! Tables for people, `-o json` for programs, errors on standard error with exit code 1 (2 for a bad command line).
 
 mod backup;
 pub mod check;
 pub mod cluster;
+mod common;
 mod completion;
 mod connection;
 mod context;
 pub mod dev;
-mod discover;
-mod grammar;
 pub mod group;
-mod http;
 pub mod leader;
 pub mod node;
 pub mod operation;
-pub mod output;
 pub mod partition;
 mod policy;
-mod quantity;
 pub mod queue;
 pub mod raft;
 pub mod rebalance;
 mod restore;
 pub mod server;
-mod terminal;
 pub mod topic;
 mod vhost;
 mod whence;
@@ -36,6 +32,8 @@ use std::process::ExitCode;
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
+pub use common::output;
+use common::{discover, grammar, http, quantity, terminal};
 pub use context::Bootstrap;
 pub use http::{Response, delete, get, post, segment};
 pub use output::Output;

@@ -37,8 +37,8 @@ use crate::base::Base;
 use crate::cluster::Cluster;
 use crate::log::Log;
 use crate::peer::link::Failure;
-use crate::peer::refusal::Refusal;
 use crate::peer::queues::{Request, Response, Unpublished};
+use crate::peer::refusal::Refusal;
 
 pub use gateway::{Got, Subscription};
 pub use operate::QueueChange;

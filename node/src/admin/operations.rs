@@ -218,4 +218,3 @@ pub async fn move_partition(
 fn unknown(id: u64) -> Problem {
     Problem::not_found(format!("there is no operation {id}"))
 }
-

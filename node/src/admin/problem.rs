@@ -41,7 +41,13 @@ pub struct Problem {
 impl Problem {
     pub fn new(status: StatusCode, detail: impl Into<String>) -> Self {
         let title = status.canonical_reason().unwrap_or("Error").to_owned();
-        Self { kind: "about:blank".to_owned(), title, status: status.as_u16(), detail: detail.into(), causes: Vec::new() }
+        Self {
+            kind: "about:blank".to_owned(),
+            title,
+            status: status.as_u16(),
+            detail: detail.into(),
+            causes: Vec::new(),
+        }
     }
 
     pub fn not_found(detail: impl Into<String>) -> Self {
@@ -79,7 +85,9 @@ impl From<Unmoved> for Problem {
         let status = match &unmoved {
             Unmoved::UnknownPartition => StatusCode::NOT_FOUND,
             Unmoved::NotNeeded(_) | Unmoved::Ineligible { .. } => StatusCode::CONFLICT,
-            Unmoved::Leaderless | Unmoved::Leader(_) | Unmoved::OtherElected(_) | Unmoved::NoneElected => StatusCode::SERVICE_UNAVAILABLE,
+            Unmoved::Leaderless | Unmoved::Leader(_) | Unmoved::OtherElected(_) | Unmoved::NoneElected => {
+                StatusCode::SERVICE_UNAVAILABLE
+            }
         };
         Self::new(status, unmoved.to_string())
     }

@@ -14,10 +14,10 @@ use super::load::Load;
 use super::meter::{Interval, Meter};
 use super::report::{Report, Special, round};
 use super::{Topic, produce};
+use crate::admin::views::{Begun, LoadView, PlanView};
 use crate::cli::operation;
 use crate::cli::output::bytes;
 use crate::cli::post;
-use crate::admin::views::{Begun, LoadView, PlanView};
 
 const POLL: Duration = Duration::from_millis(200);
 /// Time for a new node to finish starting.

@@ -11,8 +11,8 @@ use clap::{Args, Subcommand};
 
 use super::output::{Format, list, pairs, print, table};
 use super::{Admin, Output, get};
-use crate::config::units::parse_duration;
 use crate::admin::views::{CanStop, Cluster, RiskView};
+use crate::config::units::parse_duration;
 
 #[derive(Debug, Args)]
 pub struct Options {

@@ -71,7 +71,8 @@ async fn describe(address: &str, topic: &str, partition: Option<u32>, format: Fo
     for address in nodes.addresses.values() {
         let all: Vec<PartitionReport> = get(address, "/v1/partitions").await?.json()?;
         replicas.extend(all.into_iter().filter(|replica| {
-            replica.topic == topic && partition.is_none_or(|partition| u32::try_from(replica.partition.0) == Ok(partition))
+            replica.topic == topic
+                && partition.is_none_or(|partition| u32::try_from(replica.partition.0) == Ok(partition))
         }));
     }
     if replicas.is_empty() {

@@ -166,7 +166,8 @@ impl Cluster {
 
     /// Refuses, before an operation starts, the targets that the controller would refuse later.
     fn check_targets(&self, to: &[NodeId]) -> Result<(), NotBegun> {
-        let refuse = |message| Err(NotBegun::Refused(controller::Error { code: Code::InvalidReplicaAssignment, message }));
+        let refuse =
+            |message| Err(NotBegun::Refused(controller::Error { code: Code::InvalidReplicaAssignment, message }));
         let image = self.image();
         let distinct: BTreeSet<&NodeId> = to.iter().collect();
         if to.is_empty() || distinct.len() < to.len() {

@@ -73,7 +73,8 @@ impl Cluster {
                 None => "serving",
                 Some(Duty::Drained) => "drained",
                 Some(Duty::Leaving) => "leaving",
-            }.to_owned(),
+            }
+            .to_owned(),
             formats: self.peers.directory().formats_of(node.id, node.store),
             state: None,
         };

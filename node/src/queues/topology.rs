@@ -18,8 +18,8 @@ use model::controller::{Command, TopologyCommand, TopologyError};
 use model::exchange::{Binding, Routed};
 
 use super::Queues;
-use crate::cluster::outcome;
 use crate::base::Error;
+use crate::cluster::outcome;
 use crate::cluster::random_topic_id;
 
 pub use draft::{Declaration, Draft};

@@ -53,7 +53,8 @@ impl Tools {
 
     pub async fn reset_group(&self, group: &ConsumerGroup, plan: &[Reset<'_>]) -> Result<(), String> {
         for (index, some) in plan.chunks(OFFSETS_MAX).enumerate() {
-            let request = ResetGroup { group: group.group.clone(), offsets: some.iter().map(Reset::committed).collect() };
+            let request =
+                ResetGroup { group: group.group.clone(), offsets: some.iter().map(Reset::committed).collect() };
             let partly = |why| format!("{why} ({} of {} partitions are reset)", index * OFFSETS_MAX, plan.len());
             self.ask(group.coordinator, request).await.map_err(partly)?;
         }

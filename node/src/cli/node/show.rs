@@ -2,8 +2,8 @@
 
 use crate::cli::output::{bytes, pairs};
 use crate::cli::terminal;
-use crate::seams::formats::NODE_STATE;
 use crate::cluster::NodeReport;
+use crate::seams::formats::NODE_STATE;
 
 /// One row for each node.
 pub fn table(nodes: &[NodeReport]) -> String {

@@ -66,8 +66,7 @@ impl Bootstrap {
     async fn register_joiner(&self, joining: Joining) -> Result<BootstrapResponse, Error> {
         let cluster_id = self.directory().cluster().ok_or(Error::NoCluster)?;
         let cluster = self.cluster.get().ok_or(Error::NoCluster)?;
-        let registration: Registration =
-            storage::codec::decode(&joining.registration, REGISTRATION_BYTES_MAX)?;
+        let registration: Registration = storage::codec::decode(&joining.registration, REGISTRATION_BYTES_MAX)?;
         if registration.id != joining.me.node || registration.store != joining.me.store {
             return Err(Error::NotItself);
         }

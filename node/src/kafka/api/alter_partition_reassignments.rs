@@ -30,8 +30,7 @@ pub(in crate::kafka) async fn answer(
         let what = Placing::AlterReplicas(AlterReplicas { changes, may_change_count });
         Command::Place { terms: Terms::default(), what }
     };
-    let results =
-        control::each(&call, patience(request.timeout_ms), items.collect(), command, outcome::each).await;
+    let results = control::each(&call, patience(request.timeout_ms), items.collect(), command, outcome::each).await;
     let mut partitions = indexes.into_iter().zip(results).map(|(partition_index, result)| {
         let refusal = result.err();
         ReassignablePartitionResponse {

@@ -12,8 +12,8 @@ use wire::kafka::{ErrorCode, Str};
 use super::configs::statics;
 use super::control::{self, await_leaders, patience};
 use super::uuid;
-use crate::cluster::outcome;
 use crate::cluster::ConfigIntake;
+use crate::cluster::outcome;
 use crate::kafka::Call;
 use crate::kafka::errors::Refusal;
 

@@ -88,7 +88,11 @@ fn refusal(unmoved: &Unmoved) -> Refusal {
     let code = match unmoved {
         Unmoved::UnknownPartition => ErrorCode::UnknownTopicOrPartition,
         Unmoved::NotNeeded(_) => ErrorCode::ElectionNotNeeded,
-        Unmoved::Leaderless | Unmoved::Ineligible { .. } | Unmoved::Leader(_) | Unmoved::OtherElected(_) | Unmoved::NoneElected => ErrorCode::PreferredLeaderNotAvailable,
+        Unmoved::Leaderless
+        | Unmoved::Ineligible { .. }
+        | Unmoved::Leader(_)
+        | Unmoved::OtherElected(_)
+        | Unmoved::NoneElected => ErrorCode::PreferredLeaderNotAvailable,
     };
     Refusal::new(code, unmoved.to_string())
 }

@@ -24,10 +24,7 @@ pub(in crate::kafka) async fn answer(call: Call, request: UpdateFeaturesRequest)
     let command = |updates| Command::UpdateFeatures(UpdateFeatures { updates, validate_only });
     let results = match items.iter().find_map(|item| item.as_ref().err().cloned()) {
         Some(refusal) => names.iter().map(|_| Err(refusal.clone())).collect(),
-        None => {
-            control::each(&call, patience(request.timeout_ms), items, command, outcome::each)
-            .await
-        }
+        None => control::each(&call, patience(request.timeout_ms), items, command, outcome::each).await,
     };
     response(version, names.into_iter().zip(results.into_iter().map(Result::err)).collect())
 }
