@@ -38,7 +38,7 @@ pub enum AskError {
 
 impl Base {
     /// Sends `request` to `node`, and waits for the response until the request's time limit.
-    pub(crate) async fn ask<R: Request>(&self, node: NodeId, request: R) -> Result<R::Response, AskError> {
+    pub async fn ask<R: Request>(&self, node: NodeId, request: R) -> Result<R::Response, AskError> {
         let lost = match R::EFFECT {
             Effect::Reads => AskError::NoAnswer(node),
             Effect::Changes => AskError::OutcomeUnknown(node),
@@ -52,13 +52,13 @@ impl Base {
     }
 
     /// Sends `request` to the node that leads `group`.
-    pub(crate) async fn ask_leader<R: Request>(&self, group: GroupId, request: R) -> Result<R::Response, AskError> {
+    pub async fn ask_leader<R: Request>(&self, group: GroupId, request: R) -> Result<R::Response, AskError> {
         let leader = self.leader(group).node.ok_or(AskError::NoLeader)?;
         self.ask(leader, request).await
     }
 
     /// Sends `request` to every live node, including this one. Nodes that give no response are left out.
-    pub(crate) async fn ask_all<R: Request + Clone>(&self, request: R) -> Vec<R::Response> {
+    pub async fn ask_all<R: Request + Clone>(&self, request: R) -> Vec<R::Response> {
         let nodes: Vec<NodeId> = self.image().nodes.keys().copied().filter(|node| self.is_alive(*node)).collect();
         let results = join_all(nodes.iter().map(|node| self.ask(*node, request.clone()))).await;
 

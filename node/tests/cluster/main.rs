@@ -12,6 +12,7 @@ mod ports;
 mod quarantine;
 mod quiescence;
 mod relief;
+mod requests;
 mod serving;
 mod topology;
 mod world;

@@ -1,0 +1,38 @@
+//! Requests between nodes: each way to fail has an error of its own, whichever node is asked.
+use model::{GroupId, NodeId};
+use node::base::AskError;
+use node::peer::refusal::Refusal;
+use node::peer::requests::{Quorum, Sizes, State};
+use node::seams::formats::Formats;
+
+use crate::world::{World, eventually};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refusal_keeps_its_type_from_this_node_and_from_another() {
+    let nodes = World::new(3, 3).found().await;
+    let rooms = nodes[0].rooms();
+    let unknown = GroupId(u32::MAX);
+
+    for node in [NodeId(1), NodeId(2)] {
+        eventually("a connection", || node == rooms.node_id() || rooms.groups.is_connected(node)).await;
+        assert_eq!(rooms.ask(node, Quorum { group: unknown }).await, Err(AskError::Refused(Refusal::NotLeader)));
+    }
+    assert_eq!(rooms.ask_leader(unknown, Quorum { group: unknown }).await, Err(AskError::NoLeader));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_older_build_differs_from_a_node_that_is_down() {
+    let mut world = World::new(3, 3);
+    world.formats.insert(3, Formats { newest: 15, ..Formats::OURS });
+    let mut nodes = world.found().await;
+    let older = nodes.remove(2);
+    let rooms = nodes[0].rooms();
+    eventually("a connection", || rooms.groups.is_connected(NodeId(3))).await;
+
+    assert_eq!(rooms.ask(NodeId(3), State {}).await, Err(AskError::OlderBuild(NodeId(3))));
+    assert_eq!(rooms.ask(NodeId(3), Sizes {}).await, Ok(Vec::new()));
+
+    older.kill().await;
+    eventually("no connection", || !rooms.groups.is_connected(NodeId(3))).await;
+    assert_eq!(rooms.ask(NodeId(3), State {}).await, Err(AskError::Unreachable(NodeId(3))));
+}
