@@ -19,6 +19,7 @@ pub mod invariants;
 pub mod limits;
 pub mod machine;
 pub mod partition;
+pub mod pauses;
 pub mod planted;
 pub mod producer;
 pub mod record;

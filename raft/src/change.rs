@@ -95,7 +95,7 @@ fn leave_joint(view: &LeaderView, current: &BTreeSet<ReplicaId>) -> Step {
     match current.contains(&view.me) {
         true => Step::Vote(current.clone()),
         false => {
-            successor().map_or(Step::Wait("nobody can take over yet"), |successor| Step::HandOver(successor.node()))
+            successor().map_or(Step::Wait("no other voter can take over yet"), |successor| Step::HandOver(successor.node()))
         }
     }
 }
@@ -117,7 +117,7 @@ fn vote(view: &LeaderView, current: &BTreeSet<ReplicaId>, goal: &Goal) -> Step {
         None => {
             // Only a voter can take over, so the leader stays until the learners are promoted.
             let with_me: BTreeSet<ReplicaId> = goal.voters.iter().copied().chain([view.me]).collect();
-            if *current == with_me { Step::Wait("nobody can take over yet") } else { Step::Vote(with_me) }
+            if *current == with_me { Step::Wait("no other voter can take over yet") } else { Step::Vote(with_me) }
         }
     }
 }
@@ -248,7 +248,7 @@ mod tests {
             // A leader that was elected in a joint configuration and has to leave.
             ("1 2 *3 & 1 2 4", "1 2 4", over(1)),
             ("!1 ?2 *3 & !1 ?2 4", "1 2 4", over(4)),
-            ("!1 ?2 *3 & !1 ?2 ~4", "1 2 4", Step::Wait("nobody can take over yet")),
+            ("!1 ?2 *3 & !1 ?2 ~4", "1 2 4", Step::Wait("no other voter can take over yet")),
             // Shrinking needs a majority of the remaining voters.
             ("1 2 3 4 5", "1 2 3", vote("1 2 3")),
             ("1 2 !3", "1 2", vote("1 2")),

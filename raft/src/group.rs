@@ -22,11 +22,11 @@ use storage::{Reader, Writer};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, unconstrained};
 
-use crate::install::Installer;
+use crate::snapshot::install::Installer;
 use crate::published::Published;
-use crate::quiesce::{LogStatus, Member};
+use crate::sleep::rules::{LogStatus, Member};
 use crate::settings::{CAUGHT_UP_BYTES, ELECTION_MAX, QUORUM_CONTACT};
-use crate::sleep_state::SleepState;
+use crate::sleep::state::SleepState;
 use crate::state_machine::Raft;
 use crate::status::{self, Mark, Metrics, Status};
 use crate::types::{Ballot, Data, LogId, TypeConfig};
@@ -131,6 +131,11 @@ impl Group {
             last_plan,
         };
         Group { inner: Arc::new(inner) }
+    }
+
+    /// Runs `work` in a task whose panic stops this replica.
+    pub(crate) fn spawn(&self, work: impl Future<Output: Send + 'static> + Send + 'static) {
+        self.inner.published.tasks.spawn(work);
     }
 
     pub(crate) fn raft(&self) -> &Raft {
@@ -284,7 +289,7 @@ impl Group {
         }
         quarantine::store(&self.inner.writer, self.inner.group, words);
         let group = self.clone();
-        tokio::spawn(async move { group.halt().await });
+        self.spawn(async move { group.halt().await });
     }
 
     /// Stops the replica as an internal failure would. It stays stopped until the node reopens the group.
@@ -312,7 +317,10 @@ impl Group {
     /// A cheap summary of this replica's state.
     pub fn mark(&self) -> Mark {
         let asleep = self.sleep_state().asleep().map(|agreement| (agreement.leader, agreement.term));
-        Mark { asleep, ..status::mark(&self.inner.raft) }
+        let mark = status::mark(&self.inner.raft);
+        // openraft's metrics do not show a panic.
+        let stopped = mark.stopped || self.inner.status.borrow().stopped.is_some();
+        Mark { asleep, stopped, ..mark }
     }
 
     /// This replica's log status and, on a leader, the progress of the other members.

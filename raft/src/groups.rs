@@ -17,9 +17,9 @@ use tokio::time::Instant;
 use crate::log_store::{LogStore, failed, settled};
 use crate::network::Network;
 use crate::published::Published;
-use crate::quiesce::ClusterView;
+use crate::sleep::rules::ClusterView;
 use crate::settings;
-use crate::sleep_state::{NeedsCheck, Resumed, SleepState};
+use crate::sleep::state::{NeedsCheck, Resumed, SleepState};
 use crate::state_machine::{Raft, StateMachine};
 use crate::throttle::Throttle;
 use crate::types::Position;
@@ -190,16 +190,17 @@ impl Groups {
         let config = settings::config(kind, resumed.is_some()).map_err(|error| stopped(&error))?;
         let sleep_state = Arc::new(SleepState::new(group, self.inner.needs_check.clone(), resumed));
         let network = self.network(group, replica, &published, &sleep_state);
-        let raft = Raft::new(replica, config, network, log, machine).await.map_err(|error| stopped(&error))?;
+        let raft = published.tasks.adopt(Raft::new(replica, config, network, log, machine)).await;
+        let raft = raft.map_err(|error| stopped(&error))?;
         if waits {
-            resume::expect_leader(&raft);
+            resume::expect_leader(&raft, &published.tasks);
         }
         if campaigns && let Err(error) = raft.initialize(founders.into_iter().collect::<BTreeSet<_>>()).await {
             tracing::info!(%group, %error, "the group is founded already");
         }
         let opened = Group::new(group, replica, raft, writer.clone(), reader.clone(), published, sleep_state);
         if let Some(resumed) = resumed {
-            tokio::spawn(self.clone().resume(opened.clone(), resumed));
+            opened.spawn(self.clone().resume(opened.clone(), resumed));
         }
         reservation.becomes = Some(opened.clone());
         Ok(opened)

@@ -22,7 +22,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use crate::published::Published;
 use crate::settings::{APPEND_DEADLINE, FRAMES_IN_FLIGHT, SNAPSHOT_BYTES_PER_SECOND_MIN, SNAPSHOT_DEADLINE};
-use crate::sleep_state::SleepState;
+use crate::sleep::state::SleepState;
 use crate::throttle::Throttle;
 use crate::types::{Ballot, LogId, Position, SetMembers, Snapshot, TypeConfig, Vote};
 use crate::window::{Window, Windows};

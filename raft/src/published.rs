@@ -15,9 +15,10 @@ use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use storage::Row;
 use tokio::sync::{Notify, watch};
 
-use crate::checkpoint::Checkpoints;
+use crate::snapshot::checkpoint::Checkpoints;
 use crate::machine::Machine;
 use crate::settings::SNAPSHOT_BYTES;
+use crate::tasks::Tasks;
 use crate::types::{LogId, StoredMembership};
 use crate::unknown::Unknown;
 use crate::wire::LogDigest;
@@ -90,6 +91,7 @@ pub(crate) struct Published {
     /// Notified when a controller or coordinator has applied enough bytes for a snapshot, or a partition's log can be
     /// purged.
     pub(crate) snapshot_due: Notify,
+    pub(crate) tasks: Tasks,
     /// Closes when the state machine and all its snapshot builders are dropped.
     ended: watch::Receiver<()>,
 }
@@ -131,6 +133,7 @@ impl Published {
             overdue: AtomicU64::new(0),
             outgrown: AtomicU64::new(0),
             snapshot_due: Notify::new(),
+            tasks: Tasks::default(),
             ended,
         }
     }

@@ -2,6 +2,10 @@
 //! snapshot is one of its checkpoints (`checkpoint`).
 //! Invariant: head and data of a snapshot are written in one batch, so they always belong together.
 
+pub(crate) mod checkpoint;
+pub(crate) mod image_codec;
+pub(crate) mod install;
+
 use std::io;
 
 use bytes::Bytes;
@@ -11,7 +15,6 @@ use serde::{Deserialize, Serialize};
 use storage::{Reader, Row, RowKind, Writer, codec};
 use tokio::sync::watch;
 
-use crate::checkpoint;
 use crate::log_store::{awaited, failed};
 use crate::types::{Position, SMALL_BYTES_MAX, SetMembers, Snapshot, SnapshotMeta, TypeConfig, invalid, snapshot_meta};
 

@@ -20,12 +20,11 @@ use serde::{Deserialize, Serialize};
 use storage::{Reader, Row, RowKind, Writer, codec};
 use tokio::sync::watch;
 
-use crate::checkpoint::{self, Checkpoints};
-use crate::image_codec;
+use crate::snapshot::checkpoint::{self, Checkpoints};
 use crate::log_store::{awaited, failed, purge_mark, settled};
 use crate::machine::Machine;
 use crate::published::{Published, State};
-use crate::snapshot::{SnapshotBuilder, Snapshots, Source};
+use crate::snapshot::{SnapshotBuilder, Snapshots, Source, image_codec};
 use crate::types::{
     EntryPayload, LogId, Position, SMALL_BYTES_MAX, SetMembers, Snapshot, SnapshotMeta, StoredMembership, TypeConfig,
     invalid, to_payload,

@@ -4,9 +4,11 @@
 //! The watching task also starts the snapshots that are due. It must never wake for every entry.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use model::{GroupId, NodeId, ReplicaId};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Instant as _, ServerState};
@@ -14,9 +16,9 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::published::Published;
-use crate::quiesce::{LogStatus, Member, SleepAgreement};
+use crate::sleep::rules::{LogStatus, Member, SleepAgreement};
 use crate::settings::QUORUM_CONTACT;
-use crate::sleep_state::SleepState;
+use crate::sleep::state::SleepState;
 use crate::state_machine::Raft;
 use crate::types::{Ballot, LogId, Position, SMALL_BYTES_MAX, TypeConfig};
 
@@ -201,7 +203,7 @@ pub(crate) fn metrics(raft: &Raft, known: Status) -> Metrics {
     }
 }
 
-/// Keeps a group's status current until the group ends, and asks for the snapshots that are due.
+/// Keeps a group's status current until the group ends or one of its tasks panics, and then publishes the reason.
 pub(crate) async fn watch(
     group: GroupId,
     raft: Raft,
@@ -209,14 +211,45 @@ pub(crate) async fn watch(
     sleep_state: Arc<SleepState>,
     sender: watch::Sender<Status>,
 ) {
+    let following = AssertUnwindSafe(follow(group, &raft, &published, &sleep_state, &sender)).catch_unwind();
+    let has_panicked = tokio::select! {
+        biased;
+        () = published.tasks.panicked() => true,
+        followed = following => followed.is_err(),
+    };
+    sleep_state.wake(&raft);
+
+    let end = raft.metrics().borrow_watched().running_state.clone();
+    let why = match (published.quarantine_reason(), end) {
+        (Some(verdict), _) => format!("quarantined: {verdict}"),
+        (None, Err(fatal)) => fatal.to_string(),
+        (None, Ok(())) if has_panicked => "one of its tasks panicked".to_owned(),
+        (None, Ok(())) => "closed".to_owned(),
+    };
+    sender.send_modify(|status| {
+        status.is_leader = false;
+        status.leader = None;
+        status.quorum_contact = false;
+        status.stopped = Some(why);
+    });
+}
+
+/// Publishes each change of the status, and asks for the snapshots that are due, until the group ends.
+async fn follow(
+    group: GroupId,
+    raft: &Raft,
+    published: &Arc<Published>,
+    sleep_state: &SleepState,
+    sender: &watch::Sender<Status>,
+) {
     let mut roles = raft.server_metrics();
     let mut led_since = None;
     loop {
-        let (now, next) = current_status(&raft, &sleep_state, &mut led_since);
+        let (now, next) = current_status(raft, sleep_state, &mut led_since);
         let still_holds =
             |agreement: SleepAgreement| (agreement.term, Some(agreement.leader.node())) == (now.term, now.leader);
         if sleep_state.agreement().is_some_and(|agreement| !still_holds(agreement)) {
-            sleep_state.wake(&raft);
+            sleep_state.wake(raft);
         }
         sender.send_if_modified(|status| {
             let changed = *status != now;
@@ -230,22 +263,12 @@ pub(crate) async fn watch(
             biased;
             changed = roles.changed() => if changed.is_err() { break },
             () = published.snapshot_due.notified() => {
-                tokio::spawn(snapshot_and_purge(group, raft.clone(), published.clone()));
+                published.tasks.spawn(snapshot_and_purge(group, raft.clone(), published.clone()));
             }
             () = sleep_state.changed.notified() => {}
             () = sleep_until(next) => {}
         }
     }
-    sleep_state.wake(&raft);
-    let end = raft.metrics().borrow_watched().running_state.clone();
-    let ended = || end.err().map_or_else(|| "closed".to_owned(), |fatal| fatal.to_string());
-    let why = published.quarantine_reason().map_or_else(ended, |verdict| format!("quarantined: {verdict}"));
-    sender.send_modify(|status| {
-        status.is_leader = false;
-        status.leader = None;
-        status.quorum_contact = false;
-        status.stopped = Some(why);
-    });
 }
 
 /// Takes the snapshot that is due. A partition's log is then purged up to it, never before.

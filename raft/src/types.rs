@@ -15,12 +15,6 @@ use storage::LogEntry;
 /// Bytes that a membership body or a small row may have.
 pub(crate) const SMALL_BYTES_MAX: usize = 1 << 20;
 
-#[allow(deprecated)]
-mod runtime {
-    /// openraft's re-export, which spares a direct dependency on its runtime crate.
-    pub(crate) type Runtime = openraft::impls::TokioRuntime;
-}
-
 openraft::declare_raft_types!(
     /// Entry, reply and identity types of every Raft group.
     pub(crate) TypeConfig:
@@ -30,7 +24,7 @@ openraft::declare_raft_types!(
         Node = (),
         Term = u64,
         LeaderId = leader_id_std::LeaderId<u64, ReplicaId>,
-        AsyncRuntime = runtime::Runtime,
+        AsyncRuntime = crate::tasks::Runtime,
 );
 
 pub(crate) type CommittedLeaderId = leader_id_std::CommittedLeaderId<u64>;

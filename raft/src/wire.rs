@@ -11,7 +11,7 @@ use openraft::raft::{AppendEntriesRequest, VoteRequest, VoteResponse};
 use serde::{Deserialize, Serialize};
 
 use crate::Frame;
-use crate::quiesce::SleepAgreement;
+use crate::sleep::rules::SleepAgreement;
 use crate::types::{
     Ballot, Entry, EntryPayload, LogId, Position, SetMembers, TypeConfig, from_payload, invalid, log_id, to_payload,
 };
@@ -182,7 +182,8 @@ pub(crate) fn append(
         body.extend(payload.body);
     }
     let previous = position(&request.prev_log_id);
-    let ahead = entries.last().map(|entry: &EntryHead| entry.at).filter(|_| planted::is(Bug::HighWatermarkAhead));
+    let last = entries.last().map(|entry: &EntryHead| entry.at);
+    let ahead = if planted::is(Bug::HighWatermarkAhead) { last } else { None };
     let committed = ahead.or(position(&request.leader_commit));
     (Append { leader: Ballot::from(&request.vote), previous, committed, entries, digest, asleep }, body)
 }

@@ -247,10 +247,17 @@ impl Committer {
         Poll::Ready(Some(build(taken, bytes)))
     }
 
+    /// Closes the committer for good, for a failure outside a write.
+    pub fn close(&self, why: &str) {
+        self.queue.close(Closed::new(why));
+    }
+
     /// Completes a batch: in order with `Ok`, or closes the committer for good with the error.
     pub fn finish(&mut self, batch: Batch, result: Result<(), Error>, took: Duration) {
         self.queue.release(batch.bytes);
-        match result.or_else(|error| planted::is(Bug::FailedSyncAcknowledged).then_some(()).ok_or(error)) {
+
+        let result = if planted::is(Bug::FailedSyncAcknowledged) { Ok(()) } else { result };
+        match result {
             Ok(()) => {
                 self.queue.stats.committed(batch.sync, took, batch.bytes, batch.dones.len());
                 self.tails.flushed(batch.newest);

@@ -105,7 +105,7 @@ pub fn claim(engine: &dyn Engine, owner: &Owner, fresh: StoreId) -> Result<Ident
 /// # Errors
 /// `Corrupt` if the folder is unclaimed, or the engine's error.
 pub fn raise(engine: &dyn Engine, format: u32) -> Result<(), Error> {
-    let Some(identity) = read(engine)? else { return Err(Error::Corrupt("nobody has claimed the folder".to_owned())) };
+    let Some(identity) = read(engine)? else { return Err(Error::Corrupt("no node has claimed the folder".to_owned())) };
     if identity.format >= format {
         return Ok(());
     }

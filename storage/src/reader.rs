@@ -257,7 +257,7 @@ impl Reader {
         let engine = self.engine.clone();
         // The receiver is gone only if the read was cancelled.
         self.engine.run(Box::new(move || drop(send.send(job(engine.as_ref()))))).await;
-        receive.await.map_err(|_| Error::Closed(crate::Closed::new("the engine shuts down")))
+        receive.await.map_err(|_| Error::Closed(crate::Closed::new("a read panicked, or the engine shuts down")))
     }
 }
 

@@ -67,7 +67,8 @@ pub struct Stats {
 impl Stats {
     pub(crate) fn committed(&self, sync: bool, took: Duration, bytes: usize, submissions: usize) {
         let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-        if sync { &self.sync_us } else { &self.write_us }.record(took_us);
+        let durations = if sync { &self.sync_us } else { &self.write_us };
+        durations.record(took_us);
         self.batch_bytes.record(bytes as u64);
         self.batch_submissions.record(submissions as u64);
     }

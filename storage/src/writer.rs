@@ -133,7 +133,9 @@ impl Writer {
         let ops = rows.into_iter().map(row_op).collect();
         let change = Change::Ops { ops, sync, reclaim: None };
         let unwatched = Box::new(|_| {});
-        refuse(if sync { queue.submit(change, unwatched) } else { queue.defer(change, unwatched) }.map(drop));
+
+        let queued = if sync { queue.submit(change, unwatched) } else { queue.defer(change, unwatched) };
+        refuse(queued.map(drop));
     }
 
     /// Removes a group: its log and all its rows. Durable at `done`.

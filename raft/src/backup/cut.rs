@@ -13,7 +13,8 @@ use super::frame::Frame;
 use crate::log_store::{failed, settled};
 use crate::machine::Machine;
 use crate::types::Position;
-use crate::{Group, checkpoint, image_codec};
+use crate::Group;
+use crate::snapshot::{checkpoint, image_codec};
 
 /// Keeps a replica from applying, and so from acknowledging, until it is dropped. Replication goes on.
 pub struct Pause {

@@ -6,7 +6,7 @@ use std::io::{self, BufRead, Read};
 use bytes::{Buf, BufMut, Bytes};
 use model::controller::Snapshot;
 
-use crate::image_codec;
+use crate::snapshot::image_codec;
 use crate::types::invalid;
 
 const HEAD_BYTES: usize = 25;

@@ -15,10 +15,10 @@ use tokio::sync::watch;
 
 use super::{Golden, at, ballot, check, members, replica};
 use crate::log_store::{LogStore, awaited, settled};
-use crate::snapshot::Snapshots;
+use crate::snapshot::{Snapshots, checkpoint};
 use crate::state_machine::StateMachine;
 use crate::types::{Entry, EntryPayload, LogId, Position, SetMembers, Vote, from_payload, log_id, snapshot_meta};
-use crate::{Kind, checkpoint, owner, quarantine};
+use crate::{Kind, owner, quarantine};
 
 const GROUP: GroupId = GroupId(1024);
 

@@ -16,7 +16,7 @@ use storage::codec;
 use super::controller::{TOPIC, endpoint, one_move, texts};
 use super::topology::{binding, exchange_spec, policy, queue_spec};
 use super::{check, pin, replica, variants};
-use crate::image_codec;
+use crate::snapshot::image_codec;
 
 const NOW: i64 = 1_700_000_000_000;
 

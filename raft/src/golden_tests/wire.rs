@@ -5,7 +5,7 @@ use model::command::Payload;
 
 use super::{Golden, at, ballot, check, members, pin, replica, variants};
 use crate::Frame;
-use crate::quiesce::SleepAgreement;
+use crate::sleep::rules::SleepAgreement;
 use crate::types::{Entry, EntryPayload, from_payload, log_id, to_payload};
 use crate::wire::{Answer, Append, Call, Candidacy, EntryHead, LogDigest, Refusal, Request, append};
 

@@ -1,7 +1,8 @@
 //! Checks the log of a leader that resumes its term after a clean restart (docs/adr/013). Its disk may be an old copy
 //! that lacks entries of this very term. The leader would reuse their indexes, and Raft, which compares only terms and
 //! indexes, would not notice.
-//! Invariant: until a quorum reports no longer log, the leader is in doubt: it appends nothing and serves no client.
+//! Invariant: until a quorum confirms that none of its logs is longer, the leader is in doubt: it appends nothing and
+//! serves no client.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,24 +10,24 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use model::ReplicaId;
+use model::pauses::Pauses;
 use model::planted::{self, Bug};
 use tokio::time::sleep;
 
 use super::Groups;
 use crate::Group;
-use crate::sleep_state::Resumed;
+use crate::sleep::state::Resumed;
 use crate::state_machine::Raft;
 use crate::status::{self, Status};
+use crate::tasks::Tasks;
 use crate::types::{Ballot, Position};
 use crate::wire::{Answer, Call, Candidacy};
 
 /// How long a restarted follower waits for its leader to resume. Nodes that start together open thousands of groups in
 /// the same order, but not at the same time.
 const RESUME_WAIT: Duration = Duration::from_secs(2);
-/// The first pause before a voter is asked again, since it may not have opened the group yet. Doubles up to
-/// `PAUSE_MAX`.
-const PAUSE: Duration = Duration::from_millis(25);
-const PAUSE_MAX: Duration = Duration::from_millis(400);
+/// The pauses before a voter is asked again, since it may not have opened the group yet.
+const PAUSES: Pauses = Pauses::doubling(Duration::from_millis(25), Duration::from_millis(400));
 
 impl Groups {
     /// Ends the doubt about a resumed leader. A leader that lacks entries steps down first.
@@ -47,7 +48,8 @@ impl Groups {
     }
 
     /// Finds a voter whose log goes beyond `last` in the same term, and returns it with its last entry. `None` once a
-    /// quorum has no longer log, or the term is over. Asks with pre-votes, which change no state.
+    /// quorum has confirmed that none of its logs is longer, or the term is over. Asks with pre-votes, which change no
+    /// state.
     async fn find_longer(&self, group: &Group, last: Position) -> Option<(ReplicaId, Position)> {
         if planted::is(Bug::RestoredUnasked) {
             return None;
@@ -55,7 +57,7 @@ impl Groups {
         let ballot = Ballot { term: last.term, replica: group.replica(), committed: false };
         let pre_vote = Call::PreVote(Candidacy { candidate: ballot, last: Some(last), transfer: false });
         let mut status = group.status();
-        let mut pause = PAUSE;
+        let mut pauses = PAUSES;
         let begun = |now: &Status| now.is_leader || now.term > last.term || now.stopped.is_some();
         status.wait_for(begun).await.ok()?;
         let mut confirmed = BTreeSet::from([group.replica()]);
@@ -89,17 +91,16 @@ impl Groups {
             if is_quorum(&confirmed) || !now.is_leader || now.term != last.term {
                 return None;
             }
-            sleep(pause).await;
-            pause = (pause * 2).min(PAUSE_MAX);
+            sleep(pauses.take()).await;
         }
     }
 }
 
 /// Suspends timed elections for `RESUME_WAIT`, so that the leader can resume its term. [`Group::elect`] still works.
-pub(super) fn expect_leader(raft: &Raft) {
+pub(super) fn expect_leader(raft: &Raft, tasks: &Tasks) {
     raft.runtime_config().elect(false);
     let raft = raft.clone();
-    tokio::spawn(async move {
+    tasks.spawn(async move {
         sleep(RESUME_WAIT).await;
         raft.runtime_config().elect(true);
     });

@@ -13,9 +13,9 @@ use parking_lot::MutexGuard;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Groups;
-use crate::quiesce::{self, ClusterView, Member, SleepAgreement, Watched};
+use crate::sleep::rules::{self, ClusterView, Member, SleepAgreement, Watched};
 use crate::settings::RPC_DEADLINE;
-use crate::sleep_state::SleepCheck;
+use crate::sleep::state::SleepCheck;
 use crate::wire::{Answer, Append, Call, Refusal, Request};
 use crate::{Group, Kind, Lane};
 
@@ -52,7 +52,7 @@ impl Groups {
                 continue;
             };
             let delay =
-                |leader| quiesce::campaign_delay(group.id(), group.replica(), leader, &group.status().borrow().voters);
+                |leader| rules::campaign_delay(group.id(), group.replica(), leader, &group.status().borrow().voters);
             match group.sleep_state().check(group.replica(), &view, delay) {
                 // Only partitions sleep: timers also write to a coordinator's log.
                 _ if group.kind() != Kind::Partition => {}
@@ -82,17 +82,19 @@ impl Groups {
             return;
         }
         if !group.status().borrow().quorum_contact && group.sleep_state().alarm_is_due() {
-            others.iter().for_each(|other| drop(tokio::spawn(self.send(group, other.replica, Call::Wake))));
+            for other in &others {
+                group.spawn(self.send(group, other.replica, Call::Wake));
+            }
         }
         if group.sleep_state().is_transferring(log_status.term) {
             return;
         }
         let lives = |node| view.boot(node, true);
-        let Some((agreement, watched)) = quiesce::offer(group.replica(), &log_status, &others, lives) else { return };
+        let Some((agreement, watched)) = rules::offer(group.replica(), &log_status, &others, lives) else { return };
         if group.sleep_state().is_idle(agreement.last, after)
             && group.sleep_state().begin_offer(group.raft(), agreement)
         {
-            tokio::spawn(self.clone().fall_asleep(group.clone(), agreement, watched, others));
+            group.spawn(self.clone().fall_asleep(group.clone(), agreement, watched, others));
         }
     }
 
@@ -104,7 +106,7 @@ impl Groups {
         let answers = timeout(ASK_DEADLINE, join_all(asking)).await.unwrap_or_default();
         let agreed = answers.len() == watched.iter().filter(|(_, boot)| boot.is_some()).count()
             && answers.iter().all(|answer| *answer == Some(Answer::Asleep));
-        let stands = quiesce::accept(&agreement, &group.log_status().0).is_ok();
+        let stands = rules::accept(&agreement, &group.log_status().0).is_ok();
         if !(agreed && stands && group.sleep_state().sleep_as_leader(agreement, watched)) {
             tracing::debug!(group = %group.id(), ?answers, "the group does not fall asleep");
             group.start_ticks();
@@ -135,7 +137,7 @@ impl Groups {
             if agreement.leader != from || view.leads(from.node(), group.id()) != Some(agreement.term) {
                 return Err("its leader's node does not say that it leads");
             }
-            quiesce::accept(&agreement, &group.log_status().0)?;
+            rules::accept(&agreement, &group.log_status().0)?;
             let watched = vec![(from.node(), Some(boot))];
             group
                 .sleep_state()
@@ -186,7 +188,7 @@ impl Groups {
         if agreement.leader == group.replica() {
             group.start_ticks();
         } else {
-            tokio::spawn(self.send(group, agreement.leader, Call::Wake));
+            group.spawn(self.send(group, agreement.leader, Call::Wake));
         }
     }
 

@@ -3,11 +3,13 @@
 //! Invariants: one process has the folder open (`synced` is its lock); iterators live for one call, since they pin
 //! files.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::task::{Context, Poll, Wake, Waker};
-use std::thread::{self, Builder, JoinHandle, Thread};
+use std::thread::{self, JoinHandle, Thread};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -27,11 +29,13 @@ mod memtables;
 mod options;
 mod reclaim;
 mod synced;
+mod threads;
 mod value_log;
 mod watchdog;
 
 use memtables::{Memtables, Size};
 pub use options::RocksOptions;
+use threads::Threads;
 use value_log::{EXTENTS, Head, Pointer, ValueLog};
 
 /// A scan that may return more than this reads ahead, bytes.
@@ -50,6 +54,7 @@ pub struct RocksEngine {
     options: RocksOptions,
     memtables: Memtables,
     values: Arc<ValueLog>,
+    threads: Threads,
     watchdog: watchdog::Watchdog,
     /// Declared after `db` and `watchdog`, so that the folder's lock is released only after RocksDB has closed.
     synced: synced::Synced,
@@ -80,14 +85,16 @@ impl RocksEngine {
         let db = DB::open_cf_descriptors(&options.database(direct_io), path, families).map_err(error)?;
         let db = Arc::new(db);
         synced.check(db.latest_sequence_number())?;
-        let jobs = start_readers(options.read_threads)?;
+
+        let threads = Threads::default();
+        let jobs = start_readers(&threads, options.read_threads)?;
         let (reclaims, ranges) = channel();
         let values = Arc::new(ValueLog::open(path)?);
-        let reclaimer = reclaim::start(db.clone(), values.clone(), ranges, options.reclaim_delay)?;
+        let reclaimer = reclaim::start(&threads, db.clone(), values.clone(), ranges, options.reclaim_delay)?;
         let watched = db.clone();
         let ended = db.clone();
         let watchdog =
-            watchdog::Watchdog::start(move || is_stuck(&watched), move || ended.cancel_all_background_work(false))?;
+            watchdog::Watchdog::start(&threads, move || is_stuck(&watched), move || ended.cancel_all_background_work(false))?;
         Ok(Arc::new(RocksEngine {
             db,
             path: path.to_owned(),
@@ -98,6 +105,7 @@ impl RocksEngine {
             jobs: Some(jobs),
             reclaims: Some(reclaims),
             reclaimer: Some(reclaimer),
+            threads,
             watchdog,
         }))
     }
@@ -267,10 +275,8 @@ impl Drop for RocksEngine {
         self.reclaims = None;
         self.values.end();
         self.db.cancel_all_background_work(false);
-        if let Some(reclaimer) = self.reclaimer.take()
-            && reclaimer.join().is_err()
-        {
-            tracing::error!("the thread that gives space back has panicked");
+        if let Some(reclaimer) = self.reclaimer.take() {
+            let _reported_by_threads = reclaimer.join();
         }
     }
 }
@@ -338,15 +344,15 @@ impl Engine for RocksEngine {
             send.send(()).ok();
         });
         if let Some(jobs) = &self.jobs {
-            // A send fails only when every reader thread has panicked; the job is dropped and its caller sees that.
+            // If the send fails, the job is dropped and its caller sees that.
             drop(jobs.send(job));
         }
         Box::pin(async move { drop(receive.await) })
     }
 
     fn drive(self: Arc<Self>, mut committer: Committer) {
-        let started = Builder::new().name("storage-commit".into()).spawn(move || {
-            while let Some(batch) = next_batch(&mut committer) {
+        let started = self.threads.clone().spawn("storage-commit", move || {
+            while let Some(batch) = next_batch(&mut committer, &self.threads) {
                 let began = Instant::now();
                 let result = self.write(&batch.ops, batch.sync);
                 let took = began.elapsed();
@@ -363,7 +369,7 @@ impl Engine for RocksEngine {
 
     fn reclaim(&self, table: Table, from: Bytes, to: Bytes) {
         if let Some(reclaims) = &self.reclaims {
-            // A send fails only when that thread has panicked; space stays taken, nothing else.
+            // A send fails only when that thread has panicked, which closes the store.
             drop(reclaims.send(reclaim::Range { table, from, to }));
         }
     }
@@ -425,8 +431,8 @@ fn error(error: rocksdb::Error) -> Error {
     }
 }
 
-/// Waits, without a runtime, for the committer's next batch.
-fn next_batch(committer: &mut Committer) -> Option<crate::committer::Batch> {
+/// Waits, without a runtime, for the committer's next batch. Closes the committer if a thread has panicked.
+fn next_batch(committer: &mut Committer, threads: &Threads) -> Option<crate::committer::Batch> {
     struct Unpark(Thread);
     impl Wake for Unpark {
         fn wake(self: Arc<Self>) {
@@ -435,7 +441,13 @@ fn next_batch(committer: &mut Committer) -> Option<crate::committer::Batch> {
     }
     let waker = Waker::from(Arc::new(Unpark(thread::current())));
     let mut context = Context::from_waker(&waker);
+    let mut panicked = pin!(threads.panicked());
+
     loop {
+        if let Poll::Ready(name) = panicked.as_mut().poll(&mut context) {
+            committer.close(&format!("the thread '{name}' panicked"));
+            return None;
+        }
         match committer.poll_batch(&mut context) {
             Poll::Ready(batch) => return batch,
             Poll::Pending => thread::park(),
@@ -444,19 +456,17 @@ fn next_batch(committer: &mut Committer) -> Option<crate::committer::Batch> {
 }
 
 /// Starts threads that run jobs until the returned sender is dropped.
-fn start_readers(count: usize) -> Result<Sender<Job>, Error> {
+fn start_readers(threads: &Threads, count: usize) -> Result<Sender<Job>, Error> {
     let (jobs, queue) = channel::<Job>();
     let queue = Arc::new(Mutex::new(queue));
     for number in 0..count.max(1) {
         let queue = queue.clone();
-        Builder::new()
-            .name(format!("storage-read-{number}"))
-            .spawn(move || {
-                while let Some(job) = next_job(&queue) {
-                    job();
-                }
-            })
-            .map_err(|error| Error::Io(format!("cannot start a thread: {error}")))?;
+        threads.spawn(&format!("storage-read-{number}"), move || {
+            while let Some(job) = next_job(&queue) {
+                // A read that panics fails for its caller only.
+                drop(catch_unwind(AssertUnwindSafe(job)));
+            }
+        })?;
     }
     Ok(jobs)
 }

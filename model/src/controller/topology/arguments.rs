@@ -169,7 +169,11 @@ impl Arguments {
     /// The failure count at which a message dies: the delivery limit plus one, or 0 without a limit.
     pub fn failures_max(&self) -> u32 {
         let limit = self.delivery_limit.and_then(|limit| u32::try_from(limit).ok());
-        limit.or(planted::is(Bug::LimitUnasked).then_some(20)).map_or(0, |limit| limit + 1)
+        match limit {
+            Some(limit) => limit + 1,
+            None if planted::is(Bug::LimitUnasked) => 21,
+            None => 0,
+        }
     }
 
     /// The rules of the cursor of a queue with these arguments.

@@ -65,7 +65,11 @@ impl Vhost {
         }
         let mut route = Route::default();
         for ((_, is_late), queue) in queues {
-            if is_late { &mut route.late } else { &mut route.queues }.push(queue.clone());
+            if is_late {
+                route.late.push(queue.clone());
+            } else {
+                route.queues.push(queue.clone());
+            }
         }
         Ok(route)
     }

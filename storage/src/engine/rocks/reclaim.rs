@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
-use std::thread::{Builder, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,6 +13,7 @@ use rocksdb::{BottommostLevelCompaction, ColumnFamily, CompactOptions, DB};
 use tokio::time::Instant;
 
 use super::family;
+use super::threads::Threads;
 use super::value_log::{Sweeper, ValueLog};
 use crate::{Error, Table};
 
@@ -29,6 +30,7 @@ pub(super) struct Range {
 }
 
 pub(super) fn start(
+    threads: &Threads,
     db: Arc<DB>,
     values: Arc<ValueLog>,
     ranges: Receiver<Range>,
@@ -48,8 +50,7 @@ pub(super) fn start(
             again = sweeper.sweep();
         }
     };
-    let thread = Builder::new().name("storage-reclaim".into()).spawn(run);
-    thread.map_err(|error| Error::Io(format!("cannot start a thread: {error}")))
+    threads.spawn("storage-reclaim", run)
 }
 
 /// Deleted ranges by their start. All purges of a log report the same start, so they merge into one range.

@@ -4,12 +4,13 @@
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
-use std::thread::{Builder, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::threads::Threads;
 use crate::Error;
 
 /// How long a write may wait in a store that is stuck.
@@ -33,13 +34,15 @@ struct Write {
 impl Watchdog {
     /// Starts the thread, which calls `end` when a write is overdue and `is_stuck` returns true.
     pub(super) fn start(
+        threads: &Threads,
         is_stuck: impl Fn() -> bool + Send + 'static,
         end: impl Fn() + Send + 'static,
     ) -> Result<Self, Error> {
-        Self::begin(TIMEOUT, INTERVAL, is_stuck, end)
+        Self::begin(threads, TIMEOUT, INTERVAL, is_stuck, end)
     }
 
     fn begin(
+        threads: &Threads,
         timeout: Duration,
         interval: Duration,
         is_stuck: impl Fn() -> bool + Send + 'static,
@@ -58,8 +61,7 @@ impl Watchdog {
                 }
             }
         };
-        let thread = Builder::new().name("storage-watch".into()).spawn(run);
-        let thread = thread.map_err(|error| Error::Io(format!("cannot start a thread: {error}")))?;
+        let thread = threads.spawn("storage-watch", run)?;
         Ok(Watchdog { write, stop: Some(stop), thread: Some(thread) })
     }
 
@@ -84,10 +86,8 @@ fn lock<R>(write: &Mutex<Write>, with: impl FnOnce(&mut Write) -> R) -> R {
 impl Drop for Watchdog {
     fn drop(&mut self) {
         self.stop = None;
-        if let Some(thread) = self.thread.take()
-            && thread.join().is_err()
-        {
-            tracing::error!("the thread that watches writes has panicked");
+        if let Some(thread) = self.thread.take() {
+            let _reported_by_threads = thread.join();
         }
     }
 }
@@ -106,6 +106,7 @@ mod tests {
         let (ended, end) = mpsc::channel();
         (
             Watchdog::begin(
+&Threads::default(),
                 SHORT_TIMEOUT,
                 SHORT_INTERVAL,
                 move || stuck,

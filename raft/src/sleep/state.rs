@@ -1,4 +1,4 @@
-//! The sleep state of one replica; the rules are in `quiesce`.
+//! The sleep state of one replica; `rules` decides when it changes.
 //! Invariant: the Raft ticks are switched under the lock of the state, so an awake replica always ticks.
 
 use std::collections::BTreeSet;
@@ -10,7 +10,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-use crate::quiesce::{self, ClusterView, SleepAgreement, Watched};
+use super::rules::{self, ClusterView, SleepAgreement, Watched};
 use crate::state_machine::Raft;
 use crate::types::Position;
 
@@ -296,7 +296,7 @@ impl SleepState {
     ) -> SleepCheck {
         let mut inner = self.inner.lock();
         let State::Asleep(sleep) = &mut inner.state else { return SleepCheck::Awake };
-        if !quiesce::must_wake(self.group, me, &sleep.agreement, &sleep.watched, view) {
+        if !rules::must_wake(self.group, me, &sleep.agreement, &sleep.watched, view) {
             sleep.changed_at = None;
             return SleepCheck::Asleep;
         }
