@@ -8,9 +8,13 @@ mod root;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use model::GroupId;
+use model::controller::Image;
+use model::pauses::Pauses;
 use ractor::{Actor, ActorRef};
 use tokio::sync::watch;
+use tokio::task::{AbortHandle, JoinSet};
 
 use crate::base::Context;
 use crate::cluster::bootstrap::ControllerStart;
@@ -18,8 +22,8 @@ use crate::cluster::failover;
 use crate::log::{quiesce, retention};
 use crate::router::Router;
 
-/// The first and the longest delay before a failed actor restarts. The delay doubles with each failure.
-const RESTART: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(5));
+/// The pauses before a failed actor restarts.
+const RESTART: Pauses = Pauses::doubling(Duration::from_millis(50), Duration::from_secs(5));
 /// How long stopping the tree may take.
 const STOP: Duration = Duration::from_secs(10);
 /// The stop reason of an actor that must not be restarted.
@@ -31,11 +35,10 @@ pub const OPENINGS: usize = 256;
 /// The running tree.
 pub struct Tree {
     root: ActorRef<root::Message>,
-    ended: watch::Receiver<bool>,
     router: Arc<Router>,
     groups: raft::Groups,
-    failover: tokio::task::AbortHandle,
-    helpers: [tokio::task::AbortHandle; 3],
+    failover: AbortHandle,
+    helpers: JoinSet<()>,
 }
 
 impl Tree {
@@ -48,32 +51,18 @@ impl Tree {
         controller: ControllerStart,
         retention_check: Duration,
     ) -> Result<Self, ractor::SpawnErr> {
-        let mut image = context.image.subscribe();
         let name = format!("n{}/b{}/root", context.node, context.boot);
-        let (router, groups) = (context.router.clone(), context.groups.clone());
-        let retaining = retention::run(context.clone(), retention_check);
         let (root, running) = Actor::spawn(Some(name), root::Root { context: context.clone() }, controller).await?;
-        let root_ref = root.clone();
-        let following = async move {
-            loop {
-                let now = image.borrow_and_update().clone();
-                if root_ref.cast(root::Message::Image(now)).is_err() || image.changed().await.is_err() {
-                    return;
-                }
-            }
-        };
-        let failover = tokio::spawn(failover::run(router.clone(), context.peers.clone())).abort_handle();
-        let helpers = [
-            tokio::spawn(following).abort_handle(),
-            tokio::spawn(retaining).abort_handle(),
-            tokio::spawn(quiesce::run(context)).abort_handle(),
-        ];
-        let (alive, ended) = watch::channel(false);
-        tokio::spawn(async move {
-            let _however = running.await;
-            alive.send_replace(true);
-        });
-        Ok(Self { root, ended, router, groups, failover, helpers })
+
+        let Context { router, groups, peers, tasks, .. } = &*context;
+        let failover = tokio::spawn(tasks.endless("failover", failover::run(router.clone(), peers.clone())));
+        let mut helpers = JoinSet::new();
+        helpers.spawn(tasks.endless("replica placement", forward_images(context.image.subscribe(), root.clone())));
+        helpers.spawn(tasks.endless("retention", retention::run(context.clone(), retention_check)));
+        helpers.spawn(tasks.endless("idle partitions", quiesce::run(context.clone())));
+        helpers.spawn(tasks.endless("root actor", running.map(drop)));
+
+        Ok(Self { root, router: router.clone(), groups: groups.clone(), failover: failover.abort_handle(), helpers })
     }
 
     /// Makes the actor of `group` panic: fault drills only.
@@ -81,20 +70,16 @@ impl Tree {
         let _stopping = self.root.cast(root::Message::Panic(group));
     }
 
-    fn end_helpers(&self) {
-        self.helpers.iter().chain([&self.failover]).for_each(tokio::task::AbortHandle::abort);
+    fn end_helpers(&mut self) {
+        self.helpers.abort_all();
+        self.failover.abort();
     }
 
     /// Ends everything at once.
-    pub fn kill(self) {
+    pub fn kill(mut self) {
         self.end_helpers();
         self.root.get_cell().stop_children(None);
         self.root.kill();
-    }
-
-    /// Turns true when the root has ended.
-    pub fn ended(&self) -> watch::Receiver<bool> {
-        self.ended.clone()
     }
 
     /// Transfers this node's leaderships where possible, and stops campaigning in place of dead nodes: if all nodes are
@@ -105,10 +90,20 @@ impl Tree {
     }
 
     /// Stops all actors. Returns the terms that this node may resume, if every Raft group is closed and synced.
-    pub async fn stop(self) -> Option<raft::Terms> {
+    pub async fn stop(mut self) -> Option<raft::Terms> {
         self.end_helpers();
         let _already_stopped = self.root.stop_and_wait(None, Some(STOP)).await;
         self.groups.resumable_terms()
+    }
+}
+
+/// Sends each new image to the root, which starts and ends replicas by it.
+async fn forward_images(mut image: watch::Receiver<Arc<Image>>, root: ActorRef<root::Message>) {
+    loop {
+        let now = image.borrow_and_update().clone();
+        if root.cast(root::Message::Image(now)).is_err() || image.changed().await.is_err() {
+            return;
+        }
     }
 }
 

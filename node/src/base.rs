@@ -18,6 +18,7 @@ use crate::metrics::Metrics;
 use crate::peer::Peers;
 use crate::router::{AppendBudget, LocalPartition, Router};
 use crate::seams::Clock;
+use crate::tasks::Tasks;
 
 pub use ask::AskError;
 pub use context::Context;
@@ -57,6 +58,7 @@ pub struct Base {
     /// Whether this node belongs to a cluster.
     pub(crate) standing: watch::Receiver<Standing>,
     pub(crate) conditions: Conditions,
+    pub(crate) tasks: Tasks,
 }
 
 /// Conditions under which this node refuses work.

@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::pauses::Pauses;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use wire::kafka::messages::{MetadataRequest, MetadataResponse, RequestBody, metadata::MetadataRequestTopic};
@@ -30,8 +31,7 @@ pub use producer::Producer;
 /// How long a command tries before it gives up.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 const CONNECT_DEADLINE: Duration = Duration::from_secs(5);
-const BACKOFF_MIN: Duration = Duration::from_millis(20);
-const BACKOFF_MAX: Duration = Duration::from_millis(200);
+const PAUSES: Pauses = Pauses::doubling(Duration::from_millis(20), Duration::from_millis(200));
 
 /// A client of one cluster; cheap to clone.
 #[derive(Clone)]
@@ -57,22 +57,22 @@ struct View {
 /// A growing delay between retries, with a deadline.
 pub struct Backoff {
     until: Instant,
-    next: Duration,
+    pauses: Pauses,
 }
 
 impl Backoff {
     /// Starts the clock.
     pub fn new(total: Duration) -> Self {
-        Self { until: Instant::now() + total, next: BACKOFF_MIN }
+        Self { until: Instant::now() + total, pauses: PAUSES }
     }
 
     /// Waits before the next attempt; gives `error` back once the time is over.
     pub async fn pause(&mut self, error: Error) -> Result<(), Error> {
-        if Instant::now() + self.next > self.until {
+        let pause = self.pauses.take();
+        if Instant::now() + pause > self.until {
             return Err(error);
         }
-        sleep(self.next).await;
-        self.next = (self.next * 2).min(BACKOFF_MAX);
+        sleep(pause).await;
         Ok(())
     }
 }

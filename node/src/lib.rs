@@ -31,6 +31,7 @@ pub mod router;
 pub mod run;
 pub mod seams;
 mod services;
+pub mod tasks;
 pub mod telemetry;
 mod throttle;
 pub mod tools;

@@ -9,7 +9,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use model::GroupId;
 use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric, NoLabelSet, text};
@@ -244,16 +243,6 @@ pub struct Storage {
     pub disk_used_bytes: Gauge,
     /// Batches proposed in one entry.
     pub batches_per_entry: Histogram,
-}
-
-impl Raft {
-    /// Drops the labels of a deleted Raft group.
-    pub fn forget(&self, group: GroupId) {
-        let label = GroupLabel { group: group.0 };
-        for family in [&self.term, &self.leader, &self.is_leader] {
-            family.remove(&label);
-        }
-    }
 }
 
 /// How far the consumer groups that are coordinated here are behind.

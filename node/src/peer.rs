@@ -35,6 +35,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::seams::formats::BASELINE;
 use crate::seams::{Net, Stop};
+use crate::tasks::Tasks;
 use connector::Connector;
 use directory::Directory;
 use frame::{BOOTSTRAP_FRAME_BYTES_MAX, Frame, Kind, Service, Slices};
@@ -50,6 +51,7 @@ const BOOTSTRAP_DEADLINE: Duration = Duration::from_secs(5);
 /// The links to other nodes. A link is created on first use and never removed.
 pub struct Peers {
     connector: Arc<Connector>,
+    tasks: Tasks,
     stop: Stop,
     /// Weak, because the services hold the rooms, which hold the peers.
     own_services: OnceLock<Weak<dyn Services>>,
@@ -65,9 +67,9 @@ struct Pair {
 }
 
 impl Peers {
-    pub fn new(directory: Arc<Directory>, net: Arc<dyn Net>, stop: Stop) -> Self {
+    pub fn new(directory: Arc<Directory>, net: Arc<dyn Net>, tasks: Tasks, stop: Stop) -> Self {
         let connector = Arc::new(Connector::new(net, directory));
-        Self { connector, stop, own_services: OnceLock::new(), links: Mutex::default() }
+        Self { connector, tasks, stop, own_services: OnceLock::new(), links: Mutex::default() }
     }
 
     /// Lets `services` answer the questions that this node asks itself, for as long as the listener holds them.
@@ -84,7 +86,7 @@ impl Peers {
     }
 
     fn link(&self, to: NodeId, lane: hello::Lane) -> Link {
-        Link::start(to, lane, self.connector.clone(), self.stop.clone())
+        Link::start(to, lane, self.connector.clone(), &self.tasks, self.stop.clone())
     }
 
     fn pair(&self, to: NodeId) -> Arc<Pair> {

@@ -88,9 +88,10 @@ impl Inner {
         self.session
     }
 
-    /// Hands a task to the keeper, which aborts it when the node stops.
-    fn work(&self, work: Work) {
-        let _stopping = self.work.send(work);
+    /// Hands a task to the keeper, which aborts it when the node stops. A panic ends the node: a link that started
+    /// again would repeat the numbers of its publishes, and the leader would take new messages for repeats.
+    fn work(&self, name: &'static str, work: impl Future<Output = ()> + Send + 'static) {
+        let _stopping = self.work.send(Box::pin(self.log.tasks.finite(name, work)));
     }
 }
 

@@ -16,13 +16,14 @@ const CRATES: &[(&str, &[&str])] = &[
 ];
 
 /// What every other room of `node` may import. Among themselves, these know only `config`.
-const GROUND: &[&str] = &["config", "metrics", "seams", "telemetry", "throttle"];
+const GROUND: &[&str] = &["config", "metrics", "seams", "tasks", "telemetry", "throttle"];
 
 /// Each room of `node`, and the rooms that it may import besides.
 const ROOMS: &[(&str, &[&str])] = &[
     ("config", &[]),
     ("metrics", &[]),
     ("seams", &[]),
+    ("tasks", &[]),
     ("telemetry", &[]),
     ("throttle", &[]),
     ("router", &[]),

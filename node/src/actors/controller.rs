@@ -46,8 +46,8 @@ impl Actor for Controller {
         let _not_open = groups.close(GroupId::CONTROLLER).await;
         let group = groups.open(GroupId::CONTROLLER, Kind::Controller, start.replica, start.founders).await?;
         let mut watches = JoinSet::new();
-        watches.spawn(publish(&group, &self.context));
-        watches.spawn(tick(myself));
+        watches.spawn(self.context.tasks.finite("image", publish(&group, &self.context)));
+        watches.spawn(self.context.tasks.finite("controller timer", tick(myself)));
         self.context.router.set_controller(Some(group.clone()));
         Ok(State { group, watches })
     }
@@ -60,8 +60,8 @@ impl Actor for Controller {
     ) -> Result<(), ActorProcessingErr> {
         let Message::Recruit = message;
         // The node must end, or it would keep serving from a stale image.
-        if let Some(words) = state.group.unknown_entry() {
-            self.context.end.send_replace(Some(words));
+        if let Some(reason) = state.group.unknown_entry() {
+            self.context.tasks.fail(reason);
         }
         super::check_runs(&state.group)?;
         if state.group.status_now().leads()

@@ -1,7 +1,6 @@
 //! The actor of one partition replica: opens its Raft group, admits appends, proposes all that waits in one turn.
 //! Owns the replica's entry in the router. Bounded by the node's append budget, which is taken before proposing.
 //! Invariant: jobs are proposed in the order of the inbox; every job is answered, whatever happens.
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,10 +18,10 @@ use crate::groups::coordinator::Coordinator;
 use crate::log::entries::{answer, pack};
 use crate::log::linger::Linger;
 use crate::log::retention;
-use crate::metrics::GroupLabel;
 use crate::router::partition::Placement;
 use crate::router::shard::ShardHandle;
 use crate::router::{Inbox, LocalPartition, Refused, Router};
+use crate::tasks::Panicked;
 
 /// Bytes and batches of one turn: several entries in one proposal.
 const TURN_BYTES: usize = 4 << 20;
@@ -76,6 +75,8 @@ pub enum Message {
     Woken(Result<(), ProposeError>),
     /// The role may have changed.
     Role,
+    /// A task of this actor has panicked.
+    TaskFailed(Panicked),
     /// Fail, to show that only this partition restarts (tests and fault drills).
     Panic,
     /// The topic is gone, or the replica was taken away: destroy it and its data.
@@ -118,13 +119,16 @@ impl Actor for Partition {
         retention::space_checkpoints(&self.context, &image, &assignment.placement, &raft);
         let traffic = self.context.metrics.traffic_of(&assignment.placement.topic);
         let local = LocalPartition::new(assignment.placement, raft, self.inbox.clone(), traffic);
+
         let mut watches = JoinSet::new();
         let local = match assignment.kind {
-            Kind::Coordinator => self.coordinate(local, &mut watches, myself.clone()),
+            Kind::Coordinator => self.coordinate(local, &mut watches, &myself),
             _ => Arc::new(local),
         };
-        watches.spawn(watch_role(&local, self.context.router.clone(), myself.clone()));
-        watches.spawn(watch_progress(&local));
+        let watching_role = watch_role(&local, self.context.router.clone(), myself.clone());
+        watches.spawn(self.task(&myself, "partition role", watching_role));
+        watches.spawn(self.task(&myself, "partition progress", watch_progress(&local)));
+
         self.inbox.attach(Box::new(move || {
             let _stopping = myself.cast(Message::Work);
         }));
@@ -167,12 +171,12 @@ impl Actor for Partition {
                 super::check_runs(raft)?;
                 self.role(state);
             }
+            Message::TaskFailed(panicked) => return Err(panicked.into()),
             Message::Panic => panic!("a partition was told to fail"),
             Message::Destroy => {
                 self.leave(state, "the replica was taken away from this node");
                 let raft = state.local.raft();
                 self.context.groups.destroy(raft.id(), raft.replica()).await?;
-                self.context.metrics.raft.forget(state.local.group());
                 myself.stop(Some(super::DESTROYED.to_owned()));
             }
         }
@@ -188,6 +192,21 @@ impl Actor for Partition {
 }
 
 impl Partition {
+    /// A task whose panic fails this actor, so that both start again.
+    fn task<F: Future<Output = ()>>(
+        &self,
+        myself: &ActorRef<Message>,
+        name: &'static str,
+        work: F,
+    ) -> impl Future<Output = ()> + use<F> {
+        let myself = myself.clone();
+        self.context.tasks.restartable(name, work).map(move |ended| {
+            if let Err(panicked) = ended {
+                let _stopping = myself.cast(Message::TaskFailed(panicked));
+            }
+        })
+    }
+
     /// Opens the Raft group. Closes it first, since a failed actor may have left it open.
     async fn open(
         &self,
@@ -203,7 +222,8 @@ impl Partition {
             && let Some(opening_permit) = opening_permit
             && self.context.router.leader(group).node.is_none()
         {
-            tokio::spawn(until_settled(self.context.router.clone(), raft.clone(), opening_permit));
+            let settling = until_settled(self.context.router.clone(), raft.clone(), opening_permit);
+            tokio::spawn(self.context.tasks.finite("opening permit", settling));
         }
         opened.inspect_err(|error| {
             let Placement { topic, index, .. } = &assignment.placement;
@@ -220,16 +240,12 @@ impl Partition {
         &self,
         local: LocalPartition,
         watches: &mut JoinSet<()>,
-        myself: ActorRef<Message>,
+        myself: &ActorRef<Message>,
     ) -> Arc<LocalPartition> {
         let (shard, requests) = ShardHandle::new();
         let local = Arc::new(local.with_shard(shard));
         let coordinator = Coordinator::new(self.context.clone(), local.clone());
-        watches.spawn(async move {
-            if AssertUnwindSafe(coordinator.run(requests)).catch_unwind().await.is_err() {
-                let _stopping = myself.cast(Message::Panic);
-            }
-        });
+        watches.spawn(self.task(myself, "coordinator", coordinator.run(requests)));
         local
     }
 
@@ -251,27 +267,25 @@ impl Partition {
         if self.inbox.is_empty() || std::mem::replace(&mut state.waking, true) {
             return;
         }
-        let (myself, raft) = (myself.clone(), state.local.raft().clone());
-        tokio::spawn(async move {
+
+        let actor = myself.clone();
+        let raft = state.local.raft().clone();
+        tokio::spawn(self.task(myself, "partition waking", async move {
             let outcome = raft.wake().await;
-            let _stopping = myself.cast(Message::Woken(outcome));
-        });
+            let _stopping = actor.cast(Message::Woken(outcome));
+        }));
     }
 
     fn role(&self, state: &mut State) {
         let role = state.local.role();
-        let label = GroupLabel { group: state.local.group().0 };
-        let metrics = &self.context.metrics.raft;
         if role.term != state.term {
-            metrics.elections.inc();
+            self.context.metrics.raft.elections.inc();
             state.term = role.term;
         }
         if role.is_leader && std::mem::replace(&mut state.led_term, role.term) != role.term {
-            tracing::info!(group = label.group, partition = state.local.name(), term = role.term, "leads");
+            tracing::info!(group = state.local.group().0, partition = state.local.name(), term = role.term, "leads");
         }
-        metrics.term.get_or_create(&label).set(i64::try_from(role.term).unwrap_or(i64::MAX));
-        metrics.leader.get_or_create(&label).set(role.leader.map_or(0, |node| i64::from(node.0)));
-        metrics.is_leader.get_or_create(&label).set(i64::from(role.is_leader));
+
         if !role.leads {
             self.refuse(&Refused::NotLeader(role.leader));
         }
@@ -284,11 +298,12 @@ impl Partition {
         if self.inbox.is_empty() || std::mem::replace(&mut state.timed, true) {
             return;
         }
-        let myself = myself.clone();
-        tokio::spawn(async move {
+
+        let actor = myself.clone();
+        tokio::spawn(self.task(myself, "linger timer", async move {
             sleep_until(until).await;
-            let _stopping = myself.cast(Message::Lingered);
-        });
+            let _stopping = actor.cast(Message::Lingered);
+        }));
     }
 
     /// Proposes the queued appends once [`Linger`] finds them large or old enough.
@@ -304,6 +319,7 @@ impl Partition {
             if jobs.is_empty() {
                 return;
             }
+
             let bytes = jobs.iter().map(|job| job.bytes).sum();
             let permit = self.context.budget.take(bytes).await;
             let role = state.local.role();
@@ -313,15 +329,17 @@ impl Partition {
                 }
                 continue;
             }
+
             let entries = pack(jobs, self.context.clock.wall_ms());
             let (payloads, entries): (Vec<_>, Vec<_>) = entries.into_iter().unzip();
             let decided = state.local.raft().propose(payloads);
             state.linger.proposed(bytes);
-            let myself = myself.clone();
+
+            let actor = myself.clone();
             let metrics = self.context.metrics.clone();
             let proposed_at = Instant::now();
             let inbox = self.inbox.clone();
-            tokio::spawn(async move {
+            tokio::spawn(self.task(myself, "append replies", async move {
                 tokio::pin!(decided);
                 let in_time = timeout(BUDGET_HELD_MAX, &mut decided).await;
                 drop(permit);
@@ -329,14 +347,16 @@ impl Partition {
                     Ok(outcomes) => outcomes,
                     Err(_elapsed) => decided.await,
                 };
-                let (took, waiting) = (proposed_at.elapsed(), inbox.bytes());
+
+                let took = proposed_at.elapsed();
+                let waiting = inbox.bytes();
                 metrics.storage.commit_seconds.observe(took.as_secs_f64());
                 for (jobs, outcome) in entries.into_iter().zip(outcomes) {
                     metrics.storage.batches_per_entry.observe(jobs.batches() as f64);
                     answer(jobs, outcome);
                 }
-                let _stopping = myself.cast(Message::Decided { bytes, took, waiting });
-            });
+                let _stopping = actor.cast(Message::Decided { bytes, took, waiting });
+            }));
         }
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use model::controller::Image;
+use model::pauses::Pauses;
 use model::planted::{self, Bug};
 use model::{GroupId, ReplicaId};
 use ractor::{Actor, ActorId, ActorProcessingErr, ActorRef, ActorRuntime, SupervisionEvent};
@@ -48,7 +49,8 @@ pub struct State {
     strays: BTreeMap<GroupId, ReplicaId>,
     partitions: BTreeMap<GroupId, Child>,
     running: BTreeMap<ActorId, GroupId>,
-    failures: BTreeMap<GroupId, u32>,
+    /// The restarts of each actor that has failed lately.
+    restarts: BTreeMap<GroupId, Pauses>,
 }
 
 struct Child {
@@ -84,10 +86,10 @@ impl Actor for Root {
     ) -> Result<State, ActorProcessingErr> {
         let partitions = BTreeMap::new();
         let running = BTreeMap::new();
-        let failures = BTreeMap::new();
+        let restarts = BTreeMap::new();
         let on_disk = self.context.groups.on_disk()?;
         let strays = on_disk.into_iter().filter(|(group, _)| group.is_partition()).collect();
-        let mut state = State { controller, image: Arc::default(), strays, partitions, running, failures };
+        let mut state = State { controller, image: Arc::default(), strays, partitions, running, restarts };
         self.start_controller(&myself, &mut state).await?;
         Ok(state)
     }
@@ -163,7 +165,7 @@ impl Actor for Root {
 
 impl Root {
     async fn start_controller(&self, myself: &ActorRef<Message>, state: &mut State) -> Result<(), ractor::SpawnErr> {
-        let failures = state.failures.get(&GroupId::CONTROLLER).unwrap_or(&0);
+        let failures = state.restarts.get(&GroupId::CONTROLLER).map_or(0, Pauses::taken);
         let name = format!("n{}/b{}/controller/{failures}", self.context.node, self.context.boot);
         let actor = Controller { context: self.context.clone() };
         let start = state.controller.clone();
@@ -235,7 +237,8 @@ impl Root {
             state.strays.remove(&group);
             tracing::info!(group = group.0, %replica, "removing what is left of a replica that was taken away");
             let groups = self.context.groups.clone();
-            tokio::spawn(async move { destroy(&groups, group, replica).await });
+            let destroying = async move { destroy(&groups, group, replica).await };
+            tokio::spawn(self.context.tasks.finite("replica removal", destroying));
         }
     }
 
@@ -247,18 +250,19 @@ impl Root {
         if child.ending {
             return self.destroy(myself, group, child.assignment.replica);
         }
-        let failures = state.failures.get(&group).unwrap_or(&0);
+        let failures = state.restarts.get(&group).map_or(0, Pauses::taken);
         let name = format!("n{}/b{}/p{group}/{failures}", self.context.node, self.context.boot);
         let actor = Partition { context: self.context.clone(), inbox: child.inbox.clone() };
         match ActorRuntime::spawn_linked_instant(Some(name), actor, child.assignment.clone(), myself.get_cell()) {
             Ok((actor, started)) => {
                 state.running.insert(actor.get_id(), group);
-                let (root, id) = (myself.clone(), actor.get_id());
-                tokio::spawn(async move {
+                let root = myself.clone();
+                let id = actor.get_id();
+                tokio::spawn(self.context.tasks.finite("partition start", async move {
                     if !matches!(started.await, Ok(Ok(_))) {
                         let _stopping = root.cast(Message::NotStarted(id));
                     }
-                });
+                }));
                 child.actor = Some(actor);
                 child.started = Instant::now();
             }
@@ -283,7 +287,7 @@ impl Root {
         if let Some(child) = state.partitions.get_mut(&group) {
             child.actor = None;
             if child.started.elapsed() > HEALTHY {
-                state.failures.remove(&group);
+                state.restarts.remove(&group);
             }
             self.context.router.remove(group);
         }
@@ -295,21 +299,19 @@ impl Root {
 
     /// Deletes the data of a replica whose actor cannot, for example because the replica is quarantined.
     fn destroy(&self, myself: &ActorRef<Message>, group: GroupId, replica: ReplicaId) {
-        let (context, root) = (self.context.clone(), myself.clone());
-        tokio::spawn(async move {
+        let context = self.context.clone();
+        let root = myself.clone();
+        tokio::spawn(self.context.tasks.finite("replica removal", async move {
             destroy(&context.groups, group, replica).await;
             context.router.remove(group);
-            context.metrics.raft.forget(group);
             let _stopping = root.cast(Message::Destroyed(group, replica));
-        });
+        }));
     }
 
     fn restart_later(&self, myself: &ActorRef<Message>, group: GroupId, state: &mut State) {
-        let failures = state.failures.entry(group).or_default();
-        let pause: Duration = RESTART.0.saturating_mul(1 << (*failures).min(16));
-        *failures += 1;
+        let pause = state.restarts.entry(group).or_insert(RESTART).take();
         self.context.metrics.raft.actor_restarts.inc();
-        myself.send_after(pause.min(RESTART.1), move || Message::Restart(group));
+        myself.send_after(pause, move || Message::Restart(group));
     }
 }
 

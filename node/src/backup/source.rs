@@ -111,7 +111,7 @@ impl Backups {
             return Err(Refusal::TooMany);
         }
         running.insert(id, Backup { cuts, paused: Some(paused), expires });
-        tokio::spawn(self.clone().expire(id));
+        tokio::spawn(self.cluster.tasks.finite("backup expiry", self.clone().expire(id)));
         Ok(())
     }
 

@@ -9,6 +9,7 @@ use crate::metrics::Metrics;
 use crate::peer::Peers;
 use crate::router::{AppendBudget, Router};
 use crate::seams::Clock;
+use crate::tasks::Tasks;
 
 pub struct Context {
     pub node: NodeId,
@@ -32,15 +33,5 @@ pub struct Context {
     pub openings: Arc<Semaphore>,
     /// Where the controller actor publishes the image.
     pub image: watch::Sender<Arc<Image>>,
-    /// An actor stores a reason here to end the node.
-    pub end: watch::Sender<Option<String>>,
-}
-
-impl Context {
-    /// Waits until an actor ends the node, and returns the reason.
-    pub async fn must_end(&self) -> String {
-        let mut end = self.end.subscribe();
-        let words = end.wait_for(Option::is_some).await.ok().and_then(|words| words.clone());
-        words.unwrap_or_default()
-    }
+    pub tasks: Tasks,
 }

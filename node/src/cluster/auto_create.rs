@@ -134,7 +134,7 @@ impl Cluster {
     }
 
     /// Creates the pending topics until `stop`.
-    pub async fn create_pending_topics(&self, stop: Stop) {
+    pub async fn create_pending_topics(self, stop: Stop) {
         let working = async {
             loop {
                 self.0.pending_topics.arrived.notified().await;

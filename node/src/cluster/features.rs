@@ -72,7 +72,7 @@ impl Cluster {
     }
 
     /// Raises a new cluster to the level of `storage.version` that its founders agreed on.
-    pub async fn begin_storage(&self, level: i16) {
+    pub async fn begin_storage(self, level: i16) {
         while self.image().feature(STORAGE_VERSION) < level {
             let set = BTreeMap::from([(STORAGE_VERSION.name.to_owned(), level)]);
             if let Err(error) = self.change_features(FeatureChange { set, dry_run: false }).await {

@@ -22,7 +22,7 @@ impl Cluster {
         loop {
             sleep(CHECK_INTERVAL).await;
             if self.is_stopping() {
-                return;
+                continue;
             }
             // Readiness looks at every replica, which an idle node should not pay for each second.
             was_ready = was_ready || self.log_readiness(&waits);

@@ -23,7 +23,7 @@ const GIVE_BACK: Duration = Duration::from_secs(15);
 
 impl Cluster {
     /// Keeps leaderships where they belong, for ever.
-    pub async fn keep_leaders(&self) {
+    pub async fn keep_leaders(self) {
         let every = self.config.raft.leader_balance_check;
         let mut looked = Instant::now();
         loop {

@@ -197,7 +197,7 @@ impl Cluster {
     }
 
     /// Carries operations out while this node leads the controller, for ever.
-    pub async fn run_operations(&self) {
+    pub async fn run_operations(self) {
         loop {
             sleep(CHECK_INTERVAL).await;
             if self.controller() != Some(self.node_id()) {

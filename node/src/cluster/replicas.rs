@@ -29,7 +29,7 @@ const STEP_MAX: Duration = Duration::from_secs(5);
 
 impl Cluster {
     /// Carries out the changes of all partitions that this node leads, for ever.
-    pub async fn change_replicas(&self) {
+    pub async fn change_replicas(self) {
         let mut image = self.image_watch();
         let mut known: BTreeMap<GroupId, u32> = BTreeMap::new();
         let mut drivers: BTreeMap<GroupId, AbortHandle> = BTreeMap::new();
@@ -43,13 +43,19 @@ impl Cluster {
             for (group, revision) in &changing {
                 let is_old = known.get(group) == Some(revision) && planted::is(Bug::ChangeForgotten);
                 if !is_old && self.leads(*group) && !drivers.contains_key(group) {
-                    let (cluster, group) = (self.clone(), *group);
-                    drivers.insert(group, running.spawn(async move { cluster.drive_change(group).await }));
+                    // The next round starts a driver again if the change is not finished.
+                    let driver = self.tasks.restartable("replica change", self.clone().drive_change(*group));
+                    drivers.insert(*group, running.spawn(driver));
                 }
             }
             known = changing;
             tokio::select! {
-                Some(_ended) = running.join_next() => drivers.retain(|_, driver| !driver.is_finished()),
+                Some(ended) = running.join_next() => {
+                    if !matches!(ended, Ok(Ok(()))) {
+                        sleep(TICK).await;
+                    }
+                    drivers.retain(|_, driver| !driver.is_finished());
+                }
                 changed = image.changed() => if changed.is_err() { return },
                 () = sleep(TICK), if !known.is_empty() => {}
             }
@@ -58,7 +64,7 @@ impl Cluster {
 
     /// Requests a replacement for each quarantined replica of this node, but only while all other replicas are in sync:
     /// otherwise the quarantined data may be the last copy. Never returns.
-    pub async fn renew_replicas(&self) {
+    pub async fn renew_replicas(self) {
         loop {
             sleep(RENEW).await;
             let changes = self.renewable();
@@ -94,7 +100,7 @@ impl Cluster {
     }
 
     /// Carries out the change of one partition, until it is finished or another node leads.
-    async fn drive_change(&self, group: GroupId) {
+    async fn drive_change(self, group: GroupId) {
         let mut confirmed = None;
         while let Some((local, partition)) = self.led_change(group) {
             let raft = local.raft();

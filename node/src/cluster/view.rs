@@ -169,6 +169,7 @@ impl Cluster {
     pub fn readiness(&self) -> Readiness {
         let reason = match &*self.standing.borrow() {
             _ if self.is_stopping() => Some("this node is stopping".to_owned()),
+            _ if let Some(failure) = self.tasks.failure() => Some(failure.to_owned()),
             Standing::Member => self.lagging(),
             Standing::Seeking(words) | Standing::Refused(words) => Some(words.clone()),
         };

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use model::NodeId;
+use model::pauses::Pauses;
 use parking_lot::Mutex;
 use rand::Rng;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufReader};
@@ -23,6 +24,7 @@ use super::hello::{Hello, Lane};
 use super::refusal::Refusal;
 use crate::seams::formats::BASELINE;
 use crate::seams::{Stop, Stream};
+use crate::tasks::Tasks;
 
 /// Bytes waiting to be written to one node on one lane. Above it, requests fail at once.
 const QUEUE_BYTES_MAX: usize = 256 << 20;
@@ -30,8 +32,8 @@ const QUEUE_BYTES_MAX: usize = 256 << 20;
 const QUEUE_BYTES_FOR_NOTICES: usize = 4 << 20;
 /// Queued frames share one write until they reach this size.
 const WRITE_BYTES: usize = 1 << 20;
-/// The first and the longest pause between attempts to connect. Jitter shortens each pause by up to half.
-const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
+/// The pauses between attempts to connect. Jitter shortens each pause by up to half.
+const PAUSES: Pauses = Pauses::doubling(Duration::from_millis(20), Duration::from_millis(500));
 /// The id of frames that want no answer; requests count from 1.
 const NOTICE: u64 = 0;
 /// A connection with pending requests is dropped if the other node neither answers nor reads for this long.
@@ -97,14 +99,14 @@ impl Drop for Queued {
 
 impl Link {
     /// Starts dialling.
-    pub fn start(to: NodeId, lane: Lane, connector: Arc<Connector>, stop: Stop) -> Self {
+    pub fn start(to: NodeId, lane: Lane, connector: Arc<Connector>, tasks: &Tasks, stop: Stop) -> Self {
         let (link, task) = Self::new(to, lane, connector);
-        tokio::spawn(async move {
+        tokio::spawn(tasks.finite("peer link", async move {
             tokio::select! {
                 () = stop.stopped() => {}
                 () = task.run() => {}
             }
-        });
+        }));
         link
     }
 
@@ -230,7 +232,7 @@ struct Dialler {
 
 impl Dialler {
     async fn run(mut self) {
-        let mut pause = BACKOFF.0;
+        let mut pauses = PAUSES;
         loop {
             let connected = self.connect().await;
             if connected.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused) {
@@ -238,18 +240,19 @@ impl Dialler {
             }
             let ended = match connected {
                 Ok((stream, hello)) => {
-                    pause = BACKOFF.0;
+                    pauses.reset();
                     self.drive(stream, &hello).await
                 }
                 Err(error) => Err(error),
             };
             let reason = ended.err().map_or_else(|| "closed by the other side".to_owned(), |error| error.to_string());
             self.state.down(reason);
+
+            let pause = pauses.take();
             let drawn = rand::rng().random_range(pause / 2..=pause);
             if !self.rest(drawn).await {
                 return;
             }
-            pause = (pause * 2).min(BACKOFF.1);
         }
     }
 

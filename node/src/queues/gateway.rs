@@ -140,7 +140,7 @@ impl Queues {
         let mut links = queues.links.lock();
         let link = links.entry(queue.partition_group).or_insert_with(|| {
             let link = Link::new(self.clone(), queue.clone(), queues.session());
-            queues.work(Box::pin(link.clone().run()));
+            queues.work("queue link", link.clone().run());
             link
         });
         link.clone()

@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use model::GroupId;
 use model::command::{Payload, Tag};
 use model::controller::topology::Queue;
 use model::cursor::{Batch, CursorCommand};
-use tokio::task::{AbortHandle, JoinError, JoinSet};
+use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep};
 
 use super::leader::{CURSOR, Handle, Leader};
@@ -17,13 +18,13 @@ use super::{Queues, STRAY};
 use crate::router::LocalPartition;
 
 /// The shortest interval of the periodic scan.
-const LOOK: Duration = Duration::from_secs(2);
+const SCAN: Duration = Duration::from_secs(2);
 /// A scan of thousands of queues is slow, so the next one waits `*_REST` times as long as it took, up to `*_MAX`.
-/// `GATHER_*` applies after a change that may concern all queues, `LOOK_*` otherwise.
+/// `GATHER_*` applies after a change that may concern all queues, `SCAN_*` otherwise.
 const GATHER_REST: u32 = 20;
 const GATHER_MAX: Duration = Duration::from_millis(500);
-const LOOK_REST: u32 = 500;
-const LOOK_MAX: Duration = Duration::from_secs(10);
+const SCAN_REST: u32 = 500;
+const SCAN_MAX: Duration = Duration::from_secs(10);
 
 /// Drops the links when the keeper ends. Links and `Queues` refer to each other, which would keep the store open.
 struct Links<'a>(&'a Queues);
@@ -45,21 +46,21 @@ struct Kept {
 
 impl Queues {
     /// Runs until the node stops.
-    pub async fn keep_queues(&self) {
+    pub async fn keep_queues(self) {
         let begun = self.0.begun.lock().take();
         let Some(mut begun) = begun else { return };
-        let _links = Links(self);
+        let _links = Links(&self);
         let mut image = self.image_watch();
         let mut locals = self.router.changes();
         let mut kept = Kept::default();
         let mut version = image.borrow_and_update().version;
-        let mut look_at = Instant::now();
+        let mut scan_at = Instant::now();
         let mut rested_at = Instant::now();
         loop {
             tokio::select! {
                 biased;
                 Some(work) = begun.recv() => drop(kept.tasks.spawn(work)),
-                Some(ended) = kept.tasks.join_next() => note(ended),
+                Some(_ended) = kept.tasks.join_next() => {}
                 changed = image.changed() => {
                     if changed.is_err() {
                         return;
@@ -67,21 +68,21 @@ impl Queues {
                     let new = image.borrow_and_update().clone();
                     match new.changed_since(version) {
                         Some(changed) => changed.into_keys().for_each(|group| self.match_queue(group, &mut kept)),
-                        None => look_at = look_at.min(rested_at),
+                        None => scan_at = scan_at.min(rested_at),
                     }
                     version = new.version;
                 }
                 changed = locals.recv() => match changed {
                     Ok(group) => self.match_queue(group, &mut kept),
-                    Err(_lagged) => look_at = look_at.min(rested_at),
+                    Err(_lagged) => scan_at = scan_at.min(rested_at),
                 },
-                () = tokio::time::sleep_until(look_at) => {
+                () = tokio::time::sleep_until(scan_at) => {
                     let began = Instant::now();
                     self.match_queues(&mut kept);
                     let now = Instant::now();
                     let took = began.elapsed();
                     rested_at = now + (took * GATHER_REST).min(GATHER_MAX);
-                    look_at = now + (took * LOOK_REST).clamp(LOOK, LOOK_MAX);
+                    scan_at = now + (took * SCAN_REST).clamp(SCAN, SCAN_MAX);
                 }
             }
         }
@@ -118,7 +119,9 @@ impl Queues {
         }
         self.end_leader(group, kept);
         let (handle, commands) = Handle::new(queue, rules, local);
-        let task = kept.tasks.spawn(Leader::new(self.clone(), handle.clone()).run(commands));
+        // The next scan finds a loop that has panicked, and replaces it.
+        let leading = self.tasks.restartable("queue leader", Leader::new(self.clone(), handle.clone()).run(commands));
+        let task = kept.tasks.spawn(leading.map(drop));
         self.0.leaders.lock().insert(group, handle.clone());
         kept.leaders.insert(group, (handle, task));
     }
@@ -152,17 +155,17 @@ impl Queues {
         let close = Batch(vec![CursorCommand::Close { cursor: CURSOR }]);
         let payload = Payload::command(Tag::CursorBatch, self.clock().wall_ms(), storage::codec::encode(&close));
         let raft = local.raft().clone();
-        self.0.work(Box::pin(async move {
+        self.0.work("cursor closing", async move {
             if raft.wake().await.is_ok() {
                 let _told_again = raft.propose(vec![payload]).await;
             }
-        }));
+        });
     }
 
     /// Deletes an auto-delete or expired queue, retrying until it is gone.
     pub(super) fn end_queue(&self, queue: Arc<Queue>) {
         let queues = self.clone();
-        self.0.work(Box::pin(async move {
+        self.0.work("queue deletion", async move {
             while !queues.is_over(&queue) {
                 match queues.delete_this_queue(&queue).await {
                     Ok(()) => return,
@@ -170,17 +173,8 @@ impl Queues {
                         tracing::debug!(queue = queue.name, ?error, "a queue that is over is not deleted yet")
                     }
                 }
-                sleep(LOOK).await;
+                sleep(SCAN).await;
             }
-        }));
-    }
-}
-
-/// Logs a task's panic. The next scan restarts a failed leader loop.
-fn note(ended: Result<(), JoinError>) {
-    if let Err(error) = ended
-        && error.is_panic()
-    {
-        tracing::error!(%error, "a task of a queue failed");
+        });
     }
 }

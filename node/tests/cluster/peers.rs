@@ -16,6 +16,7 @@ use node::peer::messages::{BootstrapRequest, BootstrapResponse, Heartbeat};
 use node::peer::questions::{Answered, Question};
 use node::peer::refusal::Refusal;
 use node::seams::formats::HELLO;
+use node::tasks::Tasks;
 use node::seams::{Net, Stop, Stopper, TcpNet};
 use raft::{Frame, Lane, Transport, TransportError};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -112,7 +113,7 @@ async fn connected(peers: &Peers) {
 async fn requests_arrive_in_order_and_large_bodies_come_back() {
     let (address, seen, _server) = echo("127.0.0.1:0".parse().unwrap()).await;
     let (_stopper, stop) = Stop::channel();
-    let peers = Peers::new(directory(1, address), Arc::new(TcpNet), stop);
+    let peers = Peers::new(directory(1, address), Arc::new(TcpNet), Tasks::default(), stop);
     connected(&peers).await;
     seen.lock().unwrap().clear();
     let heads: Vec<[u8; 2]> = (0..2_000_u16).map(|place| [(place % 200) as u8, (place / 200) as u8]).collect();
@@ -132,7 +133,7 @@ async fn requests_arrive_in_order_and_large_bodies_come_back() {
 async fn a_broken_connection_fails_its_requests_and_mends() {
     let (address, _, server) = echo("127.0.0.1:0".parse().unwrap()).await;
     let (_stopper, stop) = Stop::channel();
-    let peers = Peers::new(directory(1, address), Arc::new(TcpNet), stop);
+    let peers = Peers::new(directory(1, address), Arc::new(TcpNet), Tasks::default(), stop);
     connected(&peers).await;
     server.stop();
     let failing = async {
@@ -158,7 +159,7 @@ async fn a_node_that_connects_anew_ends_the_connection_that_it_left_behind() {
     // The unfinished frame holds the whole budget.
     tokio::time::sleep(Duration::from_millis(100)).await;
     let (_stopper, stop) = Stop::channel();
-    let peers = Peers::new(directory(1, address), Arc::new(TcpNet), stop);
+    let peers = Peers::new(directory(1, address), Arc::new(TcpNet), Tasks::default(), stop);
     timeout(Duration::from_secs(5), connected(&peers)).await.expect("long before a pause within a frame is too long");
     let mut rest = Vec::new();
     let ended = timeout(PATIENCE, left.read_to_end(&mut rest)).await;

@@ -120,7 +120,7 @@ impl Link {
         let (consumer, unread) = self.change(|state| {
             if state.is_over() { Err(ConsumeError::NotFound) } else { Ok(state.join(spec, waiting, responder)) }
         })?;
-        self.queues.0.work(Box::pin(pump(taken, events, unread, Arc::downgrade(self), consumer)));
+        self.queues.0.work("consumer events", pump(taken, events, unread, Arc::downgrade(self), consumer));
         Ok((Subscription::new(self.clone(), consumer), joined))
     }
 

@@ -15,7 +15,7 @@ const LOOK: Duration = Duration::from_secs(1);
 
 impl Queues {
     /// Runs until the node stops.
-    pub async fn keep_owners(&self) {
+    pub async fn keep_owners(self) {
         let mut looked = None;
         loop {
             sleep(LOOK).await;

@@ -1,0 +1,150 @@
+//! The tasks that run from a node's start to its end, and the few loops that belong to no room.
+//! Their order decides what a seed of the simulation does: add new tasks at the end.
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::controller::{Image, STORAGE_VERSION};
+use tokio::sync::{Semaphore, watch};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+
+use super::parts::Parts;
+use crate::cluster::bootstrap::Bootstrap;
+use crate::peer::directory::{Directory, Member};
+use crate::peer::listener::{self, Server};
+use crate::peer::messages::Heartbeat;
+use crate::peer::{heartbeat, memory};
+use crate::rooms::Rooms;
+use crate::seams::{Listener, Stop};
+use crate::services::NodeServices;
+
+/// How often polled gauges and the free disk space are updated.
+const SURVEY: Duration = Duration::from_secs(1);
+/// The pause after a survey, as a multiple of its duration. Keeps surveys at 0.2% of a core.
+const SURVEY_REST: u32 = 500;
+/// The longest pause, since a survey may have been slow only because the node was busy.
+const SURVEY_MAX: Duration = Duration::from_secs(10);
+
+/// `stop` is raised when the clients have to go, `peers_stop` after the Raft groups have closed.
+pub(super) fn spawn_tasks(parts: &Parts, peer: Box<dyn Listener>, stop: &Stop, peers_stop: &Stop) -> JoinSet<()> {
+    let Parts { rooms, context, bootstrap, engine, .. } = parts;
+    let Rooms { cluster, queues, .. } = rooms;
+    let directory = context.peers.directory();
+    let tasks = &rooms.tasks;
+    let mut running = JoinSet::new();
+
+    running.spawn(tasks.endless("peer listener", listener::serve(peer_server(parts), peer, peers_stop.clone())));
+    running.spawn(tasks.endless("heartbeats", send_heartbeats(parts)));
+    running.spawn(tasks.endless("peers' sync positions", memory::keep(directory.clone(), engine.clone())));
+    running.spawn(tasks.endless("survey", survey(rooms.clone())));
+    running.spawn(tasks.endless("health log", cluster.clone().log_health()));
+    running.spawn(tasks.endless("free space", watch_disk(rooms.clone())));
+    running.spawn(tasks.endless("history", rooms.tools.clone().keep_history()));
+    running.spawn(tasks.endless("members", follow_members(directory.clone(), bootstrap.clone(), rooms.image_watch())));
+    running.spawn(tasks.endless("members' addresses", bootstrap.clone().refresh_addresses()));
+    running.spawn(tasks.endless("topic creation", cluster.clone().create_pending_topics(stop.clone())));
+    running.spawn(tasks.endless("replica changes", cluster.clone().change_replicas()));
+    running.spawn(tasks.endless("replica renewal", cluster.clone().renew_replicas()));
+    running.spawn(tasks.endless("leader balance", cluster.clone().keep_leaders()));
+    running.spawn(tasks.endless("exclusive queues", queues.clone().keep_owners()));
+    running.spawn(tasks.endless("operations", cluster.clone().run_operations()));
+    running.spawn(tasks.endless("queue keeper", queues.clone().keep_queues()));
+    running
+}
+
+fn peer_server(parts: &Parts) -> Arc<Server> {
+    let Parts { rooms, context, clock, bootstrap, .. } = parts;
+    let services: Arc<dyn listener::Services> = Arc::new(NodeServices {
+        boot: context.boot,
+        clock: clock.clone(),
+        groups: context.groups.clone(),
+        router: context.router.clone(),
+        rooms: rooms.clone(),
+        bootstrap: bootstrap.clone(),
+    });
+    context.peers.set_own_services(&services);
+
+    let budget_bytes = rooms.config().limits.peer_append_bytes;
+    Arc::new(Server {
+        directory: context.peers.directory().clone(),
+        services,
+        append_budget: Arc::new(Semaphore::new(budget_bytes)),
+        queue_budget: Arc::new(Semaphore::new(budget_bytes)),
+        snapshot_budget: Arc::new(Semaphore::new(budget_bytes)),
+        bootstrap_slots: Arc::new(Semaphore::new(listener::BOOTSTRAP_CONNECTIONS_MAX)),
+        append_budget_bytes: budget_bytes,
+        metrics: context.metrics.clone(),
+    })
+}
+
+fn send_heartbeats(parts: &Parts) -> impl Future<Output = ()> + Send + use<> {
+    let rooms = parts.rooms.clone();
+    let clock = parts.clock.clone();
+    let closed = parts.closed.clone();
+
+    async move {
+        let directory = rooms.peers.directory();
+        let hears = |node| rooms.router.hears(node);
+        let now = || Heartbeat {
+            boot: directory.boot(),
+            hears: None,
+            synced: directory.synced(),
+            image_version: rooms.image().version,
+            disk_ok: closed.borrow().is_none() && !rooms.is_disk_low(),
+            stopping: rooms.is_stopping(),
+            leads: None,
+            wall_ms: Some(clock.own_ms()),
+        };
+        let leads = || {
+            rooms.router.tick();
+            rooms.router.leads()
+        };
+        heartbeat::run(rooms.peers.clone(), rooms.config().raft.node_heartbeat, hears, now, leads).await;
+    }
+}
+
+/// Follows the image for members, their addresses and the storage level.
+async fn follow_members(directory: Arc<Directory>, bootstrap: Arc<Bootstrap>, mut image: watch::Receiver<Arc<Image>>) {
+    loop {
+        let now = image.borrow_and_update().clone();
+        directory.retire(now.retired.clone());
+        directory.learn(now.nodes.values().filter_map(|node| member(node)));
+        if let Err(error) = bootstrap.raise_storage(now.feature(STORAGE_VERSION)) {
+            tracing::error!(%error, "the data folder does not say yet that older builds cannot read it");
+        }
+
+        if image.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+fn member(node: &model::controller::Node) -> Option<Member> {
+    let peer = node.listeners.get("peer")?;
+    let host = if peer.host.contains(':') { format!("[{}]", peer.host) } else { peer.host.clone() };
+    Some(Member { node: node.id, store: node.store, address: format!("{host}:{}", peer.port) })
+}
+
+/// Updates the in-sync replicas and the polled gauges. With thousands of partitions that is slow, and runs less often.
+async fn survey(rooms: Rooms) {
+    let mut took = Duration::ZERO;
+    loop {
+        sleep((took * SURVEY_REST).clamp(SURVEY, SURVEY_MAX)).await;
+
+        let began = Instant::now();
+        rooms.cluster.update_in_sync();
+        rooms.metrics().raft.quarantined.set(rooms.cluster.count_quarantined());
+        rooms.metrics().raft.outgrown.set(rooms.cluster.count_outgrown());
+        rooms.metrics().raft.under_replicated.set(rooms.cluster.count_under_replicated());
+        rooms.measure_disk_use();
+        took = began.elapsed();
+    }
+}
+
+/// Checks the free space at a fixed rate, apart from the survey, because a disk can fill in seconds.
+async fn watch_disk(rooms: Rooms) {
+    loop {
+        sleep(SURVEY).await;
+        rooms.check_free_space();
+    }
+}

@@ -1,0 +1,74 @@
+//! Binds the listeners of a node, and serves the clients' protocols on them.
+use std::net::SocketAddr;
+
+use tokio::task::JoinSet;
+
+use super::{Addresses, Error};
+use crate::config::Config;
+use crate::listening::Budget;
+use crate::rooms::Rooms;
+use crate::seams::{Listener, Net, Stop};
+use crate::{admin, amqp, console, kafka};
+
+pub(super) struct Listeners {
+    pub doors: Doors,
+    pub peer: Box<dyn Listener>,
+    pub addresses: Addresses,
+}
+
+/// The listeners for clients.
+pub(super) struct Doors {
+    kafka: Box<dyn Listener>,
+    admin: Box<dyn Listener>,
+    amqp: Option<Box<dyn Listener>>,
+}
+
+pub(super) async fn bind(config: &Config, net: &dyn Net) -> Result<Listeners, Error> {
+    let (kafka, kafka_at) = bind_one(net, "kafka clients", config.listeners.kafka.bind).await?;
+    let (admin, admin_at) = bind_one(net, "http", config.listeners.admin.bind).await?;
+    let (peer, peer_at) = bind_one(net, "other nodes", config.listeners.peer.bind).await?;
+    let amqp = match config.listeners.amqp.bind {
+        Some(address) => Some(bind_one(net, "amqp clients", address).await?),
+        None => None,
+    };
+    let (amqp, amqp_at) = amqp.unzip();
+
+    let addresses = Addresses { kafka: kafka_at, admin: admin_at, peer: peer_at, amqp: amqp_at };
+    Ok(Listeners { doors: Doors { kafka, admin, amqp }, peer, addresses })
+}
+
+async fn bind_one(
+    net: &dyn Net,
+    what: &'static str,
+    address: SocketAddr,
+) -> Result<(Box<dyn Listener>, SocketAddr), Error> {
+    let failed = |error| Error::Bind { what, address, error };
+    let listener = net.bind(&address.to_string()).await.map_err(failed)?;
+    let bound_to = listener.local_addr().map_err(failed)?;
+    Ok((listener, bound_to))
+}
+
+/// Each door ends after `stop`, once it has answered the requests that it has read.
+pub(super) fn serve_doors(rooms: &Rooms, doors: Doors, stop: &Stop) -> JoinSet<()> {
+    let tasks = &rooms.tasks;
+    let mut serving = JoinSet::new();
+    // Each protocol has its own budget, so that publishers blocked by a full disk do not starve the other protocol.
+    let budget = || Budget::new(rooms.config().limits.request_memory_bytes);
+
+    let http = admin::serve(rooms.clone(), console::routes(), doors.admin, stop.clone());
+    serving.spawn(tasks.endless("admin listener", async move {
+        if let Err(error) = http.await {
+            tracing::error!(%error, "the admin listener failed");
+        }
+    }));
+
+    let for_kafka =
+        kafka::Rooms { log: rooms.log.clone(), groups: rooms.groups.clone(), cluster: rooms.cluster.clone() };
+    serving.spawn(tasks.endless("kafka listener", kafka::serve(for_kafka, budget(), doors.kafka, stop.clone())));
+
+    if let Some(listener) = doors.amqp {
+        let for_amqp = amqp::Rooms { queues: rooms.queues.clone(), cluster: rooms.cluster.clone() };
+        serving.spawn(tasks.endless("amqp listener", amqp::serve(for_amqp, budget(), listener, stop.clone())));
+    }
+    serving
+}

@@ -1,0 +1,133 @@
+//! Builds the parts of a node from the disk upwards: the store, the links to its peers, the Raft groups and the rooms.
+//! Starts no task but the store's.
+use std::sync::Arc;
+
+use model::controller::Image;
+use model::coordinator::Bounds;
+use model::{NodeId, StoreId};
+use tokio::sync::{Semaphore, watch};
+
+use super::{Addresses, Error};
+use crate::actors::OPENINGS;
+use crate::base::{Base, Context, Standing};
+use crate::cluster::bootstrap::Bootstrap;
+use crate::config::Config;
+use crate::metrics::Metrics;
+use crate::peer::Peers;
+use crate::peer::clock::SharedClock;
+use crate::peer::directory::Directory;
+use crate::rooms::Rooms;
+use crate::router::{AppendBudget, Router};
+use crate::seams::{Seams, Stop};
+use crate::tasks::Tasks;
+
+/// The open data folder.
+pub(super) struct Store {
+    engine: Arc<dyn storage::Engine>,
+    identity: storage::Identity,
+    /// The terms that this node may resume, after a stop in order.
+    resumes: Option<raft::Terms>,
+    writer: storage::Writer,
+    reader: storage::Reader,
+}
+
+/// What the tasks of a node work with.
+pub(super) struct Parts {
+    pub rooms: Rooms,
+    pub context: Arc<Context>,
+    pub clock: Arc<SharedClock>,
+    pub bootstrap: Arc<Bootstrap>,
+    pub engine: Arc<dyn storage::Engine>,
+    /// Says why the store takes no more writes.
+    pub closed: watch::Receiver<Option<storage::Closed>>,
+    pub standing: watch::Sender<Standing>,
+}
+
+pub(super) fn open_store(config: &Config, seams: &Seams) -> Result<Store, Error> {
+    let engine = seams.engine.open(&config.data, &config.storage)?;
+    let owner = storage::Owner { node: NodeId(config.node_id), cluster: config.cluster_id.clone() };
+    let identity = storage::identity::claim(engine.as_ref(), &owner, StoreId(rand::random()))?;
+    let resumes = storage::identity::take_clean_shutdown(engine.as_ref())?;
+
+    let options = storage::Options {
+        tail_bytes: config.limits.tail_cache_bytes,
+        aside_pauses: config.storage.old_reads_pause,
+        ..storage::Options::default()
+    };
+    let (writer, reader) = storage::open(engine.clone(), options)?;
+    Ok(Store { engine, identity, resumes, writer, reader })
+}
+
+/// Recalls what the disk knows of the other nodes. Each link is dialled on its first use, and ends with `stop`.
+pub(super) fn connect_peers(
+    config: &Config,
+    seams: &Seams,
+    store: &Store,
+    tasks: &Tasks,
+    stop: &Stop,
+) -> Result<Arc<Peers>, Error> {
+    let directory = Directory::new(NodeId(config.node_id), store.identity.store, rand::random())
+        .with_formats(seams.formats)
+        .with_disk(store.engine.clone())
+        .with_secret(config.raft.secret.clone());
+    directory.recall(storage::peers::read(store.engine.as_ref())?);
+    if let Some(cluster) = &store.identity.cluster {
+        directory.set_cluster(cluster.clone());
+    }
+
+    Ok(Arc::new(Peers::new(Arc::new(directory), seams.net.clone(), tasks.clone(), stop.clone())))
+}
+
+pub(super) fn build_rooms(
+    config: Config,
+    seams: &Seams,
+    store: Store,
+    peers: Arc<Peers>,
+    tasks: &Tasks,
+    addresses: Addresses,
+) -> Result<Parts, Error> {
+    let Store { engine, resumes, writer, reader, .. } = store;
+    let closed = writer.closed();
+    let node = NodeId(config.node_id);
+    let clock = Arc::new(SharedClock::new(seams.clock.clone()));
+    let options = raft::Options {
+        quiesce_after: Some(config.raft.quiesce_after).filter(|after| !after.is_zero()),
+        catch_up_bytes_per_second: config.raft.catch_up_bytes_per_second,
+        resumes,
+        ..raft::Options::default()
+    };
+    let context = Arc::new(Context {
+        node,
+        store: peers.directory().store(),
+        boot: peers.directory().boot(),
+        metrics: Arc::new(Metrics::with_store(writer.stats())),
+        groups: raft::Groups::new(options, writer, reader.clone(), peers.clone()),
+        router: Arc::new(Router::new(node, config.raft.node_dead_after)),
+        peers: peers.clone(),
+        budget: Arc::new(AppendBudget::new(config.limits.append_bytes)),
+        openings: Arc::new(Semaphore::new(OPENINGS)),
+        shard_bounds: Bounds { groups: config.limits.shard_groups_max, offsets: config.limits.shard_offsets_max },
+        clock: clock.clone(),
+        image: watch::Sender::new(Arc::<Image>::default()),
+        tasks: tasks.clone(),
+    });
+
+    let standing = watch::Sender::new(Standing::Seeking("starting".to_owned()));
+    let rooms = Rooms::new(Base {
+        config: config.clone(),
+        metrics: context.metrics.clone(),
+        clock: clock.clone(),
+        router: context.router.clone(),
+        peers: peers.clone(),
+        reader,
+        budget: context.budget.clone(),
+        image: context.image.subscribe(),
+        standing: standing.subscribe(),
+        conditions: Default::default(),
+        tasks: tasks.clone(),
+    });
+
+    let bootstrap = Arc::new(Bootstrap::new(config, addresses.ports(), peers, engine.clone(), standing.clone())?);
+    bootstrap.attach(rooms.cluster.clone());
+    Ok(Parts { rooms, context, clock, bootstrap, engine, closed, standing })
+}

@@ -1,0 +1,110 @@
+//! Watches the background tasks of a node. Each task has a name, and declares what its end means.
+//! Owns the node's first failure, which ends the node and withdraws its readiness.
+//! Never spawns or aborts: the owner of a task does, and an aborted task is no failure.
+#[cfg(test)]
+pub(crate) mod drill;
+
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+
+use futures::FutureExt;
+use tokio::sync::SetOnce;
+
+/// Cheap to clone.
+#[derive(Clone, Default)]
+pub struct Tasks {
+    failure: Arc<SetOnce<String>>,
+    #[cfg(test)]
+    pub(crate) drill: drill::Drill,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("the background task '{name}' panicked: {message}")]
+pub struct Panicked {
+    name: &'static str,
+    message: String,
+}
+
+impl Tasks {
+    /// A task that runs as long as the node does. Its panic or its end fails the node.
+    pub fn endless<F: Future<Output = ()>>(&self, name: &'static str, work: F) -> impl Future<Output = ()> + use<F> {
+        let tasks = self.clone();
+        self.catch(name, work).map(move |ended| match ended {
+            Ok(()) => tasks.fail(format!("the background task '{name}' ended, although the node needs it")),
+            Err(panicked) => tasks.fail(panicked.to_string()),
+        })
+    }
+
+    /// A task that ends when its work is done. Its panic fails the node.
+    pub fn finite<F: Future<Output = ()>>(&self, name: &'static str, work: F) -> impl Future<Output = ()> + use<F> {
+        let tasks = self.clone();
+        self.catch(name, work).map(move |ended| {
+            if let Err(panicked) = ended {
+                tasks.fail(panicked.to_string());
+            }
+        })
+    }
+
+    /// A task of one partition or queue, whose panic the node survives. The owner must start the task again.
+    pub fn restartable<F: Future<Output = ()>>(
+        &self,
+        name: &'static str,
+        work: F,
+    ) -> impl Future<Output = Result<(), Panicked>> + use<F> {
+        self.catch(name, work).inspect(|ended| {
+            if let Err(error) = ended {
+                tracing::error!(%error, "a task failed and starts again");
+            }
+        })
+    }
+
+    /// Ends the node. Only the first reason is kept.
+    pub fn fail(&self, reason: String) {
+        let _not_the_first = self.failure.set(reason);
+    }
+
+    /// Why the node cannot go on, if it cannot.
+    pub fn failure(&self) -> Option<&str> {
+        self.failure.get().map(String::as_str)
+    }
+
+    /// Waits for the [`failure`](Self::failure). Cancel safe.
+    pub async fn failed(&self) -> &str {
+        self.failure.wait().await
+    }
+
+    fn catch<F: Future<Output = ()>>(
+        &self,
+        name: &'static str,
+        work: F,
+    ) -> impl Future<Output = Result<(), Panicked>> + use<F> {
+        #[cfg(test)]
+        let work = self.drill.enlist(name, work);
+
+        AssertUnwindSafe(work).catch_unwind().map(move |ended| {
+            ended.map_err(|panic| {
+                let formatted = panic.downcast_ref::<String>().map(String::as_str);
+                let message = formatted.or(panic.downcast_ref::<&str>().copied()).unwrap_or("no message");
+                Panicked { name, message: message.to_owned() }
+            })
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_an_endless_task_fails_the_node_by_ending() {
+        let tasks = Tasks::default();
+        tasks.finite("errand", async {}).await;
+        tasks.restartable("helper", async {}).await.unwrap();
+        assert!(tasks.endless("aborted", std::future::pending()).now_or_never().is_none());
+        assert_eq!(tasks.failure(), None);
+
+        tasks.endless("keeper", async {}).await;
+        tasks.endless("later", async {}).await;
+        assert_eq!(tasks.failed().await, "the background task 'keeper' ended, although the node needs it");
+    }
+}
