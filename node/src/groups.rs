@@ -35,7 +35,7 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 pub enum NotRebalanced {
     #[error("there is no such group")]
     Unknown,
-    #[error("the group has no members: nobody could share its partitions anew")]
+    #[error("the group has no members to share its partitions among")]
     Empty,
     #[error("the group was not made to rebalance: {0}")]
     Refused(Code),

@@ -2,10 +2,11 @@
 //! Owns the tables of local partitions and of peers' heartbeats. Actors fill them and the rooms read them.
 //! Invariant: reading never waits. Never starts or stops anything.
 pub mod budget;
-mod cursors;
+mod hints;
 pub mod inbox;
 pub mod lag;
 mod leads;
+mod liveness;
 pub mod partition;
 mod pause;
 pub mod shard;
@@ -22,10 +23,9 @@ use tokio::time::Instant;
 pub use budget::AppendBudget;
 pub use inbox::{AppendJob, Committed, Inbox, Refused};
 pub use leads::{Leads, Led};
+pub use liveness::{Liveness, PeerState};
 pub use partition::{LocalPartition, Role};
 
-/// A node that is silent this long is gone. A shorter silence may be a pause, or this node may have just started.
-const GONE: Duration = Duration::from_secs(5);
 /// A reader of [`Router::changes`] that falls further behind gets a lag error.
 const CHANGES_KEPT: usize = 4_096;
 
@@ -36,40 +36,6 @@ pub struct Leadership {
     pub node: Option<NodeId>,
     /// Its Raft term, 0 if unknown.
     pub term: u64,
-}
-
-/// What a node's heartbeats say.
-#[derive(Clone, Debug)]
-pub struct PeerState {
-    /// The boot id, which changes with every start of the node's process.
-    pub boot: u64,
-    /// Whether the peer receives the heartbeats of this process.
-    pub hears_us: bool,
-    /// The version of the peer's controller image.
-    pub image_version: u64,
-    /// The peer's disk takes writes.
-    pub disk_ok: bool,
-    /// The peer is stopping and accepts no leadership.
-    pub stopping: bool,
-    /// The groups that the peer leads.
-    pub leads: Arc<BTreeMap<GroupId, Led>>,
-    /// The terms of `leads`, which change less often.
-    terms: Arc<BTreeMap<GroupId, u64>>,
-    seen: Instant,
-    /// The peer's process has ended.
-    ended: bool,
-}
-
-impl PeerState {
-    /// The state from a heartbeat that has just arrived, without the led groups.
-    pub fn now(boot: u64, hears_us: bool, image_version: u64, disk_ok: bool, stopping: bool) -> Self {
-        let (leads, terms) = (Arc::default(), Arc::default());
-        Self { boot, hears_us, image_version, disk_ok, stopping, leads, terms, seen: Instant::now(), ended: false }
-    }
-
-    fn lives(&self, dead_after: Duration) -> bool {
-        !self.ended && self.seen.elapsed() < dead_after
-    }
 }
 
 pub struct Router {
@@ -83,7 +49,7 @@ pub struct Router {
     /// Why replicas could not be opened the last time.
     unopened: RwLock<BTreeMap<GroupId, String>>,
     controller: RwLock<Option<raft::Group>>,
-    peers: RwLock<BTreeMap<NodeId, PeerState>>,
+    peers: RwLock<BTreeMap<NodeId, liveness::Peer>>,
     changes: broadcast::Sender<GroupId>,
     leads: leads::Cache,
 }
@@ -195,89 +161,6 @@ impl Router {
         let _no_reader = self.changes.send(group);
     }
 
-    /// Records a heartbeat; `leads` is `None` if the led groups are unchanged. Returns whether the node has restarted.
-    pub fn heard(&self, from: NodeId, reported: PeerState, leads: Option<BTreeMap<GroupId, Led>>) -> bool {
-        let mut peers = self.peers.write();
-        let state = peers.entry(from).or_insert_with(|| reported.clone());
-        let restarted = state.boot != reported.boot;
-        let before = std::mem::replace(state, reported);
-        if !restarted {
-            (state.leads, state.terms) = (before.leads, before.terms);
-        }
-        if let Some(leads) = leads {
-            let terms: BTreeMap<_, _> = leads.iter().map(|(group, led)| (*group, led.term)).collect();
-            if *state.terms != terms {
-                state.terms = Arc::new(terms);
-            }
-            state.leads = Arc::new(leads);
-        }
-        restarted
-    }
-
-    /// The boot id of another node, if it is alive.
-    pub fn hears(&self, node: NodeId) -> Option<u64> {
-        let peers = self.peers.read();
-        peers.get(&node).filter(|peer| peer.lives(self.dead_after)).map(|peer| peer.boot)
-    }
-
-    /// The last known boot id of another node, alive or not.
-    pub fn heard_last(&self, node: NodeId) -> Option<u64> {
-        self.peers.read().get(&node).map(|peer| peer.boot)
-    }
-
-    /// The state of the other nodes, from which `raft` decides which groups may sleep.
-    pub fn cluster_view(&self) -> raft::ClusterView {
-        let peers = self.peers.read();
-        let living = peers.iter().filter(|(_, peer)| peer.lives(self.dead_after));
-        let neighbour = |(node, peer): (&NodeId, &PeerState)| {
-            let PeerState { boot, hears_us, terms, .. } = peer;
-            (*node, raft::Neighbour { boot: *boot, hears_us: *hears_us, leads: terms.clone() })
-        };
-        let ended = peers.iter().filter(|(_, peer)| peer.ended).map(|(node, _)| *node);
-        raft::ClusterView { living: living.map(neighbour).collect(), ended: ended.collect() }
-    }
-
-    /// Whether `node` is this node or has sent a heartbeat recently.
-    pub fn is_alive(&self, node: NodeId) -> bool {
-        node == self.node || self.peers.read().get(&node).is_some_and(|peer| peer.lives(self.dead_after))
-    }
-
-    /// Records that `node` refused a TCP connection at `at`. If no heartbeat has arrived since and one is overdue, its
-    /// process has ended, and it counts as dead at once.
-    pub fn refused(&self, node: NodeId, at: Instant) {
-        if let Some(peer) = self.peers.write().get_mut(&node) {
-            peer.ended |= at > peer.seen && peer.seen.elapsed() >= self.dead_after / 2;
-        }
-    }
-
-    /// Whether the process of `node` is known to have ended.
-    pub fn has_ended(&self, node: NodeId) -> bool {
-        self.peers.read().get(&node).is_some_and(|peer| peer.ended)
-    }
-
-    /// Whether `node` is alive and not stopping.
-    pub fn stays(&self, node: NodeId) -> bool {
-        self.is_alive(node) && !self.peers.read().get(&node).is_some_and(|peer| peer.stopping)
-    }
-
-    /// Whether to avoid `node` for new replicas: its heartbeats have stopped, or never began.
-    pub fn is_given_up(&self, node: NodeId) -> bool {
-        let heard = self.peers.read().contains_key(&node);
-        !self.is_alive(node) && (heard || self.started.elapsed() >= GONE)
-    }
-
-    /// Whether `node` is silent but may resume: its process is not known to have ended, and it is not gone.
-    pub fn is_paused(&self, node: NodeId) -> bool {
-        let paused = |peer: &PeerState| !peer.ended && !peer.lives(self.dead_after);
-        self.peers.read().get(&node).is_some_and(paused) && !self.is_gone(node)
-    }
-
-    /// Whether `node` has been silent long enough that its node id and its exclusive queues may be released.
-    pub fn is_gone(&self, node: NodeId) -> bool {
-        let silent = self.peers.read().get(&node).map_or(self.started.elapsed(), |peer| peer.seen.elapsed());
-        node != self.node && silent >= GONE.max(self.dead_after)
-    }
-
     /// Whether the replica leads and a majority of its voters is alive. A leader that is cut off keeps its role until
     /// it hears of a newer term.
     pub fn leads_on(&self, local: &LocalPartition) -> bool {
@@ -286,14 +169,15 @@ impl Router {
         local.role().is_leader && living > voters.len() / 2
     }
 
-    /// Whether `node` lives and its disk takes writes.
-    pub fn has_space(&self, node: NodeId) -> bool {
-        self.is_alive(node) && self.peers.read().get(&node).is_none_or(|peer| peer.disk_ok)
-    }
-
-    /// The state from the last heartbeat of `node`.
-    pub fn peer(&self, node: NodeId) -> Option<PeerState> {
-        self.peers.read().get(&node).cloned()
+    /// How many partitions `node` leads; 0 if it is not alive.
+    pub fn partitions_led_by(&self, node: NodeId) -> usize {
+        if node == self.node {
+            return self.leads().iter().filter(|(group, _)| group.is_partition()).count();
+        }
+        match self.peers.read().get(&node) {
+            Some(peer) if peer.lives(self.dead_after) => peer.leads.keys().filter(|group| group.is_partition()).count(),
+            _ => 0,
+        }
     }
 
     /// Whether another node that lives says that it leads `group`.
@@ -326,11 +210,6 @@ impl Router {
             return self.controller().map(|controller| Role::of(&controller.status().borrow()));
         }
         self.local(group).map(|local| local.role())
-    }
-
-    /// Whether the heartbeats of any node have stopped.
-    pub fn has_dead(&self) -> bool {
-        self.peers.read().values().any(|peer| !peer.lives(self.dead_after))
     }
 
     /// The role of a partition here may have changed.
@@ -368,34 +247,5 @@ impl Router {
                 self.role_changed(*group);
             }
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use tokio::time::advance;
-
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn a_node_that_refuses_connections_and_sends_no_heartbeat_is_dead_at_once() {
-        const CHECK_INTERVAL: Duration = Duration::from_millis(10);
-        let (dead_after, other) = (Duration::from_millis(500), NodeId(2));
-        let router = Router::new(NodeId(1), dead_after);
-        let beat = || router.heard(other, PeerState::now(7, true, 0, true, false), None);
-        let before = Instant::now();
-        advance(CHECK_INTERVAL).await;
-        beat();
-        advance(CHECK_INTERVAL).await;
-        let refused = Instant::now();
-        router.refused(other, refused);
-        assert!(router.is_alive(other) && !router.has_dead(), "heartbeats arrive: only the way there is closed");
-        advance(dead_after / 2).await;
-        router.refused(other, before);
-        assert!(router.is_alive(other) && !router.has_ended(other), "the refusal predates the node's heartbeat");
-        router.refused(other, refused);
-        assert!(!router.is_alive(other) && router.has_dead() && router.has_ended(other));
-        beat();
-        assert!(router.is_alive(other) && !router.has_dead() && !router.has_ended(other), "the node is back");
     }
 }

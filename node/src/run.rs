@@ -135,7 +135,18 @@ impl Node {
         let living = membership::live(parts, Arc::clone(&tree), stop, report);
         let membership = tokio::spawn(tasks.endless("membership", living)).abort_handle();
 
-        Ok(Self { rooms, addresses, stopper, peers_stopper, serving, background, membership, membership_error, engine, tree })
+        Ok(Self {
+            rooms,
+            addresses,
+            stopper,
+            peers_stopper,
+            serving,
+            background,
+            membership,
+            membership_error,
+            engine,
+            tree,
+        })
     }
 
     pub fn rooms(&self) -> &Rooms {

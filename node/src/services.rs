@@ -62,12 +62,12 @@ impl Services for NodeServices {
     }
 
     fn heartbeat(&self, from: NodeId, heartbeat: Heartbeat) {
-        let Heartbeat { boot, hears, image_version, synced: _, disk_ok, stopping, leads, wall_ms } = heartbeat;
+        let Heartbeat { boot, hears, image_version: _, synced: _, disk_ok, stopping, leads, wall_ms } = heartbeat;
         let leads = leads.map(|leads| leads.into_iter().collect());
         if let Some(wall_ms) = wall_ms {
             self.clock.heard(from, wall_ms);
         }
-        let reported = PeerState::now(boot, hears == Some(self.boot), image_version, disk_ok, stopping);
+        let reported = PeerState { boot, hears_us: hears == Some(self.boot), disk_ok, stopping };
         if self.router.heard(from, reported, leads) {
             tracing::info!(node = from.0, "a node has restarted");
         }

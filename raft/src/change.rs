@@ -94,9 +94,8 @@ fn leave_joint(view: &LeaderView, current: &BTreeSet<ReplicaId>) -> Step {
     let successor = || current.iter().find(|voter| view.is_ready(**voter));
     match current.contains(&view.me) {
         true => Step::Vote(current.clone()),
-        false => {
-            successor().map_or(Step::Wait("no other voter can take over yet"), |successor| Step::HandOver(successor.node()))
-        }
+        false => successor()
+            .map_or(Step::Wait("no other voter can take over yet"), |successor| Step::HandOver(successor.node())),
     }
 }
 

@@ -22,11 +22,11 @@ use storage::{Reader, Writer};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, unconstrained};
 
-use crate::snapshot::install::Installer;
 use crate::published::Published;
-use crate::sleep::rules::{LogStatus, Member};
 use crate::settings::{CAUGHT_UP_BYTES, ELECTION_MAX, QUORUM_CONTACT};
+use crate::sleep::rules::{LogStatus, Member};
 use crate::sleep::state::SleepState;
+use crate::snapshot::install::Installer;
 use crate::state_machine::Raft;
 use crate::status::{self, Mark, Metrics, Status};
 use crate::types::{Ballot, Data, LogId, TypeConfig};

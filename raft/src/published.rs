@@ -15,9 +15,9 @@ use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use storage::Row;
 use tokio::sync::{Notify, watch};
 
-use crate::snapshot::checkpoint::Checkpoints;
 use crate::machine::Machine;
 use crate::settings::SNAPSHOT_BYTES;
+use crate::snapshot::checkpoint::Checkpoints;
 use crate::tasks::Tasks;
 use crate::types::{LogId, StoredMembership};
 use crate::unknown::Unknown;

@@ -20,10 +20,10 @@ use serde::{Deserialize, Serialize};
 use storage::{Reader, Row, RowKind, Writer, codec};
 use tokio::sync::watch;
 
-use crate::snapshot::checkpoint::{self, Checkpoints};
 use crate::log_store::{awaited, failed, purge_mark, settled};
 use crate::machine::Machine;
 use crate::published::{Published, State};
+use crate::snapshot::checkpoint::{self, Checkpoints};
 use crate::snapshot::{SnapshotBuilder, Snapshots, Source, image_codec};
 use crate::types::{
     EntryPayload, LogId, Position, SMALL_BYTES_MAX, SetMembers, Snapshot, SnapshotMeta, StoredMembership, TypeConfig,

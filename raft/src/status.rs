@@ -16,8 +16,8 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::published::Published;
-use crate::sleep::rules::{LogStatus, Member, SleepAgreement};
 use crate::settings::QUORUM_CONTACT;
+use crate::sleep::rules::{LogStatus, Member, SleepAgreement};
 use crate::sleep::state::SleepState;
 use crate::state_machine::Raft;
 use crate::types::{Ballot, LogId, Position, SMALL_BYTES_MAX, TypeConfig};

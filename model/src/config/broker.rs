@@ -75,7 +75,7 @@ pub const BROKER_KEYS: &[Key] = &[
     unset("node.id", Int, "Number of the node."),
     key("num.partitions", Int, "4", POSITIVE, Honoured, "Partitions of a topic made without a number."),
     key("offsets.metadata.max.bytes", Int, "4096", Range(0, MAX32), Honoured, "Largest metadata of a committed offset, bytes."),
-    key("offsets.retention.check.interval.ms", Long, "600000", Range(1, i64::MAX), Honoured, "How often offsets that nobody needs are looked for, ms."),
+    key("offsets.retention.check.interval.ms", Long, "600000", Range(1, i64::MAX), Honoured, "How often expired offsets are looked for, ms."),
     key("offsets.retention.minutes", Int, "10080", POSITIVE, Honoured, "How long committed offsets of an empty group are kept, minutes."),
     key("offsets.topic.num.partitions", Int, "8", POSITIVE, Honoured, "Coordinator shards; the first consumer group makes them, once and for all."),
     key("offsets.topic.replication.factor", Int, "3", Range(1, 32767), Honoured, "Replicas of the topic of committed offsets."),

@@ -33,7 +33,7 @@ impl Image {
         match tally.admit(growth, max, || self.stored_bytes()) {
             true => Ok(growth),
             false => Err(command.refused(&format!(
-                "the cluster's metadata may have {} MiB, and has no room for this: delete topics, queues, bindings or configs that nobody needs",
+                "the cluster's metadata may have {} MiB, and has no room for this: delete unused topics, queues, bindings or configs",
                 max >> 20
             ))),
         }

@@ -31,7 +31,7 @@ use crate::seams::{Stop, Stream};
 /// From the first byte to the login, and on to open.
 const HANDSHAKE: Duration = Duration::from_secs(10);
 /// How often bodies are checked against their deadline.
-const LOOK: Duration = Duration::from_secs(10);
+const DEADLINE_CHECK: Duration = Duration::from_secs(10);
 /// Commands of a channel that wait for those before them; the budget bounds their bytes.
 const COMMANDS: usize = 64;
 /// Class and method of basic.publish.
@@ -171,7 +171,7 @@ struct Connection<'a> {
 
 impl Connection<'_> {
     async fn run(&mut self, stop: &Stop) -> End {
-        let mut looks = tokio::time::interval(LOOK);
+        let mut deadline_checks = tokio::time::interval(DEADLINE_CHECK);
         loop {
             let outcome = tokio::select! {
                 () = stop.stopped() => Err(failure!(ConnectionForced, "the server is shutting down").into()),
@@ -181,7 +181,7 @@ impl Connection<'_> {
                     self.alarm.tell(&self.session.outbox);
                     Ok(())
                 }
-                _ = looks.tick() => self.look_for_late(),
+                _ = deadline_checks.tick() => self.check_deadlines(),
                 frame = next_frame(self.input, &self.session.outbox) => match frame {
                     // Taking a frame may block for long, and must not delay a stop.
                     Ok(frame) => tokio::select! {
@@ -198,7 +198,7 @@ impl Connection<'_> {
         }
     }
 
-    fn look_for_late(&self) -> Result<(), End> {
+    fn check_deadlines(&self) -> Result<(), End> {
         match self.channels.iter().find(|(_, slot)| slot.assembly.is_late()) {
             Some((number, _)) => {
                 Err(failure!(ResourceError, "the body of a message on channel {number} does not come").into())

@@ -106,7 +106,7 @@ async fn most_leading(client: &Client, topics: &[Topic]) -> anyhow::Result<(u32,
             place += 1;
         }
     }
-    led.into_iter().max_by_key(|(_, places)| places.len()).context("nobody leads")
+    led.into_iter().max_by_key(|(_, places)| places.len()).context("no node leads a partition")
 }
 
 async fn one_round(

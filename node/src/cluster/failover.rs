@@ -12,7 +12,7 @@ use model::{GroupId, NodeId};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::peer::Peers;
-use crate::router::Router;
+use crate::router::{Liveness, Router};
 
 /// How often groups are checked for dead leaders.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -46,7 +46,8 @@ pub async fn run(router: Arc<Router>, peers: Arc<Peers>) {
                 orphans.remove(&raft.id());
                 continue;
             };
-            let (now, ended) = (Instant::now(), router.has_ended(dead));
+            let now = Instant::now();
+            let ended = router.liveness(dead) == Liveness::Ended;
             let orphan = orphans.entry(raft.id()).or_insert(Orphan { votes_from: now + LEASE_LEFT, campaigned: None });
             if ended {
                 orphan.votes_from = orphan.votes_from.min(now);
@@ -102,6 +103,7 @@ fn rafts(router: &Router) -> Vec<raft::Group> {
 /// one node over the others.
 fn candidate(router: &Router, group: GroupId, status: &raft::Status, turn: usize) -> Option<NodeId> {
     let voters = status.voters.iter().map(|replica| replica.node());
-    let living: Vec<NodeId> = voters.filter(|node| Some(*node) != status.leader && router.stays(*node)).collect();
+    let living: Vec<NodeId> =
+        voters.filter(|node| Some(*node) != status.leader && router.takes_leaderships(*node)).collect();
     living.get((group.0 as usize + turn) % living.len().max(1)).copied()
 }

@@ -25,15 +25,15 @@ impl Cluster {
     /// Keeps leaderships where they belong, for ever.
     pub async fn keep_leaders(self) {
         let every = self.config.raft.leader_balance_check;
-        let mut looked = Instant::now();
+        let mut balanced_at = Instant::now();
         loop {
             sleep(CHECK_INTERVAL).await;
             let image = self.image();
             if image.duty(self.node_id()).is_some() {
                 self.hand_over(self.successions(&image)).await;
                 self.hand_over(self.controller_succession(&image)).await;
-            } else if !every.is_zero() && looked.elapsed() >= every {
-                looked = Instant::now();
+            } else if !every.is_zero() && balanced_at.elapsed() >= every {
+                balanced_at = Instant::now();
                 self.hand_over(self.preferences(&image)).await;
             }
         }

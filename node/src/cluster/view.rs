@@ -53,13 +53,6 @@ impl Cluster {
             let (host, port) = self.node_address(node, kind, via).unwrap_or_default();
             format!("{host}:{port}")
         };
-        let led = |node| {
-            if node == self.node_id() {
-                return self.router.leads().iter().filter(|(group, _)| group.is_partition()).count();
-            }
-            let peer = self.router.peer(node).filter(|_| self.router.is_alive(node));
-            peer.map_or(0, |peer| peer.leads.keys().filter(|group| group.is_partition()).count())
-        };
         let report = |node: &model::controller::Node| NodeReport {
             id: node.id,
             kafka: address(node.id, ListenerKind::Kafka),
@@ -67,7 +60,7 @@ impl Cluster {
             peer: address(node.id, ListenerKind::Peer),
             rack: node.rack.clone(),
             alive: self.router.is_alive(node.id),
-            leads: led(node.id),
+            leads: self.router.partitions_led_by(node.id),
             controller: controller == Some(node.id),
             duty: match image.duty(node.id) {
                 None => "serving",

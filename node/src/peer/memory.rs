@@ -22,7 +22,7 @@ pub async fn keep(directory: Arc<Directory>, engine: Arc<dyn Engine>) {
             let store = engine.clone();
             let write = move || {
                 if let Err(error) = peers::write(store.as_ref(), &disks) {
-                    tracing::debug!(%error, "how far the disks of the others are is not written down");
+                    tracing::debug!(%error, "the sync positions of the other nodes are not stored");
                 }
             };
             engine.run(Box::new(write)).await;

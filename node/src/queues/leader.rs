@@ -45,6 +45,7 @@ use self::push::Pushed;
 use self::recent::Recent;
 use super::Queues;
 use crate::peer::queues::{Response, Settled};
+use crate::router::Liveness;
 
 /// The longest sleep towards a wall-clock time.
 const CLOCK_LOOK: Duration = Duration::from_secs(5);
@@ -419,7 +420,7 @@ impl Leader {
             let me = self.queues.node_id();
             let router = &self.queues.router;
             let boot = |node| if node == me { Some(0) } else { router.hears(node) };
-            for node in self.deliveries.look(boot, |node| router.has_ended(node)) {
+            for node in self.deliveries.look(boot, |node| router.liveness(node) == Liveness::Ended) {
                 let queue = &self.handle.queue.name;
                 tracing::warn!(queue, node = node.0, "a node does not answer: others get what its consumers hold");
             }

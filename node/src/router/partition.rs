@@ -1,5 +1,5 @@
 //! One running replica on this node: its Raft group, its queue of appends, and the signal that wakes its readers.
-//! Owns the read cursors, which remember where recent readers stopped. Never appends or reads the log itself.
+//! Owns the read hints, which remember where recent readers stopped. Never appends or reads the log itself.
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::cursors::Cursors;
+use super::hints::ReadHints;
 use super::inbox::Inbox;
 use super::lag::Lag;
 use super::shard::ShardHandle;
@@ -51,7 +51,7 @@ pub struct LocalPartition {
     inbox: Arc<Inbox>,
     shard: Option<ShardHandle>,
     pulse: watch::Sender<u64>,
-    cursors: Mutex<Cursors>,
+    hints: Mutex<ReadHints>,
     lag: Mutex<(Lag, BTreeSet<NodeId>)>,
 }
 
@@ -60,9 +60,9 @@ impl LocalPartition {
     pub fn new(placement: Placement, raft: raft::Group, inbox: Arc<Inbox>, traffic: TopicTraffic) -> Self {
         let status = raft.status();
         let pulse = watch::Sender::new(0);
-        let cursors = Mutex::default();
+        let hints = Mutex::default();
         let lag = Mutex::default();
-        Self { placement, raft, status, traffic, inbox, shard: None, pulse, cursors, lag }
+        Self { placement, raft, status, traffic, inbox, shard: None, pulse, hints, lag }
     }
 
     /// Makes the replica a coordinator shard with this handle.
@@ -138,11 +138,11 @@ impl LocalPartition {
 
     /// Remembers that the entry at `index` begins with `offset`.
     pub fn remember(&self, offset: i64, index: u64) {
-        self.cursors.lock().remember(offset, index);
+        self.hints.lock().remember(offset, index);
     }
 
     /// The nearest remembered (offset, index) at or below `offset`.
     pub fn recall(&self, offset: i64) -> Option<(i64, u64)> {
-        self.cursors.lock().recall(offset)
+        self.hints.lock().recall(offset)
     }
 }

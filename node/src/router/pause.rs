@@ -41,8 +41,7 @@ impl Router {
 
     /// Whether `node` is alive, or was when this process began a pause that has just ended.
     pub fn is_presumed_alive(&self, node: NodeId) -> bool {
-        let lived_at =
-            |then| self.peers.read().get(&node).is_some_and(|peer| !peer.ended && peer.seen + self.dead_after > then);
+        let lived_at = |then| self.peers.read().get(&node).is_some_and(|peer| peer.lives_at(then, self.dead_after));
         self.is_alive(node) || self.tick().is_some_and(lived_at)
     }
 }
@@ -63,7 +62,7 @@ mod tests {
                 router.tick();
             }
         };
-        let hear = |node| router.heard(NodeId(node), PeerState::now(7, true, 0, true, false), None);
+        let hear = |node| router.heard(NodeId(node), PeerState::default(), None);
         hear(3);
         run_a_second().await;
         hear(2);

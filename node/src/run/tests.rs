@@ -77,7 +77,11 @@ async fn try_to_use(rooms: &Rooms) -> Option<()> {
     let mut batch = BatchBuilder::new(Compression::None);
     batch.push(rooms.clock().wall_ms(), None, Some(b"job"));
     let partition = PartitionRef { topic: queue.topic, index: PartitionIndex(0) };
-    rooms.log.append(AppendRequest { partition, batches: vec![batch.build().unwrap()], timeout: ATTEMPT }).await.ok()?;
+    rooms
+        .log
+        .append(AppendRequest { partition, batches: vec![batch.build().unwrap()], timeout: ATTEMPT })
+        .await
+        .ok()?;
 
     let QueueEvent::Delivered(delivered) = received.recv().await? else { return None };
     subscription.settle(delivered[0].offset, Verdict::Accept);

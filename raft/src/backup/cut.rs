@@ -10,11 +10,11 @@ use storage::codec;
 use tokio::sync::OwnedMutexGuard;
 
 use super::frame::Frame;
+use crate::Group;
 use crate::log_store::{failed, settled};
 use crate::machine::Machine;
-use crate::types::Position;
-use crate::Group;
 use crate::snapshot::{checkpoint, image_codec};
+use crate::types::Position;
 
 /// Keeps a replica from applying, and so from acknowledging, until it is dropped. Replication goes on.
 pub struct Pause {

@@ -13,8 +13,8 @@ use parking_lot::MutexGuard;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Groups;
-use crate::sleep::rules::{self, ClusterView, Member, SleepAgreement, Watched};
 use crate::settings::RPC_DEADLINE;
+use crate::sleep::rules::{self, ClusterView, Member, SleepAgreement, Watched};
 use crate::sleep::state::SleepCheck;
 use crate::wire::{Answer, Append, Call, Refusal, Request};
 use crate::{Group, Kind, Lane};

@@ -93,8 +93,11 @@ impl RocksEngine {
         let reclaimer = reclaim::start(&threads, db.clone(), values.clone(), ranges, options.reclaim_delay)?;
         let watched = db.clone();
         let ended = db.clone();
-        let watchdog =
-            watchdog::Watchdog::start(&threads, move || is_stuck(&watched), move || ended.cancel_all_background_work(false))?;
+        let watchdog = watchdog::Watchdog::start(
+            &threads,
+            move || is_stuck(&watched),
+            move || ended.cancel_all_background_work(false),
+        )?;
         Ok(Arc::new(RocksEngine {
             db,
             path: path.to_owned(),

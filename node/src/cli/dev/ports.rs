@@ -40,7 +40,11 @@ pub fn check(options: &Options) -> Result<(), String> {
             }
         }
     }
-    if text.is_empty() { Ok(()) } else { Err(format!("ports are busy; stop their owners or choose others:{text}")) }
+    if text.is_empty() {
+        Ok(())
+    } else {
+        Err(format!("ports are busy; stop the programs that use them, or choose other ports:{text}"))
+    }
 }
 
 /// The id and name of the local process that listens on a TCP port.

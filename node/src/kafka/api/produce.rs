@@ -74,10 +74,10 @@ pub(in crate::kafka) fn begin(call: Call, body: Bytes) -> Result<Answer, Error> 
 
 /// Runs the validation of a request. For a large request, this thread's other tasks move to another worker, if there is
 /// one.
-fn run_validation<T>(bytes: usize, look: impl FnOnce() -> T) -> T {
+fn run_validation<T>(bytes: usize, validate: impl FnOnce() -> T) -> T {
     match Handle::current().runtime_flavor() {
-        RuntimeFlavor::MultiThread if bytes >= LONG_BYTES => tokio::task::block_in_place(look),
-        _ => look(),
+        RuntimeFlavor::MultiThread if bytes >= LONG_BYTES => tokio::task::block_in_place(validate),
+        _ => validate(),
     }
 }
 

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::peer::queues::{Request, Response};
 use crate::queues::Queues;
-use crate::router::Router;
+use crate::router::{Liveness, Router};
 
 /// How long gateways have to claim their consumers' messages.
 const GRACE: Duration = Duration::from_secs(1);
@@ -37,7 +37,7 @@ impl ConsumerDiscovery {
     pub(super) fn start(queues: &Queues, group: GroupId) -> Self {
         let image = queues.image();
         let router = &queues.router;
-        let may_live = |node: &NodeId| !router.is_given_up(*node) || router.is_paused(*node);
+        let may_live = |node: &NodeId| !matches!(router.liveness(*node), Liveness::Missing | Liveness::Ended);
         let asked = image.nodes.keys().copied().filter(may_live);
         let silent: BTreeMap<NodeId, _> = asked.map(|node| (node, router.heard_last(node))).collect();
         let ask = |node: &NodeId| -> BoxFuture<'static, Option<NodeId>> {
@@ -65,8 +65,8 @@ impl ConsumerDiscovery {
     /// At the deadline it returns the silent nodes, which may hold messages.
     pub(super) fn look(&mut self, router: &Router) -> BTreeSet<NodeId> {
         let has_restarted = |node, asked: Option<u64>| asked.is_some() && router.heard_last(node) != asked;
-        self.silent.retain(|node, asked| !router.has_ended(*node) && !has_restarted(*node, *asked));
-        if self.silent.keys().any(|node| router.is_paused(*node)) {
+        self.silent.retain(|node, asked| router.liveness(*node) != Liveness::Ended && !has_restarted(*node, *asked));
+        if self.silent.keys().any(|node| router.liveness(*node) == Liveness::Paused) {
             self.until = Instant::now() + GRACE;
         }
         if self.is_over() { std::mem::take(&mut self.silent).into_keys().collect() } else { BTreeSet::new() }
@@ -110,7 +110,7 @@ mod tests {
         let still = NodeId(2);
         let dead = NodeId(3);
         let router = Router::new(NodeId(1), dead_after);
-        let beat = |node| router.heard(node, PeerState::now(7, true, 0, true, false), None);
+        let beat = |node| router.heard(node, PeerState { boot: 7, ..PeerState::default() }, None);
         beat(still);
         beat(dead);
         tokio::time::advance(dead_after).await;
@@ -134,7 +134,7 @@ mod tests {
         beat(still);
         assert_eq!(discovery.look(&router), BTreeSet::from([still]));
         let mut discovery = start();
-        router.heard(still, PeerState::now(8, true, 0, true, false), None);
+        router.heard(still, PeerState { boot: 8, ..PeerState::default() }, None);
         assert!(discovery.look(&router).is_empty() && discovery.is_over(), "another process has nobody's messages");
         let mut discovery = start();
         beat(still);

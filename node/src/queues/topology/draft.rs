@@ -16,7 +16,8 @@ use crate::queues::Queues;
 const ATTEMPTS: usize = 6;
 /// How long a new queue is given to elect a leader.
 const LED_WITHIN: Duration = Duration::from_secs(30);
-const LOOK: Duration = Duration::from_millis(10);
+/// How often a new queue is checked for a leader.
+const LEADER_CHECK: Duration = Duration::from_millis(10);
 
 #[derive(Debug)]
 pub enum Declaration {
@@ -99,7 +100,7 @@ impl Queues {
         {
             let deadline = Instant::now() + LED_WITHIN;
             while self.leader(queue.partition_group).node.is_none() && Instant::now() < deadline {
-                sleep(LOOK).await;
+                sleep(LEADER_CHECK).await;
             }
         }
         Ok(())

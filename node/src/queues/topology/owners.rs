@@ -10,29 +10,29 @@ use tokio::time::sleep;
 
 use crate::queues::Queues;
 
-/// How often a node looks.
-const LOOK: Duration = Duration::from_secs(1);
+/// How often exclusive queues are checked for an owner that has ended.
+const OWNER_CHECK: Duration = Duration::from_secs(1);
 
 impl Queues {
     /// Runs until the node stops.
     pub async fn keep_owners(self) {
-        let mut looked = None;
+        let mut checked_version = None;
         loop {
-            sleep(LOOK).await;
+            sleep(OWNER_CHECK).await;
             let image = self.image();
             let leads = self.controller() == Some(self.node_id());
             // This node's own queues need one check per image; other nodes can die without a new image.
-            if looked == Some(image.version) && !leads {
+            if checked_version == Some(image.version) && !leads {
                 continue;
             }
-            looked = Some(image.version);
+            checked_version = Some(image.version);
             for (vhost, node, but) in self.orphaned(&image, leads) {
                 let dropped = self.change_topology(&vhost, TopologyChange::DropOwned { node, but }).await;
                 match dropped {
                     Ok(()) => tracing::info!(node = node.0, vhost, "exclusive queues of ended connections are deleted"),
                     Err(error) => {
                         tracing::info!(node = node.0, vhost, %error, "exclusive queues of ended connections stay for now");
-                        looked = None;
+                        checked_version = None;
                     }
                 }
             }

@@ -106,7 +106,7 @@ mod tests {
         let (ended, end) = mpsc::channel();
         (
             Watchdog::begin(
-&Threads::default(),
+                &Threads::default(),
                 SHORT_TIMEOUT,
                 SHORT_INTERVAL,
                 move || stuck,
