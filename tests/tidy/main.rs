@@ -7,6 +7,7 @@ mod circles;
 mod golden;
 mod imports;
 mod parameters;
+mod spawns;
 mod tree;
 
 use tree::Tree;
@@ -25,6 +26,7 @@ const LAWS: &[Law] = &[
     ("crates depend along the arrows", arrows::crates),
     ("rooms of node import along the arrows", arrows::rooms),
     ("no files import each other in a circle", circles::files),
+    ("background tasks are watched", spawns::watched),
     ("owned dependencies stay with their owner", arrows::owners),
     ("the simulation has no rocksdb and the product no turmoil", arrows::linked),
     ("the root folder holds known names", tree::root_names),
