@@ -12,7 +12,9 @@ mod management;
 mod nodes;
 mod operations;
 mod problem;
+mod properties;
 mod queues;
+mod send;
 mod topology;
 pub(crate) mod views;
 
@@ -89,6 +91,8 @@ fn documented() -> OpenApiRouter<Rooms> {
         .routes(routes!(queues::purge))
         .routes(routes!(queues::redrive))
         .routes(routes!(queues::seek))
+        .routes(routes!(send::produce))
+        .routes(routes!(send::publish))
         .routes(routes!(topology::vhosts, topology::add_vhost))
         .routes(routes!(topology::delete_vhost))
         .routes(routes!(topology::policies, topology::set_policy))

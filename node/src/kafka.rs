@@ -63,7 +63,6 @@ struct Shared {
     limits: Limits,
     budget: Budget,
     sessions: Sessions,
-    rules: api::rules::Known,
 }
 
 impl Shared {
@@ -72,7 +71,7 @@ impl Shared {
         let metrics = rooms.metrics().clone();
         let bounds = Bounds { sessions: limits.fetch_sessions_max, partitions: limits.fetch_session_partitions_max };
         let sessions = Sessions::new(bounds, metrics.sessions.clone());
-        Self { metrics, rooms, limits, budget, sessions, rules: Default::default() }
+        Self { metrics, rooms, limits, budget, sessions }
     }
 }
 

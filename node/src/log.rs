@@ -1,15 +1,18 @@
 //! The logs of partitions: append, read, wait for records, compact, retain.
 //! Invariant: the appends of one caller to one partition are proposed in the order of the calls.
 //! Never names a protocol.
+mod admission;
 mod append;
 mod compact;
 pub(crate) mod entries;
 pub(crate) mod linger;
 mod locate;
 mod offsets;
+mod produce;
 pub(crate) mod quiesce;
 mod read;
 pub(crate) mod retention;
+mod rules;
 mod scan;
 mod types;
 mod wake;
@@ -19,6 +22,8 @@ use std::sync::Arc;
 
 use crate::base::Base;
 
+pub use admission::{Admission, InvalidBatch};
+pub use produce::{AdmittedRecord, NewRecord, ProduceError, ProduceRequest};
 pub(crate) use read::bounds;
 pub use read::bytes_of;
 pub use types::*;
@@ -26,11 +31,16 @@ pub use wake::Wake;
 
 /// A handle on the logs of this node; cheap to clone.
 #[derive(Clone)]
-pub struct Log(Arc<Base>);
+pub struct Log(Arc<Inner>);
+
+struct Inner {
+    base: Arc<Base>,
+    rules: rules::Known,
+}
 
 impl Log {
     pub(crate) fn new(base: Arc<Base>) -> Self {
-        Self(base)
+        Self(Arc::new(Inner { base, rules: rules::Known::default() }))
     }
 }
 
@@ -38,6 +48,6 @@ impl Deref for Log {
     type Target = Base;
 
     fn deref(&self) -> &Base {
-        &self.0
+        &self.0.base
     }
 }

@@ -122,7 +122,7 @@ async fn answer_tools(rooms: &Rooms, request: Request) -> Result<Response, Refus
         Request::Logs(logs, position) => Response::Logs(tools.logs_here(logs, position).await),
         Request::Scan(scan) => Response::Scanned(tools.scan_here(scan).await.map_err(Refusal::failed)?),
         Request::Append(log, batch) => {
-            Response::Appended(tools.append_here(log, batch).await.map_err(Refusal::failed)?)
+            Response::Appended(rooms.log.append_here(log, batch).await.map_err(Refusal::failed)?)
         }
         Request::Cursor { queue, from, count } => {
             Response::Cursor(tools.cursor_here(queue, from, count).await.map_err(Refusal::failed)?)

@@ -1,4 +1,4 @@
-//! An operator's tools, which work from any node: search, cursors, history, findings, test messages and group resets.
+//! An operator's tools, which work from any node: search, cursors, history, findings and group resets.
 //! Each asks the leader of its subject. Looking never moves a cursor and never wakes a partition.
 //! Errors are words for a person.
 
@@ -10,7 +10,6 @@ mod record;
 mod reset;
 mod sampler;
 mod search;
-mod send;
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -29,7 +28,6 @@ use crate::seams::formats::NODE_STATE;
 pub use crate::peer::tools::{CursorView, Filter, LastDeath, LogState, MessageView, RecordView, Span, Subject};
 pub use findings::{Finding, Lag, Survey, lags_by_member};
 pub use search::{FOLLOWED_MAX, Search};
-pub use send::TestMessage;
 
 /// Cheap to clone.
 #[derive(Clone)]

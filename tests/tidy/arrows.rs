@@ -41,7 +41,7 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("kafka", &["listening", "base", "log", "cluster", "groups"]),
     ("amqp", &["listening", "base", "cluster", "queues"]),
     ("admin", &["backup", "base", "log", "cluster", "groups", "queues", "rooms"]),
-    ("console", &["cluster", "groups", "queues", "tools", "rooms"]),
+    ("console", &["log", "cluster", "groups", "queues", "tools", "rooms"]),
     ("client", &[]),
     ("bench", &["client", "cli", "cluster", "admin"]),
     // The commands read `/v1` with the types that wrote it.

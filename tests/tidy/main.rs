@@ -4,6 +4,7 @@
 mod arrows;
 mod budgets;
 mod circles;
+mod doors;
 mod golden;
 mod imports;
 mod parameters;
@@ -25,6 +26,7 @@ const LAWS: &[Law] = &[
     ("unsafe code is walled in", budgets::unsafe_code),
     ("crates depend along the arrows", arrows::crates),
     ("rooms of node import along the arrows", arrows::rooms),
+    ("doors reach nothing below the rooms", doors::reach),
     ("no files import each other in a circle", circles::files),
     ("background tasks are watched", spawns::watched),
     ("owned dependencies stay with their owner", arrows::owners),

@@ -6,6 +6,7 @@ mod error_code;
 pub mod fetch_writer;
 pub mod frame;
 pub mod messages;
+pub mod partitioner;
 pub mod produce_legacy;
 mod schema;
 pub mod subscription;

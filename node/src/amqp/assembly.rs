@@ -10,9 +10,8 @@ use wire::amqp::{ContentHeader, Frame, Kind, Method, RawProperties};
 
 use super::failure::{Failure, Result, failure};
 use crate::listening::{Budget, Taken};
+use crate::queues::publication::BODY_BYTES_MAX;
 
-/// The longest body, as RabbitMQ has it by default.
-pub const BODY_BYTES_MAX: u64 = 16 << 20;
 /// The longest wait for budget. A body then has this long to arrive, plus its length at `BODY_BYTES_PER_SECOND`.
 const BODY_TIME: Duration = Duration::from_secs(60);
 const BODY_BYTES_PER_SECOND: u64 = 64 << 10;

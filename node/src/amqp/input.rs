@@ -32,7 +32,7 @@ pub enum Error {
 
 /// The reading half of a connection.
 pub struct Input<R> {
-    reader: R,
+    stream: R,
     buffer: BytesMut,
     read_bytes: usize,
     frame_bytes_max: usize,
@@ -43,11 +43,11 @@ pub struct Input<R> {
 
 impl<R: AsyncRead + Unpin> Input<R> {
     /// With the limits that hold until the connection is tuned.
-    pub fn new(reader: R, silence_max: Duration) -> Self {
+    pub fn new(stream: R, silence_max: Duration) -> Self {
         let frame_bytes_max = frame::UNTUNED_FRAME_BYTES;
         let buffer = BytesMut::new();
         let heard = Instant::now();
-        Self { reader, buffer, read_bytes: IDLE_BYTES, frame_bytes_max, silence_max, heard }
+        Self { stream, buffer, read_bytes: IDLE_BYTES, frame_bytes_max, silence_max, heard }
     }
 
     /// Applies the negotiated frame size and heartbeat.
@@ -100,12 +100,12 @@ impl<R: AsyncRead + Unpin> Input<R> {
     }
 
     pub fn into_reader(self) -> R {
-        self.reader
+        self.stream
     }
 
     async fn fill(&mut self) -> Result<(), Error> {
         self.buffer.reserve(self.read_bytes);
-        let reading = self.reader.read_buf(&mut self.buffer);
+        let reading = self.stream.read_buf(&mut self.buffer);
         // Available bytes are read even after the deadline. Without heartbeats there is no deadline.
         let read = match self.heard.checked_add(self.silence_max) {
             Some(end) => timeout_at(end, reading).await.map_err(|_elapsed| Error::Silent(self.silence_max))??,

@@ -19,7 +19,7 @@ pub struct Session {
     pub shared: Arc<Shared>,
     pub outbox: Arc<Outbox>,
     pub user: String,
-    pub vhost: String,
+    pub vhost: Arc<str>,
     /// The client has the capability `consumer_cancel_notify`.
     pub cancels_notified: bool,
     /// The owner that marks this connection's exclusive queues.
@@ -30,7 +30,7 @@ pub struct Session {
 impl Session {
     pub fn new(shared: Arc<Shared>, outbox: Arc<Outbox>, user: String, vhost: String, cancels_notified: bool) -> Self {
         let owner = shared.rooms.queues.owner(shared.next_connection());
-        Self { shared, outbox, user, vhost, cancels_notified, owner, exclusive: Mutex::default() }
+        Self { shared, outbox, user, vhost: vhost.into(), cancels_notified, owner, exclusive: Mutex::default() }
     }
 
     pub fn rooms(&self) -> &Rooms {

@@ -11,7 +11,6 @@ use super::Call;
 use super::errors::Refusal;
 use crate::base::PartitionRef;
 
-mod admission;
 pub(super) mod alter_configs;
 pub(super) mod alter_partition_reassignments;
 pub(super) mod api_versions;
@@ -51,7 +50,6 @@ pub(super) mod offset_delete;
 pub(super) mod offset_fetch;
 pub(super) mod offset_for_leader_epoch;
 pub(super) mod produce;
-pub(super) mod rules;
 pub(super) mod sync_group;
 pub(super) mod update_features;
 

@@ -1,9 +1,10 @@
 //! The broker's errors in Kafka's codes: one mapping for every API.
 //! Never: invents a code that a Kafka broker would not give for the same cause.
 use model::machine::AppendError;
-use wire::kafka::{ErrorCode, Str};
+use wire::kafka::{BatchError, ErrorCode, Str, batch};
 
 use crate::base::Error;
+use crate::log::InvalidBatch;
 
 /// The error that a client receives for a refused request or item.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,6 +36,38 @@ impl From<ErrorCode> for Refusal {
     fn from(code: ErrorCode) -> Self {
         Self { code, message: None, records: Vec::new() }
     }
+}
+
+impl From<InvalidBatch> for Refusal {
+    fn from(invalid: InvalidBatch) -> Self {
+        let message = invalid.to_string();
+        match invalid {
+            InvalidBatch::Format(error) => Self::new(format_code(&error), message),
+            InvalidBatch::BatchCount(_) | InvalidBatch::Control => Self::new(ErrorCode::InvalidRecord, message),
+            InvalidBatch::Transactional => Self::new(ErrorCode::InvalidTxnState, message),
+            InvalidBatch::Zstd => Self::new(ErrorCode::UnsupportedCompressionType, message),
+            InvalidBatch::LogAppendTime => Self::new(ErrorCode::InvalidTimestamp, message),
+            InvalidBatch::Untimely { records, .. } => {
+                Self { records, ..Self::new(ErrorCode::InvalidTimestamp, message) }
+            }
+            InvalidBatch::Keyless { records } => {
+                let message = "Compacted topic cannot accept message without key.";
+                Self { records, ..Self::new(ErrorCode::InvalidRecord, message) }
+            }
+        }
+    }
+}
+
+/// As in Kafka, a truncated batch is an invalid record; only an impossible length counts as corrupt.
+fn format_code(error: &BatchError) -> ErrorCode {
+    const LENGTH_PREFIX_BYTES: i64 = 12;
+    if let BatchError::Length { declared, available } = *error {
+        let needed = declared.saturating_add(LENGTH_PREFIX_BYTES).max(batch::HEADER_BYTES as i64);
+        if i64::try_from(available).is_ok_and(|available| available < needed) {
+            return ErrorCode::InvalidRecord;
+        }
+    }
+    error.error_code()
 }
 
 /// Which family of APIs asks: clients know different retriable codes in each.
@@ -90,6 +123,48 @@ fn append_code(error: AppendError) -> ErrorCode {
 mod tests {
     use super::*;
     use crate::base::Leader;
+    use bytes::Bytes;
+    use wire::compression::Compression;
+
+    #[test]
+    fn a_damaged_batch_is_corrupt_and_a_truncated_one_is_an_invalid_record() {
+        let mut builder = batch::BatchBuilder::new(Compression::None);
+        builder.push(1, Some(b"k"), Some(b"v"));
+        let good = builder.build().unwrap();
+        let code = |bytes: Bytes| format_code(&batch::split_batches(bytes).unwrap_err());
+        let damaged = |at: usize| {
+            let mut bytes = good.to_vec();
+            bytes[at] ^= 0x40;
+            Bytes::from(bytes)
+        };
+
+        assert_eq!(code(damaged(good.len() - 1)), ErrorCode::CorruptMessage);
+        assert_eq!(code(damaged(16)), ErrorCode::CorruptMessage, "unknown magic");
+        assert_eq!(code(damaged(11)), ErrorCode::InvalidRecord, "longer than what is there");
+        for cut in [1, 16, 30, good.len() - 1] {
+            assert_eq!(code(good.slice(..cut)), ErrorCode::InvalidRecord, "cut at {cut}");
+        }
+
+        let mut short = good.to_vec();
+        short[8..12].copy_from_slice(&20i32.to_be_bytes());
+        assert_eq!(code(short.into()), ErrorCode::CorruptMessage, "shorter than a header");
+    }
+
+    #[test]
+    fn an_invalid_batch_has_kafkas_code_and_names_its_records() {
+        for (invalid, code, records) in [
+            (InvalidBatch::BatchCount(2), ErrorCode::InvalidRecord, vec![]),
+            (InvalidBatch::Control, ErrorCode::InvalidRecord, vec![]),
+            (InvalidBatch::Transactional, ErrorCode::InvalidTxnState, vec![]),
+            (InvalidBatch::Zstd, ErrorCode::UnsupportedCompressionType, vec![]),
+            (InvalidBatch::LogAppendTime, ErrorCode::InvalidTimestamp, vec![]),
+            (InvalidBatch::Untimely { now_ms: 0, records: vec![4] }, ErrorCode::InvalidTimestamp, vec![4]),
+            (InvalidBatch::Keyless { records: vec![1, 3] }, ErrorCode::InvalidRecord, vec![1, 3]),
+        ] {
+            let refusal = Refusal::from(invalid);
+            assert_eq!((refusal.code, refusal.records), (code, records));
+        }
+    }
 
     #[test]
     fn busy_and_late_are_retriable_in_the_words_of_each_api() {

@@ -1,9 +1,11 @@
 //! Append: from a caller's batches to the inbox of the partition's actor, and the outcome back.
-//! Invariant: the job is queued before `append` returns, so a caller's appends keep their order.
+//! Invariants: `enqueue` is the only way into an inbox. A job is queued before `append` returns, so a caller's appends
+//! keep their order.
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use model::cursor::MessageMeta;
 use model::record::BatchFacts;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
@@ -16,14 +18,6 @@ use crate::router::{AppendJob, Committed, LocalPartition, Refused};
 type Outcome = oneshot::Receiver<Result<Committed, Refused>>;
 
 impl Log {
-    /// Checks that this node leads the partition, so that callers can skip validating and copying batches.
-    ///
-    /// # Errors
-    /// Not the leader, or no such partition.
-    pub fn check_leader(&self, partition: PartitionRef) -> Result<(), Error> {
-        self.led(partition, None).map(drop)
-    }
-
     /// Appends batches; they are enqueued by this call, in call order, and the future only waits for the commit.
     /// Dropping the future takes nothing back.
     pub fn append(&self, request: AppendRequest) -> BoxFuture<'static, Result<Appended, Error>> {
@@ -33,7 +27,7 @@ impl Log {
         let bytes: usize = request.batches.iter().map(Bytes::len).sum();
         let records: u64 = request.batches.iter().map(records_in).sum();
         let traced = self.traced_batch(partition, request.batches.first());
-        let queued = self.enqueue(request, bytes);
+        let queued = self.enqueue_request(request);
         // The timeout starts with this call, not with the first poll.
         let deadline = Instant::now() + timeout;
         Box::pin(async move {
@@ -57,23 +51,39 @@ impl Log {
         })
     }
 
-    fn enqueue(&self, request: AppendRequest, bytes: usize) -> Result<(Outcome, Arc<LocalPartition>), Error> {
+    fn enqueue_request(&self, request: AppendRequest) -> Result<(Outcome, Arc<LocalPartition>), Error> {
         let local = self.led(request.partition, None)?;
-        if let Some(why) = self.lacks_space(&local) {
+        let outcome = self.enqueue(&local, request.batches, None)?;
+        Ok((outcome, local))
+    }
+
+    /// Queues batches for a partition that is led here, if the disks and the node's budget have room for them.
+    /// `note` is the metadata of a queue's message.
+    pub(crate) fn enqueue(
+        &self,
+        local: &LocalPartition,
+        batches: Vec<Bytes>,
+        note: Option<MessageMeta>,
+    ) -> Result<Outcome, Error> {
+        if let Some(why) = self.lacks_space(local) {
             return Err(Error::Unavailable(why.to_owned()));
         }
-        if request.batches.is_empty() || local.shard().is_some() {
+        if batches.is_empty() || local.shard().is_some() {
             return Err(Error::Rejected(model::machine::AppendError::InvalidRecord));
         }
+
         let image = self.image();
-        let topic = image.topic_by_id(request.partition.topic).ok_or(Error::UnknownPartition)?;
+        let topic = image.topic_by_id(local.placement().id).ok_or(Error::UnknownPartition)?;
         let stamp = image.is_log_append_time(topic, Some(self.node_id()));
+
+        let bytes = batches.iter().map(Bytes::len).sum();
         let admission = self.budget.admit(bytes).ok_or(Error::Busy)?;
         let queued = self.budget.admitted_bytes();
         self.metrics.storage.append_bytes_queued.set(i64::try_from(queued).unwrap_or(i64::MAX));
+
         let (reply, outcome) = oneshot::channel();
-        local.inbox().push(AppendJob { batches: request.batches, note: None, stamp, bytes, admission, reply });
-        Ok((outcome, local))
+        local.inbox().push(AppendJob { batches, note, stamp, bytes, admission, reply });
+        Ok(outcome)
     }
 
     pub(super) fn refusal(&self, partition: PartitionRef, refused: Refused) -> Error {

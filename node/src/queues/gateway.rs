@@ -38,9 +38,9 @@ pub struct Got {
 }
 
 impl Queues {
-    /// Publishes a message: queued in the order of the calls, done when a majority has it.
-    /// Dropping the future takes nothing back.
-    pub fn publish(&self, queue: &Arc<Queue>, message: Message) -> BoxFuture<'static, Result<(), PublishError>> {
+    /// Sends a message to one queue, without the checks of [`Queues::admit`]. Messages are queued in the order of the
+    /// calls, and done when a majority has them. Dropping the future takes nothing back.
+    pub fn publish_to(&self, queue: &Arc<Queue>, message: Message) -> BoxFuture<'static, Result<(), PublishError>> {
         let outcome = self.link(queue).publish(message);
         let queues = self.clone();
         let queue = queue.clone();

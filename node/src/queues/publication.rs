@@ -1,25 +1,89 @@
-//! Validates a published message once, and makes a copy for each queue that it is routed to. Every listener that
-//! publishes uses it. Must never name a connection or a page.
+//! Publishing, for every door. [`Queues::admit`] checks a message, [`Publication::route`] finds its queues, and
+//! [`Routing::send`] hands it to them. Each step takes only the result of the step before, so no door can skip a check.
+//! A transaction waits after the first step; a dry run stops after the second. Must never name a connection or a page.
 mod delay;
+mod routing;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use model::controller::topology::{Queue, Route};
-use model::exchange::{ArgValue, Headers, Routed};
+use model::exchange::{ArgValue, Headers};
 use model::limits::QUEUE_MS_MAX;
 use sha2::{Digest, Sha256};
-use wire::amqp::{Properties, RawProperties, ShortStr, TableBuilder, Value};
+use wire::amqp::{Properties, RawProperties, ReplyCode, ShortStr, TableBuilder, Value};
 use wire::kafka::batch::BatchError;
 
+use super::Queues;
 use super::headers::MessageHeaders;
-use super::{Message, PublishOptions, Queues};
+use super::replies::{Address, PSEUDO_QUEUE};
 use crate::base::message::Content;
 
-/// Why a message cannot be published as it is.
+pub use routing::{NotConfirmed, Published, Routing};
+
+/// The longest body, as RabbitMQ has it by default.
+pub const BODY_BYTES_MAX: u64 = 16 << 20;
+
+/// A message as its publisher sent it.
+pub struct PublishRequest<'a> {
+    pub vhost: Arc<str>,
+    /// The user who has logged in; `None` at a door without a login.
+    pub user: Option<&'a str>,
+    /// Empty for the default exchange.
+    pub exchange: ShortStr,
+    pub routing_key: ShortStr,
+    pub properties: RawProperties,
+    /// May be empty if `body_bytes` exceeds [`BODY_BYTES_MAX`], so that a door need not keep such a body.
+    pub body: Bytes,
+    pub body_bytes: u64,
+    /// The mailbox in which the publisher takes direct replies, if it has one.
+    pub mailbox: Option<Address>,
+    /// See [`super::Message::unconfirmed`].
+    pub unconfirmed: bool,
+}
+
+impl PublishRequest<'_> {
+    /// The request of a publisher that has no login and no mailbox, and waits for the outcome.
+    pub fn new(
+        vhost: &str,
+        exchange: &str,
+        routing_key: &str,
+        properties: &Properties,
+        body: Bytes,
+    ) -> Result<Self, Unpublishable> {
+        let no_exchange = |_| Unpublishable::NoExchange(exchange.to_owned(), vhost.to_owned());
+        Ok(Self {
+            vhost: vhost.into(),
+            user: None,
+            exchange: ShortStr::new(exchange.to_owned()).map_err(no_exchange)?,
+            routing_key: ShortStr::new(routing_key.to_owned()).map_err(|_| Unpublishable::RoutingKey)?,
+            properties: properties.to_raw(),
+            body_bytes: body.len() as u64,
+            body,
+            mailbox: None,
+            unconfirmed: false,
+        })
+    }
+}
+
+/// Why a message cannot be published as it is. No queue has got it. Where RabbitMQ refuses too, the text is RabbitMQ's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unpublishable {
-    /// Its property `expiration` is no number of milliseconds.
+    #[error("message size {0} is larger than configured max size {BODY_BYTES_MAX}")]
+    TooLarge(u64),
+    #[error("no exchange '{0}' in vhost '{1}'")]
+    NoExchange(String, String),
+    /// An internal exchange takes messages only from other exchanges.
+    #[error("cannot publish to internal exchange '{0}' in vhost '{1}'")]
+    InternalExchange(String, String),
+    #[error("the routing key is longer than 255 bytes")]
+    RoutingKey,
+    /// Consumers trust the property `user_id`, so it must name the user who has logged in.
+    #[error("user_id property set to '{claimed}' but {}", login(.user.as_deref()))]
+    UserId { claimed: String, user: Option<String> },
+    /// The property `reply_to` asks for a direct reply, and the publisher has no mailbox.
+    #[error("fast reply consumer does not exist")]
+    NoMailbox,
+    /// The property `expiration` is no number of milliseconds.
     #[error("invalid expiration '{0}'")]
     Expiration(String),
     /// The header `x-delay` is not a number, and the route has a delayed exchange.
@@ -28,48 +92,86 @@ pub enum Unpublishable {
     /// The header CC or BCC is not an array.
     #[error("invalid header {0}: it is an array of routing keys")]
     Copies(&'static str),
-    /// There is no such exchange.
-    #[error("no exchange '{0}' in vhost '{1}'")]
-    NoExchange(String, String),
-    /// It is longer than a record can be.
+    /// The message is longer than a record can be.
     #[error(transparent)]
     Batch(#[from] BatchError),
 }
 
-/// A validated message that is not sent yet.
+impl Unpublishable {
+    /// The code with which RabbitMQ refuses such a message, over AMQP and in its management API.
+    pub fn reply_code(&self) -> ReplyCode {
+        match self {
+            Self::NoExchange(..) => ReplyCode::NotFound,
+            Self::InternalExchange(..) => ReplyCode::AccessRefused,
+            _ => ReplyCode::PreconditionFailed,
+        }
+    }
+}
+
+fn login(user: Option<&str>) -> String {
+    match user {
+        Some(user) => format!("authenticated user was '{user}'"),
+        None => "no user is authenticated".to_owned(),
+    }
+}
+
+/// A checked message that is not routed yet.
+#[must_use]
 pub struct Publication {
+    queues: Queues,
+    vhost: Arc<str>,
     /// The message as its queues get it.
-    pub content: Content,
-    /// Its own routing key and those of CC and BCC.
-    pub keys: Vec<ShortStr>,
+    content: Content,
+    /// The message's own routing key and those of CC and BCC.
+    keys: Vec<ShortStr>,
     headers: MessageHeaders,
     ttl_ms: Option<i64>,
+    unconfirmed: bool,
+}
+
+impl Queues {
+    /// The entry for publishing: checks the message, its exchange and its publisher. The queue's leader checks for
+    /// room in the queue and on the disks, when it appends.
+    pub fn admit(&self, request: PublishRequest<'_>) -> Result<Publication, Unpublishable> {
+        let PublishRequest { vhost, exchange, routing_key, body, unconfirmed, .. } = request;
+        if request.body_bytes > BODY_BYTES_MAX {
+            return Err(Unpublishable::TooLarge(request.body_bytes));
+        }
+        self.check_exchange(&vhost, &exchange.to_string_lossy())?;
+
+        let mut properties = request.properties.read();
+        check_user(&properties, request.user)?;
+        let wants_reply = address_reply(&mut properties, request.mailbox)?;
+        let ttl_ms = properties.expiration.as_ref().map(expiration).transpose()?;
+        check_copies(&properties)?;
+
+        let new_deaths = properties.headers.as_ref().and_then(|headers| headers.get("x-death")).map(|_| 0);
+        let mut content = Content { exchange, routing_key, properties: request.properties, body, new_deaths };
+        let keys = content.routing_keys();
+        let had_blind_copies = without_blind_copies(&mut properties);
+        if wants_reply || had_blind_copies {
+            content.properties = properties.to_raw();
+        }
+
+        let headers = MessageHeaders(properties);
+        Ok(Publication { queues: self.clone(), vhost, content, keys, headers, ttl_ms, unconfirmed })
+    }
+
+    fn check_exchange(&self, vhost: &str, name: &str) -> Result<(), Unpublishable> {
+        if name.is_empty() {
+            return Ok(());
+        }
+        match self.exchange(vhost, name) {
+            None => Err(Unpublishable::NoExchange(name.to_owned(), vhost.to_owned())),
+            Some(exchange) if exchange.spec.internal => {
+                Err(Unpublishable::InternalExchange(name.to_owned(), vhost.to_owned()))
+            }
+            Some(_) => Ok(()),
+        }
+    }
 }
 
 impl Publication {
-    /// `raw` is the encoded form of `properties`. Fails on an invalid expiration, CC or BCC.
-    pub fn new(
-        exchange: ShortStr,
-        routing_key: ShortStr,
-        raw: RawProperties,
-        mut properties: Properties,
-        body: Bytes,
-    ) -> Result<Self, Unpublishable> {
-        let ttl_ms = properties.expiration.as_ref().map(expiration).transpose()?;
-        check_copies(&properties)?;
-        let new_deaths = properties.headers.as_ref().and_then(|headers| headers.get("x-death")).map(|_| 0);
-        let mut content = Content { exchange, routing_key, properties: raw, body, new_deaths };
-        let keys = content.routing_keys();
-        if without_blind_copies(&mut properties) {
-            content.properties = properties.to_raw();
-        }
-        Ok(Self { content, keys, headers: MessageHeaders(properties), ttl_ms })
-    }
-
-    pub const fn properties(&self) -> &Properties {
-        &self.headers.0
-    }
-
     /// The approximate size in bytes.
     pub fn bytes(&self) -> usize {
         self.content.body.len() + self.content.properties.as_bytes().len()
@@ -86,41 +188,23 @@ impl Publication {
     }
 }
 
-impl Queues {
-    /// Routes the message and returns a copy for each queue, delayed behind a delayed exchange.
-    /// See [`Message::insists`].
-    pub fn copies(
-        &self,
-        vhost: &str,
-        publication: &Publication,
-        insists: bool,
-    ) -> Result<Vec<(Arc<Queue>, Message)>, Unpublishable> {
-        let Publication { content, keys, headers, ttl_ms } = publication;
-        let keys: Vec<&str> = keys.iter().filter_map(ShortStr::to_str).collect();
-        let delay_ms = delay::read(&headers.0);
-        let message = Routed { keys: &keys, headers, waits: delay_ms != Some(0) };
-        let exchange = content.exchange.to_string_lossy();
-        let missing = |_| Unpublishable::NoExchange(exchange.clone().into_owned(), vhost.to_owned());
-        let Route { queues, late } = self.route(vhost, &exchange, &message).map_err(missing)?;
-        let heeds_keys = self.may_heed_keys(&queues) || self.may_heed_keys(&late);
-        let key = if heeds_keys { publication.key() } else { None };
-        let options =
-            PublishOptions { priority: headers.0.priority, delay_ms: None, ttl_ms: *ttl_ms, key, is_kept: false };
-        let now_ms = self.clock().wall_ms();
-        let mut copies = Vec::with_capacity(queues.len() + late.len());
-        if !queues.is_empty() {
-            let message = Message { batch: content.to_batch(now_ms)?, options, insists };
-            copies.extend(queues.into_iter().map(|queue| (queue, message.clone())));
-        }
-        if !late.is_empty() {
-            let delay_ms = delay_ms.ok_or(Unpublishable::Delay)?;
-            let content = Content { properties: delay::over(&headers.0, delay_ms).to_raw(), ..content.clone() };
-            let options = PublishOptions { delay_ms: Some(delay_ms), ..options };
-            let message = Message { batch: content.to_batch(now_ms)?, options, insists };
-            copies.extend(late.into_iter().map(|queue| (queue, message.clone())));
-        }
-        Ok(copies)
+fn check_user(properties: &Properties, user: Option<&str>) -> Result<(), Unpublishable> {
+    match &properties.user_id {
+        Some(claimed) if user.is_none_or(|user| **claimed != *user.as_bytes()) => Err(Unpublishable::UserId {
+            claimed: claimed.to_string_lossy().into_owned(),
+            user: user.map(str::to_owned),
+        }),
+        _ => Ok(()),
     }
+}
+
+/// Replaces the pseudo-queue in `reply_to` with the address of the publisher's mailbox. Returns whether it did.
+fn address_reply(properties: &mut Properties, mailbox: Option<Address>) -> Result<bool, Unpublishable> {
+    if properties.reply_to.as_ref().is_none_or(|to| **to != *PSEUDO_QUEUE.as_bytes()) {
+        return Ok(false);
+    }
+    properties.reply_to = Some(mailbox.ok_or(Unpublishable::NoMailbox)?.routing_key());
+    Ok(true)
 }
 
 /// Milliseconds in decimal digits.

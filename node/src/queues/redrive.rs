@@ -135,7 +135,7 @@ impl Redrive<'_> {
 
     /// Publishes a message to its target. The error says why it stays.
     fn send(&self, message: &Delivered) -> impl Future<Output = Result<(), String>> + use<> {
-        let publishing = self.prepare(message).map(|(target, message)| self.queues.publish(&target, message));
+        let publishing = self.prepare(message).map(|(target, message)| self.queues.publish_to(&target, message));
         async move { publishing?.await.map_err(|error| error.to_string()) }
     }
 
@@ -157,6 +157,6 @@ impl Redrive<'_> {
         let batch = content.to_batch(self.queues.clock().wall_ms()).map_err(|error| error.to_string())?;
         let priority = content.properties.read().priority;
         let options = PublishOptions { priority, is_kept: true, ..PublishOptions::default() };
-        Ok((target, Message { batch, options, insists: false }))
+        Ok((target, Message { batch, options, unconfirmed: false }))
     }
 }

@@ -14,10 +14,16 @@ use model::{GroupId, NodeId};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::{Instant, sleep};
+use wire::amqp::ShortStr;
 
 use super::Queues;
 use crate::peer::link::Failure;
 use crate::peer::queues::{Request, Response};
+
+/// What a requester consumes from and names in `reply_to`.
+pub const PSEUDO_QUEUE: &str = "amq.rabbitmq.reply-to";
+/// What the routing key of a reply begins with; an [`Address`] follows.
+pub const ADDRESS_PREFIX: &str = "amq.rabbitmq.reply-to.";
 
 /// Replies that wait in one mailbox.
 const MAILBOX_BYTES_MAX: usize = 4 << 20;
@@ -33,6 +39,17 @@ const AGAIN: Duration = Duration::from_millis(20);
 pub struct Address {
     node: NodeId,
     secret: u128,
+}
+
+impl Address {
+    /// The routing key with which the default exchange reaches this address.
+    pub(super) fn routing_key(self) -> ShortStr {
+        ShortStr::shortened(&format!("{ADDRESS_PREFIX}{self}"))
+    }
+
+    pub fn in_routing_key(key: &ShortStr) -> Option<Self> {
+        key.to_str()?.strip_prefix(ADDRESS_PREFIX)?.parse().ok()
+    }
 }
 
 impl fmt::Display for Address {

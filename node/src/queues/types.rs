@@ -17,7 +17,7 @@ pub struct Message {
     /// The queue's own limits win where they are lower. The key counts only if the queue deduplicates.
     pub options: PublishOptions,
     /// The publisher gets no confirm, so the message is resent while its outcome is in doubt, and may be duplicated.
-    pub insists: bool,
+    pub unconfirmed: bool,
 }
 
 /// A message that a consumer has until it settles it.

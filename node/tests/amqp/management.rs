@@ -258,6 +258,41 @@ async fn things_are_declared_and_deleted_one_by_one() {
 }
 
 #[tokio::test]
+async fn a_publish_is_refused_for_what_would_close_a_channel() {
+    let node = start().await;
+    let internal = json!({ "type": "fanout", "internal": true });
+    assert_eq!(asked(&node, "PUT /api/queues/%2F/jobs", &json!({})).await.0, 201);
+    assert_eq!(asked(&node, "PUT /api/exchanges/%2F/inner", &internal).await.0, 201);
+    assert_eq!(asked(&node, "POST /api/bindings/%2F/e/inner/q/jobs", &json!({})).await.0, 201);
+    let publish = async |exchange: &str, properties: Value, payload: &str| {
+        let message = json!({ "routing_key": "jobs", "properties": properties, "payload": payload, "payload_encoding": "string" });
+        asked(&node, &format!("POST /api/exchanges/%2F/{exchange}/publish"), &message).await
+    };
+    let refused = |reason: &str| (400, json!({ "error": "bad_request", "reason": reason }));
+
+    assert_eq!(
+        publish("inner", json!({}), "").await,
+        refused("403 ACCESS_REFUSED - cannot publish to internal exchange 'inner' in vhost '/'")
+    );
+    assert_eq!(
+        publish("amq.default", json!({ "user_id": "root" }), "").await,
+        refused("406 PRECONDITION_FAILED - user_id property set to 'root' but authenticated user was 'guest'")
+    );
+    assert_eq!(
+        publish("amq.default", json!({ "reply_to": "amq.rabbitmq.reply-to" }), "").await,
+        refused("406 PRECONDITION_FAILED - fast reply consumer does not exist")
+    );
+    assert_eq!(
+        publish("amq.default", json!({}), &"x".repeat((16 << 20) + 1)).await,
+        refused("406 PRECONDITION_FAILED - message size 16777217 is larger than configured max size 16777216")
+    );
+    assert_eq!(publish("none", json!({}), "").await.0, 404);
+
+    assert_eq!(publish("amq.default", json!({ "user_id": "guest" }), "").await, (200, json!({ "routed": true })));
+    assert_eq!(get(&node, "/api/queues/%2F/jobs").await["messages"], 1);
+}
+
+#[tokio::test]
 async fn single_messages_are_published_taken_and_forgotten() {
     let node = start().await;
     assert_eq!(asked(&node, "PUT /api/queues/%2F/jobs", &json!({})).await.0, 201);

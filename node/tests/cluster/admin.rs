@@ -86,7 +86,7 @@ async fn nodes_report_their_state_and_older_builds_are_not_asked() {
 }
 
 /// Sends a request and gives status, media type and body.
-async fn ask(address: SocketAddr, request: &str) -> (u16, String, String) {
+pub async fn ask(address: SocketAddr, request: &str) -> (u16, String, String) {
     let mut stream = tokio::net::TcpStream::connect(address).await.unwrap();
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut answer = String::new();
@@ -97,11 +97,11 @@ async fn ask(address: SocketAddr, request: &str) -> (u16, String, String) {
     (head[9..12].parse().unwrap(), field("content-type:"), body.to_owned())
 }
 
-async fn fetch(address: SocketAddr, page: &str) -> (u16, String, String) {
+pub async fn fetch(address: SocketAddr, page: &str) -> (u16, String, String) {
     ask(address, &format!("GET {page} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")).await
 }
 
-async fn change(address: SocketAddr, page: &str, body: &str) -> (u16, String, String) {
+pub async fn change(address: SocketAddr, page: &str, body: &str) -> (u16, String, String) {
     send(address, "POST", page, body).await
 }
 
@@ -230,6 +230,8 @@ async fn every_answer_is_what_the_document_says() {
                 // A single node cannot hand anything over, so some requests are refused. Refusals must match the schema
                 // too.
                 _ if path.ends_with("/seek") => change(admin, &filled, "{\"to\":\"start\"}").await,
+                _ if path.ends_with("/records") => change(admin, &filled, "{\"value\":\"v\"}").await,
+                _ if path == "/v1/messages" => change(admin, &filled, "{\"routing_key\":\"q\",\"body\":\"b\"}").await,
                 _ if path.ends_with("/leader") => change(admin, &filled, "{\"node\":1}").await,
                 _ if path == "/v1/configs" => change(admin, &filled, "{\"set\":{\"num.partitions\":\"5\"}}").await,
                 _ if path.ends_with("/replicas") => change(admin, &filled, "{\"nodes\":[1]}").await,
@@ -248,7 +250,7 @@ async fn every_answer_is_what_the_document_says() {
             seen += 1;
         }
     }
-    assert_eq!(seen, 57, "a page more or less: say so here");
+    assert_eq!(seen, 59, "a page more or less: say so here");
     node.stop().await;
 }
 

@@ -13,6 +13,7 @@ mod quarantine;
 mod quiescence;
 mod relief;
 mod requests;
+mod sending;
 mod serving;
 mod topology;
 mod world;

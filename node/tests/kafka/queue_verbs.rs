@@ -26,7 +26,7 @@ async fn a_look_at_messages_takes_none() {
     publish(rooms, &queue, numbers(0..4)).await;
     rooms
         .queues
-        .publish(&queue, says(PublishOptions { delay_ms: Some(60_000), ..PublishOptions::default() }, "late"))
+        .publish_to(&queue, says(PublishOptions { delay_ms: Some(60_000), ..PublishOptions::default() }, "late"))
         .await
         .expect("confirmed");
     let mut holder = Consumer::of(rooms, &queue, 1).await;

@@ -31,7 +31,7 @@ pub fn message(text: &str) -> Message {
         new_deaths: None,
     };
     let batch = content.to_batch(1).expect("a small message");
-    Message { batch, options: PublishOptions::default(), insists: false }
+    Message { batch, options: PublishOptions::default(), unconfirmed: false }
 }
 
 pub fn says(options: PublishOptions, text: &str) -> Message {
@@ -52,7 +52,7 @@ pub async fn declare(rooms: &Rooms, name: &str, arguments: Arguments) -> Arc<Que
 }
 
 pub async fn publish(rooms: &Rooms, queue: &Arc<Queue>, texts: impl IntoIterator<Item = String>) {
-    let outcomes = texts.into_iter().map(|text| rooms.queues.publish(queue, message(&text)));
+    let outcomes = texts.into_iter().map(|text| rooms.queues.publish_to(queue, message(&text)));
     for outcome in join_all(outcomes.collect::<Vec<_>>()).await {
         outcome.expect("a confirmed message");
     }
@@ -224,7 +224,7 @@ async fn messages_wait_expire_and_come_by_priority() {
     let short = says(PublishOptions { ttl_ms: Some(50), ..PublishOptions::default() }, "short");
     let high = says(PublishOptions { priority: Some(9), ..PublishOptions::default() }, "high");
     for message in [message("plain"), late, short, high] {
-        rooms.queues.publish(&queue, message).await.expect("confirmed");
+        rooms.queues.publish_to(&queue, message).await.expect("confirmed");
     }
     sleep(Duration::from_millis(100)).await;
     let mut consumer = Consumer::of(rooms, &queue, 1).await;
@@ -252,7 +252,7 @@ async fn full_queues_drop_or_refuse() {
     let overflow = model::controller::topology::Overflow::RejectPublish;
     let refuses = declare(rooms, "refuses", Arguments { overflow, ..bounded }).await;
     publish(rooms, &refuses, numbers(0..3)).await;
-    assert_eq!(rooms.queues.publish(&refuses, message("one too many")).await, Err(PublishError::Rejected));
+    assert_eq!(rooms.queues.publish_to(&refuses, message("one too many")).await, Err(PublishError::Rejected));
     assert_eq!(rooms.queues.purge(&refuses).await, Ok(3));
     publish(rooms, &refuses, numbers(3..4)).await;
     let got = rooms.queues.get(&refuses).await.expect("an answer").expect("a message");
@@ -345,7 +345,7 @@ async fn queues_end_by_their_own_rules() {
     rooms.queues.delete_queue("/", "gone").await.expect("deleted");
     let heard = timeout(PATIENCE, consumer.events.recv()).await.expect("in time");
     assert!(matches!(heard, Some(QueueEvent::Cancelled(_))), "{heard:?}");
-    assert_eq!(rooms.queues.publish(&gone, message("late")).await, Err(PublishError::NotFound));
+    assert_eq!(rooms.queues.publish_to(&gone, message("late")).await, Err(PublishError::NotFound));
 }
 
 /// A publish to an exchange is reported as lost only if a queue that still exists did not get the message.
@@ -357,7 +357,7 @@ async fn a_publish_during_the_deletion_of_its_queue_fails_with_not_found() {
         let queue = declare(rooms, &name, Arguments::default()).await;
         publish(rooms, &queue, ["first".to_owned()]).await;
         let refused = async |node: &Node| loop {
-            if let Err(error) = node.rooms().queues.publish(&queue, message("again")).await {
+            if let Err(error) = node.rooms().queues.publish_to(&queue, message("again")).await {
                 return error;
             }
         };
@@ -377,7 +377,7 @@ async fn any_node_tells_how_a_queue_stands() {
     publish(&rooms, &queue, numbers(0..10)).await;
     rooms
         .queues
-        .publish(&queue, says(PublishOptions { delay_ms: Some(60_000), ..PublishOptions::default() }, "late"))
+        .publish_to(&queue, says(PublishOptions { delay_ms: Some(60_000), ..PublishOptions::default() }, "late"))
         .await
         .expect("confirmed");
     let mut consumer = Consumer::of(&rooms, &queue, 4).await;

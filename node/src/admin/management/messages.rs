@@ -3,25 +3,26 @@
 
 use std::time::Duration;
 
-use axum::Json;
 use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
+use axum::{Extension, Json};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures::future::join_all;
 use model::cursor::ackset::{Reason, Verdict};
 use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use tokio::time::timeout;
-use wire::amqp::{Properties, ShortStr};
+use wire::amqp::ReplyCode;
 
+use super::auth::User;
 use super::request::{Named, read};
 use super::{Refusal, exchanges};
+use crate::admin::properties;
 use crate::base::message::Content;
-use crate::queues::fields::table_from_json;
-use crate::queues::publication::Publication;
-use crate::queues::{ConsumeError, ExchangeReport, Got, PublishError, properties_view};
+use crate::queues::publication::{NotConfirmed, PublishRequest, Published, Unpublishable};
+use crate::queues::{ConsumeError, Got, PublishError, properties_view};
 use crate::rooms::Rooms;
 
 /// Messages of one answer.
@@ -81,27 +82,40 @@ impl AckMode {
 /// Publishes a message. The response says whether any queue received it.
 pub async fn publish(
     State(rooms): State<Rooms>,
-    Path(named): Path<Named>,
+    Extension(User(user)): Extension<User>,
+    Path(Named { vhost, name }): Path<Named>,
     bytes: Bytes,
 ) -> Result<Json<Value>, Refusal> {
     let Outgoing { routing_key, properties, payload, payload_encoding } = read(&bytes)?;
-    let ExchangeReport { vhost, name: exchange, .. } = exchanges::find(&rooms, named)?;
     let body = match payload_encoding {
         Encoding::Base64 => STANDARD.decode(payload).map_err(|error| Refusal::bad_request(error.to_string()))?,
         Encoding::String | Encoding::Auto => payload.into_bytes(),
     };
-    let properties = properties_of(&properties)?;
-    let short = |text: String| ShortStr::new(text).map_err(|error| Refusal::bad_request(error.to_string()));
-    let publication =
-        Publication::new(short(exchange)?, short(routing_key)?, properties.to_raw(), properties, body.into());
-    let copies = publication.and_then(|publication| rooms.queues.copies(&vhost, &publication, false));
-    let copies = copies.map_err(|error| Refusal::bad_request(error.to_string()))?;
-    let sent = join_all(copies.into_iter().map(|(queue, message)| rooms.queues.publish(&queue, message))).await;
-    let routed = !sent.is_empty();
-    match sent.into_iter().find_map(|sent| sent.err().filter(|error| *error != PublishError::NotFound)) {
-        Some(PublishError::Unavailable(why)) => Err(Refusal::unavailable(why)),
-        Some(error) => Err(Refusal::bad_request(format!("unable to publish the message: {error}"))),
-        None => Ok(Json(json!({ "routed": routed }))),
+    let properties = properties::read(&properties).map_err(|error| Refusal::bad_request(error.to_string()))?;
+    let mut request = PublishRequest::new(&vhost, exchanges::real_name(&name), &routing_key, &properties, body.into())?;
+    request.user = Some(&user);
+
+    let published = rooms.queues.admit(request)?.route()?.send().await?;
+    Ok(Json(json!({ "routed": matches!(published, Published::Routed) })))
+}
+
+impl From<Unpublishable> for Refusal {
+    fn from(error: Unpublishable) -> Self {
+        match error.reply_code() {
+            ReplyCode::NotFound => Self::not_found(),
+            // RabbitMQ publishes through a channel, and answers with the code and text that close the channel.
+            code => Self::bad_request(format!("{} {code} - {error}", code.code())),
+        }
+    }
+}
+
+impl From<NotConfirmed> for Refusal {
+    fn from(error: NotConfirmed) -> Self {
+        match error {
+            NotConfirmed::Queue { error: PublishError::Unavailable(why), .. } => Self::unavailable(why),
+            NotConfirmed::Queue { error, .. } => Self::bad_request(format!("unable to publish the message: {error}")),
+            NotConfirmed::MailboxFull => Self::bad_request(format!("unable to publish the message: {error}")),
+        }
     }
 }
 
@@ -174,63 +188,9 @@ fn number(value: &Value) -> Result<Option<usize>, Refusal> {
     number.map(Some).ok_or_else(|| Refusal::bad_request(format!("{value} is no count")))
 }
 
-/// Reads properties by RabbitMQ's names. Null and an empty array mean no properties.
-fn properties_of(given: &Value) -> Result<Properties, Refusal> {
-    let none = Map::new();
-    let given = match given {
-        Value::Object(given) => given,
-        Value::Null => &none,
-        Value::Array(empty) if empty.is_empty() => &none,
-        other => return Err(Refusal::bad_request(format!("properties {other} are no object"))),
-    };
-    let mut properties = Properties::default();
-    for (name, value) in given.iter().filter(|(_, value)| !value.is_null() && **value != json!([])) {
-        let wrong = || Refusal::bad_request(format!("property {name}: {value} is not of its kind"));
-        let text = || value.as_str().and_then(|text| ShortStr::new(text.to_owned()).ok()).ok_or_else(wrong);
-        let number = || value.as_u64().or_else(|| value.as_str()?.parse().ok()).ok_or_else(wrong);
-        let small = || number()?.try_into().map_err(|_| wrong());
-        match name.as_str() {
-            "content_type" => properties.content_type = Some(text()?),
-            "content_encoding" => properties.content_encoding = Some(text()?),
-            "headers" => {
-                properties.headers = Some(table_from_json(value.as_object().ok_or_else(wrong)?).map_err(|_| wrong())?)
-            }
-            "delivery_mode" => properties.delivery_mode = Some(small()?),
-            "priority" => properties.priority = Some(small()?),
-            "correlation_id" => properties.correlation_id = Some(text()?),
-            "reply_to" => properties.reply_to = Some(text()?),
-            "expiration" => properties.expiration = Some(text()?),
-            "message_id" => properties.message_id = Some(text()?),
-            "timestamp" => properties.timestamp = Some(number()?),
-            "type" => properties.kind = Some(text()?),
-            "user_id" => properties.user_id = Some(text()?),
-            "app_id" => properties.app_id = Some(text()?),
-            // A cluster id means nothing since AMQP 0-9-1.
-            "cluster_id" => {}
-            _ => return Err(Refusal::bad_request(format!("there is no property {name}"))),
-        }
-    }
-    Ok(properties)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn properties_are_read_and_shown_alike() {
-        let given = json!({
-            "delivery_mode": 2, "priority": 3, "content_type": "text/plain", "expiration": "60000", "timestamp": 7,
-            "headers": { "n": -1, "f": 1.5, "list": [true, null], "deep": { "text": "größe" } },
-        });
-        let read = properties_of(&given).expect("legal");
-        assert_eq!(json!(properties_view(read)), given);
-        assert_eq!(properties_of(&json!([])).ok(), Some(Properties::default()));
-        assert_eq!(properties_of(&json!({ "delivery_mode": "2" })).ok().and_then(|read| read.delivery_mode), Some(2));
-        for bad in [json!({ "priority": 300 }), json!({ "headers": 1 }), json!({ "colour": "red" }), json!(5)] {
-            assert!(properties_of(&bad).is_err(), "{bad}");
-        }
-    }
 
     #[test]
     fn counts_are_numbers_or_texts() {

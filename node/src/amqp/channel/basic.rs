@@ -12,12 +12,12 @@ use wire::amqp::method::basic::{self, Method};
 use super::acknowledge::Held;
 use super::consumers::{Consumer, credit, readable, traced};
 use super::queues::{clamp, unanswered};
-use super::replies::PSEUDO_QUEUE;
 use super::{Channel, Mode, argument, text};
 use crate::amqp::assembly::Content;
 use crate::amqp::failure::{Result, failure};
 use crate::amqp::outbox;
 use crate::cluster::ConsumerReport;
+use crate::queues::replies::PSEUDO_QUEUE;
 use crate::queues::{ConsumeError, ConsumerSpec, Delivered, Got};
 
 /// The capacity of a consumer's event channel. Each event holds a few messages.
@@ -30,7 +30,7 @@ impl Channel {
                 if let Mode::Plain = self.mode {
                     self.session.disks_have_room().await;
                 }
-                self.publish(&publish, content)
+                self.publish(publish, content)
             }
             Method::Ack(ack) => self.acknowledge(&ack),
             Method::Nack(nack) => self.nack(&nack),

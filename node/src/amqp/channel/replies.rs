@@ -1,34 +1,24 @@
 //! Direct reply-to: a requester consumes from a pseudo-queue, and its requests carry its address. Messages to that
 //! address bypass all queues and arrive at most once, while its channel is open.
 
+use wire::amqp::ShortStr;
 use wire::amqp::method::{basic, queue};
-use wire::amqp::{Properties, ShortStr};
 
 use super::Channel;
 use crate::amqp::failure::{Result, failure};
 use crate::amqp::outbox::{self, Outbox};
 use crate::base::message::Content;
-use crate::queues::replies::{Address, Mailbox, Replied, Reply};
-
-/// What a requester consumes from and names in `reply_to`.
-pub(super) const PSEUDO_QUEUE: &str = "amq.rabbitmq.reply-to";
-/// What addresses begin with.
-const PREFIX: &str = "amq.rabbitmq.reply-to.";
+use crate::queues::replies::{ADDRESS_PREFIX, Address, Mailbox, PSEUDO_QUEUE, Replied, Reply};
 
 /// The consumer of a channel's replies.
 pub(super) struct Replies {
     pub tag: ShortStr,
-    mailbox: Mailbox,
+    pub mailbox: Mailbox,
 }
 
 /// Whether the name is the pseudo-queue or a reply address.
 pub(super) fn is_meant(name: &ShortStr) -> bool {
-    **name == *PSEUDO_QUEUE.as_bytes() || name.starts_with(PREFIX.as_bytes())
-}
-
-/// The reply address in a routing key for the default exchange, if the key holds one.
-pub(super) fn address(key: &ShortStr) -> Option<Address> {
-    key.to_str()?.strip_prefix(PREFIX)?.parse().ok()
+    **name == *PSEUDO_QUEUE.as_bytes() || name.starts_with(ADDRESS_PREFIX.as_bytes())
 }
 
 /// Waits for room in the outbox, then for the next reply. Cancel safe.
@@ -57,11 +47,9 @@ impl Channel {
     /// Declares nothing: only checks that the requester's mailbox exists.
     pub(super) async fn declare_replies(&mut self, declare: &queue::Declare) -> Result<()> {
         let name = declare.queue.clone();
-        let address = name.to_str().and_then(|name| name.strip_prefix(PREFIX));
-        let is_there = match address.map(str::parse) {
-            Some(Ok(address)) => self.session.rooms().queues.reply(address, None).await == Replied::Taken,
-            Some(Err(())) => false,
-            None => true,
+        let is_there = match Address::in_routing_key(&name) {
+            Some(address) => self.session.rooms().queues.reply(address, None).await == Replied::Taken,
+            None => *name == *PSEUDO_QUEUE.as_bytes(),
         };
         if !is_there {
             let vhost = &self.session.vhost;
@@ -69,18 +57,6 @@ impl Channel {
         }
         self.answer(queue::DeclareOk { queue: name, message_count: 0, consumer_count: 1 }, declare.no_wait);
         Ok(())
-    }
-
-    /// Replaces the pseudo-queue in `reply_to` with this channel's address. Returns whether it did.
-    pub(super) fn ask_for_reply(&self, properties: &mut Properties) -> Result<bool> {
-        if properties.reply_to.as_ref().is_none_or(|to| **to != *PSEUDO_QUEUE.as_bytes()) {
-            return Ok(false);
-        }
-        let Some(replies) = &self.replies else {
-            return Err(failure!(PreconditionFailed, "fast reply consumer does not exist"));
-        };
-        properties.reply_to = Some(ShortStr::shortened(&format!("{PREFIX}{}", replies.mailbox.address)));
-        Ok(true)
     }
 
     pub(super) fn deliver_reply(&mut self, reply: &Reply) {

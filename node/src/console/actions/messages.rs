@@ -1,15 +1,19 @@
 //! Produces and publishes test messages.
 
-use futures::future::join_all;
+use bytes::Bytes;
 use maud::html;
+use wire::amqp::{Properties, TableBuilder, Value};
 
 use super::Field::{self, Line, Lines};
 use super::{Action, Step};
-use crate::console::request::{Request, Result};
+use crate::console::request::{Failure, Request, Result};
 use crate::console::text::{counted, queue_url, record_url};
 use crate::console::widgets::{ROWS, queue_link};
-use crate::tools::TestMessage;
+use crate::log::NewRecord;
+use crate::queues::publication::PublishRequest;
 
+/// AMQP's delivery mode of a persistent message.
+const PERSISTENT: u8 = 2;
 const HEADERS: Field = Lines("headers", "Headers", "one name=value on each line");
 const BODY: Field = Lines("body", "Body", "");
 
@@ -18,7 +22,12 @@ pub(super) const ACTIONS: &[Action] = &[
         name: "produce",
         title: "Produce",
         section: "topics",
-        fields: &[Line("partition", "Partition", "empty for 0"), Line("key", "Key", "empty for none"), HEADERS, BODY],
+        fields: &[
+            Line("partition", "Partition", "empty for the key's partition, or 0 without a key"),
+            Line("key", "Key", "empty for none"),
+            HEADERS,
+            BODY,
+        ],
         run: |request| Box::pin(produce(request)),
     },
     Action {
@@ -37,38 +46,56 @@ pub(super) const ACTIONS: &[Action] = &[
 
 async fn produce(request: &Request) -> Result<Step> {
     let topic = request.topic()?;
-    let partition = request.partitions(&topic)?.start;
-    let batch = request.tools.batch(&topic, &message(request)?)?;
+    let record = request.log.admit_record(&NewRecord {
+        topic: &topic.name,
+        partition: request.number("partition")?,
+        key: request.given("key").map(str::as_bytes),
+        value: Some(request.text("body").as_bytes()),
+        headers: request.pairs("headers")?,
+    })?;
+    let partition = record.partition();
     if !request.is_confirmed() {
         return Ok(Step::Plan(html! {
             p { "Appends this record to partition " (partition) " of " (topic.name) ". Its consumers will get it." }
             pre { (request.text("body")) }
         }));
     }
-    let offset = request.tools.produce(topic.partitions[partition].group, batch).await?;
-    Ok(Step::Done(format!("Produced at offset {offset}."), record_url(&topic.name, partition as i32, offset)))
+
+    let offset = record.send().await?;
+    Ok(Step::Done(format!("Produced at offset {offset}."), record_url(&topic.name, partition, offset)))
 }
 
 async fn publish(request: &Request) -> Result<Step> {
-    let copies = request.tools.copies(request.vhost(), request.text("exchange"), &message(request)?)?;
-    let (first, _) = copies.first().ok_or("no queue would get this message; check the routing key and the bindings")?;
-    let queues = counted(copies.len() as u64, "queue");
+    let body = Bytes::copy_from_slice(request.text("body").as_bytes());
+    let properties = properties(request)?;
+    let message =
+        PublishRequest::new(request.vhost(), request.text("exchange"), request.text("key"), &properties, body)?;
+    let routing = request.queues.admit(message)?.route()?;
+
+    let Some(first) = routing.queues().next().cloned() else {
+        return Err("no queue would get this message; check the routing key and the bindings".into());
+    };
+    let queues = counted(routing.queues().count() as u64, "queue");
     if !request.is_confirmed() {
         return Ok(Step::Plan(html! {
             p { "Puts this message into " (queues) ":" }
-            ul { @for (queue, _) in copies.iter().take(ROWS) { li { (queue_link(queue)) } } }
+            ul { @for queue in routing.queues().take(ROWS) { li { (queue_link(queue)) } } }
             pre { (request.text("body")) }
         }));
     }
-    let sent: Vec<_> = copies.iter().map(|(queue, message)| request.queues.publish(queue, message.clone())).collect();
-    let outcomes = join_all(sent).await;
-    let taken = outcomes.iter().flatten().count();
-    for (outcome, (queue, _)) in outcomes.into_iter().zip(&copies) {
-        outcome.map_err(|why| format!("{taken} of {queues} took the message; {}: {why}", queue.name))?;
-    }
-    Ok(Step::Done(format!("Published to {queues}."), queue_url("queue", first)))
+
+    routing.send().await?;
+    Ok(Step::Done(format!("Published to {queues}."), queue_url("queue", &first)))
 }
 
-fn message(request: &Request) -> Result<TestMessage<'_>> {
-    Ok(TestMessage { key: request.text("key"), headers: request.pairs("headers")?, body: request.text("body") })
+/// The properties of a persistent message with the form's headers.
+fn properties(request: &Request) -> Result<Properties> {
+    let mut headers = TableBuilder::default();
+    for (name, value) in request.pairs("headers")? {
+        headers = headers.put(name, &Value::text(value));
+    }
+    let headers = headers.build().map_err(|error| Failure::invalid(error.to_string()))?;
+
+    let headers = if headers.is_empty() { None } else { Some(headers) };
+    Ok(Properties { headers, delivery_mode: Some(PERSISTENT), ..Properties::default() })
 }

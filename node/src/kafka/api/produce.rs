@@ -1,4 +1,4 @@
-//! Produce (0): validates each batch and queues it for its log in request order; the response waits for all commits.
+//! Produce (0): has the log check each batch and queue it, in request order; the response waits for all commits.
 //! acks=1 is answered like acks=all. acks=0 has no response, so an error closes the connection. A batch is appended
 //! whole or not at all, and is copied only to correct its header or to free a mostly refused frame.
 use std::collections::BTreeSet;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use model::NodeId;
-use model::controller::Image;
+use model::controller::{self, Image};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use wire::kafka::messages::produce::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceData, PartitionProduceResponse,
@@ -16,15 +16,15 @@ use wire::kafka::messages::produce::{
 use wire::kafka::messages::{self, ProduceRequest, ProduceResponse};
 use wire::kafka::{ErrorCode, Str, Uuid};
 
-use super::admission::Admission;
-use super::rules::Rules;
-use super::{endpoints, node, partition, topic};
-use crate::base::{Error as BaseError, Leader, PartitionRef};
+use super::{endpoints, node, topic};
+use crate::base::{Error as BaseError, Leader};
 use crate::kafka::Call;
 use crate::kafka::answer::{Answer, Error};
 use crate::kafka::errors::{Refusal, Verb};
-use crate::log::{AppendRequest, Appended};
+use crate::log::{self, Admission, AppendRequest, Appended, ProduceError};
 
+/// From this version on a client may use zstd (KIP-110).
+const ZSTD_FROM: i16 = 7;
 /// Topic ids take the place of names (KIP-516).
 const TOPIC_IDS_FROM: i16 = 13;
 /// Longest wait for a commit that a client may ask for.
@@ -42,19 +42,26 @@ pub(in crate::kafka) fn begin(call: Call, body: Bytes) -> Result<Answer, Error> 
     let image = call.rooms().image();
     let refused = refusal_of_all(&request);
     let timeout = patience(acks, request.timeout_ms);
-    let admission = Admission::new(call.version, call.rooms().clock().wall_ms(), frame_bytes);
-    let admit = |topic: &TopicProduceData, data: PartitionProduceData| match &refused {
-        Some(refusal) => Err(refusal.clone().into()),
-        None => {
-            let (partition, batch) = admit(&call, &image, &admission, topic, data)?;
-            Ok(AppendRequest { partition, batches: vec![batch], timeout })
+    let mut admission = Admission::new(call.rooms().clock().wall_ms(), frame_bytes);
+    if call.version < ZSTD_FROM {
+        admission = admission.without_zstd();
+    }
+
+    let admit = |asked: &TopicProduceData, data: PartitionProduceData| {
+        if let Some(refusal) = &refused {
+            return Err(refusal.clone().into());
         }
+        let topic = find(&call, &image, asked)?;
+        let records = data.records.unwrap_or_default();
+        let request = log::ProduceRequest { image: &image, topic, partition: data.index, records, timeout };
+        Ok(call.rooms().log.admit(request, &admission)?)
     };
     let mut admitted: Vec<_> =
         run_validation(frame_bytes, || request.topic_data.into_iter().map(|topic| admit_topic(topic, admit)).collect());
     let requests = admitted.iter_mut().flat_map(|topic| &mut topic.partitions).filter_map(|(_, one)| one.as_mut().ok());
     let batches = requests.flat_map(|request| &mut request.batches).collect();
     leave_frame(batches, frame_bytes);
+
     let append = |admitted: Admitted| Ok(call.rooms().log.append(admitted?));
     let topics: Vec<Topic<Pending>> = admitted.into_iter().map(|topic| topic.map(append)).collect();
     Ok(Box::pin(async move {
@@ -122,6 +129,20 @@ impl From<BaseError> for Failure {
     }
 }
 
+impl From<ProduceError> for Failure {
+    fn from(error: ProduceError) -> Self {
+        let refusal = match error {
+            ProduceError::Log(error) => return error.into(),
+            ProduceError::NoTopic(_) | ProduceError::NoPartition { .. } => ErrorCode::UnknownTopicOrPartition.into(),
+            ProduceError::InternalTopic(topic) => {
+                Refusal::new(ErrorCode::InvalidTopic, format!("Cannot append to internal topic {topic}."))
+            }
+            ProduceError::Invalid(invalid) => Refusal::from(invalid),
+        };
+        Self { refusal, leader: None }
+    }
+}
+
 type Outcome = Result<Appended, Failure>;
 
 type Admitted = Result<AppendRequest, Failure>;
@@ -151,19 +172,6 @@ fn admit_topic(
     Topic { name: topic.name, id: topic.topic_id, partitions }
 }
 
-/// Checks one partition's data.
-fn admit(
-    call: &Call,
-    image: &Image,
-    admission: &Admission,
-    asked: &TopicProduceData,
-    data: PartitionProduceData,
-) -> Result<(PartitionRef, Bytes), Failure> {
-    let (partition, rules) = find(call, image, asked, data.index)?;
-    call.rooms().log.check_leader(partition)?;
-    Ok((partition, admission.admit(data.records, rules)?))
-}
-
 /// A batch keeps its whole frame in memory, but the tail cache counts only the batch. So if most of a frame is refused,
 /// the accepted batches are copied.
 fn leave_frame(batches: Vec<&mut Bytes>, frame_bytes: usize) {
@@ -186,16 +194,11 @@ async fn outcome(pending: Pending) -> Outcome {
     Ok(pending?.await?)
 }
 
-/// The partition and what its topic asks of a batch.
-fn find(call: &Call, image: &Image, asked: &TopicProduceData, index: i32) -> Result<(PartitionRef, Rules), Refusal> {
+fn find<'a>(call: &Call, image: &'a Image, asked: &TopicProduceData) -> Result<&'a controller::Topic, Refusal> {
     if call.version >= TOPIC_IDS_FROM && asked.topic_id == Uuid::ZERO {
         return Err(ErrorCode::UnknownTopicId.into());
     }
-    let topic = topic(image, &asked.name, asked.topic_id)?;
-    if topic.is_internal() {
-        return Err(Refusal::new(ErrorCode::InvalidTopic, format!("Cannot append to internal topic {}.", topic.name)));
-    }
-    Ok((partition(topic, index)?, call.shared.rules.rules(image, topic, call.rooms().node_id())))
+    Ok(topic(image, &asked.name, asked.topic_id)?)
 }
 
 fn respond(call: &Call, topics: &mut [Topic<Outcome>]) -> ProduceResponse {

@@ -409,7 +409,7 @@ fn published(mut waiting: Vec<Waiting>, answer: Answer, doubt: impl Fn(String) -
                 again.push(one);
                 continue;
             }
-            Err(Unpublished::Failed(_)) if one.message.insists => {
+            Err(Unpublished::Failed(_)) if one.message.unconfirmed => {
                 again.push(one);
                 continue;
             }
@@ -434,9 +434,9 @@ mod tests {
 
     type Outcome = oneshot::Receiver<Result<(), PublishError>>;
 
-    fn waiting(insists: bool) -> (Waiting, Outcome) {
+    fn waiting(unconfirmed: bool) -> (Waiting, Outcome) {
         let (responder, outcome) = oneshot::channel();
-        let message = Message { batch: Bytes::from_static(b"x"), options: PublishOptions::default(), insists };
+        let message = Message { batch: Bytes::from_static(b"x"), options: PublishOptions::default(), unconfirmed };
         (Waiting { message, since: Instant::now(), responder, doubt: None }, outcome)
     }
 
@@ -469,6 +469,10 @@ mod tests {
         assert!(matches!(nack.try_recv(), Ok(Err(PublishError::Unavailable(_)))));
         assert!(nothing.try_recv().is_err());
         let left = state.take_publishes();
-        assert_eq!(left.iter().map(|one| one.message.insists).collect::<Vec<_>>(), [true], "no nack can report a loss");
+        assert_eq!(
+            left.iter().map(|one| one.message.unconfirmed).collect::<Vec<_>>(),
+            [true],
+            "no nack can report a loss"
+        );
     }
 }

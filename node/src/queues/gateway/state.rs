@@ -281,7 +281,7 @@ impl State {
             return false;
         }
         for one in std::mem::take(&mut self.publishes) {
-            if one.message.insists || !is_in_doubt(&&one) {
+            if one.message.unconfirmed || !is_in_doubt(&&one) {
                 self.publishes.push_back(one);
                 continue;
             }

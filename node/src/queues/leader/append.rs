@@ -12,9 +12,10 @@ use model::planted::{self, Bug};
 use tokio::sync::oneshot;
 
 use super::{Handle, recent};
+use crate::base::Error;
 use crate::peer::queues::{DeadLetter, PublishOptions, Response, Unpublished};
 use crate::queues::Queues;
-use crate::router::{AppendJob, Committed, Refused};
+use crate::router::{Committed, Refused};
 
 /// The shortest life of a delayed message once it is due: the leader needs a moment to wake and offer it to consumers.
 const DELAYED_TTL_MS_MIN: i64 = 100;
@@ -136,20 +137,17 @@ impl Queues {
         if !handle.is_open() {
             return Err(Unpublished::NotHere);
         }
-        if let Some(why) = self.lacks_space(&handle.local) {
-            return Err(Unpublished::Failed(why.to_owned()));
-        }
-        let image = self.image();
-        let topic = image.topic_by_id(handle.queue.topic);
-        let stamp = topic.is_some_and(|topic| image.is_log_append_time(topic, Some(self.node_id())));
+
         let bytes = batch.len();
-        let admission = self.budget.admit(bytes).ok_or(Unpublished::NotHere)?;
-        let (reply, outcome) = oneshot::channel();
         let surplus = note.surplus;
         let marked = recent::is_marked(&batch);
         let note = (note != MessageMeta::default()).then_some(note);
-        handle.local.inbox().push(AppendJob { batches: vec![batch], note, stamp, bytes, admission, reply });
-        Ok(Taken::Queued { outcome, bytes, surplus, marked })
+        match self.0.log.enqueue(&handle.local, vec![batch], note) {
+            Ok(outcome) => Ok(Taken::Queued { outcome, bytes, surplus, marked }),
+            Err(Error::Busy | Error::UnknownPartition) => Err(Unpublished::NotHere),
+            Err(Error::Unavailable(why)) => Err(Unpublished::Failed(why)),
+            Err(error) => Err(Unpublished::Failed(error.to_string())),
+        }
     }
 }
 

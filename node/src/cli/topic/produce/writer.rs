@@ -8,9 +8,10 @@ use anyhow::{Context, anyhow};
 use wire::compression::Compression;
 use wire::kafka::ErrorCode;
 use wire::kafka::batch::{BatchBuilder, HEADER_BYTES};
+use wire::kafka::partitioner::partition_of_key;
 
 use super::Produce;
-use crate::client::{Client, Error, Producer, murmur2};
+use crate::client::{Client, Error, Producer};
 use crate::seams::{Clock, SystemClock};
 
 const LIMIT: &str = "max.message.bytes";
@@ -80,9 +81,10 @@ impl<'a> Writer<'a> {
         if payload > self.limit && self.options.compression == Compression::None {
             return Err(self.too_large(line));
         }
-        // The same key goes to the same partition as with the Java client.
-        let turn = key.map_or(self.rounds, |key| murmur2(key) as usize);
-        let partition = self.partitions[turn % self.partitions.len()];
+        let partition = match key {
+            Some(key) => self.partitions[partition_of_key(key, self.partitions.len())],
+            None => self.partitions[self.rounds % self.partitions.len()],
+        };
         let round = self.round.get_or_insert_with(|| Round {
             batches: BTreeMap::new(),
             lines: line..=line,

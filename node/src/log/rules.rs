@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 /// The configs that admission reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::kafka) struct Rules {
+pub(super) struct Rules {
     /// `max.message.bytes`.
     pub(super) bytes_max: usize,
     /// `message.timestamp.before.max.ms` and `after`: how far a timestamp may be from the clock. None where the
@@ -19,13 +19,14 @@ pub(in crate::kafka) struct Rules {
 }
 
 impl Rules {
-    fn of(image: &Image, topic: &Topic, node: NodeId) -> Self {
-        let number = |name| image.topic_value(topic, name, Some(node)).parse().unwrap_or(i64::MAX);
+    /// The rules on `node`, whose own configs replace those of the cluster.
+    pub(super) fn of(image: &Image, topic: &Topic, node: Option<NodeId>) -> Self {
+        let number = |name| image.topic_value(topic, name, node).parse().unwrap_or(i64::MAX);
         let limits = || (number("message.timestamp.before.max.ms"), number("message.timestamp.after.max.ms"));
         Self {
-            bytes_max: image.max_message_bytes(topic, Some(node)),
-            clock_ms: (!image.is_log_append_time(topic, Some(node))).then(limits),
-            keyed: image.cleans_up_by("compact", topic, Some(node)),
+            bytes_max: image.max_message_bytes(topic, node),
+            clock_ms: (!image.is_log_append_time(topic, node)).then(limits),
+            keyed: image.cleans_up_by("compact", topic, node),
         }
     }
 
@@ -39,7 +40,7 @@ impl Rules {
 
 /// The rules of the topics that were produced to lately.
 #[derive(Default)]
-pub(in crate::kafka) struct Known(Mutex<(u64, BTreeMap<TopicId, Rules>)>);
+pub(super) struct Known(Mutex<(u64, BTreeMap<TopicId, Rules>)>);
 
 impl Known {
     /// The rules of a topic of this image.
@@ -48,7 +49,7 @@ impl Known {
         if known.0 != image.version {
             *known = (image.version, BTreeMap::new());
         }
-        *known.1.entry(topic.id).or_insert_with(|| Rules::of(image, topic, node))
+        *known.1.entry(topic.id).or_insert_with(|| Rules::of(image, topic, Some(node)))
     }
 }
 
@@ -64,7 +65,7 @@ mod tests {
 
     #[test]
     fn defaults_are_kafkas() {
-        let rules = Rules::of(&Image::default(), &topic(&[]), NodeId(1));
+        let rules = Rules::of(&Image::default(), &topic(&[]), None);
         assert_eq!(rules, Rules { bytes_max: 1_048_588, clock_ms: Some((i64::MAX, 3_600_000)), keyed: false });
         assert!(rules.allows_time(3_600_000, 0) && !rules.allows_time(3_600_001, 0));
         assert!(rules.allows_time(0, i64::MAX), "however old");
@@ -73,11 +74,11 @@ mod tests {
     #[test]
     fn the_past_is_limited_when_it_is_said_so_and_stamping_needs_no_limit() {
         let past = [("message.timestamp.before.max.ms", "1000")];
-        let rules = Rules::of(&Image::default(), &topic(&past), NodeId(1));
+        let rules = Rules::of(&Image::default(), &topic(&past), None);
         assert!(rules.allows_time(9_000, 10_000) && !rules.allows_time(8_999, 10_000));
-        assert!(Rules::of(&Image::default(), &topic(&[("cleanup.policy", "delete,compact")]), NodeId(1)).keyed);
+        assert!(Rules::of(&Image::default(), &topic(&[("cleanup.policy", "delete,compact")]), None).keyed);
         let stamped = [past[0], ("message.timestamp.type", "LogAppendTime")];
-        assert!(Rules::of(&Image::default(), &topic(&stamped), NodeId(1)).allows_time(i64::MAX, 10_000));
+        assert!(Rules::of(&Image::default(), &topic(&stamped), None).allows_time(i64::MAX, 10_000));
     }
 
     #[test]

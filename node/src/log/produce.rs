@@ -1,0 +1,139 @@
+//! Producing, for every door: which topics take records, and which partition a single record goes to.
+//! Invariant: whatever a producer sends passes [`Log::admit`] on the partition's leader before it is appended.
+use std::time::Duration;
+
+use bytes::Bytes;
+use model::controller::{Image, Topic};
+use model::{GroupId, PartitionIndex};
+use wire::compression::Compression;
+use wire::kafka::batch::BatchBuilder;
+use wire::kafka::partitioner::partition_of_key;
+
+use super::admission::{Admission, InvalidBatch};
+use super::rules::Rules;
+use super::{AppendRequest, Log};
+use crate::base::{AskError, Error, PartitionRef};
+use crate::peer::requests::{Append, Request};
+
+/// A single record travels to its leader in a question between nodes, which has at most 64 KiB.
+const RECORD_BYTES_MAX: usize = 60 << 10;
+
+/// A producer's batch for a partition that this node leads.
+pub struct ProduceRequest<'a> {
+    /// The image that `topic` is from.
+    pub image: &'a Image,
+    pub topic: &'a Topic,
+    pub partition: i32,
+    /// The bytes as the producer sent them.
+    pub records: Bytes,
+    /// How long the producer waits for the commit.
+    pub timeout: Duration,
+}
+
+/// A single record for a partition that any node may lead.
+pub struct NewRecord<'a> {
+    pub topic: &'a str,
+    /// `None` stands for the key's partition, or for partition 0 if the record has no key.
+    pub partition: Option<i32>,
+    pub key: Option<&'a [u8]>,
+    /// `None` makes a tombstone.
+    pub value: Option<&'a [u8]>,
+    pub headers: Vec<(&'a str, &'a str)>,
+}
+
+/// A checked record that is not sent yet.
+#[must_use]
+pub struct AdmittedRecord {
+    log: Log,
+    partition: i32,
+    group: GroupId,
+    batch: Bytes,
+}
+
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
+pub enum ProduceError {
+    #[error("there is no topic {0}")]
+    NoTopic(String),
+    #[error("there is no partition {partition} in topic {topic}")]
+    NoPartition { topic: String, partition: i32 },
+    #[error("topic {0} is internal and takes no records")]
+    InternalTopic(String),
+    #[error(transparent)]
+    Invalid(#[from] InvalidBatch),
+    /// This node does not lead the partition, or the append failed.
+    #[error(transparent)]
+    Log(#[from] Error),
+}
+
+impl Log {
+    /// The entry for producing: checks the topic, the leadership and the batch. The result goes to [`Log::append`].
+    /// `admission` is shared by all batches of the producer's request.
+    pub fn admit(&self, request: ProduceRequest<'_>, admission: &Admission) -> Result<AppendRequest, ProduceError> {
+        let ProduceRequest { image, topic, records, timeout, .. } = request;
+        writable_group(topic, request.partition)?;
+
+        // Leadership comes before the batch, whose check may have to decompress it.
+        let partition = PartitionRef { topic: topic.id, index: PartitionIndex(request.partition) };
+        self.led(partition, None)?;
+
+        let batch = admission.check(records, self.0.rules.rules(image, topic, self.node_id()))?;
+        Ok(AppendRequest { partition, batches: vec![batch], timeout })
+    }
+
+    /// Chooses the partition of a single record, and checks the record as that partition's leader will.
+    pub fn admit_record(&self, record: &NewRecord<'_>) -> Result<AdmittedRecord, ProduceError> {
+        let image = self.image();
+        let topic = image.topic(record.topic).ok_or_else(|| ProduceError::NoTopic(record.topic.to_owned()))?;
+        let partition = match (record.partition, record.key) {
+            (Some(partition), _) => partition,
+            (None, Some(key)) => partition_of_key(key, topic.partitions.len()) as i32,
+            (None, None) => 0,
+        };
+        let group = writable_group(topic, partition)?;
+
+        let now_ms = self.clock.wall_ms();
+        let headers = record.headers.iter().map(|(name, value)| (name.as_bytes(), Some(value.as_bytes())));
+        let mut batch = BatchBuilder::new(Compression::None);
+        batch.push_with_headers(now_ms, record.key, record.value, &Vec::from_iter(headers));
+        let batch = batch.build().map_err(InvalidBatch::Format)?;
+
+        let mut rules = Rules::of(&image, topic, self.leader(group).node);
+        rules.bytes_max = rules.bytes_max.min(RECORD_BYTES_MAX);
+        let batch = Admission::new(now_ms, batch.len()).check(batch, rules)?;
+        Ok(AdmittedRecord { log: self.clone(), partition, group, batch })
+    }
+
+    /// Appends the batch that [`AdmittedRecord::send`] sent to this node, and returns its offset.
+    pub(crate) async fn append_here(&self, group: GroupId, batch: Vec<u8>) -> Result<i64, ProduceError> {
+        let image = self.image();
+        let (topic, index) = image.partition_of_group(group).ok_or(Error::UnknownPartition)?;
+        let records = Bytes::from(batch);
+        let admission = Admission::new(self.clock.wall_ms(), records.len());
+        let request = ProduceRequest { image: &image, topic, partition: index.0, records, timeout: Append::WITHIN };
+
+        let admitted = self.admit(request, &admission)?;
+        Ok(self.append(admitted).await?.base_offset)
+    }
+}
+
+impl AdmittedRecord {
+    pub fn partition(&self) -> i32 {
+        self.partition
+    }
+
+    /// Sends the record to its partition's leader, and returns its offset once a majority has it.
+    pub async fn send(self) -> Result<i64, AskError> {
+        self.log.ask_leader(self.group, Append { log: self.group, batch: self.batch.into() }).await
+    }
+}
+
+/// The Raft group of a partition, if producers may write to it.
+fn writable_group(topic: &Topic, partition: i32) -> Result<GroupId, ProduceError> {
+    if topic.is_internal() {
+        return Err(ProduceError::InternalTopic(topic.name.clone()));
+    }
+    match topic.partition(PartitionIndex(partition)) {
+        Some(found) => Ok(found.group),
+        None => Err(ProduceError::NoPartition { topic: topic.name.clone(), partition }),
+    }
+}

@@ -1,0 +1,169 @@
+//! Routes a checked message to its queues and reply mailboxes, sends it, and sums up their answers.
+//! Invariant: every copy is queued before `send` returns, so a publisher's messages keep their order.
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::future::{join, join_all};
+use model::controller::topology::{Queue, Route};
+use model::exchange::Routed;
+use wire::amqp::ShortStr;
+
+use super::{Publication, Unpublishable, delay};
+use crate::base::message::Content;
+use crate::base::trace::{Operation, Traced};
+use crate::queues::replies::{Address, Replied};
+use crate::queues::{Message, PublishError, PublishOptions, Queues};
+
+/// A checked message with its receivers, not sent yet.
+#[must_use]
+pub struct Routing {
+    publication: Publication,
+    copies: Vec<(Arc<Queue>, Message)>,
+    mailboxes: BTreeSet<Address>,
+    /// The message as its mailboxes get it, if it has any.
+    reply: Option<Bytes>,
+}
+
+/// The outcome of a publish that is confirmed.
+#[derive(Debug)]
+pub enum Published {
+    /// A majority of each queue has the message. As in RabbitMQ, a queue that was deleted meanwhile counts too.
+    Routed,
+    /// No queue and no mailbox got this message.
+    Unroutable(Content),
+}
+
+/// Why a publish is not confirmed. Some receivers may have the message.
+#[derive(Debug, thiserror::Error)]
+pub enum NotConfirmed {
+    /// `error` is that of `queue`, the first queue that failed.
+    #[error("queue '{}' did not confirm the message, which {taken} of {all} queues took: {error}", .queue.name)]
+    Queue { queue: Arc<Queue>, error: PublishError, taken: usize, all: usize },
+    #[error("the requester has too many unread replies")]
+    MailboxFull,
+}
+
+impl Publication {
+    /// Finds the receivers in this node's image. Fails if the exchange has been deleted since the check.
+    pub fn route(self) -> Result<Routing, Unpublishable> {
+        let copies = self.copies()?;
+
+        let mut mailboxes = BTreeSet::new();
+        if self.content.exchange.is_empty() {
+            mailboxes.extend(self.keys.iter().filter_map(Address::in_routing_key));
+        }
+        let mut reply = None;
+        if !mailboxes.is_empty() {
+            reply = Some(self.content.to_batch(self.queues.clock().wall_ms())?);
+        }
+
+        Ok(Routing { publication: self, copies, mailboxes, reply })
+    }
+
+    /// A copy for each queue; behind a delayed exchange, a delayed one.
+    fn copies(&self) -> Result<Vec<(Arc<Queue>, Message)>, Unpublishable> {
+        let Self { ref vhost, ref content, ref headers, ttl_ms, unconfirmed, .. } = *self;
+        let keys: Vec<&str> = self.keys.iter().filter_map(ShortStr::to_str).collect();
+        let delay_ms = delay::read(&headers.0);
+        let routed = Routed { keys: &keys, headers, waits: delay_ms != Some(0) };
+        let exchange = content.exchange.to_string_lossy();
+        let Ok(Route { queues, late }) = self.queues.route(vhost, &exchange, &routed) else {
+            return Err(Unpublishable::NoExchange(exchange.into_owned(), vhost.to_string()));
+        };
+
+        let heeds_keys = self.queues.may_heed_keys(&queues) || self.queues.may_heed_keys(&late);
+        let key = if heeds_keys { self.key() } else { None };
+        let options = PublishOptions { priority: headers.0.priority, delay_ms: None, ttl_ms, key, is_kept: false };
+        let now_ms = self.queues.clock().wall_ms();
+
+        let mut copies = Vec::with_capacity(queues.len() + late.len());
+        if !queues.is_empty() {
+            let message = Message { batch: content.to_batch(now_ms)?, options, unconfirmed };
+            copies.extend(queues.into_iter().map(|queue| (queue, message.clone())));
+        }
+        if !late.is_empty() {
+            let delay_ms = delay_ms.ok_or(Unpublishable::Delay)?;
+            let content = Content { properties: delay::over(&headers.0, delay_ms).to_raw(), ..content.clone() };
+            let options = PublishOptions { delay_ms: Some(delay_ms), ..options };
+            let message = Message { batch: content.to_batch(now_ms)?, options, unconfirmed };
+            copies.extend(late.into_iter().map(|queue| (queue, message.clone())));
+        }
+        Ok(copies)
+    }
+}
+
+impl Routing {
+    /// The queues that get the message.
+    pub fn queues(&self) -> impl Iterator<Item = &Arc<Queue>> {
+        self.copies.iter().map(|(queue, _)| queue)
+    }
+
+    /// The message, if it has no receiver.
+    pub fn unroutable(&self) -> Option<&Content> {
+        (self.copies.is_empty() && self.mailboxes.is_empty()).then_some(&self.publication.content)
+    }
+
+    /// Queues the message for its receivers; the future only waits for their answers. Dropping it takes nothing back.
+    pub fn send(self) -> impl Future<Output = Result<Published, NotConfirmed>> {
+        if self.unroutable().is_some() {
+            self.publication.queues.metrics.queues.unroutable.inc();
+        }
+        let Self { publication: Publication { queues, content, headers, .. }, copies, mailboxes, reply } = self;
+
+        let mut targets = Vec::with_capacity(copies.len());
+        for (queue, _) in &copies {
+            targets.push(Target { queue: queue.clone(), traced: queues.traced(queue, || headers.0.clone()) });
+        }
+        // Only a message without queues can turn out to be unroutable. Any other frees its body here.
+        let returnable = copies.is_empty().then_some(content);
+        let sending = join_all(copies.into_iter().map(|(queue, message)| queues.publish_to(&queue, message)));
+        let replying = join_all(mailboxes.iter().map(|address| queues.reply(*address, reply.clone())));
+
+        async move {
+            let (sent, replied) = join(sending, replying).await;
+            queues.check_sent(&targets, &sent)?;
+            if replied.contains(&Replied::Full) {
+                return Err(NotConfirmed::MailboxFull);
+            }
+
+            match returnable {
+                Some(content) if !replied.contains(&Replied::Taken) => {
+                    if !replied.is_empty() {
+                        queues.metrics.queues.unroutable.inc();
+                    }
+                    Ok(Published::Unroutable(content))
+                }
+                _ => Ok(Published::Routed),
+            }
+        }
+    }
+}
+
+/// A queue that a copy was sent to.
+struct Target {
+    queue: Arc<Queue>,
+    traced: Option<Traced>,
+}
+
+impl Queues {
+    /// Traces the answer of each target, and fails unless all have confirmed.
+    fn check_sent(&self, targets: &[Target], sent: &[Result<(), PublishError>]) -> Result<(), NotConfirmed> {
+        let mut failed = None;
+        for (target, outcome) in targets.iter().zip(sent) {
+            if let Some(traced) = &target.traced {
+                let result = outcome.as_ref().err().map_or("ok".to_owned(), ToString::to_string);
+                traced.log(Operation { op: "publish", offset: None, result: &result });
+            }
+            match outcome {
+                Ok(()) | Err(PublishError::NotFound) => {}
+                Err(error) => failed = failed.or(Some((&target.queue, error))),
+            }
+        }
+        let Some((queue, error)) = failed else { return Ok(()) };
+
+        self.0.cluster.log_nack(error);
+        let taken = sent.iter().flatten().count();
+        Err(NotConfirmed::Queue { queue: queue.clone(), error: error.clone(), taken, all: sent.len() })
+    }
+}
