@@ -28,13 +28,14 @@ pub(crate) fn check(set: &str, tell: impl FnOnce(&mut Golden)) {
 
 /// The label that a golden file, which never changes, has for a name in the code.
 pub(crate) fn label(name: &str) -> String {
-    const LABELS: [(&str, &str); 8] = [
+    const LABELS: [(&str, &str); 9] = [
         ("BootstrapRequest::", "Visit::"),
         ("BootstrapResponse::", "Visited::"),
         ("Lane::Bootstrap", "Lane::Visit"),
         ("Request::", "Told::"),
         ("Response::", "Heard::"),
         ("ConsumerRefused::", "Unattended::"),
+        ("::ReportConsumers", "::Call"),
         ("::SyncConsumers", "::Attend"),
         ("::ConsumersSynced", "::Attended"),
     ];

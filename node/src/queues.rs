@@ -2,6 +2,7 @@
 //! A queue is a topic of one partition with an ack-set cursor in that partition's own raft. The node of a client is its
 //! gateway to the queue (`gateway`); the partition's leader gives messages to consumers (`leader`). Both speak by
 //! `peer::queues`, or by calls.
+mod answers;
 pub mod fields;
 mod gateway;
 pub mod headers;
@@ -31,6 +32,7 @@ use model::{GroupId, NodeId};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
+use self::answers::GatewayState;
 use self::gateway::Link;
 use self::leader::{Command, Handle};
 use crate::base::Base;
@@ -159,9 +161,10 @@ impl Queues {
                 let response = self.linked(group).map(|link| link.deliver(attachment, push, &items, &parts));
                 return bare(ready(response.unwrap_or(Response::NotHere)));
             }
-            Request::Call => {
-                let nobody = self.linked(group).is_none_or(|link| link.is_idle());
-                return bare(ready(if nobody { Response::Done } else { Response::NotHere }));
+            Request::ReportConsumers => {
+                let is_idle = self.linked(group).is_none_or(|link| link.is_idle());
+                let state = if is_idle { GatewayState::Idle } else { GatewayState::WillSync };
+                return bare(ready(state.response()));
             }
             Request::Reply(secret) => {
                 return bare(ready(self.0.replies.put(secret, parts.into_iter().next())));
@@ -202,7 +205,7 @@ impl Queues {
                 let queues = self.clone();
                 bare(async move { queues.seek_here(&handle, to).await })
             }
-            Request::Deliver { .. } | Request::Call | Request::Reply(_) => bare(ready(Response::NotHere)),
+            Request::Deliver { .. } | Request::ReportConsumers | Request::Reply(_) => bare(ready(Response::NotHere)),
         }
     }
 

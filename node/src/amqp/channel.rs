@@ -34,7 +34,7 @@ use super::failure::{Failure, Result, failure};
 use super::session::Session;
 use crate::cluster::{ChannelState, ListedChannel};
 use crate::queues::headers::argument;
-use crate::queues::{Subscription, TopologyFailure};
+use crate::queues::{MessagesLost, Subscription, TopologyFailure};
 
 /// How long a closing channel waits for its messages to be requeued; enough for a change of leader.
 const GIVEN_BACK_WITHIN: Duration = Duration::from_secs(2);
@@ -65,7 +65,7 @@ pub struct Channel {
     consumers: Consumers,
     unacked: Unacked,
     /// See [`Subscription::loss`].
-    losses: FuturesUnordered<oneshot::Receiver<String>>,
+    losses: FuturesUnordered<oneshot::Receiver<MessagesLost>>,
     /// One for each subscription, cancelled ones too: resolves once it has ended and its messages are requeued or
     /// settled.
     departures: FuturesUnordered<oneshot::Receiver<()>>,

@@ -68,7 +68,7 @@ fn requests() {
             Peek: Request::Peek { from: -1, count: 50 };
             Seek: Request::Seek(SeekTo::Start);
             Deliver: Request::Deliver { attachment: ATTACHMENT, push: 1, items: vec![ITEM] };
-            Call: Request::Call;
+            ReportConsumers: Request::ReportConsumers;
             Reply: Request::Reply(1 << 127 | 3);
         });
         variants!(golden, SeekTo {

@@ -56,9 +56,8 @@ pub enum Request {
         /// In the order of delivery.
         items: Vec<Item>,
     },
-    /// Leader to gateway: asks for consumers. An idle gateway answers `Done`; any other answers `NotHere` and syncs its
-    /// consumers.
-    Call,
+    /// Leader to gateway: sync your consumers, if you have any. `queues::answers` reads and writes the response.
+    ReportConsumers,
     /// Puts the part into the mailbox with this secret. Without a part it only checks that the mailbox exists.
     Reply(u128),
 }
@@ -157,8 +156,7 @@ pub enum Unpublished {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ConsumerRefused {
-    /// The consumer conflicts with an exclusive one. Also sent for a consumer whose messages went to others while its
-    /// node was silent.
+    /// Stands for both reasons of `queues::answers::NotAdmitted`.
     Exclusive,
 }
 
@@ -278,7 +276,7 @@ pub enum Response {
     Published(Vec<Result<(), Unpublished>>),
     /// To SyncConsumers: the consumers that the leader refuses.
     ConsumersSynced(Vec<(u64, ConsumerRefused)>),
-    /// To Settle, Deliver and Reply. To Call: the gateway has no consumers.
+    /// To Settle, Deliver and Reply.
     Done,
     /// To Get: the message, whose batch is the only part, and the number of messages still ready.
     Got(Option<(Item, u64)>),

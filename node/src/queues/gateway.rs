@@ -156,5 +156,5 @@ fn is_deleted(image: &Image, queue: &Queue) -> bool {
 }
 
 fn late() -> ConsumeError {
-    ConsumeError::Unavailable("nobody leads it, or its leader does not answer in time".to_owned())
+    ConsumeError::Unavailable("it has no leader, or its leader is too slow".to_owned())
 }

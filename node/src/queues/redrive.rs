@@ -12,10 +12,13 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use utoipa::ToSchema;
+use wire::kafka::BatchError;
 
 use super::Queues;
 use super::gateway::Subscription;
-use super::types::{ConsumeError, ConsumerSpec, Delivered, Message, PublishOptions, QueueCounts, QueueEvent};
+use super::types::{
+    ConsumeError, ConsumerSpec, Delivered, Message, PublishError, PublishOptions, QueueCounts, QueueEvent,
+};
 use crate::base::message::Content;
 
 /// Messages held at a time. Those that cannot be moved stay held until the redrive ends.
@@ -39,6 +42,23 @@ pub struct Redriven {
     pub moved: u64,
     /// The number of messages that could not be moved, by reason.
     pub stayed: BTreeMap<String, u64>,
+}
+
+/// Why a message stays in its queue. Scripts read these texts as the keys of [`Redriven::stayed`].
+#[derive(Debug, thiserror::Error)]
+enum NotMoved {
+    #[error("its record cannot be read")]
+    Unreadable,
+    #[error("it is no dead letter: say where it goes")]
+    NoOrigin,
+    #[error("there is no queue {0} any more")]
+    OriginDeleted(String),
+    #[error("it would come back to where it is")]
+    SameQueue,
+    #[error(transparent)]
+    TooLarge(#[from] BatchError),
+    #[error(transparent)]
+    Publish(#[from] PublishError),
 }
 
 struct Redrive<'a> {
@@ -128,33 +148,35 @@ impl Redrive<'_> {
                     subscription.settle(message.offset, Verdict::Accept);
                     self.moved += 1;
                 }
-                Err(why) => *self.stayed.entry(why).or_default() += 1,
+                Err(why) => *self.stayed.entry(why.to_string()).or_default() += 1,
             }
         }
     }
 
-    /// Publishes a message to its target. The error says why it stays.
-    fn send(&self, message: &Delivered) -> impl Future<Output = Result<(), String>> + use<> {
+    /// Publishes a message to its target.
+    fn send(&self, message: &Delivered) -> impl Future<Output = Result<(), NotMoved>> + use<> {
         let publishing = self.prepare(message).map(|(target, message)| self.queues.publish_to(&target, message));
-        async move { publishing?.await.map_err(|error| error.to_string()) }
+        async move { Ok(publishing?.await?) }
     }
 
-    fn prepare(&self, message: &Delivered) -> Result<(Arc<Queue>, Message), String> {
+    fn prepare(&self, message: &Delivered) -> Result<(Arc<Queue>, Message), NotMoved> {
         let content = Content::from_batch(&message.record, message.offset, &self.from.name);
-        let content = content.ok_or("its record cannot be read")?;
+        let content = content.ok_or(NotMoved::Unreadable)?;
         let (content, origin) = content.revived();
+
         let target = match (self.to, origin) {
             (Some(to), _) => to.clone(),
-            (None, None) => return Err("it is no dead letter: say where it goes".to_owned()),
+            (None, None) => return Err(NotMoved::NoOrigin),
             (None, Some(name)) => {
                 let found = self.queues.queue(&self.from.vhost, &name);
-                found.ok_or_else(|| format!("there is no queue {name} any more"))?
+                found.ok_or(NotMoved::OriginDeleted(name))?
             }
         };
         if target.partition_group == self.from.partition_group {
-            return Err("it would come back to where it is".to_owned());
+            return Err(NotMoved::SameQueue);
         }
-        let batch = content.to_batch(self.queues.clock().wall_ms()).map_err(|error| error.to_string())?;
+
+        let batch = content.to_batch(self.queues.clock().wall_ms())?;
         let priority = content.properties.read().priority;
         let options = PublishOptions { priority, is_kept: true, ..PublishOptions::default() };
         Ok((target, Message { batch, options, unconfirmed: false }))

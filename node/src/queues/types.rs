@@ -55,6 +55,15 @@ pub enum QueueEvent {
     Cancelled(String),
 }
 
+/// The queue's leader gave up on this node, and redelivered the messages that a consumer here held.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "messages of queue '{queue}' were redelivered to other consumers, because this node did not answer the queue's leader"
+)]
+pub struct MessagesLost {
+    pub queue: String,
+}
+
 /// Receives a consumer's events. Keep the channel small: a backlog of a few MiB behind it pauses deliveries.
 pub type Events = mpsc::Sender<QueueEvent>;
 
@@ -76,8 +85,7 @@ pub const CREDIT_MAX: u32 = model::limits::QUEUE_HELD_MAX as u32;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConsumeError {
-    /// The queue has an exclusive consumer, or this one is exclusive and the queue has others.
-    #[error("the queue has an exclusive consumer, or others")]
+    #[error("the queue has an exclusive consumer, or an exclusive consumer asks for a queue that has consumers")]
     Exclusive,
     /// There is no such queue any more.
     #[error("there is no such queue")]

@@ -7,8 +7,9 @@ use std::sync::atomic::AtomicUsize;
 use model::cursor::ackset::Verdict;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::peer::queues::{ConsumerState, Hold};
-use crate::queues::types::{CREDIT_MAX, ConsumeError, ConsumerSpec, QueueEvent};
+use crate::peer::queues::{ConsumerRefused, ConsumerState, Hold};
+use crate::queues::answers::NotAdmitted;
+use crate::queues::types::{CREDIT_MAX, ConsumeError, ConsumerSpec, MessagesLost, QueueEvent};
 
 /// A consumer with more unread bytes than this is paused.
 pub(super) const UNREAD_MAX: usize = 4 << 20;
@@ -32,8 +33,8 @@ impl Held {
 pub(super) struct Watchers {
     /// Fires once the consumer has left and all its messages are requeued or settled.
     pub(super) departed: Option<oneshot::Sender<()>>,
-    /// Receives the reason if the leader gives this consumer's messages to others because this node was silent.
-    pub(super) lost: Option<oneshot::Sender<String>>,
+    /// Fires if the leader redelivers this consumer's messages because this node was silent.
+    pub(super) lost: Option<oneshot::Sender<MessagesLost>>,
 }
 
 /// A consumer, or the holder of one get.
@@ -94,18 +95,20 @@ impl Consumer {
         }
     }
 
-    /// Notifies a consumer that the leader refuses it. Returns true if it had been accepted earlier, which means that
-    /// it lost its messages.
-    pub(super) fn refuse(mut self, why_lost: &str) -> bool {
-        if self.joined.is_some() {
-            self.finish_join(Err(ConsumeError::Exclusive));
-            return false;
+    /// Tells the consumer that the leader of `queue` refuses it, and returns the reason.
+    pub(super) fn refuse(mut self, refused: ConsumerRefused, queue: &str) -> NotAdmitted {
+        let reason = NotAdmitted::of(refused, self.joined.is_none());
+        match reason {
+            NotAdmitted::Exclusive => self.finish_join(Err(ConsumeError::Exclusive)),
+            NotAdmitted::MessagesLost => {
+                let lost = MessagesLost { queue: queue.to_owned() };
+                match self.watchers.lost.take() {
+                    Some(watcher) => drop(watcher.send(lost)),
+                    None => drop(self.events.send(QueueEvent::Cancelled(lost.to_string()))),
+                }
+            }
         }
-        match self.watchers.lost.take() {
-            Some(lost) => drop(lost.send(why_lost.to_owned())),
-            None => drop(self.events.send(QueueEvent::Cancelled(why_lost.to_owned()))),
-        }
-        true
+        reason
     }
 }
 

@@ -23,15 +23,15 @@ use self::subscription::pump;
 use super::PATIENCE;
 use super::state::{Doubt, GotOne, Pending, Report, State, Waiting};
 use crate::peer::link::Failure;
-use crate::peer::queues::{Attachment, ConsumerRefused, Item, Request, Response, Unpublished};
+use crate::peer::queues::{Attachment, Item, Request, Response, Unpublished};
 use crate::queues::Queues;
-use crate::queues::types::{ConsumeError, ConsumerSpec, Events, Message, PublishError};
+use crate::queues::types::{ConsumeError, ConsumerSpec, Events, Message, MessagesLost, PublishError};
 
 /// The first and the longest pause between attempts to reach a leader; it doubles each time. A new queue has a leader
 /// within milliseconds.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(30));
 /// How often a link with consumers checks for a new leader.
-const LOOK: Duration = Duration::from_millis(200);
+const LEADER_CHECK: Duration = Duration::from_millis(200);
 /// How often the full list of consumers is resent: the leader may have given up on this node meanwhile.
 const REMIND: Duration = Duration::from_secs(5);
 /// Settle requests in flight; further settlements are batched meanwhile.
@@ -151,7 +151,7 @@ impl Link {
         self.state.lock().watch_departure(consumer)
     }
 
-    pub(super) fn watch_loss(&self, consumer: u64) -> oneshot::Receiver<String> {
+    pub(super) fn watch_loss(&self, consumer: u64) -> oneshot::Receiver<MessagesLost> {
         self.state.lock().watch_loss(consumer)
     }
 
@@ -233,15 +233,14 @@ impl Link {
             return Some(now + PAUSES.1);
         }
         self.publish_all(&mut state, leader, leadership.term, in_flight);
-        state.is_needed().then_some(now + LOOK)
+        state.is_needed().then_some(now + LEADER_CHECK)
     }
 
     /// Fails the publishes that have waited too long.
     fn expire(&self, state: &mut State, now: Instant) {
-        let waiting = state.take_expired(now, PATIENCE);
-        for one in waiting {
-            let words = "nobody leads the queue".to_owned();
-            let _gone = one.responder.send(Err(PublishError::Unavailable(words)));
+        for waiting in state.take_expired(now, PATIENCE) {
+            let reason = format!("no leader of the queue took the message within {} s", PATIENCE.as_secs());
+            let _gone = waiting.responder.send(Err(PublishError::Unavailable(reason)));
         }
     }
 
@@ -317,7 +316,7 @@ impl Link {
         let parts = waiting.iter().map(|waiting| waiting.message.batch.clone()).collect();
         let answer = self.send(leader, request, parts);
         in_flight.all.push(Box::pin(async move {
-            let late = || Failure::Broken("its leader does not answer in time".to_owned());
+            let late = || Failure::Broken("the queue's leader does not answer in time".to_owned());
             let answer = timeout(PATIENCE, answer).await.unwrap_or_else(|_elapsed| Err(late()));
             Completed::Published(waiting, term, answer)
         }));
@@ -340,7 +339,12 @@ impl Link {
             }
             Completed::ConsumersSynced(report, Ok((Response::ConsumersSynced(refused), _))) => {
                 in_flight.pauses = Pauses::default();
-                self.synced(&mut state, &report, &refused);
+                if state.synced(&report, &refused, &self.queue.name) {
+                    tracing::warn!(
+                        queue = self.queue.name,
+                        "messages that consumers here held were redelivered, because this node did not answer the leader"
+                    );
+                }
             }
             Completed::ConsumersSynced(report, _) => {
                 state.detach(report.attachment);
@@ -377,30 +381,21 @@ impl Link {
     }
 }
 
-impl Link {
-    fn synced(&self, state: &mut State, report: &Report, refused: &[(u64, ConsumerRefused)]) {
-        let queue = &self.queue.name;
-        let why =
-            format!("others were given messages of queue '{queue}' that this channel held, as its node did not answer");
-        if state.synced(report, refused, &why) {
-            tracing::warn!(queue, "others were given messages that clients of this node held, as it did not answer");
-        }
-    }
-}
-
 /// Reports each outcome to its publisher. Returns the messages to send again: those not appended and those in doubt.
 fn published(mut waiting: Vec<Waiting>, answer: Answer, doubt: impl Fn(String) -> Doubt) -> Vec<Waiting> {
     let outcomes = match answer {
         Ok((Response::Published(outcomes), _)) => outcomes,
         Ok(_) | Err(Failure::Unreachable(_)) => return waiting,
         Err(Failure::Broken(why)) => {
-            waiting.iter_mut().for_each(|one| one.doubt = Some(doubt(why.clone())));
+            for one in &mut waiting {
+                one.doubt = Some(doubt(why.clone()));
+            }
             return waiting;
         }
         Err(Failure::Refused(why)) => vec![Err(Unpublished::Failed(why.to_string())); waiting.len()],
     };
     let mut again = Vec::new();
-    let silent = || Err(Unpublished::Failed("its leader says nothing of it".to_owned()));
+    let silent = || Err(Unpublished::Failed("the response of the queue's leader omits the message".to_owned()));
     let outcomes = outcomes.into_iter().chain(std::iter::repeat_with(silent));
     for (one, outcome) in waiting.into_iter().zip(outcomes) {
         let outcome = match outcome {

@@ -13,7 +13,10 @@ use tokio::time::Instant;
 
 use super::holder::{Consumer, Held, UNREAD_MAX, departed_state, holds};
 use crate::peer::queues::{Attachment, ConsumerRefused, ConsumerState, Item, Settled};
-use crate::queues::types::{CREDIT_MAX, ConsumeError, ConsumerSpec, Delivered, Message, PublishError, QueueEvent};
+use crate::queues::answers::NotAdmitted;
+use crate::queues::types::{
+    CREDIT_MAX, ConsumeError, ConsumerSpec, Delivered, Message, MessagesLost, PublishError, QueueEvent,
+};
 
 /// Bytes that wait to be published on one link.
 const PUBLISH_BYTES_MAX: usize = 64 << 20;
@@ -108,8 +111,8 @@ impl State {
 
     /// Whether the link needs an attachment: it has consumers, gets, settlements or departures to report.
     pub(super) fn is_needed(&self) -> bool {
-        let nobody = self.consumers.is_empty() && self.departed.is_empty() && self.gone.is_empty();
-        self.attachment.must_resync || !nobody || !self.settling.is_empty() || !self.gets.is_empty()
+        let has_no_consumers = self.consumers.is_empty() && self.departed.is_empty() && self.gone.is_empty();
+        self.attachment.must_resync || !has_no_consumers || !self.settling.is_empty() || !self.gets.is_empty()
     }
 
     /// Whether a request waits to be sent.
@@ -188,8 +191,8 @@ impl State {
         })
     }
 
-    /// Receives the reason if the leader gives this consumer's messages to others because this node was silent.
-    pub(super) fn watch_loss(&mut self, number: u64) -> oneshot::Receiver<String> {
+    /// Fires if the leader redelivers this consumer's messages because this node was silent.
+    pub(super) fn watch_loss(&mut self, number: u64) -> oneshot::Receiver<MessagesLost> {
         let (lost, receiver) = oneshot::channel();
         if let Some(consumer) = self.consumers.get_mut(&number) {
             consumer.watchers.lost = Some(lost);
@@ -254,7 +257,9 @@ impl State {
         }
         let bytes = waiting.message.batch.len();
         if self.publish_bytes > 0 && self.publish_bytes + bytes > PUBLISH_BYTES_MAX {
-            return Err(PublishError::Unavailable("too much waits to be published to this queue".to_owned()));
+            return Err(PublishError::Unavailable(
+                "too many bytes wait on this node to be published to the queue".to_owned(),
+            ));
         }
         self.publish_bytes += bytes;
         self.publishes.push_back(waiting);
@@ -374,16 +379,18 @@ impl State {
     }
 
     /// Applies the leader's response to a sync. Returns whether a refused consumer lost messages.
-    pub(super) fn synced(&mut self, report: &Report, refused: &[(u64, ConsumerRefused)], why_lost: &str) -> bool {
+    pub(super) fn synced(&mut self, report: &Report, refused: &[(u64, ConsumerRefused)], queue: &str) -> bool {
         if self.attachment.to.is_some() && self.attachment.number == report.attachment {
             self.attachment.must_resync = false;
         }
+
         let mut lost = false;
-        for (number, ConsumerRefused::Exclusive) in refused {
+        for (number, refusal) in refused {
             if let Some(consumer) = self.consumers.remove(number) {
-                lost |= consumer.refuse(why_lost);
+                lost |= consumer.refuse(*refusal, queue) == NotAdmitted::MessagesLost;
             }
         }
+
         for number in &report.consumers {
             if let Some(consumer) = self.consumers.get_mut(number) {
                 consumer.finish_join(Ok(()));
@@ -504,10 +511,10 @@ mod tests {
         let mut lost = state.watch_loss(number);
         let (joined, mut outcome) = oneshot::channel();
         let (late, _unread) = state.join(&ConsumerSpec::default(), mpsc::unbounded_channel().0, joined);
-        assert!(!state.synced(&report(1), &[(late, ConsumerRefused::Exclusive)], "lost"));
+        assert!(!state.synced(&report(1), &[(late, ConsumerRefused::Exclusive)], "jobs"));
         assert_eq!(outcome.try_recv(), Ok(Err(ConsumeError::Exclusive)));
-        assert!(state.synced(&report(1), &[(number, ConsumerRefused::Exclusive)], "lost"));
-        assert_eq!(lost.try_recv(), Ok("lost".to_owned()));
+        assert!(state.synced(&report(1), &[(number, ConsumerRefused::Exclusive)], "jobs"));
+        assert_eq!(lost.try_recv(), Ok(MessagesLost { queue: "jobs".to_owned() }));
     }
 
     #[test]

@@ -186,7 +186,7 @@ fn judge(outcome: Result<Committed, Refused>) -> Result<bool, Unpublished> {
         Err(Refused::Rejected(AppendError::EarlyLetter)) => Err(Unpublished::Early),
         Err(Refused::Rejected(AppendError::QueueFull)) => Err(Unpublished::Full),
         Err(Refused::Rejected(error)) => Err(Unpublished::Failed(error.to_string())),
-        Err(Refused::Unknown(_)) => Err(Unpublished::Failed("its leader went while it was appended".to_owned())),
+        Err(Refused::Unknown(_)) => Err(Unpublished::Failed("the queue's leader changed during the append".to_owned())),
         Err(Refused::Stopped(why)) => Err(Unpublished::Failed(why)),
     }
 }

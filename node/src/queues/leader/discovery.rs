@@ -4,23 +4,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use model::{GroupId, NodeId};
 use tokio::time::Instant;
 
-use crate::peer::queues::{Request, Response};
 use crate::queues::Queues;
+use crate::queues::answers::GatewayState;
 use crate::router::{Liveness, Router};
 
 /// How long gateways have to claim their consumers' messages.
 const GRACE: Duration = Duration::from_secs(1);
-/// How often the nodes that are waited for are looked at.
-pub(super) const LOOK: Duration = Duration::from_millis(50);
+/// How often the silent nodes are checked for an end or a restart.
+const SILENT_CHECK: Duration = Duration::from_millis(50);
 
 pub(super) struct ConsumerDiscovery {
-    pub(super) until: Instant,
+    until: Instant,
     /// Nodes that have not reported yet, with their boot id when they were asked.
     silent: BTreeMap<NodeId, Option<u64>>,
     /// Each yields its node if that node has no consumers.
@@ -40,19 +40,20 @@ impl ConsumerDiscovery {
         let may_live = |node: &NodeId| !matches!(router.liveness(*node), Liveness::Missing | Liveness::Ended);
         let asked = image.nodes.keys().copied().filter(may_live);
         let silent: BTreeMap<NodeId, _> = asked.map(|node| (node, router.heard_last(node))).collect();
-        let ask = |node: &NodeId| -> BoxFuture<'static, Option<NodeId>> {
-            let node = *node;
-            let answer = queues.send_request(node, group, Request::Call, Vec::new());
-            Box::pin(async move { matches!(answer.await, Ok((Response::Done, _))).then_some(node) })
-        };
-        let answers = silent.keys().map(ask).collect();
+
+        let answers = FuturesUnordered::new();
+        for &node in silent.keys() {
+            let state = queues.ask_gateway(node, group);
+            answers.push(state.map(move |state| (state == Some(GatewayState::Idle)).then_some(node)).boxed());
+        }
         Self { until: Instant::now() + GRACE, silent, answers }
     }
 
     /// Waits for the next answer; `None` if there is none to come.
     pub(super) async fn answered(&mut self) -> Option<()> {
-        let nobody = self.answers.next().await?;
-        nobody.into_iter().for_each(|node| self.synced(node));
+        if let Some(idle) = self.answers.next().await? {
+            self.synced(idle);
+        }
         Some(())
     }
 
@@ -63,13 +64,17 @@ impl ConsumerDiscovery {
 
     /// Stops waiting for ended or restarted nodes.
     /// At the deadline it returns the silent nodes, which may hold messages.
-    pub(super) fn look(&mut self, router: &Router) -> BTreeSet<NodeId> {
+    pub(super) fn overdue(&mut self, router: &Router) -> BTreeSet<NodeId> {
         let has_restarted = |node, asked: Option<u64>| asked.is_some() && router.heard_last(node) != asked;
         self.silent.retain(|node, asked| router.liveness(*node) != Liveness::Ended && !has_restarted(*node, *asked));
         if self.silent.keys().any(|node| router.liveness(*node) == Liveness::Paused) {
             self.until = Instant::now() + GRACE;
         }
         if self.is_over() { std::mem::take(&mut self.silent).into_keys().collect() } else { BTreeSet::new() }
+    }
+
+    pub(super) fn next_check(&self) -> Instant {
+        self.until.min(Instant::now() + SILENT_CHECK)
     }
 
     pub(super) fn is_over(&self) -> bool {
@@ -85,8 +90,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn discovery_ends_when_all_nodes_are_known_or_the_grace_period_is_over() {
         let nodes = [NodeId(1), NodeId(2), NodeId(3)];
-        let nobody = |node: NodeId| -> BoxFuture<'static, Option<NodeId>> { Box::pin(async move { Some(node) }) };
-        let answers = [nobody(nodes[1]), Box::pin(async { None })].into_iter().collect();
+        let idle = |node: NodeId| -> BoxFuture<'static, Option<NodeId>> { Box::pin(async move { Some(node) }) };
+        let answers = [idle(nodes[1]), Box::pin(async { None })].into_iter().collect();
         let mut discovery =
             ConsumerDiscovery { until: Instant::now() + GRACE, silent: nodes.map(|node| (node, None)).into(), answers };
         while discovery.answered().await.is_some() {}
@@ -123,23 +128,23 @@ mod tests {
         let mut discovery = start();
         router.refused(dead, Instant::now());
         tokio::time::advance(2 * GRACE).await;
-        assert!(discovery.look(&router).is_empty() && !discovery.is_over());
+        assert!(discovery.overdue(&router).is_empty() && !discovery.is_over());
         assert!(discovery.silent.keys().eq([&still]));
         beat(still);
         assert!(
-            discovery.look(&router).is_empty() && !discovery.is_over(),
+            discovery.overdue(&router).is_empty() && !discovery.is_over(),
             "it is about to say what its consumers hold"
         );
         tokio::time::advance(GRACE).await;
         beat(still);
-        assert_eq!(discovery.look(&router), BTreeSet::from([still]));
+        assert_eq!(discovery.overdue(&router), BTreeSet::from([still]));
         let mut discovery = start();
         router.heard(still, PeerState { boot: 8, ..PeerState::default() }, None);
-        assert!(discovery.look(&router).is_empty() && discovery.is_over(), "another process has nobody's messages");
+        assert!(discovery.overdue(&router).is_empty() && discovery.is_over(), "a restarted node holds no messages");
         let mut discovery = start();
         beat(still);
         tokio::time::advance(5 * GRACE).await;
-        discovery.look(&router);
+        discovery.overdue(&router);
         assert!(discovery.is_over(), "the node is gone");
     }
 }

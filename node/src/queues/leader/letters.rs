@@ -2,15 +2,19 @@
 //! targets ignore numbers that they have seen. A round reads the outbox once and yields cursor commands. Bounded by
 //! `ROUND_MAX`.
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use model::cursor::CursorCommand;
 use model::cursor::ackset::{Command, Place, Sending};
 use model::exchange::Routed;
 use model::planted::{self, Bug};
+use tokio::time::Instant;
 use wire::amqp::ShortStr;
 
-use super::{CURSOR, Handle};
+use super::timers::{LETTERS_PAUSE_FIRST, LETTERS_PAUSE_MAX};
+use super::{CURSOR, Handle, Leader, TURN_MAX};
 use crate::base::message::{Content, Death};
 use crate::peer::queues::{DeadLetter, PublishOptions, Request, Response};
 use crate::queues::headers::MessageHeaders;
@@ -20,12 +24,66 @@ use crate::queues::{Queues, STRAY};
 const ROUND_MAX: usize = 256;
 /// Bytes of letters in one go.
 const ROUND_BYTES: usize = 4 << 20;
+/// How often sources of dead letters are checked, and how long a deleted one is remembered, so that its last letters
+/// arrive first.
+const FORGET: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 pub(super) struct Round {
-    pub(super) commands: Vec<Command>,
+    commands: Vec<Command>,
     /// Part of the round failed and must be retried.
-    pub(super) failed: bool,
+    failed: bool,
+}
+
+impl Leader {
+    /// A round of dead letters waits until the last round's commands are committed; it would otherwise repeat them.
+    pub(super) fn may_send_letters(&self) -> bool {
+        let idle = self.letters.is_none() && self.in_flight.is_none() && self.pending.is_empty();
+        idle && self.handle.cursor(|cursor| cursor.counts(0).dead_pending > 0) == Some(true)
+    }
+
+    pub(super) fn send_letters(&mut self) {
+        if self.timers.letters_at <= Instant::now() && self.may_send_letters() {
+            self.letters = Some(Box::pin(round(self.queues.clone(), self.handle.clone())));
+        }
+    }
+
+    pub(super) fn letters_sent(&mut self, round: Round) {
+        self.letters = None;
+        if round.failed {
+            self.timers.letters_at = Instant::now() + self.timers.letters_pause;
+            self.timers.letters_pause = (self.timers.letters_pause * 2).min(LETTERS_PAUSE_MAX);
+        } else {
+            self.timers.letters_pause = LETTERS_PAUSE_FIRST;
+        }
+
+        for command in round.commands {
+            self.pending.add(CursorCommand::Run { cursor: CURSOR, command });
+        }
+    }
+
+    /// Forgets deleted sources of dead letters. That is safe because group ids are never reused.
+    pub(super) fn forget_sources(&mut self) {
+        if self.timers.sources_checked.elapsed() < FORGET {
+            return;
+        }
+        self.timers.sources_checked = Instant::now();
+
+        let image = self.queues.image();
+        let raft = self.handle.local.raft();
+        let sources = raft.partition(|machine| Vec::from_iter(machine.inbox().sources().map(|(source, _)| source)));
+        let mut gone = Vec::new();
+        for source in sources.unwrap_or_default() {
+            let is_missing = source.group < image.next_group && image.partition_of_group(source.group).is_none();
+            if self.handle.is_missing_for(FORGET, source, is_missing) {
+                gone.push(source);
+            }
+        }
+
+        for source in gone.into_iter().take(TURN_MAX) {
+            self.pending.add(CursorCommand::ForgetSource(source));
+        }
+    }
 }
 
 /// Waits for the round that is under way.
@@ -36,7 +94,7 @@ pub(super) async fn ended(round: &mut Option<BoxFuture<'static, Round>>) -> Roun
     }
 }
 
-pub(super) async fn round(queues: Queues, handle: Arc<Handle>) -> Round {
+async fn round(queues: Queues, handle: Arc<Handle>) -> Round {
     let mut round = Round::default();
     let unresolved = handle.cursor(|cursor| cursor.unresolved().take(ROUND_MAX).collect()).unwrap_or_default();
     queues.resolve(&handle, unresolved, &mut round).await;

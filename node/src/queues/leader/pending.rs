@@ -9,7 +9,7 @@ use model::command::{Payload, Tag};
 use model::cursor::ackset::{Command, Config, Ranges, Refusal, Reply, Settlement, Verdict};
 use model::cursor::{Batch, CursorCommand, CursorRefusal};
 use model::planted::{self, Bug};
-use raft::{ProposeError, Proposed};
+use raft::ProposeError;
 use storage::codec;
 
 use super::{CURSOR, ReplySender};
@@ -36,7 +36,7 @@ pub(super) struct PendingCommit {
 }
 
 pub(super) struct InFlight {
-    decided: BoxFuture<'static, Result<Vec<Result<Reply, CursorRefusal>>, String>>,
+    decided: BoxFuture<'static, Result<Vec<Result<Reply, CursorRefusal>>, NotCommitted>>,
     pending: PendingCommit,
     /// The index of the first [`Change`] among the entry's commands.
     first_change: usize,
@@ -54,7 +54,18 @@ pub(super) enum Decided {
         strained: bool,
     },
     /// The proposal may not be committed: its changes, and the reason.
-    Failed(PendingCommit, String),
+    Failed(PendingCommit, NotCommitted),
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum NotCommitted {
+    #[error(transparent)]
+    Proposal(#[from] ProposeError),
+    /// The entry is in the log, and the state machine did not take it as commands of a cursor.
+    #[error("the entry is dead: {0:?}")]
+    DeadEntry(MachineReply),
+    #[error("the proposal has no outcome")]
+    NoOutcome,
 }
 
 impl PendingCommit {
@@ -222,16 +233,15 @@ impl PendingCommit {
     }
 }
 
-async fn commit(raft: raft::Group, payload: Payload) -> Result<Vec<Result<Reply, CursorRefusal>>, String> {
+async fn commit(raft: raft::Group, payload: Payload) -> Result<Vec<Result<Reply, CursorRefusal>>, NotCommitted> {
     if !raft.can_propose() {
-        raft.wake().await.map_err(|error| error.to_string())?;
+        raft.wake().await?;
     }
-    let outcome: Option<Result<Proposed, ProposeError>> = raft.propose(vec![payload]).await.pop();
-    match outcome {
-        Some(Ok(Proposed { reply: MachineReply::Cursors(replies), .. })) => Ok(replies),
-        Some(Ok(Proposed { reply, .. })) => Err(format!("the entry is dead: {reply:?}")),
-        Some(Err(error)) => Err(error.to_string()),
-        None => Err("no outcome".to_owned()),
+
+    let proposed = raft.propose(vec![payload]).await.pop().ok_or(NotCommitted::NoOutcome)??;
+    match proposed.reply {
+        MachineReply::Cursors(replies) => Ok(replies),
+        reply => Err(NotCommitted::DeadEntry(reply)),
     }
 }
 

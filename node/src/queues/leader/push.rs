@@ -12,6 +12,7 @@ use super::Handle;
 use super::deliveries::{Outgoing, Push};
 use crate::peer::queues::{Attachment, Item, Request, Response};
 use crate::queues::Queues;
+use crate::queues::answers::GatewayState;
 
 /// Bytes of one push, unless one message has more.
 const PUSH_BYTES: usize = 1 << 20;
@@ -87,13 +88,6 @@ pub(super) async fn run(queues: Queues, handle: Arc<Handle>, push: Push) -> Push
     again(queues, handle, Sent { to, request, parts, missing, left }).await
 }
 
-/// Whether the gateway is idle. Any other gateway attaches again soon and may bring settlements, so it keeps its
-/// messages until it does or dies.
-async fn is_deserted(queues: &Queues, gateway: NodeId, handle: &Handle) -> bool {
-    let nobody = queues.send_request(gateway, handle.local.group(), Request::Call, Vec::new()).await;
-    matches!(nobody, Ok((Response::Done, _)))
-}
-
 /// Makes one attempt to send a prepared push.
 pub(super) async fn again(queues: Queues, handle: Arc<Handle>, sent: Sent) -> Pushed {
     let Request::Deliver { attachment, .. } = sent.request else { unreachable!("a push delivers") };
@@ -101,7 +95,9 @@ pub(super) async fn again(queues: Queues, handle: Arc<Handle>, sent: Sent) -> Pu
     let answer = queues.send_request(to, handle.local.group(), sent.request.clone(), sent.parts.clone()).await;
     let outcome = match answer {
         Ok((Response::Done, _)) => Outcome::Taken,
-        Ok(_) if is_deserted(&queues, to, &handle).await => Outcome::Stale,
+        // A gateway that is not idle attaches again soon and may bring settlements, so it keeps its messages until it
+        // does or dies.
+        Ok(_) if queues.ask_gateway(to, handle.local.group()).await == Some(GatewayState::Idle) => Outcome::Stale,
         answer => {
             sleep(if answer.is_ok() { REATTACH } else { AGAIN }).await;
             let outcome = Outcome::Lost(sent);

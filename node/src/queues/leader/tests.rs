@@ -1,10 +1,12 @@
 //! The deliveries of a queue's leader, rule by rule, on a cursor without a raft.
+use model::NodeId;
 use model::cursor::ackset::{AckSet, Command, Fact, Reason, Settlement};
 use model::machine::At;
 
-use super::deliveries::{Deliveries, Outgoing};
+use super::deliveries::{ConsumerUpdate, Deliveries, Outgoing};
 use super::*;
-use crate::peer::queues::{Attachment, ConsumerRefused, ConsumerState, Hold};
+use crate::peer::queues::{Attachment, ConsumerState, Hold, Settled};
+use crate::queues::answers::NotAdmitted;
 
 const HERE: NodeId = NodeId(1);
 const THERE: NodeId = NodeId(2);
@@ -264,8 +266,8 @@ fn a_message_taken_by_get_stays_with_its_consumer() {
 }
 
 /// Runs `count` liveness checks in which every node is silent.
-fn look_in_vain(deliveries: &mut Deliveries, count: usize, has_ended: bool) -> Vec<NodeId> {
-    (0..count).flat_map(|_| deliveries.look(|_| None, |_| has_ended)).collect()
+fn check_in_vain(deliveries: &mut Deliveries, count: usize, has_ended: bool) -> Vec<NodeId> {
+    (0..count).flat_map(|_| deliveries.check_gateways(|_| None, |_| has_ended)).collect()
 }
 
 #[test]
@@ -274,10 +276,10 @@ fn a_gateway_that_stays_dead_holds_nothing() {
     let mut deliveries = Deliveries::new(0, &Arguments::default());
     sync_consumers(&mut deliveries, &cursor, THERE, 1, &[consumer(1, 1)]);
     leaves(&mut deliveries, &cursor);
-    look_in_vain(&mut deliveries, 3, true);
-    deliveries.look(|_| Some(1), |_| false);
+    check_in_vain(&mut deliveries, 3, true);
+    deliveries.check_gateways(|_| Some(1), |_| false);
     assert_eq!(deliveries.shown(0).unacked, 1);
-    look_in_vain(&mut deliveries, 4, true);
+    check_in_vain(&mut deliveries, 4, true);
     assert_eq!((deliveries.shown(0).unacked, deliveries.has_consumers(), deliveries.has_strays()), (0, false, false));
 }
 
@@ -288,10 +290,10 @@ fn a_gateway_that_stands_still_for_seconds_keeps_what_its_consumers_hold() {
     sync_consumers(&mut deliveries, &cursor, THERE, 1, &[consumer(1, 1)]);
     sync_consumers(&mut deliveries, &cursor, HERE, 1, &[consumer(1, 1)]);
     assert_eq!(leaves(&mut deliveries, &cursor), [(2, 1, 0, false)]);
-    deliveries.look(|_| None, |_| false);
-    assert_eq!(look_in_vain(&mut deliveries, 8, false), []);
+    deliveries.check_gateways(|_| None, |_| false);
+    assert_eq!(check_in_vain(&mut deliveries, 8, false), []);
     assert_eq!(leaves(&mut deliveries, &cursor), [], "the gateway may go on");
-    assert_eq!(look_in_vain(&mut deliveries, 1, false), [HERE, THERE]);
+    assert_eq!(check_in_vain(&mut deliveries, 1, false), [HERE, THERE]);
 }
 
 #[test]
@@ -300,7 +302,7 @@ fn a_returning_gateway_learns_which_of_its_consumers_lost_messages() {
     let mut deliveries = Deliveries::new(0, &Arguments::default());
     sync_consumers(&mut deliveries, &cursor, THERE, 1, &[consumer(1, 1), consumer(2, 1)]);
     assert_eq!(leaves(&mut deliveries, &cursor), [(2, 1, 0, false), (2, 2, 1, false)]);
-    look_in_vain(&mut deliveries, 10, false);
+    check_in_vain(&mut deliveries, 10, false);
     sync_consumers(&mut deliveries, &cursor, HERE, 1, &[consumer(1, 1)]);
     assert_eq!(leaves(&mut deliveries, &cursor), [(1, 1, 0, true)]);
     let holding = |number, offset| ConsumerState { holds: vec![hold(offset, 0)], ..consumer(number, 1) };
@@ -312,7 +314,7 @@ fn a_returning_gateway_learns_which_of_its_consumers_lost_messages() {
             1_000,
         )
         .ok();
-    assert_eq!(refused, Some(vec![(1, ConsumerRefused::Exclusive)]));
+    assert_eq!(refused, Some(vec![(1, NotAdmitted::MessagesLost)]));
     assert!(deliveries.has_strays(), "the answer may be lost");
     assert_eq!(sync_consumers(&mut deliveries, &cursor, THERE, 3, &[holding(2, 1)]), Some(0));
     assert_eq!((deliveries.has_strays(), deliveries.shown(0).unacked), (false, 2));
@@ -336,9 +338,9 @@ fn a_node_whose_process_is_another_one_has_lost_what_it_held() {
     sync_consumers(&mut deliveries, &cursor, THERE, 1, &[consumer(1, 1)]);
     deliveries.set_boot(THERE, Some(7));
     leaves(&mut deliveries, &cursor);
-    deliveries.look(|_| Some(7), |_| false);
+    deliveries.check_gateways(|_| Some(7), |_| false);
     assert_eq!(deliveries.shown(0).unacked, 1);
-    deliveries.look(|_| Some(8), |_| false);
+    deliveries.check_gateways(|_| Some(8), |_| false);
     assert_eq!((deliveries.shown(0).unacked, deliveries.has_consumers()), (0, false));
 }
 
@@ -347,7 +349,7 @@ fn a_gateway_that_was_given_up_begins_another_attachment() {
     let (cursor, mut deliveries) = (published(2), Deliveries::new(0, &Arguments::default()));
     sync_consumers(&mut deliveries, &cursor, THERE, 1, &[consumer(1, 1)]);
     leaves(&mut deliveries, &cursor);
-    look_in_vain(&mut deliveries, 4, true);
+    check_in_vain(&mut deliveries, 4, true);
     assert_eq!(
         sync_consumers(&mut deliveries, &cursor, THERE, 1, &[consumer(1, 1)]),
         None,

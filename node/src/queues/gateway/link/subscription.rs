@@ -9,7 +9,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::Link;
 use crate::queues::gateway::holder::UNREAD_MAX;
-use crate::queues::types::{Events, QueueEvent};
+use crate::queues::types::{Events, MessagesLost, QueueEvent};
 
 /// One consumer of a queue. Dropping it requeues its unsettled messages.
 #[derive(Debug)]
@@ -43,8 +43,8 @@ impl Subscription {
         self.link.watch_departure(self.consumer)
     }
 
-    /// Receives the reason if the leader gives this consumer's messages to others because this node was silent.
-    pub fn loss(&self) -> oneshot::Receiver<String> {
+    /// Fires if the leader redelivers this consumer's messages because this node was silent.
+    pub fn loss(&self) -> oneshot::Receiver<MessagesLost> {
         self.link.watch_loss(self.consumer)
     }
 

@@ -1,19 +1,21 @@
-//! Records for the next leader that an auto-delete queue had consumers. The mark is a backoff of zero in the cursor's
-//! config, which behaves like no backoff. A queue with delayed retry has a backoff of its own and gets no mark.
+//! Translates a queue's rules, and whether the queue had consumers, to the config that its cursor stores, and back.
+//! The stored config has no field for `had_consumers`, and its bytes cannot change. A backoff of zero stands for it,
+//! which behaves like no backoff. A queue with delayed retry needs the backoff itself, and cannot store the fact.
 use model::controller::topology::Arguments;
 use model::cursor::ackset::{Backoff, Config};
 
-/// Behaves like no backoff.
-const NO_WAIT: Backoff = Backoff { first_ms: 0, max_ms: 0 };
+const HAD_CONSUMERS: Backoff = Backoff { first_ms: 0, max_ms: 0 };
 
-/// The cursor's rules of a queue that had consumers.
-pub(super) fn marked(rules: &Arguments) -> Config {
-    let config = rules.cursor();
-    Config { backoff: config.backoff.or(Some(NO_WAIT)), ..config }
+pub(super) fn of(rules: &Arguments, had_consumers: bool) -> Config {
+    let mut config = rules.cursor();
+    if had_consumers && config.backoff.is_none() {
+        config.backoff = Some(HAD_CONSUMERS);
+    }
+    config
 }
 
-pub(super) fn is_marked(rules: &Arguments, config: &Config) -> bool {
-    rules.retry.is_none() && config.backoff == Some(NO_WAIT)
+pub(super) fn had_consumers(rules: &Arguments, stored: &Config) -> bool {
+    rules.retry.is_none() && stored.backoff == Some(HAD_CONSUMERS)
 }
 
 #[cfg(test)]
@@ -26,13 +28,13 @@ mod tests {
     #[test]
     fn the_next_leader_knows_that_there_were_consumers_and_failures_wait_for_nothing() {
         let rules = Arguments::default();
-        assert!(!is_marked(&rules, &rules.cursor()) && is_marked(&rules, &marked(&rules)));
+        assert!(!had_consumers(&rules, &of(&rules, false)) && had_consumers(&rules, &of(&rules, true)));
         let at = At { index: 1, term: 1, leader_ts: 0 };
         let failed =
             Settlement { verdict: Verdict::Release { counted: true, delay_ms: None }, ranges: Ranges::of([(0, 1)]) };
         let mut cursor = AckSet::default();
         for command in [
-            Command::Configure(marked(&rules)),
+            Command::Configure(of(&rules, true)),
             Command::Publish { next: 1, facts: Vec::new() },
             Command::Settle(vec![failed]),
         ] {
@@ -45,6 +47,6 @@ mod tests {
     fn delayed_retry_is_what_its_queue_says() {
         let retry = Some(Backoff { first_ms: 0, max_ms: 0 });
         let rules = Arguments { retry, ..Arguments::default() };
-        assert!(marked(&rules) == rules.cursor() && !is_marked(&rules, &rules.cursor()));
+        assert!(of(&rules, true) == rules.cursor() && !had_consumers(&rules, &rules.cursor()));
     }
 }

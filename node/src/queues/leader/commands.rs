@@ -1,0 +1,112 @@
+//! Carries out the commands that reach a queue's leader through its handle. A command that changes the cursor is only
+//! noted here, and answered after its commit. Never waits.
+use model::NodeId;
+use model::cursor::ackset::Verdict;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+use super::deliveries::ConsumerUpdate;
+use super::handle::COMMANDS_MAX;
+use super::pending::Change;
+use super::{Command, Leader, Now, ReplySender, push};
+use crate::peer::queues::{Response, Settled};
+use crate::queues::answers::NotAdmitted;
+
+impl Leader {
+    /// Handles `first` and the commands queued behind it.
+    pub(super) fn take_batch(&mut self, first: Command, commands: &mut mpsc::Receiver<Command>) {
+        self.take(first);
+        for _ in 0..COMMANDS_MAX {
+            let Ok(next) = commands.try_recv() else { return };
+            self.take(next);
+        }
+    }
+
+    fn take(&mut self, command: Command) {
+        if !self.leads || !self.is_open() {
+            return command.refuse();
+        }
+
+        let now = self.now();
+        let handle = self.handle.clone();
+        let deadline = self.deadline(now);
+        if !matches!(command, Command::Peek { .. } | Command::View { .. } | Command::Missing(_)) {
+            self.timers.used = Instant::now();
+        }
+
+        match command {
+            Command::SyncConsumers { from, attachment, all, consumers, gone, responder } => {
+                let update = ConsumerUpdate { from, attachment, all, consumers: &consumers };
+                let response = self.sync_consumers(update, gone, deadline);
+                self.answer_consumers(responder, response);
+            }
+            Command::Settle { from, settled, responder } => self.settle(from, &settled, now, responder),
+            Command::Get { responder, .. } | Command::Purge(responder) if self.holds_back() => {
+                drop(responder.send(Response::NotHere))
+            }
+            Command::Get { from, attachment, consumer, responder } => {
+                let deliveries = &mut self.deliveries;
+                let got = handle.cursor(|cursor| {
+                    let got = deliveries.get(cursor, from, attachment, consumer, now, deadline)?;
+                    Some(got.map(|outgoing| (push::item(&outgoing, 0), deliveries.ready(cursor, now.wall))))
+                });
+                let _gone = responder.send(got.flatten().map_or(Response::NotHere, Response::Got));
+            }
+            Command::Missing(offsets) => {
+                for offset in offsets {
+                    self.pending.settle(offset, Verdict::Accept);
+                }
+            }
+            Command::Purge(responder) => self.pending.change(Change::Purge, responder),
+            Command::Count(responder) => {
+                self.show();
+                let counts = handle.cursor(|cursor| handle.shown().counts(cursor, now)).unwrap_or_default();
+                let _gone = responder.send(Response::Counted(counts));
+            }
+            Command::Peek { from, count, responder } => {
+                let peeked = handle.cursor(|cursor| self.deliveries.peek(cursor, from, count, now));
+                let _gone = responder.send(peeked.map_or(Response::NotHere, Response::Peeked));
+            }
+            Command::View { from, count, responder } => {
+                handle.cursor(|cursor| drop(responder.send(self.deliveries.view(cursor, from, count, now))));
+            }
+            Command::Seek { to, responder } => self.pending.change(Change::Seek(to), responder),
+        }
+    }
+
+    fn sync_consumers(&mut self, update: ConsumerUpdate<'_>, gone: Vec<u64>, deadline: i64) -> Response {
+        let ConsumerUpdate { from, attachment, all, .. } = update;
+        // Remove consumers before adding any: one of them may be exclusive.
+        if self.deliveries.attachment(from) == Some(attachment) {
+            self.deliveries.gone(from, gone);
+        }
+
+        let synced = self.handle.cursor(|cursor| self.deliveries.sync_consumers(cursor, update, deadline));
+        self.deliveries.set_boot(from, self.queues.router.hears(from));
+        let Some(Ok(refused)) = synced else { return Response::NotHere };
+
+        if all {
+            self.discovery.synced(from);
+        }
+        NotAdmitted::response(refused)
+    }
+
+    fn settle(&mut self, from: NodeId, settled: &[Settled], now: Now, responder: ReplySender) {
+        let deliveries = &mut self.deliveries;
+        let pending = &mut self.pending;
+        let handle = &self.handle;
+        handle.cursor(|cursor| {
+            for one in settled {
+                if let Some(verdict) = deliveries.settle(cursor, from, one, now) {
+                    pending.settle(one.offset, verdict);
+                }
+            }
+        });
+
+        // A resent settlement may already be pending or in flight; its reply waits for that commit.
+        match &mut self.in_flight {
+            Some(in_flight) if self.pending.settlements() == 0 => in_flight.reply_when_committed(responder),
+            _ => self.pending.reply_when_committed(responder),
+        }
+    }
+}

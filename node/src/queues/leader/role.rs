@@ -1,0 +1,83 @@
+//! How a replica becomes its queue's leader, and stops being it. Invariant: the queue opens only after the leader knows
+//! all committed entries, has read the log's tail, and has given the cursor the queue's rules.
+use std::sync::atomic::Ordering;
+
+use futures::stream::FuturesUnordered;
+use model::cursor::ackset::Config;
+use tokio::time::Instant;
+
+use super::deliveries::Deliveries;
+use super::discovery::ConsumerDiscovery;
+use super::{Leader, cursor_config, recent};
+
+impl Leader {
+    /// Takes over once this node leads and knows all committed entries.
+    /// Deliveries are kept while the term stays the same.
+    pub(super) fn follow_role(&mut self) {
+        let raft = self.handle.local.raft();
+        let leads = raft.knows_end();
+        let term = raft.status_now().term;
+        if leads && term != self.term {
+            self.step_down();
+            self.term = term;
+            self.take_over();
+        }
+
+        self.leads = leads;
+        if !leads {
+            self.handle.open.store(false, Ordering::Release);
+            self.pending.dismiss();
+        } else if !self.is_open() && self.recent.is_none() && self.in_flight.is_none() && self.pending.is_empty() {
+            match self.missing_config() {
+                None => self.handle.open.store(true, Ordering::Release),
+                Some(config) => self.pending.open(config),
+            }
+        }
+    }
+
+    fn take_over(&mut self) {
+        let rules = self.handle.rules();
+        let old_below = self.handle.local.raft().partition(|machine| machine.high_watermark()).unwrap_or(0);
+        self.deliveries = Deliveries::new(old_below, &rules);
+        self.had_consumers =
+            self.handle.cursor(|cursor| cursor_config::had_consumers(&rules, cursor.config())) == Some(true);
+        self.ending = false;
+
+        let now = Instant::now();
+        self.timers.gateways_checked = now;
+        self.timers.led = now;
+        self.timers.used = now;
+
+        self.recent = Some(Box::pin(recent::read(self.queues.clone(), self.handle.local.clone())));
+        let has_old = self.handle.cursor(|cursor| self.deliveries.has_old(cursor)) == Some(true);
+        self.discovery = if has_old || self.had_consumers {
+            ConsumerDiscovery::start(&self.queues, self.handle.local.group())
+        } else {
+            ConsumerDiscovery::over()
+        };
+    }
+
+    /// The config that the cursor needs; `None` if it has that config already.
+    pub(super) fn missing_config(&self) -> Option<Config> {
+        let spec = &self.handle.queue.spec;
+        // Only the next leader of an auto-delete queue has to know of earlier consumers.
+        let config = cursor_config::of(&self.handle.rules(), spec.auto_delete && self.had_consumers);
+        let config = Config { priority: spec.priority_default(), ..config };
+
+        let is_stored = self.handle.cursor(|cursor| *cursor.config() == config) == Some(true);
+        if is_stored { None } else { Some(config) }
+    }
+
+    /// Closes the queue, refuses all waiting callers and drops the work in flight.
+    pub(super) fn step_down(&mut self) {
+        self.handle.open.store(false, Ordering::Release);
+        std::mem::take(&mut self.pending).dismiss();
+        if let Some(in_flight) = self.in_flight.take() {
+            in_flight.refuse();
+        }
+
+        self.pushes = FuturesUnordered::new();
+        self.letters = None;
+        self.recent = None;
+    }
+}
