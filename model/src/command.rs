@@ -51,14 +51,6 @@ impl Tag {
             other => Err(Error::Tag(other)),
         }
     }
-
-    /// The newest version of the tag's body that this build knows.
-    pub const fn newest_version(self) -> u16 {
-        match self {
-            Tag::Append => 1,
-            _ => 0,
-        }
-    }
 }
 
 /// The origin of an entry's batches. It is informational: apply never depends on it.

@@ -2,6 +2,7 @@
 //! Owns the image; every accepted command makes a new version of it, copy-on-write, so readers keep theirs.
 //! Invariant: commands carry all random values and times; a refused command changes nothing.
 
+pub mod annotations;
 pub mod configs;
 pub mod describe;
 pub mod features;
@@ -10,7 +11,6 @@ pub mod image;
 mod indexes;
 pub mod internal;
 mod journal;
-pub mod level3;
 pub mod nodes;
 pub mod operations;
 pub mod partitions;
@@ -18,6 +18,7 @@ mod placement;
 pub mod producer_ids;
 pub mod replicas;
 pub mod retired;
+pub mod sections;
 pub mod topics;
 pub mod topology;
 mod transplant;

@@ -99,7 +99,7 @@ impl PartitionMachine {
 
     fn apply_tag(&mut self, at: At, header: Header, payload: &Payload, batch: Option<Batch>, out: &mut Out) -> Reply {
         match header.tag {
-            _ if header.version > header.tag.newest_version() => {
+            _ if usize::from(header.version) >= header.tag.levels().len() => {
                 Reply::Dead(DeadReason::Header(format!("version {}", header.version)))
             }
             Tag::Blank | Tag::Membership => Reply::None,

@@ -1,5 +1,6 @@
 //! The errors of Raft groups. They expose no type of openraft.
 
+use model::level::LevelTooLow;
 use model::{GroupId, NodeId, ReplicaId};
 
 /// Why a group cannot be opened, changed or asked.
@@ -56,6 +57,9 @@ pub enum ProposeError {
     /// The group's queue is full. The payload is in no log.
     #[error("the group's queue is full")]
     Busy,
+    /// The cluster's storage level does not allow the payload, which is in no log.
+    #[error(transparent)]
+    Level(#[from] LevelTooLow),
     /// The group is closed or its storage failed; the outcome is unknown.
     #[error("the group has stopped: {0}")]
     Closed(String),

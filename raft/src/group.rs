@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, ready};
 use futures::{FutureExt, StreamExt};
 use model::command::Payload;
 use model::controller::Image;
@@ -22,6 +22,8 @@ use storage::{Reader, Writer};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, unconstrained};
 
+use crate::digests::StateDigest;
+use crate::gate::Gate;
 use crate::published::Published;
 use crate::settings::{CAUGHT_UP_BYTES, ELECTION_MAX, QUORUM_CONTACT};
 use crate::sleep::rules::{LogStatus, Member};
@@ -53,13 +55,19 @@ pub struct Group {
     inner: Arc<Inner>,
 }
 
+/// What the groups of one node share.
+pub(crate) struct Host {
+    pub(crate) writer: Writer,
+    pub(crate) reader: Reader,
+    pub(crate) gate: Arc<Gate>,
+}
+
 struct Inner {
     group: GroupId,
     kind: Kind,
     replica: ReplicaId,
     raft: Raft,
-    writer: Writer,
-    reader: Reader,
+    host: Host,
     published: Arc<Published>,
     sleep_state: Arc<SleepState>,
     status: watch::Receiver<Status>,
@@ -106,8 +114,7 @@ impl Group {
         group: GroupId,
         replica: ReplicaId,
         raft: Raft,
-        writer: Writer,
-        reader: Reader,
+        host: Host,
         published: Arc<Published>,
         sleep_state: Arc<SleepState>,
     ) -> Self {
@@ -121,8 +128,7 @@ impl Group {
             kind,
             replica,
             raft,
-            writer,
-            reader,
+            host,
             published,
             sleep_state,
             status,
@@ -155,11 +161,11 @@ impl Group {
     }
 
     pub(crate) fn writer(&self) -> &Writer {
-        &self.inner.writer
+        &self.inner.host.writer
     }
 
     pub(crate) fn reader(&self) -> &Reader {
-        &self.inner.reader
+        &self.inner.host.reader
     }
 
     /// The last entry removed from the log's start.
@@ -188,7 +194,33 @@ impl Group {
     ///
     /// A sleeping or newly elected leader first has to reach a quorum, and appends only when the future is polled. A
     /// caller that needs the order of its calls awaits [`Group::wake`] first.
+    ///
+    /// A payload above the cluster's storage level is refused, and the others go on without it.
     pub fn propose(&self, payloads: Vec<Payload>) -> BoxFuture<'static, Vec<Result<Proposed, ProposeError>>> {
+        let mut allowed = Vec::with_capacity(payloads.len());
+        let mut refusals = Vec::new();
+        for (position, payload) in payloads.into_iter().enumerate() {
+            match self.inner.host.gate.check(&payload) {
+                Ok(()) => allowed.push(payload),
+                Err(refusal) => refusals.push((position, refusal)),
+            }
+        }
+        if refusals.is_empty() {
+            return self.propose_allowed(allowed);
+        }
+
+        let decided = if allowed.is_empty() { ready(Vec::new()).boxed() } else { self.propose_allowed(allowed) };
+        async move {
+            let mut results = decided.await;
+            for (position, refusal) in refusals {
+                results.insert(position, Err(refusal.into()));
+            }
+            results
+        }
+        .boxed()
+    }
+
+    fn propose_allowed(&self, payloads: Vec<Payload>) -> BoxFuture<'static, Vec<Result<Proposed, ProposeError>>> {
         if self.sleep_state().note_proposal()
             || !(self.inner.status.borrow().is_leader || self.sleep_state().is_in_doubt())
         {
@@ -220,7 +252,7 @@ impl Group {
                 return refused(count, refusal);
             }
         };
-        self.inner.writer.proposed(bytes);
+        self.inner.host.writer.proposed(bytes);
         async move {
             let mut all: Vec<_> = results.map(proposed).collect().await;
             all.resize(count, Err(ProposeError::Closed("the group is gone".to_owned())));
@@ -267,7 +299,7 @@ impl Group {
         match self.wake().await {
             Err(ProposeError::NotLeader { leader }) => Err(Error::NotLeader { leader }),
             Err(ProposeError::Closed(reason)) => Err(self.stopped(reason)),
-            Err(ProposeError::Lost { .. } | ProposeError::Busy) | Ok(()) => Ok(()),
+            Err(ProposeError::Lost { .. } | ProposeError::Busy | ProposeError::Level(_)) | Ok(()) => Ok(()),
         }
     }
 
@@ -287,7 +319,7 @@ impl Group {
         if !self.inner.published.set_quarantined(words) {
             return;
         }
-        quarantine::store(&self.inner.writer, self.inner.group, words);
+        quarantine::store(&self.inner.host.writer, self.inner.group, words);
         let group = self.clone();
         self.spawn(async move { group.halt().await });
     }
@@ -341,6 +373,12 @@ impl Group {
     /// Reads the applied coordinator machine; `None` in a group of another kind. Keep `read` short: it blocks apply.
     pub fn coordinator<R>(&self, read: impl FnOnce(&CoordinatorMachine) -> R) -> Option<R> {
         self.inner.published.coordinator(read)
+    }
+
+    /// Digests of a controller's or coordinator's state at recent indexes, oldest first; none for a partition. They
+    /// include the current state, unless a large state was digested a short while ago. Proposes and sends nothing.
+    pub fn state_digests(&self) -> Vec<StateDigest> {
+        self.inner.published.state_digests()
     }
 
     /// Watches the index of the last applied entry (0 before the first).
@@ -411,7 +449,7 @@ impl Group {
 
     /// Bytes of the entries above `after`, up to and including `upto`.
     pub(crate) fn bytes_between(&self, after: u64, upto: u64) -> u64 {
-        let upto_bytes = |index| self.inner.reader.group_bytes_upto(self.inner.group, index);
+        let upto_bytes = |index| self.inner.host.reader.group_bytes_upto(self.inner.group, index);
         upto_bytes(upto).saturating_sub(upto_bytes(after))
     }
 
@@ -538,5 +576,5 @@ impl Group {
 }
 
 fn refused(count: usize, error: ProposeError) -> BoxFuture<'static, Vec<Result<Proposed, ProposeError>>> {
-    futures::future::ready(vec![Err(error); count]).boxed()
+    ready(vec![Err(error); count]).boxed()
 }

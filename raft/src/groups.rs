@@ -14,6 +14,8 @@ use parking_lot::{Mutex, RwLock};
 use storage::{Reader, Writer};
 use tokio::time::Instant;
 
+use crate::gate::Gate;
+use crate::group::Host;
 use crate::log_store::{LogStore, failed, settled};
 use crate::network::Network;
 use crate::published::Published;
@@ -37,6 +39,7 @@ struct Inner {
     writer: Writer,
     reader: Reader,
     transport: Arc<dyn Transport>,
+    gate: Arc<Gate>,
     throttle: Arc<Throttle>,
     windows: Arc<Windows>,
     open: Mutex<BTreeMap<GroupId, Slot>>,
@@ -118,6 +121,7 @@ impl Groups {
             writer,
             reader,
             transport,
+            gate: Arc::new(Gate::new()),
             throttle,
             windows: Arc::default(),
             open: Mutex::default(),
@@ -127,6 +131,11 @@ impl Groups {
             resumable: Mutex::new(led),
         };
         Groups { inner: Arc::new(inner) }
+    }
+
+    /// Lets all groups propose the entries of this level of `storage.version`. The level starts at 1 and never falls.
+    pub fn raise_level(&self, level: i16) {
+        self.inner.gate.raise(level);
     }
 
     /// Sets the cluster's limit on catch-up traffic; 0 is no limit. The lower of it and `catch_up_bytes_per_second`
@@ -198,7 +207,8 @@ impl Groups {
         if campaigns && let Err(error) = raft.initialize(founders.into_iter().collect::<BTreeSet<_>>()).await {
             tracing::info!(%group, %error, "the group is founded already");
         }
-        let opened = Group::new(group, replica, raft, writer.clone(), reader.clone(), published, sleep_state);
+        let host = Host { writer: writer.clone(), reader: reader.clone(), gate: self.inner.gate.clone() };
+        let opened = Group::new(group, replica, raft, host, published, sleep_state);
         if let Some(resumed) = resumed {
             opened.spawn(self.clone().resume(opened.clone(), resumed));
         }

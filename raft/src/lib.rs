@@ -5,7 +5,9 @@
 
 pub mod backup;
 mod change;
+mod digests;
 mod error;
+mod gate;
 mod group;
 mod groups;
 mod log_store;
@@ -39,6 +41,7 @@ use std::time::Duration;
 use model::{Effect, GroupId};
 
 pub use change::{Goal, Step};
+pub use digests::StateDigest;
 pub use error::{Error, ProposeError};
 pub use group::{Group, Proposed};
 pub use groups::Groups;

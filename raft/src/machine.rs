@@ -2,6 +2,7 @@
 //! Invariant: an entry that this build does not understand is never skipped (`unknown`).
 //! Must never panic on replicated bytes.
 
+use bytes::Bytes;
 use model::command::{Header, Payload, Tag};
 use model::controller::ControllerMachine;
 use model::coordinator::CoordinatorMachine;
@@ -12,6 +13,7 @@ use model::{At, Out, Reply};
 use serde::de::DeserializeOwned;
 use storage::codec;
 
+use crate::snapshot::image_codec;
 use crate::types::LogId;
 use crate::unknown::Unknown;
 
@@ -57,6 +59,16 @@ impl Machine {
             reply => Ok(reply),
         }
     }
+
+    /// The whole state of a controller or coordinator, for a snapshot, a backup or a digest. `None` for a partition,
+    /// whose state includes its log.
+    pub(crate) fn encode_whole(&self) -> Option<Bytes> {
+        match self {
+            Machine::Controller(machine) => Some(image_codec::encode(&machine.snapshot())),
+            Machine::Coordinator(machine) => Some(codec::encode(machine)),
+            Machine::Partition(_) => None,
+        }
+    }
 }
 
 /// Applies the command that an entry of a controller or coordinator carries.
@@ -70,7 +82,7 @@ fn command<C: DeserializeOwned>(payload: &Payload, own: Tag, apply: impl FnOnce(
 }
 
 /// Decodes the command in `payload`. Only version 0 exists; a new version of a tag's commands gets its arm here.
-fn decode<C: DeserializeOwned>(header: &Header, payload: &Payload) -> Result<C, DeadReason> {
+pub(crate) fn decode<C: DeserializeOwned>(header: &Header, payload: &Payload) -> Result<C, DeadReason> {
     match (header.version, payload.body.as_slice()) {
         (0, [body]) if body.len() > ENTRY_BYTES_MAX => Err(DeadReason::TooLarge),
         (0, [body]) => codec::decode(body, ENTRY_BYTES_MAX).map_err(|_| DeadReason::Body),

@@ -15,6 +15,7 @@ use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use storage::Row;
 use tokio::sync::{Notify, watch};
 
+use crate::digests::{StateDigest, StateDigests};
 use crate::machine::Machine;
 use crate::settings::SNAPSHOT_BYTES;
 use crate::snapshot::checkpoint::Checkpoints;
@@ -32,12 +33,20 @@ pub(crate) struct State {
     pub(crate) members: StoredMembership,
     /// Empty unless the group is a partition.
     pub(crate) checkpoints: Checkpoints,
+    /// Empty in a partition, whose log has a digest instead.
+    pub(crate) digests: StateDigests,
 }
 
 impl State {
     /// The state before the first entry.
     pub(crate) fn new(machine: Machine) -> Self {
-        State { machine, last: None, members: StoredMembership::default(), checkpoints: Checkpoints::default() }
+        State {
+            machine,
+            last: None,
+            members: StoredMembership::default(),
+            checkpoints: Checkpoints::default(),
+            digests: StateDigests::default(),
+        }
     }
 
     /// Takes a checkpoint if one is due after the entry just applied, and returns its rows.
@@ -57,6 +66,11 @@ impl State {
             Machine::Partition(machine) => self.checkpoints.target(machine, purged),
             _ => None,
         }
+    }
+
+    /// Computes the digest of a controller or coordinator, which costs as much as encoding a snapshot.
+    pub(crate) fn state_digest(&self) -> Option<StateDigest> {
+        Some(StateDigest::of(self.last?.index, &self.machine.encode_whole()?))
     }
 
     pub(crate) fn digest(&self) -> Option<LogDigest> {
@@ -235,6 +249,21 @@ impl Published {
     /// The digest of a partition's log up to the last applied entry.
     pub(crate) fn digest(&self) -> Option<LogDigest> {
         self.digests().here
+    }
+
+    /// The recent digests of a controller or coordinator, after taking a new one if that is due.
+    pub(crate) fn state_digests(&self) -> Vec<StateDigest> {
+        // Other readers go on while the state is encoded.
+        let state = self.read();
+        let is_due = state.last.is_some_and(|last| state.digests.is_due_on_request(last.index));
+        let fresh = if is_due { state.state_digest() } else { None };
+        drop(state);
+
+        let mut state = self.write();
+        if let Some(digest) = fresh {
+            state.digests.add(digest);
+        }
+        state.digests.recent()
     }
 
     /// Compares the leader's digest, at once or when its entry is applied here. Describes a mismatch: the logs have

@@ -119,6 +119,11 @@ impl StateMachine {
             rows.extend(state.checkpoint(self.group, leader_ts, &reply, &mut out));
             replies.push((responder, reply));
             self.check_digest(&state)?;
+            if state.digests.is_due_at(entry.log_id.index)
+                && let Some(digest) = state.state_digest()
+            {
+                state.digests.add(digest);
+            }
         }
         let last = state.last;
         if let Machine::Partition(_) = state.machine {
@@ -229,12 +234,11 @@ impl StateMachine {
     fn now(&self) -> Source {
         let state = self.published.read();
         let data = match &state.machine {
-            Machine::Controller(machine) => image_codec::encode(&machine.snapshot()),
-            Machine::Coordinator(machine) => codec::encode(machine),
             Machine::Partition(machine) => {
                 let checkpoint = codec::encode(&machine.clone().checkpoint(0, &mut Out::default()));
                 checkpoint::encode_snapshot(machine.applied().0, &checkpoint)
             }
+            whole => whole.encode_whole().expect("every machine but a partition is encoded whole"),
         };
         self.published.restart_count();
         Source::New(SnapshotMeta { last_log_id: state.last, last_membership: state.members.clone() }, data)
@@ -278,10 +282,10 @@ fn recover_partition(group: GroupId, reader: &Reader) -> io::Result<State> {
         return Err(invalid("applied row", format_args!("it says {said}, the machine's rows say {is}")));
     }
     Ok(State {
-        machine: Machine::Partition(Box::new(machine)),
         last: last.map(LogId::from),
         members: members.to_raft()?,
         checkpoints: Checkpoints::load(reader, group)?,
+        ..State::new(Machine::Partition(Box::new(machine)))
     })
 }
 
@@ -402,6 +406,6 @@ impl StateMachine {
         wait.await?;
         let segment = self.published.read().checkpoints.segment;
         let checkpoints = Checkpoints::installed(mark, snapshot.len() as u64, segment);
-        Ok(State { machine: Machine::Partition(Box::new(machine)), last: Some(last), members, checkpoints })
+        Ok(State { last: Some(last), members, checkpoints, ..State::new(Machine::Partition(Box::new(machine))) })
     }
 }

@@ -86,7 +86,7 @@ pub enum Fault {
     Halt,
     /// An operator resumes all operations.
     GoOn,
-    /// Installs the `first` release or this build on a node, for its next start.
+    /// Installs the release that the run had `first`, or this build, on a node for its next start.
     Exchange { node: u32, first: bool },
     /// An operator asks for the newest level of `storage.version`.
     Finalize,

@@ -59,6 +59,8 @@ pub struct World {
     excuses: Excuses,
     /// When [`World::put_in_order`] acts next.
     next_order: Duration,
+    /// The release that an upgrade starts from.
+    older: Formats,
 }
 
 /// Runs the world of `seed` with the faults of `schedule`, writes it into `history` and checks it.
@@ -75,13 +77,15 @@ pub fn run(seed: u64, schedule: &Schedule, history: History) -> History {
 }
 
 impl World {
-    /// The world of `seed` with its founders running: on the first release, if binaries are to be exchanged.
+    /// The world of `seed` with its founders running: on an older release, if binaries are to be exchanged.
     fn new(seed: u64, schedule: &Schedule, history: SharedHistory) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed);
         let disks = Disks::new(MACHINES, &mut rng);
         let network = Network::new(&mut rng);
         let mut sim = build(seed, &mut rng);
         let machines = (1..=MACHINES).map(|node| Machine::new(&mut sim, node, &network, &disks)).collect();
+        // The seed's other remainders choose the workloads, so both releases meet each of them.
+        let older = if seed % 5 < 3 { Formats::PREVIOUS } else { Formats::BASELINE };
         let mut world = Self {
             sim,
             machines,
@@ -92,11 +96,12 @@ impl World {
             restarts: BTreeMap::new(),
             excuses: Excuses::default(),
             next_order: HEAL,
+            older,
         };
         let upgraded = schedule.acts.iter().any(|act| matches!(act.fault, Fault::Exchange { .. }));
         for node in 1..=NODES {
             let machine = world.machine(node);
-            machine.exchange(if upgraded { Formats::BASELINE } else { Formats::OURS });
+            machine.exchange(if upgraded { older } else { Formats::OURS });
             assert!(machine.start(), "a new machine is down");
         }
         world
@@ -221,7 +226,8 @@ impl World {
                 true
             }
             Fault::Exchange { node, first } => {
-                self.machine(node).exchange(if first { Formats::BASELINE } else { Formats::OURS })
+                let formats = if first { self.older } else { Formats::OURS };
+                self.machine(node).exchange(formats)
             }
             Fault::ClockDrift { node, per_mille } => self.machine(node).clock().drift(per_mille),
             Fault::Panic { node, nth } => self.panic(node, nth),
@@ -295,10 +301,10 @@ impl World {
         self.machine(node).is_member() && self.begin(node)
     }
 
-    /// Starts a node's process. The first release refuses a folder of a newer format, so such a node gets this build.
+    /// Starts a node's process. An older release refuses a folder of a newer format, so such a node gets this build.
     fn begin(&mut self, node: u32) -> bool {
         let format = self.disks.format(node);
-        if format > Formats::BASELINE.storage as u32 && self.machine(node).exchange(Formats::OURS) {
+        if format > self.older.storage as u32 && self.machine(node).exchange(Formats::OURS) {
             self.tell(format!("node {node} keeps this build: its folder has format {format}"));
         }
         self.machine(node).start()

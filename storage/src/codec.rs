@@ -1,7 +1,7 @@
 //! The binary encoding of structured values, on disk and between nodes: a version byte, then bincode 2 (varint, little
-//! endian). bincode has no field names or defaults, so a changed type gets the next version, and its old form stays
-//! with a `From`. Every decode has a size limit and bounded allocation. Golden files (`tests/golden.rs`) pin the bytes
-//! of released types. Never encodes payload bytes, which travel separately.
+//! endian). bincode has no field names, so a type that may grow is wrapped in `model::named` (ADR 019).
+//! Every decode has a size limit and bounded allocation. Golden files (`tests/golden.rs`) pin the bytes of released
+//! types. Never encodes payload bytes, which travel separately.
 
 use bincode::config::{self, Config};
 use bytes::Bytes;

@@ -12,6 +12,8 @@ mod error;
 mod golden_tests;
 pub mod identity;
 pub mod keys;
+#[cfg(test)]
+mod named_tests;
 pub mod peers;
 mod reader;
 pub mod roster;

@@ -71,8 +71,8 @@ fn every_kind_of_row_and_entry_is_in_the_stored_folders() {
         assert_eq!(found.tags, BTreeSet::from([0, 1, 2, 3, 4, 5, 6, 9]), "entries of {set}");
         let lacks =
             |has: &BTreeSet<u8>, all: &[u8]| all.iter().copied().filter(|one| !has.contains(one)).collect::<Vec<_>>();
-        assert_eq!(lacks(&found.controller, &CONTROLLER), [], "commands of the controller in {set}");
-        assert_eq!(lacks(&found.coordinator, &COORDINATOR), [], "commands of coordinators in {set}");
+        assert_eq!(lacks(&found.controller, &CONTROLLER), [0_u8; 0], "commands of the controller in {set}");
+        assert_eq!(lacks(&found.coordinator, &COORDINATOR), [0_u8; 0], "commands of coordinators in {set}");
         assert_eq!(found.controller.contains(&UPGRADE), !set.starts_with("8b48b01"), "Upgrade in {set}");
         assert!(found.values_apart, "{set} has no value log");
     }

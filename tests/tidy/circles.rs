@@ -38,12 +38,12 @@ const EXCEPTIONS: &[Exception] = &[
     },
     Exception {
         files: &[
+            "model/src/controller/annotations.rs",
             "model/src/controller/configs.rs",
             "model/src/controller/features.rs",
             "model/src/controller/image.rs",
             "model/src/controller/indexes.rs",
             "model/src/controller/internal.rs",
-            "model/src/controller/level3.rs",
             "model/src/controller/nodes.rs",
             "model/src/controller/operations.rs",
             "model/src/controller/partitions.rs",

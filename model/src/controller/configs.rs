@@ -141,10 +141,6 @@ impl ConfigResource {
             ConfigResource::ClientMetrics(_) => "client-metrics",
         }
     }
-
-    pub(super) fn needs_level3(&self) -> bool {
-        matches!(self, ConfigResource::Group(_) | ConfigResource::ClientMetrics(_))
-    }
 }
 
 impl fmt::Display for ConfigResource {

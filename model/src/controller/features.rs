@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::controller::image::Settings;
 use crate::controller::{Code, Error, Image};
+use crate::level::{Level, LevelTooLow};
 
 /// Something that is switched for the whole cluster, since nodes or clients must agree on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,7 +29,8 @@ pub const METADATA_VERSION: Feature = Feature { name: "metadata.version", min: 2
 /// What the cluster stores. A level is the number of the data folders' format, and of all that is written first at that
 /// level: commands, rows, snapshots. Raised when all nodes know the new level; never lowered, since an older build
 /// cannot read what was written since.
-pub const STORAGE_VERSION: Feature = Feature { name: "storage.version", min: 1, max: 3, founded: 1 };
+pub const STORAGE_VERSION: Feature =
+    Feature { name: "storage.version", min: 1, max: Level::NEWEST.number(), founded: 1 };
 pub const FEATURES: [Feature; 3] = [GROUP_VERSION, METADATA_VERSION, STORAGE_VERSION];
 
 /// The levels that were set, by feature name.
@@ -56,10 +59,34 @@ impl UpdateFeatures {
     }
 }
 
+impl Settings {
+    fn feature(&self, feature: Feature) -> i16 {
+        self.features.get(feature.name).copied().unwrap_or(feature.founded)
+    }
+
+    /// Whether the cluster stores at `level` or above.
+    pub fn has(&self, level: Level) -> bool {
+        self.feature(STORAGE_VERSION) >= level.number()
+    }
+}
+
 impl Image {
     /// The level of a feature.
     pub fn feature(&self, feature: Feature) -> i16 {
-        self.settings.features.get(feature.name).copied().unwrap_or(feature.founded)
+        self.settings.feature(feature)
+    }
+
+    /// Checks that the cluster stores at `level` or above.
+    ///
+    /// # Errors
+    /// The cluster stores at a lower level.
+    pub fn require(&self, level: Level) -> Result<(), LevelTooLow> {
+        level.require(self.feature(STORAGE_VERSION))
+    }
+
+    /// For the features of level 3 that have a fallback below it. A newer feature has none: the gate refuses it.
+    pub fn has_level3(&self) -> bool {
+        self.settings.has(Level::V3)
     }
 
     /// Sets levels of `known` features; the results are those of the updates, in their order.

@@ -11,6 +11,7 @@ use crate::controller::topology::{Policy, TopologyChange, Vhost};
 use crate::exchange::Args;
 use crate::ids::{GroupId, NodeId};
 use crate::limits::{IMAGE_BYTES_LAST, IMAGE_BYTES_MAX, NAME_BYTES_MAX};
+use crate::named::Named;
 use crate::size::stored;
 use crate::tally::Tally;
 
@@ -45,7 +46,8 @@ impl Image {
         let topics: usize = self.topics.values().map(|topic| stored(&**topic)).sum();
         let operations: usize = self.operations.values().map(|operation| stored(&**operation)).sum();
         let vhosts = self.topology.vhosts.iter().map(|(name, vhost)| stored(&**name) + vhost.stored_bytes());
-        let others = stored(&*self.settings) + stored(&self.duties) + stored(&*self.retired) + stored(&self.level3());
+        let appended = stored(&self.annotations()) + stored(&Named(&*self.settings.sections));
+        let others = stored(&*self.settings) + stored(&self.duties) + stored(&*self.retired) + appended;
         FRAME_BYTES
             + self.cluster_id.len()
             + nodes
@@ -161,7 +163,9 @@ impl Image {
     fn entry_growth(&self, resource: &ConfigResource) -> usize {
         match resource {
             ConfigResource::Node(node) if !self.settings.nodes.contains_key(node) => 2 * stored(node),
-            _ if resource.needs_level3() && !self.settings.named.contains_key(resource) => {
+            ConfigResource::Group(_) | ConfigResource::ClientMetrics(_)
+                if !self.settings.named.contains_key(resource) =>
+            {
                 FRAME_BYTES + stored(resource)
             }
             _ => 0,

@@ -7,10 +7,11 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::check;
+use crate::controller::annotations::Annotations;
 use crate::controller::features::Levels;
 use crate::controller::indexes::Indexes;
 use crate::controller::journal::{Changed, Journal};
-use crate::controller::level3::Level3;
+use crate::controller::sections::Sections;
 use crate::controller::topology::{Topology, VhostSnapshot};
 use crate::controller::{
     ConfigChange, ConfigResource, CreatedTopic, Duty, Endpoint, Operation, Partition, Retirements,
@@ -35,9 +36,12 @@ pub struct Settings {
     pub changes: VecDeque<ConfigChange>,
     /// The feature levels that were set.
     pub features: Levels,
-    /// Configs of groups and of subscriptions to client metrics; no entry is empty. Stored in [`Level3`].
+    /// Configs of groups and of subscriptions to client metrics; no entry is empty. Stored in [`Annotations`].
     #[serde(skip)]
     pub named: Arc<BTreeMap<ConfigResource, Configs>>,
+    /// Version 3 of the snapshot stores the sections behind the annotations.
+    #[serde(skip)]
+    pub sections: Arc<Sections>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -120,9 +124,9 @@ pub struct Snapshot {
     pub operations: Vec<Operation>,
     pub retired: Retirements,
     pub topology: Vec<VhostSnapshot>,
-    /// Present from storage level 3 on. Version 2 of the snapshot stores it behind the other fields.
+    /// Present from storage level 3 on. Version 2 of the snapshot stores them behind the other fields.
     #[serde(skip)]
-    pub level3: Option<Level3>,
+    pub annotations: Option<Annotations>,
 }
 
 impl Default for Image {
@@ -314,13 +318,13 @@ impl Image {
             operations: self.operations.values().map(|operation| (**operation).clone()).collect(),
             retired: (*self.retired).clone(),
             topology: self.topology.snapshot(),
-            level3: self.has_level3().then(|| self.level3()),
+            annotations: self.has_level3().then(|| self.annotations()),
         }
     }
 
     pub(super) fn restore(mut snapshot: Snapshot) -> Self {
-        if let Some(level3) = &snapshot.level3 {
-            level3.declared.fill(&mut snapshot.topology);
+        if let Some(annotations) = &snapshot.annotations {
+            annotations.declared.fill(&mut snapshot.topology);
         }
         let mut image = Image {
             cluster_id: snapshot.cluster_id,
@@ -340,7 +344,7 @@ impl Image {
         for topic in snapshot.topics {
             image.put_topic(topic);
         }
-        image.restore_level3(snapshot.level3.unwrap_or_default());
+        image.restore_annotations(snapshot.annotations.unwrap_or_default());
         image.journal = Journal::after(image.version);
         image
     }

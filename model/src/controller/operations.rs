@@ -9,16 +9,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::balance::Move;
 use crate::check;
-use crate::controller::{Code, Error, Image, Partition, STORAGE_VERSION};
+use crate::controller::{Code, Error, Image, Partition};
 use crate::ids::NodeId;
 use crate::limits;
 
 mod standing;
 
 pub use standing::Standing;
-
-/// The first level of `storage.version` at which an ended operation keeps moves.
-const KEEPS_MOVES: i16 = 3;
 
 /// A long-running operation and its progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -270,7 +267,8 @@ impl Image {
 
     fn change_operation(&mut self, id: u64, now_ms: i64, change: impl FnOnce(&mut Operation)) -> Result<u64, Error> {
         let refuse = |message: String| Err(Error::new(Code::InvalidRequest, message));
-        let kept = if self.feature(STORAGE_VERSION) >= KEEPS_MOVES { limits::OPERATION_MOVES_KEPT } else { 0 };
+        // An ended operation keeps moves from storage level 3 on.
+        let kept = if self.has_level3() { limits::OPERATION_MOVES_KEPT } else { 0 };
         let Some(operation) = self.operations.get_mut(&id) else {
             return refuse(format!("there is no operation {id}"));
         };

@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use crate::check;
 use crate::controller::image::is_checked_in_full;
 use crate::controller::placement::Terms;
-use crate::controller::{Command, Image, Outcome};
+use crate::controller::{Image, Outcome};
 use crate::exchange::{Args, Binding, Destination, ExchangeKind, HashOn, Table};
 use crate::ids::{GroupId, NodeId, TopicId};
 use crate::shared::{SharedMap, SharedMultiMap};
@@ -318,12 +318,10 @@ impl Image {
     /// # Errors
     /// The change is refused, and the copy stays as it was.
     pub fn try_topology(&mut self, command: TopologyCommand, terms: &Terms) -> Result<bool, TopologyError> {
+        self.require(command.change.level()).map_err(|refusal| TopologyError::Limit(refusal.to_string()))?;
+
         let mut draft = self.clone();
-        let (changed, outcome) = if command.change.needs_level3() && !self.has_level3() {
-            (false, Command::Topology(Box::new(command)).refused_below_level3())
-        } else {
-            draft.change_topology(command, terms)
-        };
+        let (changed, outcome) = draft.change_topology(command, terms);
         if let Outcome::Topology(Err(error)) = outcome {
             return Err(error);
         }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::controller::{Duty, Image};
+use model::controller::{Duty, Image, STORAGE_VERSION};
 use model::{GroupId, NodeId, ReplicaId};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use raft::{Goal, Kind, Step};
@@ -86,7 +86,7 @@ async fn tick(myself: ActorRef<Message>) {
     }
 }
 
-/// Publishes each new version of the image.
+/// Publishes each new version of the image, after opening the gate for its storage level.
 fn publish(group: &raft::Group, context: &Arc<Context>) -> impl Future<Output = ()> + use<> {
     let (group, context) = (group.clone(), context.clone());
     let mut applied = group.applied();
@@ -94,6 +94,9 @@ fn publish(group: &raft::Group, context: &Arc<Context>) -> impl Future<Output = 
         loop {
             applied.borrow_and_update();
             let image = group.image().unwrap_or_default();
+            // While the log is replayed, the data folder knows the level before the image does.
+            context.groups.raise_level(image.feature(STORAGE_VERSION).max(context.peers.directory().storage()));
+
             let version = image.version;
             let newer = |published: &mut Arc<Image>| {
                 let newer = published.version < version;

@@ -157,7 +157,7 @@ impl Actor for Partition {
                 if let Err(error) = outcome {
                     let leader = match error {
                         ProposeError::NotLeader { leader } | ProposeError::Lost { leader } => leader,
-                        ProposeError::Busy | ProposeError::Closed(_) => None,
+                        ProposeError::Busy | ProposeError::Level(_) | ProposeError::Closed(_) => None,
                     };
                     self.refuse(&Refused::NotLeader(leader));
                 }

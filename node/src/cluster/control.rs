@@ -61,10 +61,10 @@ impl Cluster {
     pub async fn control(&self, command: Command) -> Result<controller::Reply, Error> {
         let deadline = Instant::now() + DEADLINE;
         let command = command.in_its_form();
-        // Checked before the command is sent, since a leader of an older build could not decode it.
-        // The level never falls.
-        if command.needs_level3() && !self.has_level3().await {
-            return Ok(controller::Reply { version: self.image().version, outcome: command.refused_below_level3() });
+        // The leader may be of an older build, whose gate cannot decode the command. The level never falls.
+        if let Err(refusal) = self.require(command.level()).await {
+            let outcome = command.refused(&refusal.to_string());
+            return Ok(controller::Reply { version: self.image().version, outcome });
         }
         let encoded = storage::codec::encode(&command);
         loop {
@@ -145,6 +145,8 @@ impl Cluster {
                 other => Err(Attempt::Unknown(format!("unexpected reply {other:?}"))),
             },
             Some(Err(ProposeError::NotLeader { .. } | ProposeError::Busy)) => Err(Attempt::Again),
+            // The sender has checked the level, so this node is about to learn of it.
+            Some(Err(ProposeError::Level(_))) => Err(Attempt::Again),
             Some(Err(error)) => Err(Attempt::Unknown(error.to_string())),
             None => Err(Attempt::Unknown(format!("group {} gave no outcome", GroupId::CONTROLLER))),
         }

@@ -8,14 +8,13 @@ use model::NodeId;
 use model::controller::{
     self, Code, Command, FEATURES, FeatureUpdate, Image, Outcome, Reply, STORAGE_VERSION, UpdateFeatures,
 };
+use model::level::{Level, LevelTooLow};
 use model::planted::{self, Bug};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{Cluster, NotSet, outcome};
 
-/// The first level of `storage.version` at which [`Command::Upgrade`] is understood.
-const UPGRADE: i16 = 2;
 /// Between two attempts to begin a new cluster at its founders' level.
 const RETRY: Duration = Duration::from_millis(200);
 /// How long a request waits for the image to reach the level of the data folder.
@@ -82,14 +81,20 @@ impl Cluster {
         }
     }
 
-    /// Whether the cluster stores at level 3. The image of a new cluster, or of a node that starts, reaches the level
-    /// of the data folder a moment late: the answer waits for that.
-    pub async fn has_level3(&self) -> bool {
-        let folder = self.peers.directory().storage();
+    /// Checks that the cluster stores at `level` or above. The image of a new cluster, or of a node that starts,
+    /// reaches the level of the data folder a moment late: a refusal waits for that.
+    pub(super) async fn require(&self, level: Level) -> Result<(), LevelTooLow> {
+        let awaited = self.peers.directory().storage().min(level.number());
         let mut images = self.image_watch();
-        let reached = images.wait_for(|image| image.feature(STORAGE_VERSION) >= folder);
+        let reached = images.wait_for(|image| image.feature(STORAGE_VERSION) >= awaited);
         drop(tokio::time::timeout(LEVEL_WAIT, reached).await);
-        self.image().has_level3()
+
+        self.image().require(level)
+    }
+
+    /// For the features of level 3 that have a fallback below it. A newer feature has none: the gate refuses it.
+    pub async fn has_level3(&self) -> bool {
+        self.require(Level::V3).await.is_ok()
     }
 
     /// The refusal of a command that raises `storage.version` to a level that one of `nodes` may not know.
@@ -100,7 +105,8 @@ impl Cluster {
         nodes: impl Iterator<Item = NodeId>,
     ) -> Option<Reply> {
         let Command::Upgrade(update) = command else { return None };
-        let level = update.storage_version()?.max(UPGRADE);
+        // Builds below level 2 do not understand the command itself.
+        let level = update.storage_version()?.max(Level::V2.number());
         let directory = self.peers.directory();
         let known = |node: &NodeId| directory.storage_known_by(*node, image.nodes.get(node)?.store);
         let unready: Vec<String> =

@@ -313,6 +313,7 @@ impl Coordinator {
                 Ok(_dead) => after.deny(&Denied::Unavailable),
                 Err(ProposeError::NotLeader { .. } | ProposeError::Lost { .. }) => after.deny(&Denied::NotCoordinator),
                 Err(ProposeError::Busy | ProposeError::Closed(_)) => after.deny(&Denied::Unavailable),
+                Err(ProposeError::Level(refusal)) => after.deny(&Denied::Level(refusal)),
             }
         }
         for (group, only_joined) in touched {

@@ -6,8 +6,6 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use model::assign::Spot;
-use model::controller::features::STORAGE_VERSION;
-use model::controller::level3;
 use model::coordinator::{Group, Kind};
 use model::{GroupId, NodeId};
 use parking_lot::Mutex;
@@ -71,7 +69,7 @@ impl Groups {
         let coordinator = self.coordinator(id).await?;
 
         // Below level 3 the coordinator may be of a build that only lists all of its groups.
-        if coordinator == self.node_id() || self.image().feature(STORAGE_VERSION) >= level3::LEVEL {
+        if coordinator == self.node_id() || self.image().has_level3() {
             return Ok(self.ask(coordinator, requests::ConsumerGroup { group: id.to_owned() }).await?);
         }
         let groups = self.ask(coordinator, requests::ConsumerGroups {}).await?;

@@ -100,6 +100,7 @@ pub fn answer(jobs: Packed, outcome: Result<Proposed, ProposeError>) {
         Err(ProposeError::NotLeader { leader }) => Err(Refused::NotLeader(leader)),
         Err(ProposeError::Lost { leader }) => Err(Refused::Unknown(leader)),
         Err(ProposeError::Busy) => Err(Refused::Busy),
+        Err(ProposeError::Level(refusal)) => Err(Refused::Stopped(refusal.to_string())),
         Err(ProposeError::Closed(why)) => Err(Refused::Stopped(why)),
     };
     let mut next = 0;

@@ -3,6 +3,7 @@
 //! Reads bypass the queue and use the replicated machine directly.
 use model::assign::Assignor;
 use model::coordinator::{Beat, Beaten, Code, Command, Join, Refusal, Reply, Share, Sync, Who};
+use model::level::LevelTooLow;
 use model::limits::GROUP_ID_BYTES_MAX;
 use tokio::sync::{mpsc, oneshot};
 
@@ -33,6 +34,9 @@ pub enum Denied {
     /// Applies only to new members.
     #[error("the id of the member, or its group.instance.id, has more than {GROUP_ID_BYTES_MAX} bytes")]
     LongMemberId,
+    /// The cluster's storage level does not allow the request.
+    #[error(transparent)]
+    Level(LevelTooLow),
     /// The group refuses.
     #[error(transparent)]
     Refused(#[from] Code),

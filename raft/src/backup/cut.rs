@@ -6,14 +6,12 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use storage::codec;
 use tokio::sync::OwnedMutexGuard;
 
 use super::frame::Frame;
 use crate::Group;
 use crate::log_store::{failed, settled};
-use crate::machine::Machine;
-use crate::snapshot::{checkpoint, image_codec};
+use crate::snapshot::checkpoint;
 use crate::types::Position;
 
 /// Keeps a replica from applying, and so from acknowledging, until it is dropped. Replication goes on.
@@ -40,10 +38,9 @@ impl Cut {
     pub async fn take(group: &Group) -> (Self, Pause) {
         let pause = Pause { _applying: group.published().applying.clone().lock_owned().await };
         let state = group.published().read();
-        let content = match &state.machine {
-            Machine::Controller(machine) => Content::State(image_codec::encode(&machine.snapshot())),
-            Machine::Coordinator(machine) => Content::State(codec::encode(machine)),
-            Machine::Partition(_) => Content::Log { base: state.checkpoints.base(), _pin: state.checkpoints.pin() },
+        let content = match state.machine.encode_whole() {
+            Some(data) => Content::State(data),
+            None => Content::Log { base: state.checkpoints.base(), _pin: state.checkpoints.pin() },
         };
         let last = state.last.as_ref().map_or(Position { term: 0, index: 0 }, Position::from);
         (Self { group: group.clone(), last, content }, pause)

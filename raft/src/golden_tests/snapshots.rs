@@ -2,20 +2,24 @@
 
 use std::collections::BTreeMap;
 
+use model::controller::annotations::Annotations;
 use model::controller::configs::ConfigChange;
 use model::controller::image::{Node, Settings, Snapshot, Topic};
-use model::controller::level3::Level3;
 use model::controller::retired::Retired;
+use model::controller::sections::Sections;
 use model::controller::topology::{Queue, VhostSnapshot};
 use model::controller::{
     ConfigResource, ControllerMachine, CreatedTopic, Duty, Operation, OperationKind, OperationState, Partition,
 };
+use model::named::Named;
 use model::{GroupId, NodeId, StoreId};
 use storage::codec;
 
 use super::controller::{TOPIC, endpoint, one_move, texts};
 use super::topology::{binding, exchange_spec, policy, queue_spec};
-use super::{check, pin, replica, variants};
+use super::{at, check, pin, replica, variants};
+use crate::machine::Machine;
+use crate::published::State;
 use crate::snapshot::image_codec;
 
 const NOW: i64 = 1_700_000_000_000;
@@ -112,7 +116,7 @@ fn image() -> Snapshot {
         operations: vec![operation()],
         retired,
         topology: vec![vhost()],
-        level3: None,
+        annotations: None,
     }
 }
 
@@ -132,7 +136,7 @@ fn controller() {
     });
 }
 
-/// A controller that has something in each field of [`Level3`].
+/// A controller that has something in each field of [`Annotations`].
 fn at_level3() -> ControllerMachine {
     let mut image = image();
     image.settings.features.insert("storage.version".to_owned(), 3);
@@ -142,18 +146,58 @@ fn at_level3() -> ControllerMachine {
     vhost.policies[0].1.declared = Some(policy().as_declared());
     let configs = BTreeMap::from([(ConfigResource::Group("readers".to_owned()), texts(&[("a.key", "1")]))]);
     let vhosts = image.topology.iter().map(|vhost| (vhost.name.clone(), super::topology::vhost_metadata())).collect();
-    ControllerMachine::restore(Snapshot { level3: Some(Level3 { configs, vhosts, ..Level3::default() }), ..image })
+    let annotations = Annotations { configs, vhosts, ..Annotations::default() };
+    ControllerMachine::restore(Snapshot { annotations: Some(annotations), ..image })
+}
+
+fn encode(machine: &ControllerMachine) -> Vec<u8> {
+    image_codec::encode(&machine.snapshot()).to_vec()
+}
+
+fn decode(bytes: &[u8]) -> Result<ControllerMachine, storage::Error> {
+    image_codec::decode(bytes, codec::LIMIT_MAX).map(ControllerMachine::restore)
 }
 
 #[test]
 fn controller_at_level3() {
-    let encode = |machine: &ControllerMachine| image_codec::encode(&machine.snapshot()).to_vec();
-    let decode = |bytes: &[u8]| image_codec::decode(bytes, codec::LIMIT_MAX).map(ControllerMachine::restore);
     let mut empty = ControllerMachine::default().snapshot();
     empty.settings.features.insert("storage.version".to_owned(), 3);
 
     check("3/controller-snapshot", |golden| {
         golden.value("Snapshot", &at_level3(), encode, decode);
         golden.value("Snapshot of nothing", &ControllerMachine::restore(empty), encode, decode);
+    });
+}
+
+fn at_level4(sections: Sections) -> ControllerMachine {
+    let mut image = at_level3().snapshot();
+    image.settings.features.insert("storage.version".to_owned(), 4);
+    image.settings.sections = sections.into();
+    ControllerMachine::restore(image)
+}
+
+#[test]
+fn controller_at_level4() {
+    check("4/controller-snapshot", |golden| golden.value("Snapshot", &at_level4(Sections::default()), encode, decode));
+}
+
+#[test]
+fn a_snapshot_with_an_unknown_section_is_refused() {
+    let image = at_level4(Sections::default()).snapshot();
+    let newer = (&image, image.annotations.as_ref().unwrap(), Named(BTreeMap::from([("later", 1)])));
+
+    let refused = decode(&codec::encode_version(3, &newer)).unwrap_err().to_string();
+    assert!(refused.contains("does not know the field later"), "{refused}");
+}
+
+/// Nodes of different builds compare digests: another digest of the same state would be a false alarm.
+#[test]
+fn digests() {
+    check("17/digests", |golden| {
+        let machines = [ControllerMachine::restore(image()), at_level3(), at_level4(Sections::default())];
+        for (level, machine) in [1, 3, 4].into_iter().zip(machines) {
+            let state = State { last: Some(at(300).into()), ..State::new(Machine::Controller(Box::new(machine))) };
+            pin(golden, &format!("Controller at level {level}"), &Named(state.state_digest().unwrap()));
+        }
     });
 }

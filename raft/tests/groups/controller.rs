@@ -8,8 +8,9 @@ use model::command::{Payload, Tag};
 use model::controller::topology::TopologyChange;
 use model::controller::{AllocateProducerIds, Command, DeleteTopics, Outcome, Registration, TopicRef, TopologyCommand};
 use model::exchange::{ArgValue, Args, Binding, Destination};
+use model::level::{Level, LevelTooLow};
 use model::{NodeId, Reply, StoreId};
-use raft::{Error, Group, Kind};
+use raft::{Error, Group, Kind, ProposeError};
 use storage::codec;
 
 use crate::harness::*;
@@ -89,6 +90,9 @@ async fn a_controller_recovers_from_snapshot_and_log_and_serves_late_replicas() 
     leader.change_voters((1..=4).map(replica).collect()).await.unwrap();
     assert_eq!(same_image(&cluster).await, 10_700);
     assert!(cluster.group(4).metrics().snapshot.is_some(), "the replica got a snapshot");
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let newest_digest = |node| cluster.group(node).state_digests().pop().unwrap();
+    assert_eq!(newest_digest(4), newest_digest(1), "a snapshot gives the digest that the entries give");
 
     for node in 1..=4 {
         cluster.crash(node, 0).await;
@@ -172,4 +176,42 @@ async fn an_image_too_large_for_a_snapshot_starts_again() {
     let group = cluster.restart(1).await;
     cluster.leader().await;
     assert!(group.image().unwrap() == image);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_command_above_the_level_enters_no_log_and_its_neighbours_do() {
+    let cluster = Cluster::new(1, 1, Kind::Controller).await;
+    let leader = cluster.group(cluster.leader().await);
+    let change = TopologyChange::AddVhostAs(Default::default());
+    let of_level_3 = command(&Command::Topology(Box::new(TopologyCommand { vhost: "shop".to_owned(), change })));
+    let refusal = Err(ProposeError::Level(LevelTooLow { needed: Level::V3 }));
+
+    cluster.nodes[&1].raise_level(2);
+    let mixed = vec![of_level_3.clone(), command(&register(1)), of_level_3.clone(), command(&allocate())];
+    let results = leader.propose(mixed).await;
+    assert_eq!([&results[0], &results[2]], [&refusal; 2]);
+    assert_eq!(results[1].as_ref().unwrap().index + 1, results[3].as_ref().unwrap().index);
+    assert_eq!(leader.propose(vec![of_level_3.clone()]).await, [refusal]);
+    assert!(leader.image().unwrap().topology.vhost("shop").is_none());
+
+    cluster.nodes[&1].raise_level(3);
+    leader.propose(vec![of_level_3]).await.remove(0).unwrap();
+    assert!(leader.image().unwrap().topology.vhost("shop").is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn replicas_take_equal_digests_at_the_same_indexes_without_a_request() {
+    let cluster = Cluster::new(3, 3, Kind::Controller).await;
+    let leader = cluster.group(cluster.leader().await);
+    ask(&leader, register(1)).await;
+    allocate_many(&leader, 2_100).await;
+    same_image(&cluster).await;
+
+    let digests = leader.state_digests();
+    let indexes: Vec<u64> = digests.iter().map(|digest| digest.index).collect();
+    assert_eq!(indexes, [1_024, 2_048, *leader.applied().borrow()]);
+    assert_ne!(digests[0].crc, digests[1].crc);
+    for node in 1..=3 {
+        assert_eq!(cluster.group(node).state_digests(), digests);
+    }
 }

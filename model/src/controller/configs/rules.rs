@@ -5,6 +5,7 @@ use super::{ConfigResource, invalid};
 use crate::config::{self, BROKER_KEYS, FIXED_BELOW_LEVEL3, Key, UNKNOWN_BROKER_KEY};
 use crate::controller::image::Configs;
 use crate::controller::{Code, Error, Image};
+use crate::level::Level;
 use crate::limits::{CONFIG_KEYS_MAX, CONFIGURED_NAMES_MAX, GROUP_ID_BYTES_MAX, NAME_BYTES_MAX};
 
 const SESSION: &str = "consumer.session.timeout.ms";
@@ -22,7 +23,7 @@ impl Image {
                 .ok_or_else(|| invalid(format!("Unknown {} config name: {name}", resource.kind())));
         }
         if config::find(BROKER_KEYS, name).is_none() {
-            self.require_level3(&format!("The broker config {name}"))?;
+            self.require_for_config(Level::V3, &format!("The broker config {name}"))?;
         }
         Ok(resource.key(name).unwrap_or(&UNKNOWN_BROKER_KEY))
     }
@@ -41,7 +42,7 @@ impl Image {
             }
             key.check(value).map_err(invalid)?;
             if FIXED_BELOW_LEVEL3.contains(&key.name) && key.default != Some(value.as_str()) {
-                self.require_level3(&format!("{name}={value}"))?;
+                self.require_for_config(Level::V3, &format!("{name}={value}"))?;
             }
         }
         if wanted.len() > CONFIG_KEYS_MAX {
@@ -49,7 +50,7 @@ impl Image {
             return Err(Error::new(Code::PolicyViolation, message));
         }
         if let ConfigResource::Group(name) | ConfigResource::ClientMetrics(name) = resource {
-            self.require_level3(&format!("A {} config", resource.kind()))?;
+            self.require_for_config(Level::V3, &format!("A {} config", resource.kind()))?;
             if current.is_empty() && !wanted.is_empty() {
                 self.check_new_name(name)?;
             }
@@ -58,12 +59,14 @@ impl Image {
         Ok(())
     }
 
-    fn require_level3(&self, what: &str) -> Result<(), Error> {
-        if self.has_level3() {
+    /// Refuses a config as the builds below `level` do, whose tables lack it. Apply must decide alike in all builds.
+    fn require_for_config(&self, level: Level, what: &str) -> Result<(), Error> {
+        if self.settings.has(level) {
             return Ok(());
         }
         Err(invalid(format!(
-            "{what} needs level 3 of storage.version: upgrade every node, then run `flotilla cluster features finalize`."
+            "{what} needs level {} of storage.version: upgrade every node, then run `flotilla cluster features finalize`.",
+            level.number()
         )))
     }
 

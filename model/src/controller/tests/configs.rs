@@ -76,7 +76,7 @@ fn names_that_clients_choose_are_bounded() {
         changes.push((group(&number.to_string()), Configs::from([(key.to_owned(), "1".to_owned())])));
     }
     let fill = Command::AlterConfigs(AlterConfigs { changes, validate_only: false });
-    assert!(fill.needs_level3());
+    assert_eq!(fill.level(), crate::level::Level::V3);
     apply(&mut machine, fill);
     assert_eq!(change(&mut machine, &ConfigResource::Cluster, "one.more", Some("1")), Some(Code::PolicyViolation));
     assert_eq!(change(&mut machine, &group("one more"), key, Some("1")), Some(Code::PolicyViolation));

@@ -41,7 +41,8 @@ fn the_storage_version_rises_only_by_an_upgrade_and_never_falls() {
     assert_eq!(set(Command::Upgrade, 2), (vec![None], 2));
     assert_eq!(set(Command::Upgrade, 1), (vec![refused], 2));
     assert_eq!(set(Command::Upgrade, 3), (vec![None], 3));
-    assert!(machine.snapshot().level3.is_some() && cluster(1).snapshot().level3.is_none());
+    assert_eq!(set(Command::Upgrade, 4), (vec![None], 4));
+    assert!(machine.snapshot().annotations.is_some() && cluster(1).snapshot().annotations.is_none());
 }
 
 #[test]

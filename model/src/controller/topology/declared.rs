@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{ExchangeSpec, Policy, QueueSpec, Topology, TopologyChange, VhostSnapshot};
-use crate::exchange::{Args, ExchangeKind};
+use crate::exchange::Args;
 
 /// The declared arguments of the whole topology, by virtual host.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,18 +68,6 @@ impl TopologyChange {
                 Self::SetPolicyAs(name, policy, declared)
             }
             other => other,
-        }
-    }
-
-    /// Whether builds below storage level 3 cannot decode the change, or would not carry it out.
-    pub(in crate::controller) fn needs_level3(&self) -> bool {
-        match self {
-            Self::DeclareQueueAs(..) | Self::DeclareExchangeAs(..) | Self::SetPolicyAs(..) | Self::AddVhostAs(_) => {
-                true
-            }
-            Self::DeclareExchange { spec, .. } => spec.kind == ExchangeKind::ModulusHash,
-            Self::SetPolicy { policy, .. } => policy.needs_level3(),
-            _ => false,
         }
     }
 }

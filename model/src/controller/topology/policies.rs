@@ -131,12 +131,6 @@ impl Policy {
     pub fn alternate(&self) -> Option<&str> {
         self.declared.as_ref()?.get(ALTERNATE)?.as_text()
     }
-
-    /// Builds below storage level 3 know no policies of exchanges, and match nothing with a pattern that looks around.
-    pub(super) fn needs_level3(&self) -> bool {
-        let looks_around = ["(?=", "(?!", "(?<=", "(?<!"].iter().any(|opening| self.pattern.contains(opening));
-        looks_around || self.applies_to == AppliesTo::Exchanges || self.alternate().is_some()
-    }
 }
 
 impl Arguments {

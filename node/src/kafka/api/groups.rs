@@ -22,6 +22,7 @@ pub(super) fn code(denied: &Denied) -> ErrorCode {
         Denied::BadPattern(_) => ErrorCode::InvalidRegularExpression,
         Denied::LongGroupId => ErrorCode::InvalidGroupId,
         Denied::LongMemberId => ErrorCode::InvalidRequest,
+        Denied::Level(_) => ErrorCode::UnsupportedVersion,
         Denied::Refused(code) => refusal(*code),
     }
 }

@@ -1,0 +1,8 @@
+//! The part of the image that is stored with field names, so that it can grow (ADR 019).
+//! Invariant: only commands of storage level 4 or above change it, so the snapshots of lower levels lose nothing.
+
+use serde::{Deserialize, Serialize};
+
+/// One field for each subject. Snapshots, backups, digests and the size of the image include every field.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sections {}

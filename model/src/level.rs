@@ -1,0 +1,49 @@
+//! The levels of `storage.version` (ADR 016), and the refusal of what needs a higher level than the cluster has.
+//! `commands` says which level each command needs, and `raft`'s gate checks that before the command is proposed.
+
+mod commands;
+
+/// What a cluster may store. A level includes those below it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[repr(i16)]
+pub enum Level {
+    /// What the first release stores.
+    V1 = 1,
+    /// The level itself.
+    V2 = 2,
+    /// The controller's annotations.
+    V3 = 3,
+    /// Values with field names, and the controller's sections. Not released: new commands need this level.
+    V4 = 4,
+}
+
+impl Level {
+    /// The highest level that this build reads.
+    pub const NEWEST: Level = Level::V4;
+
+    /// The value of `storage.version`.
+    pub const fn number(self) -> i16 {
+        self as i16
+    }
+
+    /// Checks that a cluster whose `storage.version` is `stored` has this level.
+    ///
+    /// # Errors
+    /// The cluster stores at a lower level.
+    pub fn require(self, stored: i16) -> Result<(), LevelTooLow> {
+        if stored < self.number() {
+            return Err(LevelTooLow { needed: self });
+        }
+        Ok(())
+    }
+}
+
+/// A change is refused, because a node of an older build might not understand it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "this change needs level {} of storage.version: upgrade every node, then run `flotilla cluster features finalize`",
+    needed.number()
+)]
+pub struct LevelTooLow {
+    pub needed: Level,
+}

@@ -1,0 +1,204 @@
+//! The storage level that each replicated command needs: the lowest whose builds decode it and apply it alike.
+//! No match has a wildcard, so a new variant does not compile until it is given a level here.
+//! Invariant: the level of a released command never changes.
+#![deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
+
+use super::Level::{self, V1, V3};
+use crate::command::Tag;
+use crate::controller::topology::{AppliesTo, Policy, TopologyChange};
+use crate::controller::{self, ConfigResource, Operate, OperationKind, Placing, Wanted};
+use crate::coordinator;
+use crate::cursor::ackset::{self, Verdict};
+use crate::cursor::{Batch, CursorCommand};
+use crate::exchange::ExchangeKind;
+
+fn highest(levels: impl Iterator<Item = Level>) -> Level {
+    levels.max().unwrap_or(V1)
+}
+
+impl Tag {
+    /// The level of each version of the tag's body, from version 0 on. A command in the body may need a higher level.
+    pub const fn levels(self) -> &'static [Level] {
+        match self {
+            Self::Append => &[V1, V1],
+            Self::Blank
+            | Self::Membership
+            | Self::LogStart
+            | Self::Controller
+            | Self::CursorBatch
+            | Self::Relocate
+            | Self::Coordinator => &[V1],
+        }
+    }
+}
+
+impl controller::Command {
+    pub fn level(&self) -> Level {
+        match self {
+            Self::Found { .. }
+            | Self::RegisterNode(_)
+            | Self::UpdateNode(_)
+            | Self::CreateTopics(_)
+            | Self::DeleteTopics(_)
+            | Self::CreatePartitions(_)
+            | Self::AllocateProducerIds(_)
+            | Self::ReportReplicas(_)
+            | Self::UpdateFeatures(_) => V1,
+            // An upgrade raises the level and so cannot wait for it. The leader checks the build of every node instead.
+            Self::Upgrade(_) => V1,
+            Self::AlterConfigs(alter) => highest(alter.changes.iter().map(|(resource, _)| resource.level())),
+            Self::IncrementalAlterConfigs(alter) => highest(alter.changes.iter().map(|change| change.resource.level())),
+            Self::Place { what, .. } => what.level(),
+            Self::Operate(operate) => operate.level(),
+            Self::Topology(command) => command.change.level(),
+        }
+    }
+}
+
+impl ConfigResource {
+    fn level(&self) -> Level {
+        match self {
+            Self::Topic(_) | Self::Cluster | Self::Node(_) => V1,
+            Self::Group(_) | Self::ClientMetrics(_) => V3,
+        }
+    }
+}
+
+impl Placing {
+    fn level(&self) -> Level {
+        match self {
+            Self::CreateTopics(_) | Self::CreatePartitions(_) | Self::ReplaceStore(_) | Self::RemoveNode(_) => V1,
+            Self::AlterReplicas(alter) => highest(alter.changes.iter().map(|change| change.to.level())),
+            Self::Topology(command) => command.change.level(),
+        }
+    }
+}
+
+impl Wanted {
+    fn level(&self) -> Level {
+        match self {
+            Self::On(_) | Self::Before | Self::Renewed(_) => V1,
+        }
+    }
+}
+
+impl Operate {
+    fn level(&self) -> Level {
+        match self {
+            Self::Start { kind, .. } => kind.level(),
+            Self::Steer { .. } | Self::Progress(_) | Self::Restore(_) => V1,
+        }
+    }
+}
+
+impl OperationKind {
+    fn level(&self) -> Level {
+        match self {
+            Self::Rebalance | Self::Move | Self::Drain(_) | Self::Decommission(_) => V1,
+        }
+    }
+}
+
+impl TopologyChange {
+    pub(crate) fn level(&self) -> Level {
+        match self {
+            Self::DeclareQueue(_)
+            | Self::DeleteQueue { .. }
+            | Self::DeleteExchange { .. }
+            | Self::Bind(_)
+            | Self::Unbind(_)
+            | Self::DropOwned { .. }
+            | Self::AddVhost
+            | Self::DropVhost
+            | Self::DropPolicy { .. } => V1,
+            Self::DeclareQueueAs(..) | Self::AddVhostAs(_) => V3,
+            Self::DeclareExchange { spec, .. } => spec.kind.level(),
+            Self::DeclareExchangeAs(_, spec, _) => spec.kind.level().max(V3),
+            Self::SetPolicy { policy, .. } => policy.level(),
+            Self::SetPolicyAs(_, policy, _) => policy.level().max(V3),
+        }
+    }
+}
+
+impl ExchangeKind {
+    fn level(self) -> Level {
+        match self {
+            Self::Direct | Self::Topic | Self::Fanout | Self::Headers | Self::ConsistentHash => V1,
+            Self::ModulusHash => V3,
+        }
+    }
+}
+
+impl Policy {
+    fn level(&self) -> Level {
+        let level = match self.applies_to {
+            AppliesTo::All | AppliesTo::Queues | AppliesTo::Classic | AppliesTo::Quorum | AppliesTo::Streams => V1,
+            AppliesTo::Exchanges => V3,
+        };
+
+        // Builds below level 3 match nothing with a pattern that looks around, and ignore an alternate exchange.
+        let looks_around = ["(?=", "(?!", "(?<=", "(?<!"].iter().any(|opening| self.pattern.contains(opening));
+        if looks_around || self.alternate().is_some() { level.max(V3) } else { level }
+    }
+}
+
+impl coordinator::Command {
+    pub fn level(&self) -> Level {
+        match self {
+            Self::Join(_)
+            | Self::EndJoin(_)
+            | Self::Sync(_)
+            | Self::EndSync(_)
+            | Self::Leave { .. }
+            | Self::Expire(_)
+            | Self::Commit(_)
+            | Self::DeleteGroup(_)
+            | Self::DeleteOffsets { .. }
+            | Self::ExpireOffsets(_)
+            | Self::ForgetTopics(_)
+            | Self::Beat(_)
+            | Self::Refresh { .. }
+            | Self::Rebalance(_)
+            | Self::Bound(_) => V1,
+        }
+    }
+}
+
+impl Batch {
+    pub fn level(&self) -> Level {
+        highest(self.0.iter().map(CursorCommand::level))
+    }
+}
+
+impl CursorCommand {
+    fn level(&self) -> Level {
+        match self {
+            Self::Open { .. } | Self::Close { .. } | Self::ForgetSource(_) => V1,
+            Self::Run { command, .. } => command.level(),
+        }
+    }
+}
+
+impl ackset::Command {
+    fn level(&self) -> Level {
+        match self {
+            Self::Publish { .. }
+            | Self::Resolve { .. }
+            | Self::Sent { .. }
+            | Self::ForgetTarget(_)
+            | Self::Purge { .. }
+            | Self::Seek { .. }
+            | Self::LogStart(_)
+            | Self::Configure(_) => V1,
+            Self::Settle(settlements) => highest(settlements.iter().map(|settlement| settlement.verdict.level())),
+        }
+    }
+}
+
+impl Verdict {
+    fn level(self) -> Level {
+        match self {
+            Self::Accept | Self::Release { .. } | Self::Reject(_) | Self::Expire => V1,
+        }
+    }
+}

@@ -1,0 +1,47 @@
+//! The one gate before every log: an entry is proposed only if the cluster's storage level allows it (ADR 016).
+//! `model::level` says which level an entry needs. Apply never checks a level.
+
+use std::sync::atomic::{AtomicI16, Ordering};
+
+use model::command::{Payload, Tag};
+use model::level::{Level, LevelTooLow};
+use model::{controller, coordinator, cursor};
+
+use crate::machine::decode;
+
+/// The cluster's `storage.version`, as far as this node knows it. All groups of the node share one gate.
+pub(crate) struct Gate(AtomicI16);
+
+impl Gate {
+    pub(crate) fn new() -> Self {
+        Gate(AtomicI16::new(Level::V1.number()))
+    }
+
+    pub(crate) fn raise(&self, level: i16) {
+        self.0.fetch_max(level, Ordering::Relaxed);
+    }
+
+    pub(crate) fn check(&self, payload: &Payload) -> Result<(), LevelTooLow> {
+        let stored = self.0.load(Ordering::Relaxed);
+
+        // A finalized cluster takes whatever this build can write, and does not pay for decoding it.
+        if stored >= Level::NEWEST.number() {
+            return Ok(());
+        }
+        needed(payload).map_or(Ok(()), |level| level.require(stored))
+    }
+}
+
+/// `None` for an entry that this build does not understand, which no level makes right: apply stops at it.
+fn needed(payload: &Payload) -> Option<Level> {
+    let header = payload.header().ok()?;
+    let of_entry = *header.tag.levels().get(usize::from(header.version))?;
+
+    let of_command = match header.tag {
+        Tag::Controller => decode::<controller::Command>(&header, payload).ok()?.level(),
+        Tag::Coordinator => decode::<coordinator::Command>(&header, payload).ok()?.level(),
+        Tag::CursorBatch => decode::<cursor::Batch>(&header, payload).ok()?.level(),
+        Tag::Blank | Tag::Membership | Tag::Append | Tag::LogStart | Tag::Relocate => of_entry,
+    };
+    Some(of_entry.max(of_command))
+}
