@@ -32,6 +32,12 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "A replica takes no part because its disk contradicts its leader's log or itself. /readyz of its node says which, why and what to do."
+      - alert: ReplicasDiffer
+        expr: "max by (group, nodes) (flotilla_replicas_differ_at_index)"
+        for: 0m
+        labels: { severity: page }
+        annotations:
+          summary: "Nodes {{ $labels.nodes }} hold different metadata or consumer groups in Raft group {{ $labels.group }}, at index {{ $value }}. Nothing is replaced by itself; `flotilla cluster health` says what to do."
       - alert: OutgrownReplica
         expr: "sum(flotilla_outgrown_replicas) > 0"
         for: 0m

@@ -6,6 +6,7 @@ mod channels;
 mod configs;
 mod connections;
 mod control;
+mod digests;
 pub(crate) mod failover;
 mod features;
 mod fleet;
@@ -34,6 +35,7 @@ pub use auto_create::{TokenBucket, random_topic_id};
 pub use channels::ListedChannel;
 pub use configs::{ConfigIntake, NotSet, Setting, SettingChanged, SettingsChange, unknown_setting};
 pub use connections::{Connected, Registered};
+pub use digests::Difference;
 pub use features::{FeatureChange, FeatureReport};
 pub use leadership::Unmoved;
 pub use operations::NotBegun;
@@ -48,6 +50,7 @@ struct Inner {
     control: control::Control,
     pending_topics: auto_create::PendingTopics,
     connections: connections::Connections,
+    differences: digests::Differences,
     /// The group at which the last readiness check failed. The next check starts there.
     lagged: AtomicU32,
     /// Throttles the log lines about refused messages.
@@ -63,6 +66,7 @@ impl Cluster {
             control: control::Control::default(),
             pending_topics,
             connections,
+            differences: digests::Differences::default(),
             lagged: AtomicU32::default(),
             nacks: Throttle::default(),
         }))

@@ -46,6 +46,14 @@ pub struct GroupLabel {
     pub group: u32,
 }
 
+/// Label: two replicas of one Raft group.
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+pub struct DifferenceLabel {
+    pub group: u32,
+    /// Two node ids, such as `1,3`.
+    pub nodes: String,
+}
+
 /// Label: one consumer group.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct ConsumerGroupLabel {
@@ -284,6 +292,10 @@ pub struct Raft {
     pub quarantined: Gauge,
     /// Replicas here whose state is too large for a snapshot.
     pub outgrown: Gauge,
+    /// The index at which two replicas of the controller or of a shard were found to differ.
+    pub differences: Family<DifferenceLabel, Gauge>,
+    /// Pairs of such replicas that were compared.
+    pub comparisons: Counter,
     /// Failed checks of `model::invariants` in this process.
     pub broken_invariants: Gauge,
     /// Partition actors restarted after a failure.
@@ -419,6 +431,16 @@ impl Metrics {
             "outgrown_replicas",
             "Replicas here whose state is too large for a snapshot, so that their logs only grow; the log says which",
             raft.outgrown.clone(),
+        );
+        registry.register(
+            "replicas_differ_at_index",
+            "The Raft index at which two replicas of the controller or of a coordinator shard were found to differ",
+            raft.differences.clone(),
+        );
+        registry.register(
+            "replica_comparisons",
+            "Pairs of replicas of the controller or of a coordinator shard that this node has compared",
+            raft.comparisons.clone(),
         );
         registry.register(
             "broken_invariants",

@@ -4,6 +4,7 @@
 pub mod channels;
 pub mod clock;
 pub mod connector;
+pub mod digests;
 pub mod directory;
 pub mod frame;
 pub mod heartbeat;

@@ -3,6 +3,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
+use model::named::Report;
 use model::{GroupId, NodeId};
 
 use crate::cluster::bootstrap::Bootstrap;
@@ -97,6 +98,8 @@ async fn answer(rooms: &Rooms, question: Question) -> Result<Answered, Refusal> 
             Answered::Image
         }
         Question::State => Answered::State(cluster.state_here()),
+        Question::Digests => Answered::Digests(Report(cluster.digests_here().await)),
+        Question::LastIndex(group) => Answered::LastIndex(cluster.last_index_here(group).await?),
         Question::Connections => Answered::Connections(cluster.connections_here()),
         Question::CloseConnection { name, why } => Answered::Closed(cluster.close_connection_here(&name, &why)),
 

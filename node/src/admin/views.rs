@@ -8,7 +8,7 @@ use model::controller::{Retirements, Topic};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::cluster::NodeReport;
+use crate::cluster::{Difference, NodeReport};
 use crate::rooms::Rooms;
 
 /// A summary of the cluster.
@@ -24,6 +24,9 @@ pub struct Cluster {
     #[serde(default)]
     #[schema(required = true)]
     pub founders_missing: usize,
+    /// Pairs of replicas of the controller or of a coordinator shard that were found to differ.
+    #[serde(default)]
+    pub differences: Vec<Difference>,
     pub nodes: Vec<NodeReport>,
 }
 
@@ -58,6 +61,7 @@ pub fn cluster(rooms: &Rooms) -> Cluster {
         partitions: partitions().count(),
         leaderless: partitions().filter(|partition| partition.leader.is_none()).count(),
         founders_missing: if has_shrunk { 0 } else { (image.founders as usize).saturating_sub(image.nodes.len()) },
+        differences: rooms.cluster.differences(),
         nodes: rooms.cluster.nodes(),
     }
 }

@@ -35,7 +35,7 @@ enum Verb {
         /// Node id
         node: u32,
     },
-    /// Check that every node is ready and every partition has a leader; exit code 1 if not
+    /// Check that every node is ready, every partition has a leader and no replicas differ; exit code 1 if not
     #[command(alias = "status")]
     #[command(after_help = "Examples:\n  flotilla cluster health --wait --timeout 2m")]
     Health {

@@ -26,7 +26,7 @@ impl Cluster {
         self.catch_up(version, Instant::now() + AwaitImage::WITHIN).await.map_err(Refusal::failed)
     }
 
-    fn raft(&self, group: GroupId) -> Result<raft::Group, Refusal> {
+    pub(super) fn raft(&self, group: GroupId) -> Result<raft::Group, Refusal> {
         let raft = match group {
             GroupId::CONTROLLER => self.router.controller(),
             _ => self.router.local(group).map(|local| local.raft().clone()),

@@ -2,11 +2,14 @@
 use std::collections::BTreeMap;
 
 use model::coordinator::Code;
+use model::named::Report;
 use model::{GroupId, NodeId};
+use raft::StateDigest;
 
 use super::queues::standing;
 use super::{check, pin, variants};
 use crate::peer::channels::{ChannelReport, ChannelState, ConsumerKey, ConsumerReport};
+use crate::peer::digests::{NodeDigests, ReplicaDigests};
 use crate::peer::questions::{
     Answered, Channels, ConnectionReport, ConsumerGroup, GroupMember, GroupStanding, Member, NodeState, PartitionLag,
     Place, Question, Quorum, Rebalanced,
@@ -33,6 +36,8 @@ fn questions() {
             Channels: Question::Channels(Some(GROUP));
             ConsumerGroup: Question::ConsumerGroup("readers".to_owned());
             Tools: Question::Tools(tools::Request::DeadLetterRoutes);
+            Digests: Question::Digests;
+            LastIndex: Question::LastIndex(GROUP);
         });
     });
 }
@@ -57,6 +62,8 @@ fn answers() {
             State: Answered::State(node_state());
             Channels: Answered::Channels(channels());
             Tools: Answered::Tools(tools::Response::Done);
+            Digests: Answered::Digests(Report(digests()));
+            LastIndex: Answered::LastIndex(300);
         });
     });
 }
@@ -80,6 +87,11 @@ fn refusals_of_groups() {
             StaleMemberEpoch: Code::StaleMemberEpoch;
         });
     });
+}
+
+fn digests() -> NodeDigests {
+    let digests = vec![StateDigest { index: 256, bytes: 1 << 40, crc: u32::MAX }];
+    NodeDigests { replicas: vec![ReplicaDigests { group: GROUP, node: NodeId(2), leads: true, applied: 300, digests }] }
 }
 
 fn node_state() -> NodeState {

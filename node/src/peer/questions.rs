@@ -5,13 +5,15 @@ use std::io;
 
 use bytes::Bytes;
 use model::coordinator::Code;
+use model::named::Report;
 use model::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::channels::{ChannelReport, ConsumerKey};
+use super::digests::NodeDigests;
 use super::queues::QueueStanding;
 use super::tools;
-use crate::seams::formats::{BASELINE, NODE_STATE};
+use crate::seams::formats::{BASELINE, NAMED, NODE_STATE};
 
 const QUESTION_BYTES_MAX: usize = 64 << 10;
 /// As much as a frame carries: the consumer groups of one node may have a million offsets.
@@ -61,6 +63,10 @@ pub enum Question {
     /// Asked from storage level 3 on.
     ConsumerGroup(String),
     Tools(tools::Request),
+    /// The digests of the receiver's replicas of the controller and the coordinator shards.
+    Digests,
+    /// The end of the log of a group that the receiver leads, once a quorum has confirmed that it does.
+    LastIndex(GroupId),
 }
 
 /// The answer to the [`Question`] of the same name.
@@ -89,6 +95,8 @@ pub enum Answered {
     State(NodeState),
     Channels(Channels),
     Tools(tools::Response),
+    Digests(Report<NodeDigests>),
+    LastIndex(u64),
 }
 
 /// The version of a node and what it uses of its machine. A figure that the system does not give is null.
@@ -288,6 +296,7 @@ impl Question {
             | Self::CloseConnection { .. }
             | Self::Image(_) => BASELINE,
             Self::State | Self::Channels(_) | Self::ConsumerGroup(_) => NODE_STATE,
+            Self::Digests | Self::LastIndex(_) => NAMED,
             Self::Tools(request) => match request {
                 tools::Request::Logs(..)
                 | tools::Request::Scan(_)

@@ -7,6 +7,7 @@ use model::assign::Spot;
 use model::coordinator::{Code, Offset};
 use model::{GroupId, NodeId};
 
+use super::digests::NodeDigests;
 use super::questions::{self, Answered, ConnectionReport, NodeState, Place, Question, Rebalanced};
 use super::queues::{QueueStanding, SeekTo};
 use super::tools::{self, CursorView, DeadLetterRoute, LogState, Response, Scanned, Series, Span, Subject};
@@ -82,6 +83,14 @@ requests! {
     State {} -> NodeState, Reads within 2_000 ms {
         Question::State;
         Answered::State(state) => state
+    }
+    Digests {} -> NodeDigests, Reads within 2_000 ms {
+        Question::Digests;
+        Answered::Digests(report) => report.0
+    }
+    LastIndex { group: GroupId } -> u64, Reads within 2_000 ms {
+        Question::LastIndex(group);
+        Answered::LastIndex(index) => index
     }
     Connections {} -> Vec<ConnectionReport>, Reads within 2_000 ms {
         Question::Connections;

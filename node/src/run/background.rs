@@ -45,6 +45,7 @@ pub(super) fn spawn_tasks(parts: &Parts, peer: Box<dyn Listener>, stop: &Stop, p
     running.spawn(tasks.endless("topic creation", cluster.clone().create_pending_topics(stop.clone())));
     running.spawn(tasks.endless("replica changes", cluster.clone().change_replicas()));
     running.spawn(tasks.endless("replica renewal", cluster.clone().renew_replicas()));
+    running.spawn(tasks.endless("replica comparison", cluster.clone().compare_replicas()));
     running.spawn(tasks.endless("leader balance", cluster.clone().keep_leaders()));
     running.spawn(tasks.endless("exclusive queues", queues.clone().keep_owners()));
     running.spawn(tasks.endless("operations", cluster.clone().run_operations()));

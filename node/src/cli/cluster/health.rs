@@ -68,6 +68,7 @@ async fn look(list: &str) -> anyhow::Result<Health> {
     if cluster.founders_missing > 0 {
         health.problems.push(format!("{} of the founding nodes did not register yet", cluster.founders_missing));
     }
+    health.problems.extend(cluster.differences.iter().map(ToString::to_string));
     if cluster.leaderless > 0 {
         health.problems.push(format!("{} of {} partitions have no leader", cluster.leaderless, cluster.partitions));
     }

@@ -1,0 +1,21 @@
+//! What nodes tell each other in order to compare the replicas of the controller and of coordinator shards.
+//! Plain data, encoded with field names (`model::named`).
+use model::{GroupId, NodeId};
+use raft::StateDigest;
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeDigests {
+    pub replicas: Vec<ReplicaDigests>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicaDigests {
+    pub group: GroupId,
+    pub node: NodeId,
+    pub leads: bool,
+    /// The index of the last applied entry.
+    pub applied: u64,
+    /// Oldest first.
+    pub digests: Vec<StateDigest>,
+}
