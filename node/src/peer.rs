@@ -94,7 +94,8 @@ impl Peers {
         let mut links = self.links.lock();
         let start = |lane| self.link(to, lane);
         let make = || {
-            let (append, control) = (start(hello::Lane::Append), start(hello::Lane::Control));
+            let append = start(hello::Lane::Append);
+            let control = start(hello::Lane::Control);
             Arc::new(Pair { append, control, queue: OnceLock::new(), snapshot: OnceLock::new() })
         };
         links.entry(to).or_insert_with(make).clone()

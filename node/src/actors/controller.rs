@@ -88,7 +88,8 @@ async fn tick(myself: ActorRef<Message>) {
 
 /// Publishes each new version of the image, after opening the gate for its storage level.
 fn publish(group: &raft::Group, context: &Arc<Context>) -> impl Future<Output = ()> + use<> {
-    let (group, context) = (group.clone(), context.clone());
+    let group = group.clone();
+    let context = context.clone();
     let mut applied = group.applied();
     async move {
         loop {
@@ -203,7 +204,8 @@ mod tests {
         let mut image = image(&[1, 1, 1, 1]);
         image.duties.insert(NodeId(2), Duty::Leaving);
         let voters = |voters: &[(u32, u32)], learners: &[(u32, u32)]| {
-            let (voters, learners) = (replicas(voters), replicas(learners));
+            let voters = replicas(voters);
+            let learners = replicas(learners);
             goal(&image, &raft::Status { voters, learners, ..raft::Status::default() }, |_| true).voters
         };
         let three = [(1, 1), (2, 1), (3, 1)];

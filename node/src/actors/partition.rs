@@ -406,7 +406,8 @@ fn watch_role(
 
 /// Wakes readers when something was applied.
 fn watch_progress(local: &Arc<LocalPartition>) -> impl Future<Output = ()> + use<> {
-    let (mut applied, local) = (local.raft().applied(), local.clone());
+    let mut applied = local.raft().applied();
+    let local = local.clone();
     async move {
         while applied.changed().await.is_ok() && !planted::is(Bug::LostWakeUp) {
             local.pulse();

@@ -98,7 +98,8 @@ impl Bootstrap {
             peers.directory().learn(roster.members.iter().cloned());
         }
         let state = Mutex::new(State { roster, ..State::default() });
-        let (decided, cluster) = (Notify::new(), OnceLock::new());
+        let decided = Notify::new();
+        let cluster = OnceLock::new();
         let bootstrap = Self { config, ports, peers, engine, standing, state, decided, cluster };
         bootstrap.tell_address();
         Ok(bootstrap)

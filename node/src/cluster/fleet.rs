@@ -20,11 +20,13 @@ impl Cluster {
         let alive: BTreeSet<NodeId> = image.nodes.keys().copied().filter(|node| self.is_alive(*node)).collect();
         let carrier = |node: &model::controller::Node| {
             let duty = image.duty(node.id);
-            let (rack, takes) = (node.rack.clone(), alive.contains(&node.id));
+            let rack = node.rack.clone();
+            let takes = alive.contains(&node.id);
             Carrier { rack, takes, leaves: duty == Some(Duty::Leaving), leads: duty.is_none() }
         };
         let nodes = image.nodes.values().map(|node| (node.id, carrier(node))).collect();
-        let (alive, sizes) = (&alive, &sizes);
+        let alive = &alive;
+        let sizes = &sizes;
         let pieces = image.topics.values().flat_map(|topic| {
             (0..).map(PartitionIndex).zip(&topic.partitions).map(move |(index, partition)| {
                 let replicas: Vec<NodeId> = partition.wanted().map(|replica| replica.node()).collect();
@@ -128,7 +130,8 @@ impl Cluster {
         let reported: Vec<NodeId> = voters.map(|member| member.node).collect();
         let replicas =
             if reported.is_empty() { known.voters.iter().map(|voter| voter.node()).collect() } else { reported };
-        let (topic, index) = (CONTROLLER.to_owned(), PartitionIndex(0));
+        let topic = CONTROLLER.to_owned();
+        let index = PartitionIndex(0);
         Some(Piece { topic, index, bytes: 0, replicas, well, is_changing: false })
     }
 }

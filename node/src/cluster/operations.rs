@@ -67,7 +67,8 @@ impl Cluster {
         let piece = fleet.pieces.iter().find(|piece| piece.topic == topic && piece.index == index);
         let piece = piece.ok_or(Error::UnknownPartition)?;
         let copies = to.iter().filter(|node| !piece.replicas.contains(node)).count() as u64;
-        let (from, bytes) = (piece.replicas.clone(), piece.bytes * copies);
+        let from = piece.replicas.clone();
+        let bytes = piece.bytes * copies;
         self.check_targets(&to)?;
         let one = Move { topic: topic.to_owned(), index, from, to, bytes };
         self.begin(OperationKind::Move, vec![one], 0).await
@@ -338,7 +339,8 @@ impl Cluster {
     }
 
     async fn finish(&self, operation: &Operation, note: String) -> Result<(), NotBegun> {
-        let (id, to) = (operation.id, OperationState::Finished);
+        let id = operation.id;
+        let to = OperationState::Finished;
         self.operate(Operate::Steer { id, to, note }).await.map(drop)
     }
 

@@ -89,7 +89,8 @@ impl Cluster {
             let others = || partition.nodes().into_iter().filter(|node| *node != me);
             let well = |node: NodeId| router.is_alive(node) && !router.behind(group).contains(&node);
             let replaceable = router.leader(group).node.is_some() && others().all(well);
-            let (topic, revision) = (topic.name.clone(), Some(partition.revision));
+            let topic = topic.name.clone();
+            let revision = Some(partition.revision);
             replaceable.then_some(ReplicaChange { topic, index, revision, to: Wanted::Renewed(me) })
         };
         router.all_quarantined().into_iter().filter_map(change).take(RENEWED_AT_ONCE).collect()
@@ -134,8 +135,10 @@ impl Cluster {
     }
 
     async fn take(&self, local: &LocalPartition, partition: &Partition, step: Step) {
-        let (group, revision) = (partition.group.0, partition.revision);
-        let (topic, index) = (&local.placement().topic, local.placement().index);
+        let group = partition.group.0;
+        let revision = partition.revision;
+        let topic = &local.placement().topic;
+        let index = local.placement().index;
         match timeout(STEP_MAX, local.raft().take(step.clone())).await {
             Ok(Ok(())) => tracing::info!(group, %topic, %index, revision, ?step, "replicas change"),
             Ok(Err(error)) => {

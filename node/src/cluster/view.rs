@@ -84,7 +84,8 @@ impl Cluster {
     /// The disk use of this node's replicas.
     pub fn partitions(&self) -> Vec<PartitionReport> {
         let report = |local: Arc<crate::router::LocalPartition>| {
-            let (placement, space) = (local.placement(), local.raft().space().unwrap_or_default());
+            let placement = local.placement();
+            let space = local.raft().space().unwrap_or_default();
             PartitionReport {
                 topic: placement.topic.to_string(),
                 partition: placement.index,
@@ -140,7 +141,8 @@ impl Cluster {
     /// This node's log directory.
     pub fn log_dirs(&self) -> Vec<LogDir> {
         let entry = |local: &std::sync::Arc<crate::router::LocalPartition>| {
-            let (placement, metrics) = (local.placement(), local.raft().metrics());
+            let placement = local.placement();
+            let metrics = local.raft().metrics();
             let behind = metrics.committed.unwrap_or(0).saturating_sub(metrics.applied.unwrap_or(0));
             DirEntry {
                 topic: placement.topic.to_string(),
@@ -181,7 +183,8 @@ impl Cluster {
             return Some(format!("controller: {what}"));
         }
         // Replicas open in the order of their groups, so the search starts where the last one found an unready replica.
-        let (me, last) = (self.node_id(), GroupId(self.0.lagged.load(Ordering::Relaxed)));
+        let me = self.node_id();
+        let last = GroupId(self.0.lagged.load(Ordering::Relaxed));
         let before = image.groups_of_node(me).take_while(|(_, _, partition)| partition.group < last);
         image.groups_of_node_from(me, last).chain(before).find_map(|(topic, index, partition)| {
             let what = self.lags(topic, index, partition.group)?;
@@ -208,7 +211,8 @@ impl Cluster {
 
     /// Counts the quarantined replicas that the image places on this node.
     pub fn count_quarantined(&self) -> i64 {
-        let (image, me) = (self.image(), self.node_id());
+        let image = self.image();
+        let me = self.node_id();
         let is_placed_here = |group: &GroupId| image.placed(*group).is_some_and(|partition| partition.is_on(me));
         let out = self.router.all_quarantined().into_iter().filter(is_placed_here);
         i64::try_from(out.count()).unwrap_or(i64::MAX)
@@ -235,7 +239,8 @@ impl Cluster {
 
     /// Counts the partitions led here with fewer replicas alive and in sync than placed, for the metrics.
     pub fn count_under_replicated(&self) -> i64 {
-        let (image, router) = (self.image(), &self.router);
+        let image = self.image();
+        let router = &self.router;
         // Usually all nodes are alive, and the nodes of each partition need no check.
         let all_live = image.nodes.keys().all(|node| router.is_alive(*node));
         let under = |(group, led): &&(GroupId, Led)| {

@@ -94,8 +94,10 @@ impl Frame {
         }
         let kind = kind(bytes.get_u8())?;
         let service = service(bytes.get_u8())?;
-        let (id, group) = (bytes.get_u64_le(), bytes.get_u32_le());
-        let (head, parts) = (bytes.get_u32_le() as usize, bytes.get_u32_le() as usize);
+        let id = bytes.get_u64_le();
+        let group = bytes.get_u32_le();
+        let head = bytes.get_u32_le() as usize;
+        let parts = bytes.get_u32_le() as usize;
         if parts > bytes.len() / 4 {
             return Err(bad("frame counts more parts than it can hold"));
         }

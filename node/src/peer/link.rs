@@ -257,7 +257,8 @@ impl Dialler {
     }
 
     async fn connect(&self) -> io::Result<(Stream, Hello)> {
-        let (to, lane) = (self.state.to, self.state.lane);
+        let to = self.state.to;
+        let lane = self.state.lane;
         let address = self.connector.directory().address(to).filter(|address| !address.is_empty());
         let address = address.ok_or_else(|| io::Error::other("its address is not known"))?;
         let met = self.connector.connect(&address, lane, Some(to)).await?;
@@ -344,7 +345,8 @@ async fn write_frames(
     writer: &mut (impl AsyncWrite + Unpin),
     alive: &Alive,
 ) -> io::Result<()> {
-    let (mut slices, mut queued) = (Slices::default(), Vec::new());
+    let mut slices = Slices::default();
+    let mut queued = Vec::new();
     while let Some(first) = frames.recv().await {
         let mut next = Some(first);
         while let Some(frame) = next {
@@ -366,7 +368,8 @@ async fn write_frames(
 
 /// Writes as much as the socket takes. If the write had to wait, the other node has read bytes and so is alive.
 async fn write_some(slices: &mut Slices, writer: &mut (impl AsyncWrite + Unpin), alive: &Alive) -> io::Result<()> {
-    let (mut write, mut waited) = (pin!(writer.write_buf(slices)), false);
+    let mut write = pin!(writer.write_buf(slices));
+    let mut waited = false;
     let written = poll_fn(|context| {
         let polled = write.as_mut().poll(context);
         waited |= polled.is_pending();

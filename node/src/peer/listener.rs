@@ -89,7 +89,8 @@ pub struct Server {
 
 /// Serves nodes until `stop`.
 pub async fn serve(server: Arc<Server>, mut listener: Box<dyn Listener>, stop: Stop) {
-    let (mut connections, newest) = (JoinSet::new(), Arc::new(Newest::default()));
+    let mut connections = JoinSet::new();
+    let newest = Arc::new(Newest::default());
     let refusals = Arc::new(Throttle::default());
     let gauge = server.metrics.connections.get_or_create_owned(&ListenerLabel { listener: "peer" });
     let connections_max = Files::allowed().for_nodes();
@@ -125,7 +126,8 @@ async fn connection(server: Arc<Server>, newest: Arc<Newest>, refusals: Arc<Thro
             return;
         }
     };
-    let (node, lane) = (hello.node, hello.lane);
+    let node = hello.node;
+    let lane = hello.lane;
     let ended = match lane {
         Lane::Bootstrap => {
             let Ok(_place) = server.bootstrap_slots.clone().try_acquire_owned() else {
@@ -231,7 +233,8 @@ impl Server {
     fn begin(&self, hello: &Hello, frame: Frame, permit: Option<OwnedSemaphorePermit>) -> io::Result<Option<Job>> {
         let unexpected = || io::Error::new(io::ErrorKind::InvalidData, "this frame does not belong here");
         let member = hello.lane != Lane::Bootstrap;
-        let (id, from) = (frame.id, hello.node);
+        let id = frame.id;
+        let from = hello.node;
         let services = &self.services;
         let job: BoxFuture<'static, Result<(Bytes, Vec<Bytes>), Refusal>> = match (frame.service, frame.kind) {
             (Service::Raft, Kind::Request) if member => {
@@ -263,7 +266,8 @@ impl Server {
             }
             _ => return Err(unexpected()),
         };
-        let (service, group) = (frame.service, frame.group);
+        let service = frame.service;
+        let group = frame.group;
         Ok(Some(Box::pin(async move {
             let (kind, head, body) = match job.await {
                 Ok((head, body)) => (Kind::Answer, head, body),

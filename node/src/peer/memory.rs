@@ -87,7 +87,8 @@ mod tests {
         assert_eq!(again.disks(), two.disks(), "disks without a new report are kept");
         meet(&start(1, 2, &disks[0]), &again).await.unwrap();
         assert!(disks[0].roll_back());
-        let (old, again) = (start(1, 3, &disks[0]), start(2, 3, &disks[1]));
+        let old = start(1, 3, &disks[0]);
+        let again = start(2, 3, &disks[1]);
         assert!(meet(&again, &old).await.is_err(), "nor does anybody call it");
         assert!(meet(&old, &again).await.unwrap_err().to_string().contains("old copy"));
         assert!(old.condemned().await.contains("up to write 2"));

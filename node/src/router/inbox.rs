@@ -112,7 +112,8 @@ impl Inbox {
     /// is left, the next push wakes the actor again.
     pub fn take(&self, max_bytes: usize, max_batches: usize) -> Vec<AppendJob> {
         let mut inner = self.inner.lock();
-        let (mut bytes, mut batches) = (0, 0);
+        let mut bytes = 0;
+        let mut batches = 0;
         let mut taken = Vec::new();
         while let Some(next) = inner.jobs.front() {
             bytes += next.bytes;

@@ -73,7 +73,8 @@ mod tests {
 
     #[test]
     fn always_a_little_behind_is_in_sync_and_standing_still_is_not() {
-        let (mut lag, start) = (Lag::default(), Instant::now());
+        let mut lag = Lag::default();
+        let start = Instant::now();
         for second in 0..100 {
             let end = 1_000 * (second + 1);
             let behind = lag.update(&metrics(7, end, end - 900, 500), start + Duration::from_secs(second), MAX);
@@ -84,7 +85,8 @@ mod tests {
 
     #[test]
     fn a_follower_that_falls_back_more_and_more_is_not_in_sync() {
-        let (mut lag, start) = (Lag::default(), Instant::now());
+        let mut lag = Lag::default();
+        let start = Instant::now();
         let behind: Vec<_> = (0..100)
             .map(|second| {
                 lag.update(
@@ -99,7 +101,8 @@ mod tests {
 
     #[test]
     fn a_silent_follower_is_not_in_sync_though_the_log_is_idle() {
-        let (mut lag, start) = (Lag::default(), Instant::now());
+        let mut lag = Lag::default();
+        let start = Instant::now();
         assert!(lag.update(&metrics(7, 50, 50, 50), start, MAX).is_empty());
         let later = start + Duration::from_secs(40);
         let mut silent = metrics(7, 50, 50, 50);
@@ -111,7 +114,8 @@ mod tests {
 
     #[test]
     fn a_follower_that_catches_up_is_in_sync_again_and_stays_so_on_an_idle_log() {
-        let (mut lag, start) = (Lag::default(), Instant::now());
+        let mut lag = Lag::default();
+        let start = Instant::now();
         let mut update = |second, metrics| lag.update(&metrics, start + Duration::from_secs(second), MAX);
         assert!(update(0, metrics(7, 50, 10, 50)).is_empty());
         assert_eq!(update(60, metrics(7, 50, 49, 50)), BTreeSet::from([NodeId(2)]));

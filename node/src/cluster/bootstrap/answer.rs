@@ -32,7 +32,8 @@ impl Bootstrap {
         sees.sort_unstable();
         let founded = state.roster.as_ref().filter(|roster| !roster.founders.is_empty());
         let founding = founded.map(|roster| {
-            let (cluster, founders) = (roster.cluster.clone(), roster.founders.clone());
+            let cluster = roster.cluster.clone();
+            let founders = roster.founders.clone();
             Founding { cluster, founders, storage: self.directory().storage() }
         });
         let storage = self.directory().formats().storage;
