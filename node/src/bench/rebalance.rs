@@ -82,7 +82,7 @@ async fn measure(load: &Load, target: &mut Target, meter: &Meter) -> anyhow::Res
     let started = Instant::now();
     let (meanwhile, intervals) = phase(target, meter, over(&admin, id)).await?;
     let took = started.elapsed();
-    let done = operation::look(&admin, id).await?;
+    let done = operation::fetch(&admin, id).await?;
     if done.state != "finished" {
         bail!("the rebalance is {}: {}", done.state, done.note);
     }
@@ -105,7 +105,7 @@ async fn measure(load: &Load, target: &mut Target, meter: &Meter) -> anyhow::Res
 
 /// Waits for the end of an operation.
 async fn over(admin: &str, id: u64) -> anyhow::Result<()> {
-    while !operation::look(admin, id).await?.is_over() {
+    while !operation::fetch(admin, id).await?.is_over() {
         sleep(POLL).await;
     }
     Ok(())

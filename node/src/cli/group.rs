@@ -164,7 +164,7 @@ fn lag(group: &ConsumerGroup) -> String {
 }
 
 /// The polling interval of `--watch`.
-const LOOK: Duration = Duration::from_millis(200);
+const WATCH_INTERVAL: Duration = Duration::from_millis(200);
 
 async fn rebalance(admin: &str, format: Format, wanted: &Rebalance) -> anyhow::Result<()> {
     let path = format!("/v1/groups/{}/rebalance", segment(&wanted.group));
@@ -173,7 +173,7 @@ async fn rebalance(admin: &str, format: Format, wanted: &Rebalance) -> anyhow::R
     };
     let mut rebalanced = ask(wanted.dry_run).await?;
     while wanted.watch && rebalanced.after.state != "Stable" {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(WATCH_INTERVAL).await;
         rebalanced.after = ask(true).await?.after;
     }
     print(format, &rebalanced, |Rebalanced { before, after }| {

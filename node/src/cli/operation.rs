@@ -13,8 +13,7 @@ use super::output::{Format, bytes, list, pairs, print, table, write};
 use super::{Admin, Output, get, post};
 use crate::admin::views::{Begun, MoveView, OperationView};
 
-/// The polling interval.
-const LOOK: Duration = Duration::from_millis(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// How often `watch` retries a failed poll, since an election may be under way.
 const TRIES: u32 = 20;
 const BAR: &str = "{prefix} [{bar:12}] {pos}/{len} {elapsed}  {wide_msg}";
@@ -82,7 +81,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
             return Ok(ExitCode::SUCCESS);
         }
         Verb::Describe { id } => {
-            print(format, &look(address, id).await?, describe)?;
+            print(format, &fetch(address, id).await?, describe)?;
             return Ok(ExitCode::SUCCESS);
         }
         Verb::Watch { id } => return watch(address, id, format).await,
@@ -91,7 +90,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
         Verb::Cancel { id } => (id, "cancel"),
     };
     post(address, &format!("/v1/operations/{id}/{verb}"), &json!({})).await?.json::<serde_json::Value>()?;
-    print(format, &look(address, id).await?, describe)?;
+    print(format, &fetch(address, id).await?, describe)?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -110,7 +109,7 @@ pub async fn begun(address: &str, begun: &Begun, follow: bool, format: Format) -
 }
 
 /// Fetches one operation.
-pub async fn look(address: &str, id: u64) -> anyhow::Result<OperationView> {
+pub async fn fetch(address: &str, id: u64) -> anyhow::Result<OperationView> {
     get(address, &format!("/v1/operations/{id}")).await?.json()
 }
 
@@ -122,7 +121,7 @@ pub async fn watch(address: &str, id: u64, format: Format) -> anyhow::Result<Exi
         .with_style(ProgressStyle::with_template(BAR)?.progress_chars("#."))
         .with_finish(ProgressFinish::AndClear);
     let operation = loop {
-        match look(address, id).await {
+        match fetch(address, id).await {
             Ok(operation) => {
                 failures = 0;
                 let line = format!(
@@ -151,7 +150,7 @@ pub async fn watch(address: &str, id: u64, format: Format) -> anyhow::Result<Exi
             Err(error) if failures >= TRIES => return Err(error),
             Err(_again) => failures += 1,
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     };
     if format == Format::Json {
         print(format, &operation, describe)?;

@@ -105,7 +105,7 @@ impl Queues {
         request: Request,
     ) -> Result<(Response, Vec<Bytes>), ConsumeError> {
         let answered = async {
-            let mut pauses = link::Pauses::default();
+            let mut pauses = link::PAUSES;
             loop {
                 if self.is_over(queue) {
                     return Err(ConsumeError::NotFound);
@@ -117,7 +117,7 @@ impl Queues {
                 {
                     return Ok((response, parts));
                 }
-                tokio::time::sleep(pauses.next()).await;
+                tokio::time::sleep(pauses.take()).await;
             }
         };
         timeout(ANSWER, answered).await.unwrap_or_else(|_elapsed| Err(late()))

@@ -43,7 +43,7 @@ use self::letters::Round;
 use self::pending::{Decided, InFlight, PendingCommit};
 use self::push::Pushed;
 use self::recent::Recent;
-use self::timers::{GATEWAY_CHECK, LETTERS_PAUSE_MAX, Timers};
+use self::timers::{GATEWAY_CHECK, Timers};
 use super::Queues;
 use crate::router::Liveness;
 
@@ -267,7 +267,7 @@ impl Leader {
         match decided {
             Decided::Committed { ranges, rewind, refused, strained } => {
                 if strained {
-                    self.timers.letters_at = Instant::now() + LETTERS_PAUSE_MAX;
+                    self.timers.letters_at = Instant::now() + self.timers.letters_pauses.longest();
                 }
                 if !refused.is_empty() {
                     self.pending.put_back(refused);

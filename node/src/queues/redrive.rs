@@ -124,8 +124,7 @@ impl Redrive<'_> {
     /// Takes messages and moves them, until `wanted` were looked at or no more come.
     async fn run(&mut self, wanted: u64, max_rate: Option<u32>) -> Result<(), ConsumeError> {
         let credit = u32::try_from(wanted.min(HELD_MAX)).unwrap_or(u32::MAX);
-        let tag_for_humans = "flotilla queue redrive".to_owned();
-        let spec = ConsumerSpec { credit, max_rate, tag_for_humans, ..ConsumerSpec::default() };
+        let spec = ConsumerSpec { credit, max_rate, ..ConsumerSpec::default() };
         let (events, mut inbox) = mpsc::channel(1);
         let subscription = self.queues.consume(self.from, spec, events).await?;
         let until = Instant::now() + REDRIVE_TIME;

@@ -76,8 +76,6 @@ pub struct ConsumerSpec {
     pub exclusive: bool,
     /// Deliveries per second.
     pub max_rate: Option<u32>,
-    /// What operators see.
-    pub tag_for_humans: String,
 }
 
 /// Messages that one consumer holds, at most, whatever credit it has: each costs its leader about 150 bytes.

@@ -96,7 +96,6 @@ impl Channel {
             priority: i32::try_from(priority).unwrap_or(0),
             exclusive: consume.exclusive,
             max_rate: max_rate.transpose().map_err(|error| failure!(PreconditionFailed, "{error}"))?,
-            tag_for_humans: tag.to_string_lossy().into_owned(),
         };
         let ConsumerSpec { priority, exclusive, max_rate, .. } = spec;
         let (events, inbox) = mpsc::channel(EVENTS);

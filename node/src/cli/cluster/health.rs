@@ -34,7 +34,7 @@ pub async fn run(address: &str, patience: Duration, format: Format) -> anyhow::R
     let health = loop {
         let unreached =
             |error| Health { problems: vec![format!("cannot ask the cluster: {error:#}")], ..Health::default() };
-        let health = look(address).await.unwrap_or_else(unreached);
+        let health = check_nodes(address).await.unwrap_or_else(unreached);
         let Some(problem) = health.problems.first().filter(|_| started.elapsed() < patience) else { break health };
         if *problem != awaited && format == Format::Table {
             eprintln!("waiting: {problem}");
@@ -47,7 +47,7 @@ pub async fn run(address: &str, patience: Duration, format: Format) -> anyhow::R
     Ok(if health.healthy { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-async fn look(list: &str) -> anyhow::Result<Health> {
+async fn check_nodes(list: &str) -> anyhow::Result<Health> {
     let address = http::choose(list).await?;
     let cluster: Cluster = get(&address, "/v1/cluster").await?.json()?;
     let mut health = Health { reached: true, controller: cluster.controller, ..Health::default() };

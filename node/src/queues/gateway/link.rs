@@ -14,6 +14,7 @@ use futures::stream::FuturesUnordered;
 use model::NodeId;
 use model::controller::topology::Queue;
 use model::cursor::ackset::Verdict;
+use model::pauses::Pauses;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{Instant, sleep_until, timeout};
@@ -27,9 +28,8 @@ use crate::peer::queues::{Attachment, Item, Request, Response, Unpublished};
 use crate::queues::Queues;
 use crate::queues::types::{ConsumeError, ConsumerSpec, Events, Message, MessagesLost, PublishError};
 
-/// The first and the longest pause between attempts to reach a leader; it doubles each time. A new queue has a leader
-/// within milliseconds.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(30));
+/// The pauses between attempts to reach a leader. A new queue has a leader within milliseconds.
+pub(super) const PAUSES: Pauses = Pauses::doubling(Duration::from_millis(2), Duration::from_millis(30));
 /// How often a link with consumers checks for a new leader.
 const LEADER_CHECK: Duration = Duration::from_millis(200);
 /// How often the full list of consumers is resent: the leader may have given up on this node meanwhile.
@@ -66,26 +66,10 @@ struct InFlight {
     reminded: Instant,
 }
 
-/// See [`PAUSES`].
-pub(super) struct Pauses(Duration);
-
-impl Default for Pauses {
-    fn default() -> Self {
-        Self(PAUSES.0)
-    }
-}
-
-impl Pauses {
-    pub(super) fn next(&mut self) -> Duration {
-        let longer = (self.0 * 2).min(PAUSES.1);
-        std::mem::replace(&mut self.0, longer)
-    }
-}
-
 impl InFlight {
     /// Backs off after a failed attempt.
     fn wait(&mut self) {
-        self.again_at = Instant::now() + self.pauses.next();
+        self.again_at = Instant::now() + self.pauses.take();
     }
 }
 
@@ -191,7 +175,7 @@ impl Link {
         let now = Instant::now();
         let all = FuturesUnordered::new();
         let mut in_flight =
-            InFlight { all, publishing: false, settles: 0, again_at: now, pauses: Pauses::default(), reminded: now };
+            InFlight { all, publishing: false, settles: 0, again_at: now, pauses: PAUSES, reminded: now };
         while !self.state.lock().is_over() {
             let next = self.step(&mut in_flight);
             tokio::select! {
@@ -230,7 +214,7 @@ impl Link {
             self.get_all(&mut state, leader, in_flight);
         }
         if !state.settle_doubts(leadership.term, now) {
-            return Some(now + PAUSES.1);
+            return Some(now + PAUSES.longest());
         }
         self.publish_all(&mut state, leader, leadership.term, in_flight);
         state.is_needed().then_some(now + LEADER_CHECK)
@@ -331,14 +315,14 @@ impl Link {
                 let until = Instant::now() + self.queues.config().raft.node_dead_after * 2;
                 let again = published(waiting, answer, |why| Doubt { term, until, why });
                 if again.is_empty() {
-                    in_flight.pauses = Pauses::default();
+                    in_flight.pauses.reset();
                 } else {
                     in_flight.wait();
                 }
                 state.publish_again(again);
             }
             Completed::ConsumersSynced(report, Ok((Response::ConsumersSynced(refused), _))) => {
-                in_flight.pauses = Pauses::default();
+                in_flight.pauses.reset();
                 if state.synced(&report, &refused, &self.queue.name) {
                     tracing::warn!(
                         queue = self.queue.name,

@@ -221,7 +221,7 @@ impl Handle {
     /// Samples the rates if a sample is due.
     pub(in crate::queues) fn measure(&self) {
         if let Some(traffic) = self.traffic().filter(|_| self.is_open()) {
-            self.meter().look(Instant::now(), traffic);
+            self.meter().sample(Instant::now(), traffic);
         }
     }
 

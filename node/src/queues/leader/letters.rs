@@ -13,7 +13,6 @@ use model::planted::{self, Bug};
 use tokio::time::Instant;
 use wire::amqp::ShortStr;
 
-use super::timers::{LETTERS_PAUSE_FIRST, LETTERS_PAUSE_MAX};
 use super::{CURSOR, Handle, Leader, TURN_MAX};
 use crate::base::message::{Content, Death};
 use crate::peer::queues::{DeadLetter, PublishOptions, Request, Response};
@@ -51,10 +50,9 @@ impl Leader {
     pub(super) fn letters_sent(&mut self, round: Round) {
         self.letters = None;
         if round.failed {
-            self.timers.letters_at = Instant::now() + self.timers.letters_pause;
-            self.timers.letters_pause = (self.timers.letters_pause * 2).min(LETTERS_PAUSE_MAX);
+            self.timers.letters_at = Instant::now() + self.timers.letters_pauses.take();
         } else {
-            self.timers.letters_pause = LETTERS_PAUSE_FIRST;
+            self.timers.letters_pauses.reset();
         }
 
         for command in round.commands {

@@ -48,21 +48,21 @@ impl Shown {
 /// The last sample, and the publish and deliver rates up to it.
 #[derive(Debug, Default)]
 pub(super) struct Meter {
-    looked: Option<(Instant, QueueTraffic)>,
+    sampled: Option<(Instant, QueueTraffic)>,
     pub(super) rates: (f64, f64),
 }
 
 impl Meter {
-    pub(super) fn look(&mut self, now: Instant, traffic: QueueTraffic) {
-        let Some((at, before)) = self.looked else {
-            self.looked = Some((now, traffic));
+    pub(super) fn sample(&mut self, now: Instant, traffic: QueueTraffic) {
+        let Some((at, before)) = self.sampled else {
+            self.sampled = Some((now, traffic));
             return;
         };
         let seconds = now.duration_since(at).as_secs_f64();
         if seconds >= RATE_OVER.as_secs_f64() {
             let rate = |before: u64, now: u64| now.saturating_sub(before) as f64 / seconds;
             self.rates = (rate(before.published, traffic.published), rate(before.delivered, traffic.delivered));
-            self.looked = Some((now, traffic));
+            self.sampled = Some((now, traffic));
         }
     }
 }
@@ -75,14 +75,14 @@ mod tests {
     async fn rates_are_those_between_two_looks_far_enough_apart() {
         let (mut meter, start) = (Meter::default(), Instant::now());
         let at = |published, delivered| QueueTraffic { published, delivered, ..QueueTraffic::default() };
-        meter.look(start, at(1_000, 7));
+        meter.sample(start, at(1_000, 7));
         assert_eq!(meter.rates, (0.0, 0.0), "the time of the first thousand is unknown");
-        meter.look(start + RATE_OVER / 2, at(2_000, 7));
+        meter.sample(start + RATE_OVER / 2, at(2_000, 7));
         assert_eq!(meter.rates, (0.0, 0.0));
-        meter.look(start + RATE_OVER * 2, at(2_000, 27));
+        meter.sample(start + RATE_OVER * 2, at(2_000, 27));
         assert_eq!(meter.rates, (100.0, 2.0));
         // A new leader begins to count deliveries anew.
-        meter.look(start + RATE_OVER * 4, at(2_000, 0));
+        meter.sample(start + RATE_OVER * 4, at(2_000, 0));
         assert_eq!(meter.rates, (0.0, 0.0));
     }
 }

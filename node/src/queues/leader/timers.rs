@@ -2,15 +2,15 @@
 //! Invariant: a timer counts only while a turn would act on it; a due timer that no turn resets would spin the loop.
 use std::time::Duration;
 
+use model::pauses::Pauses;
 use tokio::time::Instant;
 
 use super::{Leader, Now};
 
 /// How often remote gateways are checked for liveness.
 pub(super) const GATEWAY_CHECK: Duration = Duration::from_millis(500);
-/// The pause after a failed round of dead letters doubles each time, between these two.
-pub(super) const LETTERS_PAUSE_FIRST: Duration = Duration::from_millis(5);
-pub(super) const LETTERS_PAUSE_MAX: Duration = Duration::from_millis(200);
+/// The pauses after failed rounds of dead letters.
+const LETTERS_PAUSES: Pauses = Pauses::doubling(Duration::from_millis(5), Duration::from_millis(200));
 /// The longest sleep towards a time of day, since the clock may be corrected meanwhile.
 const WALL_SLEEP_MAX: Duration = Duration::from_secs(5);
 
@@ -19,7 +19,7 @@ pub(super) struct Timers {
     pub(super) propose_at: Instant,
     /// The earliest time of the next round of dead letters.
     pub(super) letters_at: Instant,
-    pub(super) letters_pause: Duration,
+    pub(super) letters_pauses: Pauses,
     /// The last liveness check of gateways.
     pub(super) gateways_checked: Instant,
     /// The last check for deleted sources of dead letters.
@@ -38,7 +38,7 @@ impl Timers {
         Self {
             propose_at: now,
             letters_at: now,
-            letters_pause: LETTERS_PAUSE_FIRST,
+            letters_pauses: LETTERS_PAUSES,
             gateways_checked: now,
             sources_checked: now,
             led: now,
