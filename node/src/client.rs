@@ -22,7 +22,7 @@ use wire::kafka::{ErrorCode, Str};
 
 pub use admin::{ConfigChange, ConfigEntry};
 pub use connection::{Connection, Versions};
-pub use consumer::{Fetched, Position, Start};
+pub use consumer::{Fetched, Position};
 pub use error::Error;
 pub use group::Offsets;
 pub use member::Member;

@@ -4,6 +4,7 @@
 
 mod actions;
 mod assets;
+mod failure;
 mod frame;
 mod pages;
 mod pictures;
@@ -15,7 +16,7 @@ mod widgets;
 
 use axum::Router;
 use axum::extract::{self, State};
-use axum::http::{HeaderName, HeaderValue, StatusCode, header};
+use axum::http::{HeaderName, HeaderValue, header};
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::get;
 
@@ -41,7 +42,7 @@ pub fn routes() -> Router<Rooms> {
 async fn serve(State(rooms): State<Rooms>, http: extract::Request) -> Response {
     let mut response = match Request::read(rooms, http).await {
         Ok(request) => respond(request).await,
-        Err(failure) => (failure.status, failure.words).into_response(),
+        Err(failure) => failure.into_response(),
     };
     for (name, value) in HEADERS {
         response.headers_mut().entry(name).or_insert(HeaderValue::from_static(value));
@@ -56,12 +57,8 @@ async fn respond(request: Request) -> Response {
     let page = match (request.page.as_str(), actions::find(&request.page)) {
         ("status", _) => return Html(frame::status(&request).0).into_response(),
         ("events", _) => return tail::events(request),
-        (_, Some(action)) => Ok(action.page(&request).await),
-        (_, None) => pages::render(&request).await,
+        (_, Some(action)) => action.page(&request).await,
+        (_, None) => pages::render(&request).await.unwrap_or_else(|failure| Page::failed(&failure)),
     };
-    let (status, page) = match page {
-        Ok(page) => (StatusCode::OK, page),
-        Err(failure) => (failure.status, Page::failed(&failure)),
-    };
-    (status, Html(page.render(&request).0)).into_response()
+    (page.status, Html(page.render(&request).0)).into_response()
 }

@@ -2,6 +2,7 @@
 //! Reads use the replicated machine after a quorum has confirmed the leader. Other requests go to the shard's actor.
 pub(crate) mod coordinator;
 mod lag;
+mod reset;
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use crate::router::shard::GroupRequest;
 
 pub use crate::peer::questions::{ConsumerGroup, GroupMember, GroupStanding, PartitionLag, Rebalanced};
 pub use crate::router::shard::{Beating, Denied, Joined, Joining, Synced};
+pub use reset::{NotChanged, OffsetMove, Reset, ensure_no_members};
 
 /// How long creating the shards and finding their leaders may take before the client gets a retriable error.
 const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(5);

@@ -24,6 +24,7 @@ pub mod kafka;
 pub mod listening;
 pub mod log;
 pub mod metrics;
+pub mod monitor;
 pub mod peer;
 pub mod queues;
 pub mod rooms;
@@ -34,6 +35,5 @@ mod services;
 pub mod tasks;
 pub mod telemetry;
 mod throttle;
-pub mod tools;
 
 pub use run::{Addresses, Error, Node, run};

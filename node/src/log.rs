@@ -1,4 +1,4 @@
-//! The logs of partitions: append, read, wait for records, compact, retain.
+//! The logs of partitions: append, read, search, wait for records, compact, retain.
 //! Invariant: the appends of one caller to one partition are proposed in the order of the calls.
 //! Never names a protocol.
 mod admission;
@@ -14,6 +14,9 @@ mod read;
 pub(crate) mod retention;
 mod rules;
 mod scan;
+mod search;
+mod states;
+mod tail;
 mod types;
 mod wake;
 
@@ -22,10 +25,13 @@ use std::sync::Arc;
 
 use crate::base::Base;
 
+pub use crate::peer::tools::{Filter, LastDeath, LogState, RecordView, ReplicaState};
 pub use admission::{Admission, InvalidBatch};
 pub use produce::{AdmittedRecord, NewRecord, ProduceError, ProduceRequest};
-pub(crate) use read::bounds;
 pub use read::bytes_of;
+pub(crate) use read::{bounds, placed};
+pub use search::{NoPartition, Search, SearchError, chosen_partitions};
+pub use tail::{FOLLOWED_MAX, Tail};
 pub use types::*;
 pub use wake::Wake;
 

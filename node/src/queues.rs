@@ -3,7 +3,8 @@
 //! gateway to the queue (`gateway`); the partition's leader gives messages to consumers (`leader`). Both speak by
 //! `peer::queues`, or by calls.
 mod answers;
-pub mod fields;
+mod cursor;
+mod dead_letters;
 mod gateway;
 pub mod headers;
 mod keeper;
@@ -42,16 +43,17 @@ use crate::peer::link::Failure;
 use crate::peer::queues::{Request, Response, Unpublished};
 use crate::peer::refusal::Refusal;
 
+pub use crate::peer::tools::{CursorView, MessageView, StateCounts, Stretch};
+pub use cursor::QueueConsumer;
 pub use gateway::{Got, Subscription};
-pub use operate::QueueChange;
+pub use operate::{NotSought, QueueChange};
 pub use pattern::Pattern;
-pub use peek::{MessageReport, PEEK_MAX, properties_view};
-pub(crate) use records::placed;
+pub use peek::{MessageReport, PEEK_MAX};
 pub use redrive::Redriven;
 pub use rules::{Policies, Rules};
 pub use topology::{
-    BindingReport, Declaration, DestinationKind, Draft, ExchangeDeclaration, ExchangeReport, PolicyDeclaration,
-    PolicyReport, QueueDeclaration, QueueReport, Scalar, TopologyFailure, Values, VhostReport,
+    ArgumentsOf, BindingReport, Declaration, DestinationKind, Draft, ExchangeDeclaration, ExchangeReport,
+    PolicyDeclaration, PolicyReport, QueueDeclaration, QueueReport, Scalar, TopologyFailure, Values, VhostReport,
 };
 pub use types::*;
 

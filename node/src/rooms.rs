@@ -7,8 +7,8 @@ use crate::base::Base;
 use crate::cluster::Cluster;
 use crate::groups::Groups;
 use crate::log::Log;
+use crate::monitor::Monitor;
 use crate::queues::Queues;
-use crate::tools::Tools;
 
 /// Cheap to clone.
 #[derive(Clone)]
@@ -18,7 +18,7 @@ pub struct Rooms {
     pub queues: Queues,
     pub cluster: Cluster,
     pub backups: Backups,
-    pub tools: Tools,
+    pub monitor: Monitor,
 }
 
 impl Rooms {
@@ -29,8 +29,8 @@ impl Rooms {
         let groups = Groups::new(log.clone(), cluster.clone());
         let queues = Queues::new(log.clone(), cluster.clone());
         let backups = Backups::new(cluster.clone());
-        let tools = Tools::new(log.clone(), cluster.clone(), groups.clone(), queues.clone());
-        Self { log, groups, queues, cluster, backups, tools }
+        let monitor = Monitor::new(cluster.clone(), groups.clone(), queues.clone());
+        Self { log, groups, queues, cluster, backups, monitor }
     }
 }
 

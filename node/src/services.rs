@@ -120,25 +120,26 @@ async fn answer(rooms: &Rooms, question: Question) -> Result<Answered, Refusal> 
 }
 
 async fn answer_tools(rooms: &Rooms, request: Request) -> Result<Response, Refusal> {
-    let Rooms { tools, .. } = rooms;
+    let Rooms { log, groups, queues, monitor, .. } = rooms;
     Ok(match request {
-        Request::Logs(logs, position) => Response::Logs(tools.logs_here(logs, position).await),
-        Request::Scan(scan) => Response::Scanned(tools.scan_here(scan).await.map_err(Refusal::failed)?),
-        Request::Append(log, batch) => {
-            Response::Appended(rooms.log.append_here(log, batch).await.map_err(Refusal::failed)?)
+        Request::Logs(logs, position) => Response::Logs(log.states_here(logs, position).await),
+        Request::Scan(scan) => Response::Scanned(log.scan_here(scan).await?),
+        Request::Append(group, batch) => {
+            Response::Appended(log.append_here(group, batch).await.map_err(Refusal::failed)?)
         }
-        Request::Cursor { queue, from, count } => {
-            Response::Cursor(tools.cursor_here(queue, from, count).await.map_err(Refusal::failed)?)
-        }
-        Request::DeadLetterRoutes => Response::DeadLetterRoutes(tools.dead_letter_routes_here()),
+
         Request::ResetGroup(group, offsets) => {
-            tools.reset_group_here(&group, offsets).await.map_err(Refusal::failed)?;
+            groups.reset_here(&group, offsets).await?;
             Response::Done
         }
         Request::DeleteGroup(group) => {
-            tools.delete_group_here(&group).await.map_err(Refusal::failed)?;
+            groups.delete_here(&group).await?;
             Response::Done
         }
-        Request::History(subject, span) => Response::History(tools.series_here(&subject, span)),
+
+        Request::Cursor { queue, from, count } => Response::Cursor(queues.cursor_here(queue, from, count).await?),
+        Request::DeadLetterRoutes => Response::DeadLetterRoutes(queues.dead_letter_routes_here()),
+
+        Request::History(subject, span) => Response::History(monitor.series_here(&subject, span)),
     })
 }

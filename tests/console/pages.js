@@ -149,7 +149,7 @@ run({
     await click("Rebalance group");
     await eventually(async () => assert((await generation()) > before));
     await open("reset-group?group=billing&position=0&step=plan");
-    await reloading(async () => assert.match(await page.innerText("main"), /stop its consumers first/));
+    await reloading(async () => assert.match(await page.innerText("main"), /has 2 members .*stop them first/));
     members.forEach((member) => member.kill());
   },
 
@@ -195,7 +195,7 @@ run({
       "record?topic=orders&offset=-9223372036854775808": "There is no record",
       "record?topic=__consumer_offsets": "There is no record",
       "tail?topic=orders&partition=12": "There is no partition",
-      "records?topic=orders&from=soon": "is no position",
+      "records?topic=orders&from=soon": "a time ago such as 2h",
       [`records?topic=orders&key=${"k".repeat(5_000)}`]: "4096 bytes",
       "redrive?queue=emails&rate=0&step=plan": "not a valid number",
       "seek?queue=emails&position=45&step=plan": "past the end",

@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::base;
+use crate::base::{self, AskError};
 use crate::cluster::{NotBegun, NotSet, Unmoved};
 use crate::groups::NotRebalanced;
 use crate::queues::TopologyFailure;
@@ -48,6 +48,10 @@ impl Problem {
             detail: detail.into(),
             causes: Vec::new(),
         }
+    }
+
+    pub fn bad_request(detail: impl Into<String>) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, detail)
     }
 
     pub fn not_found(detail: impl Into<String>) -> Self {
@@ -110,7 +114,7 @@ impl From<NotRebalanced> for Problem {
 
 impl From<NotBegun> for Problem {
     fn from(why: NotBegun) -> Self {
-        let words = why.to_string();
+        let detail = why.to_string();
         let causes = match why {
             NotBegun::Controller(error) => return error.into(),
             NotBegun::Quorum(risks) => risks.iter().map(cause).collect(),
@@ -120,7 +124,7 @@ impl From<NotBegun> for Problem {
             NotBegun::InUse(_, against) => against,
             NotBegun::Refused(_) => Vec::new(),
         };
-        Self { causes, ..Self::conflict(words) }
+        Self { causes, ..Self::conflict(detail) }
     }
 }
 
@@ -140,12 +144,21 @@ impl From<base::Error> for Problem {
     }
 }
 
+impl From<AskError> for Problem {
+    fn from(error: AskError) -> Self {
+        Self::unavailable(error.to_string())
+    }
+}
+
 impl From<NotSet> for Problem {
     fn from(why: NotSet) -> Self {
         match why {
             NotSet::Controller(error) => error.into(),
-            NotSet::Refused(refused) if refused.code == Code::NodeNotRegistered => Self::not_found(refused.message),
-            NotSet::Refused(refused) => Self::new(StatusCode::UNPROCESSABLE_ENTITY, refused.message),
+            NotSet::Refused(refused) => match refused.code {
+                Code::NodeNotRegistered | Code::UnknownTopic | Code::UnknownTopicId => Self::not_found(refused.message),
+                Code::TopicAlreadyExists => Self::conflict(refused.message),
+                _ => Self::unprocessable(refused.message),
+            },
         }
     }
 }

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use wire::amqp::{Properties, ShortStr};
 
-use crate::queues::fields::table_from_json;
+use crate::base::message::fields::table_from_json;
 
 #[derive(Debug, thiserror::Error)]
 pub enum InvalidProperties {
@@ -59,7 +59,7 @@ fn is_absent(value: &Value) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::queues::properties_view;
+    use crate::base::message::fields::properties_view;
 
     #[test]
     fn properties_are_read_and_shown_alike() {

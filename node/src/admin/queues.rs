@@ -1,5 +1,6 @@
 //! Peek, purge, redrive and seek.
 
+use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use axum::Json;
@@ -9,7 +10,7 @@ use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 
 use super::problem::{InBody, InPath, InQuery, Problem};
-use crate::queues::{ConsumeError, MessageReport, QueueChange, Redriven, SeekTo};
+use crate::queues::{ConsumeError, MessageReport, NotSought, QueueChange, Redriven, SeekTo};
 use crate::rooms::Rooms;
 
 const PEEK_DEFAULT: usize = 10;
@@ -19,7 +20,7 @@ const REDRIVE_DEFAULT: u64 = 1_000;
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields, default)]
 #[into_params(parameter_in = Query)]
-pub struct Look {
+pub struct WhichMessages {
     /// The virtual host. The default is `/`.
     vhost: Option<String>,
     /// The first offset to show. The default is the start of the queue.
@@ -59,24 +60,27 @@ pub struct Redrive {
     to: Option<String>,
     /// The most messages to move. The default is 1,000.
     limit: Option<u64>,
+    /// The most messages to move per second. The default is no limit.
+    #[schema(value_type = Option<u32>, minimum = 1)]
+    rate: Option<NonZeroU32>,
 }
 
-fn find(rooms: &Rooms, vhost: Option<&str>, name: &str) -> Result<Arc<Queue>, Problem> {
+pub fn find(rooms: &Rooms, vhost: Option<&str>, name: &str) -> Result<Arc<Queue>, Problem> {
     let found = rooms.queues.queue(vhost.unwrap_or(DEFAULT_VHOST), name);
     found.ok_or_else(|| Problem::not_found(format!("there is no queue {name}")))
 }
 
 /// Shows the messages of a queue without consuming them
-#[utoipa::path(get, path = "/v1/queues/{queue}/messages", tag = "queues", params(("queue" = String, Path, description = "The queue's name"), Look),
+#[utoipa::path(get, path = "/v1/queues/{queue}/messages", tag = "queues", params(("queue" = String, Path, description = "The queue's name"), WhichMessages),
     responses((status = 200, description = "The messages, in log order", body = Vec<MessageReport>),
         (status = "default", description = "The queue does not exist, or its leader does not answer", body = Problem, content_type = "application/problem+json")))]
 pub async fn peek(
     State(rooms): State<Rooms>,
     InPath(queue): InPath<String>,
-    InQuery(look): InQuery<Look>,
+    InQuery(which): InQuery<WhichMessages>,
 ) -> Result<Json<Vec<MessageReport>>, Problem> {
-    let queue = find(&rooms, look.vhost.as_deref(), &queue)?;
-    Ok(Json(rooms.queues.peek(&queue, look.from, look.limit.unwrap_or(PEEK_DEFAULT), look.body).await?))
+    let queue = find(&rooms, which.vhost.as_deref(), &queue)?;
+    Ok(Json(rooms.queues.peek(&queue, which.from, which.limit.unwrap_or(PEEK_DEFAULT), which.body).await?))
 }
 
 /// Drops the messages of a queue that no consumer holds
@@ -104,15 +108,6 @@ pub async fn seek(
     InBody(seek): InBody<Seek>,
 ) -> Result<Json<QueueChange>, Problem> {
     let queue = find(&rooms, seek.vhost.as_deref(), &name)?;
-    if let SeekTo::Offset(offset) = seek.to {
-        // Asking for the counts waits until the queue has a leader.
-        rooms.queues.counts(&queue).await?;
-        let end = rooms.groups.log_end(queue.partition_group).await;
-        let end = end.ok_or_else(|| Problem::unavailable(format!("the leader of queue {name} does not answer")))?;
-        if offset > end {
-            return Err(Problem::conflict(format!("offset {offset} is past the end of queue {name}, which is {end}")));
-        }
-    }
     Ok(Json(rooms.queues.seek(&queue, seek.to).await?))
 }
 
@@ -129,7 +124,18 @@ pub async fn redrive(
     let find = |name: &str| find(&rooms, redrive.vhost.as_deref(), name);
     let from = find(&queue)?;
     let to = redrive.to.as_deref().map(find).transpose()?;
-    Ok(Json(rooms.queues.redrive(&from, to.as_ref(), redrive.limit.unwrap_or(REDRIVE_DEFAULT)).await?))
+    let limit = redrive.limit.unwrap_or(REDRIVE_DEFAULT);
+    Ok(Json(rooms.queues.redrive(&from, to.as_ref(), limit, redrive.rate.map(NonZeroU32::get)).await?))
+}
+
+impl From<NotSought> for Problem {
+    fn from(error: NotSought) -> Self {
+        match error {
+            NotSought::PastEnd(error) => Self::conflict(error.to_string()),
+            NotSought::Leader(error) => error.into(),
+            NotSought::Queue(error) => error.into(),
+        }
+    }
 }
 
 impl From<ConsumeError> for Problem {

@@ -130,7 +130,7 @@ pub async fn produce(
         return Ok(Json(ProducedRecord { partition, offset: None }));
     }
 
-    let offset = admitted.send().await.map_err(|error| Problem::unavailable(error.to_string()))?;
+    let offset = admitted.send().await?;
     Ok(Json(ProducedRecord { partition, offset: Some(offset) }))
 }
 

@@ -2,6 +2,8 @@
 //! keep their exact bytes unless a rule of the queue changes them; a Kafka client's record is a message like any other.
 
 mod deaths;
+pub mod fields;
+pub(crate) mod view;
 
 use bytes::Bytes;
 use wire::amqp::{Properties, RawProperties, ShortStr, Table, TableBuilder, Value};

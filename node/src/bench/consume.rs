@@ -13,7 +13,8 @@ use super::load::Load;
 use super::meter::Meter;
 use super::report::Report;
 use super::{Topic, produce};
-use crate::client::{Backoff, Client, Error, Fetched, PATIENCE, Position, Start};
+use crate::client::{Backoff, Client, Error, Fetched, PATIENCE, Position};
+use crate::config::units::SeekTo;
 
 const WAIT: Duration = Duration::from_millis(100);
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
@@ -85,7 +86,7 @@ async fn ends(client: &Client, topics: &[Topic]) -> Result<Arc<Vec<Position>>, E
 pub async fn end(client: &Client, topic: &str, partition: i32) -> Result<i64, Error> {
     let mut backoff = Backoff::new(PATIENCE);
     loop {
-        match client.offset(topic, partition, Start::Latest).await {
+        match client.offset(topic, partition, SeekTo::End).await {
             Err(error) if error.is_retriable() => backoff.pause(error).await?,
             outcome => return outcome,
         }

@@ -3,15 +3,15 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::Context;
 use clap::{Args, Subcommand};
-use serde::Serialize;
 
 use super::output::{Format, counted, print, table};
-use super::whence::{Whence, whence};
+use super::whence::{offsets, understood, whence};
 use super::{Admin, Bootstrap, Output, get, post, segment};
 use crate::client::Client;
-use crate::groups::{ConsumerGroup, GroupStanding, PartitionLag, Rebalanced};
+use crate::config::units::Whence;
+use crate::groups::{ConsumerGroup, GroupStanding, OffsetMove, PartitionLag, Rebalanced, ensure_no_members};
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -95,15 +95,6 @@ struct Rebalance {
     watch: bool,
 }
 
-/// One partition of a reset.
-#[derive(Clone, Debug, Serialize)]
-struct Moved {
-    topic: String,
-    partition: i32,
-    before: Option<i64>,
-    after: i64,
-}
-
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let client = Client::new(&options.bootstrap.bootstrap);
     let format = options.output.output;
@@ -123,7 +114,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
         Verb::Rm { groups } => {
             for group in groups {
                 let offsets = one(admin, &group).await?.partitions.len();
-                ensure_no_members(&client, &group).await?;
+                ensure_no_members(&group, client.members(&group).await?)?;
                 client.delete_group(&group).await?;
                 told(format, &group, &[("offsets_removed", offsets)])?;
             }
@@ -137,21 +128,7 @@ async fn groups(admin: &str) -> anyhow::Result<Vec<ConsumerGroup>> {
 }
 
 async fn one(admin: &str, group: &str) -> anyhow::Result<ConsumerGroup> {
-    let response = get(admin, &format!("/v1/groups/{}", segment(group))).await?;
-    // A node of an older build has only the list.
-    if response.status == 404 && response.body.contains("no such page") {
-        let found = groups(admin).await?.into_iter().find(|found| found.group == group);
-        return found.with_context(|| format!("there is no group \"{group}\""));
-    }
-    response.json()
-}
-
-async fn ensure_no_members(client: &Client, group: &str) -> anyhow::Result<()> {
-    match &client.members(group).await?[..] {
-        [] => Ok(()),
-        [only] => bail!("group {group} has 1 member ({only}): stop it first"),
-        all @ [first, ..] => bail!("group {group} has {} members ({first} is one): stop them first", all.len()),
-    }
+    get(admin, &format!("/v1/groups/{}", segment(group))).await?.json()
 }
 
 /// `-` if no partition's lag is known: 0 would say that all is read.
@@ -238,24 +215,26 @@ fn describe(format: Format, group: &ConsumerGroup) -> anyhow::Result<()> {
     })
 }
 
+/// Speaks Kafka's protocol, since the bootstrap address alone says which cluster is meant. The checks and the rows are
+/// those of `Groups::reset_group`, and both commit through `Groups::group_command`.
 async fn reset(client: &Client, format: Format, reset: Reset) -> anyhow::Result<()> {
-    let partitions = client.chosen_partitions(&reset.topic, &reset.partition, false).await?;
-    ensure_no_members(client, &reset.group).await?;
-    let before = client.committed(&reset.group, &reset.topic, &partitions).await?;
-    let after = reset.to.offsets(client, &reset.topic, &partitions).await?;
-    if !reset.dry_run {
-        client.commit(&reset.group, &reset.topic, &after).await?;
+    let Reset { group, topic, partition, to, dry_run } = reset;
+    let partitions = client.chosen_partitions(&topic, &partition, false).await?;
+    ensure_no_members(&group, client.members(&group).await?)?;
+
+    let before = client.committed(&group, &topic, &partitions).await?;
+    let after = offsets(client, &topic, &partitions, to).await?;
+    if !dry_run {
+        client.commit(&group, &topic, &after).await?;
     }
-    eprintln!("{} {} to {}", if reset.dry_run { "would move" } else { "moved" }, reset.group, reset.to);
-    let moved = |(partition, after): (&i32, &i64)| Moved {
-        topic: reset.topic.clone(),
-        partition: *partition,
-        before: before.get(partition).copied(),
-        after: *after,
-    };
-    let moved: Vec<Moved> = after.iter().map(moved).collect();
+    eprintln!("{} {group} to {}", if dry_run { "would move" } else { "moved" }, understood(to));
+
+    let mut moved = Vec::new();
+    for (partition, after) in after {
+        moved.push(OffsetMove { topic: topic.clone(), partition, before: before.get(&partition).copied(), after });
+    }
     print(format, &moved, |moved| {
-        let row = |one: &Moved| {
+        let row = |one: &OffsetMove| {
             let before = one.before.map_or_else(|| "-".to_owned(), |before| before.to_string());
             [format!("{}-{}", one.topic, one.partition), before, one.after.to_string()]
         };

@@ -7,10 +7,10 @@ use model::controller::topology::DEFAULT_VHOST;
 use serde_json::{Value, json};
 
 use super::output::{print, table};
-use super::queue::arguments::{Owner, argument};
+use super::quantity::{argument, arguments};
 use super::queue::shown;
 use super::{Admin, Output, delete, get, post, segment};
-use crate::queues::{PolicyDeclaration, PolicyReport};
+use crate::queues::{ArgumentsOf, PolicyDeclaration, PolicyReport};
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -77,7 +77,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
             })?;
         }
         Verb::Set { name, pattern, definition, priority, apply_to } => {
-            let definition = Owner::Policy.read(definition)?;
+            let definition = arguments(ArgumentsOf::Policy, definition)?;
             let wanted = PolicyDeclaration { vhost, name, pattern, apply_to, priority, definition };
             post(address, "/v1/policies", &json!(wanted)).await?.json::<Value>()?;
             print(format, &wanted, |wanted| format!("policy {} is there\n", wanted.name))?;

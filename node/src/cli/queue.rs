@@ -1,6 +1,5 @@
 //! `flotilla queue ...`: declares, binds, shows and deletes queues. `exchange` shares the bindings.
 
-pub(super) mod arguments;
 pub mod exchange;
 mod operate;
 
@@ -10,10 +9,12 @@ use clap::{Args, Subcommand};
 use model::controller::topology::DEFAULT_VHOST;
 use serde_json::{Value, json};
 
-use self::arguments::{Owner, argument, literal};
 use super::output::{Format, pairs, print, table};
+use super::quantity::{argument, arguments};
 use super::{Admin, Output, delete, get, post, segment};
-use crate::queues::{BindingReport, DestinationKind, QueueCounts, QueueReport, QueueStanding, QueueTraffic, Values};
+use crate::queues::{
+    ArgumentsOf, BindingReport, DestinationKind, QueueCounts, QueueReport, QueueStanding, QueueTraffic, Values,
+};
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -116,7 +117,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
         Verb::Ls => ls(at).await?,
         Verb::Describe { name } => describe(at, &name).await?,
         Verb::Declare { name, transient, auto_delete, argument } => {
-            let arguments = Owner::Queue.read(argument)?;
+            let arguments = arguments(ArgumentsOf::Queue, argument)?;
             let wanted = json!({
                 "vhost": at.vhost, "name": name, "durable": !transient, "auto_delete": auto_delete, "arguments": arguments,
             });
@@ -140,23 +141,23 @@ async fn remove(at: At<'_>, kind: &str, name: &str, if_unused: bool) -> anyhow::
     print(at.format, &json!({ "name": name, "result": "deleted" }), |_| format!("deleted {name}\n"))
 }
 
-fn wanted(vhost: &str, binding: Binding, to: DestinationKind) -> Value {
+fn wanted(vhost: &str, binding: Binding, to: DestinationKind) -> anyhow::Result<Value> {
     let Binding { source, destination, key, argument } = binding;
-    let arguments: Values = argument.into_iter().map(|(name, text)| (name, literal(text))).collect();
-    json!({
+    let arguments = arguments(ArgumentsOf::Binding, argument)?;
+    Ok(json!({
         "vhost": vhost, "source": source, "destination": destination, "destination_type": to, "key": key,
         "arguments": arguments,
-    })
+    }))
 }
 
 async fn bind(at: At<'_>, binding: Binding, to: DestinationKind) -> anyhow::Result<()> {
-    let wanted = wanted(at.vhost, binding, to);
+    let wanted = wanted(at.vhost, binding, to)?;
     post(at.address, "/v1/bindings", &wanted).await?.json::<Value>()?;
     print(at.format, &wanted, |_| "bound\n".to_owned())
 }
 
 async fn unbind(at: At<'_>, binding: Binding, to: DestinationKind) -> anyhow::Result<()> {
-    let wanted = wanted(at.vhost, binding, to);
+    let wanted = wanted(at.vhost, binding, to)?;
     delete(at.address, "/v1/bindings", &wanted).await?.json::<Value>()?;
     print(at.format, &wanted, |_| "unbound\n".to_owned())
 }

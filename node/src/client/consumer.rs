@@ -11,23 +11,12 @@ use wire::kafka::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic
 use wire::kafka::messages::{FetchRequest, ListOffsetsRequest};
 
 use super::{Backoff, Client, Error, PATIENCE, text};
+use crate::config::units::SeekTo;
 
 /// Most bytes one batch may unpack to.
 const UNPACKED_BYTES_MAX: usize = 256 << 20;
 const FETCH_BYTES: i32 = 16 << 20;
 const PARTITION_BYTES: i32 = 4 << 20;
-
-/// Where reading starts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Start {
-    /// The first record that exists.
-    Earliest,
-    /// The next record to come.
-    Latest,
-    Offset(i64),
-    /// The first record of that time, ms since 1970, or later; the end if there is none.
-    Time(i64),
-}
 
 /// The next offset to read of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,12 +57,12 @@ impl Fetched {
 
 impl Client {
     /// The offset at which reading starts.
-    pub async fn offset(&self, topic: &str, partition: i32, start: Start) -> Result<i64, Error> {
+    pub async fn offset(&self, topic: &str, partition: i32, start: SeekTo) -> Result<i64, Error> {
         let timestamp = match start {
-            Start::Offset(offset) => return Ok(offset),
-            Start::Earliest => -2,
-            Start::Latest => -1,
-            Start::Time(ms) => ms.max(0),
+            SeekTo::Offset(offset) => return Ok(offset),
+            SeekTo::Start => -2,
+            SeekTo::End => -1,
+            SeekTo::TimeMs(ms) => ms.max(0),
         };
         let asked = ListOffsetsPartition { partition_index: partition, timestamp, ..Default::default() };
         let named = ListOffsetsTopic { name: text(topic), partitions: vec![asked], ..Default::default() };
@@ -85,13 +74,13 @@ impl Client {
         }
         Error::check(answer.error_code)?;
         if answer.offset < 0 {
-            return Box::pin(self.offset(topic, partition, Start::Latest)).await;
+            return Box::pin(self.offset(topic, partition, SeekTo::End)).await;
         }
         Ok(answer.offset)
     }
 
     /// Like [`Self::offset`], but retries through elections. An offset outside the log becomes the nearer end.
-    pub async fn await_offset(&self, topic: &str, partition: i32, start: Start) -> Result<i64, Error> {
+    pub async fn await_offset(&self, topic: &str, partition: i32, start: SeekTo) -> Result<i64, Error> {
         let mut backoff = Backoff::new(PATIENCE * 2);
         let mut find = async |start| loop {
             match self.offset(topic, partition, start).await {
@@ -103,7 +92,7 @@ impl Client {
             }
         };
         match start {
-            Start::Offset(offset) => Ok(offset.max(find(Start::Earliest).await?).min(find(Start::Latest).await?)),
+            SeekTo::Offset(offset) => Ok(offset.max(find(SeekTo::Start).await?).min(find(SeekTo::End).await?)),
             _ => find(start).await,
         }
     }

@@ -10,7 +10,8 @@ use wire::kafka::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbea
 use wire::kafka::{ErrorCode, Uuid};
 
 use super::group::commit_request;
-use super::{Client, Error, Offsets, Start, text};
+use super::{Client, Error, Offsets, text};
+use crate::config::units::SeekTo;
 
 /// Kafka's default `max.poll.interval.ms`.
 const REBALANCE_TIMEOUT_MS: i32 = 300_000;
@@ -94,7 +95,8 @@ impl Member {
         let mut positions = Offsets::new();
         for &partition in &self.assigned {
             let offset = self.committed.get(&partition).or(starts.get(&partition)).copied().unwrap_or(0);
-            positions.insert(partition, self.client.await_offset(&self.topic, partition, Start::Offset(offset)).await?);
+            positions
+                .insert(partition, self.client.await_offset(&self.topic, partition, SeekTo::Offset(offset)).await?);
         }
         Ok(positions)
     }

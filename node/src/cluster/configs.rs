@@ -119,14 +119,8 @@ impl Cluster {
     /// # Errors
     /// A key or a value is refused, or the controller cannot be reached.
     pub async fn change_settings(&self, change: SettingsChange) -> Result<Vec<SettingChanged>, NotSet> {
-        if let Some(key) = change.unset.iter().find(|key| change.set.contains_key(*key)) {
-            let message = format!("{key} cannot be both set and unset");
-            return Err(NotSet::Refused(controller::Error { code: Code::InvalidRequest, message }));
-        }
         let resource = change.node.map_or(ConfigResource::Cluster, |node| ConfigResource::Node(NodeId(node)));
-        let set = change.set.into_iter().map(|(key, value)| ConfigOp { key, kind: OpKind::Set, value: Some(value) });
-        let unset = change.unset.into_iter().map(|key| ConfigOp { key, kind: OpKind::Delete, value: None });
-        self.change_configs(resource, set.chain(unset).collect(), change.dry_run).await
+        self.change_configs(resource, change.set, change.unset, change.dry_run).await
     }
 
     /// Changes the configs of any resource, and returns those whose value differs from before.
@@ -136,13 +130,21 @@ impl Cluster {
     pub async fn change_configs(
         &self,
         resource: ConfigResource,
-        wanted: Vec<ConfigOp>,
+        set: BTreeMap<String, String>,
+        unset: Vec<String>,
         dry_run: bool,
     ) -> Result<Vec<SettingChanged>, NotSet> {
+        if let Some(key) = unset.iter().find(|key| set.contains_key(*key)) {
+            let message = format!("{key} cannot be both set and unset");
+            return Err(NotSet::Refused(controller::Error { code: Code::InvalidRequest, message }));
+        }
+        let set = set.into_iter().map(|(key, value)| ConfigOp { key, kind: OpKind::Set, value: Some(value) });
+        let unset = unset.into_iter().map(|key| ConfigOp { key, kind: OpKind::Delete, value: None });
+
         let intake = self.config_intake().await;
         let before = self.image().configs_of(&resource)?.clone();
         let mut ops = Vec::new();
-        for op in wanted {
+        for op in set.chain(unset) {
             let op = intake.op(&resource, op)?;
             // Kafka's protocol takes any name for a broker. A name that a person types and no table has is a typo.
             if resource.is_broker() && resource.key(&op.key).is_none() && !before.contains_key(&op.key) {

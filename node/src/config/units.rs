@@ -2,6 +2,8 @@
 //! Owns the `Setting` trait. Invariant: `read(show(x)) == x`. Never guesses a unit: a duration without one is refused.
 
 mod duration;
+mod position;
+mod quantity;
 mod time;
 
 use std::fmt;
@@ -10,7 +12,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 pub use duration::{duration_in_words, parse_duration, show_duration};
-pub use time::{SECONDS, backwards, parse_time, since_1970};
+pub use position::{PastEnd, SeekTo, Whence};
+pub use quantity::{Unit, kafka_setting};
+pub use time::{SECONDS, since_1970};
 
 /// A value as found in a source, before its meaning is known.
 #[derive(Clone, Debug, PartialEq)]

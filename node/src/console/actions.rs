@@ -7,11 +7,13 @@ mod messages;
 mod queues;
 mod topology;
 
+use axum::http::StatusCode;
 use futures::future::BoxFuture;
 use maud::{Markup, html};
 
+use super::failure::Result;
 use super::frame::Page;
-use super::request::{Request, Result};
+use super::request::Request;
 use super::widgets::{button, problem};
 
 pub struct Action {
@@ -50,26 +52,29 @@ impl Action {
         let is_filled = self.fields.is_empty() || matches!(request.text("step"), "plan" | "do");
         let step = if is_filled { Some((self.run)(request).await) } else { None };
         let trigger = if matches!(step, Some(Ok(Step::Progress(_)))) { "load" } else { "submit" };
+        let status = if let Some(Err(failure)) = &step { failure.status } else { StatusCode::OK };
+
         let content = match step {
             None => self.form(request),
-            Some(Err(failure)) => html! { (problem(&failure.words)) (self.form(request)) },
+            Some(Err(failure)) => html! { (problem(&failure.message)) (self.form(request)) },
             Some(Ok(Step::Plan(plan))) => self.plan(request, plan, "primary"),
             Some(Ok(Step::Warning(plan))) => self.plan(request, plan, "danger"),
             Some(Ok(Step::Progress(progress))) => {
                 html! { (self.filled(request)) (hidden("step", "do")) (progress) p { (button(self.section, "Stop")) } }
             }
-            Some(Ok(Step::Done(words, next))) => {
-                html! { p.notice.good role="status" { (words) } p { (button(&next, "Continue")) } }
+            Some(Ok(Step::Done(message, next))) => {
+                html! { p.notice.good role="status" { (message) } p { (button(&next, "Continue")) } }
             }
         };
         let body = html! {
             form.card.action tabindex="-1" hx-post=(request.with(&[])) hx-trigger=(trigger) hx-sync="this:drop"
                 hx-select=".action" hx-swap="outerHTML" { (content) }
         };
+
         let subject =
             ["vhost", "queue", "group", "topic", "exchange"].into_iter().filter_map(|name| request.query.get(name));
         let title = subject.fold(self.title.to_owned(), |title, name| format!("{title} · {name}"));
-        Page::still(self.section, &title, html! {}, body)
+        Page { status, ..Page::still(self.section, &title, html! {}, body) }
     }
 
     fn form(&self, request: &Request) -> Markup {
@@ -120,6 +125,6 @@ fn hidden(name: &str, value: &str) -> Markup {
     html! { input type="hidden" name=(name) value=(value); }
 }
 
-fn paragraph(words: String) -> Markup {
-    html! { p { (words) } }
+fn paragraph(message: String) -> Markup {
+    html! { p { (message) } }
 }

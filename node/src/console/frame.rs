@@ -1,9 +1,11 @@
 //! What surrounds every page: navigation, the state of the nodes, and the requests that keep a page current.
 
+use axum::http::StatusCode;
 use maud::{DOCTYPE, Markup, html};
 
 use super::assets;
-use super::request::{Failure, Request};
+use super::failure::Failure;
+use super::request::Request;
 use super::text::url;
 use super::widgets::problem;
 use crate::cluster::ListenerKind;
@@ -24,6 +26,7 @@ const SECTIONS: [(&str, &str, &str); 8] = [
 ];
 
 pub struct Page {
+    pub status: StatusCode,
     /// The page's place in the navigation.
     pub section: &'static str,
     pub title: String,
@@ -36,7 +39,7 @@ pub struct Page {
 
 impl Page {
     pub fn live(section: &'static str, title: &str, controls: Markup, body: Markup) -> Self {
-        Self { section, title: title.to_owned(), controls, body, is_live: true }
+        Self { status: StatusCode::OK, section, title: title.to_owned(), controls, body, is_live: true }
     }
 
     pub fn still(section: &'static str, title: &str, controls: Markup, body: Markup) -> Self {
@@ -45,7 +48,10 @@ impl Page {
 
     /// Live, so that the page appears once it can.
     pub fn failed(failure: &Failure) -> Self {
-        Self::live("", "This page cannot be shown", html! {}, problem(&failure.words))
+        Self {
+            status: failure.status,
+            ..Self::live("", "This page cannot be shown", html! {}, problem(&failure.message))
+        }
     }
 
     pub fn render(&self, request: &Request) -> Markup {
@@ -122,7 +128,7 @@ pub fn status(request: &Request) -> Markup {
         @for node in image.nodes.keys().copied() {
             @if !request.is_alive(node) {
                 p.notice.bad { b { "Node " (node) " is missing." } " Figures that only it has are left out." (others) }
-            } @else if request.tools.is_too_old(node) {
+            } @else if request.monitor.is_too_old(node) {
                 p.notice.warn {
                     b { "Node " (node) " runs an older version." }
                     " Records, sizes and history of what it leads appear once it is upgraded."

@@ -11,8 +11,9 @@ mod topics;
 
 use futures::FutureExt;
 
+use super::failure::{Failure, Result};
 use super::frame::Page;
-use super::request::{Failure, Request, Result};
+use super::request::Request;
 
 pub async fn render(request: &Request) -> Result<Page> {
     let page = match request.page.as_str() {

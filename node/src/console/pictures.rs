@@ -6,7 +6,8 @@ use model::exchange::{Binding, Destination};
 use super::request::Request;
 use super::text::{count, known, rate, url};
 use super::widgets::badge;
-use crate::tools::{CursorView, Span, Subject};
+use crate::monitor::{Point, Span, Subject};
+use crate::queues::{CursorView, StateCounts};
 
 /// In the order of `PeekState`; also classes of the style sheet.
 pub const STATES: [&str; 5] = ["ready", "unacknowledged", "delayed", "dead", "settled"];
@@ -14,12 +15,12 @@ pub const STATES: [&str; 5] = ["ready", "unacknowledged", "delayed", "dead", "se
 /// Two charts, which console.js draws: the backlog, under the title `waiting`, and the rates.
 pub async fn history(request: &Request, subject: Subject, waiting: &str) -> Markup {
     let span = if request.text("span") == "day" { Span::Day } else { Span::Hour };
-    let series = request.tools.history(subject, span).await;
+    let series = request.monitor.history(subject, span).await;
     let step = span.step_ms() / 1_000;
-    let line = |index: usize, label: &str| {
-        let values: Vec<_> = series.points.iter().map(|point| format!("{:.1}", point[index])).collect();
-        let last = series.points.last().map(|point| rate(point[index].into()).trim_end_matches(".0").to_owned());
-        html! { span class={ "line line" (index) } data-values=(values.join(",")) { (label) " " b { (known(last)) } } }
+    let line = |colour: usize, label: &str, figure: fn(&Point) -> f32| {
+        let values: Vec<_> = series.points.iter().map(|point| format!("{:.1}", figure(point))).collect();
+        let last = series.points.last().map(|point| rate(figure(point).into()).trim_end_matches(".0").to_owned());
+        html! { span class={ "line line" (colour) } data-values=(values.join(",")) { (label) " " b { (known(last)) } } }
     };
     let chart = |title: &str, lines: Markup| {
         html! {
@@ -31,8 +32,11 @@ pub async fn history(request: &Request, subject: Subject, waiting: &str) -> Mark
     };
     html! {
         section #history .card aria-label="History" {
-            (chart(waiting, line(2, "records")))
-            (chart("Records per second", html! { (line(0, "written")) (line(1, "consumed")) }))
+            (chart(waiting, line(2, "records", |point| point.waiting)))
+            (chart("Records per second", html! {
+                (line(0, "written", |point| point.written))
+                (line(1, "consumed", |point| point.consumed))
+            }))
             p.spans {
                 @if series.is_partial { span { "Incomplete: a node's share is missing." } }
                 @for (choice, value, label) in [(Span::Hour, "", "Last hour"), (Span::Day, "day", "24 hours")] {
@@ -53,12 +57,7 @@ pub fn strip(request: &Request, cursor: &CursorView) -> Markup {
             @for stretch in &cursor.strip {
                 a href=(request.with(&[("from", &stretch.from.to_string())])) tabindex="-1"
                     title={ "Offsets " (stretch.from) " to " (stretch.end - 1) } {
-                    svg viewBox={ "0 0 1 " (stretch.states.iter().sum::<u32>()) } preserveAspectRatio="none" {
-                        @for (index, height) in stretch.states.iter().enumerate().filter(|(_, height)| **height > 0) {
-                            @let above = stretch.states[..index].iter().sum::<u32>();
-                            rect class=(STATES[index]) y=(above) width="1" height=(height) {}
-                        }
-                    }
+                    (column(stretch.states))
                 }
             }
         }
@@ -69,6 +68,18 @@ pub fn strip(request: &Request, cursor: &CursorView) -> Markup {
             }
             span.badges { @for state in STATES { (badge(state, state)) } }
             span { "end " (last.end) }
+        }
+    }
+}
+
+fn column(counts: StateCounts) -> Markup {
+    let StateCounts { ready, unacked, delayed, dead, settled } = counts;
+    let heights = [ready, unacked, delayed, dead, settled];
+    html! {
+        svg viewBox={ "0 0 1 " (heights.iter().sum::<u32>()) } preserveAspectRatio="none" {
+            @for (index, height) in heights.iter().enumerate().filter(|(_, height)| **height > 0) {
+                rect class=(STATES[index]) y=(heights[..index].iter().sum::<u32>()) width="1" height=(height) {}
+            }
         }
     }
 }

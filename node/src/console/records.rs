@@ -1,20 +1,12 @@
 //! Records as rows of a table, for browsing, searching, the live tail and queues.
 
 use maud::{Markup, html};
-use model::GroupId;
-use model::controller::Topic;
 
-use super::request::{Request, Result};
 use super::text::{bytes, reason, record_url, time};
 use super::widgets::numbers;
-use crate::tools::{FOLLOWED_MAX, LastDeath, RecordView};
+use crate::log::{LastDeath, RecordView};
 
 pub const HEADS: [&str; 6] = ["#Partition", "#Offset", "Time", "Key", "Value", "#Size"];
-
-/// The logs whose newest records the user sees.
-pub fn followed(request: &Request, topic: &Topic) -> Result<Vec<GroupId>> {
-    Ok(topic.partitions[request.partitions(topic)?].iter().take(FOLLOWED_MAX).map(|placed| placed.group).collect())
-}
 
 pub fn rows(topic: &str, records: &[RecordView]) -> Markup {
     html! {

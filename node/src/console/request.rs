@@ -1,9 +1,8 @@
-//! One request to the console: its parameters, the things that they name, and why it fails.
+//! One request to the console: its parameters, and the things that they name.
 
 use std::collections::BTreeMap;
-use std::fmt::Display;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::ops::{Deref, Range};
+use std::ops::Deref;
 use std::str::FromStr;
 use std::sync::Arc;
 
@@ -14,40 +13,18 @@ use model::NodeId;
 use model::controller::Topic;
 use model::controller::topology::{DEFAULT_VHOST, Queue};
 
+use super::failure::{Failure, Result};
 use super::text::url;
 use crate::cluster::ListenerKind;
-use crate::config::units::parse_time;
+use crate::config::units::Whence;
 use crate::groups::ConsumerGroup;
-use crate::queues::SeekTo;
+use crate::log::Tail;
 use crate::rooms::Rooms;
 
 /// What a field for a position takes.
 pub const POSITIONS: &str = "earliest, latest, an offset, a time ago such as 2h, or 2026-01-31 12:00 in UTC";
 
-pub type Result<T> = std::result::Result<T, Failure>;
 type Parameters = BTreeMap<String, String>;
-
-pub struct Failure {
-    pub status: StatusCode,
-    pub words: String,
-}
-
-impl Failure {
-    pub fn missing(kind: &str, name: &str) -> Self {
-        Self { status: StatusCode::NOT_FOUND, words: format!("there is no {kind} “{name}”") }
-    }
-
-    pub fn invalid(words: String) -> Self {
-        Self { status: StatusCode::BAD_REQUEST, words }
-    }
-}
-
-/// A room's refusal.
-impl<E: Display> From<E> for Failure {
-    fn from(error: E) -> Self {
-        Self { status: StatusCode::CONFLICT, words: error.to_string() }
-    }
-}
 
 pub struct Request {
     rooms: Rooms,
@@ -72,15 +49,15 @@ impl Request {
     /// Without users, every client may do everything.
     pub async fn read(rooms: Rooms, http: extract::Request) -> Result<Self> {
         let page = http.uri().path().rsplit('/').next().unwrap_or_default().to_owned();
-        let Query(query) = Query::try_from_uri(http.uri())?;
+        let Query(query) = Query::try_from_uri(http.uri()).map_err(Failure::invalid)?;
         let mut request = Self { rooms, page, query, form: Parameters::new(), headers: http.headers().clone() };
         if http.method() == Method::POST {
             // Another site's page cannot make a browser send this header.
             if request.header("hx-request").is_empty() {
-                let words = "Only the console's own pages may post here. Programs use /v1.".to_owned();
-                return Err(Failure { status: StatusCode::FORBIDDEN, words });
+                let message = "Only the console's own pages may post here. Programs use /v1.";
+                return Err(Failure::new(StatusCode::FORBIDDEN, message));
             }
-            request.form = Form::<Parameters>::from_request(http, &()).await?.0;
+            request.form = Form::<Parameters>::from_request(http, &()).await.map_err(Failure::invalid)?.0;
         }
         Ok(request)
     }
@@ -115,15 +92,8 @@ impl Request {
             .map_err(|_| Failure::invalid(format!("“{text}” is not a valid number for {name}")))
     }
 
-    pub fn position(&self, name: &str) -> Result<SeekTo> {
-        let text = self.required(name)?.trim();
-        let expected = format!("“{text}” is no position; write {POSITIONS}");
-        Ok(match (text, text.parse()) {
-            ("earliest", _) => SeekTo::Start,
-            ("latest", _) => SeekTo::End,
-            (_, Ok(offset @ 0..)) => SeekTo::Offset(offset),
-            _ => SeekTo::TimeMs(parse_time(text, self.clock().wall_ms(), &expected).map_err(Failure::invalid)?),
-        })
+    pub fn position(&self, name: &str) -> Result<Whence> {
+        Whence::parse(self.required(name)?, self.clock().wall_ms()).map_err(Failure::invalid)
     }
 
     /// Lines of the form `name=value`.
@@ -170,13 +140,9 @@ impl Request {
         self.image().topic(self.text("topic")).cloned().ok_or_else(|| Failure::missing("topic", self.text("topic")))
     }
 
-    /// The chosen partition, or all.
-    pub fn partitions(&self, topic: &Topic) -> Result<Range<usize>> {
-        match self.number::<usize>("partition")? {
-            None => Ok(0..topic.partitions.len()),
-            Some(index) if index < topic.partitions.len() => Ok(index..index + 1),
-            Some(_) => Err(Failure::missing("partition", self.text("partition"))),
-        }
+    /// The end of the chosen partition, or of the whole topic.
+    pub fn tail(&self, token: &str) -> Result<Tail> {
+        Ok(Tail::new(&*self.topic()?, self.number("partition")?, token)?)
     }
 
     pub fn queue(&self) -> Result<Arc<Queue>> {
@@ -189,11 +155,6 @@ impl Request {
 
     pub async fn group(&self) -> Result<ConsumerGroup> {
         let id = self.text("group");
-        let missing = || Failure::missing("group", id);
-        // A longer id would not fit the question to the coordinator.
-        if id.len() > i16::MAX as usize {
-            return Err(missing());
-        }
-        self.groups.consumer_group(id).await?.ok_or_else(missing)
+        self.groups.consumer_group(id).await?.ok_or_else(|| Failure::missing("group", id))
     }
 }

@@ -68,9 +68,9 @@ pub fn nodes(nodes: &[NodeId]) -> String {
     nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ")
 }
 
-/// A room's words with a capital and a full stop.
-pub fn sentence(words: &str) -> String {
-    let mut rest = words.trim_end_matches('.').chars();
+/// A room's message with a capital and a full stop.
+pub fn sentence(message: &str) -> String {
+    let mut rest = message.trim_end_matches('.').chars();
     format!("{}{}.", rest.next().unwrap_or(' ').to_ascii_uppercase(), rest.as_str())
 }
 

@@ -9,7 +9,7 @@ use model::controller::topology::{DEFAULT_VHOST, Queue};
 
 use super::request::Request;
 use super::text::{bytes, count, duration, nodes, queue_url, sentence, url};
-use crate::tools::Lag;
+use crate::monitor::Lag;
 
 /// The rows of one page of a table.
 pub const ROWS: usize = 50;
@@ -84,8 +84,8 @@ pub fn badge(tone: &str, text: &str) -> Markup {
     html! { span class={ "badge " (tone) } { (text) } }
 }
 
-pub fn problem(words: &str) -> Markup {
-    html! { p.notice.bad role="alert" { (sentence(words)) } }
+pub fn problem(message: &str) -> Markup {
+    html! { p.notice.bad role="alert" { (sentence(message)) } }
 }
 
 /// A link to the topic or group of this name.

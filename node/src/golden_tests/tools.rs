@@ -65,16 +65,18 @@ fn responses() {
             key: None,
             value: Some("v".into()),
             value_bytes: 300,
-            headers: vec![("h".into(), "1".into())],
-            amqp: vec![("exchange".into(), "x".into())],
+            headers: vec![RecordField { name: "h".into(), value: "1".into() }],
+            amqp: vec![RecordField { name: "exchange".into(), value: "x".into() }],
             death: Some(LastDeath { queue: "q".into(), reason: "expired".into() }),
         };
         let holder = ConsumerKey { gateway: NodeId(2), number: 3 };
         let peeked =
             Peeked { offset: 2, state: PeekState::Unacked, failures: 1, not_before: None, expires_at: None, part: 0 };
+        let states = StateCounts { ready: 1, unacked: 2, delayed: 3, dead: 4, settled: 5 };
+        let point = Point { written: 0.5, consumed: 1.0, waiting: 2.0 };
         let cursor = CursorView {
             start: 1,
-            strip: vec![Stretch { from: 2, end: 17, states: [1, 2, 3, 4, 5] }],
+            strip: vec![Stretch { from: 2, end: 17, states }],
             messages: vec![MessageView { peeked, holder: Some(holder), record: None }],
             held: vec![(holder, 4)],
         };
@@ -85,7 +87,7 @@ fn responses() {
             Cursor: Response::Cursor(cursor);
             DeadLetterRoutes: Response::DeadLetterRoutes(vec![DeadLetterRoute { source: LOG, target: GroupId(1025) }]);
             Done: Response::Done;
-            History: Response::History(Series { first: 300, points: vec![[0.5, 1.0, 2.0]], is_partial: true });
+            History: Response::History(Series { first: 300, points: vec![point], is_partial: true });
         });
     });
 }

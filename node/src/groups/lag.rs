@@ -63,7 +63,8 @@ impl Groups {
     /// # Errors
     /// Why the coordinator does not answer.
     pub async fn consumer_group(&self, id: &str) -> Result<Option<ConsumerGroup>, NotReported> {
-        if self.shard(id).is_none() {
+        // No client can have sent a longer id, and it would not fit the question to the coordinator.
+        if id.len() > i16::MAX as usize || self.shard(id).is_none() {
             return Ok(None);
         }
         let coordinator = self.coordinator(id).await?;
@@ -111,12 +112,6 @@ impl Groups {
         let samples = grow(report.as_mut_slice(), &lags);
         lags.extend(samples);
         Ok(report.into_iter().map(|report| report.group).collect())
-    }
-
-    /// The offset behind the last record of a log, if its leader answers.
-    pub async fn log_end(&self, log: GroupId) -> Option<i64> {
-        let places = self.ask_leader(log, Places { offsets: vec![(log, i64::MAX)] }).await.ok()?;
-        places.first()?.map(|place| place.end)
     }
 
     /// The group's partitions that are assigned or have a committed offset.
@@ -223,7 +218,7 @@ impl Groups {
     }
 
     async fn place(&self, log: GroupId, offset: i64) -> Option<Place> {
-        let local = self.router.local(log).filter(|local| local.raft().knows_end())?;
+        let local = self.0.log.current_leader(log).ok()?;
         let bounds = bounds(&local).ok()?;
         let from = offset.max(bounds.log_start);
         let timestamp_ms = match from < bounds.high_watermark {

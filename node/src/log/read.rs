@@ -1,6 +1,6 @@
 //! Read: committed batches from an offset, straight from the log.
 //! Never returns what is not committed and applied; never decodes a record.
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use model::record::LiveBatch;
 use tokio::time::Instant;
 
@@ -127,4 +127,14 @@ pub(crate) fn bounds(local: &LocalPartition) -> Result<Bounds, Error> {
 /// Total bytes of batches.
 pub fn bytes_of(batches: &[LiveBatch]) -> usize {
     batches.iter().map(|batch: &LiveBatch| Bytes::len(&batch.bytes)).sum()
+}
+
+/// The batch as clients get it: base offset and leader epoch lie outside the checksum.
+pub(crate) fn placed(batch: &LiveBatch) -> Bytes {
+    let mut bytes = BytesMut::from(&batch.bytes[..]);
+    if bytes.len() >= 16 {
+        bytes[..8].copy_from_slice(&batch.base_offset.to_be_bytes());
+        bytes[12..16].copy_from_slice(&batch.leader_epoch.to_be_bytes());
+    }
+    bytes.freeze()
 }

@@ -6,6 +6,8 @@ use bytes::Bytes;
 use model::cursor::ackset::{Place, Verdict};
 use serde::{Deserialize, Serialize};
 
+pub use crate::config::units::SeekTo;
+
 /// A head must have room for all settlements and holds of one gateway.
 const HEAD_BYTES_MAX: usize = 16 << 20;
 
@@ -175,20 +177,6 @@ pub struct QueueCounts {
     pub consumers: u64,
     /// Age of the oldest unacknowledged delivery, in ms; null if there is none.
     pub oldest_unacked_ms: Option<u64>,
-}
-
-/// The position from which the queue delivers next.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
-#[serde(rename_all = "snake_case")]
-pub enum SeekTo {
-    /// The first message in the log.
-    Start,
-    /// The end of the log.
-    End,
-    /// The message at this offset, or the nearest one.
-    Offset(i64),
-    /// The first message at or after this time, in ms since 1970.
-    TimeMs(i64),
 }
 
 /// The state of a message in its queue.

@@ -12,6 +12,11 @@ pub enum Refusal {
     /// Nothing was done: the node does not lead the partition, or has not yet applied all committed entries.
     #[error("the partition's leader is changing; try again")]
     NotLeader,
+    /// Nothing was done: only a consumer group without members can be reset or deleted.
+    #[error("the group has members; stop its consumers first")]
+    GroupHasMembers,
+    #[error("there is no such group")]
+    NoSuchGroup,
     /// Any other error, in words for a person. A change may have been made.
     #[error("{0}")]
     Failed(String),
@@ -28,8 +33,8 @@ impl Refusal {
 
     pub(super) fn decode(bytes: &[u8]) -> Self {
         let text = String::from_utf8_lossy(bytes);
-        let known = [Self::NotController, Self::NotLeader].into_iter().find(|known| known.to_string() == text);
-        known.unwrap_or_else(|| Self::Failed(text.into_owned()))
+        let known = [Self::NotController, Self::NotLeader, Self::GroupHasMembers, Self::NoSuchGroup];
+        known.into_iter().find(|known| known.to_string() == text).unwrap_or_else(|| Self::Failed(text.into_owned()))
     }
 }
 
@@ -42,6 +47,8 @@ mod tests {
         for (refusal, text) in [
             (Refusal::NotController, "this node does not lead the controller"),
             (Refusal::NotLeader, "the partition's leader is changing; try again"),
+            (Refusal::GroupHasMembers, "the group has members; stop its consumers first"),
+            (Refusal::NoSuchGroup, "there is no such group"),
             (Refusal::failed("the disk is full"), "the disk is full"),
         ] {
             assert_eq!(refusal.encode(), text);

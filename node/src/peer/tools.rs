@@ -1,9 +1,11 @@
-//! What the operator's tools ask of other nodes, from peer format 16 on. Plain data, encoded by `storage::codec`.
+//! What operators' pages ask of other nodes, from peer format 16 on. Plain data, encoded by `storage::codec`, which
+//! writes a struct like a tuple or an array of its fields. The types with a schema also appear in `/v1`.
 
 use model::assign::Spot;
 use model::coordinator::Offset;
 use model::{GroupId, NodeId, TopicId};
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use super::channels::ConsumerKey;
 use super::queues::{Peeked, SeekTo};
@@ -58,11 +60,15 @@ pub struct LogState {
     pub replicas: Vec<ReplicaState>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A replica, as its leader sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ReplicaState {
+    /// The node of the replica.
+    #[schema(value_type = u32)]
     pub node: NodeId,
+    /// Whether the replica is a voter.
     pub votes: bool,
-    /// The number of entries that the replica lacks; unknown until it has answered this leader.
+    /// The number of entries that the replica lacks; null until it has answered this leader.
     pub lag: Option<u64>,
 }
 
@@ -95,30 +101,49 @@ pub struct Scanned {
     pub end: i64,
 }
 
-/// A record as text of bounded length.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// A record as text of bounded length. Control characters and bytes that are not UTF-8 are escaped, and `…` ends a text
+/// that was cut.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RecordView {
+    /// The number of the record's partition.
     pub partition: i32,
+    /// The offset of the record.
     pub offset: i64,
+    /// The timestamp of the record, in ms since 1970.
     pub timestamp_ms: i64,
+    /// The key: its first 160 bytes in a list, its first 64 KiB in a single record.
     pub key: Option<String>,
+    /// The value, cut like the key.
     pub value: Option<String>,
+    /// The size of the whole value in bytes.
     pub value_bytes: u64,
-    /// The headers that a Kafka client sees; only in detail.
-    pub headers: Vec<(String, String)>,
-    /// The envelope, properties and headers that an AMQP client sees; only in detail.
-    pub amqp: Vec<(String, String)>,
+    /// The headers that a Kafka client sees; empty in a list.
+    pub headers: Vec<RecordField>,
+    /// The envelope, properties and headers that an AMQP client sees; empty in a list.
+    pub amqp: Vec<RecordField>,
+    /// Where and why the message died, if it is a dead letter.
     pub death: Option<LastDeath>,
 }
 
+/// A header or property of a record.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RecordField {
+    /// The first 2 KiB of the name.
+    pub name: String,
+    /// The first 2 KiB of the value.
+    pub value: String,
+}
+
 /// The newest entry of a dead letter's `x-death`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LastDeath {
+    /// The queue that the message died in.
     pub queue: String,
-    /// RabbitMQ's word.
+    /// `rejected`, `expired`, `delivery_limit` or `maxlen`, as in RabbitMQ.
     pub reason: String,
 }
 
+/// A queue's cursor, as its leader sees it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CursorView {
     /// The first offset in the log.
@@ -130,12 +155,30 @@ pub struct CursorView {
     pub held: Vec<(ConsumerKey, usize)>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A range of offsets in a queue's log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Stretch {
+    /// The first offset.
     pub from: i64,
+    /// The offset after the last one.
     pub end: i64,
-    /// Messages in the order of `PeekState`, then the settled ones. A long stretch counts an evenly spread sample.
-    pub states: [u32; 5],
+    /// The messages by state. A stretch of more than 64 messages counts an evenly spread sample.
+    pub states: StateCounts,
+}
+
+/// Numbers of messages by state.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct StateCounts {
+    /// Ready for delivery.
+    pub ready: u32,
+    /// Delivered and not yet acknowledged.
+    pub unacked: u32,
+    /// Waiting for a delay to pass.
+    pub delayed: u32,
+    /// Dead and not yet moved to a dead-letter queue.
+    pub dead: u32,
+    /// Finished, and not to be delivered again.
+    pub settled: u32,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -162,14 +205,27 @@ pub enum Subject {
     Topic(TopicId),
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// How far a history reaches back.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
 pub enum Span {
+    /// The last hour, in steps of 10 seconds.
+    #[default]
     Hour,
+    /// The last 24 hours, in steps of 5 minutes.
     Day,
 }
 
-/// Records written per second, records consumed per second, and records waiting.
-pub type Point = [f32; 3];
+/// The means over one step of a history.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct Point {
+    /// Records written per second.
+    pub written: f32,
+    /// Records consumed per second.
+    pub consumed: f32,
+    /// Records that wait for a consumer or its acknowledgement.
+    pub waiting: f32,
+}
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Series {

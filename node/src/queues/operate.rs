@@ -8,10 +8,10 @@ use utoipa::ToSchema;
 use super::Queues;
 use super::leader::{Command, Handle};
 use super::types::{ConsumeError, QueueCounts};
-use crate::base::Error;
-use crate::log::bounds;
+use crate::base::AskError;
+use crate::config::units::{PastEnd, Whence};
+use crate::log::LogState;
 use crate::peer::queues::{Request, Response, SeekTo};
-use crate::router::LocalPartition;
 
 /// What a change did to a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -24,6 +24,17 @@ pub struct QueueChange {
     pub changed: u64,
 }
 
+/// Why the cursor of a queue was not moved.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NotSought {
+    #[error(transparent)]
+    PastEnd(#[from] PastEnd),
+    #[error(transparent)]
+    Leader(#[from] AskError),
+    #[error(transparent)]
+    Queue(#[from] ConsumeError),
+}
+
 impl Queues {
     /// Drops the ready messages of a queue.
     pub async fn purge_and_report(&self, queue: &Arc<Queue>) -> Result<QueueChange, ConsumeError> {
@@ -32,32 +43,32 @@ impl Queues {
         Ok(QueueChange { before, after: self.counts(queue).await?, changed })
     }
 
-    /// Moves the cursor: earlier messages count as settled, and later ones are delivered again.
-    pub async fn seek(&self, queue: &Arc<Queue>, to: SeekTo) -> Result<QueueChange, ConsumeError> {
-        let before = self.counts(queue).await?;
-        match self.ask_queue(queue, Request::Seek(to)).await?.0 {
-            Response::Sought(changed) => Ok(QueueChange { before, after: self.counts(queue).await?, changed }),
-            other => Err(ConsumeError::unexpected(&other)),
-        }
+    /// Checks a seek, and returns the queue's log with the offset that the cursor would move to.
+    pub async fn plan_seek(&self, queue: &Queue, to: SeekTo) -> Result<LogState, NotSought> {
+        let position = Whence::At(to);
+        let log = self.0.log.state(queue.partition_group, position).await?;
+        position.check_end("queue", &queue.name, log.end)?;
+        Ok(log)
     }
 
-    /// The offset of a position in a local log.
-    pub(crate) async fn offset_of(&self, local: &LocalPartition, position: SeekTo) -> Result<i64, Error> {
-        let bounds = bounds(local)?;
-        Ok(match position {
-            SeekTo::Start => bounds.log_start,
-            SeekTo::End => bounds.high_watermark,
-            SeekTo::Offset(offset) => offset.clamp(bounds.log_start, bounds.high_watermark),
-            SeekTo::TimeMs(time) => match self.0.log.first_from(local, time).await?.offset {
-                ..0 => bounds.high_watermark,
-                offset => offset,
-            },
-        })
+    /// Moves the cursor: earlier messages count as settled, and later ones are delivered again.
+    pub async fn seek(&self, queue: &Arc<Queue>, to: SeekTo) -> Result<QueueChange, NotSought> {
+        // Asking for the counts waits until the queue has a leader.
+        let before = self.counts(queue).await?;
+        // The leader would move an offset that lies past the end to the end. Other positions cannot lie there.
+        if let SeekTo::Offset(_) = to {
+            self.plan_seek(queue, to).await?;
+        }
+
+        match self.ask_queue(queue, Request::Seek(to)).await?.0 {
+            Response::Sought(changed) => Ok(QueueChange { before, after: self.counts(queue).await?, changed }),
+            other => Err(ConsumeError::unexpected(&other).into()),
+        }
     }
 
     /// Resolves the offset on the leader and passes it to the loop.
     pub(super) async fn seek_here(&self, handle: &Handle, to: SeekTo) -> Response {
-        let Ok(to) = self.offset_of(&handle.local, to).await else { return Response::NotHere };
+        let Ok(to) = self.0.log.offset_of(&handle.local, to).await else { return Response::NotHere };
         handle.ask(|responder| Command::Seek { to, responder }).await
     }
 }

@@ -6,20 +6,17 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use model::GroupId;
 use model::controller::topology::Queue;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use utoipa::ToSchema;
-use wire::amqp::Properties;
 
 use super::Queues;
-use super::fields::{table_to_json, text};
 use super::leader::Handle;
 use super::types::ConsumeError;
+use crate::base::message::fields::properties_view;
 use crate::base::message::{Content, record};
 use crate::peer::queues::{PeekState, Peeked, Request, Response};
-use crate::peer::tools::CursorView;
 
 /// Messages per request.
 pub const PEEK_MAX: usize = 1_000;
@@ -75,12 +72,6 @@ impl Queues {
         Ok(peeked.iter().filter_map(report).collect())
     }
 
-    /// The cursor of a queue, if it is led here.
-    pub(crate) async fn view_here(&self, queue: GroupId, from: i64, count: usize) -> Option<CursorView> {
-        let handle = self.0.leaders.lock().get(&queue).cloned()?;
-        handle.view(from, count).await
-    }
-
     /// Adds the batches to a peek's response, and drops messages that the log does not have.
     pub(super) async fn with_records(&self, handle: &Handle, response: Response) -> (Response, Vec<Bytes>) {
         let Response::Peeked(mut peeked) = response else { return (response, Vec::new()) };
@@ -124,29 +115,4 @@ fn report(peeked: &Peeked, batch: &Bytes, queue: &str, with_body: bool) -> Optio
         body: with_body.then_some(text),
         body_encoding: with_body.then(|| encoding.to_owned()),
     })
-}
-
-/// Properties under their names, headers as an object.
-pub fn properties_view(properties: Properties) -> BTreeMap<String, Json> {
-    let Properties { headers, delivery_mode, priority, timestamp, .. } = &properties;
-    let numbers = [
-        ("delivery_mode", delivery_mode.map(Json::from)),
-        ("priority", priority.map(Json::from)),
-        ("timestamp", timestamp.map(Json::from)),
-        ("headers", headers.as_ref().map(table_to_json)),
-    ];
-    let texts = [
-        ("content_type", &properties.content_type),
-        ("content_encoding", &properties.content_encoding),
-        ("correlation_id", &properties.correlation_id),
-        ("reply_to", &properties.reply_to),
-        ("expiration", &properties.expiration),
-        ("message_id", &properties.message_id),
-        ("type", &properties.kind),
-        ("user_id", &properties.user_id),
-        ("app_id", &properties.app_id),
-    ];
-    let texts = texts.into_iter().map(|(name, value)| (name, value.as_ref().map(|value| text(value.as_bytes()))));
-    let given = numbers.into_iter().chain(texts).filter_map(|(name, value)| Some((name.to_owned(), value?)));
-    given.collect()
 }

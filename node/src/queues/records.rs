@@ -1,22 +1,20 @@
 //! Reads single records of a log by their offsets, for queues: neighbours in one go, others one by one.
 use std::collections::BTreeMap;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 
 use super::Queues;
 use crate::base::Error;
-use crate::log::Step;
-use crate::log::StoredBatch;
-use crate::log::bounds;
+use crate::log::{Step, StoredBatch, bounds, placed};
 use crate::router::LocalPartition;
 
 /// A scan reads through gaps of up to this many records rather than start again.
 const GAP_MAX: i64 = 64;
 
 #[derive(Debug, Default)]
-pub(crate) struct Found {
+pub(super) struct Found {
     /// By offset: the base offset of its batch, and the batch as clients get it.
-    pub(crate) batches: BTreeMap<i64, (i64, Bytes)>,
+    pub(super) batches: BTreeMap<i64, (i64, Bytes)>,
     /// Offsets that the log does not have.
     pub(super) missing: Vec<i64>,
     /// Offsets from here on exceeded the byte limit and were not read.
@@ -69,7 +67,7 @@ impl Queues {
     ///
     /// # Errors
     /// The log cannot be read, possibly only for the moment.
-    pub(crate) async fn records(
+    pub(super) async fn records(
         &self,
         local: &LocalPartition,
         wanted: &[i64],
@@ -100,14 +98,4 @@ impl Queues {
         reading.found.upto = wanted.get(reading.at).copied().unwrap_or(i64::MAX);
         Ok(reading.found)
     }
-}
-
-/// The batch as clients get it: base offset and leader epoch lie outside the checksum.
-pub(crate) fn placed(batch: &StoredBatch) -> Bytes {
-    let mut bytes = BytesMut::from(&batch.bytes[..]);
-    if bytes.len() >= 16 {
-        bytes[..8].copy_from_slice(&batch.base_offset.to_be_bytes());
-        bytes[12..16].copy_from_slice(&batch.leader_epoch.to_be_bytes());
-    }
-    bytes.freeze()
 }

@@ -72,17 +72,8 @@ struct Redrive<'a> {
 impl Queues {
     /// Moves up to `limit` of the messages that are ready in `from`: to the queue `to`, or each to the queue that it
     /// died in.
+    /// `max_rate` limits the messages per second.
     pub async fn redrive(
-        &self,
-        from: &Arc<Queue>,
-        to: Option<&Arc<Queue>>,
-        limit: u64,
-    ) -> Result<Redriven, ConsumeError> {
-        self.redrive_at(from, to, limit, None).await
-    }
-
-    /// Like `redrive`, with at most `max_rate` messages per second.
-    pub async fn redrive_at(
         &self,
         from: &Arc<Queue>,
         to: Option<&Arc<Queue>>,

@@ -1,6 +1,7 @@
 //! Exchanges, queues and bindings: declared and deleted by commands of the controller, looked up and routed on this
 //! node's image. Invariant: what a caller declared is in this node's image when the answer comes, and in that of every
 //! other node that lives and answers in time. Owns the names of queues that clients left nameless.
+mod arguments;
 mod draft;
 mod owners;
 mod policies;
@@ -22,6 +23,7 @@ use crate::base::Error;
 use crate::cluster::outcome;
 use crate::cluster::random_topic_id;
 
+pub use arguments::ArgumentsOf;
 pub use draft::{Declaration, Draft};
 pub use policies::{PolicyDeclaration, PolicyReport};
 pub use report::{

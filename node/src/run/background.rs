@@ -39,7 +39,7 @@ pub(super) fn spawn_tasks(parts: &Parts, peer: Box<dyn Listener>, stop: &Stop, p
     running.spawn(tasks.endless("survey", survey(rooms.clone())));
     running.spawn(tasks.endless("health log", cluster.clone().log_health()));
     running.spawn(tasks.endless("free space", watch_disk(rooms.clone())));
-    running.spawn(tasks.endless("history", rooms.tools.clone().keep_history()));
+    running.spawn(tasks.endless("history", rooms.monitor.clone().keep_history()));
     running.spawn(tasks.endless("members", follow_members(directory.clone(), bootstrap.clone(), rooms.image_watch())));
     running.spawn(tasks.endless("members' addresses", bootstrap.clone().refresh_addresses()));
     running.spawn(tasks.endless("topic creation", cluster.clone().create_pending_topics(stop.clone())));

@@ -10,7 +10,7 @@ use crate::node::until;
 use crate::policies::has;
 
 fn table(arguments: &Value) -> Table {
-    ::node::queues::fields::table_from_json(arguments.as_object().expect("an object")).expect("a table")
+    ::node::base::message::fields::table_from_json(arguments.as_object().expect("an object")).expect("a table")
 }
 
 async fn consume(client: &mut Frames, queue: &str) {

@@ -104,10 +104,10 @@ async fn dead_letters_go_back_to_where_they_died() {
     when(rooms, &graves, |counts| counts.ready == 5).await;
     publish(rooms, &graves, ["stranger".to_owned()]).await;
 
-    let first = rooms.queues.redrive(&graves, None, 3).await.expect("a redrive");
+    let first = rooms.queues.redrive(&graves, None, 3, None).await.expect("a redrive");
     assert_eq!((first.before.ready, first.after.ready, first.moved), (6, 3, 3));
     assert!(first.stayed.is_empty() && first.after.unacked == 0, "{first:?}");
-    let second = rooms.queues.redrive(&graves, None, 100).await.expect("a redrive");
+    let second = rooms.queues.redrive(&graves, None, 100, None).await.expect("a redrive");
     assert_eq!((second.after.ready, second.moved), (1, 2), "{second:?}");
     let stays: Vec<_> = second.stayed.iter().collect();
     assert!(matches!(stays[..], [(why, 1)] if why.contains("no dead letter")), "{stays:?}");
@@ -119,9 +119,9 @@ async fn dead_letters_go_back_to_where_they_died() {
         assert!(content.properties.read().headers.is_some_and(|headers| headers.get("x-death").is_some()));
         consumer.settle(delivered, Verdict::Accept);
     }
-    let none = rooms.queues.redrive(&graves, Some(&graves), 100).await.expect("a redrive");
+    let none = rooms.queues.redrive(&graves, Some(&graves), 100, None).await.expect("a redrive");
     assert_eq!((none.moved, none.after.ready), (0, 1), "{none:?}");
-    let other = rooms.queues.redrive(&graves, Some(&work), 100).await.expect("a redrive");
+    let other = rooms.queues.redrive(&graves, Some(&work), 100, None).await.expect("a redrive");
     assert_eq!((other.moved, other.after.ready), (1, 0), "{other:?}");
     assert_eq!(text(&consumer.next().await), "stranger");
 }

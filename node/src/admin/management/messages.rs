@@ -21,8 +21,9 @@ use super::request::{Named, read};
 use super::{Refusal, exchanges};
 use crate::admin::properties;
 use crate::base::message::Content;
+use crate::base::message::fields::properties_view;
 use crate::queues::publication::{NotConfirmed, PublishRequest, Published, Unpublishable};
-use crate::queues::{ConsumeError, Got, PublishError, properties_view};
+use crate::queues::{ConsumeError, Got, PublishError};
 use crate::rooms::Rooms;
 
 /// Messages of one answer.

@@ -10,7 +10,8 @@ use wire::kafka::ErrorCode;
 use wire::kafka::batch::BatchBuilder;
 
 use crate::cli::get;
-use crate::client::{Backoff, Client, Error, Position, Producer, Start};
+use crate::client::{Backoff, Client, Error, Position, Producer};
+use crate::config::units::SeekTo;
 use crate::seams::{Clock, SystemClock};
 
 const POLL: Duration = Duration::from_millis(15);
@@ -77,7 +78,7 @@ fn ignore_unknown(error: Error) -> Result<Vec<i32>, Error> {
 
 async fn read_back(client: &Client, offset: i64) -> Result<Vec<u8>, Error> {
     let mut position = Position { topic: PROBE_TOPIC.to_owned(), partition: 0, offset };
-    position.offset = client.offset(PROBE_TOPIC, 0, Start::Offset(offset)).await?;
+    position.offset = client.offset(PROBE_TOPIC, 0, SeekTo::Offset(offset)).await?;
     let mut backoff = Backoff::new(PATIENCE);
     loop {
         let outcome = client.fetch(std::slice::from_ref(&position), Duration::from_millis(200)).await;

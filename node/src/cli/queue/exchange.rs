@@ -7,11 +7,11 @@ use clap::{Args, Subcommand};
 use model::controller::topology::DEFAULT_VHOST;
 use serde_json::json;
 
-use super::arguments::{Owner, argument};
 use super::{At, Binding, bind, features, remove, shown, unbind};
 use crate::cli::output::{print, table};
+use crate::cli::quantity::{argument, arguments};
 use crate::cli::{Admin, Output, get, post};
-use crate::queues::{DestinationKind, ExchangeReport};
+use crate::queues::{ArgumentsOf, DestinationKind, ExchangeReport};
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -88,7 +88,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
         Verb::Declare { name, kind, transient, auto_delete, internal, argument } => {
             let wanted = json!({
                 "vhost": at.vhost, "name": name, "type": kind, "durable": !transient, "auto_delete": auto_delete,
-                "internal": internal, "arguments": Owner::Exchange.read(argument)?,
+                "internal": internal, "arguments": arguments(ArgumentsOf::Exchange, argument)?,
             });
             let exchange: ExchangeReport = post(at.address, "/v1/exchanges", &wanted).await?.json()?;
             print(at.format, &exchange, |exchange| format!("exchange {} is there\n", exchange.name))?;

@@ -2,16 +2,16 @@
 
 use std::fmt::Write;
 
-use anyhow::{anyhow, bail};
+use anyhow::anyhow;
 use clap::Args;
 use serde_json::json;
 
 use super::At;
 use crate::cli::output::{bytes, print, table, time};
-use crate::cli::whence::{Whence, whence};
+use crate::cli::whence::{hint, understood, whence};
 use crate::cli::{get, post, segment};
-use crate::client::Start;
-use crate::queues::{MessageReport, PeekState, QueueChange, QueueCounts, Redriven, SeekTo};
+use crate::config::units::Whence;
+use crate::queues::{MessageReport, PeekState, QueueChange, QueueCounts, Redriven};
 
 #[derive(Debug, Args)]
 pub struct Peek {
@@ -124,16 +124,10 @@ pub async fn purge(at: At<'_>, name: &str) -> anyhow::Result<()> {
 }
 
 pub async fn seek(at: At<'_>, seek: Seek) -> anyhow::Result<()> {
-    let to = match seek.to {
-        Whence::At(Start::Earliest) => SeekTo::Start,
-        Whence::At(Start::Latest) => SeekTo::End,
-        Whence::At(Start::Offset(offset)) => SeekTo::Offset(offset),
-        Whence::At(Start::Time(time)) => SeekTo::TimeMs(time),
-        Whence::Last(_) => bail!("a queue does not count from its end: give an offset, or a time such as 5m"),
-    };
+    let to = seek.to.in_queue().map_err(anyhow::Error::msg)?;
     let changed = change(at, &path(&seek.name, "seek"), &json!({ "vhost": at.vhost, "to": to })).await;
-    changed.map_err(|error| anyhow!("{error:#}{}", seek.to.hint()))?;
-    eprintln!("moved {} to {}", seek.name, seek.to);
+    changed.map_err(|error| anyhow!("{error:#}{}", hint(seek.to)))?;
+    eprintln!("moved {} to {}", seek.name, understood(seek.to));
     Ok(())
 }
 

@@ -11,8 +11,9 @@ use tokio::signal::unix::{SignalKind, signal};
 use self::printer::{Layout, Printer};
 use self::reader::Reader;
 use crate::cli::output::{Format, list};
-use crate::cli::whence::{Whence, whence};
-use crate::client::{Client, Member, Offsets, Start};
+use crate::cli::whence::{offsets, understood, whence};
+use crate::client::{Client, Member, Offsets};
+use crate::config::units::{SeekTo, Whence};
 
 /// Options of `topic consume`.
 #[derive(Debug, Args)]
@@ -59,17 +60,17 @@ pub async fn run(client: Client, format: Format, options: Consume) -> anyhow::Re
     let topic = &options.name;
     let start = match (options.start, options.last) {
         (Some(_), Some(_)) => bail!("--last and --start both say where to start: give one"),
-        (start, last) => start.or(last.map(Whence::Last)).unwrap_or(Whence::At(Start::Earliest)),
+        (start, last) => start.or(last.map(Whence::Last)).unwrap_or(Whence::At(SeekTo::Start)),
     };
     for (word, position) in [("from", Some(start)), ("until", options.until)] {
-        if let Some(time @ Whence::At(Start::Time(_))) = position {
-            eprintln!("{word} {time}");
+        if let Some(time @ Whence::At(SeekTo::TimeMs(_))) = position {
+            eprintln!("{word} {}", understood(time));
         }
     }
     let partitions = client.chosen_partitions(topic, &options.partition, false).await?;
-    let positions = start.offsets(&client, topic, &partitions).await?;
-    let ends = match options.until.or(options.exit.then_some(Whence::At(Start::Latest))) {
-        Some(until) => Some(until.offsets(&client, topic, &partitions).await?),
+    let positions = offsets(&client, topic, &partitions, start).await?;
+    let ends = match options.until.or(options.exit.then_some(Whence::At(SeekTo::End))) {
+        Some(until) => Some(offsets(&client, topic, &partitions, until).await?),
         None => None,
     };
     let printer = Printer::new(topic, format, &options.layout);

@@ -7,7 +7,8 @@ use clap::builder::{EnumValueParser, PossibleValue, TypedValueParser};
 use clap::{Arg, Command, ValueEnum};
 
 use crate::cli::output::Format;
-use crate::cli::whence::{Whence, whence};
+use crate::cli::whence::whence;
+use crate::config::units::Whence;
 
 /// One value of `-o`.
 #[derive(Clone, Copy, Debug)]

@@ -7,7 +7,8 @@ use model::controller::OperationState;
 use super::Field::Choice;
 use super::{Action, Step, paragraph};
 use crate::cluster::NodeReport;
-use crate::console::request::{Failure, Request, Result};
+use crate::console::failure::{Failure, Result};
+use crate::console::request::Request;
 use crate::console::text::{bytes, counted, url};
 use crate::console::widgets::{moves, numbers, table};
 
@@ -99,23 +100,23 @@ async fn drain(request: &Request) -> Result<Step> {
 
 async fn undrain(request: &Request) -> Result<Step> {
     let id = node(request)?.id;
-    let words = format!("Node {id} may lead partitions again.");
+    let message = format!("Node {id} may lead partitions again.");
     if !request.is_confirmed() {
-        return Ok(Step::Plan(paragraph(words)));
+        return Ok(Step::Plan(paragraph(message)));
     }
     request.cluster.restore(id).await?;
-    Ok(Step::Done(words, url("", &[])))
+    Ok(Step::Done(message, url("", &[])))
 }
 
 async fn steer(request: &Request, to: OperationState, effect: &str) -> Result<Step> {
     let id = request.number::<u64>("operation")?.filter(|id| request.image().operations.contains_key(id));
     let id = id.ok_or_else(|| Failure::missing("operation", request.text("operation")))?;
-    let words = format!("Operation {id} {effect}.");
+    let message = format!("Operation {id} {effect}.");
     if !request.is_confirmed() {
-        return Ok(Step::Plan(paragraph(words)));
+        return Ok(Step::Plan(paragraph(message)));
     }
     request.cluster.steer(id, to).await?;
-    Ok(Step::Done(words, url("operations", &[])))
+    Ok(Step::Done(message, url("operations", &[])))
 }
 
 fn node(request: &Request) -> Result<NodeReport> {
@@ -125,6 +126,6 @@ fn node(request: &Request) -> Result<NodeReport> {
 }
 
 fn begun(operation: Option<u64>) -> Step {
-    let words = operation.map_or("There is nothing to do.".to_owned(), |id| format!("Operation {id} has started."));
-    Step::Done(words, url("operations", &[]))
+    let message = operation.map_or("There is nothing to do.".to_owned(), |id| format!("Operation {id} has started."));
+    Step::Done(message, url("operations", &[]))
 }

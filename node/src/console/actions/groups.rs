@@ -4,10 +4,12 @@ use maud::html;
 
 use super::Field::Line;
 use super::{Action, Step, hidden, paragraph};
-use crate::console::request::{POSITIONS, Request, Result};
+use crate::config::units::{SeekTo, Whence};
+use crate::console::failure::Result;
+use crate::console::request::{POSITIONS, Request};
 use crate::console::text::{count, counted, known, url};
 use crate::console::widgets::{ROWS, numbers, table};
-use crate::queues::SeekTo;
+use crate::groups::Reset;
 
 pub(super) const ACTIONS: &[Action] = &[
     Action {
@@ -37,47 +39,49 @@ pub(super) const ACTIONS: &[Action] = &[
 ];
 
 async fn reset(request: &Request) -> Result<Step> {
-    let group = request.group().await?;
+    let group = &request.group().await?.group;
     let position = request.position("position")?;
-    let plan = request.tools.plan_reset(&group, request.given("topic"), position).await?;
-    let partitions = counted(plan.len() as u64, "partition");
+    let topic = if request.given("topic").is_some() { Some(request.topic()?) } else { None };
+    let reset = Reset { group, topic: topic.as_deref(), partitions: &[], position, dry_run: !request.is_confirmed() };
+    let moves = request.groups.reset_group(reset).await?;
+
+    let partitions = counted(moves.len() as u64, "partition");
     if request.is_confirmed() {
-        request.tools.reset_group(&group, &plan).await?;
-        return Ok(Step::Done(format!("Reset {partitions}."), url("group", &[("group", &group.group)])));
+        return Ok(Step::Done(format!("Reset {partitions}."), url("group", &[("group", group)])));
     }
+
     let rows = html! {
-        @for reset in plan.iter().take(ROWS) {
+        @for moved in moves.iter().take(ROWS) {
             tr {
-                td { (reset.row.topic) "-" (reset.row.partition) }
-                (numbers(&[reset.row.committed, Some(reset.offset), reset.row.end].map(|at| known(at.map(count)))))
+                td { (moved.topic) "-" (moved.partition) }
+                (numbers(&[known(moved.before.map(count)), count(moved.after)]))
             }
         }
     };
     Ok(Step::Warning(html! {
         // A time ago must not move on while the plan is read.
-        @if let SeekTo::TimeMs(ms @ 0..) = position { (hidden("position", &format!("@{ms}"))) }
+        @if let Whence::At(SeekTo::TimeMs(ms @ 0..)) = position { (hidden("position", &format!("@{ms}"))) }
         p { "Sets the offsets of " (partitions) ". Consumers skip what lies before them, and read all that follows." }
-        (table(&["Partition", "#Now", "#Afterwards", "#End"], "", rows))
+        (table(&["Partition", "#Now", "#Afterwards"], "", rows))
     }))
 }
 
 async fn rebalance(request: &Request) -> Result<Step> {
     let id = request.group().await?.group;
     let members = request.groups.rebalance_group(&id, !request.is_confirmed()).await?.before.members;
-    let words = format!("The partitions are shared anew among {}.", counted(members as u64, "member"));
-    Ok(match request.is_confirmed() {
-        true => Step::Done(words, url("group", &[("group", &id)])),
-        false => Step::Plan(paragraph(words + " Consumers may pause meanwhile.")),
-    })
+    let message = format!("The partitions are shared anew among {}.", counted(members as u64, "member"));
+    if request.is_confirmed() {
+        return Ok(Step::Done(message, url("group", &[("group", &id)])));
+    }
+    Ok(Step::Plan(paragraph(message + " Consumers may pause meanwhile.")))
 }
 
 async fn delete(request: &Request) -> Result<Step> {
-    let group = request.group().await?;
-    if !request.is_confirmed() {
-        let partitions = counted(group.partitions.len() as u64, "partition");
-        let words = format!("Deletes the group with its offsets in {partitions}, if it has no members. Records stay.");
-        return Ok(Step::Warning(paragraph(words)));
+    let group = request.groups.delete_group(request.text("group"), !request.is_confirmed()).await?;
+    if request.is_confirmed() {
+        return Ok(Step::Done(format!("Deleted group {}.", group.group), url("groups", &[])));
     }
-    request.tools.delete_group(&group).await?;
-    Ok(Step::Done(format!("Deleted group {}.", group.group), url("groups", &[])))
+
+    let partitions = counted(group.partitions.len() as u64, "partition");
+    Ok(Step::Warning(paragraph(format!("Deletes the group with its offsets in {partitions}. Records stay."))))
 }

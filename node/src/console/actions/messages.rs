@@ -6,7 +6,8 @@ use wire::amqp::{Properties, TableBuilder, Value};
 
 use super::Field::{self, Line, Lines};
 use super::{Action, Step};
-use crate::console::request::{Failure, Request, Result};
+use crate::console::failure::{Failure, Result};
+use crate::console::request::Request;
 use crate::console::text::{counted, queue_url, record_url};
 use crate::console::widgets::{ROWS, queue_link};
 use crate::log::NewRecord;
@@ -73,7 +74,7 @@ async fn publish(request: &Request) -> Result<Step> {
     let routing = request.queues.admit(message)?.route()?;
 
     let Some(first) = routing.queues().next().cloned() else {
-        return Err("no queue would get this message; check the routing key and the bindings".into());
+        return Err(Failure::refused("no queue would get this message; check the routing key and the bindings"));
     };
     let queues = counted(routing.queues().count() as u64, "queue");
     if !request.is_confirmed() {
@@ -94,7 +95,7 @@ fn properties(request: &Request) -> Result<Properties> {
     for (name, value) in request.pairs("headers")? {
         headers = headers.put(name, &Value::text(value));
     }
-    let headers = headers.build().map_err(|error| Failure::invalid(error.to_string()))?;
+    let headers = headers.build().map_err(Failure::invalid)?;
 
     let headers = if headers.is_empty() { None } else { Some(headers) };
     Ok(Properties { headers, delivery_mode: Some(PERSISTENT), ..Properties::default() })

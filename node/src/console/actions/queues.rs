@@ -7,10 +7,10 @@ use model::controller::topology::Queue;
 
 use super::Field::Line;
 use super::{Action, Step, hidden, paragraph};
-use crate::console::request::{POSITIONS, Request, Result};
+use crate::console::failure::{Failure, Result};
+use crate::console::request::{POSITIONS, Request};
 use crate::console::text::{count, counted, duration, queue_url};
 use crate::console::widgets::{numbers, queue_link, table};
-use crate::queues::SeekTo;
 
 /// Messages per second.
 const RATE_DEFAULT: u32 = 100;
@@ -61,35 +61,44 @@ async fn redrive(request: &Request) -> Result<Step> {
             p { "A message leaves only after its target has it, so a failure can repeat it but never lose it." }
         }));
     }
+
     let before = request.number("moved")?.unwrap_or(0_u64);
     let limit = wanted.saturating_sub(before).min(u64::from(rate) * ROUND_SECONDS);
-    let round = request.queues.redrive_at(&queue, to.as_ref(), limit, Some(rate)).await;
-    let round = round.map_err(|why| format!("stopped after {}: {why}", counted(before, "message")))?;
+    let round = request.queues.redrive(&queue, to.as_ref(), limit, Some(rate)).await;
+    let round = round.map_err(|error| {
+        let Failure { status, message } = error.into();
+        Failure::new(status, format!("stopped after {}: {message}", counted(before, "message")))
+    })?;
+
     let moved = before + round.moved;
-    let mut words = format!("Moved {} of {}.", count(moved), counted(wanted, "message"));
+    let mut message = format!("Moved {} of {}.", count(moved), counted(wanted, "message"));
     // Each further round would deliver the messages that stayed once more.
     if round.moved > 0 && moved < wanted && round.stayed.is_empty() {
         return Ok(Step::Progress(html! {
             (hidden("moved", &moved.to_string()))
-            p { (words) }
+            p { (message) }
             progress aria-label="Moved" value=(moved) max=(wanted) {}
         }));
     }
-    for (why, stayed) in &round.stayed {
-        words += &format!(" {stayed} stayed: {why}.");
+    for (reason, stayed) in &round.stayed {
+        message += &format!(" {stayed} stayed: {reason}.");
     }
-    if round.stayed.is_empty() { Ok(Step::Done(words, queue_url("queue", &queue))) } else { Err(words.into()) }
+    if round.stayed.is_empty() {
+        Ok(Step::Done(message, queue_url("queue", &queue)))
+    } else {
+        Err(Failure::refused(message))
+    }
 }
 
 async fn origins(request: &Request, queue: &Queue, wanted: u64) -> Result<Markup> {
-    let origins = request.tools.origins(queue.partition_group, wanted as usize).await?;
+    let origins = request.queues.origins(queue, wanted as usize).await?;
     let seen: u64 = origins.values().sum();
     let rows = html! {
         @for (origin, messages) in &origins {
             tr {
                 td { @match origin.as_ref().map(|name| request.queue_named(name)) {
                     Some(Ok(target)) => { (queue_link(&target)) }
-                    Some(Err(failure)) => { "nowhere: " (failure.words) }
+                    Some(Err(failure)) => { "nowhere: " (failure.message) }
                     None => { "nowhere: these are no dead letters, so name a queue for them" }
                 } }
                 (numbers(&[count(*messages)]))
@@ -102,19 +111,16 @@ async fn origins(request: &Request, queue: &Queue, wanted: u64) -> Result<Markup
 
 async fn seek(request: &Request) -> Result<Step> {
     let queue = request.queue()?;
-    let position = request.position("position")?;
-    let log = request.tools.logs(vec![queue.partition_group], position).await.into_values().next();
-    let log = log.ok_or("the queue's leader does not answer")?;
-    if matches!(position, SeekTo::Offset(offset) if offset > log.end) {
-        return Err(format!("the offset is past the end of the queue, which is {}", log.end).into());
-    }
+    let position = request.position("position")?.in_queue().map_err(Failure::invalid)?;
     if !request.is_confirmed() {
+        let log = request.queues.plan_seek(&queue, position).await?;
         return Ok(Step::Warning(html! {
             (hidden("position", &log.offset.to_string()))
             p { "Moves the cursor to offset " (log.offset) ". Earlier messages are not delivered any more." }
             p { "Up to " (counted(log.end.abs_diff(log.offset), "message")) " follow, acknowledged ones included." }
         }));
     }
+
     let ready = request.queues.seek(&queue, position).await?.after.ready;
     Ok(Step::Done(format!("Moved the cursor: {} ready.", counted(ready, "message")), queue_url("queue", &queue)))
 }
@@ -124,8 +130,8 @@ async fn purge(request: &Request) -> Result<Step> {
     if !request.is_confirmed() {
         let counts = request.queues.counts(&queue).await?;
         let dropped = counted(counts.ready + counts.delayed, "message");
-        let words = format!("Drops {dropped}. The {} that consumers hold stay.", count(counts.unacked));
-        return Ok(Step::Warning(paragraph(words)));
+        let message = format!("Drops {dropped}. The {} that consumers hold stay.", count(counts.unacked));
+        return Ok(Step::Warning(paragraph(message)));
     }
     let dropped = request.queues.purge(&queue).await?;
     Ok(Step::Done(format!("Dropped {}.", counted(dropped, "message")), queue_url("queue", &queue)))

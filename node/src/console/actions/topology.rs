@@ -3,17 +3,19 @@
 use std::collections::BTreeMap;
 
 use maud::html;
-use model::controller::{ConfigOp, ConfigResource, NewTopic, OpKind};
+use model::controller::{ConfigResource, NewTopic};
 use model::exchange::Binding;
 
 use super::Field::{self, Choice, Line, Lines};
 use super::{Action, Step, paragraph};
 use crate::cluster::random_topic_id;
+use crate::config::units::kafka_setting;
+use crate::console::failure::{Failure, Result};
 use crate::console::pictures::bindings;
-use crate::console::request::{Failure, Request, Result};
+use crate::console::request::Request;
 use crate::console::text::{counted, queue_url, url};
 use crate::console::widgets::{queue_link, table};
-use crate::queues::{BindingReport, DestinationKind, ExchangeDeclaration, QueueDeclaration, Scalar, Values};
+use crate::queues::{ArgumentsOf, BindingReport, DestinationKind, ExchangeDeclaration, QueueDeclaration, Values};
 
 const NAME: Field = Line("name", "Name", "");
 const VHOST: Field = Line("vhost", "Virtual host", "empty for /");
@@ -34,7 +36,7 @@ pub(super) const ACTIONS: &[Action] = &[
             NAME,
             Line("partitions", "Partitions", "empty for the default"),
             Line("replicas", "Replicas", "empty for the default"),
-            Lines("configs", "Configs", "one on each line, such as cleanup.policy=compact"),
+            Lines("configs", "Configs", "one on each line, such as retention.ms=7d"),
         ],
         run: |request| Box::pin(create_topic(request)),
     },
@@ -100,33 +102,39 @@ async fn create_topic(request: &Request) -> Result<Step> {
     let mut topic = NewTopic::named(request.required("name")?, random_topic_id());
     topic.partitions = request.number("partitions")?.unwrap_or(topic.partitions);
     topic.replication = request.number("replicas")?.unwrap_or(topic.replication);
-    topic
-        .configs
-        .extend(request.pairs("configs")?.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())));
+    let mut notes = Vec::new();
+    for (key, text) in request.pairs("configs")? {
+        let value = kafka_setting(key, text, |note| notes.push(note)).map_err(Failure::invalid)?;
+        topic.configs.insert(key.to_owned(), value);
+    }
+
     let topic = request.cluster.create_topic(topic, !request.is_confirmed()).await?;
     let partitions = counted(topic.partitions as u64, "partition");
     let what = format!("topic {} with {partitions} of {}", topic.name, counted(topic.replication as u64, "replica"));
-    Ok(match request.is_confirmed() {
-        true => Step::Done(format!("Created {what}."), url("topic", &[("topic", &topic.name)])),
-        false => creation(&what, request.text("configs")),
-    })
+    if !request.is_confirmed() {
+        return Ok(creation(&what, request.text("configs"), &notes));
+    }
+    Ok(Step::Done(format!("Created {what}."), url("topic", &[("topic", &topic.name)])))
 }
 
 async fn configure_topic(request: &Request) -> Result<Step> {
     let topic = request.topic()?;
-    let mut ops = Vec::new();
+    let mut set = BTreeMap::new();
+    let mut unset = Vec::new();
     // Of two lines with one name, the later counts.
-    for (key, value) in BTreeMap::from_iter(request.pairs("configs")?) {
-        ops.push(match value {
-            "" => ConfigOp { key: key.to_owned(), kind: OpKind::Delete, value: None },
-            _ => ConfigOp { key: key.to_owned(), kind: OpKind::Set, value: Some(value.to_owned()) },
-        });
+    for (key, text) in BTreeMap::from_iter(request.pairs("configs")?) {
+        if text.is_empty() {
+            unset.push(key.to_owned());
+        } else {
+            set.insert(key.to_owned(), kafka_setting(key, text, drop).map_err(Failure::invalid)?);
+        }
     }
+
     let resource = ConfigResource::Topic(topic.name.clone());
-    let changes = request.cluster.change_configs(resource, ops, !request.is_confirmed()).await?;
+    let changes = request.cluster.change_configs(resource, set, unset, !request.is_confirmed()).await?;
     if request.is_confirmed() {
-        let words = format!("Changed {}.", counted(changes.len() as u64, "config"));
-        return Ok(Step::Done(words, url("topic", &[("topic", &topic.name)])));
+        let message = format!("Changed {}.", counted(changes.len() as u64, "config"));
+        return Ok(Step::Done(message, url("topic", &[("topic", &topic.name)])));
     }
     let rows = html! {
         @for change in &changes {
@@ -157,17 +165,19 @@ async fn delete_topic(request: &Request) -> Result<Step> {
 }
 
 async fn create_queue(request: &Request) -> Result<Step> {
+    let mut notes = Vec::new();
     let wanted = QueueDeclaration {
         vhost: request.vhost().to_owned(),
         name: request.required("name")?.to_owned(),
         durable: true,
         auto_delete: false,
-        arguments: arguments(request)?,
+        arguments: arguments(request, ArgumentsOf::Queue, |note| notes.push(note))?,
     };
     wanted.spec()?;
+
     let what = format!("the durable queue {} in virtual host “{}”", wanted.name, wanted.vhost);
     if !request.is_confirmed() {
-        return Ok(creation(&what, request.text("arguments")));
+        return Ok(creation(&what, request.text("arguments"), &notes));
     }
     let queue = request.queues.declare_queue_of(wanted).await?;
     Ok(Step::Done(format!("Created {what}."), queue_url("queue", &queue)))
@@ -191,6 +201,7 @@ async fn delete_queue(request: &Request) -> Result<Step> {
 
 async fn create_exchange(request: &Request) -> Result<Step> {
     let name = request.required("name")?;
+    let mut notes = Vec::new();
     let wanted = ExchangeDeclaration {
         vhost: request.vhost().to_owned(),
         name: name.to_owned(),
@@ -198,12 +209,12 @@ async fn create_exchange(request: &Request) -> Result<Step> {
         durable: true,
         auto_delete: false,
         internal: false,
-        arguments: arguments(request)?,
+        arguments: arguments(request, ArgumentsOf::Exchange, |note| notes.push(note))?,
     };
     let spec = wanted.spec()?;
     let what = format!("the {} exchange {name} in virtual host “{}”", wanted.kind, wanted.vhost);
     if !request.is_confirmed() {
-        return Ok(creation(&what, request.text("arguments")));
+        return Ok(creation(&what, request.text("arguments"), &notes));
     }
     request.queues.declare_exchange(request.vhost(), name, spec).await?;
     Ok(Step::Done(format!("Created {what}."), exchange_url(request, name)))
@@ -230,15 +241,27 @@ async fn bind(request: &Request) -> Result<Step> {
 }
 
 async fn unbind(request: &Request) -> Result<Step> {
-    let binding = binding(request)?;
-    if !request.queues.exchange(request.vhost(), &binding.source).is_some_and(|source| source.bindings.has(&binding)) {
-        return Err("there is no binding with this destination, key and arguments".into());
-    }
+    let typed = binding(request)?;
+    let source = request.queues.exchange(request.vhost(), &typed.source);
+    let source = source.ok_or_else(|| Failure::missing("exchange", &typed.source))?;
+
+    // A form has no types, so the number 5 also finds a binding with the text "5".
+    let alike = source.bindings.bindings().find(|binding| looks_alike(binding, &typed));
+    let found = if source.bindings.has(&typed) { Some(&typed) } else { alike };
+    let binding = found.cloned().ok_or_else(|| Failure::missing("binding with these arguments and key", &typed.key))?;
+
     if !request.is_confirmed() {
         return Ok(Step::Warning(html! { p { "Removes this binding:" } (bindings(request.vhost(), &[&binding])) }));
     }
     request.queues.unbind(request.vhost(), binding).await?;
     Ok(Step::Done("Removed the binding.".to_owned(), exchange_url(request, request.text("exchange"))))
+}
+
+fn looks_alike(one: &Binding, other: &Binding) -> bool {
+    let shown = |binding: &Binding| -> Vec<String> {
+        binding.arguments.iter().map(|(name, value)| format!("{name}={value}")).collect()
+    };
+    one.destination == other.destination && one.key == other.key && shown(one) == shown(other)
 }
 
 fn binding(request: &Request) -> Result<Binding> {
@@ -249,22 +272,22 @@ fn binding(request: &Request) -> Result<Binding> {
         destination: request.required("destination")?.to_owned(),
         destination_type: if to_exchange { DestinationKind::Exchange } else { DestinationKind::Queue },
         key: request.text("key").to_owned(),
-        arguments: arguments(request)?,
+        arguments: arguments(request, ArgumentsOf::Binding, drop)?,
     }))
 }
 
-/// A value is JSON, or else text.
-fn arguments(request: &Request) -> Result<Values> {
-    let mut values = Values::new();
-    for (name, text) in request.pairs("arguments")? {
-        let value = serde_json::from_slice(text.as_bytes()).unwrap_or_else(|_| Scalar::Text(text.to_owned()));
-        values.insert(name.to_owned(), value);
-    }
-    Ok(values)
+fn arguments(request: &Request, owner: ArgumentsOf, note: impl FnMut(String)) -> Result<Values> {
+    let typed = request.pairs("arguments")?.into_iter().map(|(name, text)| (name.to_owned(), text.to_owned()));
+    owner.read(typed.collect(), note).map_err(Failure::invalid)
 }
 
-fn creation(what: &str, settings: &str) -> Step {
-    Step::Plan(html! { p { "Creates " (what) "." } @if !settings.is_empty() { pre { (settings) } } })
+/// `notes` say how the settings were understood.
+fn creation(what: &str, settings: &str, notes: &[String]) -> Step {
+    Step::Plan(html! {
+        p { "Creates " (what) "." }
+        @if !settings.is_empty() { pre { (settings) } }
+        @for note in notes { p.note { (note) } }
+    })
 }
 
 fn exchange_url(request: &Request, name: &str) -> String {

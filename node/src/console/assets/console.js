@@ -83,9 +83,9 @@ function enliven() {
   follow();
 }
 
-function showFailure(form, words) {
+function showFailure(form, message) {
   form.querySelector("[role=alert]")?.remove();
-  form.prepend(Object.assign(document.createElement("p"), { className: "notice bad", role: "alert", innerText: words }));
+  form.prepend(Object.assign(document.createElement("p"), { className: "notice bad", role: "alert", innerText: message }));
 }
 
 // The clipboard API needs HTTPS or localhost, and the admin port may be neither.
@@ -108,7 +108,8 @@ document.addEventListener("htmx:before:request", (event) => {
 // A response that is no page of the console, such as a proxy's, must not replace one.
 document.addEventListener("htmx:after:request", (event) => {
   const { response, text } = event.detail.ctx;
-  const isPage = response.status < 500 && response.headers.get("content-type")?.startsWith("text/html");
+  const isHtml = response.headers.get("content-type")?.startsWith("text/html");
+  const isPage = isHtml && (response.status < 500 || text.includes('name="htmx-config"'));
   if (event.target.id === "status") document.body.classList.toggle("offline", !isPage);
   if (isPage) return;
   event.preventDefault();

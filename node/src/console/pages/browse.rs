@@ -1,16 +1,20 @@
 //! The records of a topic: the newest, a search with its progress, the live tail, and one record as each protocol sees
 //! it.
 
+use std::sync::Arc;
+
+use axum::http::StatusCode;
 use maud::{Markup, html};
 use model::controller::Topic;
 
+use crate::config::units::{SeekTo, Whence};
+use crate::console::failure::Result;
 use crate::console::frame::Page;
-use crate::console::records::{HEADS, death, followed, nullable, rows};
-use crate::console::request::{Failure, POSITIONS, Request, Result};
+use crate::console::records::{HEADS, death, nullable, rows};
+use crate::console::request::{POSITIONS, Request};
 use crate::console::text::{bytes, counted, queue_url, time, url};
 use crate::console::widgets::{ROWS, button, card, fields, problem, table};
-use crate::queues::SeekTo;
-use crate::tools::{FOLLOWED_MAX, Filter, Search};
+use crate::log::{FOLLOWED_MAX, Filter, Search};
 
 /// Parameter, label and placeholder.
 const FIELDS: [[&str; 3]; 5] = [
@@ -25,7 +29,11 @@ pub async fn search(request: &Request) -> Result<Page> {
     let topic = request.topic()?;
     let is_search = FIELDS[1..].iter().any(|[name, ..]| request.given(name).is_some());
     let found = if is_search { step(request, &topic).await } else { newest(request, &topic).await };
-    let found = found.unwrap_or_else(|failure| last_row(problem(&failure.words)));
+    let (status, found) = match found {
+        Ok(found) => (StatusCode::OK, found),
+        Err(failure) => (failure.status, last_row(problem(&failure.message))),
+    };
+
     let body = html! {
         form.card.search action="records" {
             input type="hidden" name="topic" value=(topic.name);
@@ -37,12 +45,12 @@ pub async fn search(request: &Request) -> Result<Page> {
         }
         div #found .card { (table(&HEADS, "", found)) }
     };
-    Ok(Page::still("topics", &format!("Records of {}", topic.name), controls(request, "tail", "Live tail"), body))
+    let title = format!("Records of {}", topic.name);
+    Ok(Page { status, ..Page::still("topics", &title, controls(request, "tail", "Live tail"), body) })
 }
 
 async fn newest(request: &Request, topic: &Topic) -> Result<Markup> {
-    let logs = followed(request, topic)?;
-    let found = request.tools.newest(&logs, &mut vec![0; logs.len()]).await;
+    let found = request.log.newest(&mut request.tail("")?).await;
     let end = html! {
         span { "The newest " (counted(found.len() as u64, "record")) (scope(request, topic)) "." }
         (button(&request.with(&[("from", "earliest")]), "Read from the start"))
@@ -51,43 +59,35 @@ async fn newest(request: &Request, topic: &Topic) -> Result<Markup> {
 }
 
 /// One step of a search. Its last row fetches the next step: at once, or on a click when a page of records is full.
-async fn step(request: &Request, topic: &Topic) -> Result<Markup> {
-    let all = request.partitions(topic)?;
+async fn step(request: &Request, topic: &Arc<Topic>) -> Result<Markup> {
+    let from = if request.given("from").is_some() { request.position("from")? } else { Whence::At(SeekTo::Start) };
     let [key, header, value] = ["key", "header", "value"].map(|name| request.text(name).to_owned());
-    let mut search = Search {
-        partitions: request.number("in")?.unwrap_or(all.start).clamp(all.start, all.end)..all.end,
-        from: if request.given("from").is_some() { request.position("from")? } else { SeekTo::Start },
-        resume: request.number("at")?,
-        filter: Filter { key, header, value },
-        progress: 0.0,
-    };
+    let filter = Filter { key, header, value };
+    let mut search = Search::new(topic.clone(), request.number("partition")?, from, filter, request.text("resume"))?;
+
     let before = request.number::<u32>("found")?.unwrap_or(0) as usize;
     let wanted = ROWS - before % ROWS;
-    let found = request.tools.search(topic, &mut search, wanted).await?;
+    let found = request.log.search(&mut search, wanted).await?;
     let total = before + found.len();
     let is_full = found.len() == wanted;
-    let next = request.with(&[
-        ("in", &search.partitions.start.to_string()),
-        ("at", &search.resume.map(|at| at.to_string()).unwrap_or_default()),
-        ("found", &total.to_string()),
-    ]);
-    let searched = (search.partitions.start - all.start) as f64 + search.progress;
+
     let end = html! {
         span { (counted(total as u64, "record")) " found. " }
-        @if search.partitions.is_empty() { "The search is complete." } @else {
-            progress aria-label="Searched" value=(format!("{searched:.3}")) max=(all.len()) {}
+        @if let Some(token) = search.resume_token() {
+            @let next = request.with(&[("resume", &token), ("found", &total.to_string())]);
+            progress aria-label="Searched" value=(format!("{:.3}", search.progress())) max="1" {}
             button #more hx-get=(next) hx-trigger=(if is_full { "click" } else { "load, click" }) hx-sync="this:drop"
                 hx-select="#found tbody tr" hx-target="closest tr" hx-swap="outerHTML" {
                 @if is_full { "Find more" } @else { "Searching…" }
             }
-        }
+        } @else { "The search is complete." }
     };
     Ok(html! { (rows(&topic.name, &found)) (last_row(end)) })
 }
 
 pub fn tail(request: &Request) -> Result<Page> {
     let topic = request.topic()?;
-    request.partitions(&topic)?;
+    request.tail("")?;
     let end = last_row(html! { "New records" (scope(request, &topic)) " appear at the top. A busy topic is sampled." });
     let body = html! { div.card data-events=(beside(request, "events")) { (table(&HEADS, "", end)) } };
     let controls = html! { button #pause aria-pressed="false" { "Pause" } (controls(request, "records", "Browse")) };
@@ -96,19 +96,20 @@ pub fn tail(request: &Request) -> Result<Page> {
 
 pub async fn record(request: &Request) -> Result<Page> {
     let topic = request.topic()?;
-    let log = topic.partitions[request.partitions(&topic)?.start].group;
     let offset = request.number("offset")?.unwrap_or(0);
-    let record = request.tools.record(log, offset).await?;
-    let record = record.ok_or_else(|| Failure::missing("record at offset", &offset.to_string()))?;
+    let record = request.log.record(&topic, request.number("partition")?.unwrap_or(0), offset).await?;
+
     let mut kafka = vec![
         ("timestamp".to_owned(), format!("{} ({})", time(record.timestamp_ms), record.timestamp_ms)),
         ("key".to_owned(), record.key.unwrap_or_else(|| "null".to_owned())),
     ];
-    kafka.extend(record.headers.into_iter().map(|(name, value)| (format!("header {name}"), value)));
+    kafka.extend(record.headers.into_iter().map(|header| (format!("header {}", header.name), header.value)));
+    let amqp: Vec<_> = record.amqp.into_iter().map(|field| (field.name, field.value)).collect();
+
     let body = html! {
         @if let Some(last) = &record.death { p.notice.warn { b { "This message has died: " } (death(last)) "." } }
         (card(&format!("Body, {}", bytes(record.value_bytes)), html! { pre { (nullable(record.value.as_deref())) } }))
-        div.pair { (card("As Kafka sees it", fields(&kafka))) (card("As AMQP sees it", fields(&record.amqp))) }
+        div.pair { (card("As Kafka sees it", fields(&kafka))) (card("As AMQP sees it", fields(&amqp))) }
     };
     let controls = html! {
         (controls(request, "records", "Browse"))

@@ -4,12 +4,13 @@ use maud::{Markup, html};
 use model::GroupId;
 use model::controller::{Operation, OperationKind, OperationState};
 
+use crate::config::units::{SeekTo, Whence};
+use crate::console::failure::Result;
 use crate::console::frame::Page;
-use crate::console::request::{Request, Result};
+use crate::console::request::Request;
 use crate::console::text::{bytes, count, sentence, time};
 use crate::console::widgets::{badge, button, card, filter, leader, link, moves, numbers, paged, table};
-use crate::queues::SeekTo;
-use crate::tools::LogState;
+use crate::log::LogState;
 
 pub async fn rafts(request: &Request) -> Result<Page> {
     let image = request.image();
@@ -22,7 +23,9 @@ pub async fn rafts(request: &Request) -> Result<Page> {
     let (internal, others): (Vec<_>, Vec<_>) = image.topics.values().partition(|topic| topic.is_internal());
     for topic in others.iter().chain(&internal).filter(|topic| matches(&topic.name)) {
         for placed in &topic.partitions {
-            if !only_unwell || request.leader(placed.group).node.is_none() || request.tools.is_under_replicated(placed)
+            if !only_unwell
+                || request.leader(placed.group).node.is_none()
+                || request.monitor.is_under_replicated(placed)
             {
                 logs.push(placed.group);
             }
@@ -30,7 +33,7 @@ pub async fn rafts(request: &Request) -> Result<Page> {
     }
     let (shown, pager) = paged(request, "page", logs.len());
     let logs = &logs[shown];
-    let states = request.tools.logs(logs.to_vec(), SeekTo::End).await;
+    let states = request.log.states(logs.to_vec(), Whence::At(SeekTo::End)).await;
     let rows = html! {
         @for log in logs {
             tr {

@@ -4,9 +4,10 @@ use maud::{Markup, html};
 use model::controller::topology::{DEFAULT_VHOST, Exchange};
 use model::exchange::Binding;
 
+use crate::console::failure::{Failure, Result};
 use crate::console::frame::Page;
 use crate::console::pictures::bindings;
-use crate::console::request::{Failure, Request, Result};
+use crate::console::request::Request;
 use crate::console::text::{count, known, url};
 use crate::console::widgets::{badge, button, card, figures, filter, numbers, paged, table};
 

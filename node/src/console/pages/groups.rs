@@ -2,13 +2,14 @@
 
 use maud::{Markup, html};
 
+use crate::console::failure::Result;
 use crate::console::frame::Page;
 use crate::console::pictures::history;
-use crate::console::request::{Request, Result};
+use crate::console::request::Request;
 use crate::console::text::{count, duration, known, rate, record_url, url};
 use crate::console::widgets::{ROWS, badge, button, card, figures, filter, lag_cells, link, numbers, paged, table};
 use crate::groups::{ConsumerGroup, PartitionLag};
-use crate::tools::{Lag, Subject, lags_by_member};
+use crate::monitor::{Lag, Subject, lags_by_member};
 
 /// The style sheet has this many colours for members.
 const COLOURS: usize = 6;

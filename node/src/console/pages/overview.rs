@@ -4,18 +4,19 @@ use maud::{Markup, html};
 
 use super::connect;
 use crate::cluster::{ListenerKind, NodeReport};
+use crate::console::failure::Result;
 use crate::console::frame::Page;
 use crate::console::pictures::history;
-use crate::console::request::{Request, Result};
-use crate::console::text::{bytes, count, counted, duration, known, queue_url, sentence, url};
+use crate::console::request::Request;
+use crate::console::text::{bytes, count, counted, duration, known, sentence, url};
 use crate::console::widgets::{badge, button, card, lag_cells, link, numbers, paged, queue_link, table};
-use crate::tools::{Finding, Lag, Subject, Survey};
+use crate::monitor::{Finding, Lag, Subject, Survey};
 
 /// The groups and queues that the page lists.
 const LARGEST: usize = 5;
 
 pub async fn page(request: &Request) -> Result<Page> {
-    let (survey, charts) = tokio::join!(request.tools.survey(), history(request, Subject::Cluster, "Backlog"));
+    let (survey, charts) = tokio::join!(request.monitor.survey(), history(request, Subject::Cluster, "Backlog"));
     let is_empty = request.image().topics.values().all(|topic| topic.name.starts_with("__"));
     let (shown, pager) = paged(request, "page", survey.findings.len());
     let findings = html! { ul.findings { @for one in &survey.findings[shown] { (finding(one)) } } (pager) };
@@ -37,12 +38,14 @@ fn finding(finding: &Finding) -> Markup {
     };
     let rafts = button("rafts?only=unwell", "Show partitions");
     match finding {
-        Finding::NodeDown(node) => {
+        Finding::NodeDown { node } => {
             let advice = "Start it again, or check the network. It catches up by itself.";
             item("bad", format!("Node {node} is down"), advice, html! {})
         }
-        Finding::NodeUnready(node, why) => item("warn", format!("Node {node} is not ready"), &sentence(why), rafts),
-        Finding::DiskLow(node) => {
+        Finding::NodeUnready { node, reason } => {
+            item("warn", format!("Node {node} is not ready"), &sentence(reason), rafts)
+        }
+        Finding::DiskLow { node } => {
             let advice = "Add space, shorten retention or delete topics. A full disk refuses writes.";
             item("bad", format!("The disk of node {node} is nearly full"), advice, button("topics", "Show topics"))
         }
@@ -50,15 +53,15 @@ fn finding(finding: &Finding) -> Markup {
             let advice = "Nothing can be created or deleted until a majority of the nodes runs.";
             item("bad", "The controller has no leader".to_owned(), advice, html! {})
         }
-        Finding::Leaderless(partitions) => {
+        Finding::Leaderless { partitions } => {
             let advice = "Clients wait until a majority of the replicas runs. Start the missing nodes.";
             item("bad", format!("{} without a leader", counted(*partitions, "partition")), advice, rafts)
         }
-        Finding::UnderReplicated(partitions) => {
+        Finding::UnderReplicated { partitions } => {
             let advice = "Stop no further node until these replicas are in sync.";
             item("warn", format!("{} with a replica missing", counted(*partitions, "partition")), advice, rafts)
         }
-        Finding::Drained(node) => {
+        Finding::Drained { node } => {
             let advice = "It leads nothing and can be stopped. Undrain it after the maintenance.";
             item("plain", format!("Node {node} is drained"), advice, button(&format!("undrain?node={node}"), "Undrain"))
         }
@@ -70,22 +73,25 @@ fn finding(finding: &Finding) -> Markup {
             };
             item("warn", what, &advice, button(&url("group", &[("group", group)]), "Show consumers"))
         }
-        Finding::DeadLetters(queue, letters) => {
-            let what = format!("Queue {} holds {}", queue.name, counted(*letters, "dead letter"));
+        Finding::DeadLetters { vhost, queue, messages } => {
+            let what = format!("Queue {queue} holds {}", counted(*messages, "dead letter"));
             let advice = "See why they died, mend the cause, and send them back.";
-            item("warn", what, advice, button(&queue_url("queue", queue), "See why"))
+            item("warn", what, advice, queue_button(vhost, queue, "See why"))
         }
-        Finding::Unacknowledged(queue, ms) => {
-            let what = format!("A message of queue {} has been unacknowledged for {}", queue.name, duration(*ms));
+        Finding::Unacknowledged { vhost, queue, held_ms } => {
+            let what = format!("A message of queue {queue} has been unacknowledged for {}", duration(*held_ms));
             let advice = "Check the consumer that holds it. The message returns when that consumer disconnects.";
-            item("warn", what, advice, button(&queue_url("queue", queue), "Show holder"))
+            item("warn", what, advice, queue_button(vhost, queue, "Show holder"))
         }
-        Finding::Unconsumed(queue, ready) => {
-            let what = format!("Queue {} has {} and no consumer", queue.name, counted(*ready, "message"));
-            let show = button(&queue_url("queue", queue), "Show queue");
-            item("plain", what, "Start a consumer, or purge the queue.", show)
+        Finding::Unconsumed { vhost, queue, messages } => {
+            let what = format!("Queue {queue} has {} and no consumer", counted(*messages, "message"));
+            item("plain", what, "Start a consumer, or purge the queue.", queue_button(vhost, queue, "Show queue"))
         }
     }
+}
+
+fn queue_button(vhost: &str, queue: &str, label: &str) -> Markup {
+    button(&url("queue", &[("vhost", vhost), ("queue", queue)]), label)
 }
 
 fn nodes(request: &Request, nodes: &[NodeReport]) -> Markup {

@@ -4,26 +4,20 @@ use maud::{Markup, html};
 use model::controller::topology::Queue;
 use model::exchange::Destination;
 
-use crate::cluster::{Channels, ConnectionReport, ConsumerKey};
+use crate::console::failure::Result;
 use crate::console::frame::Page;
 use crate::console::pictures::{STATES, bindings, history, strip};
 use crate::console::records::{death, nullable};
-use crate::console::request::{Request, Result};
+use crate::console::request::Request;
 use crate::console::text::{count, known, queue_url, rate, reason, record_url, time, url};
 use crate::console::widgets::{
     badge, button, card, fields, figures, filter, numbers, paged, problem, queue_link, table,
 };
-use crate::queues::{PeekState, QueueReport, QueueStanding};
-use crate::tools::{CursorView, MessageView, Subject};
+use crate::monitor::Subject;
+use crate::queues::{CursorView, MessageView, PeekState, QueueConsumer, QueueReport, QueueStanding};
 
 /// The messages of one page.
 const MESSAGES: usize = 15;
-
-struct Consumer<'a> {
-    key: ConsumerKey,
-    tag: &'a str,
-    connection: &'a ConnectionReport,
-}
 
 pub async fn list(request: &Request) -> Result<Page> {
     let standings = request.queues.queue_standings().await;
@@ -50,16 +44,15 @@ pub async fn list(request: &Request) -> Result<Page> {
 
 pub async fn one(request: &Request) -> Result<Page> {
     let queue = request.queue()?;
-    let log = queue.partition_group;
     let from = request.number("from")?.unwrap_or(0);
-    let (report, cursor, channels, charts) = tokio::join!(
+    let (report, cursor, consumers, charts) = tokio::join!(
         request.queues.queue_report(&queue),
-        request.tools.cursor(log, from, MESSAGES + 1),
-        request.queues.channels(Some(log)),
-        history(request, Subject::Queue(log), "Backlog"),
+        request.queues.cursor(&queue, from, MESSAGES + 1),
+        request.queues.consumers(&queue),
+        history(request, Subject::Queue(queue.partition_group), "Backlog"),
     );
     let deaths = deaths(request, &queue, &report).await;
-    let consumers = consumers(&channels, &queue);
+
     let body = html! {
         @if let Some(standing) = &report.standing { (figures(&counts(standing))) }
         @match &cursor {
@@ -67,7 +60,7 @@ pub async fn one(request: &Request) -> Result<Page> {
                 (card("Cursor", strip(request, cursor)))
                 (messages(request, &report.topic, cursor, &consumers))
             }
-            Err(why) => { (problem(why)) }
+            Err(error) => { (problem(&error.to_string())) }
         }
         (charts)
         div.pair { (consumer_table(request, cursor.as_ref().ok(), &consumers)) (deaths) }
@@ -97,7 +90,7 @@ fn counts(standing: &QueueStanding) -> [(&'static str, String); 5] {
     ]
 }
 
-fn messages(request: &Request, topic: &str, cursor: &CursorView, consumers: &[Consumer<'_>]) -> Markup {
+fn messages(request: &Request, topic: &str, cursor: &CursorView, consumers: &[QueueConsumer]) -> Markup {
     let rows = html! {
         @for MessageView { peeked, holder, record } in cursor.messages.iter().take(MESSAGES) {
             @let state = STATES[peeked.state as usize];
@@ -130,27 +123,14 @@ fn messages(request: &Request, topic: &str, cursor: &CursorView, consumers: &[Co
     card("Messages", body)
 }
 
-fn consumers<'a>(channels: &'a Channels, queue: &Queue) -> Vec<Consumer<'a>> {
-    let mut all = Vec::new();
-    for (connection, channels) in &channels.by_connection {
-        for (tag, consumer) in channels.iter().flat_map(|channel| &channel.consumers) {
-            if consumer.queue == queue.partition_group {
-                let key = ConsumerKey { gateway: connection.node, number: consumer.number };
-                all.push(Consumer { key, tag, connection });
-            }
-        }
-    }
-    all
-}
-
-fn consumer_table(request: &Request, cursor: Option<&CursorView>, consumers: &[Consumer<'_>]) -> Markup {
-    let held = |key| cursor?.held.iter().find(|held| held.0 == key).map(|held| count(held.1));
+fn consumer_table(request: &Request, cursor: Option<&CursorView>, consumers: &[QueueConsumer]) -> Markup {
+    let held = |key| cursor?.held_by(key).map(count);
     let (shown, pager) = paged(request, "consumers", consumers.len());
     let rows = html! {
-        @for Consumer { key, tag, connection } in &consumers[shown] {
+        @for QueueConsumer { key, tag, client, .. } in &consumers[shown] {
             tr {
                 td.name { (tag) }
-                td { (connection.peer_host) ":" (connection.peer_port) }
+                td { (client) }
                 (numbers(&[known(held(*key))]))
             }
         }
@@ -160,10 +140,7 @@ fn consumer_table(request: &Request, cursor: Option<&CursorView>, consumers: &[C
 
 async fn deaths(request: &Request, queue: &Queue, report: &QueueReport) -> Markup {
     let dead = report.standing.unwrap_or_default().dead;
-    let routes = if dead.all() > 0 { request.tools.dead_letter_routes().await } else { Vec::new() };
-    let image = request.image();
-    let routes = routes.iter().filter(|route| route.source == queue.partition_group);
-    let targets = routes.filter_map(|route| image.queue_of_topic(image.partition_of_group(route.target)?.0.id));
+    let targets = if dead.all() > 0 { request.queues.dead_letter_targets(queue).await } else { Vec::new() };
     let rows = html! {
         @for (word, number) in dead.by_reason() {
             @if number > 0 { tr { td { (reason(word)) } (numbers(&[count(number)])) } }
@@ -171,7 +148,7 @@ async fn deaths(request: &Request, queue: &Queue, report: &QueueReport) -> Marku
     };
     let body = html! {
         (table(&["Reason", "#Messages"], "No deaths are known.", rows))
-        @for target in targets { p.note { "Dead letters went to " (queue_link(target)) "." } }
+        @for target in &targets { p.note { "Dead letters went to " (queue_link(target)) "." } }
         @if request.queues.rules(queue).arguments.dead_letter_exchange.is_none() {
             p.note { "The queue has no dead-letter exchange, so dead messages are dropped." }
         }

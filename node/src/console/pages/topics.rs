@@ -3,16 +3,18 @@
 use maud::{Markup, html};
 use model::controller::{Partition, Source, Topic};
 
+use crate::config::units::{SeekTo, Whence};
+use crate::console::failure::Result;
 use crate::console::frame::Page;
 use crate::console::pictures::history;
-use crate::console::request::{Request, Result};
+use crate::console::request::Request;
 use crate::console::text::{bytes, count, known, url};
 use crate::console::widgets::{
     badge, button, card, fields, filter, lag_cells, leader, link, numbers, paged, queue_link, table,
 };
 use crate::groups::ConsumerGroup;
-use crate::queues::SeekTo;
-use crate::tools::{Lag, LogState, Subject};
+use crate::log::LogState;
+use crate::monitor::{Lag, Subject};
 
 /// The groups named beside a topic in the list.
 const READERS_MAX: usize = 3;
@@ -24,7 +26,8 @@ pub async fn list(request: &Request) -> Result<Page> {
     let (shown, pager) = paged(request, "page", topics.len());
     let topics = &topics[shown];
     let logs = topics.iter().flat_map(|topic| &topic.partitions).map(|placed| placed.group).collect();
-    let (states, groups) = tokio::join!(request.tools.logs(logs, SeekTo::End), request.groups.consumer_groups());
+    let (states, groups) =
+        tokio::join!(request.log.states(logs, Whence::At(SeekTo::End)), request.groups.consumer_groups());
     let sum = |topic: &Topic, figure: fn(&LogState) -> u64| -> Option<u64> {
         topic.partitions.iter().map(|placed| states.get(&placed.group).map(figure)).sum()
     };
@@ -58,9 +61,8 @@ pub async fn one(request: &Request) -> Result<Page> {
     let topic = request.topic()?;
     let image = request.image();
     let queue = image.queue_of_topic(topic.id);
-    let subject = queue.map_or(Subject::Topic(topic.id), |queue| Subject::Queue(queue.partition_group));
     let (charts, partitions, groups, standing) = tokio::join!(
-        history(request, subject, "Backlog"),
+        history(request, Subject::of_topic(&image, topic.id), "Backlog"),
         partitions(request, &topic),
         request.groups.consumer_groups(),
         async { request.queues.queue_standing(queue?).await },
@@ -103,7 +105,7 @@ async fn partitions(request: &Request, topic: &Topic) -> Markup {
     let (shown, pager) = paged(request, "page", topic.partitions.len());
     let partitions = &topic.partitions[shown.clone()];
     let logs = partitions.iter().map(|placed| placed.group).collect();
-    let states = request.tools.logs(logs, SeekTo::End).await;
+    let states = request.log.states(logs, Whence::At(SeekTo::End)).await;
     let rows = html! {
         @for (index, placed) in shown.zip(partitions) {
             @let state = states.get(&placed.group);

@@ -5,7 +5,7 @@ use model::cursor::ackset::{AckSet, State};
 use super::Now;
 use super::deliveries::Deliveries;
 use crate::peer::queues::{PeekState, Peeked};
-use crate::peer::tools::{CursorView, MessageView, Stretch};
+use crate::peer::tools::{CursorView, MessageView, StateCounts, Stretch};
 
 /// The most stretches of a strip from the floor on.
 const STRETCHES: i64 = 80;
@@ -13,8 +13,6 @@ const STRETCHES: i64 = 80;
 const SETTLED_STRETCHES: i64 = 16;
 /// The most messages looked at in a stretch, since deliveries wait meanwhile.
 const SAMPLES: u64 = 64;
-/// The place of settled messages in [`Stretch::states`].
-const SETTLED: usize = 4;
 
 impl Deliveries {
     /// Up to `count` messages from `from` on, in the order of the log.
@@ -27,23 +25,41 @@ impl Deliveries {
     pub(super) fn view(&self, cursor: &AckSet, from: i64, count: usize, now: Now) -> CursorView {
         let State { start, floor, next, .. } = *cursor.state();
         let length = ((next - floor + STRETCHES - 1) / STRETCHES).max(1);
-        let stretch = |index: i64| {
+
+        let mut strip = Vec::new();
+        for index in -SETTLED_STRETCHES..STRETCHES {
             let from = (floor + index * length).max(start);
             let end = (floor + (index + 1) * length).min(next);
-            let mut states = [0; 5];
-            for offset in (from..end).step_by(length.unsigned_abs().div_ceil(SAMPLES) as usize) {
-                let is_open = cursor.is_live(offset) || cursor.exception(offset).dead.is_some();
-                states[if is_open { self.peeked(cursor, offset, now).state as usize } else { SETTLED }] += 1;
+            if from < end {
+                let sample = (from..end).step_by(length.unsigned_abs().div_ceil(SAMPLES) as usize);
+                strip.push(Stretch { from, end, states: self.count_states(cursor, sample, now) });
             }
-            (from < end).then_some(Stretch { from, end, states })
-        };
+        }
+
         let message = |peeked: Peeked| MessageView { peeked, holder: self.holder(peeked.offset), record: None };
         CursorView {
             start,
-            strip: (-SETTLED_STRETCHES..STRETCHES).filter_map(stretch).collect(),
+            strip,
             messages: self.peek(cursor, from.min(next), count, now).into_iter().map(message).collect(),
             held: self.held(),
         }
+    }
+
+    fn count_states(&self, cursor: &AckSet, offsets: impl Iterator<Item = i64>, now: Now) -> StateCounts {
+        let mut counts = StateCounts::default();
+        for offset in offsets {
+            if !cursor.is_live(offset) && cursor.exception(offset).dead.is_none() {
+                counts.settled += 1;
+                continue;
+            }
+            match self.peeked(cursor, offset, now).state {
+                PeekState::Ready => counts.ready += 1,
+                PeekState::Unacked => counts.unacked += 1,
+                PeekState::Delayed => counts.delayed += 1,
+                PeekState::Dead => counts.dead += 1,
+            }
+        }
+        counts
     }
 
     fn peeked(&self, cursor: &AckSet, offset: i64, now: Now) -> Peeked {

@@ -1,16 +1,18 @@
 //! The values of AMQP's field tables as JSON, and back: headers of messages and arguments of declarations.
+use std::collections::BTreeMap;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use serde_json::{Map, Value as Json};
-use wire::amqp::{self, Array, Table, TableBuilder, Value};
+use wire::amqp::{self, Array, Properties, Table, TableBuilder, Value};
 
-pub(super) fn table_to_json(table: &Table) -> Json {
+fn table_to_json(table: &Table) -> Json {
     let entry = |(name, value): (amqp::ShortStr, Value)| (String::from_utf8_lossy(&name).into_owned(), to_json(&value));
     Json::Object(table.iter().map(entry).collect())
 }
 
-pub(super) fn text(bytes: &Bytes) -> Json {
+fn text(bytes: &Bytes) -> Json {
     String::from_utf8_lossy(bytes).into_owned().into()
 }
 
@@ -54,4 +56,29 @@ pub fn from_json(value: &Json) -> amqp::Result<Value> {
         }
         Json::Object(inner) => Value::Table(table_from_json(inner)?),
     })
+}
+
+/// Properties under their names, headers as an object.
+pub fn properties_view(properties: Properties) -> BTreeMap<String, Json> {
+    let Properties { headers, delivery_mode, priority, timestamp, .. } = &properties;
+    let numbers = [
+        ("delivery_mode", delivery_mode.map(Json::from)),
+        ("priority", priority.map(Json::from)),
+        ("timestamp", timestamp.map(Json::from)),
+        ("headers", headers.as_ref().map(table_to_json)),
+    ];
+    let texts = [
+        ("content_type", &properties.content_type),
+        ("content_encoding", &properties.content_encoding),
+        ("correlation_id", &properties.correlation_id),
+        ("reply_to", &properties.reply_to),
+        ("expiration", &properties.expiration),
+        ("message_id", &properties.message_id),
+        ("type", &properties.kind),
+        ("user_id", &properties.user_id),
+        ("app_id", &properties.app_id),
+    ];
+    let texts = texts.into_iter().map(|(name, value)| (name, value.as_ref().map(|value| text(value.as_bytes()))));
+    let given = numbers.into_iter().chain(texts).filter_map(|(name, value)| Some((name.to_owned(), value?)));
+    given.collect()
 }

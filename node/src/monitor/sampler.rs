@@ -8,9 +8,10 @@ use std::time::Duration;
 use model::GroupId;
 use tokio::time::{Instant, sleep};
 
-use super::Tools;
-use super::history::{STEP_MS, add};
+use super::Monitor;
+use super::history::STEP_MS;
 use crate::base::Standing;
+use crate::groups::PartitionLag;
 use crate::peer::tools::{Point, Subject};
 
 /// For every so many counters the sampler rests one step longer, which bounds its share of a core.
@@ -30,11 +31,28 @@ struct Counters {
 }
 
 /// Sums over the partitions that a group reads of one topic.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy)]
 struct TopicLag {
     partitions: usize,
     end: i64,
     lag: i64,
+}
+
+impl TopicLag {
+    /// `None` unless the leaders of all partitions have answered.
+    fn of(rows: &[PartitionLag]) -> Option<Self> {
+        let mut sum = Self { partitions: rows.len(), end: 0, lag: 0 };
+        for row in rows {
+            sum.end += row.end?;
+            sum.lag += row.lag?;
+        }
+        Some(sum)
+    }
+}
+
+/// A count that a reset or a deletion has made negative counts as zero.
+fn at_least_zero(count: i64) -> u64 {
+    count.max(0).unsigned_abs()
 }
 
 struct Sample {
@@ -47,8 +65,11 @@ struct Sample {
 impl Sample {
     fn add(&mut self, subject: Subject, written: u64, consumed: u64, waiting: u64) {
         if written > 0 || consumed > 0 || waiting > 0 {
-            let point = [written as f32 / self.seconds, consumed as f32 / self.seconds, waiting as f32];
-            add(self.points.entry(subject).or_default(), point);
+            *self.points.entry(subject).or_default() += Point {
+                written: written as f32 / self.seconds,
+                consumed: consumed as f32 / self.seconds,
+                waiting: waiting as f32,
+            };
         }
     }
 
@@ -61,7 +82,7 @@ impl Sample {
     }
 }
 
-impl Tools {
+impl Monitor {
     /// Samples for as long as the node runs. All nodes sample at the same times, so that a moving leader is counted
     /// once.
     pub async fn keep_history(self) {
@@ -79,7 +100,7 @@ impl Tools {
             let mut sample = Sample { before, now: Counters::default(), seconds, points: BTreeMap::new() };
             self.sample_logs(&mut sample);
             self.sample_groups(&mut sample).await;
-            self.history_here().record(slot, &sample.points);
+            self.history.lock().record(slot, &sample.points);
             before = sample.now;
         }
     }
@@ -93,12 +114,11 @@ impl Tools {
             sample.now.ends.insert(log, end);
             let written = sample.growth(&sample.before.ends, log, end);
             if written > 0 && local.role().is_leader {
-                let topic = local.placement().id;
-                let subject = image.queue_of_topic(topic).map_or(Subject::Topic(topic), |_| Subject::Queue(log));
-                sample.add(subject, written, 0, 0);
+                sample.add(Subject::of_topic(&image, local.placement().id), written, 0, 0);
                 sample.add(Subject::Cluster, written, 0, 0);
             }
         }
+
         for (queue, standing) in self.queues.queues_led_here(None) {
             let log = queue.partition_group;
             sample.now.delivered.insert(log, standing.traffic.delivered);
@@ -116,15 +136,15 @@ impl Tools {
                 let Some(topic) = image.topic(&rows[0].topic) else { continue };
                 let key = (group.group.clone(), topic.name.clone());
                 let before = sample.before.lags.get(&key).copied().filter(|before| before.partitions == rows.len());
-                let now = rows.iter().try_fold(TopicLag::default(), |sum, row| {
-                    Some(TopicLag { partitions: rows.len(), end: sum.end + row.end?, lag: sum.lag + row.lag? })
-                });
                 // While a leader does not answer, the lag stays as it was.
-                let Some(now) = now.or(before) else { continue };
+                let Some(now) = TopicLag::of(rows).or(before) else { continue };
                 let before = before.unwrap_or(now);
-                let written = now.end - before.end;
-                let [written, consumed, lag] =
-                    [written, written + before.lag - now.lag, now.lag].map(|count| count.max(0).unsigned_abs());
+
+                // The group has consumed the records that were written, less the growth of its lag.
+                let written = at_least_zero(now.end - before.end);
+                let consumed = at_least_zero((now.end - before.end) - (now.lag - before.lag));
+                let lag = at_least_zero(now.lag);
+
                 sample.add(Subject::Group(group.group.clone()), written, consumed, lag);
                 sample.add(Subject::Topic(topic.id), 0, consumed, lag);
                 sample.add(Subject::Cluster, 0, consumed, lag);

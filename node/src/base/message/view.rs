@@ -4,9 +4,9 @@ use bytes::Bytes;
 use serde_json::Value as Json;
 use wire::kafka::batch::{Batch, BatchError, Record, Records};
 
-use crate::base::message::Content;
-use crate::peer::tools::{LastDeath, RecordView};
-use crate::queues::properties_view;
+use super::Content;
+use super::fields::properties_view;
+use crate::peer::tools::{LastDeath, RecordField, RecordView};
 
 /// The bytes shown of a key or value in a list.
 const BRIEF_BYTES: usize = 160;
@@ -36,11 +36,15 @@ pub fn brief(record: &Record) -> RecordView {
 
 /// `queue` is the routing key that a Kafka client's record gets.
 pub fn detailed(record: &Record, queue: &str) -> RecordView {
-    let field = |name: &[u8], value: &[u8]| (excerpt(name, HEADER_BYTES), excerpt(value, HEADER_BYTES));
+    let field = |name: &[u8], value: &[u8]| RecordField {
+        name: excerpt(name, HEADER_BYTES),
+        value: excerpt(value, HEADER_BYTES),
+    };
     let json = |name: String, value: Json| match value {
         Json::String(text) => field(name.as_bytes(), text.as_bytes()),
         other => field(name.as_bytes(), other.to_string().as_bytes()),
     };
+
     let content = Content::from_record(record.clone(), queue);
     let mut amqp = vec![field(b"exchange", &content.exchange), field(b"routing key", &content.routing_key)];
     for (name, value) in properties_view(content.properties.read()) {
@@ -52,6 +56,7 @@ pub fn detailed(record: &Record, queue: &str) -> RecordView {
             value => amqp.push(json(name, value)),
         }
     }
+
     let headers = record.headers.clone().take(HEADERS_MAX);
     RecordView {
         key: record.key.as_ref().map(|key| excerpt(key, VALUE_BYTES)),
@@ -66,12 +71,14 @@ pub fn detailed(record: &Record, queue: &str) -> RecordView {
 fn excerpt(bytes: &[u8], most: usize) -> String {
     let is_inside_character = |at: &usize| bytes.get(*at).is_some_and(|byte| byte & 0xc0 == 0x80);
     let end = (most..most + 4).find(|at| !is_inside_character(at)).unwrap_or(most).min(bytes.len());
+
     let mut text = String::new();
     for chunk in bytes[..end].utf8_chunks() {
         for character in chunk.valid().chars() {
-            match character.is_ascii_control() && !character.is_ascii_whitespace() {
-                true => text.extend((character as u8).escape_ascii().map(char::from)),
-                false => text.push(character),
+            if character.is_ascii_control() && !character.is_ascii_whitespace() {
+                text.extend((character as u8).escape_ascii().map(char::from));
+            } else {
+                text.push(character);
             }
         }
         text.extend(chunk.invalid().escape_ascii().map(char::from));

@@ -1,10 +1,9 @@
-//! Arguments of queues, exchanges and policies as people type them: units are resolved, and a misspelt name is refused.
-//! The server takes any name, as AMQP clients expect, so only the command line can catch the typo.
+//! Arguments of queues, exchanges, policies and bindings as people type them on the command line or in the console:
+//! units are resolved, and a misspelt name is refused. Declarations take any name, as AMQP clients expect, so only
+//! this parser can catch the typo.
 
-use anyhow::bail;
-
-use crate::cli::quantity::Unit;
-use crate::queues::{Scalar, Values};
+use super::values::{Scalar, Values};
+use crate::config::units::Unit;
 
 /// How the text of a value is read.
 #[derive(Clone, Copy)]
@@ -45,36 +44,40 @@ const EXCHANGE: &[(&str, Kind)] = &[
 
 /// What the arguments belong to.
 #[derive(Clone, Copy)]
-pub enum Owner {
+pub enum ArgumentsOf {
     Queue,
     Exchange,
     Policy,
+    /// A binding may match any header, so every name is taken.
+    Binding,
 }
 
-impl Owner {
+impl ArgumentsOf {
     /// The names that have an effect. Policies write them without `x-`.
     fn known(self) -> Vec<(&'static str, Kind)> {
         match self {
             Self::Queue => QUEUE.to_vec(),
             Self::Exchange => EXCHANGE.to_vec(),
             Self::Policy => QUEUE.iter().chain(EXCHANGE).map(|(name, kind)| (stem(name), *kind)).collect(),
+            Self::Binding => Vec::new(),
         }
     }
 
-    /// The values for the server.
-    pub fn read(self, typed: Vec<(String, String)>) -> anyhow::Result<Values> {
+    /// The values for a declaration. `note` gets what a number with a unit means, and warnings.
+    pub fn read(self, typed: Vec<(String, String)>, mut note: impl FnMut(String)) -> Result<Values, String> {
         let known = self.known();
         let mut values = Values::new();
         for (name, text) in typed {
             let value = match known.iter().find(|(known, _)| *known == name) {
-                Some((_, Kind::Quantity(unit))) => Scalar::Int(unit.read(&name, &text)?),
+                Some((_, Kind::Quantity(unit))) => Scalar::Int(unit.read(&name, &text, &mut note)?),
                 Some((_, Kind::Text)) => Scalar::Text(text),
                 Some((_, Kind::Literal)) => literal(text),
+                None if matches!(self, Self::Binding) => literal(text),
                 None => {
                     if let Some((meant, _)) = known.iter().find(|(known, _)| resembles(&name, known)) {
-                        bail!("{name} would have no effect; did you mean {meant}?");
+                        return Err(format!("{name} would have no effect; did you mean {meant}?"));
                     }
-                    eprintln!("warning: {name} has no effect in Flotilla");
+                    note(format!("warning: {name} has no effect in Flotilla"));
                     literal(text)
                 }
             };
@@ -95,13 +98,7 @@ fn resembles(typed: &str, known: &str) -> bool {
     strsim::osa_distance(&typed, &letters(known)) <= 1 || (typed == "ttl" && known.ends_with("-ttl"))
 }
 
-/// Splits `key=value`.
-pub fn argument(text: &str) -> Result<(String, String), String> {
-    let (key, value) = text.split_once('=').ok_or("KEY=VALUE is expected")?;
-    Ok((key.to_owned(), value.to_owned()))
-}
-
 /// Parses an integer or a boolean; anything else stays text.
-pub fn literal(text: String) -> Scalar {
+fn literal(text: String) -> Scalar {
     text.parse().map(Scalar::Int).or_else(|_| text.parse().map(Scalar::Bool)).unwrap_or(Scalar::Text(text))
 }

@@ -2,11 +2,12 @@
 //! reader adds the shares up. Bounded by `BYTES_MAX`; a subject whose figures are all zero takes no memory.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
+use std::ops::{AddAssign, Range};
 
-use parking_lot::MutexGuard;
+use model::TopicId;
+use model::controller::Image;
 
-use super::Tools;
+use super::Monitor;
 use crate::peer::requests;
 use crate::peer::tools::{Point, Series, Span, Subject};
 
@@ -38,6 +39,33 @@ impl Span {
     }
 }
 
+impl Subject {
+    /// The history of a topic is that of the queue which lives in it, if there is one.
+    pub fn of_topic(image: &Image, topic: TopicId) -> Self {
+        image.queue_of_topic(topic).map_or(Self::Topic(topic), |queue| Self::Queue(queue.partition_group))
+    }
+}
+
+impl Point {
+    /// The means of `earlier` samples, which `self` holds, and one more sample.
+    fn mean_with(self, earlier: f32, sample: Self) -> Self {
+        let mean = |mean: f32, value: f32| (mean * earlier + value) / (earlier + 1.0);
+        Self {
+            written: mean(self.written, sample.written),
+            consumed: mean(self.consumed, sample.consumed),
+            waiting: mean(self.waiting, sample.waiting),
+        }
+    }
+}
+
+impl AddAssign for Point {
+    fn add_assign(&mut self, other: Self) {
+        self.written += other.written;
+        self.consumed += other.consumed;
+        self.waiting += other.waiting;
+    }
+}
+
 #[derive(Default)]
 pub struct History {
     /// The slots that have been recorded.
@@ -61,6 +89,7 @@ impl History {
         if self.slots.is_empty() || (slot - self.slots.end).abs() > HOUR_SLOTS {
             *self = Self { slots: slot..slot, ..Self::default() };
         }
+
         self.admit(slot, sample);
         for (subject, track) in &mut self.tracks {
             let point = sample.get(subject).copied().unwrap_or_default();
@@ -76,6 +105,7 @@ impl History {
     fn admit(&mut self, slot: i64, sample: &BTreeMap<Subject, Point>) {
         let kept = if std::mem::take(&mut self.is_full) { HOUR_SLOTS } else { DAY_SLOTS };
         self.tracks.retain(|_, track| slot - track.active <= kept);
+
         let mut bytes: usize = self.tracks.keys().map(track_bytes).sum();
         for subject in sample.keys() {
             if self.tracks.contains_key(subject) {
@@ -108,7 +138,7 @@ impl Track {
         for (span, ring) in SPANS.into_iter().zip(&mut self.rings) {
             let earlier = slot.rem_euclid(span.slots_per_point()).min(slot - began) as f32;
             let means = &mut ring[slot.div_euclid(span.slots_per_point()).rem_euclid(span.points()) as usize];
-            *means = std::array::from_fn(|index| (means[index] * earlier + point[index]) / (earlier + 1.0));
+            *means = means.mean_with(earlier, point);
         }
     }
 }
@@ -116,10 +146,6 @@ impl Track {
 fn track_bytes(subject: &Subject) -> usize {
     let name = if let Subject::Group(name) = subject { name.len() } else { 0 };
     name + size_of::<(Subject, Track)>() + (Span::Hour.points() + Span::Day.points()) as usize * size_of::<Point>()
-}
-
-pub fn add(sum: &mut Point, point: Point) {
-    *sum = std::array::from_fn(|index| sum[index] + point[index]);
 }
 
 /// The sum of the nodes' shares, up to the last point that all of them have.
@@ -130,13 +156,13 @@ fn merge(mut shares: Vec<Series>, span: Span) -> Series {
     let mut points = vec![Point::default(); (end - first) as usize];
     for share in &shares {
         for (at, point) in (share.first..end).zip(&share.points).filter(|(at, _)| *at >= first) {
-            add(&mut points[(at - first) as usize], *point);
+            points[(at - first) as usize] += *point;
         }
     }
     Series { first, points, is_partial: shares.iter().any(|share| share.is_partial) }
 }
 
-impl Tools {
+impl Monitor {
     pub async fn history(&self, subject: Subject, span: Span) -> Series {
         let shares = self.ask_all(requests::History { subject, span }).await;
         let lacks_node = shares.len() < self.image().nodes.len();
@@ -146,11 +172,7 @@ impl Tools {
     }
 
     pub(crate) fn series_here(&self, subject: &Subject, span: Span) -> Series {
-        self.history_here().series(subject, span)
-    }
-
-    pub(super) fn history_here(&self) -> MutexGuard<'_, History> {
-        self.history.lock()
+        self.history.lock().series(subject, span)
     }
 }
 
@@ -158,34 +180,38 @@ impl Tools {
 mod tests {
     use super::*;
 
+    fn all(figure: f32) -> Point {
+        Point { written: figure, consumed: figure, waiting: figure }
+    }
+
     #[test]
     fn two_days_leave_the_last_hour_exact_and_the_last_day_as_means() {
         let mut history = History::default();
         for slot in 0..2 * DAY_SLOTS {
-            history.record(slot, &[(Subject::Cluster, [slot as f32; 3])].into());
+            history.record(slot, &[(Subject::Cluster, all(slot as f32))].into());
         }
         let hour = history.series(&Subject::Cluster, Span::Hour);
-        assert_eq!((hour.first, hour.points.len(), hour.points[0][0]), (16_920, 360, 16_920.0));
+        assert_eq!((hour.first, hour.points.len(), hour.points[0].written), (16_920, 360, 16_920.0));
         let day = history.series(&Subject::Cluster, Span::Day);
-        assert_eq!((day.first, day.points.len(), day.points[0][0]), (288, 288, 8_654.5));
+        assert_eq!((day.first, day.points.len(), day.points[0].written), (288, 288, 8_654.5));
     }
 
     #[test]
     fn a_full_history_says_so_and_makes_room_once_subjects_are_quiet() {
         let queue = |id| Subject::Queue(model::GroupId(id));
         let mut history = History::default();
-        history.record(0, &(0..5_000).map(|id| (queue(id), [1.0; 3])).collect());
+        history.record(0, &(0..5_000).map(|id| (queue(id), all(1.0))).collect());
         assert!((2_000..2_200).contains(&history.tracks.len()));
         assert!(history.series(&queue(4_999), Span::Hour).is_partial);
-        history.record(HOUR_SLOTS + 1, &[(queue(4_999), [2.0; 3])].into());
-        assert_eq!(history.series(&queue(4_999), Span::Hour).points.last(), Some(&[2.0; 3]));
+        history.record(HOUR_SLOTS + 1, &[(queue(4_999), all(2.0))].into());
+        assert_eq!(history.series(&queue(4_999), Span::Hour).points.last(), Some(&all(2.0)));
         assert_eq!(history.tracks.len(), 1);
     }
 
     #[test]
     fn shares_add_up_as_far_as_every_node_has_sampled() {
-        let share = |first, count| Series { first, points: vec![[1.0; 3]; count], is_partial: false };
+        let share = |first, count| Series { first, points: vec![all(1.0); count], is_partial: false };
         let sum = merge(vec![share(10, 4), share(11, 2), share(0, 0)], Span::Hour);
-        assert_eq!((sum.first, sum.points), (10, vec![[1.0; 3], [2.0; 3], [2.0; 3]]));
+        assert_eq!((sum.first, sum.points), (10, vec![all(1.0), all(2.0), all(2.0)]));
     }
 }

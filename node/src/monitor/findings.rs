@@ -4,11 +4,12 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use model::NodeId;
 use model::controller::Partition;
 use model::controller::topology::Queue;
+use serde::Serialize;
+use utoipa::ToSchema;
 
-use super::Tools;
+use super::Monitor;
 use crate::cluster::NodeReport;
 use crate::groups::{ConsumerGroup, GroupMember, PartitionLag};
 use crate::queues::QueueCounts;
@@ -16,24 +17,33 @@ use crate::queues::QueueCounts;
 /// A consumer is slow once a record has waited for it this long.
 const SLOW_MS: u64 = 60_000;
 
+/// Something that needs an operator's attention.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[serde(tag = "kind", rename_all = "snake_case")]
 pub enum Finding {
-    NodeDown(NodeId),
-    NodeUnready(NodeId, String),
-    DiskLow(NodeId),
+    /// A node sends no heartbeats.
+    NodeDown { node: u32 },
+    /// A node runs and does not serve.
+    NodeUnready { node: u32, reason: String },
+    /// The disk of a node is nearly full.
+    DiskLow { node: u32 },
+    /// The controller has no leader.
     NoController,
-    Leaderless(u64),
-    UnderReplicated(u64),
-    Drained(NodeId),
-    /// With the client id of the member that is furthest behind, if a member owns such a partition.
-    GroupBehind {
-        group: String,
-        lag: Lag,
-        slowest: Option<String>,
-    },
-    DeadLetters(Arc<Queue>, u64),
-    /// A consumer has held a message for this many milliseconds.
-    Unacknowledged(Arc<Queue>, u64),
-    Unconsumed(Arc<Queue>, u64),
+    /// This many partitions have no leader.
+    Leaderless { partitions: u64 },
+    /// This many partitions have a replica that is down or out of sync.
+    UnderReplicated { partitions: u64 },
+    /// A node is drained, and leads nothing.
+    Drained { node: u32 },
+    /// A record has waited a minute for a group. `slowest` is the client id of the member that is furthest behind, if a
+    /// member owns such a partition.
+    GroupBehind { group: String, lag: Lag, slowest: Option<String> },
+    /// A queue without consumers has taken dead letters, and holds this many messages.
+    DeadLetters { vhost: String, queue: String, messages: u64 },
+    /// A consumer has held a message for a minute or more.
+    Unacknowledged { vhost: String, queue: String, held_ms: u64 },
+    /// A queue has this many ready messages and no consumer.
+    Unconsumed { vhost: String, queue: String, messages: u64 },
 }
 
 pub struct Survey {
@@ -47,10 +57,11 @@ pub struct Survey {
 }
 
 /// The lag of some partitions together; ordered by age first.
-#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
 pub struct Lag {
-    /// The age of the oldest unread record.
+    /// The age of the oldest unread record, in milliseconds.
     pub ms: u64,
+    /// The number of unread records.
     pub records: u64,
 }
 
@@ -79,14 +90,15 @@ pub fn lags_by_member(group: &ConsumerGroup) -> Vec<(&GroupMember, Lag)> {
     group.members.iter().map(|member| (member, lags.get(&Some(&member.id)).copied().unwrap_or_default())).collect()
 }
 
-impl Tools {
+impl Monitor {
     pub async fn survey(&self) -> Survey {
         let (nodes, mut groups, standings, routes) = tokio::join!(
             self.cluster.nodes_with_state(),
             self.groups.consumer_groups(),
             self.queues.queue_standings(),
-            self.dead_letter_routes(),
+            self.queues.dead_letter_routes(),
         );
+
         let image = self.image();
         let mut queues = Vec::new();
         for queue in image.topology.vhosts.values().flat_map(|vhost| vhost.queues.values()) {
@@ -99,16 +111,19 @@ impl Tools {
 
         let mut findings = self.cluster_findings(&nodes);
         findings.extend(groups.iter().filter_map(group_finding));
+
         let targets: BTreeSet<_> = routes.iter().map(|route| route.target).collect();
         let mut lesser = Vec::new();
         for (queue, counts) in &queues {
+            let vhost = queue.vhost.clone();
+            let name = queue.name.clone();
             let is_unconsumed = counts.ready > 0 && counts.consumers == 0;
             if is_unconsumed && targets.contains(&queue.partition_group) {
-                findings.push(Finding::DeadLetters(queue.clone(), counts.ready));
-            } else if let Some(ms @ SLOW_MS..) = counts.oldest_unacked_ms {
-                findings.push(Finding::Unacknowledged(queue.clone(), ms));
+                findings.push(Finding::DeadLetters { vhost, queue: name, messages: counts.ready });
+            } else if let Some(held_ms @ SLOW_MS..) = counts.oldest_unacked_ms {
+                findings.push(Finding::Unacknowledged { vhost, queue: name, held_ms });
             } else if is_unconsumed {
-                lesser.push(Finding::Unconsumed(queue.clone(), counts.ready));
+                lesser.push(Finding::Unconsumed { vhost, queue: name, messages: counts.ready });
             }
         }
         findings.extend(lesser);
@@ -123,20 +138,22 @@ impl Tools {
     fn cluster_findings(&self, nodes: &[NodeReport]) -> Vec<Finding> {
         let mut findings = Vec::new();
         if nodes.is_empty() {
-            findings.push(Finding::NodeUnready(self.node_id(), self.cluster.readiness().reason));
+            findings.push(Finding::NodeUnready { node: self.node_id().0, reason: self.cluster.readiness().reason });
         } else if self.controller().is_none() {
             findings.push(Finding::NoController);
         }
+
         for node in nodes {
             if !node.alive {
-                findings.push(Finding::NodeDown(node.id));
-            } else if let Some(why) = node.state.as_ref().and_then(|state| state.not_ready.clone()) {
-                findings.push(Finding::NodeUnready(node.id, why));
+                findings.push(Finding::NodeDown { node: node.id.0 });
+            } else if let Some(reason) = node.state.as_ref().and_then(|state| state.not_ready.clone()) {
+                findings.push(Finding::NodeUnready { node: node.id.0, reason });
             } else if node.duty == "drained" {
-                findings.push(Finding::Drained(node.id));
+                findings.push(Finding::Drained { node: node.id.0 });
             }
         }
-        findings.extend(self.disk_alarms().into_iter().map(Finding::DiskLow));
+        findings.extend(self.disk_alarms().into_iter().map(|node| Finding::DiskLow { node: node.0 }));
+
         let mut leaderless = 0;
         let mut under_replicated = 0;
         for partition in self.image().topics.values().flat_map(|topic| &topic.partitions) {
@@ -147,17 +164,21 @@ impl Tools {
             }
         }
         if leaderless > 0 {
-            findings.push(Finding::Leaderless(leaderless));
+            findings.push(Finding::Leaderless { partitions: leaderless });
         }
         if under_replicated > 0 {
-            findings.push(Finding::UnderReplicated(under_replicated));
+            findings.push(Finding::UnderReplicated { partitions: under_replicated });
         }
         findings
     }
 }
 
 fn group_finding(group: &ConsumerGroup) -> Option<Finding> {
-    let lag = Some(Lag::of(&group.partitions)).filter(|lag| lag.is_slow())?;
+    let lag = Lag::of(&group.partitions);
+    if !lag.is_slow() {
+        return None;
+    }
+
     let slowest = lags_by_member(group).into_iter().filter(|(_, lag)| lag.is_slow()).max_by_key(|(_, lag)| *lag);
     let slowest = slowest.map(|(member, _)| member.client_id.clone());
     Some(Finding::GroupBehind { group: group.group.clone(), lag, slowest })

@@ -1,0 +1,229 @@
+//! Browses and searches topics. A partition's leader scans in bounded steps and keeps nothing between them, so
+//! a search can stop anywhere and go on through any node.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::controller::Topic;
+use tokio::time::Instant;
+use wire::kafka::batch::Record;
+
+use super::read::{bounds, placed};
+use super::{Log, Step, StoredBatch};
+use crate::base::AskError;
+use crate::base::message::view;
+use crate::config::units::{SeekTo, Whence};
+use crate::peer::refusal::Refusal;
+use crate::peer::requests;
+use crate::peer::tools::{Filter, RecordView, Scan, Scanned};
+
+/// The records of one response.
+pub(super) const RECORDS_MAX: usize = 50;
+/// A scan ends with the batch that exceeds this many bytes, stored or decompressed.
+pub(super) const SCAN_BYTES: usize = 1 << 20;
+/// A search reports its progress after this time.
+const SEARCH_TIME: Duration = Duration::from_millis(150);
+/// Keeps a scan within the size of a question.
+const FILTER_BYTES_MAX: usize = 4 << 10;
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("there is no partition {partition} in topic {topic}")]
+pub struct NoPartition {
+    topic: String,
+    partition: usize,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SearchError {
+    #[error(transparent)]
+    NoPartition(#[from] NoPartition),
+    #[error("there is no record at offset {0}")]
+    NoRecord(i64),
+    #[error("the texts of a search may have {FILTER_BYTES_MAX} bytes together")]
+    LongFilter,
+    #[error("\"{0}\" cannot be resumed: give the value of the previous response unchanged")]
+    BadToken(String),
+    #[error(transparent)]
+    Leader(#[from] AskError),
+}
+
+/// A search that goes through partitions in order.
+pub struct Search {
+    topic: Arc<Topic>,
+    partitions: Range<usize>,
+    /// Where the search begins in each partition.
+    from: Whence,
+    filter: Filter,
+    /// The partition that is searched next.
+    partition: usize,
+    /// Where the search goes on in that partition; `None` if it has not begun there.
+    offset: Option<i64>,
+    /// The part of that partition that lies behind the search, from 0 to 1.
+    part_searched: f64,
+}
+
+impl Search {
+    /// A search of one partition or all. `token` is empty, or a [`Self::resume_token`] of the same search.
+    pub fn new(
+        topic: Arc<Topic>,
+        partition: Option<usize>,
+        from: Whence,
+        filter: Filter,
+        token: &str,
+    ) -> Result<Self, SearchError> {
+        let partitions = chosen_partitions(&topic, partition)?;
+        if filter.key.len() + filter.header.len() + filter.value.len() > FILTER_BYTES_MAX {
+            return Err(SearchError::LongFilter);
+        }
+
+        let (partition, offset) = match read_token(token)?[..] {
+            [] => (partitions.start, None),
+            [partition] => (partition as usize, None),
+            [partition, offset] => (partition as usize, Some(offset)),
+            _ => return Err(SearchError::BadToken(token.to_owned())),
+        };
+        if !partitions.contains(&partition) {
+            return Err(SearchError::BadToken(token.to_owned()));
+        }
+        Ok(Self { topic, partitions, from, filter, partition, offset, part_searched: 0.0 })
+    }
+
+    /// Where the search goes on; `None` once it is complete.
+    pub fn resume_token(&self) -> Option<String> {
+        match self.offset {
+            _ if self.is_complete() => None,
+            None => Some(self.partition.to_string()),
+            Some(offset) => Some(format!("{},{offset}", self.partition)),
+        }
+    }
+
+    /// The part of the partitions that lies behind the search, from 0 to 1.
+    pub fn progress(&self) -> f64 {
+        ((self.partition - self.partitions.start) as f64 + self.part_searched) / self.partitions.len() as f64
+    }
+
+    fn is_complete(&self) -> bool {
+        self.partition >= self.partitions.end
+    }
+}
+
+/// A token consists of numbers with commas between them.
+pub(super) fn read_token(token: &str) -> Result<Vec<i64>, SearchError> {
+    let numbers: Result<Vec<i64>, _> = token.split_terminator(',').map(str::parse).collect();
+    numbers.map_err(|_| SearchError::BadToken(token.to_owned()))
+}
+
+/// The numbers of a topic's partitions: the chosen one, or all.
+pub fn chosen_partitions(topic: &Topic, chosen: Option<usize>) -> Result<Range<usize>, NoPartition> {
+    match chosen {
+        None => Ok(0..topic.partitions.len()),
+        Some(partition) if partition < topic.partitions.len() => Ok(partition..partition + 1),
+        Some(partition) => Err(NoPartition { topic: topic.name.clone(), partition }),
+    }
+}
+
+impl Log {
+    /// Advances a search for a short time, or until it has found `count` records.
+    pub async fn search(&self, search: &mut Search, count: usize) -> Result<Vec<RecordView>, SearchError> {
+        let until = Instant::now() + SEARCH_TIME;
+        let mut found = Vec::new();
+        while !search.is_complete() && found.len() < count && Instant::now() < until {
+            let log = search.topic.partitions[search.partition].group;
+            let from = match (search.offset, search.from) {
+                (Some(offset), _) => SeekTo::Offset(offset),
+                (None, Whence::At(position)) => position,
+                (None, from @ Whence::Last(_)) => SeekTo::Offset(self.state(log, from).await?.offset),
+            };
+
+            let scan = Scan { log, from, filter: search.filter.clone(), count: count - found.len(), in_detail: false };
+            let Scanned { records, start, next, end } = self.request_scan(scan).await?;
+            found.extend(records);
+
+            if next < end {
+                search.offset = Some(next);
+                search.part_searched = (next - start) as f64 / (end - start) as f64;
+            } else {
+                search.partition += 1;
+                search.offset = None;
+                search.part_searched = 0.0;
+            }
+        }
+        Ok(found)
+    }
+
+    /// One record in detail.
+    pub async fn record(&self, topic: &Topic, partition: usize, offset: i64) -> Result<RecordView, SearchError> {
+        chosen_partitions(topic, Some(partition))?;
+        let log = topic.partitions[partition].group;
+        let scan = Scan { log, from: SeekTo::Offset(offset), filter: Filter::default(), count: 1, in_detail: true };
+        match self.request_scan(scan).await?.records.pop() {
+            Some(record) if record.offset == offset => Ok(record),
+            _ => Err(SearchError::NoRecord(offset)),
+        }
+    }
+
+    pub(super) async fn request_scan(&self, scan: Scan) -> Result<Scanned, AskError> {
+        self.ask_leader(scan.log, requests::Scan { scan }).await
+    }
+
+    /// One step of a search, in a log that this node leads.
+    pub(crate) async fn scan_here(&self, scan: Scan) -> Result<Scanned, Refusal> {
+        let local = self.current_leader(scan.log)?;
+        let from = self.offset_of(&local, scan.from).await.map_err(Refusal::failed)?;
+        let bounds = bounds(&local).map_err(Refusal::failed)?;
+        let end = bounds.high_watermark;
+
+        // The visitor blocks the replica's applies, so it only collects.
+        let mut batches = Vec::new();
+        let mut stored = 0;
+        let collect = |batch: StoredBatch| {
+            stored += batch.bytes.len();
+            batches.push(batch);
+            if stored < SCAN_BYTES { Step::Next } else { Step::StopAfter }
+        };
+        if from < end {
+            self.scan_kept(&local, from, bounds.applied, SCAN_BYTES, collect).await.map_err(Refusal::failed)?;
+        }
+
+        let image = self.image();
+        let placement = local.placement();
+        let queue = image.queue_of_topic(placement.id).map_or(&*placement.topic, |queue| &queue.name);
+        let count = scan.count.min(if scan.in_detail { 1 } else { RECORDS_MAX });
+
+        let mut scanned = Scanned { records: Vec::new(), start: bounds.log_start, next: end, end };
+        let mut unpacked = 0;
+        for batch in batches {
+            for record in view::records(placed(&batch)).map_err(Refusal::failed)? {
+                let record = record.map_err(Refusal::failed)?;
+                unpacked += size_of::<Record>() + record.value.as_ref().map_or(0, |value| value.len());
+                if record.offset < from || !matches(&scan.filter, &record) {
+                    continue;
+                }
+                let shown = if scan.in_detail { view::detailed(&record, queue) } else { view::brief(&record) };
+                scanned.records.push(RecordView { partition: placement.index.0, ..shown });
+                if scanned.records.len() >= count {
+                    return Ok(Scanned { next: record.offset + 1, ..scanned });
+                }
+            }
+            scanned.next = batch.next_offset;
+            if unpacked >= SCAN_BYTES {
+                break;
+            }
+        }
+        Ok(scanned)
+    }
+}
+
+fn matches(filter: &Filter, record: &Record) -> bool {
+    let contains = |bytes: Option<&[u8]>, text: &str| {
+        text.is_empty() || bytes.unwrap_or_default().utf8_chunks().any(|chunk| chunk.valid().contains(text))
+    };
+    let has_header = || {
+        let (name, text) = filter.header.split_once('=').unwrap_or((&filter.header, ""));
+        record.headers.clone().any(|header| header.key == name.as_bytes() && contains(header.value.as_deref(), text))
+    };
+    contains(record.key.as_deref(), &filter.key)
+        && (filter.header.is_empty() || has_header())
+        && contains(record.value.as_deref(), &filter.value)
+}

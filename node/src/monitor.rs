@@ -1,0 +1,51 @@
+//! What operators watch: the history of rates and backlogs, and findings about what is wrong now.
+//! Works from any node and only reads: it never moves a cursor and never wakes a partition.
+
+mod findings;
+mod history;
+mod sampler;
+
+use std::ops::Deref;
+use std::sync::Arc;
+
+use model::NodeId;
+use parking_lot::Mutex;
+
+use crate::base::Base;
+use crate::cluster::Cluster;
+use crate::groups::Groups;
+use crate::queues::Queues;
+use crate::seams::formats::NODE_STATE;
+
+pub use crate::peer::tools::{Point, Span, Subject};
+pub use findings::{Finding, Lag, Survey, lags_by_member};
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub struct Monitor {
+    cluster: Cluster,
+    groups: Groups,
+    queues: Queues,
+    history: Arc<Mutex<history::History>>,
+}
+
+impl Deref for Monitor {
+    type Target = Base;
+
+    fn deref(&self) -> &Base {
+        &self.cluster
+    }
+}
+
+impl Monitor {
+    pub(crate) fn new(cluster: Cluster, groups: Groups, queues: Queues) -> Self {
+        Self { cluster, groups, queues, history: Arc::default() }
+    }
+
+    /// Whether `node` runs a build that reports no records, log states or history.
+    pub fn is_too_old(&self, node: NodeId) -> bool {
+        let store = self.image().nodes.get(&node).map(|registered| registered.store);
+        let formats = store.and_then(|store| self.peers.directory().formats_of(node, store));
+        formats.is_some_and(|formats| formats.newest < NODE_STATE)
+    }
+}
