@@ -3,18 +3,22 @@
 
 mod backups;
 mod configs;
+mod cursors;
 mod describe;
 mod foreign;
 mod groups;
 mod leaders;
 mod listener;
 mod management;
+mod monitor;
 mod nodes;
 mod operations;
 mod problem;
 mod properties;
 mod queues;
+mod records;
 mod send;
+mod topics;
 mod topology;
 pub(crate) mod views;
 
@@ -73,25 +77,35 @@ fn documented() -> OpenApiRouter<Rooms> {
         .routes(routes!(metrics))
         .routes(routes!(live))
         .routes(routes!(ready))
+        .routes(routes!(monitor::findings))
+        .routes(routes!(monitor::history))
         .routes(routes!(describe::cluster))
         .routes(routes!(configs::list, configs::change))
         .routes(routes!(configs::changes))
         .routes(routes!(configs::features, configs::change_features))
         .routes(routes!(groups::list))
-        .routes(routes!(groups::describe))
+        .routes(routes!(groups::describe, groups::delete_group))
+        .routes(routes!(groups::reset_group))
         .routes(routes!(groups::rebalance))
         .routes(routes!(describe::nodes))
         .routes(routes!(describe::connections))
         .routes(routes!(describe::partitions))
         .routes(routes!(describe::rafts))
-        .routes(routes!(describe::topics))
+        .routes(routes!(describe::topics, topics::create_topic))
+        .routes(routes!(topics::delete_topic))
+        .routes(routes!(topics::topic_configs, topics::change_topic_configs))
+        .routes(routes!(records::logs))
+        .routes(routes!(records::search_records, send::produce))
+        .routes(routes!(records::tail))
+        .routes(routes!(records::record))
         .routes(routes!(topology::queues, topology::declare_queue))
         .routes(routes!(topology::delete_queue))
         .routes(routes!(queues::peek))
+        .routes(routes!(cursors::cursor))
+        .routes(routes!(cursors::dead_letters))
         .routes(routes!(queues::purge))
         .routes(routes!(queues::redrive))
         .routes(routes!(queues::seek))
-        .routes(routes!(send::produce))
         .routes(routes!(send::publish))
         .routes(routes!(topology::vhosts, topology::add_vhost))
         .routes(routes!(topology::delete_vhost))

@@ -1,12 +1,43 @@
-//! Consumer groups: members, lag and forced rebalances.
+//! Consumer groups: members, lag, resets, deletion and forced rebalances.
 
 use axum::Json;
 use axum::extract::State;
+use serde::Deserialize;
+use utoipa::ToSchema;
 
 use super::nodes::Trial;
 use super::problem::{InBody, InPath, Problem};
-use crate::groups::{ConsumerGroup, Rebalanced};
+use super::topics;
+use crate::config::units::Whence;
+use crate::groups::{ConsumerGroup, NotChanged, OffsetMove, Rebalanced, Reset};
 use crate::rooms::Rooms;
+
+/// Where a group reads next.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct GroupReset {
+    /// `earliest`, `latest`, an offset such as `1500`, `-5` for the last five records, a time ago such as `2h`, or a
+    /// time such as `2026-01-31T12:00Z` or `@` and ms since 1970.
+    position: String,
+    /// The topic; a group that does not exist is then created. The default is wherever the group has offsets.
+    topic: Option<String>,
+    /// Only these partitions. The default is all.
+    #[serde(default)]
+    partitions: Vec<usize>,
+    /// Only report the new offsets.
+    #[serde(default)]
+    dry_run: bool,
+}
+
+pub async fn find(rooms: &Rooms, group: &str) -> Result<ConsumerGroup, Problem> {
+    match rooms.groups.consumer_group(group).await {
+        Ok(Some(found)) => Ok(found),
+        Ok(None) => Err(Problem::not_found(format!("there is no group \"{group}\""))),
+        Err(error) => {
+            Err(Problem::unavailable(format!("the coordinator of group \"{group}\" does not answer: {error}")))
+        }
+    }
+}
 
 /// The consumer groups, with the lag of each in records and seconds
 #[utoipa::path(get, path = "/v1/groups", tag = "groups", responses((status = 200, description = "The groups of all coordinators, sorted by id", body = Vec<ConsumerGroup>)))]
@@ -22,11 +53,7 @@ pub async fn describe(
     State(rooms): State<Rooms>,
     InPath(group): InPath<String>,
 ) -> Result<Json<ConsumerGroup>, Problem> {
-    match rooms.groups.consumer_group(&group).await {
-        Ok(Some(found)) => Ok(Json(found)),
-        Ok(None) => Err(Problem::not_found(format!("there is no group \"{group}\""))),
-        Err(why) => Err(Problem::unavailable(format!("the coordinator of group \"{group}\" does not answer: {why}"))),
-    }
+    Ok(Json(find(&rooms, &group).await?))
 }
 
 /// Makes a consumer group rebalance, though nothing has changed in it
@@ -40,4 +67,48 @@ pub async fn rebalance(
     InBody(trial): InBody<Trial>,
 ) -> Result<Json<Rebalanced>, Problem> {
     Ok(Json(rooms.groups.rebalance_group(&group, trial.dry_run).await?))
+}
+
+/// Resets the committed offsets of a consumer group without members
+#[utoipa::path(post, path = "/v1/groups/{group}/reset", tag = "groups", params(("group" = String, Path, description = "The group's id")),
+    request_body = GroupReset,
+    responses((status = 200, description = "The offsets are committed, or the dry run has passed", body = Vec<OffsetMove>),
+        (status = "default", description = "The group has members, the offset is past the end, or something named does not exist", body = Problem, content_type = "application/problem+json")))]
+pub async fn reset_group(
+    State(rooms): State<Rooms>,
+    InPath(group): InPath<String>,
+    InBody(wanted): InBody<GroupReset>,
+) -> Result<Json<Vec<OffsetMove>>, Problem> {
+    let GroupReset { position, topic, partitions, dry_run } = wanted;
+    let position = Whence::parse(&position, rooms.clock().wall_ms()).map_err(Problem::unprocessable)?;
+    let topic = topic.map(|name| topics::find(&rooms, &name)).transpose()?;
+    let reset = Reset { group: &group, topic: topic.as_deref(), partitions: &partitions, position, dry_run };
+    Ok(Json(rooms.groups.reset_group(reset).await?))
+}
+
+/// Deletes a consumer group without members, and its committed offsets
+#[utoipa::path(delete, path = "/v1/groups/{group}", tag = "groups", params(("group" = String, Path, description = "The group's id")),
+    request_body = Trial,
+    responses((status = 200, description = "The group as it was before the deletion or the dry run", body = ConsumerGroup),
+        (status = "default", description = "There is no such group, or it has members", body = Problem, content_type = "application/problem+json")))]
+pub async fn delete_group(
+    State(rooms): State<Rooms>,
+    InPath(group): InPath<String>,
+    InBody(trial): InBody<Trial>,
+) -> Result<Json<ConsumerGroup>, Problem> {
+    Ok(Json(rooms.groups.delete_group(&group, trial.dry_run).await?))
+}
+
+impl From<NotChanged> for Problem {
+    fn from(error: NotChanged) -> Self {
+        let detail = error.to_string();
+        match error {
+            NotChanged::LongId => Self::bad_request(detail),
+            NotChanged::NoGroup(_) | NotChanged::NoPartition(_) => Self::not_found(detail),
+            NotChanged::NoOffsets | NotChanged::HasMembers { .. } | NotChanged::PastEnd(_) => Self::conflict(detail),
+            NotChanged::NoLeader { .. } | NotChanged::Coordinator(_) | NotChanged::Partly { .. } => {
+                Self::unavailable(detail)
+            }
+        }
+    }
 }

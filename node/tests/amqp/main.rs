@@ -8,6 +8,7 @@ mod node;
 
 mod arguments;
 mod channels;
+mod cursors;
 mod definitions;
 mod ends;
 mod frames;

@@ -105,7 +105,7 @@ pub async fn change(address: SocketAddr, page: &str, body: &str) -> (u16, String
     send(address, "POST", page, body).await
 }
 
-async fn send(address: SocketAddr, method: &str, page: &str, body: &str) -> (u16, String, String) {
+pub async fn send(address: SocketAddr, method: &str, page: &str, body: &str) -> (u16, String, String) {
     let length = body.len();
     let head =
         format!("{method} {page} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Type: application/json");
@@ -113,7 +113,7 @@ async fn send(address: SocketAddr, method: &str, page: &str, body: &str) -> (u16
 }
 
 /// Checks a value against a schema of the OpenAPI document. The error says where they differ.
-fn check(document: &Value, schema: &Value, value: &Value, at: &str) -> Result<(), String> {
+pub fn check(document: &Value, schema: &Value, value: &Value, at: &str) -> Result<(), String> {
     let wrong = |why: &str| Err(format!("{at}: {why}: {value} is not {schema}"));
     if schema.as_object().is_some_and(|anything| anything.is_empty()) {
         return Ok(());
@@ -219,6 +219,7 @@ async fn every_answer_is_what_the_document_says() {
         let filled =
             path.replace("{topic}", "t").replace("{partition}", "1").replace("{node}", "1").replace("{id}", "1");
         let filled = filled.replace("{verb}", "pause").replace("{group}", "g").replace("{index}", "0");
+        let filled = filled.replace("{offset}", "0");
         let filled = filled
             .replace("{queue}", if path.ends_with("{queue}") { "none" } else { "q" })
             .replace("{exchange}", "none")
@@ -226,6 +227,9 @@ async fn every_answer_is_what_the_document_says() {
         for (method, described) in methods.as_object().unwrap() {
             let (status, media, body) = match method.as_str() {
                 "get" => fetch(admin, &filled).await,
+                // The later routes need the topic and the group.
+                "delete" if path.ends_with("{topic}") => send(admin, "DELETE", "/v1/topics/none", "{}").await,
+                "delete" if path.ends_with("{group}") => send(admin, "DELETE", &filled, "{\"dry_run\":true}").await,
                 "delete" => send(admin, "DELETE", &filled, "{}").await,
                 // A single node cannot hand anything over, so some requests are refused. Refusals must match the schema
                 // too.
@@ -250,7 +254,7 @@ async fn every_answer_is_what_the_document_says() {
             seen += 1;
         }
     }
-    assert_eq!(seen, 59, "a page more or less: say so here");
+    assert_eq!(seen, 73, "a page more or less: say so here");
     node.stop().await;
 }
 

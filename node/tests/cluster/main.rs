@@ -2,8 +2,10 @@
 //! Covers what a cluster must do for every protocol: form, agree, survive faults, admit and refuse nodes.
 mod admin;
 mod backup;
+mod console;
 mod digests;
 mod forming;
+mod inspecting;
 mod lag;
 mod moving;
 mod operations;
@@ -14,7 +16,10 @@ mod quarantine;
 mod quiescence;
 mod relief;
 mod requests;
+mod resets;
 mod sending;
 mod serving;
+mod topics;
 mod topology;
+mod v1;
 mod world;

@@ -16,11 +16,12 @@ async fn post(admin: SocketAddr, page: &str, body: Value) -> (u16, Value) {
     (status, serde_json::from_str(&answer).expect("JSON"))
 }
 
-/// Confirms an action of the console, and gives the page.
-async fn confirm(admin: SocketAddr, action: &str) -> String {
+/// Confirms an action of the console, and gives the status and the page.
+pub async fn confirm(admin: SocketAddr, action: &str) -> (u16, String) {
     let head = format!("POST /console/{action} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nHX-Request: true");
     let form = "Content-Type: application/x-www-form-urlencoded\r\nContent-Length: 7\r\n\r\nstep=do";
-    ask(admin, &format!("{head}\r\n{form}")).await.2
+    let (status, _, page) = ask(admin, &format!("{head}\r\n{form}")).await;
+    (status, page)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -36,7 +37,7 @@ async fn a_keyed_record_lands_in_its_keys_partition_from_any_node() {
         assert_eq!(produced, (200, json!({ "partition": 3, "offset": offset })));
     }
     let admin = nodes[0].addresses().admin;
-    let page = confirm(admin, &format!("produce?topic=users&key={KEY_OF_PARTITION_3}&body=console")).await;
+    let (_, page) = confirm(admin, &format!("produce?topic=users&key={KEY_OF_PARTITION_3}&body=console")).await;
     assert!(page.contains("Produced at offset 3."), "{page}");
     let tombstone = json!({ "partition": 3, "key": "/w==", "value": null, "encoding": "base64" });
     assert_eq!(post(admin, "/v1/topics/users/records", tombstone).await.1["offset"], 4);
@@ -117,7 +118,7 @@ async fn a_message_reaches_its_queues_unless_it_is_refused_or_a_dry_run() {
         let (got, problem) = post(admin, "/v1/messages", message).await;
         assert!(got == status && problem["detail"].as_str().unwrap().contains(reason), "{reason}: {problem}");
     }
-    assert!(confirm(admin, "publish?exchange=inner&body=refused").await.contains("internal exchange"));
+    assert!(confirm(admin, "publish?exchange=inner&body=refused").await.1.contains("internal exchange"));
 
     for dry_run in [true, false] {
         let message = json!({
@@ -126,7 +127,7 @@ async fn a_message_reaches_its_queues_unless_it_is_refused_or_a_dry_run() {
         });
         assert_eq!(post(admin, "/v1/messages", message).await, (200, json!({ "queues": ["jobs"] })));
     }
-    assert!(confirm(admin, "publish?key=jobs&body=console").await.contains("Published to 1 queue."));
+    assert!(confirm(admin, "publish?key=jobs&body=console").await.1.contains("Published to 1 queue."));
 
     let stored: Vec<Value> = serde_json::from_str(&fetch(admin, "/v1/queues/jobs/messages?body=true").await.2).unwrap();
     assert_eq!(stored.iter().map(|message| &message["body"]).collect::<Vec<_>>(), ["/w==", "console"]);

@@ -1,0 +1,72 @@
+//! What needs attention, and the history of rates and backlogs.
+
+use axum::Json;
+use axum::extract::State;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+
+use super::problem::{InQuery, Problem};
+use super::{groups, queues, topics};
+use crate::monitor::{Finding, Point, Span, Subject};
+use crate::rooms::Rooms;
+
+/// Whose history to report: that of one topic, group or queue, or else that of the cluster.
+#[derive(Debug, Default, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields, default)]
+#[into_params(parameter_in = Query)]
+pub struct WhichHistory {
+    /// The name of a topic.
+    topic: Option<String>,
+    /// The id of a consumer group.
+    group: Option<String>,
+    /// The name of a queue.
+    queue: Option<String>,
+    /// The virtual host of the queue. The default is `/`.
+    vhost: Option<String>,
+    /// How far the history reaches back. The default is `hour`.
+    #[param(inline)]
+    span: Span,
+}
+
+/// Rates and backlogs over time.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct HistoryReport {
+    /// The time of the first point, in ms since 1970; null without points.
+    first_ms: Option<i64>,
+    /// The time between two points, in ms.
+    step_ms: i64,
+    /// The points, oldest first.
+    points: Vec<Point>,
+    /// Whether a node's share is missing, so that the figures are too low.
+    partial: bool,
+}
+
+/// What needs attention in the cluster now
+#[utoipa::path(get, path = "/v1/findings", tag = "health", responses((status = 200, description = "The findings, the gravest first; empty if all is well", body = Vec<Finding>)))]
+pub async fn findings(State(rooms): State<Rooms>) -> Json<Vec<Finding>> {
+    Json(rooms.monitor.survey().await.findings)
+}
+
+/// The rates and the backlog of the cluster, or of one topic, group or queue
+#[utoipa::path(get, path = "/v1/history", tag = "health", params(WhichHistory),
+    responses((status = 200, description = "The history since the nodes started, within the span", body = HistoryReport),
+        (status = "default", description = "The subject does not exist, or several are named", body = Problem, content_type = "application/problem+json")))]
+pub async fn history(
+    State(rooms): State<Rooms>,
+    InQuery(which): InQuery<WhichHistory>,
+) -> Result<Json<HistoryReport>, Problem> {
+    let subject = match (which.topic, which.group, which.queue) {
+        (None, None, None) => Subject::Cluster,
+        (Some(topic), None, None) => Subject::of_topic(&rooms.image(), topics::find(&rooms, &topic)?.id),
+        (None, Some(group), None) => Subject::Group(groups::find(&rooms, &group).await?.group),
+        (None, None, Some(queue)) => {
+            Subject::Queue(queues::find(&rooms, which.vhost.as_deref(), &queue)?.partition_group)
+        }
+        _ => return Err(Problem::bad_request("a history has one subject: give only one of topic, group and queue")),
+    };
+
+    let series = rooms.monitor.history(subject, which.span).await;
+    let step_ms = which.span.step_ms();
+    let first_ms = if series.points.is_empty() { None } else { Some(series.first * step_ms) };
+    Ok(Json(HistoryReport { first_ms, step_ms, points: series.points, partial: series.is_partial }))
+}

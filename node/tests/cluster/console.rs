@@ -1,0 +1,67 @@
+//! The console without a browser: the status of each kind of failure, and forms that read like the command line.
+use serde_json::json;
+
+use crate::admin::fetch;
+use crate::inspecting::with_records;
+use crate::sending::confirm;
+use crate::v1::{V1, column};
+use crate::world::World;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_page_fails_with_the_status_of_its_cause() {
+    let world = World::new(1, 1);
+    let nodes = with_records(&world).await;
+    let v1 = V1::of(&nodes[0]).await;
+    v1.expect(200, "POST /v1/queues", &json!({ "name": "q" })).await;
+    v1.expect(200, "POST /v1/groups/g/reset", &json!({ "topic": "t", "position": "0" })).await;
+    v1.get("/v1/queues/q/cursor").await;
+
+    for (status, page, text) in [
+        (200, "records?topic=t&from=-1", "2 records found"),
+        (400, "records?topic=t&from=soon", "a time ago such as 2h"),
+        (400, "create-topic?name=u&configs=retention.ms=1M&step=plan", "minutes or months"),
+        (400, "create-queue?name=r&arguments=x-mesage-ttl=1h&step=plan", "did you mean x-message-ttl?"),
+        (400, "seek?queue=q&position=-5&step=plan", "does not count from its end"),
+        (404, "record?topic=t&offset=5", "There is no record at offset 5"),
+        (404, "tail?topic=t&partition=2", "There is no partition 2"),
+        (404, "delete-group?group=none", "There is no group"),
+        (409, "create-topic?name=t&step=plan", "already exists"),
+        (409, "seek?queue=q&position=1&step=plan", "Offset 1 is past the end of queue q"),
+        (409, "reset-group?group=g&position=6&step=plan", "Offset 6 is past the end of topic t"),
+    ] {
+        let (found, _, html) = fetch(nodes[0].addresses().admin, &format!("/console/{page}")).await;
+        assert!(found == status && html.contains(text), "{page}: {found} {html}");
+    }
+
+    assert_eq!(confirm(nodes[0].addresses().admin, "seek?queue=q&position=1").await.0, 409);
+    v1.refuses(409, "POST /v1/queues/q/seek", &json!({ "to": { "offset": 1 } }), "past the end of queue q").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn forms_take_units_and_find_a_binding_by_its_text() {
+    let world = World::new(1, 1);
+    let nodes = world.found().await;
+    let admin = nodes[0].addresses().admin;
+    let v1 = V1::of(&nodes[0]).await;
+
+    assert_eq!(confirm(admin, "create-topic?name=t&configs=retention.ms=7d").await.0, 200);
+    assert_eq!(confirm(admin, "configure-topic?topic=t&configs=retention.bytes=1KiB").await.0, 200);
+    let image = nodes[0].rooms().image();
+    assert_eq!(
+        json!(image.topic("t").unwrap().configs),
+        json!({ "retention.bytes": "1024", "retention.ms": "604800000" })
+    );
+
+    assert_eq!(
+        confirm(admin, "create-queue?name=q&arguments=x-message-ttl=1h%0Ax-dead-letter-exchange=5").await.0,
+        200
+    );
+    let arguments = json!([{ "x-message-ttl": 3_600_000, "x-dead-letter-exchange": "5" }]);
+    assert_eq!(column(&v1.get("/v1/queues").await, "/arguments"), arguments);
+
+    let binding = json!({ "source": "amq.headers", "destination": "q", "arguments": { "id": "5", "price": 1.5 } });
+    v1.expect(200, "POST /v1/bindings", &binding).await;
+    let unbind = "unbind?exchange=amq.headers&destination=q&arguments=id=5%0Aprice=1.5";
+    assert_eq!(confirm(admin, unbind).await.0, 200);
+    assert_eq!(confirm(admin, unbind).await.0, 404);
+}
