@@ -211,8 +211,8 @@ impl Probe {
         news.into_iter().for_each(|news| history.count(news.name()));
     }
 
-    /// Checks that replicas of a coordinator shard that have applied the same entries are equal, and that the nodes' own
-    /// comparison names no difference unless a disk was damaged.
+    /// Checks that replicas of a coordinator shard that have applied the same entries are equal, and that the nodes'
+    /// own comparison names no difference unless a disk was damaged.
     fn compare_coordinators(&mut self, at: Duration, views: &[View], history: &mut History) {
         if self.damaged.is_empty() {
             for difference in views.iter().flat_map(|view| &view.rooms).flat_map(|rooms| rooms.cluster.differences()) {
