@@ -37,7 +37,7 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use crate::metrics::{ApiLabel, ConsumerGroupLabel, GroupLabel, LagLabel, QueueRow};
-use crate::queues::QueueStanding;
+use crate::queues::QueueStats;
 use crate::rooms::Rooms;
 use crate::seams::{Listener, Stop};
 use listener::Peer;
@@ -218,8 +218,8 @@ async fn refresh_lags(rooms: &Rooms) {
 
 /// Each node reports the queues that it leads.
 fn refresh_queues(rooms: &Rooms) {
-    let row = |standing: QueueStanding| {
-        let QueueStanding { counts, dead, traffic } = standing;
+    let row = |stats: QueueStats| {
+        let QueueStats { counts, dead, traffic } = stats;
         QueueRow {
             ready: counts.ready,
             unacked: counts.unacked,
@@ -236,7 +236,7 @@ fn refresh_queues(rooms: &Rooms) {
     rooms
         .metrics()
         .queues
-        .show(led.map(|(queue, standing)| ((queue.vhost.clone(), queue.name.clone()), row(standing))).collect());
+        .show(led.map(|(queue, stats)| ((queue.vhost.clone(), queue.name.clone()), row(stats))).collect());
 }
 
 /// Leader and term of each raft are read when asked for, so that a group that left leaves the page too.

@@ -26,7 +26,7 @@ pub use error::{Error, Leader};
 
 /// Whether this node belongs to a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum Membership {
     /// The node is looking for its cluster; the text says what it waits for.
     Seeking(String),
     /// The cluster refuses the node; the text says why and what to do.
@@ -56,7 +56,7 @@ pub struct Base {
     /// The controller's image.
     pub(crate) image: watch::Receiver<Arc<Image>>,
     /// Whether this node belongs to a cluster.
-    pub(crate) standing: watch::Receiver<Standing>,
+    pub(crate) membership: watch::Receiver<Membership>,
     pub(crate) conditions: Conditions,
     pub(crate) tasks: Tasks,
 }
@@ -196,8 +196,8 @@ impl Base {
     }
 
     /// Whether this node belongs to a cluster, and when that changes.
-    pub fn standing(&self) -> watch::Receiver<Standing> {
-        self.standing.clone()
+    pub fn membership(&self) -> watch::Receiver<Membership> {
+        self.membership.clone()
     }
 }
 

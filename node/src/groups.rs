@@ -21,7 +21,7 @@ use crate::peer::requests;
 use crate::router::LocalPartition;
 use crate::router::shard::GroupRequest;
 
-pub use crate::peer::questions::{ConsumerGroup, GroupMember, GroupStanding, PartitionLag, Rebalanced};
+pub use crate::peer::questions::{ConsumerGroup, GroupMember, GroupState, PartitionLag, Rebalanced};
 pub use crate::router::shard::{Beating, Denied, Joined, Joining, Synced};
 pub use reset::{NotChanged, OffsetMove, Reset, ensure_no_members};
 
@@ -202,7 +202,7 @@ impl Groups {
 
     /// Rebalances a group that is coordinated here. The inner error is the group's own refusal.
     pub(crate) async fn rebalance_here(&self, group: &str, dry_run: bool) -> Result<Result<Rebalanced, Code>, Denied> {
-        let before = match self.read_group(group, |group| group.map(standing)).await? {
+        let before = match self.read_group(group, |group| group.map(group_state)).await? {
             None => return Ok(Err(Code::GroupIdNotFound)),
             Some(before) if before.members == 0 => return Ok(Err(Code::UnknownMemberId)),
             Some(before) => before,
@@ -213,7 +213,7 @@ impl Groups {
         if let Reply::Done(Err(code)) = self.group_command(group, Command::Rebalance(group.to_owned())).await? {
             return Ok(Err(code));
         }
-        let after = self.read_group(group, |group| group.map(standing)).await?;
+        let after = self.read_group(group, |group| group.map(group_state)).await?;
         Ok(after.map(|after| Rebalanced { before, after }).ok_or(Code::GroupIdNotFound))
     }
 
@@ -244,12 +244,12 @@ impl Groups {
     }
 }
 
-fn standing(group: &Group) -> GroupStanding {
+fn group_state(group: &Group) -> GroupState {
     let (generation, members) = match &group.kind {
         Kind::Classic(classic) => (classic.generation, classic.members.len()),
         Kind::Consumer(consumer) => (consumer.epoch, consumer.members.len()),
     };
-    GroupStanding { state: group.kind.state().to_owned(), generation, members }
+    GroupState { state: group.kind.state().to_owned(), generation, members }
 }
 
 /// Has a quorum confirm that the replica leads and has applied all committed entries.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinSet;
 
-use crate::base::Standing;
+use crate::base::Membership;
 use crate::cluster::Cluster;
 use crate::metrics::ListenerLabel;
 use crate::seams::{Listener, Stop, Stream};
@@ -29,7 +29,7 @@ pub struct Listening {
     pub listener: Box<dyn Listener>,
     /// The protocol, for logs and metrics.
     pub label: ListenerLabel,
-    /// Provides the node's standing, its metrics and the connection limit.
+    /// Provides the node's membership, its metrics and the connection limit.
     pub cluster: Cluster,
 }
 
@@ -96,10 +96,10 @@ impl Listening {
         place: OwnedSemaphorePermit,
         connection: F,
     ) -> impl Future<Output = ()> + use<F> {
-        let (mut standing, stop) = (self.cluster.standing(), stop.clone());
+        let (mut membership, stop) = (self.cluster.membership(), stop.clone());
         async move {
             let _place = place;
-            let is_member = standing.wait_for(|standing| matches!(standing, Standing::Member));
+            let is_member = membership.wait_for(|membership| matches!(membership, Membership::Member));
             let joined = tokio::select! {
                 joined = tokio::time::timeout(JOIN_GRACE, is_member) => matches!(joined, Ok(Ok(_))),
                 () = stop.stopped() => false,

@@ -17,7 +17,7 @@ mod records;
 mod redrive;
 pub mod replies;
 mod rules;
-mod standing;
+mod stats;
 mod topology;
 mod types;
 

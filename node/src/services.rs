@@ -112,7 +112,7 @@ async fn answer(rooms: &Rooms, question: Question) -> Result<Answered, Refusal> 
             Answered::Rebalance(groups.rebalance_here(&group, dry_run).await.map_err(Refusal::failed)?)
         }
 
-        Question::Queues(only) => Answered::Queues(queues.standings_here(only)),
+        Question::Queues(only) => Answered::Queues(queues.stats_here(only)),
         Question::Channels(queue) => Answered::Channels(queues.channels_here(queue)),
 
         Question::Tools(request) => Answered::Tools(answer_tools(rooms, request).await?),

@@ -13,9 +13,9 @@ use crate::controller::{Code, Error, Image, Partition};
 use crate::ids::NodeId;
 use crate::limits;
 
-mod standing;
+mod move_state;
 
-pub use standing::Standing;
+pub use move_state::MoveState;
 
 /// A long-running operation and its progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -9,7 +9,7 @@ use axum::response::Sse;
 use axum::response::sse::{Event, KeepAlive};
 use futures::Stream;
 use futures::future::join_all;
-use model::controller::operations::Standing;
+use model::controller::operations::MoveState;
 use model::controller::{Image, Operation, OperationKind, OperationState};
 use model::{NodeId, PartitionIndex};
 use serde::{Deserialize, Serialize};
@@ -94,12 +94,12 @@ async fn whole(rooms: &Rooms, image: &Image, operation: &Operation) -> Operation
         if operation.state.is_end() && !operation.done.contains(&place) {
             return MoveView::cancelled(one);
         }
-        let standing = if operation.done.contains(&place) { Standing::Done } else { image.standing(one) };
-        let percent = match standing {
-            Standing::Copying => rooms.cluster.copied_percent(image, one).await,
+        let state = if operation.done.contains(&place) { MoveState::Done } else { image.move_state(one) };
+        let percent = match state {
+            MoveState::Copying => rooms.cluster.copied_percent(image, one).await,
             _ => None,
         };
-        MoveView::new(one, standing, percent)
+        MoveView::new(one, state, percent)
     });
     OperationView { moves: join_all(moves).await, ..view(operation) }
 }
@@ -117,7 +117,7 @@ pub async fn reassignments(State(rooms): State<Rooms>) -> Json<Vec<MoveView>> {
     let moves = rooms.cluster.reassignments().await;
     let views = moves
         .iter()
-        .map(async |one| MoveView::new(one, Standing::Copying, rooms.cluster.copied_percent(&image, one).await));
+        .map(async |one| MoveView::new(one, MoveState::Copying, rooms.cluster.copied_percent(&image, one).await));
     Json(join_all(views).await)
 }
 

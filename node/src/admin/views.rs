@@ -3,7 +3,7 @@
 
 use model::NodeId;
 use model::balance::{Load, Move, Plan, Risk, Stay};
-use model::controller::operations::Standing;
+use model::controller::operations::MoveState;
 use model::controller::{Retirements, Topic};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -227,13 +227,13 @@ impl From<Risk> for RiskView {
 }
 
 impl MoveView {
-    pub fn new(one: &Move, standing: Standing, copied_percent: Option<u8>) -> Self {
+    pub fn new(one: &Move, state: MoveState, copied_percent: Option<u8>) -> Self {
         let numbers = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect();
-        let state = match standing {
-            Standing::Waiting => "waiting",
-            Standing::Copying => "copying",
-            Standing::Done => "done",
-            Standing::Overtaken => "overtaken",
+        let state = match state {
+            MoveState::Waiting => "waiting",
+            MoveState::Copying => "copying",
+            MoveState::Done => "done",
+            MoveState::Overtaken => "overtaken",
         };
         let topic = one.topic.clone();
         let partition = one.index.0;
@@ -249,7 +249,7 @@ impl MoveView {
     }
 
     pub fn planned(one: &Move) -> Self {
-        Self::new(one, Standing::Waiting, None)
+        Self::new(one, MoveState::Waiting, None)
     }
 }
 

@@ -11,7 +11,7 @@ use super::whence::{offsets, understood, whence};
 use super::{Admin, Bootstrap, Output, get, post, segment};
 use crate::client::Client;
 use crate::config::units::Whence;
-use crate::groups::{ConsumerGroup, GroupStanding, OffsetMove, PartitionLag, Rebalanced, ensure_no_members};
+use crate::groups::{ConsumerGroup, GroupState, OffsetMove, PartitionLag, Rebalanced, ensure_no_members};
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -154,10 +154,10 @@ async fn rebalance(admin: &str, format: Format, wanted: &Rebalance) -> anyhow::R
         rebalanced.after = ask(true).await?.after;
     }
     print(format, &rebalanced, |Rebalanced { before, after }| {
-        let row = |name: &str, standing: &GroupStanding| {
-            let generation = standing.generation.to_string();
-            let members = standing.members.to_string();
-            [name.to_owned(), standing.state.clone(), generation, members]
+        let row = |name: &str, group_state: &GroupState| {
+            let generation = group_state.generation.to_string();
+            let members = group_state.members.to_string();
+            [name.to_owned(), group_state.state.clone(), generation, members]
         };
         table(["", "STATE", "GENERATION", "MEMBERS"], &[row("before", before), row("after", after)])
     })

@@ -13,7 +13,7 @@ use super::output::{Format, pairs, print, table};
 use super::quantity::{argument, arguments};
 use super::{Admin, Output, delete, get, post, segment};
 use crate::queues::{
-    ArgumentsOf, BindingReport, DestinationKind, QueueCounts, QueueReport, QueueStanding, QueueTraffic, Values,
+    ArgumentsOf, BindingReport, DestinationKind, QueueCounts, QueueReport, QueueStats, QueueTraffic, Values,
 };
 
 #[derive(Debug, Args)]
@@ -190,16 +190,16 @@ async fn ls(at: At<'_>) -> anyhow::Result<()> {
     queues.retain(|queue| queue.vhost == at.vhost);
     print(at.format, &queues, |queues| {
         let row = |queue: &QueueReport| {
-            let number = |of: fn(&QueueStanding) -> u64| known(queue, |standing| of(standing).to_string());
+            let number = |of: fn(&QueueStats) -> u64| known(queue, |stats| of(stats).to_string());
             [
                 queue.name.clone(),
                 queue.topic.clone(),
                 leader(queue),
-                number(|standing| standing.counts.ready),
-                number(|standing| standing.counts.unacked),
-                number(|standing| standing.counts.delayed),
-                number(|standing| standing.dead.all()),
-                number(|standing| standing.counts.consumers),
+                number(|stats| stats.counts.ready),
+                number(|stats| stats.counts.unacked),
+                number(|stats| stats.counts.delayed),
+                number(|stats| stats.dead.all()),
+                number(|stats| stats.counts.consumers),
                 known(queue, oldest),
                 marks(queue),
                 shown(&queue.arguments),
@@ -223,28 +223,28 @@ async fn ls(at: At<'_>) -> anyhow::Result<()> {
 }
 
 /// Formats one of the queue leader's figures, if the leader answered.
-fn known(queue: &QueueReport, of: impl FnOnce(&QueueStanding) -> String) -> String {
-    queue.standing.as_ref().map_or_else(|| "?".to_owned(), of)
+fn known(queue: &QueueReport, of: impl FnOnce(&QueueStats) -> String) -> String {
+    queue.stats.as_ref().map_or_else(|| "?".to_owned(), of)
 }
 
 /// The age of the oldest unacknowledged delivery.
-fn oldest(standing: &QueueStanding) -> String {
+fn oldest(stats: &QueueStats) -> String {
     let age = |ms: u64| format!("{:#}", jiff::SignedDuration::from_secs((ms / 1_000).cast_signed()));
-    standing.counts.oldest_unacked_ms.map_or_else(|| "-".to_owned(), age)
+    stats.counts.oldest_unacked_ms.map_or_else(|| "-".to_owned(), age)
 }
 
-fn messages(standing: &QueueStanding) -> String {
-    let QueueCounts { ready, unacked, delayed, .. } = standing.counts;
+fn messages(stats: &QueueStats) -> String {
+    let QueueCounts { ready, unacked, delayed, .. } = stats.counts;
     format!("{ready} ready, {unacked} unacked, {delayed} delayed")
 }
 
-fn deaths(standing: &QueueStanding) -> String {
-    let each = standing.dead.by_reason().map(|(reason, count)| format!("{count} {reason}")).join(", ");
-    format!("{each}; {} on their way to dead letters", standing.counts.dead_pending)
+fn deaths(stats: &QueueStats) -> String {
+    let each = stats.dead.by_reason().map(|(reason, count)| format!("{count} {reason}")).join(", ");
+    format!("{each}; {} on their way to dead letters", stats.counts.dead_pending)
 }
 
-fn traffic(standing: &QueueStanding) -> String {
-    let QueueTraffic { published, publish_rate, delivered, deliver_rate, redelivered } = standing.traffic;
+fn traffic(stats: &QueueStats) -> String {
+    let QueueTraffic { published, publish_rate, delivered, deliver_rate, redelivered } = stats.traffic;
     format!(
         "{published} published ({publish_rate:.1}/s), {delivered} delivered ({deliver_rate:.1}/s), {redelivered} of them again"
     )
@@ -269,7 +269,7 @@ async fn describe(at: At<'_>, name: &str) -> anyhow::Result<()> {
             ("oldest unacked", known(&queue, oldest)),
             ("dead", known(&queue, deaths)),
             ("traffic", known(&queue, traffic)),
-            ("consumers", known(&queue, |standing| standing.counts.consumers.to_string())),
+            ("consumers", known(&queue, |stats| stats.counts.consumers.to_string())),
             ("kind", marks(&queue)),
             ("arguments", shown(&queue.arguments)),
             ("policy", policy(&queue)),

@@ -1,7 +1,7 @@
 //! How a node becomes a member of a cluster: as one of the expected founders, or by joining later.
 //! Owns the roster, the record of that decision, which is on disk before another node learns of it.
 //! Invariants: a folder takes part in one founding only; a node whose id is registered with another folder starts no
-//! Raft group. Never erases a folder; `Standing` says what the node waits for or why it is refused.
+//! Raft group. Never erases a folder; `Membership` says what the node waits for or why it is refused.
 mod answer;
 mod roster;
 mod seek;
@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use super::Cluster;
-use crate::base::Standing;
+use crate::base::Membership;
 use crate::config::{Config, Listeners};
 use crate::peer::Peers;
 use crate::peer::directory::{Directory, Member};
@@ -63,7 +63,7 @@ pub struct Bootstrap {
     ports: Ports,
     peers: Arc<Peers>,
     engine: Arc<dyn storage::Engine>,
-    standing: watch::Sender<Standing>,
+    membership: watch::Sender<Membership>,
     state: Mutex<State>,
     decided: Notify,
     cluster: OnceLock<Cluster>,
@@ -88,7 +88,7 @@ impl Bootstrap {
         ports: Ports,
         peers: Arc<Peers>,
         engine: Arc<dyn storage::Engine>,
-        standing: watch::Sender<Standing>,
+        membership: watch::Sender<Membership>,
     ) -> Result<Self, storage::Error> {
         let roster: Option<Roster> = storage::roster::read(engine.as_ref())?;
         let format = storage::identity::read(engine.as_ref())?.map_or(0, |identity| identity.format);
@@ -100,7 +100,7 @@ impl Bootstrap {
         let state = Mutex::new(State { roster, ..State::default() });
         let decided = Notify::new();
         let cluster = OnceLock::new();
-        let bootstrap = Self { config, ports, peers, engine, standing, state, decided, cluster };
+        let bootstrap = Self { config, ports, peers, engine, membership, state, decided, cluster };
         bootstrap.tell_address();
         Ok(bootstrap)
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use model::balance::{self, Move, Risk, Stay, Why};
-use model::controller::operations::Standing;
+use model::controller::operations::MoveState;
 use model::controller::{
     self, AlterReplicas, Code, Command, Image, Operate, Operation, OperationKind, OperationState, Placing, Progress,
     ReplicaChange, Terms, Wanted,
@@ -159,7 +159,7 @@ impl Cluster {
         self.operate(Operate::Steer { id, to, note: note.to_owned() }).await?;
         let (Some(operation), OperationState::Cancelled) = (before, to) else { return Ok(()) };
         let image = self.image();
-        let copying = operation.left().filter(|(_, one)| image.standing(one) == Standing::Copying);
+        let copying = operation.left().filter(|(_, one)| image.move_state(one) == MoveState::Copying);
         let back = copying.map(|(_, one)| change(&image, one, Wanted::Before)).collect();
         drop(self.alter(back).await?);
         Ok(())
@@ -210,7 +210,7 @@ impl Cluster {
             }
             let running = || image.open_operations().filter(|operation| operation.state == OperationState::Running);
             let copying = |operation: &Operation| {
-                operation.left().filter(|(_, one)| image.standing(one) == Standing::Copying).count()
+                operation.left().filter(|(_, one)| image.move_state(one) == MoveState::Copying).count()
             };
             let mut free = MOVES_AT_ONCE.saturating_sub(running().map(|operation| copying(operation)).sum::<usize>());
             for operation in running() {
@@ -253,14 +253,14 @@ impl Cluster {
         let mut progress = Progress::default();
         let mut begun = Vec::new();
         for (place, one) in operation.left() {
-            match image.standing(one) {
-                Standing::Done => drop(progress.done.insert(place)),
-                Standing::Overtaken if planted::is(Bug::OvertakenAwaited) => {}
-                Standing::Overtaken => {
+            match image.move_state(one) {
+                MoveState::Done => drop(progress.done.insert(place)),
+                MoveState::Overtaken if planted::is(Bug::OvertakenAwaited) => {}
+                MoveState::Overtaken => {
                     progress.note = format!("{}-{} is left to another change", one.topic, one.index);
                     progress.done.insert(place);
                 }
-                Standing::Waiting | Standing::Copying if self.is_lost(one) => {
+                MoveState::Waiting | MoveState::Copying if self.is_lost(one) => {
                     let fleet = self.fleet().await;
                     match balance::replace(&fleet, one, |node| !self.is_alive(node)) {
                         Some(to) => {
@@ -271,11 +271,11 @@ impl Cluster {
                         None => progress.note = format!("no living node could take {}-{}", one.topic, one.index),
                     }
                 }
-                Standing::Waiting if *free > 0 => {
+                MoveState::Waiting if *free > 0 => {
                     *free -= 1;
                     begun.push((place, change(image, one, Wanted::On(one.to.clone()))));
                 }
-                Standing::Waiting | Standing::Copying => {}
+                MoveState::Waiting | MoveState::Copying => {}
             }
         }
         let (places, changes): (Vec<u32>, Vec<ReplicaChange>) = begun.into_iter().unzip();

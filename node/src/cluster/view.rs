@@ -8,7 +8,7 @@ use model::controller::{Duty, Partition, Topic};
 use model::{GroupId, NodeId, PartitionIndex, ReplicaId};
 
 use super::{Cluster, DirEntry, GroupReport, ListenerKind, LogDir, NodeReport, PartitionReport, Readiness};
-use crate::base::Standing;
+use crate::base::Membership;
 use crate::router::Led;
 
 /// What an operator does about a quarantined replica.
@@ -162,11 +162,11 @@ impl Cluster {
 
     /// Whether this node serves: a member, and caught up on every assigned Raft group.
     pub fn readiness(&self) -> Readiness {
-        let reason = match &*self.standing.borrow() {
+        let reason = match &*self.membership.borrow() {
             _ if self.is_stopping() => Some("this node is stopping".to_owned()),
             _ if let Some(failure) = self.tasks.failure() => Some(failure.to_owned()),
-            Standing::Member => self.lagging(),
-            Standing::Seeking(words) | Standing::Refused(words) => Some(words.clone()),
+            Membership::Member => self.lagging(),
+            Membership::Seeking(words) | Membership::Refused(words) => Some(words.clone()),
         };
         Readiness { ready: reason.is_none(), reason: reason.unwrap_or_default() }
     }

@@ -6,12 +6,12 @@ use model::named::Report;
 use model::{GroupId, NodeId};
 use raft::StateDigest;
 
-use super::queues::standing;
+use super::queues::stats;
 use super::{check, pin, variants};
 use crate::peer::channels::{ChannelReport, ChannelState, ConsumerKey, ConsumerReport};
 use crate::peer::digests::{NodeDigests, ReplicaDigests};
 use crate::peer::questions::{
-    Answered, Channels, ConnectionReport, ConsumerGroup, GroupMember, GroupStanding, Member, NodeState, PartitionLag,
+    Answered, Channels, ConnectionReport, ConsumerGroup, GroupMember, GroupState, Member, NodeState, PartitionLag,
     Place, Question, Quorum, Rebalanced,
 };
 use crate::peer::tools;
@@ -46,8 +46,8 @@ fn questions() {
 fn answers() {
     check("14/answers", |golden| {
         let place = Place { log_start: 5, end: 300, timestamp_ms: Some(1_700_000_000_000) };
-        let standing_of = |generation| GroupStanding { state: "Stable".to_owned(), generation, members: 2 };
-        let rebalanced = Rebalanced { before: standing_of(7), after: standing_of(8) };
+        let state_of = |generation| GroupState { state: "Stable".to_owned(), generation, members: 2 };
+        let rebalanced = Rebalanced { before: state_of(7), after: state_of(8) };
         variants!(golden, Answered {
             HandedOver: Answered::HandedOver;
             Quorum: Answered::Quorum(quorum());
@@ -55,7 +55,7 @@ fn answers() {
             Places: Answered::Places(vec![None, Some(place), Some(Place { timestamp_ms: None, ..place })]);
             ConsumerGroups: Answered::ConsumerGroups(vec![consumer_group()]);
             Rebalance: Answered::Rebalance(Ok(rebalanced)), Answered::Rebalance(Err(Code::GroupIdNotFound));
-            Queues: Answered::Queues(vec![(GROUP, standing())]);
+            Queues: Answered::Queues(vec![(GROUP, stats())]);
             Connections: Answered::Connections(vec![connection()]);
             Closed: Answered::Closed(true);
             Image: Answered::Image;

@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use super::{Golden, check, variants};
 use crate::peer::queues::{
     Attachment, ConsumerRefused, ConsumerState, DeadLetter, Deaths, Hold, Item, PeekState, Peeked, PublishOptions,
-    QueueCounts, QueueStanding, QueueTraffic, Request, Response, SeekTo, Settled, Unpublished,
+    QueueCounts, QueueStats, QueueTraffic, Request, Response, SeekTo, Settled, Unpublished,
 };
 
 const ATTACHMENT: Attachment = Attachment { session: u64::MAX / 3, number: 2 };
@@ -104,7 +104,7 @@ fn responses() {
             Done: Response::Done;
             Got: Response::Got(None), Response::Got(Some((ITEM, 7)));
             Purged: Response::Purged(300);
-            Counted: Response::Counted(standing().counts);
+            Counted: Response::Counted(stats().counts);
             Peeked: Response::Peeked(vec![peeked, Peeked { not_before: None, expires_at: None, ..peeked }]);
             Sought: Response::Sought(300);
             NotHere: Response::NotHere;
@@ -129,11 +129,11 @@ fn responses() {
 }
 
 /// A queue in all its numbers.
-pub(super) fn standing() -> QueueStanding {
+pub(super) fn stats() -> QueueStats {
     let counts =
         QueueCounts { ready: 300, unacked: 2, delayed: 3, dead_pending: 4, consumers: 5, oldest_unacked_ms: Some(6) };
     let dead = Deaths { rejected: 1, expired: 2, delivery_limit: 3, maxlen: 4 };
     let traffic =
         QueueTraffic { published: 300, publish_rate: 1.5, delivered: 200, deliver_rate: 0.25, redelivered: 9 };
-    QueueStanding { counts, dead, traffic }
+    QueueStats { counts, dead, traffic }
 }

@@ -92,18 +92,18 @@ pub fn lags_by_member(group: &ConsumerGroup) -> Vec<(&GroupMember, Lag)> {
 
 impl Monitor {
     pub async fn survey(&self) -> Survey {
-        let (nodes, mut groups, standings, routes) = tokio::join!(
+        let (nodes, mut groups, all_stats, routes) = tokio::join!(
             self.cluster.nodes_with_state(),
             self.groups.consumer_groups(),
-            self.queues.queue_standings(),
+            self.queues.all_queue_stats(),
             self.queues.dead_letter_routes(),
         );
 
         let image = self.image();
         let mut queues = Vec::new();
         for queue in image.topology.vhosts.values().flat_map(|vhost| vhost.queues.values()) {
-            if let Some(standing) = standings.get(&queue.partition_group) {
-                queues.push((queue.clone(), standing.counts));
+            if let Some(stats) = all_stats.get(&queue.partition_group) {
+                queues.push((queue.clone(), stats.counts));
             }
         }
         queues.sort_by_key(|(_, counts)| Reverse(counts.ready + counts.unacked));

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use super::Monitor;
 use super::history::STEP_MS;
-use crate::base::Standing;
+use crate::base::Membership;
 use crate::groups::PartitionLag;
 use crate::peer::tools::{Point, Subject};
 
@@ -86,7 +86,7 @@ impl Monitor {
     /// Samples for as long as the node runs. All nodes sample at the same times, so that a moving leader is counted
     /// once.
     pub async fn keep_history(self) {
-        let _stopping = self.standing().wait_for(|standing| *standing == Standing::Member).await.is_err();
+        let _stopping = self.membership().wait_for(|membership| *membership == Membership::Member).await.is_err();
         let mut before = Counters { next_log: Some(self.image().next_group), ..Counters::default() };
         let mut sampled = Instant::now();
         loop {
@@ -119,11 +119,11 @@ impl Monitor {
             }
         }
 
-        for (queue, standing) in self.queues.queues_led_here(None) {
+        for (queue, stats) in self.queues.queues_led_here(None) {
             let log = queue.partition_group;
-            sample.now.delivered.insert(log, standing.traffic.delivered);
-            let consumed = sample.growth(&sample.before.delivered, log, standing.traffic.delivered);
-            let waiting = standing.counts.ready + standing.counts.unacked + standing.counts.delayed;
+            sample.now.delivered.insert(log, stats.traffic.delivered);
+            let consumed = sample.growth(&sample.before.delivered, log, stats.traffic.delivered);
+            let waiting = stats.counts.ready + stats.counts.unacked + stats.counts.delayed;
             sample.add(Subject::Queue(log), 0, consumed, waiting);
             sample.add(Subject::Cluster, 0, consumed, waiting);
         }

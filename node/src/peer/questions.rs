@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::channels::{ChannelReport, ConsumerKey};
 use super::digests::NodeDigests;
-use super::queues::QueueStanding;
+use super::queues::QueueStats;
 use super::tools;
 use crate::seams::formats::{BASELINE, NAMED, NODE_STATE};
 
@@ -85,7 +85,7 @@ pub enum Answered {
     /// The group's state, or its refusal.
     Rebalance(Result<Rebalanced, Code>),
     /// In order of the groups.
-    Queues(Vec<(GroupId, QueueStanding)>),
+    Queues(Vec<(GroupId, QueueStats)>),
     /// Oldest first.
     Connections(Vec<ConnectionReport>),
     /// Whether the connection existed.
@@ -165,14 +165,15 @@ pub struct Channels {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct Rebalanced {
     /// The group before the request.
-    pub before: GroupStanding,
+    pub before: GroupState,
     /// The group after the request, which its members may not have noticed yet. In a dry run it equals `before`.
-    pub after: GroupStanding,
+    pub after: GroupState,
 }
 
 /// The state of a consumer group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
-pub struct GroupStanding {
+#[schema(as = GroupStanding)]
+pub struct GroupState {
     /// The state of the group, as Kafka names it.
     pub state: String,
     /// The generation of a classic group, or the epoch of a consumer-protocol group.

@@ -209,7 +209,8 @@ pub struct Peeked {
 
 /// The statistics of a queue, from its leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, utoipa::ToSchema)]
-pub struct QueueStanding {
+#[schema(as = QueueStanding)]
+pub struct QueueStats {
     /// Messages in the queue by state.
     pub counts: QueueCounts,
     /// Dead messages by reason.

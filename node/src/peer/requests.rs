@@ -9,7 +9,7 @@ use model::{GroupId, NodeId};
 
 use super::digests::NodeDigests;
 use super::questions::{self, Answered, ConnectionReport, NodeState, Place, Question, Rebalanced};
-use super::queues::{QueueStanding, SeekTo};
+use super::queues::{QueueStats, SeekTo};
 use super::tools::{self, CursorView, DeadLetterRoute, LogState, Response, Scanned, Series, Span, Subject};
 
 pub trait Request: Debug + Send {
@@ -152,7 +152,7 @@ requests! {
 
 // Queues.
 requests! {
-    Queues { only: Option<GroupId> } -> Vec<(GroupId, QueueStanding)>, Reads within 2_000 ms {
+    Queues { only: Option<GroupId> } -> Vec<(GroupId, QueueStats)>, Reads within 2_000 ms {
         Question::Queues(only);
         Answered::Queues(queues) => queues
     }

@@ -2,7 +2,7 @@
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
-pub use crate::peer::queues::{Deaths, PeekState, PublishOptions, QueueCounts, QueueStanding, QueueTraffic, SeekTo};
+pub use crate::peer::queues::{Deaths, PeekState, PublishOptions, QueueCounts, QueueStats, QueueTraffic, SeekTo};
 
 use crate::peer::queues::Response;
 

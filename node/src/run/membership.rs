@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use super::Error;
 use super::parts::Parts;
 use crate::actors::Tree;
-use crate::base::Standing;
+use crate::base::Membership;
 use crate::cluster::bootstrap::Roster;
 use crate::seams::Stop;
 
@@ -64,7 +64,7 @@ async fn join(parts: &Parts, tree: &Mutex<Option<Tree>>, stop: &Stop) -> Result<
 
 /// Registers this node with the controller, retrying until the controller answers.
 async fn register(parts: &Parts, roster: &Roster) {
-    let Parts { rooms, bootstrap, standing, .. } = parts;
+    let Parts { rooms, bootstrap, membership, .. } = parts;
 
     let founders = u32::try_from(roster.founders.len()).unwrap_or(u32::MAX);
     let found = Command::Found { cluster_id: roster.cluster.clone(), founders };
@@ -84,7 +84,7 @@ async fn register(parts: &Parts, roster: &Roster) {
     };
     if let Outcome::Node(Err(refusal)) = reply.outcome {
         tracing::error!(%refusal, "the controller does not register this node");
-        standing.send_replace(Standing::Refused(refusal.to_string()));
+        membership.send_replace(Membership::Refused(refusal.to_string()));
         return;
     }
 
@@ -94,7 +94,7 @@ async fn register(parts: &Parts, roster: &Roster) {
             "no `seeds` are configured: if it lost its data folder, this node would found a cluster of its own"
         );
     }
-    standing.send_replace(Standing::Member);
+    membership.send_replace(Membership::Member);
 }
 
 async fn until(stop: Stop, work: impl Future<Output = ()>) {

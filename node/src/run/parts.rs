@@ -9,7 +9,7 @@ use tokio::sync::{Semaphore, watch};
 
 use super::{Addresses, Error};
 use crate::actors::OPENINGS;
-use crate::base::{Base, Context, Standing};
+use crate::base::{Base, Context, Membership};
 use crate::cluster::bootstrap::Bootstrap;
 use crate::config::Config;
 use crate::metrics::Metrics;
@@ -40,7 +40,7 @@ pub(super) struct Parts {
     pub engine: Arc<dyn storage::Engine>,
     /// Says why the store takes no more writes.
     pub closed: watch::Receiver<Option<storage::Closed>>,
-    pub standing: watch::Sender<Standing>,
+    pub membership: watch::Sender<Membership>,
 }
 
 pub(super) fn open_store(config: &Config, seams: &Seams) -> Result<Store, Error> {
@@ -112,7 +112,7 @@ pub(super) fn build_rooms(
         tasks: tasks.clone(),
     });
 
-    let standing = watch::Sender::new(Standing::Seeking("starting".to_owned()));
+    let membership = watch::Sender::new(Membership::Seeking("starting".to_owned()));
     let rooms = Rooms::new(Base {
         config: config.clone(),
         metrics: context.metrics.clone(),
@@ -122,12 +122,12 @@ pub(super) fn build_rooms(
         reader,
         budget: context.budget.clone(),
         image: context.image.subscribe(),
-        standing: standing.subscribe(),
+        membership: membership.subscribe(),
         conditions: Default::default(),
         tasks: tasks.clone(),
     });
 
-    let bootstrap = Arc::new(Bootstrap::new(config, addresses.ports(), peers, engine.clone(), standing.clone())?);
+    let bootstrap = Arc::new(Bootstrap::new(config, addresses.ports(), peers, engine.clone(), membership.clone())?);
     bootstrap.attach(rooms.cluster.clone());
-    Ok(Parts { rooms, context, clock, bootstrap, engine, closed, standing })
+    Ok(Parts { rooms, context, clock, bootstrap, engine, closed, membership })
 }

@@ -6,7 +6,7 @@ use crate::world::{World, append, eventually, read_all, ready, topic};
 use futures::future::join_all;
 use model::{GroupId, NodeId};
 use node::Node;
-use node::base::Standing;
+use node::base::Membership;
 use storage::engine::sim::SimDisk;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -242,8 +242,7 @@ async fn a_wiped_node_that_held_the_only_copy_starts_no_raft_and_says_so() {
     nodes.remove(2).stop().await;
     world.disks.insert(3, SimDisk::new(99));
     let wiped = world.start(3).await;
-    let refused =
-        || matches!(&*wiped.rooms().standing().borrow(), Standing::Refused(words) if words.contains("has no majority"));
+    let refused = || matches!(&*wiped.rooms().membership().borrow(), Membership::Refused(words) if words.contains("has no majority"));
     eventually("it is refused", refused).await;
     assert!(!wiped.rooms().cluster.readiness().ready);
     assert!(wiped.rooms().cluster.readiness().reason.contains("of topic 'single'"));

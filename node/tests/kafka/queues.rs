@@ -11,8 +11,7 @@ use model::cursor::ackset::Verdict;
 use model::exchange::{Binding, Destination, ExchangeKind};
 use node::base::message::Content;
 use node::queues::{
-    ConsumeError, ConsumerSpec, Delivered, Message, PublishError, PublishOptions, QueueEvent, QueueStanding,
-    Subscription,
+    ConsumeError, ConsumerSpec, Delivered, Message, PublishError, PublishOptions, QueueEvent, QueueStats, Subscription,
 };
 use node::rooms::Rooms;
 use tokio::sync::mpsc;
@@ -385,27 +384,27 @@ async fn any_node_tells_how_a_queue_stands() {
     consumer.settle(&first, Verdict::Reject(model::cursor::ackset::Reason::Rejected));
     consumer.take(4).await;
     // The committed state and the leader's counts are updated one after the other, so wait for both.
-    let dropped = |standing: &QueueStanding| standing.dead.rejected == 1 && standing.counts.ready == 5;
-    let standing = until("one dead", || async { rooms.queues.queue_standing(&queue).await.filter(dropped) }).await;
-    let counts = standing.counts;
+    let dropped = |stats: &QueueStats| stats.dead.rejected == 1 && stats.counts.ready == 5;
+    let stats = until("one dead", || async { rooms.queues.queue_stats(&queue).await.filter(dropped) }).await;
+    let counts = stats.counts;
     assert_eq!((counts.unacked, counts.delayed, counts.consumers, counts.dead_pending), (4, 1, 1, 0));
-    assert_eq!((standing.dead.all(), standing.traffic.published), (1, 11));
-    assert_eq!((standing.traffic.delivered, standing.traffic.redelivered), (5, 0));
+    assert_eq!((stats.dead.all(), stats.traffic.published), (1, 11));
+    assert_eq!((stats.traffic.delivered, stats.traffic.redelivered), (5, 0));
     sleep(Duration::from_millis(50)).await;
-    let all = rooms.queues.queue_standings().await;
+    let all = rooms.queues.all_queue_stats().await;
     let oldest = all[&queue.partition_group].counts.oldest_unacked_ms.expect("the consumer holds four");
     assert!((50..15_000).contains(&oldest), "{oldest} ms");
 
     until("a rate", || async {
         publish(&rooms, &queue, numbers(0..1)).await;
-        rooms.queues.queue_standing(&queue).await.filter(|standing| standing.traffic.publish_rate > 0.1)
+        rooms.queues.queue_stats(&queue).await.filter(|stats| stats.traffic.publish_rate > 0.1)
     })
     .await;
     drop(consumer);
-    let free = |standing: &QueueStanding| standing.counts.unacked == 0 && standing.counts.oldest_unacked_ms.is_none();
-    let before = until("all back", || async { rooms.queues.queue_standing(&queue).await.filter(free) }).await;
+    let free = |stats: &QueueStats| stats.counts.unacked == 0 && stats.counts.oldest_unacked_ms.is_none();
+    let before = until("all back", || async { rooms.queues.queue_stats(&queue).await.filter(free) }).await;
     let leader = leader.id;
     nodes.retain(|node| node.id != leader);
-    let after = until("another leader", || async { rooms.queues.queue_standing(&queue).await }).await;
+    let after = until("another leader", || async { rooms.queues.queue_stats(&queue).await }).await;
     assert_eq!((after.counts.ready, after.dead), (before.counts.ready, before.dead), "replicated counts stay");
 }

@@ -156,12 +156,12 @@ fn a_move_stands_where_the_image_says() {
     let image = world.0.image();
     let placed: Vec<NodeId> = image.topic("t").unwrap().partitions[0].nodes();
     let third = (1..=3).map(NodeId).find(|node| !placed.contains(node)).unwrap();
-    let standing = |from: &[NodeId], to: &[NodeId]| {
+    let state = |from: &[NodeId], to: &[NodeId]| {
         let (topic, index) = ("t".to_owned(), PartitionIndex(0));
-        image.standing(&Move { topic, index, from: from.to_vec(), to: to.to_vec(), bytes: 0 })
+        image.move_state(&Move { topic, index, from: from.to_vec(), to: to.to_vec(), bytes: 0 })
     };
     let other = [third, placed[1]];
-    assert_eq!(standing(&placed, &other), Standing::Waiting);
-    assert_eq!(standing(&other, &placed), Standing::Done);
-    assert_eq!(standing(&other, &[third, placed[0]]), Standing::Overtaken);
+    assert_eq!(state(&placed, &other), MoveState::Waiting);
+    assert_eq!(state(&other, &placed), MoveState::Done);
+    assert_eq!(state(&other, &[third, placed[0]]), MoveState::Overtaken);
 }

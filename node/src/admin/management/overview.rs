@@ -7,7 +7,7 @@ use model::exchange::ExchangeKind;
 use serde_json::{Value, json};
 
 use super::auth::User;
-use super::queues::{add_messages, stats, totals};
+use super::queues::{add_messages, message_stats, totals};
 use super::{Refusal, node_name};
 use crate::queues::RABBITMQ_VERSION;
 use crate::rooms::Rooms;
@@ -26,9 +26,9 @@ const FEATURE_FLAGS: [(&str, &str); 3] = [
 const NO_ERLANG: &str = "none";
 
 pub async fn overview(State(rooms): State<Rooms>) -> Json<Value> {
-    let standings = rooms.queues.queue_standings().await;
+    let all_stats = rooms.queues.all_queue_stats().await;
     let connections = rooms.cluster.connections().await;
-    let (counts, traffic) = totals(standings.values());
+    let (counts, traffic) = totals(all_stats.values());
     let mut queue_totals = json!({});
     add_messages(&mut queue_totals, &counts);
     let image = rooms.image();
@@ -49,7 +49,7 @@ pub async fn overview(State(rooms): State<Rooms>) -> Json<Value> {
             "queues": queues, "exchanges": exchanges, "connections": connections.len(), "channels": channels,
             "consumers": counts.consumers,
         },
-        "queue_totals": queue_totals, "message_stats": stats(&traffic),
+        "queue_totals": queue_totals, "message_stats": message_stats(&traffic),
     }))
 }
 

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::fields::{Fields, QUEUE_TYPE};
 use super::request::{Conditions, Named, Scope, declared};
 use super::{Refusal, channels, node_name};
-use crate::queues::{QueueCounts, QueueReport, QueueStanding, QueueTraffic, Scalar};
+use crate::queues::{QueueCounts, QueueReport, QueueStats, QueueTraffic, Scalar};
 use crate::rooms::Rooms;
 
 pub async fn list(State(rooms): State<Rooms>, scope: Scope) -> Json<Value> {
@@ -77,7 +77,7 @@ fn view(rooms: &Rooms, queue: &QueueReport) -> Value {
     let mut view = json!({
         "name": queue.name, "vhost": queue.vhost, "type": kind, "durable": queue.durable, "auto_delete": queue.auto_delete,
         "exclusive": queue.exclusive, "arguments": queue.arguments, "members": members, "online": online,
-        "state": if queue.standing.is_some() { "running" } else { "down" },
+        "state": if queue.stats.is_some() { "running" } else { "down" },
         // NServiceBus asks again for a minute until this field is there.
         "effective_policy_definition": queue.policy_definition,
     });
@@ -91,10 +91,10 @@ fn view(rooms: &Rooms, queue: &QueueReport) -> Value {
         view["node"] = node_name(NodeId(leader)).into();
         view["leader"] = view["node"].clone();
     }
-    if let Some(standing) = &queue.standing {
-        add_messages(&mut view, &standing.counts);
-        view["consumers"] = standing.counts.consumers.into();
-        view["message_stats"] = stats(&standing.traffic);
+    if let Some(stats) = &queue.stats {
+        add_messages(&mut view, &stats.counts);
+        view["consumers"] = stats.counts.consumers.into();
+        view["message_stats"] = message_stats(&stats.traffic);
     }
     view
 }
@@ -117,11 +117,11 @@ pub fn add_messages(view: &mut Value, counts: &QueueCounts) {
     view["messages_unacknowledged"] = counts.unacked.into();
 }
 
-/// The sums of what [`add_messages`] and [`stats`] show, and of the consumers.
-pub fn totals<'a>(standings: impl Iterator<Item = &'a QueueStanding>) -> (QueueCounts, QueueTraffic) {
+/// The sums of what [`add_messages`] and [`message_stats`] show, and of the consumers.
+pub fn totals<'a>(all_stats: impl Iterator<Item = &'a QueueStats>) -> (QueueCounts, QueueTraffic) {
     let mut counts = QueueCounts::default();
     let mut traffic = QueueTraffic::default();
-    for queue in standings {
+    for queue in all_stats {
         counts.ready += queue.counts.ready;
         counts.unacked += queue.counts.unacked;
         counts.consumers += queue.counts.consumers;
@@ -135,7 +135,7 @@ pub fn totals<'a>(standings: impl Iterator<Item = &'a QueueStanding>) -> (QueueC
 }
 
 /// Traffic under RabbitMQ's field names.
-pub fn stats(traffic: &QueueTraffic) -> Value {
+pub fn message_stats(traffic: &QueueTraffic) -> Value {
     json!({
         "publish": traffic.published, "publish_details": { "rate": traffic.publish_rate },
         "deliver_get": traffic.delivered, "deliver_get_details": { "rate": traffic.deliver_rate },

@@ -12,19 +12,19 @@ use serde_json::{Value, json};
 
 use super::Refusal;
 use super::fields::{Fields, UNDEFINED};
-use super::queues::{add_messages, stats, totals};
+use super::queues::{add_messages, message_stats, totals};
 use super::request::declared;
-use crate::queues::QueueStanding;
+use crate::queues::QueueStats;
 use crate::rooms::Rooms;
 
 pub async fn list(State(rooms): State<Rooms>) -> Json<Value> {
-    let standings = rooms.queues.queue_standings().await;
-    Json(rooms.image().topology.vhosts.iter().map(|(name, vhost)| view(name, vhost, &standings)).collect())
+    let all_stats = rooms.queues.all_queue_stats().await;
+    Json(rooms.image().topology.vhosts.iter().map(|(name, vhost)| view(name, vhost, &all_stats)).collect())
 }
 
 pub async fn one(State(rooms): State<Rooms>, Path(name): Path<String>) -> Result<Json<Value>, Refusal> {
     let vhost = rooms.image().topology.vhost(&name).cloned().ok_or_else(Refusal::not_found)?;
-    Ok(Json(view(&name, &vhost, &rooms.queues.queue_standings().await)))
+    Ok(Json(view(&name, &vhost, &rooms.queues.all_queue_stats().await)))
 }
 
 pub async fn declare(State(rooms): State<Rooms>, Path(name): Path<String>, body: Bytes) -> Result<StatusCode, Refusal> {
@@ -41,13 +41,13 @@ pub async fn delete(State(rooms): State<Rooms>, Path(name): Path<String>) -> Res
     Ok(StatusCode::NO_CONTENT)
 }
 
-fn view(name: &str, vhost: &Vhost, standings: &BTreeMap<GroupId, QueueStanding>) -> Value {
-    let (counts, traffic) = totals(vhost.queues.values().filter_map(|queue| standings.get(&queue.partition_group)));
+fn view(name: &str, vhost: &Vhost, all_stats: &BTreeMap<GroupId, QueueStats>) -> Value {
+    let (counts, traffic) = totals(vhost.queues.values().filter_map(|queue| all_stats.get(&queue.partition_group)));
     let metadata = &vhost.metadata;
     let mut view = json!({
         "name": name, "metadata": metadata_view(vhost), "description": metadata.description, "tags": metadata.tags,
         "default_queue_type": metadata.default_queue_type.as_deref().unwrap_or(UNDEFINED),
-        "tracing": false, "message_stats": stats(&traffic),
+        "tracing": false, "message_stats": message_stats(&traffic),
     });
     add_messages(&mut view, &counts);
     view

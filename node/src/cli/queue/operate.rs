@@ -106,7 +106,7 @@ fn whole(messages: &[MessageReport]) -> String {
     })
 }
 
-fn standings(before: &QueueCounts, after: &QueueCounts) -> String {
+fn before_and_after(before: &QueueCounts, after: &QueueCounts) -> String {
     let row = |name: &str, counts: &QueueCounts| {
         let QueueCounts { ready, unacked, delayed, consumers, .. } = *counts;
         [name.to_owned(), ready.to_string(), unacked.to_string(), delayed.to_string(), consumers.to_string()]
@@ -116,7 +116,7 @@ fn standings(before: &QueueCounts, after: &QueueCounts) -> String {
 
 async fn change(at: At<'_>, path: &str, how: &serde_json::Value) -> anyhow::Result<()> {
     let change: QueueChange = post(at.address, path, how).await?.json()?;
-    print(at.format, &change, |change| standings(&change.before, &change.after))
+    print(at.format, &change, |change| before_and_after(&change.before, &change.after))
 }
 
 pub async fn purge(at: At<'_>, name: &str) -> anyhow::Result<()> {
@@ -150,6 +150,6 @@ pub async fn redrive(at: At<'_>, redrive: Redrive) -> anyhow::Result<()> {
     print(at.format, &all, |all| {
         let Some(Redriven { before, after, moved, stayed }) = all else { return String::new() };
         let stays = stayed.iter().map(|(why, count)| format!("{count} stay: {why}\n"));
-        format!("{moved} moved\n{}{}", stays.collect::<String>(), standings(before, after))
+        format!("{moved} moved\n{}{}", stays.collect::<String>(), before_and_after(before, after))
     })
 }

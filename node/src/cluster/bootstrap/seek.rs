@@ -11,7 +11,7 @@ use model::NodeId;
 use tokio::time::{sleep, timeout};
 
 use super::{Bootstrap, Error, Roster};
-use crate::base::Standing;
+use crate::base::Membership;
 use crate::peer::directory::Member;
 use crate::peer::messages::{BootstrapRequest, BootstrapResponse, Founding, Joining, Seen};
 
@@ -32,7 +32,7 @@ impl Bootstrap {
         loop {
             let decided = self.decided.notified();
             if let Some(roster) = self.state.lock().roster.clone() {
-                self.standing.send_replace(Standing::Seeking("waiting for the controller".to_owned()));
+                self.membership.send_replace(Membership::Seeking("waiting for the controller".to_owned()));
                 return Ok(roster);
             }
             let round = match self.round().await {
@@ -41,15 +41,15 @@ impl Bootstrap {
                 round => round?,
             };
             let pause = match round {
-                Standing::Refused(words) => {
-                    if *self.standing.borrow() != Standing::Refused(words.clone()) {
+                Membership::Refused(words) => {
+                    if *self.membership.borrow() != Membership::Refused(words.clone()) {
                         tracing::error!(reason = words, "this node may not take part");
                     }
-                    self.standing.send_replace(Standing::Refused(words));
+                    self.membership.send_replace(Membership::Refused(words));
                     REFUSED_ROUND
                 }
                 other => {
-                    self.standing.send_replace(other);
+                    self.membership.send_replace(other);
                     ROUND
                 }
             };
@@ -58,24 +58,24 @@ impl Bootstrap {
     }
 
     /// Probes the seeds once and acts on their answers.
-    async fn round(&self) -> Result<Standing, Error> {
+    async fn round(&self) -> Result<Membership, Error> {
         let others = self.others();
         if others.is_empty() && self.config.bootstrap_expect == 1 {
-            return self.found(vec![self.me()], self.directory().formats().storage).map(|()| Standing::Member);
+            return self.found(vec![self.me()], self.directory().formats().storage).map(|()| Membership::Member);
         }
         let (answers, refusal) = self.probe(&others).await;
         Ok(match (self.act_on_probes(answers).await?, refusal) {
-            (Standing::Seeking(words), Some(refusal)) => Standing::Seeking(format!("{words}; {refusal}")),
-            (standing, _) => standing,
+            (Membership::Seeking(words), Some(refusal)) => Membership::Seeking(format!("{words}; {refusal}")),
+            (membership, _) => membership,
         })
     }
 
     /// Joins, founds or keeps waiting, depending on the answers of the seeds.
-    async fn act_on_probes(&self, answers: Vec<(String, Seen)>) -> Result<Standing, Error> {
+    async fn act_on_probes(&self, answers: Vec<(String, Seen)>) -> Result<Membership, Error> {
         if let Some((address, seen)) = answers.iter().find(|(_, seen)| seen.cluster.is_some()) {
             return match seen.founding.as_ref().filter(|founding| self.is_founder(founding)) {
                 // The cluster is founded, but the deciding founder has not reached this node yet.
-                Some(founding) => self.take_part(founding).map(|()| Standing::Member),
+                Some(founding) => self.take_part(founding).map(|()| Membership::Member),
                 None => self.join(address, seen).await,
             };
         }
@@ -83,7 +83,7 @@ impl Bootstrap {
         self.state.lock().sees = sees.clone();
         let expect = self.config.bootstrap_expect;
         if expect <= 1 {
-            return Ok(Standing::Seeking("looking for a cluster to join: no seed belongs to one yet".to_owned()));
+            return Ok(Membership::Seeking("looking for a cluster to join: no seed belongs to one yet".to_owned()));
         }
         self.gather(&sees, expect)
     }
@@ -126,29 +126,31 @@ impl Bootstrap {
     }
 
     /// Founds the cluster if this node is the founder with the lowest id and all founders see the same nodes.
-    fn gather(&self, sees: &BTreeMap<NodeId, Seen>, expect: u32) -> Result<Standing, Error> {
+    fn gather(&self, sees: &BTreeMap<NodeId, Seen>, expect: u32) -> Result<Membership, Error> {
         let me = self.me();
         let mut founders: Vec<NodeId> = sees.keys().copied().chain([me.node]).collect();
         founders.sort_unstable();
         if founders.len() != expect as usize {
             let ids: Vec<u32> = founders.iter().map(|node| node.0).collect();
-            return Ok(Standing::Seeking(format!("{} of {expect} founders are here: {ids:?}", ids.len())));
+            return Ok(Membership::Seeking(format!("{} of {expect} founders are here: {ids:?}", ids.len())));
         }
         if let Some((node, seen)) = sees.iter().find(|(_, seen)| seen.expect != expect) {
-            return Ok(Standing::Seeking(format!(
+            return Ok(Membership::Seeking(format!(
                 "bootstrap_expect is {expect} here, but {} on node {node}",
                 seen.expect
             )));
         }
         if let Some((node, _)) = sees.iter().find(|(_, seen)| seen.sees != founders) {
-            return Ok(Standing::Seeking(format!("node {node} does not find the same founders through its seeds yet")));
+            return Ok(Membership::Seeking(format!(
+                "node {node} does not find the same founders through its seeds yet"
+            )));
         }
         if founders.first() != Some(&me.node) {
-            return Ok(Standing::Seeking(format!("{expect} founders are here and agree")));
+            return Ok(Membership::Seeking(format!("{expect} founders are here and agree")));
         }
         let members = sees.values().map(|seen| seen.me.clone()).chain([me]).collect();
         let known = sees.values().map(|seen| seen.storage).chain([self.directory().formats().storage]);
-        self.found(members, known.min().unwrap_or_default()).map(|()| Standing::Member)
+        self.found(members, known.min().unwrap_or_default()).map(|()| Membership::Member)
     }
 
     fn found(&self, mut founders: Vec<Member>, storage: i16) -> Result<(), Error> {
@@ -184,24 +186,24 @@ impl Bootstrap {
         }
     }
 
-    async fn join(&self, address: &str, seen: &Seen) -> Result<Standing, Error> {
+    async fn join(&self, address: &str, seen: &Seen) -> Result<Membership, Error> {
         let cluster = seen.cluster.clone().unwrap_or_default();
         if let Some(configured) = self.config.cluster_id.as_ref().filter(|configured| **configured != cluster) {
             let words = format!("configured for cluster {configured}, but {address} belongs to cluster {cluster}");
-            return Ok(Standing::Refused(words));
+            return Ok(Membership::Refused(words));
         }
         let registration = storage::codec::encode(&self.registration()).to_vec();
         let joining = Joining { me: self.me(), registration };
         match self.peers.bootstrap(address, &BootstrapRequest::Join(joining)).await {
             Ok((_, BootstrapResponse::Joined(joined), _)) => {
                 tracing::info!(cluster = joined.cluster, "joined a cluster");
-                self.decide(Roster::joined(joined)).map(|()| Standing::Member)
+                self.decide(Roster::joined(joined)).map(|()| Membership::Member)
             }
-            Ok((_, BootstrapResponse::Never(words), _)) => Ok(Standing::Refused(format!(
+            Ok((_, BootstrapResponse::Never(words), _)) => Ok(Membership::Refused(format!(
                 "cluster {cluster} does not take this node in: {words}. Unless that changes, bring its data folder back, or give it a new node id"
             ))),
-            Ok(_) => Ok(Standing::Seeking(format!("{address} gave no answer to a join"))),
-            Err(error) => Ok(Standing::Seeking(format!("joining through {address}: {error}"))),
+            Ok(_) => Ok(Membership::Seeking(format!("{address} gave no answer to a join"))),
+            Err(error) => Ok(Membership::Seeking(format!("joining through {address}: {error}"))),
         }
     }
 

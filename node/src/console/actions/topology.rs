@@ -186,7 +186,7 @@ async fn create_queue(request: &Request) -> Result<Step> {
 async fn delete_queue(request: &Request) -> Result<Step> {
     let queue = request.queue()?;
     if !request.is_confirmed() {
-        let counts = request.queues.queue_standing(&queue).await.map(|standing| standing.counts);
+        let counts = request.queues.queue_stats(&queue).await.map(|stats| stats.counts);
         return Ok(Step::Warning(html! {
             p { "Deletes the queue with its messages and bindings, for good." }
             @if let Some(counts) = counts {

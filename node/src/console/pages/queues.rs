@@ -14,13 +14,13 @@ use crate::console::widgets::{
     badge, button, card, fields, figures, filter, numbers, paged, problem, queue_link, table,
 };
 use crate::monitor::Subject;
-use crate::queues::{CursorView, MessageView, PeekState, QueueConsumer, QueueReport, QueueStanding};
+use crate::queues::{CursorView, MessageView, PeekState, QueueConsumer, QueueReport, QueueStats};
 
 /// The messages of one page.
 const MESSAGES: usize = 15;
 
 pub async fn list(request: &Request) -> Result<Page> {
-    let standings = request.queues.queue_standings().await;
+    let all_stats = request.queues.all_queue_stats().await;
     let image = request.image();
     let matches = request.filter();
     let queues = image.topology.vhosts.values().flat_map(|vhost| vhost.queues.values());
@@ -30,9 +30,9 @@ pub async fn list(request: &Request) -> Result<Page> {
         @for queue in &queues[shown] {
             tr {
                 td { (queue_link(queue)) }
-                @if let Some(standing) = standings.get(&queue.partition_group) {
-                    (numbers(&counts(standing).map(|(_, count)| count)))
-                    (numbers(&[standing.traffic.publish_rate, standing.traffic.deliver_rate].map(rate)))
+                @if let Some(stats) = all_stats.get(&queue.partition_group) {
+                    (numbers(&counts(stats).map(|(_, count)| count)))
+                    (numbers(&[stats.traffic.publish_rate, stats.traffic.deliver_rate].map(rate)))
                 } @else { td.faint colspan="7" { "The leader does not answer." } }
             }
         }
@@ -54,7 +54,7 @@ pub async fn one(request: &Request) -> Result<Page> {
     let deaths = deaths(request, &queue, &report).await;
 
     let body = html! {
-        @if let Some(standing) = &report.standing { (figures(&counts(standing))) }
+        @if let Some(stats) = &report.stats { (figures(&counts(stats))) }
         @match &cursor {
             Ok(cursor) => {
                 (card("Cursor", strip(request, cursor)))
@@ -80,13 +80,13 @@ pub async fn one(request: &Request) -> Result<Page> {
     Ok(Page::live("queues", &queue.name, controls, body))
 }
 
-fn counts(standing: &QueueStanding) -> [(&'static str, String); 5] {
+fn counts(stats: &QueueStats) -> [(&'static str, String); 5] {
     [
-        ("Ready", count(standing.counts.ready)),
-        ("Unacknowledged", count(standing.counts.unacked)),
-        ("Delayed", count(standing.counts.delayed)),
-        ("Dead", count(standing.dead.all())),
-        ("Consumers", count(standing.counts.consumers)),
+        ("Ready", count(stats.counts.ready)),
+        ("Unacknowledged", count(stats.counts.unacked)),
+        ("Delayed", count(stats.counts.delayed)),
+        ("Dead", count(stats.dead.all())),
+        ("Consumers", count(stats.counts.consumers)),
     ]
 }
 
@@ -139,7 +139,7 @@ fn consumer_table(request: &Request, cursor: Option<&CursorView>, consumers: &[Q
 }
 
 async fn deaths(request: &Request, queue: &Queue, report: &QueueReport) -> Markup {
-    let dead = report.standing.unwrap_or_default().dead;
+    let dead = report.stats.unwrap_or_default().dead;
     let targets = if dead.all() > 0 { request.queues.dead_letter_targets(queue).await } else { Vec::new() };
     let rows = html! {
         @for (word, number) in dead.by_reason() {

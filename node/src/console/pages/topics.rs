@@ -61,17 +61,17 @@ pub async fn one(request: &Request) -> Result<Page> {
     let topic = request.topic()?;
     let image = request.image();
     let queue = image.queue_of_topic(topic.id);
-    let (charts, partitions, groups, standing) = tokio::join!(
+    let (charts, partitions, groups, stats) = tokio::join!(
         history(request, Subject::of_topic(&image, topic.id), "Backlog"),
         partitions(request, &topic),
         request.groups.consumer_groups(),
-        async { request.queues.queue_standing(queue?).await },
+        async { request.queues.queue_stats(queue?).await },
     );
     let readers = readers(&groups, &topic);
     let (shown, pager) = paged(request, "readers", readers.len());
     let cursors = html! {
         @if let Some(queue) = queue {
-            @let waiting = standing.map(|it| count(it.counts.ready + it.counts.unacked + it.counts.delayed));
+            @let waiting = stats.map(|it| count(it.counts.ready + it.counts.unacked + it.counts.delayed));
             tr { td { "queue " (queue_link(queue)) } (numbers(&[known(waiting), known(None)])) }
         }
         @for (group, lag) in &readers[shown] { tr { td { "group " (link("group", group)) } (lag_cells(*lag)) } }

@@ -17,7 +17,7 @@ use super::Now;
 use super::recent::Recent;
 use super::shown::{Meter, Shown};
 use crate::peer::channels::ConsumerKey;
-use crate::peer::queues::{Attachment, ConsumerState, Deaths, QueueStanding, QueueTraffic, Response, Settled};
+use crate::peer::queues::{Attachment, ConsumerState, Deaths, QueueStats, QueueTraffic, Response, Settled};
 use crate::peer::tools::CursorView;
 use crate::router::LocalPartition;
 
@@ -203,7 +203,7 @@ impl Handle {
     }
 
     /// `None` unless this node leads the queue.
-    pub(in crate::queues) fn standing(&self, now: Now) -> Option<QueueStanding> {
+    pub(in crate::queues) fn stats(&self, now: Now) -> Option<QueueStats> {
         let shown = *self.shown();
         let (counts, dead) = self.cursor(|cursor| (shown.counts(cursor, now), cursor.state().dead))?;
         let [rejected, expired, delivery_limit, maxlen] = dead;
@@ -211,7 +211,7 @@ impl Handle {
         let dead = Deaths { rejected, expired, delivery_limit, maxlen };
         let (publish_rate, deliver_rate) = self.meter().rates;
         let traffic = QueueTraffic { publish_rate, deliver_rate, ..self.traffic()? };
-        self.is_open().then_some(QueueStanding { counts, dead, traffic })
+        self.is_open().then_some(QueueStats { counts, dead, traffic })
     }
 
     pub(in crate::queues) fn single_active(&self) -> Option<ConsumerKey> {

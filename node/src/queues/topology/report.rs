@@ -9,7 +9,7 @@ use utoipa::ToSchema;
 use super::policies::definition;
 use super::values::{Values, read, shown};
 use super::{TopologyFailure, default_vhost};
-use crate::queues::{QueueStanding, Queues, Rules};
+use crate::queues::{QueueStats, Queues, Rules};
 
 /// A virtual host.
 #[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
@@ -48,7 +48,8 @@ pub struct QueueReport {
     /// The settings of the queue's policy.
     pub policy_definition: Values,
     /// The queue's statistics; null if its leader does not answer.
-    pub standing: Option<QueueStanding>,
+    #[serde(rename = "standing")]
+    pub stats: Option<QueueStats>,
 }
 
 /// An exchange.
@@ -229,11 +230,11 @@ impl Queues {
 
     /// All queues, by name.
     pub async fn queue_reports(&self) -> Vec<QueueReport> {
-        let standings = self.queue_standings().await;
+        let all_stats = self.all_queue_stats().await;
         let image = self.image();
         let queues = image.topology.vhosts.values().flat_map(|vhost| vhost.queues.values());
         let row = |queue: &Arc<Queue>| {
-            self.queue_row(queue, self.rules(queue), standings.get(&queue.partition_group).copied())
+            self.queue_row(queue, self.rules(queue), all_stats.get(&queue.partition_group).copied())
         };
         queues.map(row).collect()
     }
@@ -254,10 +255,10 @@ impl Queues {
 
     /// One queue.
     pub async fn queue_report(&self, queue: &Queue) -> QueueReport {
-        self.queue_row(queue, self.rules(queue), self.queue_standing(queue).await)
+        self.queue_row(queue, self.rules(queue), self.queue_stats(queue).await)
     }
 
-    fn queue_row(&self, queue: &Queue, rules: Rules, standing: Option<QueueStanding>) -> QueueReport {
+    fn queue_row(&self, queue: &Queue, rules: Rules, stats: Option<QueueStats>) -> QueueReport {
         let (policy, policy_definition) = match rules.policy {
             Some((name, policy)) => (Some(name.to_string()), definition(&policy)),
             None => (None, Values::new()),
@@ -274,7 +275,7 @@ impl Queues {
             arguments: shown(&queue.spec.as_declared()),
             policy,
             policy_definition,
-            standing,
+            stats,
         }
     }
 

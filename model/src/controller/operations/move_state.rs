@@ -5,7 +5,7 @@ use crate::controller::Image;
 use crate::ids::NodeId;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum MoveState {
     /// The reassignment has not started.
     Waiting,
     /// The reassignment is in progress.
@@ -17,16 +17,16 @@ pub enum Standing {
 }
 
 impl Image {
-    pub fn standing(&self, one: &Move) -> Standing {
+    pub fn move_state(&self, one: &Move) -> MoveState {
         let Some(partition) = self.topic(&one.topic).and_then(|topic| topic.partition(one.index)) else {
-            return Standing::Overtaken;
+            return MoveState::Overtaken;
         };
         let wanted: Vec<NodeId> = partition.wanted().map(|replica| replica.node()).collect();
         match (wanted == one.to, partition.is_changing) {
-            (true, false) => Standing::Done,
-            (true, true) => Standing::Copying,
-            (false, _) if wanted == one.from => Standing::Waiting,
-            (false, _) => Standing::Overtaken,
+            (true, false) => MoveState::Done,
+            (true, true) => MoveState::Copying,
+            (false, _) if wanted == one.from => MoveState::Waiting,
+            (false, _) => MoveState::Overtaken,
         }
     }
 

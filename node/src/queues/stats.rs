@@ -7,36 +7,36 @@ use model::controller::topology::Queue;
 
 use super::Queues;
 use super::leader::Now;
-use super::types::QueueStanding;
+use super::types::QueueStats;
 use crate::peer::channels::ConsumerKey;
 use crate::peer::questions::Channels;
 use crate::peer::requests;
 
 impl Queues {
     /// All queues of the cluster whose leader answers.
-    pub async fn queue_standings(&self) -> BTreeMap<GroupId, QueueStanding> {
+    pub async fn all_queue_stats(&self) -> BTreeMap<GroupId, QueueStats> {
         self.ask_all(requests::Queues { only: None }).await.into_iter().flatten().collect()
     }
 
     /// One queue, if its leader answers.
-    pub async fn queue_standing(&self, queue: &Queue) -> Option<QueueStanding> {
+    pub async fn queue_stats(&self, queue: &Queue) -> Option<QueueStats> {
         let group = queue.partition_group;
         let mut led = self.ask_leader(group, requests::Queues { only: Some(group) }).await.ok()?;
-        led.pop().map(|(_, standing)| standing)
+        led.pop().map(|(_, stats)| stats)
     }
 
-    pub(crate) fn standings_here(&self, only: Option<GroupId>) -> Vec<(GroupId, QueueStanding)> {
-        self.queues_led_here(only).into_iter().map(|(queue, standing)| (queue.partition_group, standing)).collect()
+    pub(crate) fn stats_here(&self, only: Option<GroupId>) -> Vec<(GroupId, QueueStats)> {
+        self.queues_led_here(only).into_iter().map(|(queue, stats)| (queue.partition_group, stats)).collect()
     }
 
     /// The queues that are led here: all, or that of one group.
-    pub fn queues_led_here(&self, of: Option<GroupId>) -> Vec<(Arc<Queue>, QueueStanding)> {
+    pub fn queues_led_here(&self, of: Option<GroupId>) -> Vec<(Arc<Queue>, QueueStats)> {
         let leaders = self.0.leaders.lock();
         let wanted = of.map_or_else(|| leaders.range(..), |of| leaders.range(of..=of));
         let handles: Vec<_> = wanted.map(|(_, handle)| handle.clone()).collect();
         drop(leaders);
         let now = self.queue_now();
-        handles.into_iter().filter_map(|handle| Some((handle.queue.clone(), handle.standing(now)?))).collect()
+        handles.into_iter().filter_map(|handle| Some((handle.queue.clone(), handle.stats(now)?))).collect()
     }
 
     /// The channels of all nodes that answer: all, or those that consume from `queue`.
