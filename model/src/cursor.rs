@@ -25,7 +25,7 @@ pub enum CursorCommand {
     /// A command for one cursor. Here `Publish` only restates the metadata of records; it never grows the log.
     Run { cursor: u32, command: ackset::Command },
     /// Forgets a source of dead letters. The source must be deleted and have no dead letter in flight.
-    ForgetSource(ackset::Place),
+    ForgetSource(ackset::CursorId),
 }
 
 /// Why a command changed nothing.

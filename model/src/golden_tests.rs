@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use crate::apply::At;
 use crate::command::{Flags, Payload, Tag};
-use crate::cursor::ackset::{Config, Place};
+use crate::cursor::ackset::{Config, CursorId};
 use crate::cursor::{Batch, CursorCommand, DeadLetterMeta, MessageMeta, Once};
 use crate::ids::GroupId;
 use crate::partition::{MovedBatch, Out, PartitionMachine, Relocation};
@@ -24,7 +24,7 @@ fn batch(records: i32) -> Bytes {
 
 /// Metadata with every field set.
 fn meta() -> MessageMeta {
-    let source = Place { group: GroupId(1030), queue: 7 };
+    let source = CursorId { group: GroupId(1030), queue: 7 };
     MessageMeta {
         ordinal: 1,
         priority: Some(9),

@@ -17,7 +17,7 @@ pub use checkpoint::{Checkpoint, Mark};
 use cursors::{Cursors, Extent};
 use moved::MovedTable;
 pub use moved::{MovedBatch, Relocation, moved_batches};
-pub use read::{Place, Walk};
+pub use read::{ReadPosition, Walk};
 pub use reply::{DeadReason, Reply};
 pub use rows::{Clean, DeadBatch, Epoch, Moved, NO_TIMESTAMP, Out, Sparse, State, Write, WriteKind};
 

@@ -12,7 +12,9 @@ use crate::controller::*;
 use crate::cursor::ackset::tests::{command, config, place};
 use crate::cursor::{Batch, CursorCommand, DeadLetterMeta, MessageMeta, Once};
 use crate::ids::{GroupId, NodeId, PartitionIndex, ReplicaId, StoreId, TopicId};
-use crate::partition::{Checkpoint, Mark, MovedBatch, Out, PartitionMachine, Place, Relocation, Write, moved_batches};
+use crate::partition::{
+    Checkpoint, Mark, MovedBatch, Out, PartitionMachine, ReadPosition, Relocation, Write, moved_batches,
+};
 use crate::producer::{Producer, ProducerBatch};
 use crate::record::{BatchFacts, LiveBatch, NO_HORIZON, sample_batch, sample_facts, thinned_batch};
 
@@ -195,7 +197,7 @@ impl PartitionRun {
                 None => {
                     let mut walk = self.machine.walk(place.index, *term, place.offset, payload);
                     trace.extend(walk.by_ref().map(line));
-                    Place { index: place.index + 1, offset: walk.next_offset(), end: None }
+                    ReadPosition { index: place.index + 1, offset: walk.next_offset(), end: None }
                 }
             };
         }

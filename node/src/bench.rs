@@ -81,7 +81,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
         Verb::Rebalance(load) | Verb::CatchUp(load) => load,
         Verb::Failover(failover) => &failover.load,
     };
-    let mut target = Target::open(&load.place, &options.bootstrap.bootstrap).await?;
+    let mut target = Target::open(&load.site, &options.bootstrap.bootstrap).await?;
     let outcome = tokio::select! {
         outcome = Box::pin(measure(&options.verb, load, &mut target)) => outcome,
         _ = tokio::signal::ctrl_c() => Err(anyhow::anyhow!("interrupted")),

@@ -14,7 +14,7 @@ mod view;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use command::{
-    Backoff, Command, Config, DeadLetter, Fact, Place, Ranges, Reason, Refusal, Reply, Settlement, Verdict,
+    Backoff, Command, Config, CursorId, DeadLetter, Fact, Ranges, Reason, Refusal, Reply, Settlement, Verdict,
 };
 pub use dispatch::{ConsumerId, Delivery, Dispatch};
 pub use outbox::{Dead, Inbox, Sending, Taking};

@@ -6,7 +6,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::Once;
-use super::ackset::{Fact, Place};
+use super::ackset::{CursorId, Fact};
 use crate::command::{Flags, Header, Payload, Tag};
 use crate::ids::GroupId;
 
@@ -43,7 +43,7 @@ pub struct MessageMeta {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DeadLetterMeta {
     /// The queue in which the message died.
-    pub source: Place,
+    pub source: CursorId,
     /// The source's number for this dead letter.
     pub number: u64,
     /// The lowest number that is still to be sent.
@@ -109,7 +109,7 @@ impl MessageMeta {
         }
         if fields & LETTER != 0 {
             let group = GroupId(u32::from_le_bytes(take(bytes)?));
-            let source = Place { group, queue: u32::from_le_bytes(take(bytes)?) };
+            let source = CursorId { group, queue: u32::from_le_bytes(take(bytes)?) };
             let (number, lowest) = (u64::from_le_bytes(take(bytes)?), u64::from_le_bytes(take(bytes)?));
             meta.letter = Some(DeadLetterMeta { source, number, lowest });
         }
@@ -172,7 +172,7 @@ mod tests {
     use super::*;
 
     fn letter() -> DeadLetterMeta {
-        DeadLetterMeta { source: Place { group: GroupId(1030), queue: 7 }, number: 9, lowest: 8 }
+        DeadLetterMeta { source: CursorId { group: GroupId(1030), queue: 7 }, number: 9, lowest: 8 }
     }
 
     fn payload(batches: usize, metas: &[MessageMeta]) -> Payload {

@@ -8,8 +8,8 @@ use super::{Out, PartitionMachine, Write};
 use crate::append::AppendError;
 use crate::apply::At;
 use crate::cursor::ackset::{
-    AckSet, Command, Config, Fact, Inbox, Key, Place, Ranges, Reason, Refusal, Reply, Row, Settlement, Taking, Value,
-    Verdict,
+    AckSet, Command, Config, CursorId, Fact, Inbox, Key, Ranges, Reason, Refusal, Reply, Row, Settlement, Taking,
+    Value, Verdict,
 };
 use crate::cursor::{Batch, CursorCommand, CursorRefusal, DeadLetterMeta, MessageMeta, Once, Recent};
 use crate::invariants::InvariantId;
@@ -206,7 +206,7 @@ fn within(extent: Extent, command: Command) -> Result<Command, Refusal> {
 #[derive(Debug, Default)]
 pub(super) struct Restored {
     rows: BTreeMap<(u32, Key), Option<Value>>,
-    letters: BTreeMap<Place, Option<u64>>,
+    letters: BTreeMap<CursorId, Option<u64>>,
     recent: BTreeMap<u128, Option<i64>>,
 }
 

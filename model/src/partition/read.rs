@@ -11,7 +11,7 @@ use crate::record::{BatchFacts, LiveBatch, NO_HORIZON};
 
 /// The entry at which a reader continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct ReadPosition {
     /// Raft index of the entry.
     pub index: u64,
     /// The offset of the entry's first live record; for relocated records, the start of their range.
@@ -134,7 +134,7 @@ impl PartitionMachine {
 
     /// Where to read the record at `offset`, or the next one.
     /// `None` outside the log, and for records that this replica still lacks.
-    pub fn place(&self, offset: i64) -> Option<Place> {
+    pub fn place(&self, offset: i64) -> Option<ReadPosition> {
         if offset < self.state.log_start || offset >= self.state.next_offset {
             return None;
         }
@@ -143,15 +143,15 @@ impl PartitionMachine {
         }
         let clean_end = self.moved.clean.end;
         if let Some(row) = self.moved.at(offset).filter(|_| offset < clean_end) {
-            return Some(Place { index: row.index, offset: row.from, end: Some(row.to) });
+            return Some(ReadPosition { index: row.index, offset: row.from, end: Some(row.to) });
         }
         let point = self.locate(offset.max(clean_end))?;
-        Some(Place { index: point.index, offset: point.base_offset, end: None })
+        Some(ReadPosition { index: point.index, offset: point.base_offset, end: None })
     }
 
     /// Whether a reader at `offset` may still use `place`.
     /// An original entry is invalid once its records are moved or deleted.
-    pub fn is_place(&self, place: &Place, offset: i64) -> bool {
+    pub fn is_place(&self, place: &ReadPosition, offset: i64) -> bool {
         let kept = self.sparse.front().is_some_and(|first| first.index <= place.index);
         place.end.is_some() || (offset >= self.moved.clean.end && kept)
     }

@@ -50,9 +50,9 @@ pub enum Write {
     /// A row of a cursor, or its deletion.
     Cursor { cursor: u32, row: ackset::Row },
     /// The last dead-letter number accepted from a source.
-    Inbox { source: ackset::Place, number: u64 },
+    Inbox { source: ackset::CursorId, number: u64 },
     /// The source does not exist any more.
-    InboxGone(ackset::Place),
+    InboxGone(ackset::CursorId),
     /// A deduplication key.
     Recent(Once),
     /// This key is forgotten.

@@ -11,7 +11,7 @@ use anyhow::Context;
 use clap::{Args as _, FromArgMatches};
 use tokio::time::{Instant, sleep_until};
 
-use super::load::Place;
+use super::load::Site;
 use super::meter::{Counts, Interval, Meter};
 use super::sample::{self, Memory, Node, Sample};
 use crate::cli::dev::{Fleet, Options as DevOptions, port_owner, stop as stop_fleet};
@@ -45,14 +45,14 @@ pub struct Window {
 
 impl Target {
     /// Starts a throw-away cluster, or finds the processes of a running one.
-    pub async fn open(place: &Place, bootstrap: &str) -> anyhow::Result<Self> {
-        if place.dev { Self::start(place).await } else { Self::find(place, bootstrap).await }
+    pub async fn open(site: &Site, bootstrap: &str) -> anyhow::Result<Self> {
+        if site.dev { Self::start(site).await } else { Self::find(site, bootstrap).await }
     }
 
-    async fn start(place: &Place) -> anyhow::Result<Self> {
-        let folder = tempfile::Builder::new().prefix("flotilla-bench-").tempdir_in(&place.data);
-        let folder = folder.with_context(|| format!("cannot make a folder in {}", place.data.display()))?;
-        let mut fleet = Fleet::new(&dev_options(&place.set)?, folder.path())?;
+    async fn start(site: &Site) -> anyhow::Result<Self> {
+        let folder = tempfile::Builder::new().prefix("flotilla-bench-").tempdir_in(&site.data);
+        let folder = folder.with_context(|| format!("cannot make a folder in {}", site.data.display()))?;
+        let mut fleet = Fleet::new(&dev_options(&site.set)?, folder.path())?;
         if let Err(error) = fleet.ready().await {
             stop_fleet(fleet).await;
             return Err(error);
@@ -64,15 +64,15 @@ impl Target {
         Ok(Self { bootstrap, disk: Some(path), nodes, own: Some((fleet, folder)) })
     }
 
-    async fn find(place: &Place, bootstrap: &str) -> anyhow::Result<Self> {
-        let mut nodes: Vec<Node> = place.pid.iter().map(|pid| Node { admin: None, pid: Some(*pid) }).collect();
+    async fn find(site: &Site, bootstrap: &str) -> anyhow::Result<Self> {
+        let mut nodes: Vec<Node> = site.pid.iter().map(|pid| Node { admin: None, pid: Some(*pid) }).collect();
         if nodes.is_empty() {
             for broker in Client::new(bootstrap).metadata(Some(&[]), false).await?.brokers {
                 let pid = u16::try_from(broker.port).ok().and_then(port_owner).map(|(pid, _)| pid);
                 nodes.push(Node { admin: admin_of(broker.node_id, pid).await, pid });
             }
         }
-        Ok(Self { bootstrap: bootstrap.to_owned(), disk: place.disk.clone(), nodes, own: None })
+        Ok(Self { bootstrap: bootstrap.to_owned(), disk: site.disk.clone(), nodes, own: None })
     }
 
     /// The nodes of a throw-away cluster.

@@ -12,7 +12,7 @@ use crate::config::units::ByteSize;
 pub struct Load {
     /// Where to measure.
     #[command(flatten)]
-    pub place: Place,
+    pub site: Site,
     /// Topics and records.
     #[command(flatten)]
     pub shape: Shape,
@@ -26,7 +26,7 @@ pub struct Load {
 
 /// Where to measure.
 #[derive(Clone, Debug, Args)]
-pub struct Place {
+pub struct Site {
     /// Start a throw-away cluster of three nodes for this run
     #[arg(long)]
     pub dev: bool,

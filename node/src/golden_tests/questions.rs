@@ -11,8 +11,8 @@ use super::{check, pin, variants};
 use crate::peer::channels::{ChannelReport, ChannelState, ConsumerKey, ConsumerReport};
 use crate::peer::digests::{NodeDigests, ReplicaDigests};
 use crate::peer::questions::{
-    Answered, Channels, ConnectionReport, ConsumerGroup, GroupMember, GroupState, Member, NodeState, PartitionLag,
-    Place, Question, Quorum, Rebalanced,
+    Answered, Channels, ConnectionReport, ConsumerGroup, GroupMember, GroupState, Member, NodeState, OffsetLookup,
+    PartitionLag, Question, Quorum, Rebalanced,
 };
 use crate::peer::tools;
 
@@ -45,14 +45,14 @@ fn questions() {
 #[test]
 fn answers() {
     check("14/answers", |golden| {
-        let place = Place { log_start: 5, end: 300, timestamp_ms: Some(1_700_000_000_000) };
+        let place = OffsetLookup { log_start: 5, end: 300, timestamp_ms: Some(1_700_000_000_000) };
         let state_of = |generation| GroupState { state: "Stable".to_owned(), generation, members: 2 };
         let rebalanced = Rebalanced { before: state_of(7), after: state_of(8) };
         variants!(golden, Answered {
             HandedOver: Answered::HandedOver;
             Quorum: Answered::Quorum(quorum());
             Sizes: Answered::Sizes(vec![(GROUP, 1 << 40)]);
-            Places: Answered::Places(vec![None, Some(place), Some(Place { timestamp_ms: None, ..place })]);
+            Places: Answered::Places(vec![None, Some(place), Some(OffsetLookup { timestamp_ms: None, ..place })]);
             ConsumerGroups: Answered::ConsumerGroups(vec![consumer_group()]);
             Rebalance: Answered::Rebalance(Ok(rebalanced)), Answered::Rebalance(Err(Code::GroupIdNotFound));
             Queues: Answered::Queues(vec![(GROUP, stats())]);

@@ -2,7 +2,7 @@
 use std::fmt::Debug;
 
 use model::GroupId;
-use model::cursor::ackset::{Place, Reason, Verdict};
+use model::cursor::ackset::{CursorId, Reason, Verdict};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -29,7 +29,7 @@ fn pin<T: Debug + PartialEq + Serialize + DeserializeOwned>(golden: &mut Golden,
 }
 
 fn letter() -> DeadLetter {
-    DeadLetter { source: Place { group: GroupId(1030), queue: 7 }, number: 9, lowest: 8, options: OPTIONS }
+    DeadLetter { source: CursorId { group: GroupId(1030), queue: 7 }, number: 9, lowest: 8, options: OPTIONS }
 }
 
 fn consumer_state() -> ConsumerState {

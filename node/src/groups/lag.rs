@@ -14,7 +14,7 @@ use wire::kafka::subscription;
 
 use super::{ConsumerGroup, Denied, GroupMember, Groups, NotReported, PartitionLag};
 use crate::log::bounds;
-use crate::peer::questions::Place;
+use crate::peer::questions::OffsetLookup;
 use crate::peer::requests::{self, Places};
 
 /// Offsets in one question, far below what a frame may hold.
@@ -209,7 +209,7 @@ impl Groups {
     }
 
     /// Looks up these offsets in the partitions that this node leads.
-    pub(crate) async fn places(&self, asked: &[(GroupId, i64)]) -> Vec<Option<Place>> {
+    pub(crate) async fn places(&self, asked: &[(GroupId, i64)]) -> Vec<Option<OffsetLookup>> {
         let mut places = Vec::with_capacity(asked.len());
         for (log, offset) in asked {
             places.push(self.place(*log, *offset).await);
@@ -217,7 +217,7 @@ impl Groups {
         places
     }
 
-    async fn place(&self, log: GroupId, offset: i64) -> Option<Place> {
+    async fn place(&self, log: GroupId, offset: i64) -> Option<OffsetLookup> {
         let local = self.0.log.current_leader(log).ok()?;
         let bounds = bounds(&local).ok()?;
         let from = offset.max(bounds.log_start);
@@ -225,7 +225,7 @@ impl Groups {
             true => self.0.log.timestamp_at(&local, from).await.ok()?,
             false => None,
         };
-        Some(Place { log_start: bounds.log_start, end: bounds.high_watermark, timestamp_ms })
+        Some(OffsetLookup { log_start: bounds.log_start, end: bounds.high_watermark, timestamp_ms })
     }
 }
 

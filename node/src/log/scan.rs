@@ -2,7 +2,7 @@
 //! Invariants: if the log changes during a scan, the position is looked up again; no batch is visited twice; a
 //! successful scan has reached its end, however much was deleted meanwhile.
 use model::command::Payload;
-use model::partition::{PartitionMachine, Place, moved_batches};
+use model::partition::{PartitionMachine, ReadPosition, moved_batches};
 use model::record::LiveBatch;
 use storage::LogEntry;
 
@@ -21,7 +21,7 @@ const STEP_BYTES_MAX: usize = 1 << 20;
 struct Scan {
     /// The next offset to visit.
     want: i64,
-    place: Place,
+    place: ReadPosition,
     step_bytes: usize,
 }
 
@@ -38,7 +38,7 @@ impl Log {
         upto: u64,
         max_bytes: usize,
         mut visit: impl FnMut(LiveBatch) -> Step + Send,
-    ) -> Result<Option<Place>, Error> {
+    ) -> Result<Option<ReadPosition>, Error> {
         let step_bytes = max_bytes.clamp(STEP_BYTES, STEP_BYTES_MAX);
         let mut scan = Scan { want: from, place: place(local, from)?, step_bytes };
         while scan.place.end.is_some() || scan.place.index <= upto {
@@ -69,7 +69,7 @@ impl Log {
         upto: u64,
         max_bytes: usize,
         mut visit: impl FnMut(LiveBatch) -> Step + Send,
-    ) -> Result<Option<Place>, Error> {
+    ) -> Result<Option<ReadPosition>, Error> {
         loop {
             match self.scan(local, from, upto, max_bytes, &mut visit).await {
                 Err(Error::OffsetOutOfRange { log_start, high_watermark }) if from < log_start => {
@@ -168,18 +168,18 @@ impl Scan {
                 Step::StopAfter => last = true,
             }
         }
-        self.place = Place { offset: walk.next_offset(), index: entry.index + 1, end: None };
+        self.place = ReadPosition { offset: walk.next_offset(), index: entry.index + 1, end: None };
         self.want = self.want.max(self.place.offset);
         !last
     }
 }
 
 /// Where the record at `offset` is found: by the sparse index, or nearer, where an earlier read stopped.
-fn place(local: &LocalPartition, offset: i64) -> Result<Place, Error> {
+fn place(local: &LocalPartition, offset: i64) -> Result<ReadPosition, Error> {
     let place = local.raft().partition(|machine| machine.place(offset)).flatten();
     let place = place.ok_or_else(|| nowhere(local, offset))?;
     let near = local.recall(offset).filter(|_| place.end.is_none());
-    let near = near.map(|(offset, index)| Place { offset, index, end: None });
+    let near = near.map(|(offset, index)| ReadPosition { offset, index, end: None });
     Ok(near.filter(|near| near.offset >= place.offset && near.index > place.index).unwrap_or(place))
 }
 

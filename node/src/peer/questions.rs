@@ -79,7 +79,7 @@ pub enum Answered {
     /// In order of the groups.
     Sizes(Vec<(GroupId, u64)>),
     /// In the order asked; `None` where the node does not lead or does not know the end yet.
-    Places(Vec<Option<Place>>),
+    Places(Vec<Option<OffsetLookup>>),
     /// By group id.
     ConsumerGroups(Vec<ConsumerGroup>),
     /// The group's state, or its refusal.
@@ -184,7 +184,7 @@ pub struct GroupState {
 
 /// An offset in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Place {
+pub struct OffsetLookup {
     /// Offset of the first record.
     pub log_start: i64,
     /// Offset after the last committed record.

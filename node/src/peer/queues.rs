@@ -3,7 +3,7 @@
 use std::io;
 
 use bytes::Bytes;
-use model::cursor::ackset::{Place, Verdict};
+use model::cursor::ackset::{CursorId, Verdict};
 use serde::{Deserialize, Serialize};
 
 pub use crate::config::units::SeekTo;
@@ -83,7 +83,7 @@ pub struct PublishOptions {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeadLetter {
     /// The cursor in which the message died.
-    pub source: Place,
+    pub source: CursorId,
     /// The source numbers its dead letters for each target.
     pub number: u64,
     /// The lowest number that the source has yet to send.

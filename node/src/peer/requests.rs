@@ -8,7 +8,7 @@ use model::coordinator::{Code, Offset};
 use model::{GroupId, NodeId};
 
 use super::digests::NodeDigests;
-use super::questions::{self, Answered, ConnectionReport, NodeState, Place, Question, Rebalanced};
+use super::questions::{self, Answered, ConnectionReport, NodeState, OffsetLookup, Question, Rebalanced};
 use super::queues::{QueueStats, SeekTo};
 use super::tools::{self, CursorView, DeadLetterRoute, LogState, Response, Scanned, Series, Span, Subject};
 
@@ -108,7 +108,7 @@ requests! {
 
 // Logs.
 requests! {
-    Places { offsets: Vec<(GroupId, i64)> } -> Vec<Option<Place>>, Reads within 2_000 ms {
+    Places { offsets: Vec<(GroupId, i64)> } -> Vec<Option<OffsetLookup>>, Reads within 2_000 ms {
         Question::Places(offsets);
         Answered::Places(places) => places
     }

@@ -1,12 +1,12 @@
 //! Cursor commands, as a partition's log stores them.
 
 use model::GroupId;
-use model::cursor::ackset::{Backoff, Command, Config, Fact, Place, Ranges, Reason, Settlement, Verdict};
+use model::cursor::ackset::{Backoff, Command, Config, CursorId, Fact, Ranges, Reason, Settlement, Verdict};
 use model::cursor::{Batch, CursorCommand};
 
 use super::{Golden, check, pin, variants};
 
-pub(super) const PLACE: Place = Place { group: GroupId(1030), queue: 7 };
+pub(super) const PLACE: CursorId = CursorId { group: GroupId(1030), queue: 7 };
 
 pub(super) fn config() -> Config {
     let backoff = Some(Backoff { first_ms: 100, max_ms: 10_000 });

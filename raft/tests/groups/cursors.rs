@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use model::command::{Flags, Payload, Tag};
-use model::cursor::ackset::{AckSet, Command, Config, Fact, Place, Ranges, Reply as Answer, Settlement, Verdict};
+use model::cursor::ackset::{AckSet, Command, Config, CursorId, Fact, Ranges, Reply as Answer, Settlement, Verdict};
 use model::cursor::{Batch, CursorCommand, DeadLetterMeta, MessageMeta};
 use model::machine::AppendReply;
 use model::partition::{MovedBatch, Relocation, moved_batches};
@@ -18,7 +18,7 @@ use storage::codec;
 use crate::harness::*;
 
 const SEGMENT: Segment = Segment { bytes: 4_096, ms: i64::MAX };
-const SOURCE: Place = Place { group: GroupId(2_000), queue: 0 };
+const SOURCE: CursorId = CursorId { group: GroupId(2_000), queue: 0 };
 
 async fn propose(group: &Group, payload: Payload) -> Reply {
     group.propose(vec![payload]).await.remove(0).unwrap().reply

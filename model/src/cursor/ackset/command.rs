@@ -21,12 +21,12 @@ pub enum Command {
     Resolve {
         offset: i64,
         /// The queues that get the message; empty to drop it.
-        targets: Vec<Place>,
+        targets: Vec<CursorId>,
     },
     /// The target has received all dead letters up to the number `through`.
-    Sent { target: Place, through: u64 },
+    Sent { target: CursorId, through: u64 },
     /// The target is deleted for good.
-    ForgetTarget(Place),
+    ForgetTarget(CursorId),
     /// Settles all messages below an offset, except those in `keep` and those that wait to be dead-lettered.
     Purge {
         /// Offset after the last message to go.
@@ -170,9 +170,9 @@ impl Ranges {
 }
 
 /// A queue as a source or target of dead letters.
-/// A later queue may reuse the place, because dead-letter numbers only rise.
+/// A later queue may reuse the id, because dead-letter numbers only rise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Place {
+pub struct CursorId {
     /// The Raft group of the log.
     pub group: GroupId,
     /// The number of the queue's cursor in that log.
@@ -182,12 +182,12 @@ pub struct Place {
 /// The copy of a dead message for one target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeadLetter {
-    pub target: Place,
+    pub target: CursorId,
     /// Rises with each dead letter to this target.
     pub number: u64,
 }
 
-impl Place {
+impl CursorId {
     /// A key that sorts as places do.
     pub fn to_be_bytes(self) -> [u8; 8] {
         (u64::from(self.group.0) << 32 | u64::from(self.queue)).to_be_bytes()

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::command::{DeadLetter, Place, Reason, Refusal};
+use super::command::{CursorId, DeadLetter, Reason, Refusal};
 use crate::check;
 use crate::limits;
 
@@ -52,7 +52,7 @@ pub struct Sending {
 pub(super) struct Outbox {
     pub(super) dead: BTreeMap<i64, Dead>,
     unresolved: BTreeSet<i64>,
-    sequences: BTreeMap<Place, Sequence>,
+    sequences: BTreeMap<CursorId, Sequence>,
     letters: usize,
 }
 
@@ -64,18 +64,23 @@ impl Outbox {
     }
 
     /// Numbers a letter for each target in the entry at `index`, unless that was done before.
-    pub(super) fn resolve(&mut self, index: u64, offset: i64, targets: &[Place]) -> Result<Vec<DeadLetter>, Refusal> {
+    pub(super) fn resolve(
+        &mut self,
+        index: u64,
+        offset: i64,
+        targets: &[CursorId],
+    ) -> Result<Vec<DeadLetter>, Refusal> {
         let dead = self.dead.get_mut(&offset).ok_or(Refusal::NotDead)?;
         if let Some(letters) = &dead.letters {
             return Ok(letters.clone());
         }
-        let distinct: BTreeSet<&Place> = targets.iter().collect();
+        let distinct: BTreeSet<&CursorId> = targets.iter().collect();
         let new = targets.iter().filter(|target| !self.sequences.contains_key(target)).count();
         let fits = targets.len() <= limits::DEAD_TARGETS_MAX && self.sequences.len() + new <= limits::TARGETS_MAX;
         if distinct.len() < targets.len() || !fits {
             return Err(Refusal::Targets);
         }
-        let number = |target: &Place| {
+        let number = |target: &CursorId| {
             let begun = || Sequence { last: before(index), pending: BTreeMap::new() };
             let sequence = self.sequences.entry(*target).or_insert_with(begun);
             sequence.last += 1;
@@ -91,7 +96,7 @@ impl Outbox {
     }
 
     /// Drops the dead letters to `target` up to number `through`. Returns the offsets of their messages.
-    pub(super) fn sent(&mut self, target: Place, through: u64) -> Vec<i64> {
+    pub(super) fn sent(&mut self, target: CursorId, through: u64) -> Vec<i64> {
         let Some(sequence) = self.sequences.get_mut(&target) else { return Vec::new() };
         let later = through.checked_add(1).map(|next| sequence.pending.split_off(&next)).unwrap_or_default();
         let sent: Vec<i64> = std::mem::replace(&mut sequence.pending, later).into_values().collect();
@@ -125,17 +130,17 @@ impl Outbox {
         }
     }
 
-    pub(super) fn forget(&mut self, target: Place) -> Vec<i64> {
+    pub(super) fn forget(&mut self, target: CursorId) -> Vec<i64> {
         let sent = self.sent(target, u64::MAX);
         self.sequences.remove(&target);
         sent
     }
 
-    pub(super) fn last(&self, target: Place) -> Option<u64> {
+    pub(super) fn last(&self, target: CursorId) -> Option<u64> {
         self.sequences.get(&target).map(|sequence| sequence.last)
     }
 
-    pub(super) fn targets(&self) -> impl Iterator<Item = Place> + '_ {
+    pub(super) fn targets(&self) -> impl Iterator<Item = CursorId> + '_ {
         self.sequences.keys().copied()
     }
 
@@ -147,7 +152,7 @@ impl Outbox {
         self.letters
     }
 
-    pub(super) fn sendings(&self, target: Place) -> impl Iterator<Item = Sending> + '_ {
+    pub(super) fn sendings(&self, target: CursorId) -> impl Iterator<Item = Sending> + '_ {
         let pending = self.sequences.get(&target).map(|sequence| &sequence.pending).into_iter().flatten();
         let lowest = self.sequences.get(&target).and_then(|sequence| Some(*sequence.pending.first_key_value()?.0));
         pending.map(move |(number, offset)| Sending {
@@ -179,7 +184,7 @@ impl Outbox {
     }
 
     /// Restores a target's last number. Returns false if it is 0 or was set before.
-    pub(super) fn put_last(&mut self, target: Place, last: u64) -> bool {
+    pub(super) fn put_last(&mut self, target: CursorId, last: u64) -> bool {
         last > 0 && std::mem::replace(&mut self.sequences.entry(target).or_default().last, last) == 0
     }
 
@@ -192,7 +197,7 @@ impl Outbox {
         };
         let some = |dead: &Dead| {
             let Some(letters) = &dead.letters else { return true };
-            let targets: BTreeSet<Place> = letters.iter().map(|letter| letter.target).collect();
+            let targets: BTreeSet<CursorId> = letters.iter().map(|letter| letter.target).collect();
             !letters.is_empty() && targets.len() == letters.len()
         };
         self.sequences.values().all(numbered) && self.dead.values().all(some)
@@ -202,7 +207,7 @@ impl Outbox {
 /// The last dead-letter number that a target has accepted from each source.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inbox {
-    last: BTreeMap<Place, u64>,
+    last: BTreeMap<CursorId, u64>,
 }
 
 /// What the target does with a letter.
@@ -218,12 +223,12 @@ pub enum Taking {
 
 impl Inbox {
     /// Restores an inbox from the last number of each source.
-    pub(crate) fn from_sources(sources: impl Iterator<Item = (Place, u64)>) -> Self {
+    pub(crate) fn from_sources(sources: impl Iterator<Item = (CursorId, u64)>) -> Self {
         Inbox { last: sources.collect() }
     }
 
     /// Judges dead letter `number` without recording it. `lowest` is the lowest number that `source` still has to send.
-    pub fn judge(&self, source: Place, number: u64, lowest: u64) -> Taking {
+    pub fn judge(&self, source: CursorId, number: u64, lowest: u64) -> Taking {
         let last = self.last.get(&source).copied().unwrap_or_default();
         if number <= last {
             return Taking::Duplicate;
@@ -234,7 +239,7 @@ impl Inbox {
     }
 
     /// Judges a dead letter, and records its number if it is new.
-    pub fn take(&mut self, source: Place, number: u64, lowest: u64) -> Taking {
+    pub fn take(&mut self, source: CursorId, number: u64, lowest: u64) -> Taking {
         let taking = self.judge(source, number, lowest);
         if taking == Taking::New {
             let before = self.last.insert(source, number);
@@ -249,12 +254,12 @@ impl Inbox {
 
     /// Forgets a deleted source, and returns whether it was known.
     /// A dead letter still in flight from it could arrive twice.
-    pub fn forget(&mut self, source: Place) -> bool {
+    pub fn forget(&mut self, source: CursorId) -> bool {
         self.last.remove(&source).is_some()
     }
 
     /// The last number taken of each source.
-    pub fn sources(&self) -> impl Iterator<Item = (Place, u64)> + '_ {
+    pub fn sources(&self) -> impl Iterator<Item = (CursorId, u64)> + '_ {
         self.last.iter().map(|(source, last)| (*source, *last))
     }
 }
@@ -266,7 +271,7 @@ mod tests {
 
     #[test]
     fn numbers_go_up_though_a_cursor_is_closed_and_opened_again() {
-        let [source, target] = [7, 8].map(|group| Place { group: GroupId(group), queue: 0 });
+        let [source, target] = [7, 8].map(|group| CursorId { group: GroupId(group), queue: 0 });
         let mut inbox = Inbox::default();
         for index in [5, 6] {
             let mut outbox = Outbox::default();

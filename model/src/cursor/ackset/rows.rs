@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::AckSet;
-use super::command::{Config, Place};
+use super::command::{Config, CursorId};
 use super::outbox::Dead;
 use super::set::Chunk;
 use super::times::Block;
@@ -29,7 +29,7 @@ pub enum Key {
     /// The dead message at this offset.
     Dead(i64),
     /// The last number given to a letter to this target.
-    Last(Place),
+    Last(CursorId),
 }
 
 impl Key {

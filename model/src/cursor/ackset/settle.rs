@@ -3,7 +3,7 @@
 //! acknowledgement is never refused for lack of memory, because it frees memory in the end.
 
 use super::AckSet;
-use super::command::{Fact, Place, Ranges, Reason, Refusal, Settlement, Verdict};
+use super::command::{CursorId, Fact, Ranges, Reason, Refusal, Settlement, Verdict};
 use super::rows::Key;
 use crate::apply::At;
 use crate::{check, limits};
@@ -149,7 +149,7 @@ impl AckSet {
         &mut self,
         at: At,
         offset: i64,
-        targets: &[Place],
+        targets: &[CursorId],
     ) -> Result<Vec<super::DeadLetter>, Refusal> {
         // A full cursor with no dead letter to send must still resolve, or its outbox would never drain.
         let room = self.bytes() < limits::CURSOR_BYTES_MAX || self.outbox.letters() == 0;
@@ -163,7 +163,7 @@ impl AckSet {
         Ok(letters)
     }
 
-    pub(super) fn sent(&mut self, target: Place, through: u64) -> Result<u64, Refusal> {
+    pub(super) fn sent(&mut self, target: CursorId, through: u64) -> Result<u64, Refusal> {
         if self.outbox.last(target).is_none_or(|last| through > last) {
             return Err(Refusal::Number);
         }
@@ -171,7 +171,7 @@ impl AckSet {
         Ok(self.settle_sent(sent))
     }
 
-    pub(super) fn forget_target(&mut self, target: Place) -> u64 {
+    pub(super) fn forget_target(&mut self, target: CursorId) -> u64 {
         let sent = self.outbox.forget(target);
         self.touched.insert(Key::Last(target));
         self.settle_sent(sent)

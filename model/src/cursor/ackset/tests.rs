@@ -11,9 +11,9 @@ fn at(leader_ts: i64) -> At {
     At { index: 1, term: 1, leader_ts }
 }
 
-pub(crate) fn place(text: &str) -> Place {
+pub(crate) fn place(text: &str) -> CursorId {
     let (group, queue) = text.split_once('.').unwrap();
-    Place { group: GroupId(group.parse().unwrap()), queue: queue.parse().unwrap() }
+    CursorId { group: GroupId(group.parse().unwrap()), queue: queue.parse().unwrap() }
 }
 
 /// Parses `3` and `3-5`; both ends are inclusive.

@@ -2,7 +2,7 @@
 //! log. The queue's leader delivers by them. Nothing here changes the state.
 
 use super::AckSet;
-use super::command::{Place, Reason};
+use super::command::{CursorId, Reason};
 use super::outbox::{Dead, Sending};
 use super::rows::State;
 use crate::planted::{self, Bug};
@@ -150,12 +150,12 @@ impl AckSet {
     }
 
     /// The targets for which dead letters have been numbered.
-    pub fn targets(&self) -> impl Iterator<Item = Place> + '_ {
+    pub fn targets(&self) -> impl Iterator<Item = CursorId> + '_ {
         self.outbox.targets()
     }
 
     /// The letters to `target`, in the order in which it takes them.
-    pub fn sendings(&self, target: Place) -> impl Iterator<Item = Sending> + '_ {
+    pub fn sendings(&self, target: CursorId) -> impl Iterator<Item = Sending> + '_ {
         self.outbox.sendings(target)
     }
 

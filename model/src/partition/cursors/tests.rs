@@ -13,7 +13,7 @@ use crate::partition::tests::{Log, successor};
 use crate::partition::{self, DeadReason, MovedBatch, Relocation, Reply as Replied};
 use crate::record::{BatchFacts, NO_HORIZON, sample_batch, sample_facts, thinned_batch};
 
-const SOURCE: Place = Place { group: GroupId(2_000), queue: 0 };
+const SOURCE: CursorId = CursorId { group: GroupId(2_000), queue: 0 };
 
 fn log() -> Log {
     Log { term: 1, now: 1_000, ..Log::default() }
@@ -348,8 +348,8 @@ struct World {
     live: Vec<i64>,
 }
 
-fn place(number: u32) -> Place {
-    Place { group: GroupId(3_000 + number), queue: number }
+fn place(number: u32) -> CursorId {
+    CursorId { group: GroupId(3_000 + number), queue: number }
 }
 
 impl World {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use model::NodeId;
 use model::controller::topology::{Arguments, Queue};
-use model::cursor::ackset::{AckSet, Place, Reason};
+use model::cursor::ackset::{AckSet, CursorId, Reason};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -36,7 +36,7 @@ pub(in crate::queues) struct Handle {
     /// What earlier leaders appended last.
     recent: Mutex<Arc<Recent>>,
     /// Sources and targets of dead letters that are missing from the image, and since when.
-    missing: Mutex<BTreeMap<Place, Instant>>,
+    missing: Mutex<BTreeMap<CursorId, Instant>>,
     shown: Mutex<Shown>,
     meter: Mutex<Meter>,
 }
@@ -134,7 +134,7 @@ impl Handle {
     }
 
     /// Records whether `target` is missing. Returns whether it was missing at every check for `long`.
-    pub(super) fn is_missing_for(&self, long: Duration, target: Place, is_missing: bool) -> bool {
+    pub(super) fn is_missing_for(&self, long: Duration, target: CursorId, is_missing: bool) -> bool {
         let mut missing = self.missing.lock();
         if !is_missing {
             missing.remove(&target);

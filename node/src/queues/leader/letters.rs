@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use model::cursor::CursorCommand;
-use model::cursor::ackset::{Command, Place, Sending};
+use model::cursor::ackset::{Command, CursorId, Sending};
 use model::exchange::Routed;
 use model::planted::{self, Bug};
 use tokio::time::Instant;
@@ -96,7 +96,7 @@ async fn round(queues: Queues, handle: Arc<Handle>) -> Round {
     let mut round = Round::default();
     let unresolved = handle.cursor(|cursor| cursor.unresolved().take(ROUND_MAX).collect()).unwrap_or_default();
     queues.resolve(&handle, unresolved, &mut round).await;
-    let targets: Vec<Place> = handle.cursor(|cursor| cursor.targets().collect()).unwrap_or_default();
+    let targets: Vec<CursorId> = handle.cursor(|cursor| cursor.targets().collect()).unwrap_or_default();
     for target in targets {
         if queues.is_gone(&handle, target) {
             round.commands.push(Command::ForgetTarget(target));
@@ -128,7 +128,7 @@ impl Queues {
     }
 
     /// The target queues of a dead message, without those that would close a cycle. Empty if the exchange is missing.
-    fn targets(&self, handle: &Handle, death: &Death<'_>, content: &Content) -> Vec<Place> {
+    fn targets(&self, handle: &Handle, death: &Death<'_>, content: &Content) -> Vec<CursorId> {
         let arguments = handle.rules();
         let Some(exchange) = &arguments.dead_letter_exchange else { return Vec::new() };
         let own = content.routing_keys();
@@ -141,12 +141,12 @@ impl Queues {
         let mut targets = route.unwrap_or_default().queues;
         targets.sort_by_key(|target| target.partition_group);
         let straight = targets.iter().filter(|target| !content.goes_in_a_circle(death, &target.name));
-        let places = straight.map(|target| Place { group: target.partition_group, queue: CURSOR });
+        let places = straight.map(|target| CursorId { group: target.partition_group, queue: CURSOR });
         places.take(model::limits::DEAD_TARGETS_MAX).collect()
     }
 
     /// Sends letters to one target, in order.
-    async fn send_letters(&self, handle: &Handle, target: Place, sendings: &[Sending], round: &mut Round) {
+    async fn send_letters(&self, handle: &Handle, target: CursorId, sendings: &[Sending], round: &mut Round) {
         let Some((letters, batches)) = self.letters(handle, sendings).await else {
             round.failed = true;
             return;
@@ -178,7 +178,7 @@ impl Queues {
 
     /// Whether the target queue is deleted. A topic without its queue may only mean a stale image, so that must last
     /// for `STRAY`.
-    fn is_gone(&self, handle: &Handle, target: Place) -> bool {
+    fn is_gone(&self, handle: &Handle, target: CursorId) -> bool {
         let image = self.image();
         let Some((topic, _)) = image.partition_of_group(target.group) else { return target.group < image.next_group };
         handle.is_missing_for(STRAY, target, image.queue_of_topic(topic.id).is_none())
@@ -189,7 +189,7 @@ impl Queues {
         let mut offsets: Vec<i64> = sendings.iter().map(|sending| sending.offset).collect();
         offsets.sort_unstable();
         let found = self.records(&handle.local, &offsets, ROUND_BYTES).await.ok()?;
-        let source = Place { group: handle.local.group(), queue: CURSOR };
+        let source = CursorId { group: handle.local.group(), queue: CURSOR };
         let at_ms = self.clock().wall_ms();
         let mut letters = Vec::new();
         let mut batches = Vec::new();

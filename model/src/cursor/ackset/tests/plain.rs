@@ -33,7 +33,7 @@ struct Plain {
     config: Config,
     start: i64,
     messages: BTreeMap<i64, Message>,
-    last: BTreeMap<Place, u64>,
+    last: BTreeMap<CursorId, u64>,
     died: [u64; 4],
 }
 
@@ -85,7 +85,7 @@ impl Plain {
     }
 
     /// Removes the dead letters to `target` up to `through`, and returns their count.
-    fn send(&mut self, target: Place, through: u64) -> u64 {
+    fn send(&mut self, target: CursorId, through: u64) -> u64 {
         let mut sent = 0;
         for message in self.messages.values_mut() {
             let Some((_, Some(letters))) = &mut message.dead else { continue };
@@ -99,14 +99,14 @@ impl Plain {
         sent
     }
 
-    fn resolve(&mut self, offset: i64, targets: &[Place]) -> Result<Reply, Refusal> {
+    fn resolve(&mut self, offset: i64, targets: &[CursorId]) -> Result<Reply, Refusal> {
         let dead = self.messages.get_mut(&offset).and_then(|message| message.dead.as_mut());
         let (_, letters) = dead.ok_or(Refusal::NotDead)?;
         if letters.is_none() && (1..targets.len()).any(|place| targets[..place].contains(&targets[place])) {
             return Err(Refusal::Targets);
         }
         let last = &mut self.last;
-        let letter = |target: &Place| {
+        let letter = |target: &CursorId| {
             let number = last.entry(*target).or_default();
             *number += 1;
             DeadLetter { target: *target, number: *number }
@@ -219,7 +219,7 @@ fn command_of(kind: u8, (a, b, c): (u8, u8, u8), ts: i64, plain: &Plain) -> Comm
     let next = plain.next();
     let offset = BEGIN + i64::from(a) % (next - BEGIN + 1).min(60);
     let end = (offset + 1 + i64::from(b % 4)).min(next + i64::from(b == 255)).max(offset + 1);
-    let target = |number: u8| Place { group: GroupId(u32::from(number % 3)), queue: 7 };
+    let target = |number: u8| CursorId { group: GroupId(u32::from(number % 3)), queue: 7 };
     let fact = |offset, bits: u8| Fact {
         offset,
         priority: (bits & 1 > 0).then_some(bits % 7),
@@ -270,7 +270,7 @@ fn compare(run: &Run, plain: &Plain, now: i64) {
     assert_eq!(ready(cursor, now), plain.ready(now));
     assert_eq!(ready(cursor, i64::MAX), plain.ready(i64::MAX));
     let mut counts = Counts { dead, ..Counts::default() };
-    let mut sendings: BTreeMap<Place, BTreeMap<u64, i64>> = BTreeMap::new();
+    let mut sendings: BTreeMap<CursorId, BTreeMap<u64, i64>> = BTreeMap::new();
     for (offset, message) in &plain.messages {
         let shown = cursor.exception(*offset);
         let dead = shown.dead.map(|dead| (dead.reason, dead.letters));
