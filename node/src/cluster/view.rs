@@ -166,7 +166,7 @@ impl Cluster {
             _ if self.is_stopping() => Some("this node is stopping".to_owned()),
             _ if let Some(failure) = self.tasks.failure() => Some(failure.to_owned()),
             Membership::Member => self.lagging(),
-            Membership::Seeking(words) | Membership::Refused(words) => Some(words.clone()),
+            Membership::Seeking(reason) | Membership::Refused(reason) => Some(reason.clone()),
         };
         Readiness { ready: reason.is_none(), reason: reason.unwrap_or_default() }
     }
@@ -203,8 +203,8 @@ impl Cluster {
             let why = self.router.unopened(group).map_or_else(String::new, |why| format!(": {why}"));
             return Some(format!("{}: does not run yet{why}", name()));
         };
-        if let Some(words) = local.raft().unknown_entry() {
-            return Some(format!("{}: stopped: {words}", name()));
+        if let Some(reason) = local.raft().unknown_entry() {
+            return Some(format!("{}: stopped: {reason}", name()));
         }
         unready(local.raft()).map(|what| format!("{}: {what}", name()))
     }

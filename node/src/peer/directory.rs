@@ -267,15 +267,15 @@ impl Directory {
     }
 
     /// Records that a peer refuses this node's folder permanently.
-    pub(super) fn condemn(&self, words: String) {
-        self.condemned.send_replace(Some(words));
+    pub(super) fn condemn(&self, reason: String) {
+        self.condemned.send_replace(Some(reason));
     }
 
     /// Waits until a peer refuses this node's folder permanently, and returns the reason.
     pub async fn condemned(&self) -> String {
         let mut condemned = self.condemned.subscribe();
-        let words = condemned.wait_for(Option::is_some).await.ok().and_then(|words| words.clone());
-        words.unwrap_or_default()
+        let reason = condemned.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
+        reason.unwrap_or_default()
     }
 
     /// A member's peer address.
@@ -310,7 +310,7 @@ impl Directory {
         }
         let entry = known.members.get(&hello.node).filter(|entry| entry.member.store == hello.store);
         match entry.and_then(|entry| went_back(entry, hello)) {
-            Some(words) => Err(Refusal::OldCopy(words)),
+            Some(reason) => Err(Refusal::OldCopy(reason)),
             None => self.belongs(&known, hello).map_err(Refusal::Stranger),
         }
     }

@@ -101,15 +101,15 @@ async fn introduce<O: OpeningFormat, S: AsyncRead + AsyncWrite + Unpin>(
 ) -> io::Result<Hello> {
     let mine = O::of(directory, lane);
     write(io, O::FORMAT, &mine).await?;
-    let (theirs, proof) = read::<Answer<O>>(io, O::FORMAT).await?.map_err(|words| refused(&words))?;
+    let (theirs, proof) = read::<Answer<O>>(io, O::FORMAT).await?.map_err(|reason| refused(&reason))?;
     let openings = transcript(&mine, &theirs);
     if !proof.holds(directory.secret(), Side::Called, &openings) {
         return Err(refused(OTHER_SECRET));
     }
     write(io, O::FORMAT, &Proof::of(directory.secret(), Side::Caller, &openings)).await?;
     read::<Verdict>(io, O::FORMAT).await?.map_err(|refusal| {
-        if let Refusal::OldCopy(words) = &refusal {
-            directory.condemn(words.clone());
+        if let Refusal::OldCopy(reason) = &refusal {
+            directory.condemn(reason.clone());
         }
         refused(&refusal.to_string())
     })?;
@@ -171,12 +171,12 @@ async fn in_time<T>(talk: impl Future<Output = io::Result<T>>) -> io::Result<T> 
     timeout(HELLO_DEADLINE, talk).await.map_err(|_| io::ErrorKind::TimedOut)?
 }
 
-fn refused(words: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::PermissionDenied, words.to_owned())
+fn refused(reason: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::PermissionDenied, reason.to_owned())
 }
 
-fn invalid(words: impl ToString) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, words.to_string())
+fn invalid(reason: impl ToString) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, reason.to_string())
 }
 
 async fn write<T: Serialize>(io: &mut (impl AsyncWrite + Unpin), format: u16, message: &T) -> io::Result<()> {
@@ -272,10 +272,10 @@ mod tests {
             (directory(9, 90, Some("c")), Lane::Append, "not registered"),
             (directory(2, 77, Some("c")), Lane::Bootstrap, "this node's own"),
         ];
-        for (caller, lane, words) in cases {
+        for (caller, lane, reason) in cases {
             let (near, far) = meet(caller, directory(2, 20, Some("c")), lane).await;
-            assert!(far.unwrap_err().to_string().contains(words));
-            assert!(near.unwrap_err().to_string().contains(words), "{words}");
+            assert!(far.unwrap_err().to_string().contains(reason));
+            assert!(near.unwrap_err().to_string().contains(reason), "{reason}");
         }
         let (near, far) = meet(directory(9, 90, None), directory(2, 20, Some("c")), Lane::Bootstrap).await;
         assert!(near.is_ok() && far.is_ok());
@@ -390,8 +390,8 @@ mod tests {
         assert_eq!(meet(&first(), &second, BASELINE).await.unwrap().node, NodeId(2));
         second.set_storage(2);
         for refused in [meet(&first(), &second, BASELINE).await, meet(&second, &first(), BASELINE).await] {
-            let words = refused.unwrap_err().to_string();
-            assert!(words.contains("build of node 1 knows levels up to 1: start a newer build there"), "{words}");
+            let reason = refused.unwrap_err().to_string();
+            assert!(reason.contains("build of node 1 knows levels up to 1: start a newer build there"), "{reason}");
         }
         meet(&directory_of(1), &second, HELLO).await.expect("the node has been upgraded");
         assert_eq!(second.storage_known_by(NodeId(1), StoreId(10)), Some(Formats::OURS.storage));

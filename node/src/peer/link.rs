@@ -300,7 +300,7 @@ impl Dialler {
             ended = read_answers(&state, reader, &alive) => ended,
             ended = write_frames(&state, &mut self.frames, &mut writer, &alive) => ended,
             ended = watch_silence(&state, &alive) => ended,
-            words = directory.outgrown(other) => Err(io::Error::other(words)),
+            reason = directory.outgrown(other) => Err(io::Error::other(reason)),
         }
     }
 }

@@ -173,7 +173,7 @@ async fn converse(server: Arc<Server>, hello: Hello, stream: Stream) -> io::Resu
         ended = read_requests(&server, &hello, reader, &jobs, &answers) => ended,
         () = work => Ok(()),
         ended = write_answers(&mut written, &mut writer) => ended,
-        words = server.directory.outgrown(&hello) => Err(io::Error::other(words)),
+        reason = server.directory.outgrown(&hello) => Err(io::Error::other(reason)),
     }
 }
 

@@ -53,8 +53,8 @@ impl Roster {
 
 impl Bootstrap {
     /// Remembers for good that this folder must not be used any more.
-    pub fn condemn(&self, words: &str) -> Result<(), storage::Error> {
-        storage::identity::condemn(self.engine.as_ref(), words)
+    pub fn condemn(&self, reason: &str) -> Result<(), storage::Error> {
+        storage::identity::condemn(self.engine.as_ref(), reason)
     }
 
     /// Records in the folder that it uses this level of `storage.version`. Older builds then refuse the folder, and

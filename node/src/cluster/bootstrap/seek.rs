@@ -41,11 +41,11 @@ impl Bootstrap {
                 round => round?,
             };
             let pause = match round {
-                Membership::Refused(words) => {
-                    if *self.membership.borrow() != Membership::Refused(words.clone()) {
-                        tracing::error!(reason = words, "this node may not take part");
+                Membership::Refused(reason) => {
+                    if *self.membership.borrow() != Membership::Refused(reason.clone()) {
+                        tracing::error!(reason, "this node may not take part");
                     }
-                    self.membership.send_replace(Membership::Refused(words));
+                    self.membership.send_replace(Membership::Refused(reason));
                     REFUSED_ROUND
                 }
                 other => {
@@ -65,7 +65,7 @@ impl Bootstrap {
         }
         let (answers, refusal) = self.probe(&others).await;
         Ok(match (self.act_on_probes(answers).await?, refusal) {
-            (Membership::Seeking(words), Some(refusal)) => Membership::Seeking(format!("{words}; {refusal}")),
+            (Membership::Seeking(reason), Some(refusal)) => Membership::Seeking(format!("{reason}; {refusal}")),
             (membership, _) => membership,
         })
     }
@@ -189,8 +189,8 @@ impl Bootstrap {
     async fn join(&self, address: &str, seen: &Seen) -> Result<Membership, Error> {
         let cluster = seen.cluster.clone().unwrap_or_default();
         if let Some(configured) = self.config.cluster_id.as_ref().filter(|configured| **configured != cluster) {
-            let words = format!("configured for cluster {configured}, but {address} belongs to cluster {cluster}");
-            return Ok(Membership::Refused(words));
+            let reason = format!("configured for cluster {configured}, but {address} belongs to cluster {cluster}");
+            return Ok(Membership::Refused(reason));
         }
         let registration = storage::codec::encode(&self.registration()).to_vec();
         let joining = Joining { me: self.me(), registration };
@@ -199,8 +199,8 @@ impl Bootstrap {
                 tracing::info!(cluster = joined.cluster, "joined a cluster");
                 self.decide(Roster::joined(joined)).map(|()| Membership::Member)
             }
-            Ok((_, BootstrapResponse::Never(words), _)) => Ok(Membership::Refused(format!(
-                "cluster {cluster} does not take this node in: {words}. Unless that changes, bring its data folder back, or give it a new node id"
+            Ok((_, BootstrapResponse::Never(reason), _)) => Ok(Membership::Refused(format!(
+                "cluster {cluster} does not take this node in: {reason}. Unless that changes, bring its data folder back, or give it a new node id"
             ))),
             Ok(_) => Ok(Membership::Seeking(format!("{address} gave no answer to a join"))),
             Err(error) => Ok(Membership::Seeking(format!("joining through {address}: {error}"))),

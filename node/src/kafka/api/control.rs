@@ -89,8 +89,8 @@ pub(super) async fn await_leaders<T>(
         let Ok(name) = result.as_ref().map(|made| name(place, made)) else { continue };
         while !is_led(call, &name) {
             if Instant::now() >= deadline {
-                let words = format!("Topic '{name}' has partitions without a leader yet.");
-                *result = Err(Refusal::new(ErrorCode::RequestTimedOut, words));
+                let message = format!("Topic '{name}' has partitions without a leader yet.");
+                *result = Err(Refusal::new(ErrorCode::RequestTimedOut, message));
                 break;
             }
             sleep(LEADER_TICK).await;
@@ -117,7 +117,7 @@ fn mismatch() -> Refusal {
 /// Refuses every item whose key is there more than once (Kafka: INVALID_REQUEST), keeping all in place.
 pub(super) fn refuse_twice<K: Ord, T>(
     items: Vec<(K, T)>,
-    words: impl Fn(&K) -> String,
+    message: impl Fn(&K) -> String,
 ) -> Vec<Result<(K, T), Refusal>> {
     let mut counts = BTreeMap::new();
     let places: Vec<usize> = items
@@ -134,7 +134,7 @@ pub(super) fn refuse_twice<K: Ord, T>(
     }
     let judge = |(item, place): ((K, T), usize)| match times[place] {
         1 => Ok(item),
-        _ => Err(Refusal::new(ErrorCode::InvalidRequest, words(&item.0))),
+        _ => Err(Refusal::new(ErrorCode::InvalidRequest, message(&item.0))),
     };
     items.into_iter().zip(places).map(judge).collect()
 }

@@ -33,10 +33,10 @@ pub(in crate::kafka) async fn answer(call: Call, request: DescribeQuorumRequest)
 fn describe_topic(call: &Call, asked: &AskedTopic, quorum: &Result<Quorum, AskError>) -> TopicData {
     let partition = |index: i32| {
         let is_known = asked.topic_name.as_str() == METADATA && index == 0;
-        let refuse = |code: ErrorCode, words: Option<&str>| PartitionData {
+        let refuse = |code: ErrorCode, message: Option<&str>| PartitionData {
             partition_index: index,
             error_code: code.code(),
-            error_message: words.map(|words| Str::from(words.to_owned())),
+            error_message: message.map(|message| Str::from(message.to_owned())),
             leader_id: NONE,
             leader_epoch: NONE,
             high_watermark: NONE.into(),

@@ -137,7 +137,7 @@ impl From<messages::BootstrapResponse> for BootstrapResponse14 {
             }
             messages::BootstrapResponse::Founded => Self::Founded,
             messages::BootstrapResponse::Joined(joined) => Self::Joined(joined),
-            messages::BootstrapResponse::Never(words) => Self::Never(words),
+            messages::BootstrapResponse::Never(reason) => Self::Never(reason),
         }
     }
 }
@@ -151,7 +151,7 @@ impl From<BootstrapResponse14> for messages::BootstrapResponse {
             }
             BootstrapResponse14::Founded => Self::Founded,
             BootstrapResponse14::Joined(joined) => Self::Joined(joined),
-            BootstrapResponse14::Never(words) => Self::Never(words),
+            BootstrapResponse14::Never(reason) => Self::Never(reason),
         }
     }
 }
