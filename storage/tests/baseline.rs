@@ -12,6 +12,8 @@ use model::command::Tag;
 use storage::{Engine, RowKind, ScanLimit, Table};
 use support::rocks::open;
 
+const SETS: [&str; 6] =
+    ["8b48b01/stopped", "8b48b01/killed", "76c1351/stopped", "76c1351/killed", "dcd32d8/stopped", "dcd32d8/killed"];
 const ALL: ScanLimit = ScanLimit { bytes: usize::MAX, rows: usize::MAX };
 const VERDICT: u8 = RowKind::Verdict as u8;
 /// The expected commands of the controller and the coordinator shards, by variant number. No node proposes the
@@ -57,7 +59,7 @@ impl Found {
 #[test]
 fn every_kind_of_row_and_entry_is_in_the_stored_folders() {
     let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/baseline");
-    for set in ["8b48b01/stopped", "8b48b01/killed", "76c1351/stopped", "76c1351/killed"] {
+    for set in SETS {
         let copy = tempfile::tempdir().expect("a temporary folder");
         let archive = stored.join(format!("{set}.tar.xz"));
         let unpacked = Command::new("tar").arg("-xJf").arg(archive).arg("-C").arg(copy.path()).status();

@@ -5,30 +5,39 @@ use std::process::Command;
 use std::sync::PoisonError;
 
 use harness::{Servers, binary, clock, repository};
+use tempfile::TempDir;
 
 use crate::set::{NODES, Open, Set, succeeded, today};
 use crate::{ONE_AT_A_TIME, READY_WITHIN};
 
+/// Each stored backup, and the release whose killed nodes it copies.
+const STORED: [(&str, &str); 2] = [("backup-format-1.tar.xz", "8b48b01"), ("dcd32d8/backup.tar.xz", "dcd32d8")];
+
 #[test]
-fn a_new_backup_and_a_stored_one_are_restored_whole() {
+fn a_new_backup_is_restored_whole() {
     let _turn = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
     let set = Set::new("8b48b01", "killed");
-    let new = tempfile::tempdir().expect("a folder");
-    let source = Open::copy(&set);
-    run(Command::new(binary())
-        .arg("backup")
-        .arg(new.path())
-        .args(["--admin", &source.servers.nodes[0].admin().to_string()]));
-    drop(source);
-    restore(new.path(), &set);
+    restore(take(&set).path(), &set);
+}
 
-    let archive = repository().join("tests/baseline/backup-format-1.tar.xz");
-    if std::env::var_os("REWRITE").is_some() && !archive.exists() {
-        run(Command::new("tar").arg("-cJf").arg(&archive).arg("-C").arg(new.path()).arg("."));
+#[test]
+fn stored_backups_are_restored_whole() {
+    let _turn = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
+    for (archive, release) in STORED {
+        let archive = repository().join("tests/baseline").join(archive);
+        let backup = tempfile::tempdir().expect("a folder");
+        run(Command::new("tar").arg("-xJf").arg(archive).arg("-C").arg(backup.path()));
+        restore(backup.path(), &Set::new(release, "killed"));
     }
-    let stored = tempfile::tempdir().expect("a folder");
-    run(Command::new("tar").arg("-xJf").arg(&archive).arg("-C").arg(stored.path()));
-    restore(stored.path(), &set);
+}
+
+/// Takes a backup of a cluster that runs on a copy of `set`.
+pub fn take(set: &Set) -> TempDir {
+    let backup = tempfile::tempdir().expect("a folder");
+    let source = Open::copy(set);
+    let admin = source.servers.nodes[0].admin().to_string();
+    run(Command::new(binary()).arg("backup").arg(backup.path()).args(["--admin", &admin]));
+    backup
 }
 
 fn restore(backup: &Path, set: &Set) {
@@ -36,7 +45,7 @@ fn restore(backup: &Path, set: &Set) {
     let mut servers = Servers::new(NODES, &[]);
     run(Command::new(binary()).arg("restore").arg(backup).arg(servers.home.path()));
     let ids = servers.ids();
-    clock::turn(&mut servers, &ids, told["day"].as_i64().expect("each page says its day") - today());
+    clock::turn(&mut servers, &ids, set.day() - today());
     servers.start_all();
     servers.ready_within(READY_WITHIN);
     let cluster = told["holds"]["cluster"].as_object_mut().expect("an object");

@@ -32,6 +32,11 @@ fn folders_that_were_killed_open_whole() {
     open_all("killed", Server::kill);
 }
 
+#[test]
+fn folders_of_a_cluster_that_was_never_finalized_open_whole() {
+    open_all("unfinalized", Server::terminate);
+}
+
 /// Opens the folders of every release with this `ending`, then stops each node with `end` and restarts it.
 fn open_all(ending: &str, end: fn(&mut Server)) {
     let _turn = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);

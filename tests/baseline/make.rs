@@ -7,9 +7,9 @@ use std::time::Duration;
 use harness::{PORTS, Server, Servers, clock};
 use serde_json::{Value, json};
 
-use crate::READY_WITHIN;
 use crate::set::{NODES, Open, Set, run, succeeded, today};
 use crate::told::common;
+use crate::{READY_WITHIN, backups};
 
 /// Outside the ports of other tests, because the nodes of a copy first dial each other at these stored addresses.
 const FIRST_PORT: u16 = 31_100;
@@ -28,23 +28,38 @@ const LATER_SECONDS: i64 = 1_000;
 const CALM: Duration = Duration::from_secs(4);
 
 #[test]
-#[ignore = "makes the folders of a release, for tests/baseline/make"]
-fn make() {
+#[ignore = "not a test: tests/baseline/make runs it"]
+fn write_the_folders_of_a_release() {
     let release = std::env::var("FLOTILLA_RELEASE").expect("FLOTILLA_RELEASE names the release");
-    for (ending, end) in [("stopped", Server::terminate as fn(&mut Server)), ("killed", Server::kill)] {
-        let set = Set::new(&release, ending);
-        assert!(!set.archive().exists(), "{} is there: what is stored is never changed", set.name);
-        let day = fill(&set, end);
-        // Records written after the folders are opened carry the time and the leader epoch of that opening.
-        let [one, other] = [0, LATER_SECONDS].map(|later| calm(&Open::copy_on(&set.archive(), day + later)));
-        let mut dropped = Vec::new();
-        let mut holds = common(one, &other, "", &mut dropped);
-        forget_epochs(&mut holds);
-        let page = json!({ "day": day, "holds": holds });
-        println!("left out, since it differs from run to run:\n{}", dropped.join("\n"));
-        let text = serde_json::to_string_pretty(&page).expect("JSON");
-        std::fs::write(set.page(), text + "\n").expect("the page is written");
-    }
+    let [stopped, killed, unfinalized] = ["stopped", "killed", "unfinalized"].map(|kind| Set::new(&release, kind));
+    let folder = stopped.archive().with_file_name("");
+    std::fs::create_dir(&folder).expect("the release has no folder yet: what is stored is never changed");
+
+    store(&stopped, fill(Server::terminate));
+    store(&killed, fill(Server::kill));
+    store(&unfinalized, upgrade_without_finalizing());
+
+    let backup = backups::take(&killed);
+    let mut tar = Command::new("tar");
+    let packed = tar.arg("-cJf").arg(folder.join("backup.tar.xz")).arg("-C").arg(backup.path()).arg(".").output();
+    succeeded("tar", &packed.expect("tar runs"));
+}
+
+/// Archives the folders of stopped nodes, and records what clients can read from them.
+fn store(set: &Set, servers: Servers) {
+    pack(&servers, set);
+    let shift: i64 = servers.nodes[0].environment["CLOCK_SHIFT"].parse().expect("a number of seconds");
+    let day = today() + shift;
+
+    // Records written after the folders are opened carry the time and the leader epoch of that opening.
+    let [one, other] = [0, LATER_SECONDS].map(|later| calm(&Open::copy_on(&set.archive(), day + later)));
+    let mut dropped = Vec::new();
+    let mut holds = common(one, &other, "", &mut dropped);
+    forget_epochs(&mut holds);
+    println!("left out, since it differs from run to run:\n{}", dropped.join("\n"));
+
+    let text = serde_json::to_string_pretty(&json!({ "day": day, "holds": holds })).expect("JSON");
+    std::fs::write(set.page(), text + "\n").expect("the page is written");
 }
 
 /// Removes the leader epoch from records whose timestamp was dropped because it differed between the openings.
@@ -61,8 +76,8 @@ fn forget_epochs(holds: &mut Value) {
     }
 }
 
-/// Fills three nodes, stops them with `end` and archives their folders. Returns the time in seconds since 1970.
-fn fill(set: &Set, end: fn(&mut Server)) -> i64 {
+/// Fills three nodes and stops them with `end`.
+fn fill(end: fn(&mut Server)) -> Servers {
     let mut servers = Servers::at(FIRST_PORT, NODES + 1, NODES, &SETTINGS);
     let ids = servers.ids();
     clock::turn(&mut servers, &ids, 0);
@@ -78,8 +93,21 @@ fn fill(set: &Set, end: fn(&mut Server)) -> i64 {
     println!("{}", run(&servers, "fill.py", &["last"]));
     end(servers.node(2));
     end(servers.node(1));
-    pack(&servers, set);
-    today()
+    servers
+}
+
+/// Runs on the folders of the first release, adds to them, and stops in order.
+fn upgrade_without_finalizing() -> Servers {
+    let first = Set::new("8b48b01", "stopped");
+    let servers = Servers::at(FIRST_PORT, NODES, NODES, &SETTINGS);
+    let mut open = Open::unpack(servers, &first.archive(), first.day());
+    open.await_same(&first.told()["holds"]);
+
+    open.run("fill.py", &["unfinalized"]);
+    for node in &mut open.servers.nodes {
+        node.terminate();
+    }
+    open.servers
 }
 
 /// The fourth node joins, comes back with an empty disk, and leaves for good.
@@ -100,10 +128,8 @@ fn come_and_go(servers: &mut Servers) {
 
 /// Archives the folders without RocksDB's text logs.
 fn pack(servers: &Servers, set: &Set) {
-    let archive = set.archive();
-    std::fs::create_dir_all(archive.parent().expect("a folder of the release")).expect("the folder can be made");
     let mut tar = Command::new("tar");
-    tar.env("XZ_OPT", "-9e").args(["-cJf"]).arg(archive).arg("-C").arg(servers.home.path());
+    tar.env("XZ_OPT", "-9e").args(["-cJf"]).arg(set.archive()).arg("-C").arg(servers.home.path());
     tar.args(["--sparse", "--sort=name", "--owner=0", "--group=0", "--exclude=LOG", "--exclude=LOG.old.*"]);
     let packed = tar.args((1..=NODES).map(|id| format!("node-{id}"))).output().expect("tar runs");
     succeeded("tar", &packed);

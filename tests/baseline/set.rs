@@ -59,17 +59,25 @@ impl Set {
         let text = std::fs::read(self.page()).expect("each archive has its page");
         serde_json::from_slice(&text).expect("JSON")
     }
+
+    pub fn day(&self) -> i64 {
+        self.told()["day"].as_i64().expect("each page says its day")
+    }
 }
 
 impl Open {
     /// Opens a copy with the clocks set to the `day` of its page.
     pub fn copy(set: &Set) -> Self {
-        Self::copy_on(&set.archive(), set.told()["day"].as_i64().expect("each page says its day"))
+        Self::copy_on(&set.archive(), set.day())
     }
 
     /// Opens a copy of an archive with the clocks set to `day`.
     pub fn copy_on(archive: &Path, day: i64) -> Self {
-        let mut servers = Servers::new(NODES, &["storage.memtable_bytes=1MiB"]);
+        Self::unpack(Servers::new(NODES, &["storage.memtable_bytes=1MiB"]), archive, day)
+    }
+
+    /// Like [`Self::copy_on`], with servers that the caller has prepared.
+    pub fn unpack(mut servers: Servers, archive: &Path, day: i64) -> Self {
         let unpacked = Command::new("tar").arg("-xJf").arg(archive).arg("-C").arg(servers.home.path()).output();
         succeeded("tar", &unpacked.expect("tar runs"));
         let ids = servers.ids();

@@ -2,6 +2,7 @@
 HTTP, and AMQP by pika. What is answered with an error that passes by itself is asked again, for a bounded time."""
 
 import base64
+import importlib
 import json
 import os
 import socket
@@ -14,9 +15,11 @@ from typing import Any
 
 import pika
 from kafka.protocol.api_header import ResponseClassRegistry
-from kafka.protocol.consumer import JoinGroupRequest  # noqa: F401  registers the answers of groups
 from kafka.protocol.metadata import FindCoordinatorRequest, MetadataRequest
 from kafka.record.memory_records import MemoryRecordsBuilder
+
+# Registers the classes that decode the responses of consumer groups.
+importlib.import_module("kafka.protocol.consumer")
 
 BOOTSTRAP = os.environ["FLOTILLA_BOOTSTRAP"]
 ADMIN = os.environ["FLOTILLA_ADMIN"].split(",")

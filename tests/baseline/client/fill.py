@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 from cluster import Metadata, amqp, eventually, holds, http
 from fill_groups import LONGEST_MS, Member, groups, in_shard
 from fill_level3 import IN_LOG, IN_SNAPSHOT, level3
-from fill_queues import await_standing, publish, queue, queues, standing, take
+from fill_queues import await_standing, publish, queue, queues, standing, stream, take
 from fill_topics import add_partitions, alter, append, batch, create, delete, move, moved, new_producer, replace_configs, some, topics
 
 # More than the entries after which the controller takes a snapshot, and those that it keeps behind it.
@@ -128,5 +128,17 @@ def last() -> None:
     Member(in_shard("latest", 3)).join().sync()
 
 
+def unfinalized() -> None:
+    """On the folders of the first release: what clients add while the cluster stays at storage level 1."""
+    create("added", 2)
+    append("added", 1, batch(some(5, 0, 2, "before the upgrade is final")))
+    with eventually(amqp) as connection:
+        channel = connection.channel()
+        channel.confirm_delivery()
+        stream(channel)
+    levels = {row["name"]: row["level"] for row in http("GET", "/v1/features")}
+    assert levels["storage.version"] == 1, levels
+
+
 if __name__ == "__main__":
-    {step.__name__: step for step in (begin, leave, remove, pause, last)}[sys.argv[1]]()
+    {step.__name__: step for step in (begin, leave, remove, pause, last, unfinalized)}[sys.argv[1]]()

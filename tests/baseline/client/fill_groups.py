@@ -4,7 +4,6 @@ are as long as Kafka's protocol allows."""
 import struct
 import uuid
 from base64 import urlsafe_b64decode
-from typing import Any
 
 from kafka.protocol.consumer import (
     JoinGroupRequest,

@@ -158,6 +158,18 @@ def elsewhere(channel: BlockingChannel) -> None:
     connection.close()
 
 
+def stream(channel: BlockingChannel) -> None:
+    """A queue of the type `stream`, which is an ordinary queue in dcd32d8: what was acknowledged stays settled."""
+    queue(channel, "stream", queue_type="stream")
+    for number in range(6):
+        publish(channel, "", "stream", f"event {number}")
+    tags = take(channel, "stream", 3)
+    channel.basic_ack(tags[0])
+    channel.basic_nack(tags[1], requeue=True)
+    channel.basic_ack(tags[2])
+    await_standing("stream", ready=4, unacked=0)
+
+
 def changed() -> None:
     """Things of the topology that were there and are gone."""
     http("POST", "/v1/vhosts", {"name": "short-lived"})
@@ -177,7 +189,7 @@ def queues() -> None:
     connection = eventually(amqp)
     channel = connection.channel()
     channel.confirm_delivery()
-    for kind in (settled, timed, buried, once, exchanges, elsewhere):
+    for kind in (settled, timed, buried, once, exchanges, elsewhere, stream):
         kind(channel)
     connection.close()
     changed()

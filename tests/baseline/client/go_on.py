@@ -79,6 +79,15 @@ def queue_on() -> None:
     connection.close()
 
 
+def storage_version() -> dict[str, Any]:
+    return next(row for row in http("GET", "/v1/features") if row["name"] == "storage.version")
+
+
+def finalize() -> None:
+    """Raises the storage level to the highest of this build."""
+    http("POST", "/v1/features", {"set": {"storage.version": storage_version()["max"]}})
+
+
 def declare_on() -> None:
     """An old queue is declared again with arguments that it has not kept, before and after the upgrade is final."""
 
@@ -96,11 +105,10 @@ def declare_on() -> None:
     connection = eventually(amqp)
     channel = connection.channel()
     policy = {"name": "typed", "pattern": "^ranked$", "apply-to": "classic_queues", "definition": {"max-length": 1000}}
-    storage = next(row for row in http("GET", "/v1/features") if row["name"] == "storage.version")
-    if storage["level"] < 3:
+    if storage_version()["level"] < 3:
         http("POST", "/v1/policies", policy)
         assert declare("early") == ({}, 0, 1)
-        http("POST", "/v1/features", {"set": {"storage.version": storage["max"]}})
+        finalize()
         assert declare("late") == ({"x-my-team": "shop"}, 0, 1)
     http("POST", "/v1/policies", policy)
     assert declare("late") == ({"x-my-team": "shop"}, 1, 0)
@@ -136,3 +144,4 @@ if __name__ == "__main__":
     create("new-topic", 1)
     write("new-topic", 0)
     declare_on()
+    finalize()
