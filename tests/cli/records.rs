@@ -46,6 +46,17 @@ fn input_is_read_as_it_was_meant() {
 }
 
 #[test]
+fn the_offsets_that_produce_prints_are_those_of_its_lines() {
+    let sh = Shell::start(1);
+    sh.out("flotilla topic create t -p 3; echo earlier | flotilla topic produce t -p 1");
+    let printed = sh.out("seq 20 | sed 's/.*/&:&/' | flotilla topic produce t -K : --offsets");
+    let stored = sh.out(r"flotilla topic consume t -e -f '%s %p %o\n' | grep -v earlier | sort -n");
+    assert_eq!(printed, stored + "20 records written to t\n");
+    sh.says("echo last | flotilla topic produce t -p 2 --offsets -o json", r#"{"line":1,"partition":2,"offset":"#);
+    sh.cluster.stop();
+}
+
+#[test]
 fn kcats_options_do_what_they_do_in_kcat() {
     let sh = Shell::start(1);
     let (input, options) = (r"printf 'a\t1;;b\t;;plain;;'", r"-D ';;' -K '\x09' -k fixed -Z -H x=1 -H y");

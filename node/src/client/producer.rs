@@ -44,17 +44,24 @@ impl Producer {
         Ok(offset)
     }
 
-    /// Writes one batch to each of several partitions at once. Gives for each batch how many records it wrote.
-    pub async fn send_all(&mut self, topic: &str, batches: BTreeMap<i32, BatchBuilder>) -> Vec<Result<usize, Error>> {
+    /// Writes one batch to each of several partitions at once. Gives the first offset of each, by partition.
+    pub async fn send_all(
+        &mut self,
+        topic: &str,
+        batches: BTreeMap<i32, BatchBuilder>,
+    ) -> BTreeMap<i32, Result<i64, Error>> {
         let sizes: Vec<_> = batches.iter().map(|(partition, batch)| (*partition, batch.len())).collect();
         let deliveries = batches.into_iter().map(|(partition, batch)| self.deliver(topic, partition, batch));
         let outcomes = futures::future::join_all(deliveries).await;
-        let written = sizes.into_iter().zip(outcomes).map(|((partition, records), outcome)| {
-            outcome?;
-            self.advance(topic, partition, records);
-            Ok(records)
-        });
-        written.collect()
+
+        let mut offsets = BTreeMap::new();
+        for ((partition, records), outcome) in sizes.into_iter().zip(outcomes) {
+            if outcome.is_ok() {
+                self.advance(topic, partition, records);
+            }
+            offsets.insert(partition, outcome);
+        }
+        offsets
     }
 
     async fn deliver(&self, topic: &str, partition: i32, batch: BatchBuilder) -> Result<i64, Error> {

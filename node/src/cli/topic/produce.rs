@@ -61,6 +61,9 @@ pub struct Produce {
     /// How long to retry a batch
     #[arg(long, default_value = "60s", value_parser = parse_duration)]
     timeout: Duration,
+    /// Print the line number, partition and offset of each record once it is acknowledged
+    #[arg(long)]
+    offsets: bool,
 }
 
 #[derive(Debug, Args)]
@@ -92,7 +95,7 @@ pub async fn run(client: Client, format: Format, options: Produce) -> anyhow::Re
         options: &options,
         separator: unescape(options.key_separator.as_deref().unwrap_or_default()),
         is_text: !framing.raw && !framing.whole,
-        writer: Writer::new(client, &options).await?,
+        writer: Writer::new(client, format, &options).await?,
         counts: Counts::default(),
     };
     let delimiter = if framing.whole { Bytes::new() } else { unescape(&framing.delimiter) };

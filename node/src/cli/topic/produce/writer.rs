@@ -2,15 +2,16 @@
 //! Invariant: a round is acknowledged before the next is sent, so that an error can say which lines are written.
 
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
 
 use anyhow::{Context, anyhow};
+use serde::Serialize;
 use wire::compression::Compression;
 use wire::kafka::ErrorCode;
 use wire::kafka::batch::{BatchBuilder, HEADER_BYTES};
 use wire::kafka::partitioner::partition_of_key;
 
 use super::Produce;
+use crate::cli::output::{self, Format};
 use crate::client::{Client, Error, Producer};
 use crate::seams::{Clock, SystemClock};
 
@@ -28,12 +29,22 @@ pub struct Record<'a> {
 /// Records that are sent together, one batch for each partition.
 struct Round {
     batches: BTreeMap<i32, BatchBuilder>,
-    lines: RangeInclusive<u64>,
+    /// The line and the partition of each record, in the order of the input.
+    records: Vec<(u64, i32)>,
     bytes: usize,
+}
+
+/// Where an acknowledged record is stored; `--offsets` prints it.
+#[derive(Serialize)]
+struct Receipt {
+    line: u64,
+    partition: i32,
+    offset: i64,
 }
 
 pub struct Writer<'a> {
     options: &'a Produce,
+    format: Format,
     headers: Vec<(&'a [u8], Option<&'a [u8]>)>,
     producer: Producer,
     partitions: Vec<i32>,
@@ -47,7 +58,7 @@ pub struct Writer<'a> {
 }
 
 impl<'a> Writer<'a> {
-    pub async fn new(client: Client, options: &'a Produce) -> anyhow::Result<Self> {
+    pub async fn new(client: Client, format: Format, options: &'a Produce) -> anyhow::Result<Self> {
         let partitions = client.chosen_partitions(&options.name, options.partition.as_slice(), true).await?;
         // A client may be allowed to write and not to read the configuration: then the broker alone checks sizes.
         let configs = client.topic_configs(&options.name).await.unwrap_or_default();
@@ -58,6 +69,7 @@ impl<'a> Writer<'a> {
         };
         Ok(Self {
             options,
+            format,
             headers: options.header.iter().map(header).collect(),
             producer: Producer::new(client, options.timeout).await?,
             partitions,
@@ -87,12 +99,12 @@ impl<'a> Writer<'a> {
         };
         let round = self.round.get_or_insert_with(|| Round {
             batches: BTreeMap::new(),
-            lines: line..=line,
+            records: Vec::new(),
             bytes: HEADER_BYTES,
         });
         let batch = round.batches.entry(partition).or_insert_with(|| BatchBuilder::new(self.options.compression));
         batch.push_with_headers(self.clock.wall_ms(), key, value, &self.headers);
-        round.lines = *round.lines.start()..=line;
+        round.records.push((line, partition));
         round.bytes += bytes;
         Ok(())
     }
@@ -101,10 +113,18 @@ impl<'a> Writer<'a> {
     pub async fn flush(&mut self) -> anyhow::Result<()> {
         let Some(round) = self.round.take() else { return Ok(()) };
         self.rounds += 1;
-        let outcomes = self.producer.send_all(&self.options.name, round.batches).await;
-        self.written += outcomes.iter().flatten().sum::<usize>() as u64;
-        let (first, last) = round.lines.into_inner();
-        match outcomes.into_iter().find_map(Result::err) {
+        let mut offsets = self.producer.send_all(&self.options.name, round.batches).await;
+
+        for &(line, partition) in &round.records {
+            if let Some(Ok(offset)) = offsets.get_mut(&partition) {
+                self.note(&Receipt { line, partition, offset: *offset })?;
+                *offset += 1;
+            }
+        }
+
+        let (first, _) = round.records[0];
+        let (last, _) = round.records[round.records.len() - 1];
+        match offsets.into_values().find_map(Result::err) {
             None => Ok(()),
             Some(Error::Code { code: ErrorCode::MessageTooLarge, .. }) if first == last && self.limit < usize::MAX => {
                 Err(self.too_large(first))
@@ -114,6 +134,19 @@ impl<'a> Writer<'a> {
                 Err(error).context(format!("stopped in lines {first} to {last}, of which some may be written"))
             }
         }
+    }
+
+    /// Counts an acknowledged record, and prints its place if that was asked for.
+    fn note(&mut self, receipt: &Receipt) -> anyhow::Result<()> {
+        self.written += 1;
+        if !self.options.offsets {
+            return Ok(());
+        }
+        let text = match self.format {
+            Format::Json => serde_json::to_string(receipt)?,
+            Format::Table => format!("{} {} {}", receipt.line, receipt.partition, receipt.offset),
+        };
+        Ok(output::write((text + "\n").as_bytes())?)
     }
 
     fn too_large(&self, line: u64) -> anyhow::Error {
