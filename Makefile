@@ -5,7 +5,7 @@ TARGET = $(or $(CARGO_TARGET_DIR),target)
 # `sim` is built by itself: cargo unifies features across a workspace build, and the simulation must not link RocksDB.
 PRODUCT = --workspace --exclude sim
 
-.PHONY: dev build package image manifests release check unit test test-long verify fix bench bench-growth bench-peers sim sim-seed sim-shrink bootstrap sim-mutants
+.PHONY: dev build package image manifests release check unit test test-rest test-all test-long verify fix bench bench-growth bench-peers sim sim-seed sim-shrink bootstrap sim-mutants
 
 # Cargo would compile RocksDB too, but without showing progress.
 bootstrap:
@@ -44,29 +44,31 @@ manifests:
 check: bootstrap
 	@deploy/bootstrap check
 	shellcheck $$(grep -rlE '^#!.*sh$$' deploy .ci)
-	pyflakes3 tests/deploy
+	pyflakes3 tests/deploy tests/baseline/client
 	cargo fmt --all --check
 	@cargo clippy --locked $(PRODUCT) --all-targets -- -D warnings
 	cargo clippy --locked -p sim --all-targets -- -D warnings
 	tests/console/run --lint
-	cargo test --locked --quiet -p tests --test tidy
+	cargo test --locked --quiet $(PRODUCT) --test tidy
 
 # The tests inside the crates: no process is started, and no client is needed.
 unit: bootstrap
 	@cargo test --locked --quiet $(PRODUCT) --lib -- $(T)
 
-# `make test T=groups::` runs only the product's tests whose names hold that text.
-# The whole proof with short counts; `make test-long` runs the full counts of the acceptance lines, with the build that users have.
-test: bootstrap
+# Each of these ends with what it ran and what it left out. T=groups:: runs only the tests whose names contain that text.
+# test: units, three real nodes with Kafka and AMQP clients, a rebalance, kills under load, old data folders, 20 seeds.
+# test-rest: the client matrix, the browser, the previous release, slow scenarios, more seeds. test-all: both.
+test test-rest test-all: bootstrap
 	@deploy/bootstrap test
-	@deploy/test $(T)
+	@deploy/test $@ $(T)
 
+# test-all with the full counts, and the packages on real systems, on the build that users have.
 test-long: build
 	@deploy/bootstrap test
 	@deploy/bootstrap long
-	@FLOTILLA_LONG=1 FLOTILLA_BIN=$(abspath $(TARGET))/release/flotilla deploy/test $(T)
+	@FLOTILLA_LONG=1 FLOTILLA_BIN=$(abspath $(TARGET))/release/flotilla deploy/test $@ $(T)
 
-verify: check test
+verify: check test-all
 
 fix:
 	cargo fmt --all

@@ -22,13 +22,23 @@ fn a_seed_decides_everything() {
 }
 
 #[test]
-fn a_sweep_of_seeds_keeps_every_promise() {
-    let seeds = if std::env::var_os("FLOTILLA_LONG").is_some() { "1..500" } else { "1..60" };
+fn the_first_seeds_keep_every_promise() {
+    sweep("1..20");
+}
+
+#[test]
+#[ignore = "test-all: slow"]
+fn further_seeds_keep_every_promise() {
+    sweep(if std::env::var_os("FLOTILLA_LONG").is_some() { "21..500" } else { "21..60" });
+}
+
+fn sweep(seeds: &str) {
     assert!(succeeds(&["run", "--seeds", seeds]), "make sim-seed SEED=N tells the story of a failed seed");
 }
 
-/// A line begins with the seed and, where the seed alone would not lead there again, the file of its schedule.
+/// A line begins with the seed, and then names its schedule or a planted bug; `make sim-mutants` runs those.
 #[test]
+#[ignore = "test-all: slow"]
 fn seeds_that_once_failed_pass() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("seeds");
     let list = include_str!("../seeds/failed.txt");

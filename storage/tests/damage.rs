@@ -122,16 +122,12 @@ struct SmallDevice {
 }
 
 impl SmallDevice {
-    /// Prints a note and returns `None` if mounting is not allowed.
-    fn new() -> Option<Self> {
+    fn new() -> Self {
         let folder = tempfile::tempdir().expect("folder");
         let mut mount = Command::new("mount");
         let mounted = mount.args(["-t", "tmpfs", "-o", "size=24m", "tmpfs"]).arg(folder.path()).status();
-        if mounted.as_ref().is_ok_and(|status| status.success()) {
-            return Some(SmallDevice { folder });
-        }
-        println!("skipped: cannot mount a small device here ({mounted:?})");
-        None
+        assert!(mounted.expect("mount runs").success(), "a small device needs the right to mount");
+        Self { folder }
     }
 
     fn store(&self) -> PathBuf {
@@ -150,8 +146,9 @@ impl Drop for SmallDevice {
 }
 
 #[tokio::test]
+#[ignore = "test-all: needs root"]
 async fn a_full_device_closes_the_committer_and_loses_nothing() {
-    let Some(device) = SmallDevice::new() else { return };
+    let device = SmallDevice::new();
     let ballast = device.folder.path().join("ballast");
     std::fs::write(&ballast, vec![1; 4 << 20]).expect("ballast");
     let store = device.store();

@@ -79,12 +79,11 @@ async fn read(engine: std::sync::Arc<RocksEngine>, group: GroupId) -> Log {
     support::ids(&reader, group).await
 }
 
-/// Not a test by itself: what the parent runs as a child. Writes until it is killed.
 #[tokio::test]
-#[ignore = "run as a child by the test below"]
-async fn child() {
-    let (Some(folder), Ok(seed)) = (std::env::var_os(FOLDER), std::env::var(SEED)) else { return };
-    let seed: u64 = seed.parse().expect("seed");
+#[ignore = "not a test: the test below runs it as a child process"]
+async fn write_until_killed() {
+    let folder = std::env::var_os(FOLDER).expect("the parent names a folder");
+    let seed: u64 = std::env::var(SEED).expect("the parent names a seed").parse().expect("seed");
     let engine = support::rocks::open(Path::new(&folder));
     let (writer, reader) = storage::open(engine, Options::default()).expect("open");
     let mut scripts = Vec::new();
@@ -110,7 +109,7 @@ async fn child() {
 #[allow(clippy::disallowed_methods, reason = "kills a real process at a real moment")]
 fn run_and_kill(folder: &Path, seed: u64, after: Duration) -> Vec<u64> {
     let mut child = Command::new(std::env::current_exe().expect("this program"))
-        .args(["--exact", "child", "--ignored", "--nocapture"])
+        .args(["--exact", "write_until_killed", "--ignored", "--nocapture"])
         .env(FOLDER, folder)
         .env(SEED, seed.to_string())
         .stdout(Stdio::piped())

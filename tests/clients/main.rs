@@ -1,5 +1,4 @@
-//! Runs the real Kafka and AMQP clients in `tests/clients/*` against three nodes. A missing language is reported and
-//! skipped.
+//! Runs the real Kafka and AMQP clients in `tests/clients/*` against three nodes.
 //! One cluster at a time: two cores serve one cluster and one client well.
 
 use std::io::{BufRead, BufReader};
@@ -7,6 +6,7 @@ use std::process::{Command, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use harness::program::field;
 use harness::{Cluster, Options, repository};
 
 /// How long a client may wait for an acknowledgement after a node is killed. tests/crash checks the exact limit.
@@ -45,38 +45,55 @@ fn all_pass(arguments: &[&str]) {
 }
 
 #[test]
-fn every_client_writes_and_reads() {
-    all_pass(&[]);
+fn kcat_and_confluent_kafka_write_and_read() {
+    all_pass(&["kcat", "confluent"]);
 }
 
 #[test]
-fn every_client_works_with_queues() {
-    all_pass(&["--queues"]);
+fn pika_works_with_queues() {
+    all_pass(&["--queues", "pika"]);
 }
 
 #[test]
+#[ignore = "test-all: needs go, java and node"]
+fn every_other_client_writes_and_reads() {
+    all_pass(&["--except", "kcat confluent"]);
+}
+
+#[test]
+#[ignore = "test-all: needs go, java and node"]
+fn every_other_client_works_with_queues() {
+    all_pass(&["--except", "pika", "--queues"]);
+}
+
+#[test]
+#[ignore = "test-all: needs go, java and node"]
 fn every_client_consumes_as_a_group() {
     all_pass(&["--group"]);
 }
 
 /// FLOTILLA_LONG=1: twenty members, at the intervals that a cluster has by default.
 #[test]
+#[ignore = "test-all: slow"]
 fn a_rolling_restart_moves_no_partition_for_nothing() {
     let (members, partitions) = (harness::count(4, 20), harness::count(12, 40));
     all_pass(&["--rolling", &members.to_string(), &partitions.to_string()]);
 }
 
 #[test]
+#[ignore = "test-all: slow"]
 fn rdkafka_passes_its_own_tests() {
     all_pass(&["rdkafka"]);
 }
 
 #[test]
+#[ignore = "test-all: needs go"]
 fn kafka_go_goes_on_after_a_kill() {
     survives_a_kill("kafka-go");
 }
 
 #[test]
+#[ignore = "test-all: needs go"]
 fn franz_go_goes_on_after_a_kill() {
     survives_a_kill("franz-go");
 }
@@ -103,14 +120,7 @@ fn survives_a_kill(client: &str) {
     }
     let status = program.wait().expect("the program can be waited for");
     assert!(status.success(), "{last}");
-    if last.starts_with("skip ") {
-        return;
-    }
-    let silence: u64 = last
-        .split(' ')
-        .find_map(|word| word.strip_prefix("gap_ms="))
-        .and_then(|number| number.parse().ok())
-        .expect("the program names the longest silence");
+    let silence: u64 = field(&last, "gap_ms=").parse().expect("the longest silence is a number");
     assert!(silence <= SILENCE_MS_MAX, "{last}");
     cluster.stop();
 }

@@ -20,12 +20,9 @@ const LEFT_BYTES_MAX: u64 = 6 << 20;
 const COMPACTED_WITHIN: Duration = Duration::from_secs(60);
 
 #[test]
+#[ignore = "test-all: slow"]
 fn the_newest_value_of_each_key_stays_at_its_offset() {
     let _room = together();
-    if Command::new("kcat").arg("-V").output().is_err() {
-        println!("skipped: no kcat");
-        return;
-    }
     let mut servers = Servers::new(3, &["storage.retention_check=500ms"]);
     servers.start_all();
     servers.ready_within(Duration::from_secs(40));

@@ -1,5 +1,5 @@
 //! Clusters formed from configuration files: three `server` processes in three network namespaces, and a fourth that
-//! joins. Needs root and `ip`. Where namespaces cannot be created, the test prints a note and passes.
+//! joins.
 
 mod backup;
 mod clock;
@@ -13,7 +13,6 @@ mod retention;
 mod rolling;
 mod upgrade;
 
-use std::process::Command;
 use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::{Duration, Instant};
 
@@ -48,12 +47,10 @@ fn within<T>(limit: Duration, mut ask: impl FnMut() -> Result<T, String>) -> T {
 }
 
 #[test]
+#[ignore = "test-all: needs root"]
 fn three_servers_in_three_namespaces_form_a_cluster_and_a_fourth_joins() {
     let _room = together();
-    let Some(network) = Network::of(4) else {
-        println!("skipped: network namespaces need root and ip(8)");
-        return;
-    };
+    let network = Network::of(4);
     let mut servers: Vec<Server> = (1..=3).map(|node| network.serve(node)).collect();
     wait_for_nodes(&network, 3);
     servers.push(network.serve(4));
@@ -92,14 +89,4 @@ fn wait_for_nodes(network: &Network, count: usize) {
         std::thread::sleep(Duration::from_millis(200));
     }
     panic!("not {count} nodes within {READY_WITHIN:?}; the last answer was: {seen}");
-}
-
-/// Whether this machine lets us make namespaces at all.
-fn can_make_namespaces() -> bool {
-    let name = format!("flotilla-probe-{}", std::process::id());
-    let made = Command::new("ip").args(["netns", "add", &name]).output().is_ok_and(|output| output.status.success());
-    if made {
-        let _ = Command::new("ip").args(["netns", "del", &name]).output();
-    }
-    made
 }

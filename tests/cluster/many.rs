@@ -1,5 +1,5 @@
-//! Thousands of partitions on three small nodes start, elect leaders, serve, become quiescent, and survive a restart of
-//! all nodes.
+//! Many partitions on three small nodes start, elect leaders, serve, become quiescent, and survive a restart of all
+//! nodes: 100, and 10,000 in the long run.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -16,12 +16,9 @@ const PARTITIONS: (usize, usize) = (100, 500);
 const RECORDS_PER_PARTITION: usize = 20;
 
 #[test]
-fn thousands_of_partitions_serve_before_and_after_a_restart() {
+#[ignore = "test-all: slow"]
+fn many_partitions_serve_before_and_after_a_restart() {
     let _room = together();
-    if Command::new("kcat").arg("-V").output().is_err() {
-        println!("skipped: no kcat");
-        return;
-    }
     let topics: Vec<String> = (0..count(1, 20)).map(|number| format!("many-{number}")).collect();
     let partitions = count(PARTITIONS.0, PARTITIONS.1);
     let all = topics.len() * partitions;

@@ -7,7 +7,7 @@ use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use harness::load::Load;
+use harness::franz_go::Load;
 use harness::{Servers, binary, feed, http, repository};
 use serde_json::Value;
 
@@ -28,12 +28,13 @@ const WIPED_WITHIN: Duration = Duration::from_secs(30);
 const WITHOUT: Duration = Duration::from_secs(2);
 
 #[test]
+#[ignore = "test-all: needs go"]
 fn replicas_grow_shrink_and_are_rebuilt_under_load() {
     let _room = alone();
     let mut servers = Servers::new(5, &SETTINGS);
     servers.start_all();
     servers.ready_within(READY_WITHIN);
-    let Some(load) = Load::start(&servers.bootstrap(), RECORDS_A_SECOND) else { return };
+    let load = Load::start(&servers.bootstrap(), RECORDS_A_SECOND);
     let topic = load.topic.clone();
     fill(&servers, &topic);
     reassign(&servers, &topic, "1,2,3,4,5");

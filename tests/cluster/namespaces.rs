@@ -25,11 +25,7 @@ impl Drop for Server {
 }
 
 impl Network {
-    /// None where namespaces cannot be made.
-    pub fn of(nodes: u32) -> Option<Self> {
-        if !crate::can_make_namespaces() {
-            return None;
-        }
+    pub fn of(nodes: u32) -> Self {
         let prefix = format!("fl{}", std::process::id() % 100_000);
         let network = Self { prefix, nodes, data: TempDir::new().expect("a temporary folder") };
         let hub = network.name(0);
@@ -37,7 +33,7 @@ impl Network {
         ip(&["-n", &hub, "link", "add", "hub", "type", "bridge"]);
         ip(&["-n", &hub, "link", "set", "hub", "up"]);
         (1..=nodes).for_each(|node| network.join(&hub, node));
-        Some(network)
+        network
     }
 
     fn join(&self, hub: &str, node: u32) {

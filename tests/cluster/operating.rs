@@ -4,7 +4,7 @@
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use harness::load::{Load, field};
+use harness::load::Load;
 use harness::{Servers, binary, http};
 use serde_json::Value;
 
@@ -12,8 +12,8 @@ use crate::{alone, within};
 
 /// Replicas are copied slowly enough for the controller to die in the middle.
 const SETTINGS: [&str; 1] = ["raft.catch_up_bytes_per_second=4MiB"];
-/// Per producer; there are eight.
-const RECORDS_A_SECOND: u32 = 100;
+/// Between the bursts of a producer.
+const REST: Duration = Duration::from_millis(200);
 const READY_WITHIN: Duration = Duration::from_secs(40);
 /// Allows for retries: a command that takes a replica from a partition is refused while another replica lags.
 const DONE_WITHIN: Duration = Duration::from_secs(60);
@@ -24,7 +24,7 @@ fn nodes_are_emptied_filled_and_drained_under_load() {
     let mut servers = Servers::new(4, &SETTINGS);
     servers.start_all();
     servers.ready_within(READY_WITHIN);
-    let Some(load) = Load::start(&servers.bootstrap(), RECORDS_A_SECOND) else { return };
+    let load = Load::start(&servers.bootstrap(), REST);
 
     let dry = said(&servers, 1, &["node", "decommission", "4", "--dry-run", "-o", "json"]);
     let dry: Value = serde_json::from_str(&dry).expect("JSON");
@@ -50,8 +50,7 @@ fn nodes_are_emptied_filled_and_drained_under_load() {
     let safe = within(DONE_WITHIN, || told(&servers, 3, &["cluster", "can-stop", "2"]));
     assert_eq!(safe, "safe: node 2 can stop\n");
     said(&servers, 3, &["node", "undrain", "2"]);
-    let last = load.finish();
-    assert_eq!(field(&last, "unacked="), "0", "a client gave up: {last}");
+    load.finish();
 }
 
 /// Succeeds if the node is drained and leads nothing. The error is the node's state.

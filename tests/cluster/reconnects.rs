@@ -19,7 +19,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 const READY_WITHIN: Duration = Duration::from_secs(20);
 
 #[test]
-fn a_thousand_clients_come_back_within_a_second() {
+fn a_thousand_clients_that_reconnect_at_once_are_served() {
     let _room = alone();
     let cluster = Cluster::start(Options::default());
     let addresses: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.kafka.parse().expect("an address")).collect();

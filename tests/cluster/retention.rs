@@ -19,12 +19,9 @@ const FREED_BYTES_MIN: u64 = 100 << 20;
 const FREED_WITHIN: Duration = Duration::from_secs(100);
 
 #[test]
+#[ignore = "test-all: slow"]
 fn disk_space_comes_back_and_consumers_begin_at_the_log_start() {
     let _room = together();
-    if Command::new("kcat").arg("-V").output().is_err() {
-        println!("skipped: no kcat");
-        return;
-    }
     let mut servers = Servers::new(3, &["storage.retention_check=500ms", "storage.memtable_bytes=4MiB"]);
     servers.start_all();
     servers.ready_within(Duration::from_secs(40));

@@ -4,17 +4,17 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use harness::load::{Load, field};
-use harness::{Servers, count, http, silence_ms_max};
+use harness::load::Load;
+use harness::{Servers, count, http, silence_max};
 use serde_json::Value;
 
 use crate::alone;
 
-/// Per producer; there are eight.
-const RECORDS_A_SECOND: u32 = 100;
+/// Between the bursts of a producer.
+const REST: Duration = Duration::from_millis(200);
 const READY_WITHIN: Duration = Duration::from_secs(40);
 const SAFE_WITHIN: Duration = Duration::from_secs(20);
-const LOOK: Duration = Duration::from_millis(50);
+const POLL: Duration = Duration::from_millis(50);
 
 #[test]
 fn three_nodes_are_restarted_in_turn_and_clients_see_no_error() {
@@ -22,7 +22,7 @@ fn three_nodes_are_restarted_in_turn_and_clients_see_no_error() {
     let mut servers = Servers::new(3, &[]);
     servers.start_all();
     servers.ready_within(READY_WITHIN);
-    let Some(load) = Load::start(&servers.bootstrap(), RECORDS_A_SECOND) else { return };
+    let load = Load::start(&servers.bootstrap(), REST);
     for id in (0..count(1, 20)).flat_map(|_| 1..=3) {
         await_safe(&servers, id);
         let started = Instant::now();
@@ -36,10 +36,8 @@ fn three_nodes_are_restarted_in_turn_and_clients_see_no_error() {
             started.elapsed().as_millis()
         );
     }
-    let last = load.finish();
-    assert_eq!(field(&last, "unacked="), "0", "a client gave up: {last}");
-    let pause: u64 = field(&last, "gap_ms=").parse().expect("a number");
-    assert!(pause < silence_ms_max(), "a partition was silent for {pause} ms: {last}");
+    let pause = load.finish();
+    assert!(pause < silence_max(), "a producer waited for {pause:?}");
 }
 
 /// Waits until every partition keeps its majority without the node.
@@ -52,6 +50,6 @@ pub fn await_safe(servers: &Servers, id: u32) {
             return;
         }
         assert!(Instant::now() < deadline, "node {id} cannot stop: {told:?}");
-        sleep(LOOK);
+        sleep(POLL);
     }
 }

@@ -1,4 +1,4 @@
-//! A cluster of the first release is upgraded node by node under real clients, rolled back, and upgraded in the reverse
+//! A cluster of the previous release is upgraded node by node under real clients, rolled back, and upgraded in another
 //! order. Then the upgrade is finalized, and the old binary is refused.
 
 use std::path::{Path, PathBuf};
@@ -10,15 +10,16 @@ use harness::{Server, Servers, binary, repository};
 
 use crate::{alone, rolling, within};
 
-/// The first release: the oldest build that others must work with.
-const FIRST_RELEASE: &str = "8b48b01b5016af234656aa6f6010b82ad2caad82";
+/// The highest storage level of this build, which the previous release cannot read.
+const LEVEL: &str = "4";
 const READY_WITHIN: Duration = Duration::from_secs(60);
 const PATIENCE: Duration = Duration::from_secs(20);
 
 #[test]
+#[ignore = "test-all: needs clone"]
 fn nodes_of_two_releases_serve_together_until_the_upgrade_is_final() {
     let _room = alone();
-    let (old, new) = (first_release(), binary());
+    let (old, new) = (previous_release(), binary());
     let mut servers = Servers::new(3, &[]);
     servers.nodes.iter_mut().for_each(|node| node.binary.clone_from(&old));
     servers.start_all();
@@ -48,17 +49,17 @@ fn nodes_of_two_releases_serve_together_until_the_upgrade_is_final() {
         servers.node(2).ended().ok_or_else(|| format!("the old binary still runs: {}", servers.node(2).said(log)))
     });
     let said = servers.node(2).said(log);
-    assert!(said.contains("the data folder has format 3"), "{said}");
+    assert!(said.contains(&format!("the data folder has format {LEVEL}")), "{said}");
     servers.node(2).kill();
     exchange(&mut servers, 2, &new);
 }
 
 /// Built once per machine from its commit; FLOTILLA_OLD names the binary of another release.
-fn first_release() -> PathBuf {
+fn previous_release() -> PathBuf {
     if let Some(path) = std::env::var_os("FLOTILLA_OLD") {
         return PathBuf::from(path);
     }
-    let output = Command::new(repository().join("deploy/old-binary")).arg(FIRST_RELEASE).output().expect("bash runs");
+    let output = Command::new(repository().join("deploy/old-binary")).output().expect("bash runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     PathBuf::from(String::from_utf8(output.stdout).expect("a path").trim())
 }
@@ -94,5 +95,5 @@ fn features(node: &Server, program: &Path, verb: &str) -> Result<(), String> {
     let words = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     let level = words.lines().find(|line| line.starts_with("storage.version "));
     let level = level.and_then(|line| line.split_whitespace().nth(1));
-    if output.status.success() && level == Some("3") { Ok(()) } else { Err(words) }
+    if output.status.success() && level == Some(LEVEL) { Ok(()) } else { Err(words) }
 }

@@ -24,18 +24,21 @@ fn passes(script: &str, nodes: u16, settings: &[&str]) {
 }
 
 #[test]
+#[ignore = "test-all: needs chromium and node"]
 fn console_pages_show_a_busy_cluster() {
     passes("pages.js", 3, &[]);
 }
 
 /// Slow copying keeps a move open while it is steered.
 #[test]
+#[ignore = "test-all: needs chromium and node"]
 fn console_actions_ask_once_and_then_act() {
     passes("actions.js", 3, &["raft.catch_up_bytes_per_second=1KiB"]);
 }
 
 /// FLOTILLA_LONG=1: 10,000 topics, 5,000 queues and 50,000 bindings, and every page below half a second.
 #[test]
+#[ignore = "test-all: needs chromium and node"]
 fn console_pages_stay_small_at_any_size() {
     passes("sizes.js", 1, &["limits.partitions_max=20000", "raft.quiesce_after=2s"]);
 }

@@ -7,13 +7,13 @@ use std::path::PathBuf;
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
+use harness::franz_go::Load;
 use harness::{Dice, Servers, binary, count, healed_within};
 
 use crate::faults::Fault;
 use crate::power::Forgetting;
 use crate::small_disk::SmallDisk;
 use crate::turn;
-use harness::load::Load;
 
 const READY_WITHIN: Duration = Duration::from_secs(60);
 const CALM: Duration = Duration::from_millis(500);
@@ -32,8 +32,7 @@ const CARGO: &str = "cargo";
 const CARGO_LINES: usize = 3_000;
 const CARGO_LARGE_LINES: usize = 20;
 
-/// The cluster of a chaos test: nodes behind the fault proxy, on disks that can lose unsynced writes. One disk is
-/// small.
+/// The cluster of a chaos test: nodes behind the fault proxy, on disks that can lose unsynced writes.
 pub struct World {
     // Fields drop in this order: the servers before the disks that they use.
     pub servers: Servers,
@@ -46,13 +45,21 @@ pub const SMALL: u32 = 3;
 
 impl World {
     pub fn start(seed: u64) -> Self {
+        Self::of(Servers::new(3, &SETTINGS), None, seed)
+    }
+
+    /// Puts the node [`SMALL`] on a disk that can be filled, which takes the right to mount.
+    fn with_small_disk(seed: u64) -> Self {
         let mut servers = Servers::new(3, &SETTINGS);
         let small = SmallDisk::new(&servers.node(SMALL).data, SMALL_DISK_MIB);
-        if let Some(small) = &small {
-            servers.node(SMALL).launcher = small.launcher();
-        }
-        if let Some(forgetting) = Forgetting::build(servers.home.path()) {
-            servers.nodes.iter_mut().for_each(|node| forgetting.prepare(node));
+        servers.node(SMALL).launcher = small.launcher();
+        Self::of(servers, Some(small), seed)
+    }
+
+    fn of(mut servers: Servers, small: Option<SmallDisk>, seed: u64) -> Self {
+        let forgetting = Forgetting::build(servers.home.path());
+        for node in &mut servers.nodes {
+            forgetting.prepare(node);
         }
         servers.start_all();
         servers.ready_within(READY_WITHIN);
@@ -124,11 +131,12 @@ fn cargo() -> Vec<String> {
 }
 
 #[test]
-fn thirty_rounds_of_mixed_faults_lose_nothing_and_heal_within_five_seconds() {
+#[ignore = "test-all: needs go and root"]
+fn mixed_faults_lose_nothing_and_heal() {
     let _turn = turn();
     let seed = std::env::var("FLOTILLA_SEED").map_or(1, |seed| seed.parse().expect("FLOTILLA_SEED is a number"));
-    let mut world = World::start(seed);
-    let Some(load) = Load::start(&world.servers.bootstrap(), RECORDS_A_SECOND) else { return };
+    let mut world = World::with_small_disk(seed);
+    let load = Load::start(&world.servers.bootstrap(), RECORDS_A_SECOND);
     let mut worst = Duration::ZERO;
     let mut deck = Vec::new();
     for round in 1..=count(Fault::KINDS.len(), 30) {

@@ -61,6 +61,7 @@ enum Outcome {
 }
 
 #[test]
+#[ignore = "test-all: slow"]
 fn damaged_files_are_found_and_nothing_wrong_is_served() {
     let _turn = turn();
     let mut world = World::start(1);
@@ -74,6 +75,7 @@ fn damaged_files_are_found_and_nothing_wrong_is_served() {
 
 /// A node on an old copy could vote twice, and lacks entries that it has acknowledged.
 #[test]
+#[ignore = "test-all: slow"]
 fn an_old_copy_of_a_folder_is_refused_and_marked() {
     let _turn = turn();
     let mut world = World::start(2);
@@ -106,6 +108,7 @@ fn an_old_copy_of_a_folder_is_refused_and_marked() {
 
 /// A restored volume snapshot keeps the file that tells a copy from the original. The other nodes have newer data.
 #[test]
+#[ignore = "test-all: slow"]
 fn an_old_volume_costs_nothing_though_all_nodes_had_stopped() {
     let _turn = turn();
     let mut world = World::start(3);

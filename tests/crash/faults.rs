@@ -92,7 +92,7 @@ fn kill(world: &mut World, power: bool) -> String {
         power::lost(world.servers.node(*id), power);
         world.servers.start(*id);
     }
-    if !power || !world.servers.nodes[0].environment.contains_key("FORGET_DATA") {
+    if !power {
         return format!("kill -9 of {victims:?}");
     }
     let lost = victims.iter().zip(before).map(|(id, from)| power::told(world.servers.node(*id), from));

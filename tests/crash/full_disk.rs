@@ -22,9 +22,6 @@ const STEADY_WITHIN: Duration = Duration::from_secs(10);
 
 /// Fills the small disk, checks, frees it.
 pub fn strike(world: &mut World) -> String {
-    if world.small.is_none() {
-        return "disk full: skipped".to_owned();
-    }
     if world.dice.below(2) == 0 { nearly(world) } else { completely(world) }
 }
 

@@ -1,7 +1,7 @@
-//! Real nodes suffer kills, pauses, network cuts, full disks, damaged files and power loss under franz-go producers
-//! (acks=all, idempotent). Afterwards every acknowledged record must be read back once, at its acknowledged offset.
-//! This file covers kill -9. `make test` does a few kills and rounds; `make test-long` does 40 kills of single nodes,
-//! 10 of all three, 30 of a queue's leader, 20 power losses and 30 rounds of the mixed schedule.
+//! Real nodes suffer kills, pauses, network cuts, full disks, damaged files and power loss under idempotent producers.
+//! Afterwards every acknowledged record must be read back once, at its acknowledged offset. This file covers kill -9.
+//! `make test-long` does 40 kills of single nodes, 10 of all three, 30 of a queue's leader, 20 power losses and 30
+//! rounds of the mixed schedule; the other targets do a few of each.
 
 mod chaos;
 mod damage;
@@ -16,8 +16,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::sleep;
 use std::time::Duration;
 
-use harness::load::{Load, field};
-use harness::{Cluster, Options, count, silence_ms_max};
+use harness::load::Load;
+use harness::{Cluster, Options, count, silence_max};
 
 /// How long a killed node stays down.
 const DOWN: Duration = Duration::from_millis(1_500);
@@ -31,20 +31,17 @@ fn turn() -> MutexGuard<'static, ()> {
 }
 
 #[test]
-fn a_killed_node_costs_no_record_and_two_seconds_at_most() {
+fn a_killed_node_costs_no_record_and_only_a_pause() {
     let _turn = turn();
     let kills = count(4, 40);
-    let Some(report) = under_load(kills, |cluster, number| {
+    let pause = under_load(kills, |cluster, number| {
         // Every node in turn, beginning anywhere: leaders of all partitions die sooner or later.
         let node = (number as u32 * 2) % 3 + 1;
         cluster.kill(node);
         sleep(DOWN);
         cluster.restart(node);
-    }) else {
-        return;
-    };
-    let silence: u64 = field(&report, "gap_ms=").parse().expect("gap_ms is a number");
-    assert!(silence <= silence_ms_max(), "{silence} ms without an acknowledgement on a partition: {report}");
+    });
+    assert!(pause <= silence_max(), "a producer waited for {pause:?}");
 }
 
 #[test]
@@ -58,16 +55,16 @@ fn all_three_nodes_killed_at_once_lose_no_record() {
     });
 }
 
-/// Produces while `kill` is done `kills` times; gives the verifying program's last line, or None where Go is missing.
-fn under_load(kills: usize, mut kill: impl FnMut(&mut Cluster, usize)) -> Option<String> {
+/// Produces while `kill` is done `kills` times; returns the longest time that a producer waited.
+fn under_load(kills: usize, mut kill: impl FnMut(&mut Cluster, usize)) -> Duration {
     let mut cluster = Cluster::start(Options::default());
-    let load = Load::start(&cluster.bootstrap(), 0)?;
+    let load = Load::start(&cluster.bootstrap(), Duration::ZERO);
     for number in 0..kills {
         sleep(WHOLE);
         kill(&mut cluster, number);
     }
     sleep(WHOLE);
-    let report = load.finish();
+    let pause = load.finish();
     cluster.stop();
-    Some(report)
+    pause
 }

@@ -18,23 +18,14 @@ pub struct Forgetting {
 }
 
 impl Forgetting {
-    /// Compiles the library into `folder`. Prints a note and returns `None` if there is no C compiler.
-    pub fn build(folder: &Path) -> Option<Self> {
+    /// Compiles the library into `folder`.
+    pub fn build(folder: &Path) -> Self {
         let library = folder.join("forget.so");
-        let source = repository().join("tests/crash/forget.c");
         let mut compiler = Command::new("cc");
-        compiler
-            .args(["-O1", "-Wall", "-Wextra", "-Werror", "-shared", "-fPIC", "-pthread", "-o"])
-            .arg(&library)
-            .arg(source);
-        match compiler.output() {
-            Ok(output) if output.status.success() => Some(Self { library }),
-            Ok(output) => panic!("forget.c: {}", String::from_utf8_lossy(&output.stderr)),
-            Err(error) => {
-                println!("skipped: unsynced data cannot be lost here: cc: {error}");
-                None
-            }
-        }
+        compiler.args(["-O1", "-Wall", "-Wextra", "-Werror", "-shared", "-fPIC", "-pthread", "-o"]).arg(&library);
+        let compiled = compiler.arg(repository().join("tests/crash/forget.c")).output().expect("cc is there");
+        assert!(compiled.status.success(), "forget.c: {}", String::from_utf8_lossy(&compiled.stderr));
+        Self { library }
     }
 
     /// Preloads the library from the node's next start on.
@@ -59,7 +50,7 @@ pub fn replaced(node: &Server) {
 
 /// Sets whether the node's next start follows a power loss or only a process crash.
 pub fn lost(node: &mut Server, lost: bool) {
-    if lost && node.environment.contains_key("FORGET_DATA") {
+    if lost {
         node.environment.insert("FORGET_LOSE", "1".to_owned());
     } else {
         node.environment.remove("FORGET_LOSE");
@@ -93,11 +84,11 @@ struct Disk {
 }
 
 impl Disk {
-    fn new() -> Option<Self> {
+    fn new() -> Self {
         let folder = TempDir::new().expect("a temporary folder");
         ["data", "journals"].iter().for_each(|name| std::fs::create_dir(folder.path().join(name)).expect("a folder"));
-        let forgetting = Forgetting::build(folder.path())?;
-        Some(Self { folder, forgetting })
+        let forgetting = Forgetting::build(folder.path());
+        Self { folder, forgetting }
     }
 
     fn run(&self, script: &str, lose: bool) -> Output {
@@ -118,7 +109,7 @@ impl Disk {
 
 #[test]
 fn the_forgetting_disk_forgets_what_was_not_synced_and_only_that() {
-    let Some(disk) = Disk::new() else { return };
+    let disk = Disk::new();
     // Overwritten in the middle, cut, and made longer, each after a sync; and a file that was never synced.
     for file in ["over", "cut", "longer", "new"] {
         disk.run(&format!("printf 0123456789 | dd of={file} conv=fsync"), false);
@@ -143,7 +134,7 @@ fn the_forgetting_disk_forgets_what_was_not_synced_and_only_that() {
 /// A synced file is lost if its directory entry was not synced.
 #[test]
 fn the_forgetting_disk_forgets_names_whose_folder_was_not_synced() {
-    let Some(disk) = Disk::new() else { return };
+    let disk = Disk::new();
     let make = |file: &str| disk.run(&format!("printf {file} | dd of={file} conv=fsync"), false);
     let names = || {
         let files = std::fs::read_dir(disk.folder.path().join("data")).expect("the folder");
@@ -177,11 +168,11 @@ const POWERED: Duration = Duration::from_secs(2);
 fn all_nodes_without_power_lose_no_acknowledged_record() {
     let _turn = turn();
     let mut servers = Servers::new(3, &["storage.memtable_bytes=1MiB"]);
-    let Some(forgetting) = Forgetting::build(servers.home.path()) else { return };
+    let forgetting = Forgetting::build(servers.home.path());
     servers.nodes.iter_mut().for_each(|node| forgetting.prepare(node));
     servers.start_all();
     servers.ready_within(Duration::from_secs(60));
-    let Some(load) = Load::start(&servers.bootstrap(), 0) else { return };
+    let load = Load::start(&servers.bootstrap(), Duration::ZERO);
     let (mut all, mut logs) = (0, 0);
     for _ in 0..count(3, 20) {
         sleep(POWERED);

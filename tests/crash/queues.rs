@@ -7,9 +7,8 @@ use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use harness::load::field;
-use harness::program::Program;
-use harness::{Cluster, Options, count, http, repository, silence_ms_max};
+use harness::program::{Program, field};
+use harness::{Cluster, Options, count, http, repository, silence_max};
 use serde_json::Value;
 
 use crate::turn;
@@ -21,16 +20,14 @@ const DOWN: Duration = Duration::from_secs(3);
 const WHOLE: Duration = Duration::from_secs(1);
 
 #[test]
+#[ignore = "test-all: needs go"]
 fn a_queue_survives_its_leaders() {
     let _turn = turn();
     let mut cluster = Cluster::start(Options::default());
     let mut command = Command::new(repository().join("tests/clients/run"));
     let mut clients = Program::start(command.arg("--queue-kill").env("FLOTILLA_AMQP", cluster.amqp()));
     let first = clients.line().expect("the program names its queue");
-    let Some(queue) = first.strip_prefix("queue ") else {
-        assert!(first.starts_with("skip "), "{first}");
-        return;
-    };
+    let queue = first.strip_prefix("queue ").unwrap_or_else(|| panic!("{first}"));
     let mut silences = Vec::new();
     for _ in 0..count(3, 30) {
         let leader = leader(&cluster, queue);
@@ -42,13 +39,13 @@ fn a_queue_survives_its_leaders() {
         sleep(WHOLE);
         let round = clients.ask("round");
         assert!(number(&round, "confirmed=") > 0, "the publishers did not go on: {round}");
-        silences.push(number(&round, "silence_ms="));
+        silences.push(Duration::from_millis(number(&round, "silence_ms=")));
     }
     clients.finish();
     silences.sort_unstable();
-    println!("silences in ms, by length: {silences:?}");
+    println!("silences, by length: {silences:?}");
     // From the kill to the next delivery, and between any two after it.
-    assert!(silences.iter().all(|silence| *silence <= silence_ms_max()), "{silences:?}");
+    assert!(silences.iter().all(|silence| *silence <= silence_max()), "{silences:?}");
     cluster.stop();
 }
 
@@ -62,6 +59,7 @@ fn consumers(cluster: &Cluster) -> Program {
 /// Consumers keep their messages during a short pause of the node that leads their queue and holds their connection.
 /// After a long pause the messages go to other consumers, and the original consumers are notified.
 #[test]
+#[ignore = "test-all: slow"]
 fn consumers_keep_their_messages_while_their_node_stands_still() {
     let _turn = turn();
     let cluster = Cluster::start(Options::default());

@@ -14,25 +14,18 @@ pub struct SmallDisk {
 }
 
 impl SmallDisk {
-    /// Prints a note and returns `None` if mounting is not allowed.
-    pub fn new(folder: &Path, megabytes: u32) -> Option<Self> {
+    pub fn new(folder: &Path, megabytes: u32) -> Self {
         let script = format!("mount -t tmpfs -o size={megabytes}m none \"$0\" && echo mounted && exec cat");
         let mut command = Command::new("unshare");
         command.args(["--mount", "--propagation", "private", "sh", "-c", &script]).arg(folder);
-        let started = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
-        let Ok(mut holder) = started else {
-            println!("skipped: a small disk needs unshare(1)");
-            return None;
-        };
+        let mut holder = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("unshare runs");
+
         let mut line = String::new();
         let answer = holder.stdout.take().expect("stdout is piped");
-        BufReader::new(answer).read_line(&mut line).expect("the holder answers or ends");
         let disk = Self { holder, folder: folder.to_owned() };
-        if line != "mounted\n" {
-            println!("skipped: a small disk needs the right to mount");
-            return None;
-        }
-        Some(disk)
+        BufReader::new(answer).read_line(&mut line).expect("the holder answers or ends");
+        assert_eq!(line, "mounted\n", "a small disk needs the right to mount");
+        disk
     }
 
     /// The command prefix that runs a program in the disk's mount namespace.

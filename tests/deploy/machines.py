@@ -12,7 +12,6 @@ from common import BINARY, DEPLOY, REPOSITORY, WORK, add_host, isolate, load, ru
 from packages import pack
 
 CACHE = Path(os.environ.get("FLOTILLA_CACHE") or Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "flotilla"))
-FIRST_RELEASE = "8b48b01b5016af234656aa6f6010b82ad2caad82"
 SYSTEM_PATH = "/usr/local/bin:/usr/sbin:/usr/bin"
 PAGE = (REPOSITORY / "docs/install.md").read_text()
 
@@ -121,7 +120,7 @@ def upgrade() -> None:
     deb, _ = pack()
     old = WORK / "old"
     run("dpkg-deb", "--raw-extract", deb, old)
-    shutil.copy(run(DEPLOY / "old-binary", FIRST_RELEASE), old / "usr/bin/flotilla")
+    shutil.copy(run(DEPLOY / "old-binary"), old / "usr/bin/flotilla")
     run("sed", "-i", "s/^Version: .*/Version: 0.0.1/", old / "DEBIAN/control")
     run("dpkg-deb", "-Znone", "--build", old, deb.parent / "old.deb")
     machines = cluster("dpkg --install old.deb")

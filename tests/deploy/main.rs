@@ -18,19 +18,18 @@ fn passes(wrapper: &mut Command, script: &str, case: &str) {
 }
 
 fn long(script: &str, case: &str) {
-    if std::env::var_os("FLOTILLA_LONG").is_none() {
-        return println!("skip {case}: only in `make test-long`");
-    }
     let _turn = ONE_AT_A_TIME.lock();
     passes(Command::new("unshare").args(["--mount-proc", "--pid", "--kill-child"]), script, case);
 }
 
 #[test]
+#[ignore = "test-all: needs dpkg-dev"]
 fn packages_hold_what_they_should() {
     passes(&mut Command::new("env"), "packages.py", "contents");
 }
 
 #[test]
+#[ignore = "test-all: needs clone"]
 fn a_release_is_whole_or_leaves_no_trace() {
     passes(&mut Command::new("env"), "packages.py", "release");
 }
@@ -43,36 +42,49 @@ fn compose_file_and_manifests_fit_the_binary() {
 }
 
 #[test]
+#[ignore = "test-all: needs helm"]
+fn the_chart_renders_the_manifests_and_its_settings() {
+    passes(&mut Command::new("env"), "manifests.py", "chart");
+}
+
+#[test]
+#[ignore = "test-long: needs root"]
 fn the_package_installs_and_its_removal_keeps_the_data() {
     long("machines.py", "package");
 }
 
 #[test]
+#[ignore = "test-long: needs root"]
 fn the_archive_installs_and_the_package_takes_over() {
     long("machines.py", "archive");
 }
 
 #[test]
+#[ignore = "test-long: needs clone and root"]
 fn the_package_upgrades_under_load() {
     long("machines.py", "upgrade");
 }
 
 #[test]
+#[ignore = "test-long: needs clone and root"]
 fn cargo_installs_from_git() {
     long("machines.py", "cargo");
 }
 
 #[test]
+#[ignore = "test-long: needs root"]
 fn the_image_runs_by_itself() {
     long("containers.py", "alone");
 }
 
 #[test]
+#[ignore = "test-long: needs root"]
 fn the_compose_nodes_form_a_cluster() {
     long("containers.py", "compose");
 }
 
 #[test]
+#[ignore = "test-long: needs root"]
 fn a_stateful_set_rolls_under_load() {
     long("containers.py", "rolling");
 }

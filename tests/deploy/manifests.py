@@ -5,7 +5,6 @@ The metrics that the mounted rules and dashboard name are checked in node/src/me
 
 import os
 import re
-import shutil
 import sys
 from pathlib import Path
 
@@ -108,7 +107,7 @@ def kubernetes_fits() -> None:
     assert nodes["publishNotReadyAddresses"] and SET["podManagementPolicy"] == "Parallel", "the founders could not meet"
 
 
-def chart_fits() -> None:
+def chart() -> None:
     render = ["helm", "template", "flotilla", DEPLOY / "helm/flotilla"]
     assert objects(run(*render)) == PLAIN, "deploy/kubernetes.yaml differs from the chart: run `make manifests`"
     given = {"rack": "a b", "limits.shard_offsets_max": 2000000, "admin.hosts": ["c", "d"], "auto_create.enabled": False}
@@ -117,16 +116,17 @@ def chart_fits() -> None:
     assert settings(pod.command, pod.env).items() >= (given | {"node_id": 5, "bootstrap_expect": 3}).items()
 
 
-def fit() -> None:
+def install() -> None:
+    """Puts the binary on the path, as the image does."""
     (WORK / "flotilla").symlink_to(BINARY)
     os.environ["PATH"] = f"{WORK}:{os.environ['PATH']}"
+
+
+def fit() -> None:
     compose_fits()
     kubernetes_fits()
-    if shutil.which("helm"):
-        chart_fits()
-    else:
-        print("skip chart: helm is not installed, so the chart is not compared with deploy/kubernetes.yaml")
 
 
 if __name__ == "__main__":
+    install()
     globals()[sys.argv[1]]()

@@ -7,7 +7,9 @@
 pub mod clock;
 mod cluster;
 mod dice;
+pub mod franz_go;
 pub mod http;
+mod ledger;
 pub mod load;
 mod ports;
 pub mod program;
@@ -42,13 +44,13 @@ pub fn count(short: usize, long: usize) -> usize {
     if std::env::var_os("FLOTILLA_LONG").is_some() { long } else { short }
 }
 
-/// The longest time that a partition or queue may be unavailable, in ms. The long run checks the promised limit. The
+/// The longest time that a partition or queue may be unavailable. The long run checks the promised limit. The
 /// short run shares a machine whose disk can stall for seconds, so its limit only catches hangs.
-pub fn silence_ms_max() -> u64 {
-    count(10_000, 2_000) as u64
+pub fn silence_max() -> Duration {
+    Duration::from_secs(count(10, 2) as u64)
 }
 
-/// How soon the cluster must recover from a fault. The short run is lenient, as in [`silence_ms_max`].
+/// How soon the cluster must recover from a fault. The short run is lenient, as in [`silence_max`].
 pub fn healed_within() -> Duration {
     Duration::from_secs(count(30, 5) as u64)
 }

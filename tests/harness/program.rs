@@ -55,3 +55,8 @@ impl Drop for Program {
         drop(self.child.wait());
     }
 }
+
+/// What follows `name` in a line of `name=value` words.
+pub fn field<'a>(line: &'a str, name: &str) -> &'a str {
+    line.split(' ').find_map(|word| word.strip_prefix(name)).unwrap_or_else(|| panic!("no {name} in {line:?}"))
+}

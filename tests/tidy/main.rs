@@ -8,6 +8,7 @@ mod doors;
 mod golden;
 mod imports;
 mod parameters;
+mod seeds;
 mod spawns;
 mod tree;
 
@@ -33,6 +34,7 @@ const LAWS: &[Law] = &[
     ("the simulation has no rocksdb and the product no turmoil", arrows::linked),
     ("the root folder holds known names", tree::root_names),
     ("golden files never change", golden::files),
+    ("a regression seed has its schedule or a planted bug", seeds::regressions),
     ("every dependency is explained", arrows::explained),
 ];
 

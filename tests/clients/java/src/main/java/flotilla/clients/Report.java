@@ -1,12 +1,10 @@
-// A line a check, and an end after so many seconds whatever hangs. A check named later/... uses a request that the cluster may not offer
-// yet: it is skipped in words then.
+// A line a check, and an end after so many seconds whatever hangs.
 package flotilla.clients;
 
 import java.util.Map;
 import java.util.Timer;
 import java.util.TimerTask;
 import java.util.concurrent.ExecutionException;
-import org.apache.kafka.common.errors.UnsupportedVersionException;
 
 final class Report {
   private static final int TIME_LIMIT_S = 120;
@@ -47,10 +45,6 @@ final class Report {
       System.out.printf("ok %s %s %d %.2f%n", name, label, count, (System.nanoTime() - start) / 1e9);
     } catch (Throwable error) {
       Throwable cause = error instanceof ExecutionException ? error.getCause() : error;
-      if (label.startsWith("later/") && cause instanceof UnsupportedVersionException) {
-        System.out.printf("skip %s %s: the cluster does not offer it yet%n", name, label);
-        return;
-      }
       failed = true;
       System.out.printf("FAIL %s %s: %s (%s)%n", name, label, Plan.shorten(cause), place(error));
     }
