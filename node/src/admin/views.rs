@@ -212,13 +212,6 @@ pub struct LedBy {
     pub node: NodeId,
 }
 
-impl OperationView {
-    /// Whether the operation has ended, with or without success.
-    pub fn is_over(&self) -> bool {
-        !matches!(self.state.as_str(), "running" | "paused")
-    }
-}
-
 impl From<Risk> for RiskView {
     fn from(risk: Risk) -> Self {
         let Risk { topic, index, left, needed } = risk;

@@ -18,6 +18,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(300);
 const TRIES: u32 = 20;
 const BAR: &str = "{prefix} [{bar:12}] {pos}/{len} {elapsed}  {wide_msg}";
 
+impl OperationView {
+    /// Whether the operation has ended, with or without success.
+    pub fn is_over(&self) -> bool {
+        !matches!(self.state.as_str(), "running" | "paused")
+    }
+}
+
 #[derive(Debug, Args)]
 pub struct Options {
     #[command(flatten)]
