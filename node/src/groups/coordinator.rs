@@ -4,6 +4,8 @@
 //! Never decides for a group: the replicated machine admits members, picks leaders and fences.
 mod answers;
 mod beats;
+mod former_epochs;
+mod re2;
 mod subscriptions;
 mod timers;
 mod volatile;
@@ -218,7 +220,7 @@ impl Coordinator {
             if comes_again && join.who.instance.is_none() {
                 let deadline = Instant::now() + timeout;
                 let id = join.who.member;
-                volatile.sessions.insert(id.clone(), Session { deadline, timeout, promised: true, beats: false });
+                volatile.sessions.insert(id.clone(), Session { promised: true, ..Session::new(deadline, timeout) });
                 self.alarms.set(deadline, Alarm::Session(join.who.group, id.clone()));
                 return drop(reply_to.send(Err(Denied::MemberIdRequired(id))));
             }
@@ -236,10 +238,22 @@ impl Coordinator {
         let mut bytes = 0;
         let mut growth = 0;
         let (mut payloads, mut afters) = (Vec::new(), Vec::new());
+        let mut beating = BTreeSet::new();
         while payloads.len() < TURN_COMMANDS
             && bytes < TURN_BYTES
-            && let Some((command, after)) = self.queue.pop_front()
+            && let Some((mut command, after)) = self.queue.pop_front()
         {
+            match &mut command {
+                Command::Beat(beat) => drop(beating.insert(beat.who.member.clone())),
+                // The member's heartbeat may raise its epoch, so its commit waits for the next proposal.
+                Command::Commit(commit) if !payloads.is_empty() && beating.contains(&commit.who.member) => {
+                    self.queue.push_front((command, after));
+                    break;
+                }
+                Command::Commit(commit) => self.renew_epoch(commit),
+                _ => {}
+            }
+
             let group = command.group().unwrap_or_default().to_owned();
             match self.admit(&command) {
                 Ok((body, adds)) => {

@@ -114,6 +114,12 @@ fn commit(member: &Member, offset: i64) -> OffsetCommitRequest {
     }
 }
 
+fn commit_of(member: &Member, partition: i32) -> OffsetCommitRequest {
+    let mut request = commit(member, 2);
+    request.topics[0].partitions[0].partition_index = partition;
+    request
+}
+
 async fn commits(client: &mut Client, version: i16, request: &OffsetCommitRequest) -> i16 {
     client.call(version, request).await.topics[0].partitions[0].error_code
 }
@@ -201,8 +207,9 @@ async fn old_epochs_are_fenced_and_commit_nothing() {
         second.round(&mut client).await;
     }
     assert!(first.epoch > old.epoch);
-    assert_eq!(commits(&mut client, 9, &commit(&old, 2)).await, ErrorCode::StaleMemberEpoch.code());
-    assert_eq!(commits(&mut client, 8, &commit(&old, 2)).await, ErrorCode::UnsupportedVersion.code());
+    let lost = commit_of(&old, second.has.first().unwrap().1);
+    assert_eq!(commits(&mut client, 9, &lost).await, ErrorCode::StaleMemberEpoch.code());
+    assert_eq!(commits(&mut client, 8, &lost).await, ErrorCode::UnsupportedVersion.code());
     assert_eq!(commits(&mut client, 9, &commit(&first, 3)).await, 0);
     let ahead = ConsumerGroupHeartbeatRequest { member_epoch: 99, ..first.beats(false) };
     assert_eq!(client.call(1, &ahead).await.error_code, ErrorCode::FencedMemberEpoch.code());
@@ -226,6 +233,61 @@ async fn old_epochs_are_fenced_and_commit_nothing() {
         (described.groups[0].members.len() == 1).then_some(())
     })
     .await;
+}
+
+#[tokio::test]
+async fn a_former_epoch_commits_the_partitions_that_the_member_has_held_ever_since() {
+    let (node, _, mut client) = ready().await;
+    let (mut first, mut second) = (Member::named("a"), Member::named("b"));
+    first.hears(&client.call(1, &first.joins(&["t"])).await);
+    let alone = first.clone();
+    second.hears(&client.call(1, &second.joins(&["t"])).await);
+    first.round(&mut client).await;
+    second.round(&mut client).await;
+    let sharing = first.clone();
+    let kept = first.has.first().unwrap().1;
+    let regained = second.has.first().unwrap().1;
+    client.call(1, &ConsumerGroupHeartbeatRequest { member_epoch: -1, ..second.beats(false) }).await;
+    first.round(&mut client).await;
+    assert!(first.has.len() == 6 && alone.epoch < sharing.epoch && sharing.epoch < first.epoch);
+
+    let stale = ErrorCode::StaleMemberEpoch.code();
+    let ahead = Member { epoch: first.epoch + 1, ..first.clone() };
+    for (member, partition, code) in [
+        (&alone, kept, 0),
+        (&sharing, kept, 0),
+        (&alone, regained, stale),
+        (&sharing, regained, stale),
+        (&ahead, kept, stale),
+    ] {
+        assert_eq!(commits(&mut client, 9, &commit_of(member, partition)).await, code, "{member:?} {partition}");
+    }
+
+    let node = node.restart(|_| {}).await;
+    let mut client = coordinated(&node, &GROUP).await;
+    until("a commit with the previous epoch", || async {
+        (commits(&mut node.client().await, 9, &commit_of(&sharing, kept)).await == 0).then_some(())
+    })
+    .await;
+    assert_eq!(commits(&mut client, 9, &commit_of(&alone, regained)).await, stale);
+}
+
+#[tokio::test]
+async fn a_members_commit_to_no_group_is_refused_by_the_code_of_its_version() {
+    let (_node, _, mut client) = ready().await;
+    let request = commit(&Member { epoch: 1, ..Member::named("a") }, 1);
+    assert_eq!(commits(&mut client, 8, &request).await, ErrorCode::IllegalGeneration.code());
+    assert_eq!(commits(&mut client, 9, &request).await, ErrorCode::GroupIdNotFound.code());
+}
+
+#[tokio::test]
+async fn the_metadata_of_an_offset_is_limited_in_characters() {
+    let (_node, _, mut client) = ready().await;
+    for (characters, code) in [(4_096, 0), (4_097, ErrorCode::OffsetMetadataTooLarge.code())] {
+        let mut request = commit(&Member { epoch: -1, ..Member::default() }, 1);
+        request.topics[0].partitions[0].committed_metadata = Some("é".repeat(characters).into());
+        assert_eq!(commits(&mut client, 9, &request).await, code);
+    }
 }
 
 #[tokio::test]

@@ -106,14 +106,14 @@ impl Coordinator {
         now: Instant,
     ) {
         // A static member that leaves temporarily has one session timeout to return.
-        let is_member = beaten.is_ok()
-            && self
-                .read(|machine| machine.group(&who.group)?.consumer()?.members.get(&who.member).map(drop))
-                .flatten()
-                .is_some();
-        if is_member {
+        let is_member = self
+            .read(|machine| machine.group(&who.group)?.consumer()?.members.get(&who.member).map(drop))
+            .flatten()
+            .is_some();
+        if is_member && let Ok(beaten) = &beaten {
             let timeout = self.session_timeout(&who.group);
             self.set_session(&who.group, &who.member, timeout, now);
+            self.follow_partitions(&who, beaten);
         }
         let _gone = reply_to.send(beaten.map(|beaten| (who.member, beaten)).map_err(Denied::from));
     }

@@ -8,7 +8,7 @@ use model::controller::Image;
 use model::coordinator::{Command, Consumer, Group, Subscription};
 use regex::{Regex, RegexBuilder};
 
-use super::{After, Coordinator};
+use super::{After, Coordinator, re2};
 
 /// What a compiled expression may use of memory.
 const PATTERN_BYTES_MAX: usize = 1 << 20;
@@ -29,7 +29,8 @@ pub(super) struct Lookup<'a> {
 pub(super) fn compile(pattern: &str) -> Result<Regex, regex::Error> {
     let build = |pattern: &str| RegexBuilder::new(pattern).size_limit(PATTERN_BYTES_MAX).build();
     // Compile the bare pattern first: `a)|(?:b` is invalid, but becomes valid inside the added parentheses.
-    build(pattern).and_then(|_| build(&format!("^(?:{pattern})$")))
+    let whole = |pattern: &str| build(pattern).and_then(|_| build(&format!("^(?:{pattern})$")));
+    whole(pattern).or_else(|error| whole(&re2::translate(pattern)).map_err(|_| error))
 }
 
 impl<'a> Lookup<'a> {
@@ -136,6 +137,24 @@ mod tests {
             ["a", "ab", "orders-1", "my-orders-1"].into_iter().filter(|name| regex.is_match(name)).collect();
         assert_eq!(matching, ["a", "orders-1"]);
         for bad in ["(", "a{1,1000}{1,1000}", "(?<a", "a)|(?:b"] {
+            assert!(compile(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn what_only_re2_takes_matches_as_in_re2() {
+        for (pattern, matching, other) in [
+            (r"\Qshop.\E.*", "shop.eu", "shopXeu"),
+            (r"a{2}\Q.b", "aa.b", "aaxb"),
+            (r"shop[\w-.]+", "shop-a.b", "shop,"),
+            (r"[[:digit:]a-c\d-_]+", "1b-_", "d"),
+            (r"[^[a]x", "bx", "ax"),
+            (r"\p{Ll}|{env}|b{,2}", "a", "bb"),
+        ] {
+            let regex = compile(pattern).unwrap();
+            assert!(regex.is_match(matching) && !regex.is_match(other), "{pattern}");
+        }
+        for bad in ["[a", "[z-a]", r"\Qa\E(", "a\\"] {
             assert!(compile(bad).is_err(), "{bad}");
         }
     }

@@ -74,6 +74,7 @@ impl Coordinator {
             for (member, timeout_ms) in members {
                 let timeout = timeout_ms.map_or_else(|| self.session_timeout(&group), |ms| milliseconds(ms.into()));
                 self.set_session(&group, &member, timeout, now);
+                self.inherit_partitions(&Who { group: group.clone(), member, ..Who::default() });
             }
             self.group_changed(&group, false, now);
         }
@@ -104,7 +105,8 @@ impl Coordinator {
         let deadline = now + timeout;
         // The existing alarm is early enough, unless the timeout has become shorter.
         let has_alarm = volatile.sessions.get(member).is_some_and(|session| session.deadline <= deadline);
-        volatile.sessions.insert(member.to_owned(), Session { deadline, timeout, promised: false, beats: false });
+        let held_since = volatile.sessions.remove(member).map(|session| session.held_since).unwrap_or_default();
+        volatile.sessions.insert(member.to_owned(), Session { held_since, ..Session::new(deadline, timeout) });
         if !has_alarm {
             self.alarms.set(deadline, Alarm::Session(group.to_owned(), member.to_owned()));
         }

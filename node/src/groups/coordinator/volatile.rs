@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use model::assign::Spot;
 use model::coordinator::{Phase, Who};
 use tokio::time::Instant;
 
@@ -35,6 +36,14 @@ pub struct Session {
     pub promised: bool,
     /// A heartbeat of the member waits for its commit.
     pub beats: bool,
+    /// In the consumer protocol: the epoch since which the member has held each of its partitions.
+    pub held_since: BTreeMap<Spot, i32>,
+}
+
+impl Session {
+    pub fn new(deadline: Instant, timeout: Duration) -> Self {
+        Self { deadline, timeout, promised: false, beats: false, held_since: BTreeMap::new() }
+    }
 }
 
 /// A request that waits.

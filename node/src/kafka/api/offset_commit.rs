@@ -80,7 +80,8 @@ fn offset(
 ) -> Result<(Spot, Offset), ErrorCode> {
     let spot = spot(topic, asked.partition_index)?;
     let metadata = asked.committed_metadata.as_ref().map(ToString::to_string).unwrap_or_default();
-    if metadata.len() > metadata_max {
+    // Kafka counts the characters of a Java string, whatever the setting's name says.
+    if metadata.encode_utf16().count() > metadata_max {
         return Err(ErrorCode::OffsetMetadataTooLarge);
     }
     let offset = asked.committed_offset;
@@ -94,6 +95,12 @@ async fn commit(call: &Call, commit: Commit) -> Result<(), ErrorCode> {
         Ok(Reply::Done(Ok(()))) => Ok(()),
         Ok(Reply::Done(Err(Code::StaleMemberEpoch))) if call.version < EPOCHS_FROM => {
             Err(ErrorCode::UnsupportedVersion)
+        }
+        Ok(Reply::Done(Err(Code::IllegalGeneration))) if call.version >= EPOCHS_FROM => {
+            match call.rooms().groups.read_group(&group, |group| group.is_some()).await {
+                Ok(false) => Err(ErrorCode::GroupIdNotFound),
+                Ok(true) | Err(_) => Err(ErrorCode::IllegalGeneration),
+            }
         }
         Ok(Reply::Done(Err(code))) => Err(refusal(code)),
         Ok(_) => Err(ErrorCode::UnknownServerError),
