@@ -119,6 +119,7 @@ spec:
             - --seeds=flotilla-0.$(DOMAIN):9740,flotilla-1.$(DOMAIN):9740,flotilla-2.$(DOMAIN):9740
             - --bootstrap-expect=3
             - --log-format=json
+            - --set=cluster.three_replicas_for_two=true
             - --set=advertise.kafka=$(POD).$(DOMAIN):9092
             - --set=advertise.amqp=$(POD).$(DOMAIN):5672
             - --set=advertise.admin=$(POD).$(DOMAIN):9640

@@ -5,11 +5,13 @@
 mod broker;
 mod group;
 mod hints;
+mod own;
 mod topic;
 
 pub use broker::BROKER_KEYS;
 pub use group::{CLIENT_METRICS_KEYS, GROUP_KEYS};
-pub use hints::{BROKER_HINTS, UNKNOWN_BROKER_KEY};
+pub use hints::{BROKER_HINTS, HOURS_KEYS, UNKNOWN_BROKER_KEY};
+pub use own::{OWN_KEYS, RECLAIM_HISTORY, THREE_FOR_TWO};
 pub use topic::TOPIC_KEYS;
 
 use crate::limits;
@@ -17,6 +19,8 @@ use crate::limits;
 const MAX_I32: i64 = i32::MAX as i64;
 /// Stands in the place of a secret value.
 pub const HIDDEN: &str = "[hidden]";
+/// The topic and broker keys that limit how much a log keeps.
+pub const RETENTION_KEYS: [&str; 4] = ["retention.ms", "retention.bytes", "log.retention.ms", "log.retention.bytes"];
 /// Keys that take only their default below storage level 3, as in the builds of those levels.
 pub const FIXED_BELOW_LEVEL3: [&str; 3] =
     ["compression.type", "producer.id.expiration.ms", "unclean.leader.election.enable"];
@@ -126,7 +130,7 @@ pub fn topic_key(name: &str) -> Option<&'static Key> {
 
 /// The broker key of this name. A hint may be set for one listener, as `listener.name.<listener>.<key>` (KIP-103).
 pub fn broker_key(name: &str) -> Option<&'static Key> {
-    find(BROKER_KEYS, name).or_else(|| {
+    find(BROKER_KEYS, name).or_else(|| find(OWN_KEYS, name)).or_else(|| {
         let of_listener = name.strip_prefix("listener.name.").and_then(|rest| rest.split_once('.'));
         find(BROKER_HINTS, of_listener.map_or(name, |(_listener, key)| key))
     })
@@ -154,6 +158,11 @@ impl Key {
     /// Whether commands cannot change it.
     pub fn is_read_only(&self) -> bool {
         self.support == Support::ReadOnly
+    }
+
+    /// Whether Kafka has no such key.
+    pub fn is_own(&self) -> bool {
+        find(OWN_KEYS, self.name).is_some()
     }
 
     /// Whether a value is kept and shown without having an effect.
@@ -242,7 +251,7 @@ mod tests {
 
     #[test]
     fn every_default_is_legal_and_every_name_is_there_once() {
-        for table in [TOPIC_KEYS, BROKER_KEYS, BROKER_HINTS, GROUP_KEYS, CLIENT_METRICS_KEYS] {
+        for table in [TOPIC_KEYS, BROKER_KEYS, BROKER_HINTS, OWN_KEYS, GROUP_KEYS, CLIENT_METRICS_KEYS] {
             assert!(table.is_sorted_by(|a, b| a.name < b.name), "sorted, no name twice");
             for key in table {
                 let changeable = Key { support: Support::Honoured, ..*key };

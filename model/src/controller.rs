@@ -29,12 +29,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::apply::{At, Effect};
 use crate::check;
+use crate::named::Named;
 use crate::partition::Out;
 pub use configs::{
     AlterConfigs, ConfigChange, ConfigOp, ConfigResource, IncrementalAlterConfigs, IncrementalChange, OpKind,
 };
 pub use describe::{Described, Source, Synonym};
-pub use features::{FEATURES, Feature, FeatureUpdate, STORAGE_VERSION, UpdateFeatures};
+pub use features::{FEATURES, Feature, FeatureUpdate, FirstLevel, STORAGE_VERSION, UpdateFeatures};
 use features::{GROUP_VERSION, METADATA_VERSION};
 pub use image::{Image, Node, Snapshot, Topic};
 pub use journal::Changed;
@@ -87,6 +88,8 @@ pub enum Command {
     /// An UpdateFeatures that may name `storage.version`, which storage level 1 does not know.
     /// Proposed when all nodes know the new level.
     Upgrade(UpdateFeatures),
+    /// Proposed by the founders of a new cluster, in place of its first upgrade.
+    Begin(Named<FirstLevel>),
 }
 
 /// The reply to the proposer of a command.
@@ -110,8 +113,8 @@ pub enum Outcome {
     Created(Vec<Result<CreatedTopic, Error>>),
     /// Of DeleteTopics.
     Deleted(Vec<Result<DeletedTopic, Error>>),
-    /// Of CreatePartitions, AlterConfigs, IncrementalAlterConfigs, AlterReplicas, ReportReplicas, UpdateFeatures and
-    /// Upgrade.
+    /// Of CreatePartitions, AlterConfigs, IncrementalAlterConfigs, AlterReplicas, ReportReplicas, UpdateFeatures,
+    /// Upgrade and Begin.
     Each(Vec<Result<(), Error>>),
     /// Of AllocateProducerIds.
     ProducerIds(Result<ProducerIdBlock, Error>),
@@ -276,6 +279,7 @@ impl Image {
                 any_ok(self.update_features(update, &[GROUP_VERSION, METADATA_VERSION]), Outcome::Each)
             }
             Command::Upgrade(update) => any_ok(self.update_features(update, &FEATURES), Outcome::Each),
+            Command::Begin(Named(first)) => (self.begin(first), Outcome::Each(vec![Ok(())])),
             Command::ReportReplicas(report) => (self.report_replicas(&report), Outcome::Each(vec![Ok(())])),
             Command::Operate(operate) => {
                 let result = self.operate(operate, now_ms);

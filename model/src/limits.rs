@@ -52,8 +52,8 @@ pub const SHARD_BYTES_LAST: usize = 112 * 1024 * 1024;
 /// Bytes of the cluster's metadata above which clients add nothing: 100,000 bindings, or a million partitions. They are
 /// in memory on every node, and one snapshot, see [`SNAPSHOT_BYTES_MAX`].
 pub const IMAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Bytes of metadata above which reassignments and operations are refused too. The margin over [`IMAGE_BYTES_MAX`]
-/// leaves room to repair a full cluster.
+/// Bytes of metadata above which reassignments, operations and changes of retention are refused too. The margin over
+/// [`IMAGE_BYTES_MAX`] leaves room to repair a full cluster.
 pub const IMAGE_BYTES_LAST: usize = 96 * 1024 * 1024;
 /// Nodes of one cluster.
 pub const NODES_MAX: usize = 1_000;

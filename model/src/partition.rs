@@ -5,6 +5,7 @@
 mod batches;
 mod checkpoint;
 mod cursors;
+mod history;
 mod moved;
 mod read;
 mod reply;
@@ -15,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 pub use checkpoint::{Checkpoint, Mark};
 use cursors::{Cursors, Extent};
+pub use history::History;
 use moved::MovedTable;
 pub use moved::{MovedBatch, Relocation, moved_batches};
 pub use read::{ReadPosition, Walk};

@@ -106,6 +106,7 @@ fn documented() -> OpenApiRouter<Rooms> {
         .routes(routes!(queues::purge))
         .routes(routes!(queues::redrive))
         .routes(routes!(queues::seek))
+        .routes(routes!(queues::trim))
         .routes(routes!(send::publish))
         .routes(routes!(topology::vhosts, topology::add_vhost))
         .routes(routes!(topology::delete_vhost))

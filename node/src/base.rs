@@ -1,5 +1,6 @@
 //! What all rooms of a node stand on: configuration, clock, metrics, the controller's image, the router, peers and the
 //! disk's state. Every room dereferences to [`Base`]. Never knows a room.
+mod advice;
 mod ask;
 mod context;
 mod error;
@@ -178,15 +179,30 @@ impl Base {
         self.metrics.storage.disk_free_bytes.set(i64::try_from(free).unwrap_or(i64::MAX));
         let least = self.config.storage.disk_free_bytes_min;
         let full = free < least;
-        self.conditions.disk_low.store(free < least.saturating_add(least / 4), Ordering::Relaxed);
+        let low = free < least.saturating_add(least / 4);
+        let advice = || self.disk_advice(self.node_id(), self.sizes_here());
+        if !self.conditions.disk_low.swap(low, Ordering::Relaxed) && low && !full {
+            tracing::warn!(free_bytes = free, least, advice = advice(), "the disk is nearly full");
+        }
         let others_low = self.disk_alarms().into_iter().any(|node| node != self.node_id());
         self.conditions.others_low.store(others_low, Ordering::Relaxed);
         if self.conditions.disk_full.swap(full, Ordering::Relaxed) != full {
             match full {
-                true => tracing::warn!(free_bytes = free, least, full, "appends are refused while the disk is full"),
+                true => tracing::warn!(
+                    free_bytes = free,
+                    least,
+                    full,
+                    advice = advice(),
+                    "appends are refused while the disk is full"
+                ),
                 false => tracing::info!(free_bytes = free, least, full, "the disk has space for appends again"),
             }
         }
+    }
+
+    /// The bytes of the log of each partition on this node.
+    pub(crate) fn sizes_here(&self) -> Vec<(GroupId, u64)> {
+        self.router.locals().iter().map(|local| (local.group(), self.reader.group_bytes(local.group()))).collect()
     }
 
     /// Updates the metric of used disk space, which reads the size of every file.

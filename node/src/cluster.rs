@@ -19,6 +19,7 @@ pub(crate) mod outcome;
 mod questions;
 mod replicas;
 mod topics;
+mod two_replicas;
 mod types;
 mod view;
 
@@ -39,6 +40,7 @@ pub use digests::Difference;
 pub use features::{FeatureChange, FeatureReport};
 pub use leadership::Unmoved;
 pub use operations::NotBegun;
+pub use two_replicas::{RAISE_REPLICAS, two_replicas_warning};
 pub use types::*;
 
 /// This node's handle on the cluster; cheap to clone.

@@ -131,12 +131,14 @@ pub struct Storage {
     pub old_reads_pause: u32,
 }
 
-/// Timers between nodes, and their shared secret. The timers of a Raft group are constants (docs/adr/003), since all
-/// nodes must agree on them.
+/// Replication, the timers between nodes, and their shared secret. The timers of a Raft group are constants
+/// (docs/adr/003), since all nodes must agree on them.
 #[derive(Clone, Debug)]
 pub struct Raft {
     /// Authenticates connections to the peer port, unless empty.
     pub secret: Secret,
+    /// The value of the cluster's setting `three.replicas.for.two.enable` while no command has set it.
+    pub three_replicas_for_two: bool,
     /// Node-to-node heartbeat.
     pub node_heartbeat: Duration,
     /// A node without heartbeats for so long is dead.
@@ -197,6 +199,7 @@ impl Default for Raft {
     fn default() -> Self {
         Self {
             secret: Secret::default(),
+            three_replicas_for_two: false,
             node_heartbeat: Duration::from_millis(100),
             node_dead_after: Duration::from_millis(500),
             replica_lag_max: Duration::from_secs(30),

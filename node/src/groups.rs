@@ -11,7 +11,7 @@ use std::time::Duration;
 use model::controller::internal::CONSUMER_OFFSETS;
 use model::controller::{Command as Control, CreateTopics, NewTopic};
 use model::coordinator::{Beaten, Code, Command, CoordinatorMachine, Group, Kind, Reply, Sync, Who};
-use model::{GroupId, NodeId};
+use model::{GroupId, NodeId, TopicId};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::base::{AskError, Base};
@@ -225,6 +225,13 @@ impl Groups {
         let local = self.coordinated(group)?;
         confirm(&local).await?;
         local.raft().coordinator(|machine| read(machine.group(group))).ok_or(Denied::NotCoordinator)
+    }
+
+    /// The topics with committed offsets in a shard that this node leads.
+    pub(crate) async fn committed_topics_here(&self, shard: GroupId) -> Result<Vec<TopicId>, Denied> {
+        let local = self.router.local(shard).ok_or(Denied::NotCoordinator)?;
+        confirm(&local).await?;
+        local.raft().coordinator(|machine| Vec::from_iter(machine.topics())).ok_or(Denied::NotCoordinator)
     }
 
     /// Reads every shard that this node leads.

@@ -17,6 +17,7 @@ mod scan;
 mod search;
 mod states;
 mod tail;
+mod trim;
 mod types;
 mod wake;
 
@@ -42,11 +43,12 @@ pub struct Log(Arc<Inner>);
 struct Inner {
     base: Arc<Base>,
     rules: rules::Known,
+    unfinished_trims: trim::Unfinished,
 }
 
 impl Log {
     pub(crate) fn new(base: Arc<Base>) -> Self {
-        Self(Arc::new(Inner { base, rules: rules::Known::default() }))
+        Self(Arc::new(Inner { base, rules: rules::Known::default(), unfinished_trims: trim::Unfinished::default() }))
     }
 }
 

@@ -108,12 +108,17 @@ async fn answer(rooms: &Rooms, question: Question) -> Result<Answered, Refusal> 
         Question::ConsumerGroup(id) => {
             Answered::ConsumerGroups(groups.group_coordinated_here(&id).await.map_err(Refusal::failed)?)
         }
+        Question::CommittedTopics(shard) => {
+            Answered::CommittedTopics(groups.committed_topics_here(shard).await.map_err(Refusal::failed)?)
+        }
         Question::Rebalance { group, dry_run } => {
             Answered::Rebalance(groups.rebalance_here(&group, dry_run).await.map_err(Refusal::failed)?)
         }
 
         Question::Queues(only) => Answered::Queues(queues.stats_here(only)),
         Question::Channels(queue) => Answered::Channels(queues.channels_here(queue)),
+        Question::HistoryBytes(queue) => Answered::HistoryBytes(queues.history_bytes_here(queue)?),
+        Question::Trim(queue, before) => Answered::Trimmed(rooms.log.trim_here(queue, before).await?),
 
         Question::Tools(request) => Answered::Tools(answer_tools(rooms, request).await?),
     })

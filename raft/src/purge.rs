@@ -4,6 +4,7 @@
 use model::NodeId;
 use model::compaction::{self, Work};
 use model::limits::SPARSE_BYTES;
+use model::partition::History;
 use model::retention::{Rules, Segment};
 
 use crate::Group;
@@ -76,14 +77,20 @@ impl Group {
             .flatten()
     }
 
-    /// The expired part of the log that stays only because a cursor still needs some of its messages. `None` unless
-    /// moving those messages frees at least half of that part.
-    pub fn held_back(&self, rules: &Rules, now_ms: i64) -> Option<Work> {
+    /// The settled messages that a queue's log holds, oldest first.
+    pub fn history(&self) -> Vec<History> {
+        let history = self.published().with_checkpoints(|machine, checkpoints| machine.history(checkpoints.marks()));
+        history.unwrap_or_default()
+    }
+
+    /// The part of the log that is expired or below `trimmed`, and stays only because a cursor still needs some of its
+    /// messages. `None` unless moving those messages frees at least half of that part.
+    pub fn held_back(&self, rules: &Rules, now_ms: i64, trimmed: Option<i64>) -> Option<Work> {
         let (mark, left) = self
             .published()
             .with_checkpoints(|machine, checkpoints| {
                 let marks = machine.retention_marks(checkpoints.marks());
-                let expired = rules.log_start(now_ms, machine.state(), marks.iter())?;
+                let expired = rules.log_start(now_ms, machine.state(), marks.iter()).max(trimmed)?;
                 compaction::held_back(expired, machine, checkpoints.marks())
             })
             .flatten()?;

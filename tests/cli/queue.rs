@@ -39,6 +39,12 @@ fn a_queue_is_declared_looked_at_replayed_and_purged() {
     let described = queue(&["describe", "others"]);
     assert_eq!(described["queue"]["standing"]["counts"]["ready"], 12, "{described}");
 
+    let history = || queue(&["describe", "orders"])["queue"]["history_bytes"].as_u64();
+    queue(&["purge", "orders"]);
+    assert!(history() > Some(0));
+    queue(&["trim", "orders"]);
+    assert_eq!(history(), Some(0));
+
     let policy = |arguments: &[&str]| ok(&[&["policy"], arguments, &["--admin", &admin]].concat(), "");
     policy(&["set", "short", "^others$", "max-length=5", "--priority", "-1"]);
     let listed = policy(&["ls"]);

@@ -66,3 +66,23 @@ fn the_cluster_describes_itself() {
     assert!(table.starts_with("GROUP") && table.contains("controller") && table.contains("seen-1"), "{table}");
     cluster.stop();
 }
+
+#[test]
+fn two_replicas_are_warned_of_until_one_command_raises_them() {
+    let cluster = Cluster::start(Options::default());
+    let bootstrap = cluster.bootstrap();
+    let health = || json(&ok(&["cluster", "health", "--wait", "--admin", &cluster.nodes[0].admin, "-o", "json"], ""));
+    for (name, replicas) in [("a", "2"), ("b", "2"), ("single", "1")] {
+        let created = flotilla(&["topic", "create", name, "-p", "2", "-r", replicas, "-b", &bootstrap], "");
+        let warns = String::from_utf8_lossy(&created.stderr).contains("flotilla topic raise-replicas");
+        assert!(created.status.success() && warns == (replicas == "2"), "{created:?}");
+    }
+    let warned = health();
+    assert!(warned["warnings"][0].as_str().is_some_and(|text| text.starts_with("topics a, b have two")), "{warned}");
+
+    assert_eq!(ok(&["topic", "raise-replicas", "--wait", "-b", &bootstrap], ""), "raised a, b\n");
+    let listed = json(&ok(&["topic", "ls", "-o", "json", "-b", &bootstrap], ""));
+    assert_eq!([0, 1, 2].map(|row| listed[row]["replication"].as_u64()), [3, 3, 1].map(Some));
+    assert_eq!(health()["warnings"], json("[]"));
+    cluster.stop();
+}

@@ -1,10 +1,10 @@
 //! Broker keys that tune parts of Kafka which Flotilla does not have, in order of name. They are taken from storage
 //! level 3 on. With the table of `broker`, these are all keys that a running Kafka 4.3 lets a client change.
-//! A hint has no default: Kafka's would describe nothing that a node does.
+//! Numbers and switches have Kafka's defaults, since tools parse them. A list must have none: apply appends to it.
 
 use super::Kind::{Boolean, Class, Double, Int, List, Long, Password, String};
 use super::Rule::{Any, OneOf, Range};
-use super::Support::{Kept, Only};
+use super::Support::{Kept, Only, ReadOnly};
 use super::{Key, Kind, MAX_I32, Rule, key};
 
 pub(super) const ASSIGNS_AT_ONCE: &str = "a group is assigned anew as soon as it changes.";
@@ -24,6 +24,19 @@ const fn hint(name: &'static str, kind: Kind, rule: Rule, why: &'static str) -> 
     Key { name, kind, default: None, rule, support: Kept(why), broker_name: "", doc: "A setting of Kafka's brokers." }
 }
 
+const fn valued(name: &'static str, kind: Kind, default: &'static str, rule: Rule, why: &'static str) -> Key {
+    Key { default: Some(default), ..hint(name, kind, rule, why) }
+}
+
+/// Keys that Kafka also has in hours. They are only described, with the value of the key in `broker_name`.
+pub const HOURS_KEYS: &[Key] =
+    &[in_hours("log.retention.hours", "log.retention.ms"), in_hours("log.roll.hours", "log.roll.ms")];
+
+const fn in_hours(name: &'static str, broker_name: &'static str) -> Key {
+    let doc = "The key of the same name in ms, rounded up to hours.";
+    Key { name, kind: Int, default: None, rule: Any, support: ReadOnly, broker_name, doc }
+}
+
 /// Stands for each broker key that no table has.
 /// Kafka takes any name, for its plugins, and treats the value as a secret.
 pub const UNKNOWN_BROKER_KEY: Key =
@@ -33,59 +46,59 @@ pub const UNKNOWN_BROKER_KEY: Key =
 #[rustfmt::skip]
 pub const BROKER_HINTS: &[Key] = &[
     key("authorizer.class.name", String, "", Any, Only("", "there are no permissions, so every client could still delete every topic."), "The plugin that checks permissions."),
-    hint("background.threads", Int, Range(1, MAX_I32), THREADS),
+    valued("background.threads", Int, "10", Range(1, MAX_I32), THREADS),
     hint("config.providers", List, Any, PLUGINS),
     hint("cordoned.log.dirs", List, Any, ONE_FOLDER),
-    hint("follower.fetch.last.tiered.offset.enable", Boolean, Any, TIERED),
-    hint("group.consumer.assignment.interval.ms", Int, Range(0, MAX_I32), ASSIGNS_AT_ONCE),
-    hint("group.consumer.max.heartbeat.interval.ms", Int, Range(1, MAX_I32), UNBOUNDED),
-    hint("group.consumer.max.session.timeout.ms", Int, Range(1, MAX_I32), UNBOUNDED),
-    hint("group.consumer.min.heartbeat.interval.ms", Int, Range(1, MAX_I32), UNBOUNDED),
-    hint("group.consumer.min.session.timeout.ms", Int, Range(1, MAX_I32), UNBOUNDED),
-    hint("group.coordinator.cached.buffer.max.bytes", Int, Range(524_288, MAX_I32), THREADS),
-    hint("group.share.assignment.interval.ms", Int, Range(0, MAX_I32), NO_SUCH_GROUPS),
-    hint("group.streams.assignment.interval.ms", Int, Range(0, MAX_I32), NO_SUCH_GROUPS),
+    valued("follower.fetch.last.tiered.offset.enable", Boolean, "false", Any, TIERED),
+    valued("group.consumer.assignment.interval.ms", Int, "1000", Range(0, MAX_I32), ASSIGNS_AT_ONCE),
+    valued("group.consumer.max.heartbeat.interval.ms", Int, "15000", Range(1, MAX_I32), UNBOUNDED),
+    valued("group.consumer.max.session.timeout.ms", Int, "60000", Range(1, MAX_I32), UNBOUNDED),
+    valued("group.consumer.min.heartbeat.interval.ms", Int, "5000", Range(1, MAX_I32), UNBOUNDED),
+    valued("group.consumer.min.session.timeout.ms", Int, "45000", Range(1, MAX_I32), UNBOUNDED),
+    valued("group.coordinator.cached.buffer.max.bytes", Int, "1048588", Range(524_288, MAX_I32), THREADS),
+    valued("group.share.assignment.interval.ms", Int, "1000", Range(0, MAX_I32), NO_SUCH_GROUPS),
+    valued("group.streams.assignment.interval.ms", Int, "1000", Range(0, MAX_I32), NO_SUCH_GROUPS),
     hint("listener.security.protocol.map", String, Any, SECURITY),
-    hint("log.cleaner.backoff.ms", Long, Range(0, i64::MAX), CLEANER),
-    hint("log.cleaner.dedupe.buffer.size", Long, Any, CLEANER),
+    valued("log.cleaner.backoff.ms", Long, "15000", Range(0, i64::MAX), CLEANER),
+    valued("log.cleaner.dedupe.buffer.size", Long, "134217728", Any, CLEANER),
     key("log.cleaner.enable", Boolean, "true", Any, Only("true", "compaction would go on removing records; change cleanup.policy of the topics."), "Whether compacted topics are compacted."),
-    hint("log.cleaner.io.buffer.load.factor", Double, Any, CLEANER),
-    hint("log.cleaner.io.buffer.size", Int, Range(0, MAX_I32), CLEANER),
-    hint("log.cleaner.io.max.bytes.per.second", Double, Any, CLEANER),
-    hint("log.cleaner.threads", Int, Range(1, MAX_I32), CLEANER),
-    hint("max.connection.creation.rate", Int, Range(0, MAX_I32), CONNECTIONS),
-    hint("max.connections", Int, Range(0, MAX_I32), CONNECTIONS),
-    hint("max.connections.per.ip", Int, Range(0, MAX_I32), CONNECTIONS),
+    valued("log.cleaner.io.buffer.load.factor", Double, "0.9", Any, CLEANER),
+    valued("log.cleaner.io.buffer.size", Int, "524288", Range(0, MAX_I32), CLEANER),
+    valued("log.cleaner.io.max.bytes.per.second", Double, "1.7976931348623157E308", Any, CLEANER),
+    valued("log.cleaner.threads", Int, "1", Range(1, MAX_I32), CLEANER),
+    valued("max.connection.creation.rate", Int, "2147483647", Range(0, MAX_I32), CONNECTIONS),
+    valued("max.connections", Int, "2147483647", Range(0, MAX_I32), CONNECTIONS),
+    valued("max.connections.per.ip", Int, "2147483647", Range(0, MAX_I32), CONNECTIONS),
     hint("max.connections.per.ip.overrides", String, Any, CONNECTIONS),
     hint("metric.reporters", List, Any, PLUGINS),
-    hint("num.io.threads", Int, Range(1, MAX_I32), THREADS),
-    hint("num.network.threads", Int, Range(1, MAX_I32), THREADS),
-    hint("num.recovery.threads.per.data.dir", Int, Range(1, MAX_I32), THREADS),
-    hint("num.replica.fetchers", Int, Range(1, MAX_I32), THREADS),
+    valued("num.io.threads", Int, "8", Range(1, MAX_I32), THREADS),
+    valued("num.network.threads", Int, "3", Range(1, MAX_I32), THREADS),
+    valued("num.recovery.threads.per.data.dir", Int, "2", Range(1, MAX_I32), THREADS),
+    valued("num.replica.fetchers", Int, "1", Range(1, MAX_I32), THREADS),
     hint("principal.builder.class", Class, Any, SECURITY),
-    hint("remote.fetch.max.wait.ms", Int, Range(1, MAX_I32), TIERED),
-    hint("remote.list.offsets.request.timeout.ms", Long, Range(1, i64::MAX), TIERED),
-    hint("remote.log.index.file.cache.total.size.bytes", Long, Range(1, i64::MAX), TIERED),
-    hint("remote.log.manager.copier.thread.pool.size", Int, Range(1, MAX_I32), TIERED),
-    hint("remote.log.manager.copy.max.bytes.per.second", Long, Range(1, i64::MAX), TIERED),
-    hint("remote.log.manager.expiration.thread.pool.size", Int, Range(1, MAX_I32), TIERED),
-    hint("remote.log.manager.fetch.max.bytes.per.second", Long, Range(1, i64::MAX), TIERED),
-    hint("remote.log.manager.follower.thread.pool.size", Int, Range(1, MAX_I32), TIERED),
-    hint("remote.log.reader.threads", Int, Range(1, MAX_I32), TIERED),
+    valued("remote.fetch.max.wait.ms", Int, "500", Range(1, MAX_I32), TIERED),
+    valued("remote.list.offsets.request.timeout.ms", Long, "30000", Range(1, i64::MAX), TIERED),
+    valued("remote.log.index.file.cache.total.size.bytes", Long, "1073741824", Range(1, i64::MAX), TIERED),
+    valued("remote.log.manager.copier.thread.pool.size", Int, "10", Range(1, MAX_I32), TIERED),
+    valued("remote.log.manager.copy.max.bytes.per.second", Long, "9223372036854775807", Range(1, i64::MAX), TIERED),
+    valued("remote.log.manager.expiration.thread.pool.size", Int, "10", Range(1, MAX_I32), TIERED),
+    valued("remote.log.manager.fetch.max.bytes.per.second", Long, "9223372036854775807", Range(1, i64::MAX), TIERED),
+    valued("remote.log.manager.follower.thread.pool.size", Int, "2", Range(1, MAX_I32), TIERED),
+    valued("remote.log.reader.threads", Int, "10", Range(1, MAX_I32), TIERED),
     hint("sasl.enabled.mechanisms", List, Any, SECURITY),
     hint("sasl.jaas.config", Password, Any, SECURITY),
     hint("sasl.kerberos.kinit.cmd", String, Any, SECURITY),
-    hint("sasl.kerberos.min.time.before.relogin", Long, Any, SECURITY),
+    valued("sasl.kerberos.min.time.before.relogin", Long, "60000", Any, SECURITY),
     hint("sasl.kerberos.principal.to.local.rules", List, Any, SECURITY),
     hint("sasl.kerberos.service.name", String, Any, SECURITY),
-    hint("sasl.kerberos.ticket.renew.jitter", Double, Any, SECURITY),
-    hint("sasl.kerberos.ticket.renew.window.factor", Double, Any, SECURITY),
-    hint("sasl.login.refresh.buffer.seconds", Int, Any, SECURITY),
-    hint("sasl.login.refresh.min.period.seconds", Int, Any, SECURITY),
-    hint("sasl.login.refresh.window.factor", Double, Any, SECURITY),
-    hint("sasl.login.refresh.window.jitter", Double, Any, SECURITY),
+    valued("sasl.kerberos.ticket.renew.jitter", Double, "0.05", Any, SECURITY),
+    valued("sasl.kerberos.ticket.renew.window.factor", Double, "0.8", Any, SECURITY),
+    valued("sasl.login.refresh.buffer.seconds", Int, "300", Any, SECURITY),
+    valued("sasl.login.refresh.min.period.seconds", Int, "60", Any, SECURITY),
+    valued("sasl.login.refresh.window.factor", Double, "0.8", Any, SECURITY),
+    valued("sasl.login.refresh.window.jitter", Double, "0.05", Any, SECURITY),
     hint("sasl.mechanism.inter.broker.protocol", String, Any, SECURITY),
-    hint("share.coordinator.cached.buffer.max.bytes", Int, Range(524_288, MAX_I32), NO_SUCH_GROUPS),
+    valued("share.coordinator.cached.buffer.max.bytes", Int, "1048588", Range(524_288, MAX_I32), NO_SUCH_GROUPS),
     hint("ssl.cipher.suites", List, Any, SECURITY),
     hint("ssl.client.auth", String, OneOf(&["required", "requested", "none"]), SECURITY),
     hint("ssl.enabled.protocols", List, Any, SECURITY),
@@ -106,5 +119,5 @@ pub const BROKER_HINTS: &[Key] = &[
     hint("ssl.truststore.location", String, Any, SECURITY),
     hint("ssl.truststore.password", Password, Any, SECURITY),
     hint("ssl.truststore.type", String, Any, SECURITY),
-    hint("transaction.partition.verification.enable", Boolean, Any, TRANSACTIONS),
+    valued("transaction.partition.verification.enable", Boolean, "true", Any, TRANSACTIONS),
 ];

@@ -262,17 +262,20 @@ impl Image {
     /// Records each changed key in the history, and drops the oldest records beyond the limit.
     fn remember_changes(&mut self, resource: &ConfigResource, before: &Configs, after: &Configs, now_ms: i64) {
         let version = self.version + 1;
-        let changes = &mut Arc::make_mut(&mut self.settings).changes;
         let keys: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
         for name in keys.into_iter().filter(|name| before.get(*name) != after.get(*name)) {
-            let shown = |configs: &Configs| match resource.key(name).is_none_or(Key::is_sensitive) {
+            let is_secret = self.config_key(resource, name).ok().is_none_or(Key::is_sensitive);
+            let shown = |configs: &Configs| match is_secret {
                 true => configs.get(name).map(|_| config::HIDDEN.to_owned()),
                 false => configs.get(name).map(|value| value.chars().take(limits::CONFIG_CHANGE_CHARS).collect()),
             };
             let (before, after) = (shown(before), shown(after));
             let (resource, key) = (resource.clone(), name.clone());
-            changes.push_back(ConfigChange { version, at_ms: now_ms, resource, key, before, after });
+            let change = ConfigChange { version, at_ms: now_ms, resource, key, before, after };
+            Arc::make_mut(&mut self.settings).changes.push_back(change);
         }
+
+        let changes = &mut Arc::make_mut(&mut self.settings).changes;
         let excess = changes.len().saturating_sub(limits::CONFIG_CHANGES_KEPT);
         changes.drain(..excess);
     }

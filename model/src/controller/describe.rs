@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 
 use crate::compaction;
 use crate::config::{
-    self, BROKER_HINTS, BROKER_KEYS, CLIENT_METRICS_KEYS, GROUP_KEYS, Key, TOPIC_KEYS, UNKNOWN_BROKER_KEY,
+    self, BROKER_HINTS, BROKER_KEYS, CLIENT_METRICS_KEYS, GROUP_KEYS, HOURS_KEYS, Key, OWN_KEYS, RECLAIM_HISTORY,
+    TOPIC_KEYS, UNKNOWN_BROKER_KEY,
 };
 use crate::controller::image::Configs;
 use crate::controller::{ConfigResource, Image, Topic};
@@ -97,7 +98,8 @@ impl Image {
     /// Every broker key that is in a table or is set, ordered by name. Without a `node`, describes the cluster's
     /// defaults.
     pub fn describe_broker(&self, node: Option<NodeId>, statics: &Configs) -> Vec<Described<'_>> {
-        let mut names: BTreeSet<&str> = BROKER_KEYS.iter().chain(BROKER_HINTS).map(|key| key.name).collect();
+        let mut names: BTreeSet<&str> =
+            BROKER_KEYS.iter().chain(BROKER_HINTS).chain(OWN_KEYS).map(|key| key.name).collect();
         names.extend(self.settings.cluster.keys().map(String::as_str));
         for (id, configs) in &self.settings.nodes {
             if node.is_none_or(|node| node == *id) {
@@ -107,6 +109,20 @@ impl Image {
         names.into_iter().map(|name| self.describe_broker_key(name, node, statics)).collect()
     }
 
+    /// The keys that Kafka also has in hours. Their source is never a command, so that no tool tries to copy them.
+    pub fn describe_hours(&self, node: NodeId) -> Vec<Described<'static>> {
+        let describe = |key: &'static Key| {
+            let in_ms = self.describe_broker_key(key.broker_name, Some(node), &Configs::new());
+            let hours = match in_ms.value.and_then(|ms| ms.parse::<u64>().ok()) {
+                Some(ms) => i32::try_from(ms.div_ceil(3_600_000)).unwrap_or(i32::MAX),
+                None => -1,
+            };
+            let source = if in_ms.source == Source::Default { Source::Default } else { Source::Static };
+            described(key.name, key, vec![Synonym { name: key.name, value: Some(hours.to_string()), source }])
+        };
+        HOURS_KEYS.iter().map(describe).collect()
+    }
+
     fn describe_broker_key<'a>(&self, name: &'a str, node: Option<NodeId>, statics: &Configs) -> Described<'a> {
         let key = config::broker_key(name).unwrap_or(&UNKNOWN_BROKER_KEY);
         let hidden = key.is_sensitive();
@@ -114,17 +130,25 @@ impl Image {
         let of_node = node.and_then(|node| self.settings.nodes.get(&node)).and_then(|configs| configs.get(name));
         push(&mut synonyms, name, of_node, Source::Node, hidden);
         push(&mut synonyms, name, self.settings.cluster.get(name), Source::Cluster, hidden);
-        let from_file = statics.get(name).filter(|_| key.is_read_only());
+        let from_file = statics.get(name).filter(|_| key.is_read_only() || key.is_own());
         push(&mut synonyms, name, from_file, Source::Static, hidden);
-        push(&mut synonyms, name, key.default, Source::Default, hidden);
+        push(&mut synonyms, name, self.broker_default(key), Source::Default, hidden);
         described(name, key, synonyms)
+    }
+
+    /// The value of a broker key that nobody has set. An upgrade must not begin to delete what a cluster has kept.
+    pub fn broker_default(&self, key: &Key) -> Option<&'static str> {
+        if key.name == RECLAIM_HISTORY && self.settings.sections.founded_at.is_some() {
+            return Some("true");
+        }
+        key.default
     }
 
     /// The value of a broker key on `node`, or for the whole cluster; empty where Kafka has null.
     pub fn broker_value(&self, name: &str, node: Option<NodeId>) -> &str {
         let of_node = node.and_then(|node| self.settings.nodes.get(&node)).and_then(|configs| configs.get(name));
         let set = of_node.or_else(|| self.settings.cluster.get(name)).map(String::as_str);
-        set.or_else(|| config::broker_key(name).and_then(|key| key.default)).unwrap_or_default()
+        set.or_else(|| self.broker_default(config::broker_key(name)?)).unwrap_or_default()
     }
 
     /// The value of a topic key on `node`; empty for a key that does not exist.

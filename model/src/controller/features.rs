@@ -52,6 +52,12 @@ pub struct FeatureUpdate {
     pub may_lower: bool,
 }
 
+/// The first `storage.version` of a new cluster, from level 4 on.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FirstLevel {
+    pub level: i16,
+}
+
 impl UpdateFeatures {
     /// The level of [`STORAGE_VERSION`] that is asked for, if one is.
     pub fn storage_version(&self) -> Option<i16> {
@@ -87,6 +93,18 @@ impl Image {
     /// For the features of level 3 that have a fallback below it. A newer feature has none: the gate refuses it.
     pub fn has_level3(&self) -> bool {
         self.settings.has(Level::V3)
+    }
+
+    /// Raises a new cluster to its first level, and remembers that it was not upgraded. Tells whether it did so.
+    pub(super) fn begin(&mut self, FirstLevel { level }: FirstLevel) -> bool {
+        if self.settings.has(Level::V4) || level < Level::V4.number() {
+            return false;
+        }
+
+        let settings = Arc::make_mut(&mut self.settings);
+        settings.features.insert(STORAGE_VERSION.name.to_owned(), level);
+        Arc::make_mut(&mut settings.sections).founded_at = Some(level);
+        true
     }
 
     /// Sets levels of `known` features; the results are those of the updates, in their order.

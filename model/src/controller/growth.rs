@@ -7,6 +7,8 @@ use super::{
     IncrementalChange, NewTopic, OpKind, Operate, Outcome, Partition, Placing, TopologyCommand, TopologyError, Wanted,
 };
 use crate::balance::Move;
+use crate::config::{RECLAIM_HISTORY, RETENTION_KEYS};
+use crate::controller::internal::is_internal;
 use crate::controller::topology::{Policy, TopologyChange, Vhost};
 use crate::exchange::Args;
 use crate::ids::{GroupId, NodeId};
@@ -27,16 +29,33 @@ impl Image {
     /// The refusal for the client, if the metadata has no room.
     pub fn admit(&self, command: &Command, tally: &mut Tally) -> Result<usize, Outcome> {
         let growth = self.growth(command);
-        let max = match command {
-            Command::Operate(_) | Command::Place { what: Placing::AlterReplicas(_), .. } => IMAGE_BYTES_LAST,
-            _ => IMAGE_BYTES_MAX,
-        };
+        let max = if self.is_remedy(command) { IMAGE_BYTES_LAST } else { IMAGE_BYTES_MAX };
         match tally.admit(growth, max, || self.stored_bytes()) {
             true => Ok(growth),
             false => Err(command.refused(&format!(
                 "the cluster's metadata may have {} MiB, and has no room for this: delete unused topics, queues, bindings or configs",
                 max >> 20
             ))),
+        }
+    }
+
+    /// Whether a full cluster needs the command to move replicas, to free its disks, or to let groups consume.
+    fn is_remedy(&self, command: &Command) -> bool {
+        let frees = |key: &str| RETENTION_KEYS.contains(&key) || key == RECLAIM_HISTORY;
+        match command {
+            Command::Operate(_) | Command::Place { what: Placing::AlterReplicas(_), .. } => true,
+            Command::Place { what: Placing::CreateTopics(create), .. } => {
+                create.topics.iter().all(|topic| is_internal(&topic.name))
+            }
+            Command::IncrementalAlterConfigs(alter) => {
+                let mut ops = alter.changes.iter().flat_map(|change| &change.ops);
+                ops.all(|op| op.kind == OpKind::Delete || frees(&op.key))
+            }
+            Command::AlterConfigs(alter) => alter.changes.iter().all(|(resource, configs)| {
+                let current = self.configs_of(resource).ok();
+                configs.iter().all(|(key, value)| frees(key) || current.and_then(|all| all.get(key)) == Some(value))
+            }),
+            _ => false,
         }
     }
 
@@ -98,7 +117,8 @@ impl Image {
             | Command::AllocateProducerIds(_)
             | Command::ReportReplicas(_)
             | Command::UpdateFeatures(_)
-            | Command::Upgrade(_) => 0,
+            | Command::Upgrade(_)
+            | Command::Begin(_) => 0,
         }
     }
 
@@ -270,7 +290,7 @@ impl Command {
             },
             Command::AlterConfigs(alter) => each(alter.changes.len()),
             Command::IncrementalAlterConfigs(alter) => each(alter.changes.len()),
-            Command::ReportReplicas(_) => each(1),
+            Command::ReportReplicas(_) | Command::Begin(_) => each(1),
             Command::UpdateFeatures(update) | Command::Upgrade(update) => each(update.updates.len()),
             Command::DeleteTopics(delete) => Outcome::Deleted(delete.topics.iter().map(|_| Err(error())).collect()),
             Command::Operate(_) => Outcome::Operation(Err(error())),

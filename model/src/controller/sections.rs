@@ -3,6 +3,12 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::named::is_default;
+
 /// One field for each subject. Snapshots, backups, digests and the size of the image include every field.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Sections {}
+pub struct Sections {
+    /// The storage level at which the cluster was founded; `None` if that was below 4.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub founded_at: Option<i16>,
+}

@@ -46,6 +46,8 @@ impl controller::Command {
             | Self::UpdateFeatures(_) => V1,
             // An upgrade raises the level and so cannot wait for it. The leader checks the build of every node instead.
             Self::Upgrade(_) => V1,
+            // The founders' data folders are at the level already, so they refuse the nodes of older builds.
+            Self::Begin(_) => V1,
             Self::AlterConfigs(alter) => highest(alter.changes.iter().map(|(resource, _)| resource.level())),
             Self::IncrementalAlterConfigs(alter) => highest(alter.changes.iter().map(|change| change.resource.level())),
             Self::Place { what, .. } => what.level(),

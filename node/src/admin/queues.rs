@@ -1,4 +1,4 @@
-//! Peek, purge, redrive and seek.
+//! Peek, purge, trim, redrive and seek.
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 
 use super::problem::{InBody, InPath, InQuery, Problem};
-use crate::queues::{ConsumeError, MessageReport, NotSought, QueueChange, Redriven, SeekTo};
+use crate::queues::{ConsumeError, MessageReport, NotSought, NotTrimmed, QueueChange, Redriven, SeekTo, Trimmed};
 use crate::rooms::Rooms;
 
 const PEEK_DEFAULT: usize = 10;
@@ -37,6 +37,16 @@ pub struct WhichMessages {
 pub struct Purge {
     /// The virtual host. The default is `/`.
     vhost: Option<String>,
+}
+
+/// The options of a trim.
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct Trim {
+    /// The virtual host. The default is `/`.
+    vhost: Option<String>,
+    /// Also trim a stream, a topic that is older than its queue, or one that consumer groups may read.
+    force: bool,
 }
 
 /// The position from which the queue delivers next.
@@ -97,6 +107,20 @@ pub async fn purge(
     Ok(Json(rooms.queues.purge_and_report(&queue).await?))
 }
 
+/// Deletes the settled messages of a queue, to free the disks; a seek cannot bring them back
+#[utoipa::path(post, path = "/v1/queues/{queue}/trim", tag = "queues", params(("queue" = String, Path, description = "The queue's name")),
+    request_body = Trim,
+    responses((status = 200, description = "The settled messages are deleted", body = Trimmed),
+        (status = "default", description = "The queue does not exist, others may read its topic, or its leader does not answer", body = Problem, content_type = "application/problem+json")))]
+pub async fn trim(
+    State(rooms): State<Rooms>,
+    InPath(queue): InPath<String>,
+    InBody(trim): InBody<Trim>,
+) -> Result<Json<Trimmed>, Problem> {
+    let queue = find(&rooms, trim.vhost.as_deref(), &queue)?;
+    Ok(Json(rooms.queues.trim(&queue, trim.force).await?))
+}
+
 /// Moves the position of a queue; acknowledged messages after it are delivered again
 #[utoipa::path(post, path = "/v1/queues/{queue}/seek", tag = "queues", params(("queue" = String, Path, description = "The queue's name")),
     request_body = Seek,
@@ -134,6 +158,15 @@ impl From<NotSought> for Problem {
             NotSought::PastEnd(error) => Self::conflict(error.to_string()),
             NotSought::Leader(error) => error.into(),
             NotSought::Queue(error) => error.into(),
+        }
+    }
+}
+
+impl From<NotTrimmed> for Problem {
+    fn from(error: NotTrimmed) -> Self {
+        match error {
+            NotTrimmed::Shared(_) => Self::conflict(error.to_string()),
+            NotTrimmed::GroupsUnknown | NotTrimmed::Leader(_) => Self::unavailable(error.to_string()),
         }
     }
 }

@@ -27,6 +27,9 @@ pub struct Cluster {
     /// Pairs of replicas of the controller or of a coordinator shard that were found to differ.
     #[serde(default)]
     pub differences: Vec<Difference>,
+    /// What an operator should change, in words: topics with two replicas, and disks that are nearly full.
+    #[serde(default)]
+    pub warnings: Vec<String>,
     pub nodes: Vec<NodeReport>,
 }
 
@@ -48,7 +51,8 @@ struct PartitionView {
 }
 
 /// The cluster in one object.
-pub fn cluster(rooms: &Rooms) -> Cluster {
+pub async fn cluster(rooms: &Rooms) -> Cluster {
+    let warnings = rooms.monitor.warnings().await;
     let topics = topics(rooms);
     let partitions = || topics.iter().flat_map(|topic| &topic.partitions);
     let image = rooms.image();
@@ -62,6 +66,7 @@ pub fn cluster(rooms: &Rooms) -> Cluster {
         leaderless: partitions().filter(|partition| partition.leader.is_none()).count(),
         founders_missing: if has_shrunk { 0 } else { (image.founders as usize).saturating_sub(image.nodes.len()) },
         differences: rooms.cluster.differences(),
+        warnings,
         nodes: rooms.cluster.nodes(),
     }
 }

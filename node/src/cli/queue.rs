@@ -9,7 +9,7 @@ use clap::{Args, Subcommand};
 use model::controller::topology::DEFAULT_VHOST;
 use serde_json::{Value, json};
 
-use super::output::{Format, pairs, print, table};
+use super::output::{Format, bytes, pairs, print, table};
 use super::quantity::{argument, arguments};
 use super::{Admin, Output, delete, get, post, segment};
 use crate::queues::{
@@ -78,6 +78,15 @@ enum Verb {
         /// Queue name
         name: String,
     },
+    /// Free the disks of a queue's history: the acknowledged and purged messages that it keeps for seek
+    #[command(after_help = "Examples:\n  flotilla queue trim jobs")]
+    Trim {
+        /// Queue name
+        name: String,
+        /// Also trim a stream, a topic that is older than its queue, or one that consumer groups may read
+        #[arg(long)]
+        force: bool,
+    },
     /// Move dead letters back to their original queues, or to another queue
     #[command(after_help = "Examples:\n  flotilla queue redrive failed --limit 500")]
     Redrive(operate::Redrive),
@@ -128,6 +137,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
         Verb::Unbind(binding) => unbind(at, binding, DestinationKind::Queue).await?,
         Verb::Peek(peek) => operate::peek(at, peek).await?,
         Verb::Purge { name } => operate::purge(at, &name).await?,
+        Verb::Trim { name, force } => operate::trim(at, &name, force).await?,
         Verb::Redrive(redrive) => operate::redrive(at, redrive).await?,
         Verb::Seek(seek) => operate::seek(at, seek).await?,
         Verb::Delete { name } => remove(at, "queues", &name, false).await?,
@@ -238,6 +248,11 @@ fn messages(stats: &QueueStats) -> String {
     format!("{ready} ready, {unacked} unacked, {delayed} delayed")
 }
 
+fn history(size: u64) -> String {
+    let advice = if size > 0 { "; `flotilla queue trim` frees them" } else { "" };
+    format!("{} of settled messages{advice}", bytes(size))
+}
+
 fn deaths(stats: &QueueStats) -> String {
     let each = stats.dead.by_reason().map(|(reason, count)| format!("{count} {reason}")).join(", ");
     format!("{each}; {} on their way to dead letters", stats.counts.dead_pending)
@@ -266,6 +281,7 @@ async fn describe(at: At<'_>, name: &str) -> anyhow::Result<()> {
             ("group", queue.group.to_string()),
             ("leader", leader(&queue)),
             ("messages", known(&queue, messages)),
+            ("history", queue.history_bytes.map_or_else(|| "?".to_owned(), history)),
             ("oldest unacked", known(&queue, oldest)),
             ("dead", known(&queue, deaths)),
             ("traffic", known(&queue, traffic)),

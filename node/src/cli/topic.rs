@@ -65,6 +65,13 @@ enum Verb {
   flotilla topic alter orders --set retention.ms=12h --unset retention.bytes
   flotilla topic alter orders --replication 3 --wait")]
     Alter(Alter),
+    /// Give a third replica to every partition that has two, and so stops while either is away
+    #[command(after_help = "Examples:\n  flotilla topic raise-replicas --wait")]
+    RaiseReplicas {
+        /// Wait until the new replicas have caught up
+        #[arg(long, short)]
+        wait: bool,
+    },
     /// Delete topics and their records
     #[command(after_help = "Examples:\n  flotilla topic rm orders logs")]
     Rm {
@@ -120,10 +127,18 @@ pub async fn run(mut options: Options) -> anyhow::Result<ExitCode> {
         Verb::Ls { all } => ls(&client, format, all).await?,
         Verb::Create { name, partitions, replication, config } => {
             client.create_topic(&name, partitions, replication, &kafka_settings(config)?).await?;
+            replication::warn_of_two(&client, &name).await;
             done(format, "created", &name)?;
         }
         Verb::Describe { name } => describe(&client, format, &name).await?,
         Verb::Alter(wanted) => alter(&client, format, wanted).await?,
+        Verb::RaiseReplicas { wait } => {
+            let raised = replication::raise_all(&client, wait).await?;
+            print(format, &serde_json::json!({ "raised": raised }), |_| match raised.as_slice() {
+                [] => "no topic has two replicas\n".to_owned(),
+                names => format!("raised {}\n", names.join(", ")),
+            })?;
+        }
         Verb::Rm { names } => {
             for name in names {
                 client.delete_topic(&name).await?;

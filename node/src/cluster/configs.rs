@@ -83,6 +83,7 @@ impl Cluster {
     pub fn settings(&self) -> Vec<Setting> {
         let image = self.image();
         let described = image.describe_broker(None, &Configs::new());
+        let from_file = |name: &str| name == config::THREE_FOR_TWO && self.config.raft.three_replicas_for_two;
         let of_nodes = |key: &str| {
             let of_node = |(node, configs): (&NodeId, &Configs)| Some((node.0, configs.get(key)?.clone()));
             image.settings.nodes.iter().filter_map(of_node).collect()
@@ -91,8 +92,8 @@ impl Cluster {
             .into_iter()
             .map(|Described { name, key, value, source, .. }| Setting {
                 key: config::kafka_name(name).to_owned(),
-                value,
-                default: key.default.map(str::to_owned),
+                value: if from_file(name) && source == Source::Default { Some("true".to_owned()) } else { value },
+                default: if from_file(name) { Some("true") } else { image.broker_default(key) }.map(str::to_owned),
                 set: source == Source::Cluster,
                 nodes: of_nodes(name),
                 read_only: key.is_read_only(),

@@ -14,13 +14,13 @@ use model::tally::Tally;
 use model::{GroupId, limits};
 use parking_lot::Mutex;
 use raft::ProposeError;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::{Cluster, outcome};
 use crate::base::Error;
 use crate::peer::link::Failure;
 use crate::peer::refusal::Refusal;
-use crate::peer::requests::AwaitImage;
+use crate::peer::requests::{AwaitImage, LastIndex, Request};
 
 /// How long a command may take, election of a controller included.
 const DEADLINE: Duration = Duration::from_secs(10);
@@ -60,7 +60,10 @@ impl Cluster {
     /// No leader within the deadline, or the outcome is unknown. A refusal is in the reply.
     pub async fn control(&self, command: Command) -> Result<controller::Reply, Error> {
         let deadline = Instant::now() + DEADLINE;
-        let command = command.in_its_form();
+        let mut command = command.in_its_form();
+        if let Command::CreateTopics(create) = &mut command {
+            self.make_three_of_two(create);
+        }
         // The leader may be of an older build, whose gate cannot decode the command. The level never falls.
         if let Err(refusal) = self.require(command.level()).await {
             let outcome = command.refused(&refusal.to_string());
@@ -179,6 +182,15 @@ impl Cluster {
         let _known = self.ask_all(AwaitImage { version }).await;
     }
 
+    /// The image as of everything that the controller had committed when this was called, if its leader confirms that.
+    pub async fn confirmed_image(&self) -> Option<Arc<Image>> {
+        let index = self.ask_leader(GroupId::CONTROLLER, LastIndex { group: GroupId::CONTROLLER }).await.ok()?;
+        let controller = self.router.controller()?;
+        let mut applied = controller.applied();
+        timeout(LastIndex::WITHIN, applied.wait_for(|applied| *applied >= index)).await.ok()?.ok()?;
+        controller.image()
+    }
+
     pub(super) async fn catch_up(&self, version: u64, deadline: Instant) -> Result<(), Error> {
         let mut image = self.image_watch();
         let reached = image.wait_for(|image| image.version >= version || planted::is(Bug::ImageNotAwaited));
@@ -221,6 +233,7 @@ fn may_repeat(command: &Command) -> bool {
         | Command::ReportReplicas(_)
         | Command::UpdateFeatures(_)
         | Command::Upgrade(_)
+        | Command::Begin(_)
         | Command::Operate(_)
         | Command::Place { what: Placing::AlterReplicas(_) | Placing::ReplaceStore(_), .. } => true,
         Command::DeleteTopics(_)

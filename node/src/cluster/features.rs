@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use model::NodeId;
 use model::controller::{
-    self, Code, Command, FEATURES, FeatureUpdate, Image, Outcome, Reply, STORAGE_VERSION, UpdateFeatures,
+    self, Code, Command, FEATURES, FeatureUpdate, FirstLevel, Image, Outcome, Reply, STORAGE_VERSION, UpdateFeatures,
 };
 use model::level::{Level, LevelTooLow};
+use model::named::Named;
 use model::planted::{self, Bug};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -73,8 +74,13 @@ impl Cluster {
     /// Raises a new cluster to the level of `storage.version` that its founders agreed on.
     pub async fn begin_storage(self, level: i16) {
         while self.image().feature(STORAGE_VERSION) < level {
-            let set = BTreeMap::from([(STORAGE_VERSION.name.to_owned(), level)]);
-            if let Err(error) = self.change_features(FeatureChange { set, dry_run: false }).await {
+            let begun = if level >= Level::V4.number() {
+                self.control(Command::Begin(Named(FirstLevel { level }))).await.map(drop).map_err(NotSet::from)
+            } else {
+                let set = BTreeMap::from([(STORAGE_VERSION.name.to_owned(), level)]);
+                self.change_features(FeatureChange { set, dry_run: false }).await.map(drop)
+            };
+            if let Err(error) = begun {
                 tracing::debug!(?error, level, "the cluster does not store at its founders' level yet");
                 tokio::time::sleep(RETRY).await;
             }

@@ -8,6 +8,7 @@ use model::NodeId;
 use tokio::time::sleep;
 
 use super::Cluster;
+use super::two_replicas::{RAISE_REPLICAS, two_replicas_warning};
 use crate::throttle::Throttle;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -19,6 +20,9 @@ impl Cluster {
         let mut down = BTreeSet::new();
         let mut minority = None;
         let mut was_ready = false;
+        let mut images = self.image_watch();
+        let mut with_two_replicas = BTreeSet::new();
+        images.mark_changed();
         loop {
             sleep(CHECK_INTERVAL).await;
             if self.is_stopping() {
@@ -28,7 +32,21 @@ impl Cluster {
             was_ready = was_ready || self.log_readiness(&waits);
             self.log_nodes(&mut down);
             self.log_majority(&down, &mut minority);
+            if images.has_changed().unwrap_or(false) {
+                images.mark_unchanged();
+                with_two_replicas = self.log_two_replicas(with_two_replicas);
+            }
         }
+    }
+
+    /// Warns of the topics with two replicas that are not `known`, and returns all such topics.
+    fn log_two_replicas(&self, known: BTreeSet<String>) -> BTreeSet<String> {
+        let all = self.topics_with_two_replicas();
+        let new: Vec<String> = all.iter().filter(|topic| !known.contains(*topic)).cloned().collect();
+        if !new.is_empty() {
+            tracing::warn!("{}. {RAISE_REPLICAS}", two_replicas_warning(&new));
+        }
+        all.into_iter().collect()
     }
 
     /// Logs that a queue did not take a publisher's message.

@@ -18,10 +18,6 @@ impl Cluster {
         members(&self.raft(group)?, self.node_id()).ok_or_else(|| not_leader(group))
     }
 
-    pub(crate) fn sizes_here(&self) -> Vec<(GroupId, u64)> {
-        self.router.locals().iter().map(|local| (local.group(), self.reader.group_bytes(local.group()))).collect()
-    }
-
     pub(crate) async fn await_image_here(&self, version: u64) -> Result<(), Refusal> {
         self.catch_up(version, Instant::now() + AwaitImage::WITHIN).await.map_err(Refusal::failed)
     }

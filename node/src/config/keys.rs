@@ -42,6 +42,7 @@ keys! {
     "node_id" node.node_id: "this node's id, 1 or more; never shared with another node of the cluster";
     "cluster_id" node.cluster_id: "if set, the node refuses to join a cluster with another id";
     "cluster.secret" node.raft.secret: "shared secret that authenticates the nodes to each other; never printed";
+    "cluster.three_replicas_for_two" node.raft.three_replicas_for_two: "a topic that is created with two replicas gets three; the cluster's setting three.replicas.for.two.enable wins where it is set";
     "data" node.data: "folder for all of this node's data";
     "rack" node.rack: "rack or zone of this node; replicas are spread across racks";
     "seeds" node.seeds: "peer addresses (host:port) to find the cluster through";

@@ -38,6 +38,9 @@ fn questions() {
             Tools: Question::Tools(tools::Request::DeadLetterRoutes);
             Digests: Question::Digests;
             LastIndex: Question::LastIndex(GROUP);
+            CommittedTopics: Question::CommittedTopics(GROUP);
+            HistoryBytes: Question::HistoryBytes(GROUP);
+            Trim: Question::Trim(GROUP, 300);
         });
     });
 }
@@ -64,6 +67,9 @@ fn answers() {
             Tools: Answered::Tools(tools::Response::Done);
             Digests: Answered::Digests(Report(digests()));
             LastIndex: Answered::LastIndex(300);
+            CommittedTopics: Answered::CommittedTopics(vec![model::TopicId([7; 16])]);
+            HistoryBytes: Answered::HistoryBytes(1 << 40);
+            Trimmed: Answered::Trimmed(300);
         });
     });
 }

@@ -1,6 +1,6 @@
 //! Compaction of the logs led here. In compacted topics it drops superseded records; in other topics it drops the
-//! expired records around those that a cursor still needs. One pass at a time, dirtiest log first, at a bounded rate.
-//! A pass may stop anywhere. It moves more bytes than it frees only if `min.cleanable.dirty.ratio` or
+//! expired or trimmed records around those that a cursor still needs. One pass at a time, dirtiest log first, at a
+//! bounded rate. A pass may stop anywhere. It moves more bytes than it frees only if `min.cleanable.dirty.ratio` or
 //! `max.compaction.lag.ms` demands it, or the new keys do not fit into memory.
 mod keys;
 mod pass;
@@ -39,7 +39,10 @@ impl Log {
         let mut later: BTreeMap<GroupId, u64> = BTreeMap::new();
         loop {
             sleep(self.config.storage.retention_check.min(CHECK_INTERVAL)).await;
-            let mut jobs: Vec<Job> = self.router.locals().into_iter().filter_map(|local| self.job(local)).collect();
+            let trims = std::mem::take(&mut *self.0.unfinished_trims.lock());
+            later.retain(|group, _| !trims.contains_key(group));
+            let locals = self.router.locals().into_iter();
+            let mut jobs: Vec<Job> = locals.filter_map(|local| self.job(local, &trims)).collect();
             let metrics = &self.metrics.compaction;
             let compacted = jobs.iter().filter(|job| matches!(job.task, Task::Newest(_)));
             metrics.show(compacted.map(|job| (job.work.dirty_bytes, job.work.dirty_ratio())));
@@ -60,8 +63,8 @@ impl Log {
         }
     }
 
-    /// The job for a partition led here, if its topic is compacted or a cursor holds back its retention.
-    fn job(&self, local: Arc<LocalPartition>) -> Option<Job> {
+    /// The job for a partition led here, if its topic is compacted or a cursor holds back its retention or a trim.
+    fn job(&self, local: Arc<LocalPartition>, trims: &BTreeMap<GroupId, i64>) -> Option<Job> {
         let (raft, now_ms) = (local.raft(), self.clock.wall_ms());
         if !raft.knows_end() || !local.role().leads {
             return None;
@@ -70,7 +73,7 @@ impl Log {
             Some(rules) => (Task::Newest(rules), raft.compactable(&rules, now_ms)?),
             None => {
                 let rules = self.of_topic(&local, |image, topic| image.retention(topic, Some(self.node_id())))?;
-                (Task::Needed, raft.held_back(&rules, now_ms)?)
+                (Task::Needed, raft.held_back(&rules, now_ms, trims.get(&local.group()).copied())?)
             }
         };
         let log_bytes = raft.partition(|machine| machine.state().log_bytes)?;

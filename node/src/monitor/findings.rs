@@ -4,14 +4,16 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use futures::future::join_all;
 use model::controller::Partition;
 use model::controller::topology::Queue;
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::Monitor;
-use crate::cluster::NodeReport;
+use crate::cluster::{NodeReport, RAISE_REPLICAS, two_replicas_warning};
 use crate::groups::{ConsumerGroup, GroupMember, PartitionLag};
+use crate::peer::requests::Sizes;
 use crate::queues::QueueCounts;
 
 /// A consumer is slow once a record has waited for it this long.
@@ -25,14 +27,16 @@ pub enum Finding {
     NodeDown { node: u32 },
     /// A node runs and does not serve.
     NodeUnready { node: u32, reason: String },
-    /// The disk of a node is nearly full.
-    DiskLow { node: u32 },
+    /// The disk of a node is nearly full. `advice` names its largest topics, and how to free space.
+    DiskLow { node: u32, advice: String },
     /// The controller has no leader.
     NoController,
     /// This many partitions have no leader.
     Leaderless { partitions: u64 },
     /// This many partitions have a replica that is down or out of sync.
     UnderReplicated { partitions: u64 },
+    /// These topics have two replicas, and stop while either is away.
+    TwoReplicas { topics: Vec<String> },
     /// A node is drained, and leads nothing.
     Drained { node: u32 },
     /// A record has waited a minute for a group. `slowest` is the client id of the member that is furthest behind, if a
@@ -109,7 +113,7 @@ impl Monitor {
         queues.sort_by_key(|(_, counts)| Reverse(counts.ready + counts.unacked));
         groups.sort_by_key(|group| Reverse(group.lag));
 
-        let mut findings = self.cluster_findings(&nodes);
+        let mut findings = self.cluster_findings(&nodes).await;
         findings.extend(groups.iter().filter_map(group_finding));
 
         let targets: BTreeSet<_> = routes.iter().map(|route| route.target).collect();
@@ -135,7 +139,30 @@ impl Monitor {
         partition.nodes().iter().any(|node| !self.is_alive(*node)) || !self.cluster.behind(partition.group).is_empty()
     }
 
-    fn cluster_findings(&self, nodes: &[NodeReport]) -> Vec<Finding> {
+    /// The findings that `flotilla cluster health` shows without failing, in words.
+    pub async fn warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for (node, advice) in self.low_disks().await {
+            warnings.push(format!("the disk of node {node} is nearly full. {advice}"));
+        }
+
+        let topics = self.cluster.topics_with_two_replicas();
+        if !topics.is_empty() {
+            warnings.push(format!("{}. {RAISE_REPLICAS}", two_replicas_warning(&topics)));
+        }
+        warnings
+    }
+
+    /// The nodes with a disk alarm, each with the advice for it.
+    async fn low_disks(&self) -> Vec<(u32, String)> {
+        let advised = self.disk_alarms().into_iter().map(async |node| {
+            let sizes = self.ask(node, Sizes {}).await.unwrap_or_default();
+            (node.0, self.disk_advice(node, sizes))
+        });
+        join_all(advised).await
+    }
+
+    async fn cluster_findings(&self, nodes: &[NodeReport]) -> Vec<Finding> {
         let mut findings = Vec::new();
         if nodes.is_empty() {
             findings.push(Finding::NodeUnready { node: self.node_id().0, reason: self.cluster.readiness().reason });
@@ -152,7 +179,7 @@ impl Monitor {
                 findings.push(Finding::Drained { node: node.id.0 });
             }
         }
-        findings.extend(self.disk_alarms().into_iter().map(|node| Finding::DiskLow { node: node.0 }));
+        findings.extend(self.low_disks().await.into_iter().map(|(node, advice)| Finding::DiskLow { node, advice }));
 
         let mut leaderless = 0;
         let mut under_replicated = 0;
@@ -168,6 +195,11 @@ impl Monitor {
         }
         if under_replicated > 0 {
             findings.push(Finding::UnderReplicated { partitions: under_replicated });
+        }
+
+        let topics = self.cluster.topics_with_two_replicas();
+        if !topics.is_empty() {
+            findings.push(Finding::TwoReplicas { topics });
         }
         findings
     }

@@ -6,7 +6,7 @@ use std::io;
 use bytes::Bytes;
 use model::coordinator::Code;
 use model::named::Report;
-use model::{GroupId, NodeId};
+use model::{GroupId, NodeId, TopicId};
 use serde::{Deserialize, Serialize};
 
 use super::channels::{ChannelReport, ConsumerKey};
@@ -67,6 +67,12 @@ pub enum Question {
     Digests,
     /// The end of the log of a group that the receiver leads, once a quorum has confirmed that it does.
     LastIndex(GroupId),
+    /// The topics on which the groups of a shard have committed offsets, once a quorum has confirmed its leader.
+    CommittedTopics(GroupId),
+    /// The bytes of settled messages in the log of a queue that the receiver leads.
+    HistoryBytes(GroupId),
+    /// Delete the settled messages below this offset from the log of a queue that the receiver leads.
+    Trim(GroupId, i64),
 }
 
 /// The answer to the [`Question`] of the same name.
@@ -97,6 +103,10 @@ pub enum Answered {
     Tools(tools::Response),
     Digests(Report<NodeDigests>),
     LastIndex(u64),
+    CommittedTopics(Vec<TopicId>),
+    HistoryBytes(u64),
+    /// By how many offsets the log start has moved.
+    Trimmed(u64),
 }
 
 /// The version of a node and what it uses of its machine. A figure that the system does not give is null.
@@ -298,6 +308,7 @@ impl Question {
             | Self::Image(_) => BASELINE,
             Self::State | Self::Channels(_) | Self::ConsumerGroup(_) => NODE_STATE,
             Self::Digests | Self::LastIndex(_) => NAMED,
+            Self::CommittedTopics(_) | Self::HistoryBytes(_) | Self::Trim(..) => NAMED,
             Self::Tools(request) => match request {
                 tools::Request::Logs(..)
                 | tools::Request::Scan(_)

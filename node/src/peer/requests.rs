@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use model::assign::Spot;
 use model::coordinator::{Code, Offset};
-use model::{GroupId, NodeId};
+use model::{GroupId, NodeId, TopicId};
 
 use super::digests::NodeDigests;
 use super::questions::{self, Answered, ConnectionReport, NodeState, OffsetLookup, Question, Rebalanced};
@@ -136,6 +136,10 @@ requests! {
         Question::ConsumerGroup(group);
         Answered::ConsumerGroups(groups) => groups.into_iter().next()
     }
+    CommittedTopics { shard: GroupId } -> Vec<TopicId>, Reads within 3_000 ms {
+        Question::CommittedTopics(shard);
+        Answered::CommittedTopics(topics) => topics
+    }
     Rebalance { group: String, dry_run: bool } -> Result<Rebalanced, Code>, Changes within 5_000 ms {
         Question::Rebalance { group, dry_run };
         Answered::Rebalance(result) => result
@@ -163,6 +167,14 @@ requests! {
     Cursor { queue: GroupId, from: i64, count: usize } -> CursorView, Reads within 3_000 ms {
         Question::Tools(tools::Request::Cursor { queue, from, count });
         Answered::Tools(Response::Cursor(view)) => view
+    }
+    HistoryBytes { queue: GroupId } -> u64, Reads within 2_000 ms {
+        Question::HistoryBytes(queue);
+        Answered::HistoryBytes(bytes) => bytes
+    }
+    Trim { queue: GroupId, before: i64 } -> u64, Changes within 6_000 ms {
+        Question::Trim(queue, before);
+        Answered::Trimmed(offsets) => offsets
     }
     DeadLetterRoutes {} -> Vec<DeadLetterRoute>, Reads within 3_000 ms {
         Question::Tools(tools::Request::DeadLetterRoutes);

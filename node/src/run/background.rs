@@ -50,6 +50,7 @@ pub(super) fn spawn_tasks(parts: &Parts, peer: Box<dyn Listener>, stop: &Stop, p
     running.spawn(tasks.endless("exclusive queues", queues.clone().keep_owners()));
     running.spawn(tasks.endless("operations", cluster.clone().run_operations()));
     running.spawn(tasks.endless("queue keeper", queues.clone().keep_queues()));
+    running.spawn(tasks.endless("queue history", queues.clone().reclaim_history()));
     running
 }
 

@@ -2,7 +2,7 @@
 use serde_json::{Value, json};
 
 use crate::v1::{V1, column};
-use crate::world::World;
+use crate::world::{World, eventually};
 
 const CONFIGURE: &str = "POST /v1/topics/t/configs";
 
@@ -47,4 +47,28 @@ async fn a_topic_is_created_configured_and_deleted_and_refusals_change_nothing()
 
     v1.expect(200, "DELETE /v1/topics/t", &json!({})).await;
     assert_eq!(v1.get("/v1/topics").await, json!([]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_replicas_become_three_by_the_config_file_unless_the_cluster_is_set_otherwise() {
+    let world = World::new(3, 3);
+    let mut nodes = Vec::new();
+    for id in 1..=3 {
+        let mut config = world.config(id);
+        config.raft.three_replicas_for_two = true;
+        nodes.push(world.start_with(config).await.unwrap());
+    }
+    eventually("all nodes are registered", || nodes[0].rooms().image().nodes.len() == 3).await;
+    let v1 = V1::of(&nodes[0]).await;
+    let replicas_of = async |name: &str, asked: i16| {
+        let wanted = json!({ "name": name, "partitions": 1, "replicas": asked });
+        v1.expect(200, "POST /v1/topics", &wanted).await["replicas"].clone()
+    };
+    assert_eq!(replicas_of("one", 1).await, 1);
+    assert_eq!(replicas_of("raised", 2).await, 3);
+
+    v1.expect(200, "POST /v1/configs", &json!({ "set": { "three.replicas.for.two.enable": "false" } })).await;
+    assert_eq!(replicas_of("two", 2).await, 2);
+    let finding = json!({ "kind": "two_replicas", "topics": ["two"] });
+    v1.until("/v1/findings", |findings| findings.as_array().unwrap().contains(&finding)).await;
 }

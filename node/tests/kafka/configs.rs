@@ -2,7 +2,8 @@
 use crate::admin::{describe, value};
 use crate::node::{start, try_config};
 use node::cluster::{NotSet, SettingsChange};
-use wire::kafka::messages::ListConfigResourcesRequest;
+use wire::kafka::messages::incremental_alter_configs::{AlterConfigsResource, AlterableConfig};
+use wire::kafka::messages::{IncrementalAlterConfigsRequest, ListConfigResourcesRequest};
 
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
@@ -70,4 +71,46 @@ async fn a_client_may_set_any_broker_key_but_an_operators_typo_is_refused() {
     assert!(refusal.message.ends_with("did you mean num.partitions?"), "{refusal}");
     let unset = SettingsChange { node: Some(1), unset: vec!["plugin.token".to_owned()], ..Default::default() };
     assert_eq!(node.rooms().cluster.change_settings(unset).await.unwrap().len(), 1);
+}
+
+#[tokio::test]
+async fn a_brokers_numbers_read_as_numbers_although_nobody_has_set_them() {
+    let node = start().await;
+    let mut client = node.client().await;
+    let described = describe(&mut client, BROKER, "1").await;
+    for (key, default) in [("log.cleaner.backoff.ms", "15000"), ("num.io.threads", "8"), ("log.retention.hours", "168")]
+    {
+        assert_eq!(value(&described, key), (Some(default.into()), 5), "{key}");
+    }
+
+    for (ms, hours) in [("60000", "1"), ("-1", "-1")] {
+        assert_eq!(try_config(&mut client, BROKER, "", &[("log.retention.ms", ms)]).await, Ok(()));
+        assert_eq!(value(&describe(&mut client, BROKER, "1").await, "log.retention.hours").0.unwrap(), hours);
+    }
+}
+
+#[tokio::test]
+async fn deleting_an_unknown_key_changes_nothing_and_spoils_no_other_change() {
+    let node = start().await;
+    node.topic("t", 1).await;
+    let mut client = node.client().await;
+    for (resource_type, name, set, deleted) in [
+        (TOPIC, "t", "retention.ms", "message.format.version"),
+        (GROUP, "g", "consumer.session.timeout.ms", "colour"),
+        (BROKER, "", "log.retention.ms", "log.retention.hours"),
+    ] {
+        let configs = vec![
+            AlterableConfig {
+                name: set.to_owned().into(),
+                value: Some("60000".to_owned().into()),
+                ..Default::default()
+            },
+            AlterableConfig { name: deleted.to_owned().into(), config_operation: 1, value: None, ..Default::default() },
+        ];
+        let resource_name = name.to_owned().into();
+        let resources = vec![AlterConfigsResource { resource_type, resource_name, configs, ..Default::default() }];
+        let answer = client.call(1, &IncrementalAlterConfigsRequest { resources, ..Default::default() }).await;
+        assert_eq!(answer.responses[0].error_code, 0, "{answer:?}");
+        assert_eq!(value(&describe(&mut client, resource_type, name).await, set).0.unwrap(), "60000");
+    }
 }

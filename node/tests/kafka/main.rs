@@ -8,6 +8,7 @@ mod elect;
 mod every_version;
 mod fetch;
 mod groups;
+mod history;
 mod metadata;
 mod migration;
 mod node;

@@ -6,11 +6,12 @@ use model::balance::Move;
 use model::controller::topology::{ExchangeSpec, TopologyChange};
 use model::controller::{
     AllocateProducerIds, AlterConfigs, AlterReplicas, Command, ConfigOp, ConfigResource, CreatePartitions,
-    CreateTopics, DeleteTopics, Endpoint, FeatureUpdate, IncrementalAlterConfigs, IncrementalChange, MorePartitions,
-    NewTopic, OpKind, Operate, OperationKind, OperationState, Placing, Progress, Registration, ReplicaChange,
-    ReportReplicas, Terms, TopicRef, TopologyCommand, UpdateFeatures, Wanted,
+    CreateTopics, DeleteTopics, Endpoint, FeatureUpdate, FirstLevel, IncrementalAlterConfigs, IncrementalChange,
+    MorePartitions, NewTopic, OpKind, Operate, OperationKind, OperationState, Placing, Progress, Registration,
+    ReplicaChange, ReportReplicas, Terms, TopicRef, TopologyCommand, UpdateFeatures, Wanted,
 };
 use model::exchange::ExchangeKind;
+use model::named::Named;
 use model::{GroupId, NodeId, PartitionIndex, StoreId, TopicId};
 
 use super::topology::binding;
@@ -112,6 +113,7 @@ fn commands() {
             UpdateFeatures: Command::UpdateFeatures(UpdateFeatures { updates: vec![update], validate_only: true });
             Upgrade: Command::Upgrade(UpdateFeatures { updates: vec![upgrade], validate_only: false });
             Topology: Command::Topology(topology());
+            Begin: Command::Begin(Named(FirstLevel { level: 4 }));
         });
     });
 }

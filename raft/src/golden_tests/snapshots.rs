@@ -178,7 +178,13 @@ fn at_level4(sections: Sections) -> ControllerMachine {
 
 #[test]
 fn controller_at_level4() {
-    check("4/controller-snapshot", |golden| golden.value("Snapshot", &at_level4(Sections::default()), encode, decode));
+    check("4/controller-snapshot", |golden| {
+        golden.value("Snapshot", &at_level4(Sections::default()), encode, decode);
+
+        let mut sections = Sections::default();
+        sections.founded_at.replace(4);
+        golden.value("Snapshot of a new cluster", &at_level4(sections), encode, decode);
+    });
 }
 
 #[test]

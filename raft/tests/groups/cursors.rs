@@ -131,7 +131,7 @@ async fn settling_alone_makes_checkpoints() {
 
 /// Acts as the leader does when messages hold back retention: moves the messages that a cursor still needs.
 async fn relieve(group: &Group, rules: &Rules) -> bool {
-    let Some(work) = group.held_back(rules, 1) else { return false };
+    let Some(work) = group.held_back(rules, 1, None) else { return false };
     let (after, from, needed) =
         group.partition(|m| (m.clean().moves, m.log_start(), m.needed(m.log_start(), work.end))).unwrap();
     let moved = needed.into_iter().flat_map(|(from, to)| from..to).map(|offset| {

@@ -65,6 +65,7 @@ spec:
             - --seeds={{ join "," $seeds }}
             - --bootstrap-expect={{ $founders }}
             - --log-format=json
+            - --set=cluster.three_replicas_for_two=true
             - --set=advertise.kafka=$(POD).$(DOMAIN):9092
             - --set=advertise.amqp=$(POD).$(DOMAIN):5672
             - --set=advertise.admin=$(POD).$(DOMAIN):9640

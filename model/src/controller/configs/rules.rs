@@ -25,7 +25,8 @@ impl Image {
         if config::find(BROKER_KEYS, name).is_none() {
             self.require_for_config(Level::V3, &format!("The broker config {name}"))?;
         }
-        Ok(resource.key(name).unwrap_or(&UNKNOWN_BROKER_KEY))
+        let known = resource.key(name).filter(|key| !key.is_own() || self.settings.has(Level::V4));
+        Ok(known.unwrap_or(&UNKNOWN_BROKER_KEY))
     }
 
     /// Whether a resource may have the configs `wanted` in place of `current`.

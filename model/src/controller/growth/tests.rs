@@ -72,9 +72,12 @@ fn a_full_image_refuses_what_grows_and_lets_the_rest_go_on() {
     );
     assert!((IMAGE_BYTES_MAX - machine.image().stored_bytes()) < 2 * ARGUMENT_BYTES_MAX, "{bound} bindings");
     assert_eq!(apply(&mut machine, change(TopologyChange::Bind(binding(0)))), done, "the binding exists already");
-    let configs = [("retention.ms".to_owned(), "1".repeat(ARGUMENT_BYTES_MAX))].into();
-    let alter = AlterConfigs { changes: vec![(ConfigResource::Cluster, configs)], validate_only: false };
-    let refused = apply(&mut machine, Command::AlterConfigs(alter));
+    let alter = |key: &str| {
+        let configs = [(key.to_owned(), "0".repeat(ARGUMENT_BYTES_MAX))].into();
+        Command::AlterConfigs(AlterConfigs { changes: vec![(ConfigResource::Cluster, configs)], validate_only: true })
+    };
+    assert!(apply(&mut machine, alter("log.retention.ms")).is_ok(), "a shorter retention frees the disks");
+    let refused = apply(&mut machine, alter("log.roll.ms"));
     assert!(
         matches!(refused, Err(Outcome::Each(each)) if each[0].as_ref().is_err_and(|e| e.code == Code::PolicyViolation))
     );

@@ -82,3 +82,36 @@ fn names_that_clients_choose_are_bounded() {
     assert_eq!(change(&mut machine, &group("one more"), key, Some("1")), Some(Code::PolicyViolation));
     assert_eq!(change(&mut machine, &group("7"), key, Some("2")), None);
 }
+
+#[test]
+fn flotillas_own_keys_are_unknown_names_to_apply_below_level_4() {
+    let last_change = |machine: &ControllerMachine| machine.image().settings.changes.back().unwrap().after.clone();
+    let key = crate::config::THREE_FOR_TWO;
+
+    let mut machine = upgraded();
+    assert_eq!(change(&mut machine, &ConfigResource::Cluster, key, Some("perhaps")), None);
+    assert_eq!(last_change(&machine).unwrap(), crate::config::HIDDEN);
+
+    let mut machine = begun(cluster(1));
+    assert_eq!(change(&mut machine, &ConfigResource::Cluster, key, Some("perhaps")), Some(Code::InvalidConfig));
+    assert_eq!(change(&mut machine, &ConfigResource::Cluster, key, Some("true")), None);
+    assert_eq!(last_change(&machine).unwrap(), "true");
+}
+
+fn begun(mut machine: ControllerMachine) -> ControllerMachine {
+    let at = At { index: 1, term: 1, leader_ts: 0 };
+    machine.apply(at, Command::Begin(Named(FirstLevel { level: 4 })), &mut Out::default());
+    machine
+}
+
+#[test]
+fn history_is_reclaimed_by_default_in_a_new_cluster_but_not_in_an_upgraded_one() {
+    let mut finalized = upgraded();
+    let update = FeatureUpdate { name: STORAGE_VERSION.name.into(), level: 4, may_lower: false };
+    apply(&mut finalized, Command::Upgrade(UpdateFeatures { updates: vec![update], validate_only: false }));
+
+    for (machine, expected) in [(begun(cluster(1)), "true"), (upgraded(), "false"), (begun(finalized), "false")] {
+        let restored = ControllerMachine::restore(machine.snapshot());
+        assert_eq!(restored.image().broker_value(crate::config::RECLAIM_HISTORY, None), expected);
+    }
+}

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::bail;
 use clap::{Args, Subcommand};
+use model::config;
 
 use crate::cli::output::{Format, print, table, time};
 use crate::cli::quantity::kafka_settings;
@@ -69,7 +70,8 @@ pub async fn run(address: &str, verb: Verb, format: Format) -> anyhow::Result<Ex
         Verb::Get { key: None } => {
             let mut all = settings(address).await?;
             all.retain(|setting| {
-                !setting.hint || setting.default.is_some() || setting.set || !setting.nodes.is_empty()
+                let is_foreign = setting.hint && config::find(config::BROKER_KEYS, &setting.key).is_none();
+                !is_foreign || setting.set || !setting.nodes.is_empty()
             });
             print(format, &all, |all| show(all))?;
         }

@@ -20,6 +20,8 @@ struct Health {
     /// Whether any node answered; if none did, `controller` and `nodes_ready` say nothing.
     reached: bool,
     problems: Vec<String>,
+    /// What an operator should change. It leaves `healthy` and the exit code as they are.
+    warnings: Vec<String>,
     /// What an operator should know, though nothing is wrong.
     notes: Vec<String>,
     controller: Option<u32>,
@@ -72,6 +74,7 @@ async fn check_nodes(list: &str) -> anyhow::Result<Health> {
     if cluster.leaderless > 0 {
         health.problems.push(format!("{} of {} partitions have no leader", cluster.leaderless, cluster.partitions));
     }
+    health.warnings.clone_from(&cluster.warnings);
     for node in &cluster.nodes {
         let id = node.id;
         match node.duty.as_str() {
@@ -94,6 +97,7 @@ fn show(health: &Health) -> String {
         ("ready", if health.nodes_ready.is_empty() { missing() } else { list(&health.nodes_ready) }),
     ];
     rows.extend(health.problems.iter().map(|problem| ("problem", problem.clone())));
+    rows.extend(health.warnings.iter().map(|warning| ("warning", warning.clone())));
     rows.extend(health.notes.iter().map(|note| ("note", note.clone())));
     terminal::wrap(&pairs(&rows), terminal::width())
 }

@@ -1,4 +1,4 @@
-//! `flotilla queue peek|purge|redrive|seek`: shows messages, or changes a queue and prints its counts before and after.
+//! `flotilla queue peek|purge|trim|redrive|seek`: shows messages, or changes a queue and prints what has changed.
 
 use std::fmt::Write;
 
@@ -11,7 +11,7 @@ use crate::cli::output::{bytes, print, table, time};
 use crate::cli::whence::{hint, understood, whence};
 use crate::cli::{get, post, segment};
 use crate::config::units::Whence;
-use crate::queues::{MessageReport, PeekState, QueueChange, QueueCounts, Redriven};
+use crate::queues::{MessageReport, PeekState, QueueChange, QueueCounts, Redriven, Trimmed};
 
 #[derive(Debug, Args)]
 pub struct Peek {
@@ -121,6 +121,21 @@ async fn change(at: At<'_>, path: &str, how: &serde_json::Value) -> anyhow::Resu
 
 pub async fn purge(at: At<'_>, name: &str) -> anyhow::Result<()> {
     change(at, &path(name, "purge"), &json!({ "vhost": at.vhost })).await
+}
+
+pub async fn trim(at: At<'_>, name: &str, force: bool) -> anyhow::Result<()> {
+    let how = json!({ "vhost": at.vhost, "force": force });
+    let trimmed: Trimmed = post(at.address, &path(name, "trim"), &how).await?.json()?;
+    print(at.format, &trimmed, |trimmed| {
+        let freed = bytes(trimmed.history_bytes_before.saturating_sub(trimmed.history_bytes_after));
+        match trimmed.history_bytes_after {
+            0 => format!("freed {freed}\n"),
+            left => format!(
+                "freed {freed}; {} lie behind unsettled messages, and compaction frees them if they are half the log\n",
+                bytes(left)
+            ),
+        }
+    })
 }
 
 pub async fn seek(at: At<'_>, seek: Seek) -> anyhow::Result<()> {

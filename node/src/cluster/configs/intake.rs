@@ -2,8 +2,8 @@
 //! right key for a misplaced one. The controller checks the values; these rules may change without a storage level.
 //! Invariant: no secret gets past this file, so none is in a log, a snapshot or an answer. Nothing in a node would use
 //! one.
-use model::config::{self, BROKER_HINTS, BROKER_KEYS, GROUP_KEYS, Key, Kind, TOPIC_KEYS};
-use model::controller::{Code, ConfigOp, ConfigResource, Error};
+use model::config::{self, BROKER_HINTS, BROKER_KEYS, GROUP_KEYS, Key, Kind, OWN_KEYS, TOPIC_KEYS};
+use model::controller::{Code, ConfigOp, ConfigResource, Error, OpKind};
 use model::limits::NAME_BYTES_MAX;
 
 use crate::cluster::Cluster;
@@ -47,8 +47,20 @@ impl ConfigIntake {
     /// # Errors
     /// As [`Self::entry`].
     pub fn op(self, resource: &ConfigResource, op: ConfigOp) -> Result<ConfigOp, Error> {
+        if op.kind == OpKind::Delete && resource.key(&op.key).is_some() {
+            return Ok(ConfigOp { value: None, ..op });
+        }
         let (key, value) = self.entry(resource, &op.key, op.value.as_deref().unwrap_or_default())?;
         Ok(ConfigOp { key, kind: op.kind, value: op.value.map(|_| value) })
+    }
+
+    /// Whether a step deletes a key that the resource cannot have. Kafka takes that for no change.
+    pub fn deletes_nothing(self, resource: &ConfigResource, op: &ConfigOp) -> bool {
+        if op.kind != OpKind::Delete || resource.key(config::kept_name(&op.key)).is_some() {
+            return false;
+        }
+        let may_be_stored = resource.is_broker() && self.has_level3 && misplaced(resource, &op.key, "").is_none();
+        !may_be_stored
     }
 
     fn value(self, key: &Key, value: &str) -> Result<String, String> {
@@ -66,6 +78,10 @@ impl ConfigIntake {
             // Kafka reads every negative size as no limit.
             "retention.bytes" | "log.retention.bytes" if value.parse::<i64>().is_ok_and(i64::is_negative) => {
                 Ok("-1".to_owned())
+            }
+            _ if key.is_own() => {
+                let value = value.to_ascii_lowercase();
+                key.check(&value).map(|()| value)
             }
             name if key.kind == Kind::Boolean || name == "group.consumer.migration.policy" => {
                 Ok(value.to_ascii_lowercase())
@@ -99,7 +115,7 @@ pub fn unknown_setting(name: &str) -> String {
         return refusal;
     }
     let name: String = name.chars().take(NAME_BYTES_MAX).collect();
-    let known = BROKER_KEYS.iter().chain(BROKER_HINTS).map(|key| config::kafka_name(key.name));
+    let known = BROKER_KEYS.iter().chain(BROKER_HINTS).chain(OWN_KEYS).map(|key| config::kafka_name(key.name));
     match known.map(|known| (strsim::osa_distance(&name, known), known)).min() {
         Some((edits, near)) if edits <= 3 => format!("Unknown broker config name: {name}; did you mean {near}?"),
         _ => format!("Unknown broker config name: {name}; `flotilla cluster config get` lists the settings"),

@@ -8,7 +8,7 @@ use model::exchange::Binding;
 
 use super::Field::{self, Choice, Line, Lines};
 use super::{Action, Step, paragraph};
-use crate::cluster::random_topic_id;
+use crate::cluster::{RAISE_REPLICAS, random_topic_id};
 use crate::config::units::kafka_setting;
 use crate::console::failure::{Failure, Result};
 use crate::console::pictures::bindings;
@@ -109,6 +109,9 @@ async fn create_topic(request: &Request) -> Result<Step> {
     }
 
     let topic = request.cluster.create_topic(topic, !request.is_confirmed()).await?;
+    if topic.replication == 2 {
+        notes.push(format!("A topic with two replicas stops while either is away. {RAISE_REPLICAS}"));
+    }
     let partitions = counted(topic.partitions as u64, "partition");
     let what = format!("topic {} with {partitions} of {}", topic.name, counted(topic.replication as u64, "replica"));
     if !request.is_confirmed() {

@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 
 use super::connect;
-use crate::cluster::{ListenerKind, NodeReport};
+use crate::cluster::{ListenerKind, NodeReport, RAISE_REPLICAS, two_replicas_warning};
 use crate::console::failure::Result;
 use crate::console::frame::Page;
 use crate::console::pictures::history;
@@ -45,8 +45,7 @@ fn finding(finding: &Finding) -> Markup {
         Finding::NodeUnready { node, reason } => {
             item("warn", format!("Node {node} is not ready"), &sentence(reason), rafts)
         }
-        Finding::DiskLow { node } => {
-            let advice = "Add space, shorten retention or delete topics. A full disk refuses writes.";
+        Finding::DiskLow { node, advice } => {
             item("bad", format!("The disk of node {node} is nearly full"), advice, button("topics", "Show topics"))
         }
         Finding::NoController => {
@@ -60,6 +59,11 @@ fn finding(finding: &Finding) -> Markup {
         Finding::UnderReplicated { partitions } => {
             let advice = "Stop no further node until these replicas are in sync.";
             item("warn", format!("{} with a replica missing", counted(*partitions, "partition")), advice, rafts)
+        }
+        Finding::TwoReplicas { topics } => {
+            let what = format!("{} with two replicas", counted(topics.len() as u64, "topic"));
+            let advice = format!("{} {RAISE_REPLICAS}", sentence(&two_replicas_warning(topics)));
+            item("warn", what, &advice, button("topics", "Show topics"))
         }
         Finding::Drained { node } => {
             let advice = "It leads nothing and can be stopped. Undrain it after the maintenance.";

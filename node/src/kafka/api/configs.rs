@@ -1,5 +1,6 @@
 //! What the four config APIs share: Kafka's resource types, and this node's own config file as Kafka keys.
 use model::NodeId;
+use model::config::THREE_FOR_TWO;
 use model::controller::image::Configs;
 use model::controller::{Command, ConfigResource};
 use wire::kafka::{ErrorCode, Str};
@@ -82,6 +83,9 @@ pub(super) fn statics(config: &Config) -> Configs {
     }
     if !config.auto_create.enabled {
         statics.insert("auto.create.topics.enable".to_owned(), "false".to_owned());
+    }
+    if config.raft.three_replicas_for_two {
+        statics.insert(THREE_FOR_TWO.to_owned(), "true".to_owned());
     }
     statics
 }

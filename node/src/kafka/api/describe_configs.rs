@@ -50,7 +50,9 @@ fn find<'a>(
             Ok(image.describe_named(&named, Some(this)))
         }
         ConfigResource::Cluster => Ok(image.describe_broker(None, &Configs::new())),
-        ConfigResource::Node(id) if id == this => Ok(image.describe_broker(Some(id), statics)),
+        ConfigResource::Node(id) if id == this => {
+            Ok([image.describe_broker(Some(id), statics), image.describe_hours(id)].concat())
+        }
         ConfigResource::Node(id) => {
             let words = format!("Unexpected broker id, expected {this} or empty string, but received {id}");
             Err(Refusal::new(ErrorCode::InvalidRequest, words))

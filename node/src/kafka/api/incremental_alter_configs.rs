@@ -48,7 +48,9 @@ fn change(
     resource: ConfigResource,
     asked: &[AlterableConfig],
 ) -> Result<IncrementalChange, Refusal> {
-    let stored = ops(asked)?.into_iter().map(|op| intake.op(&resource, op).map_err(control::refusal));
+    let mut ops = ops(asked)?;
+    ops.retain(|op| !intake.deletes_nothing(&resource, op));
+    let stored = ops.into_iter().map(|op| intake.op(&resource, op).map_err(control::refusal));
     Ok(IncrementalChange { ops: stored.collect::<Result<_, _>>()?, resource })
 }
 

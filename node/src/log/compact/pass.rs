@@ -25,6 +25,8 @@ const CHUNK_BATCHES: usize = 512;
 const _: () = assert!(CHUNK_BATCHES < model::limits::BATCHES_PER_ENTRY_MAX);
 /// A batch that decompresses to more than this is kept whole.
 const RECORDS_BYTES_MAX: usize = 128 << 20;
+/// On a full disk, a pass may use this part of the space that is left.
+const RESERVE_PART: u64 = 4;
 /// An entry undecided for so long ends the pass.
 const DEADLINE: Duration = Duration::from_secs(5);
 
@@ -68,7 +70,7 @@ pub(super) enum Abandoned {
 pub(super) enum Task {
     /// The newest of each key.
     Newest(Rules),
-    /// The records that a cursor still needs. The others are past their retention.
+    /// The records that a cursor still needs. The others are past their retention, or trimmed.
     Needed,
 }
 
@@ -107,6 +109,8 @@ pub(super) struct Pass<'a> {
     /// Ranges of the chunk at hand that cursors need.
     needed: Vec<(i64, i64)>,
     chunk_bytes: usize,
+    /// Whether the pass moves so little, and frees so much, that it may run on a full disk.
+    is_small: bool,
 }
 
 impl<'a> Pass<'a> {
@@ -115,7 +119,7 @@ impl<'a> Pass<'a> {
         let eighth = storage.compaction_bytes_per_second / 8;
         let chunk_bytes = if eighth == 0 { CHUNK_BYTES.1 } else { eighth.clamp(CHUNK_BYTES.0, CHUNK_BYTES.1) } as usize;
         let keys = Keys::new(storage.compaction_memory);
-        Self { log, local, task, work, end: work.end, keys, needed: Vec::new(), chunk_bytes }
+        Self { log, local, task, work, end: work.end, keys, needed: Vec::new(), chunk_bytes, is_small: false }
     }
 
     pub(super) async fn run(mut self) -> Outcome {
@@ -199,6 +203,10 @@ impl<'a> Pass<'a> {
             self.pace(bytes_of(&chunk.batches)).await;
             at = chunk.to;
         }
+
+        let reserve = self.log.reader.disk_free().unwrap_or(0).min(self.log.config.storage.disk_free_bytes_min);
+        self.is_small = left <= reserve / RESERVE_PART && 2 * left <= before;
+
         // A queue's log also holds the entries that settle messages, and these are freed too.
         Ok(match self.task {
             Task::Newest(rules) => rules.is_worth_it(before, left),
@@ -230,7 +238,7 @@ impl<'a> Pass<'a> {
                 return Err(Abandoned::NotCompacted);
             }
             // Moving records uses space before it frees any.
-            if let Some(why) = self.log.lacks_space(self.local) {
+            if let Some(why) = self.log.lacks_space(self.local).filter(|_| !self.is_small) {
                 return Err(Abandoned::NoSpace(why));
             }
             let chunk = self.chunk(at).await?;

@@ -50,6 +50,10 @@ pub struct QueueReport {
     /// The queue's statistics; null if its leader does not answer.
     #[serde(rename = "standing")]
     pub stats: Option<QueueStats>,
+    /// About how many bytes of settled messages each replica keeps. Null if the leader does not answer, and in the list
+    /// of all queues.
+    #[serde(default)]
+    pub history_bytes: Option<u64>,
 }
 
 /// An exchange.
@@ -255,7 +259,8 @@ impl Queues {
 
     /// One queue.
     pub async fn queue_report(&self, queue: &Queue) -> QueueReport {
-        self.queue_row(queue, self.rules(queue), self.queue_stats(queue).await)
+        let (stats, history_bytes) = tokio::join!(self.queue_stats(queue), self.history_bytes(queue));
+        QueueReport { history_bytes: history_bytes.ok(), ..self.queue_row(queue, self.rules(queue), stats) }
     }
 
     fn queue_row(&self, queue: &Queue, rules: Rules, stats: Option<QueueStats>) -> QueueReport {
@@ -276,6 +281,7 @@ impl Queues {
             policy,
             policy_definition,
             stats,
+            history_bytes: None,
         }
     }
 

@@ -1,0 +1,16 @@
+//! The broker keys that Kafka does not have, in order of name.
+//! Below storage level 4, apply stores them as it stores any unknown name, and only the proposer checks their values.
+
+use super::Kind::Boolean;
+use super::Rule::Any;
+use super::Support::Honoured;
+use super::{Key, key};
+
+pub const RECLAIM_HISTORY: &str = "queue.history.reclaim.enable";
+pub const THREE_FOR_TWO: &str = "three.replicas.for.two.enable";
+
+#[rustfmt::skip]
+pub const OWN_KEYS: &[Key] = &[
+    key(RECLAIM_HISTORY, Boolean, "false", Any, Honoured, "Whether the settled messages of queues are deleted, oldest first, when a disk is nearly full. The default is true in a new cluster, and false in one that was upgraded to storage level 4."),
+    key(THREE_FOR_TWO, Boolean, "false", Any, Honoured, "Whether a topic that is created with two replicas gets three. Unless it is set, cluster.three_replicas_for_two in the node's config file decides."),
+];

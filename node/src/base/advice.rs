@@ -1,0 +1,39 @@
+//! What a disk alarm tells the operator, in the log, in `flotilla cluster health` and in the console.
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use model::config::RECLAIM_HISTORY;
+use model::{GroupId, NodeId};
+
+use super::Base;
+use crate::config::units::rounded_bytes;
+
+/// The topics that an alarm names.
+const LARGEST: usize = 3;
+
+impl Base {
+    /// Names the largest topics of `node`, whose logs have these `sizes`, and the ways to free space.
+    pub(crate) fn disk_advice(&self, node: NodeId, sizes: Vec<(GroupId, u64)>) -> String {
+        let image = self.image();
+        let mut by_topic = BTreeMap::<&str, u64>::new();
+        for (group, bytes) in sizes {
+            if let Some((topic, _)) = image.partition_of_group(group) {
+                *by_topic.entry(&topic.name).or_default() += bytes;
+            }
+        }
+
+        let mut topics = Vec::from_iter(by_topic);
+        topics.sort_by_key(|(_, bytes)| Reverse(*bytes));
+        let named = topics.iter().take(LARGEST).map(|(name, bytes)| format!("{name} ({})", rounded_bytes(*bytes)));
+        let largest = if topics.is_empty() { "unknown".to_owned() } else { Vec::from_iter(named).join(", ") };
+
+        let reclaims = match image.broker_value(RECLAIM_HISTORY, Some(node)) {
+            "true" => format!("{RECLAIM_HISTORY} is true, but spares streams and topics with a retention or a group"),
+            _ => format!("`flotilla cluster config set {RECLAIM_HISTORY}=true` does that when a disk fills"),
+        };
+        format!(
+            "Its largest topics are {largest}. Add space, shorten retention or delete topics. \
+             `flotilla queue trim NAME` deletes the settled messages of a queue; {reclaims}."
+        )
+    }
+}

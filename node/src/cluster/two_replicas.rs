@@ -1,0 +1,61 @@
+//! Topics with two replicas. A majority of two is both, so such a topic stops while either node is away.
+//! Warns of them, and gives new ones a third replica if the cluster is set to. Never changes an existing topic.
+use model::config::THREE_FOR_TWO;
+use model::controller::internal::is_internal;
+use model::controller::{ConfigResource, CreateTopics, Duty};
+
+use super::Cluster;
+
+/// What to do about topics with two replicas.
+pub const RAISE_REPLICAS: &str =
+    "With three nodes or more, `flotilla topic raise-replicas` gives all such topics a third.";
+/// The topics that a warning names.
+const NAMED_MAX: usize = 3;
+
+/// Says what two replicas mean for these topics.
+pub fn two_replicas_warning(topics: &[String]) -> String {
+    let (named, more) = topics.split_at(topics.len().min(NAMED_MAX));
+    let named = named.join(", ");
+    let subject = match more.len() {
+        0 if topics.len() == 1 => format!("topic {named} has two replicas, and stops"),
+        0 => format!("topics {named} have two replicas, and stop"),
+        more => format!("topics {named} and {more} more have two replicas, and stop"),
+    };
+    format!("{subject} while either replica is away")
+}
+
+impl Cluster {
+    /// The topics that have a partition with two replicas, by name.
+    pub fn topics_with_two_replicas(&self) -> Vec<String> {
+        let mut names = Vec::new();
+        for topic in self.image().topics.values() {
+            if topic.partitions.iter().any(|partition| partition.wanted().count() == 2) {
+                names.push(topic.name.clone());
+            }
+        }
+        names
+    }
+
+    /// Asks for three replicas in place of two, if the setting says so and three nodes can take one.
+    /// A client that names the nodes itself gets what it names.
+    pub(super) fn make_three_of_two(&self, create: &mut CreateTopics) {
+        let image = self.image();
+        let mut resources = [ConfigResource::Node(self.node_id()), ConfigResource::Cluster].into_iter();
+        let set = resources.find_map(|resource| image.configs_of(&resource).ok()?.get(THREE_FOR_TWO));
+        let is_on = set.map_or(self.config.raft.three_replicas_for_two, |value| value == "true");
+        let staying = image.nodes.keys().filter(|node| image.duty(**node) != Some(Duty::Leaving));
+        if !is_on || staying.count() < 3 {
+            return;
+        }
+
+        for topic in &mut create.topics {
+            let is_two = match topic.replication {
+                -1 => image.default_replication() == 2 && !is_internal(&topic.name),
+                asked => asked == 2,
+            };
+            if is_two && topic.assignments.is_empty() {
+                topic.replication = 3;
+            }
+        }
+    }
+}

@@ -1,0 +1,200 @@
+//! A queue's history: the settled messages that its log keeps for replay. It gives way when an operator trims the
+//! queue, or when a disk that holds it is nearly full. The node that is short of space chooses; the leader deletes.
+//! Invariant: without `force`, history goes only if every coordinator has confirmed that no group has commits on it.
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::future::try_join_all;
+use model::config::{RECLAIM_HISTORY, RETENTION_KEYS};
+use model::controller::Image;
+use model::controller::internal::CONSUMER_OFFSETS;
+use model::controller::topology::Queue;
+use model::partition::History;
+use model::{GroupId, TopicId};
+use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
+use utoipa::ToSchema;
+
+use super::Queues;
+use crate::base::AskError;
+use crate::peer::refusal::Refusal;
+use crate::peer::requests::{CommittedTopics, HistoryBytes, Trim};
+use crate::throttle::Throttle;
+
+/// Between two looks at the disk. The store needs a moment to return the space that the last look has freed.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// Queues that are trimmed at the same time.
+const TRIMS_AT_ONCE: usize = 8;
+
+/// What a trim did to a queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Trimmed {
+    /// The bytes of settled messages before the trim, on each replica.
+    pub history_bytes_before: u64,
+    /// The bytes of settled messages that lie behind an unsettled one. Compaction frees them if they are half the log.
+    pub history_bytes_after: u64,
+}
+
+/// Why a queue was not trimmed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NotTrimmed {
+    #[error("others may still read the settled messages, since {0}: force the trim to delete them anyway")]
+    Shared(&'static str),
+    #[error("it is not known whether consumer groups read the queue's topic: try again, or force the trim")]
+    GroupsUnknown,
+    #[error(transparent)]
+    Leader(#[from] AskError),
+}
+
+impl Queues {
+    /// The bytes of a queue's history on each replica.
+    pub async fn history_bytes(&self, queue: &Queue) -> Result<u64, AskError> {
+        self.ask_leader(queue.partition_group, HistoryBytes { queue: queue.partition_group }).await
+    }
+
+    pub(crate) fn history_bytes_here(&self, queue: GroupId) -> Result<u64, Refusal> {
+        Ok(self.0.log.current_leader(queue)?.raft().history().iter().map(|stretch| stretch.bytes).sum())
+    }
+
+    /// Deletes a queue's history. `force` also deletes history that Kafka's clients may want to read.
+    pub async fn trim(&self, queue: &Queue, force: bool) -> Result<Trimmed, NotTrimmed> {
+        if !force {
+            if let Some(why) = why_shared(queue) {
+                return Err(NotTrimmed::Shared(why));
+            }
+            let image = self.0.cluster.confirmed_image().await.ok_or(NotTrimmed::GroupsUnknown)?;
+            if self.committed_topics(&image).await.ok_or(NotTrimmed::GroupsUnknown)?.contains(&queue.topic) {
+                return Err(NotTrimmed::Shared("a consumer group has committed offsets on the queue's topic"));
+            }
+        }
+
+        let history_bytes_before = self.history_bytes(queue).await?;
+        self.ask_leader(queue.partition_group, Trim { queue: queue.partition_group, before: i64::MAX }).await?;
+        Ok(Trimmed { history_bytes_before, history_bytes_after: self.history_bytes(queue).await? })
+    }
+
+    /// Deletes history while this node's disk has less than 1.5 times its floor free. Never returns.
+    pub async fn reclaim_history(self) {
+        let floor = self.config.storage.disk_free_bytes_min;
+        let logged = Throttle::default();
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            let Ok(free) = self.reader.disk_free() else { continue };
+            let lacking = floor.saturating_add(floor / 2).saturating_sub(free);
+
+            // The first look asks no other node, since a disk may stay full for long with nothing to reclaim.
+            if lacking > 0
+                && !self.reclaimable(&self.image()).is_empty()
+                && self.reclaim(lacking, &logged).await.is_none()
+                && logged.count("").is_some()
+            {
+                tracing::warn!(
+                    "settled messages stay on a disk that is nearly full: it is not known which groups read them"
+                );
+            }
+        }
+    }
+
+    /// Deletes about `bytes` of history. `None`: the controller or a coordinator did not answer, and all of it stays.
+    async fn reclaim(&self, bytes: u64, logged: &Throttle) -> Option<()> {
+        let image = self.0.cluster.confirmed_image().await?;
+        let committed = self.committed_topics(&image).await?;
+        let mut stretches = self.reclaimable(&image);
+        stretches.retain(|(topic, _)| !committed.contains(topic));
+
+        let trims = futures::stream::iter(oldest(stretches, bytes));
+        let trim = async |(topic, before): (TopicId, i64)| {
+            let Some(queue) = image.queue_of_topic(topic) else { return };
+            let group = queue.partition_group;
+            let trimmed = self.ask_leader(group, Trim { queue: group, before }).await;
+            if trimmed.is_ok() && logged.count(&queue.name).is_some() {
+                tracing::warn!(
+                    vhost = queue.vhost,
+                    queue = queue.name,
+                    before_offset = before,
+                    setting = RECLAIM_HISTORY,
+                    "the disk is nearly full: the oldest settled messages of a queue are deleted"
+                );
+            }
+        };
+        trims.for_each_concurrent(TRIMS_AT_ONCE, trim).await;
+        Some(())
+    }
+
+    /// The history on this node's disk that may give way, unless a group has commits on its topic.
+    fn reclaimable(&self, image: &Image) -> Vec<(TopicId, History)> {
+        let mut stretches = Vec::new();
+        if image.broker_value(RECLAIM_HISTORY, Some(self.node_id())) != "true" {
+            return stretches;
+        }
+
+        for local in self.router.locals() {
+            let Some(queue) = image.queue_of_topic(local.placement().id) else { continue };
+            if why_shared(queue).is_none() && !has_chosen_retention(image, queue.topic) {
+                stretches.extend(local.raft().history().into_iter().map(|stretch| (queue.topic, stretch)));
+            }
+        }
+        stretches
+    }
+
+    /// The topics on which groups have committed offsets; `None` unless the leader of every shard answers.
+    async fn committed_topics(&self, image: &Image) -> Option<BTreeSet<TopicId>> {
+        let shards = image.topic(CONSUMER_OFFSETS).map_or(&[][..], |topic| &topic.partitions);
+        let asked = shards.iter().map(|shard| self.ask_leader(shard.group, CommittedTopics { shard: shard.group }));
+        Some(try_join_all(asked).await.ok()?.into_iter().flatten().collect())
+    }
+}
+
+/// Why the queue's settled messages are meant for other readers too, if they are.
+fn why_shared(queue: &Queue) -> Option<&'static str> {
+    if !queue.made_topic {
+        return Some("the topic is older than the queue");
+    }
+    (queue.spec.arguments.queue_type.as_deref() == Some("stream")).then_some("the queue is a stream")
+}
+
+/// Whether an operator has said how much the topic keeps: for the topic, the cluster or any node.
+fn has_chosen_retention(image: &Image, topic: TopicId) -> bool {
+    let Some(topic) = image.topic_by_id(topic) else { return true };
+    let mut all = [&topic.configs, &image.settings.cluster].into_iter().chain(image.settings.nodes.values());
+    let is_set = all.any(|configs| RETENTION_KEYS.iter().any(|key| configs.contains_key(*key)));
+    is_set || !image.cleans_up_by("delete", topic, None)
+}
+
+/// The offset up to which to trim each queue, so that the oldest `bytes` of history go.
+fn oldest(mut stretches: Vec<(TopicId, History)>, mut bytes: u64) -> BTreeMap<TopicId, i64> {
+    stretches.sort_by_key(|(_, stretch)| stretch.newest_ms);
+
+    let mut ends = BTreeMap::new();
+    for (topic, stretch) in stretches {
+        if bytes == 0 {
+            break;
+        }
+        let end = ends.entry(topic).or_insert(stretch.end);
+        *end = stretch.end.max(*end);
+
+        // Compaction may find a pinned stretch not worth moving, and then younger history has to go in its place.
+        if !stretch.is_pinned {
+            bytes = bytes.saturating_sub(stretch.bytes);
+        }
+    }
+    ends
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_oldest_history_goes_first_and_no_more_than_is_lacking() {
+        let [a, b, pinned] = [1, 2, 3].map(|number| TopicId([number; 16]));
+        let stretch =
+            |topic, end, ms| (topic, History { end, newest_ms: Some(ms), bytes: 100, is_pinned: topic == pinned });
+        let all = vec![stretch(a, 10, 1), stretch(a, 20, 4), stretch(b, 5, 2), stretch(b, 9, 5), stretch(pinned, 7, 3)];
+
+        assert_eq!(oldest(all.clone(), 100), [(a, 10)].into());
+        assert_eq!(oldest(all.clone(), 101), [(a, 10), (b, 5)].into());
+        assert_eq!(oldest(all, 300), [(a, 20), (b, 5), (pinned, 7)].into());
+    }
+}
