@@ -370,6 +370,7 @@ impl EngineFactory for Rocks {
                 memtable_bytes,
                 wal_bytes_max,
                 block_cache_bytes: options.block_cache_bytes,
+                scarce_bytes: options.disk_free_bytes_min.saturating_mul(2),
                 open_tables_max: i32::try_from(files::Files::allowed().for_tables())
                     .unwrap_or(defaults.open_tables_max),
                 ..defaults

@@ -22,8 +22,10 @@ use crate::peer::refusal::Refusal;
 use crate::peer::requests::{CommittedTopics, HistoryBytes, Trim};
 use crate::throttle::Throttle;
 
-/// Between two looks at the disk. The store needs a moment to return the space that the last look has freed.
+/// Between two looks at the disk.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// The store gets this much longer to return the space of a trim. An earlier look would delete as much again.
+const SPACE_RETURNS: Duration = Duration::from_secs(3);
 /// Queues that are trimmed at the same time.
 const TRIMS_AT_ONCE: usize = 8;
 
@@ -84,11 +86,13 @@ impl Queues {
             let lacking = floor.saturating_add(floor / 2).saturating_sub(free);
 
             // The first look asks no other node, since a disk may stay full for long with nothing to reclaim.
-            if lacking > 0
-                && !self.reclaimable(&self.image()).is_empty()
-                && self.reclaim(lacking, &logged).await.is_none()
-                && logged.count("").is_some()
-            {
+            if lacking == 0 || self.reclaimable(&self.image()).is_empty() {
+                continue;
+            }
+
+            if self.reclaim(lacking, &logged).await.is_some() {
+                sleep(SPACE_RETURNS).await;
+            } else if logged.count("").is_some() {
                 tracing::warn!(
                     "settled messages stay on a disk that is nearly full: it is not known which groups read them"
                 );

@@ -90,7 +90,7 @@ impl RocksEngine {
         let jobs = start_readers(&threads, options.read_threads)?;
         let (reclaims, ranges) = channel();
         let values = Arc::new(ValueLog::open(path)?);
-        let reclaimer = reclaim::start(&threads, db.clone(), values.clone(), ranges, options.reclaim_delay)?;
+        let reclaimer = reclaim::start(&threads, db.clone(), values.clone(), ranges, reclaim::delay(path, &options))?;
         let watched = db.clone();
         let ended = db.clone();
         let watchdog = watchdog::Watchdog::start(

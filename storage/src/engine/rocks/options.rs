@@ -48,6 +48,8 @@ pub struct RocksOptions {
     pub read_threads: usize,
     /// Deleted ranges are gathered for this long before their space is given back.
     pub reclaim_delay: Duration,
+    /// With fewer free bytes on the disk, deleted ranges are gathered for a second at most.
+    pub scarce_bytes: u64,
     /// How many table files stay open. Keeping all tables of a large store open would take memory, and file descriptors
     /// that clients need.
     pub open_tables_max: i32,
@@ -68,6 +70,7 @@ impl Default for RocksOptions {
             read_ahead_bytes: 1 << 20,
             read_threads: 2,
             reclaim_delay: Duration::from_secs(30),
+            scarce_bytes: 0,
             open_tables_max: 512,
         }
     }

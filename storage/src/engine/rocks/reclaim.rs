@@ -3,6 +3,7 @@
 //! Invariant: runs on its own thread, one range at a time, and ends when the engine is dropped.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::thread::JoinHandle;
@@ -12,15 +13,18 @@ use bytes::Bytes;
 use rocksdb::{BottommostLevelCompaction, ColumnFamily, CompactOptions, DB};
 use tokio::time::Instant;
 
-use super::family;
 use super::threads::Threads;
 use super::value_log::{Sweeper, ValueLog};
+use super::{RocksOptions, family};
 use crate::{Error, Table};
 
 /// Blob files are rewritten when at least half of their bytes, and this many, are garbage.
 const GARBAGE_BYTES_MIN: u64 = 256 << 20;
 /// Share of the blob files, oldest first, that such a pass rewrites.
 const REWRITTEN_SHARE: &str = "0.5";
+
+/// How long deleted ranges are gathered on a disk that is short of space.
+const SHORT_DELAY: Duration = Duration::from_secs(1);
 
 /// A deleted range.
 pub(super) struct Range {
@@ -29,12 +33,22 @@ pub(super) struct Range {
     pub(super) to: Bytes,
 }
 
+/// Tells how long to gather deleted ranges, by the space that is left on the disk of `path`.
+pub(super) fn delay(path: &Path, options: &RocksOptions) -> impl Fn() -> Duration + Send + use<> {
+    let path = path.to_owned();
+    let RocksOptions { reclaim_delay, scarce_bytes, .. } = *options;
+    move || match rustix::fs::statvfs(&path) {
+        Ok(device) if device.f_bavail * device.f_frsize < scarce_bytes => reclaim_delay.min(SHORT_DELAY),
+        _ => reclaim_delay,
+    }
+}
+
 pub(super) fn start(
     threads: &Threads,
     db: Arc<DB>,
     values: Arc<ValueLog>,
     ranges: Receiver<Range>,
-    delay: Duration,
+    delay: impl Fn() -> Duration + Send + 'static,
 ) -> Result<JoinHandle<()>, Error> {
     let mut sweeper = Sweeper::new(db.clone(), values);
     let run = move || {
@@ -42,7 +56,7 @@ pub(super) fn start(
             tracing::warn!(%error, "files with deleted values stay until the next start");
         }
         let mut again = sweeper.sweep();
-        while let Some(found) = gather(&ranges, delay, again) {
+        while let Some(found) = gather(&ranges, &delay, again) {
             if !found.is_empty() {
                 reclaim(&db, &found);
             }
@@ -57,8 +71,8 @@ pub(super) fn start(
 type Gathered = BTreeMap<(Table, Bytes), Bytes>;
 
 /// Collects ranges until `delay` after the first one, or with `now` only those already queued. `None` when the engine
-/// is gone.
-fn gather(ranges: &Receiver<Range>, delay: Duration, now: bool) -> Option<Gathered> {
+/// is gone. The delay is asked for again while they wait, since the disk may fill meanwhile.
+fn gather(ranges: &Receiver<Range>, delay: impl Fn() -> Duration, now: bool) -> Option<Gathered> {
     let mut found = Gathered::new();
     let mut note = |Range { table, from, to }: Range| {
         let end = found.entry((table, from)).or_default();
@@ -67,11 +81,13 @@ fn gather(ranges: &Receiver<Range>, delay: Duration, now: bool) -> Option<Gather
     if !now {
         note(ranges.recv().ok()?);
     }
-    let until = Instant::now() + if now { Duration::ZERO } else { delay };
+    let began = Instant::now();
     loop {
-        match ranges.recv_timeout(until.saturating_duration_since(Instant::now())) {
+        let left = if now { Duration::ZERO } else { delay().saturating_sub(began.elapsed()) };
+        match ranges.recv_timeout(left.min(SHORT_DELAY)) {
             Ok(range) => note(range),
-            Err(RecvTimeoutError::Timeout) => return Some(found),
+            Err(RecvTimeoutError::Timeout) if left <= SHORT_DELAY => return Some(found),
+            Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return None,
         }
     }
@@ -133,10 +149,23 @@ mod tests {
     use model::GroupId;
     use rocksdb::ColumnFamilyDescriptor;
 
+    use super::super::Size;
     use super::super::value_log::EXTENTS;
-    use super::super::{RocksOptions, Size};
     use super::*;
     use crate::keys;
+
+    #[test]
+    fn a_disk_that_is_short_of_space_gets_it_back_without_the_long_delay() {
+        let folder = tempfile::tempdir().unwrap();
+        let with = |scarce_bytes| delay(folder.path(), &RocksOptions { scarce_bytes, ..RocksOptions::default() });
+        assert_eq!(with(0)(), RocksOptions::default().reclaim_delay);
+
+        let (deleted, ranges) = std::sync::mpsc::channel();
+        deleted.send(Range { table: Table::Log, from: Bytes::new(), to: Bytes::new() }).unwrap();
+        let began = Instant::now();
+        assert_eq!(gather(&ranges, with(u64::MAX), false).unwrap().len(), 1);
+        assert!(began.elapsed() < with(0)() / 2);
+    }
 
     #[test]
     fn bottom_level_files_are_rewritten_without_their_garbage() {
