@@ -364,10 +364,10 @@ async fn an_expression_finds_topics_that_are_made_later() {
         (None, Some(Str::from_static("[tu]|later.*|__.*")));
     let answer = client.call(1, &request).await;
     member.hears(&answer);
-    assert_eq!(member.has.len(), 8, "and no internal topic");
+    assert_eq!(member.has.len(), 16, "with the partitions of __consumer_offsets");
     let later = node.topic("later-1", 2).await;
     let mut tries = 0;
-    while member.has.len() < 10 && tries < 100 {
+    while member.has.len() < 18 && tries < 100 {
         member.round(&mut client).await;
         tries += 1;
         sleep(Duration::from_millis(20)).await;
@@ -433,8 +433,9 @@ async fn a_cluster_whose_group_version_is_zero_has_classic_groups_only() {
         }],
         ..Default::default()
     };
-    let refused = client.call(1, &lower(0, 1)).await.results[0].error_code;
-    assert_eq!(refused, ErrorCode::InvalidUpdateVersion.code(), "an upgrade lowers nothing");
+    let refused = client.call(1, &lower(0, 1)).await;
+    let codes = [refused.error_code, refused.results[0].error_code];
+    assert_eq!(codes, [ErrorCode::InvalidUpdateVersion.code(); 2], "an upgrade lowers nothing");
     assert_eq!(client.call(2, &lower(7, 1)).await.error_code, ErrorCode::InvalidUpdateVersion.code());
     assert_eq!(client.call(2, &lower(0, 2)).await.error_code, 0);
     let joins = client.call(1, &Member::named("a").joins(&["t"])).await;

@@ -1,6 +1,6 @@
 //! What members of the consumer protocol subscribe to, as the image has it now: names, and expressions of names
 //! (KIP-848). Bounded: an expression is compiled within `PATTERN_BYTES_MAX`, matching is linear. Internal topics match
-//! no expression.
+//! like others, as in Kafka.
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::TopicId;
@@ -44,7 +44,7 @@ impl<'a> Lookup<'a> {
         let mut topics: BTreeSet<TopicId> = named.map(|topic| topic.id).collect();
         let all = self.image.topics.values();
         if let Some(regex) = self.regex(subscription) {
-            let matching = all.filter(|topic| !topic.is_internal() && regex.is_match(&topic.name));
+            let matching = all.filter(|topic| regex.is_match(&topic.name));
             topics.extend(matching.map(|topic| topic.id));
         }
         topics

@@ -42,21 +42,18 @@ fn wanted(update: &FeatureUpdateKey, version: i16) -> Result<FeatureUpdate, Refu
     Ok(FeatureUpdate { name: update.feature.as_str().to_owned(), level: update.max_version_level, may_lower })
 }
 
-/// Version 2 reports only the first error; older versions report a result for each feature.
+/// The first refusal fails the whole request, as in Kafka 4. Versions below 2 also have a result for each feature.
 fn response(version: i16, results: Vec<(Str, Option<Refusal>)>) -> UpdateFeaturesResponse {
-    if version >= 2 {
-        let first = results.into_iter().find_map(|(_, refusal)| refusal);
-        return UpdateFeaturesResponse {
-            error_code: Refusal::code_of(first.as_ref()),
-            error_message: first.as_ref().and_then(Refusal::text),
-            ..Default::default()
-        };
-    }
+    let first = results.iter().find_map(|(_, refusal)| refusal.as_ref());
+    let error_code = Refusal::code_of(first);
+    let error_message = first.and_then(Refusal::text);
+
     let result = |(feature, refusal): (Str, Option<Refusal>)| UpdatableFeatureResult {
         feature,
         error_code: Refusal::code_of(refusal.as_ref()),
         error_message: refusal.as_ref().and_then(Refusal::text),
         ..Default::default()
     };
-    UpdateFeaturesResponse { results: results.into_iter().map(result).collect(), ..Default::default() }
+    let results = if version < 2 { results.into_iter().map(result).collect() } else { Vec::new() };
+    UpdateFeaturesResponse { error_code, error_message, results, ..Default::default() }
 }
