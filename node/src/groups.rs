@@ -29,6 +29,8 @@ pub use reset::{NotChanged, OffsetMove, Reset, ensure_no_members};
 const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the router is polled for a shard's leader.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
+/// How long a joining member waits for a new leader to load, before it gets a retriable error.
+const LOAD_WAIT: Duration = Duration::from_millis(500);
 /// How long a quorum may take to confirm the leader that is read from.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -136,12 +138,25 @@ impl Groups {
         self.router.local(shard).filter(|local| self.router.leads_on(local)).ok_or(Denied::NotCoordinator)
     }
 
+    /// Like `coordinated`, but gives a new leader a moment to load: a client's first request follows FindCoordinator at
+    /// once. Not for commits, which could overtake each other while they wait.
+    async fn loaded(&self, group: &str) -> Result<Arc<LocalPartition>, Denied> {
+        let deadline = Instant::now() + LOAD_WAIT;
+        loop {
+            let local = self.coordinated(group)?;
+            if local.raft().knows_end() || Instant::now() >= deadline {
+                return Ok(local);
+            }
+            sleep(CHECK_INTERVAL).await;
+        }
+    }
+
     /// JoinGroup: waits for the next generation.
     ///
     /// # Errors
     /// See [`Denied`].
     pub async fn join_group(&self, joining: Joining) -> Result<Joined, Denied> {
-        let local = self.coordinated(&joining.join.who.group)?;
+        let local = self.loaded(&joining.join.who.group).await?;
         let handle = local.shard().ok_or(Denied::NotCoordinator)?;
         handle.request(|reply_to| GroupRequest::Join(joining, reply_to)).await
     }
@@ -171,7 +186,7 @@ impl Groups {
     /// # Errors
     /// See [`Denied`].
     pub async fn consumer_heartbeat(&self, beating: Beating) -> Result<(String, Beaten), Denied> {
-        let local = self.coordinated(&beating.beat.who.group)?;
+        let local = self.loaded(&beating.beat.who.group).await?;
         let handle = local.shard().ok_or(Denied::NotCoordinator)?;
         handle.request(|reply_to| GroupRequest::Beat(beating, reply_to)).await
     }
