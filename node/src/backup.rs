@@ -1,10 +1,12 @@
 //! Backups of a running cluster (ADR 018): a node's part in making one, the folder that holds it, and its restore.
 //! `flotilla backup` drives the nodes through their admin ports; a restore needs no running node.
 
+mod expired;
 mod folder;
 mod restore;
 mod source;
 
+pub use expired::Expired;
 pub use folder::{Error, Folder, Manifest, Part, PartWriter};
-pub use restore::NewCluster;
+pub use restore::{NewCluster, Shape};
 pub use source::{Backups, NodeCut, Refusal, ReplicaCut};

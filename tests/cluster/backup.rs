@@ -74,6 +74,55 @@ fn any_missing_or_changed_file_is_found_and_nothing_is_overwritten() {
     assert!(!home.join("new").exists());
 }
 
+#[test]
+fn a_restore_names_the_records_that_retention_will_delete_and_can_keep_them() {
+    let _room = together();
+    let source = started(Servers::new(1, &[]));
+    let home = source.home.path();
+    let at = format!("-b {}", source.bootstrap());
+    fs::write(home.join("lines"), "a\nb\nc\n").unwrap();
+    for topic in ["brief", "lasting"] {
+        flotilla(home, &format!("topic create {topic} {at}")).unwrap();
+        let mut produce = Command::new(binary());
+        produce.args(format!("topic produce {topic} {at}").split(' '));
+        assert!(produce.stdin(fs::File::open(home.join("lines")).unwrap()).status().unwrap().success());
+    }
+    flotilla(home, &format!("topic alter brief --set retention.ms=600000 {at}")).unwrap();
+    let admin = source.nodes[0].admin();
+    flotilla(home, &format!("queue declare jobs -a x-message-ttl=5000 --admin {admin}")).unwrap();
+    flotilla(home, &format!("backup copy --admin {admin}")).unwrap();
+
+    let warned = flotilla(home, "restore copy --dry-run").unwrap();
+    assert!(warned.contains("topic brief (retention.ms=600000) loses up to 3 records"), "{warned}");
+    assert!(warned.contains("--keep-expired") && !warned.contains("lasting"), "{warned}");
+
+    let restored = Servers::new(1, &[]);
+    let warned = flotilla(home, &format!("restore copy {} --keep-expired", restored.home.path().display())).unwrap();
+    assert_eq!(warned, "warning: messages past their TTL expire even with --keep-expired: queue jobs\n");
+    let configs = page(&started(restored), "/v1/topics/brief/configs");
+    let retention = configs.as_array().unwrap().iter().find(|config| config["key"] == "retention.ms").unwrap();
+    assert_eq!(retention["value"], "-1");
+}
+
+#[test]
+fn leader_epochs_after_a_restore_exceed_those_that_the_copied_cluster_reached_later() {
+    let _room = together();
+    let mut source = started(Servers::new(1, &[]));
+    let restored = Servers::new(1, &[]);
+    let home = restored.home.path();
+    flotilla(home, &format!("topic create ships -b {}", source.bootstrap())).unwrap();
+    flotilla(home, &format!("backup copy --admin {}", source.nodes[0].admin())).unwrap();
+    for _election in 0..2 {
+        source.node(1).kill();
+        source = started(source);
+    }
+
+    flotilla(home, "restore copy .").unwrap();
+    let epoch = |servers| page(servers, "/v1/logs?topic=ships")[0]["state"]["term"].as_u64().unwrap();
+    let restored = started(restored);
+    assert!(epoch(&restored) > epoch(&source));
+}
+
 fn started(mut servers: Servers) -> Servers {
     servers.start_all();
     servers.ready_within(READY_WITHIN);
@@ -81,12 +130,16 @@ fn started(mut servers: Servers) -> Servers {
 }
 
 fn cluster_id(servers: &Servers) -> String {
-    let cluster: Value = serde_json::from_str(&http::ask(servers.nodes[0].admin(), "/v1/cluster").1).unwrap();
-    cluster["cluster_id"].as_str().unwrap().to_owned()
+    page(servers, "/v1/cluster")["cluster_id"].as_str().unwrap().to_owned()
 }
 
-/// Runs a command in `folder`; the error is what it wrote to standard error.
-fn flotilla(folder: &Path, line: &str) -> Result<(), String> {
+fn page(servers: &Servers, path: &str) -> Value {
+    serde_json::from_str(&http::ask(servers.nodes[0].admin(), path).1).unwrap()
+}
+
+/// Runs a command in `folder`, and returns what it wrote to standard error.
+fn flotilla(folder: &Path, line: &str) -> Result<String, String> {
     let output = Command::new(binary()).args(line.split(' ')).current_dir(folder).output().unwrap();
-    if output.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&output.stderr).into_owned()) }
+    let said = String::from_utf8_lossy(&output.stderr).into_owned();
+    if output.status.success() { Ok(said) } else { Err(said) }
 }

@@ -8,6 +8,11 @@ use super::placement::{Loads, Terms};
 use super::{Error, Image, Node, Partition, Retirements, Snapshot};
 use crate::ids::{GroupId, NodeId, StoreId};
 
+/// More producer ids than a cluster gives out between a backup and its loss.
+const PRODUCER_ID_STRIDE: i64 = 1 << 30;
+/// A restore skips from one to this many strides.
+const STRIDES_MAX: u64 = 1 << 20;
+
 impl Snapshot {
     /// The same topics, queues and settings in cluster `cluster_id`, without the topics of the groups in `deleted`.
     /// Replicas stay on the nodes whose ids remain; the others go to the least loaded nodes.
@@ -31,6 +36,7 @@ impl Snapshot {
         self.duties.clear();
         self.operations.clear();
         self.retired = Retirements::default();
+        self.skip_producer_ids(stores);
         self.place_anew(stores)?;
         let mut image = Image::restore(self);
         for group in deleted {
@@ -39,6 +45,31 @@ impl Snapshot {
             }
         }
         Ok(image.snapshot())
+    }
+
+    /// Lifts every limit of age on records and committed offsets, so that an old backup keeps what it holds.
+    pub fn keep_expired(&mut self) {
+        let image = Image::restore(self.clone());
+        for topic in &mut self.topics {
+            if !topic.is_internal() && image.cleans_up_by("delete", topic, None) {
+                topic.configs.insert("retention.ms".to_owned(), "-1".to_owned());
+            }
+        }
+
+        let offsets_retention = "offsets.retention.minutes";
+        self.settings.cluster.insert(offsets_retention.to_owned(), i32::MAX.to_string());
+        self.settings.nodes.retain(|_, configs| {
+            configs.remove(offsets_retention);
+            !configs.is_empty()
+        });
+    }
+
+    /// Producers outlive the copied cluster, with ids that it gave out after the backup. If a new producer got such an
+    /// id, the records of one would be dropped as duplicates of the other's. The distance follows from a store id, so
+    /// it also separates two restores of one backup.
+    fn skip_producer_ids(&mut self, stores: &BTreeMap<NodeId, StoreId>) {
+        let strides = 1 + stores.values().next().map_or(0, |store| store.0 % STRIDES_MAX);
+        self.next_producer_id = self.next_producer_id.saturating_add(strides as i64 * PRODUCER_ID_STRIDE);
     }
 
     fn place_anew(&mut self, stores: &BTreeMap<NodeId, StoreId>) -> Result<(), Error> {
@@ -74,5 +105,18 @@ mod tests {
         let copied = Snapshot { topics, ..Image::default().snapshot() };
         let new = copied.transplant("new".to_owned(), &stores, &[GroupId(2_003)].into()).unwrap();
         assert_eq!(new.topics, [topic(1, [2, 1]), topic(2, [2, 3])]);
+    }
+
+    #[test]
+    fn each_restore_gives_out_producer_ids_far_from_those_of_the_copied_cluster_and_of_other_restores() {
+        let first_id = |store| {
+            let copied = Snapshot { next_producer_id: 5_000, ..Image::default().snapshot() };
+            let stores = [(NodeId(1), StoreId(store))].into();
+            copied.transplant("new".to_owned(), &stores, &BTreeSet::new()).unwrap().next_producer_id
+        };
+
+        let ids = [5_000, first_id(0), first_id(1), first_id(u64::MAX)];
+        assert!(ids.windows(2).all(|pair| pair[1] - pair[0] >= 1_000_000_000), "{ids:?}");
+        assert!(ids[3] < 1 << 53, "JSON's numbers hold the id");
     }
 }

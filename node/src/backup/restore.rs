@@ -1,6 +1,5 @@
 //! Fills the stores of a new cluster from a verified backup. The nodes later find each other through their seeds.
-//! Invariant: store ids follow from the backup, the cluster id and the number of nodes, so folders of different
-//! restores refuse each other.
+//! Invariant: store ids follow from the backup and the `Shape`, so folders of different restores refuse each other.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -14,9 +13,19 @@ use raft::backup::{Frame, Restore};
 use sha2::{Digest, Sha256};
 use storage::Engine;
 
+use super::expired::Expired;
 use super::folder::{Error, Folder, Manifest};
 use crate::cluster::bootstrap::Roster;
 use crate::peer::directory::Member;
+
+/// What the operator chooses for the new cluster.
+pub struct Shape {
+    pub cluster_id: String,
+    /// The nodes get the ids 1 to this number; by default as many as the copied cluster had.
+    pub nodes: Option<u32>,
+    /// Records and committed offsets are kept whatever their age.
+    pub keeps_expired: bool,
+}
 
 pub struct NewCluster {
     pub image: Arc<Image>,
@@ -26,16 +35,21 @@ pub struct NewCluster {
 }
 
 impl NewCluster {
-    /// Plans a cluster of the nodes 1 to `nodes`, by default as many as the copied cluster had.
-    pub fn plan(folder: Folder, manifest: Manifest, cluster_id: String, nodes: Option<u32>) -> Result<Self, Error> {
+    pub fn plan(folder: Folder, manifest: Manifest, shape: Shape) -> Result<Self, Error> {
+        let Shape { cluster_id, nodes, keeps_expired } = shape;
         let first = folder
             .frames(GroupId::CONTROLLER)
             .and_then(|mut frames| frames.next().ok_or(io::ErrorKind::UnexpectedEof)?);
         let frame = first.map_err(Error::at(&folder.path_of(GroupId::CONTROLLER)))?;
-        let copied = frame.image().map_err(|_| Error::Newer)?;
+        let mut copied = frame.image().map_err(|_| Error::Newer)?;
         let nodes = nodes.unwrap_or(copied.nodes.len() as u32);
         let mut seed = Sha256::new_with_prefix(format!("{cluster_id} {nodes}"));
         manifest.parts.values().for_each(|part| seed.update(&part.sha256));
+        if keeps_expired {
+            seed.update("keeps expired");
+            copied.keep_expired();
+        }
+
         let store = |node: u32| StoreId((&seed.clone().chain_update(node.to_be_bytes()).finalize()[..]).get_u64());
         let stores: BTreeMap<_, _> = (1..=nodes).map(|node| (NodeId(node), store(node))).collect();
         let snapshot = copied.transplant(cluster_id, &stores, &manifest.deleted).map_err(Error::TooFewNodes)?;
@@ -45,6 +59,11 @@ impl NewCluster {
             return Err(Error::Newer);
         }
         Ok(Self { image, manifest, folder, controller })
+    }
+
+    /// The topics that have records older than their retention at `at_ms`.
+    pub fn expired(&self, at_ms: i64) -> Result<Vec<Expired>, Error> {
+        self.folder.expired(&self.manifest, &self.image, at_ms)
     }
 
     /// The size of the partitions that go to `node`.

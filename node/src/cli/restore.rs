@@ -11,11 +11,14 @@ use model::{NodeId, limits};
 use serde_json::json;
 
 use super::{Output, output, terminal};
-use crate::backup::{Error, Folder, NewCluster};
+use crate::backup::{Error, Expired, Folder, NewCluster, Shape};
 use crate::cluster::random_topic_id;
 use crate::config::Storage;
 use crate::seams::files::Files;
-use crate::seams::{EngineFactory, Rocks};
+use crate::seams::{Clock, EngineFactory, Rocks, SystemClock};
+
+/// What expires within this time counts as expired, since the new cluster takes a while to start.
+const SOON_MS: i64 = 3_600_000;
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -33,7 +36,10 @@ pub struct Options {
     /// Id of the new cluster, never used before [default: random]
     #[arg(long)]
     cluster_id: Option<String>,
-    /// Only verify the backup
+    /// Turn off retention by age, which would delete the records and committed offsets that have aged
+    #[arg(long)]
+    keep_expired: bool,
+    /// Only verify the backup, and say what retention would delete
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -48,7 +54,15 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     ensure!(!wanted.is_empty(), "--node-id must be from 1 to {nodes}");
     let (cluster_id, time) = (&cluster.image.cluster_id, &cluster.manifest.time);
     let mut lines = vec![("backup", format!("intact, {}, of {time}", output::bytes(cluster.manifest.bytes())))];
-    let mut report = json!({ "time": time, "nodes": nodes });
+
+    let soon_ms = SystemClock::new().wall_ms() + SOON_MS;
+    let expired = cluster.expired(soon_ms)?;
+    let warnings = warnings(&cluster, &expired, soon_ms);
+    let mut report = json!({ "time": time, "nodes": nodes, "expired": expired });
+    if options.keep_expired {
+        lines.push(("retention", "off: set retention.ms of the topics and offsets.retention.minutes again".to_owned()));
+    }
+
     if let Some(into) = options.into.filter(|_| !options.dry_run) {
         let folders: Vec<PathBuf> = wanted.iter().map(|node| into.join(format!("node-{node}"))).collect();
         for folder in &folders {
@@ -68,7 +82,42 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
         report["folders"] = folders.iter().map(|folder| folder.display().to_string()).collect();
     }
     output::print(options.output.output, &report, |_| output::pairs(&lines))?;
+    for warning in warnings {
+        eprintln!("warning: {warning}");
+    }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Says what the new cluster deletes by itself until `soon_ms`, and how to keep it.
+fn warnings(cluster: &NewCluster, expired: &[Expired], soon_ms: i64) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for Expired { topic, retention_ms, records, has_queue } in expired {
+        let records = output::counted(*records, "record");
+        let spared = if *has_queue { ", but no message that its queue has not settled" } else { "" };
+        warnings.push(format!("topic {topic} (retention.ms={retention_ms}) loses up to {records}{spared}"));
+    }
+
+    let taken_ms = cluster.manifest.time.parse().map_or(soon_ms, jiff::Timestamp::as_millisecond);
+    let minutes: i64 = cluster.image.broker_value("offsets.retention.minutes", None).parse().unwrap_or(i64::MAX);
+    if (soon_ms - taken_ms) / 60_000 >= minutes {
+        warnings.push(format!("groups without members lose their offsets (offsets.retention.minutes={minutes})"));
+    }
+
+    if !warnings.is_empty() {
+        warnings.push("retention deletes that at the start or within the hour; --keep-expired keeps it".to_owned());
+    }
+
+    let mut with_ttl = Vec::new();
+    for vhost in cluster.image.topology.vhosts.values() {
+        let queues = vhost.queues.values().filter(|queue| queue.spec.arguments.message_ttl_ms.is_some());
+        with_ttl.extend(queues.map(|queue| format!("queue {}", queue.name)));
+        let policies = vhost.policies.iter().filter(|(_, policy)| policy.definition.message_ttl_ms.is_some());
+        with_ttl.extend(policies.map(|(name, _)| format!("policy {name}")));
+    }
+    if !with_ttl.is_empty() {
+        warnings.push(format!("messages past their TTL expire even with --keep-expired: {}", with_ttl.join(", ")));
+    }
+    warnings
 }
 
 fn plan(options: &Options) -> anyhow::Result<NewCluster> {
@@ -83,7 +132,8 @@ fn plan(options: &Options) -> anyhow::Result<NewCluster> {
     ensure!(cluster_id != manifest.cluster_id, "{cluster_id} is the id of the copied cluster: choose a new one");
     let bar = terminal::bytes_bar("verifying", manifest.bytes())?;
     folder.verify(&manifest, &|bytes| bar.inc(bytes))?;
-    Ok(NewCluster::plan(folder, manifest, cluster_id, options.nodes)?)
+    let shape = Shape { cluster_id, nodes: options.nodes, keeps_expired: options.keep_expired };
+    Ok(NewCluster::plan(folder, manifest, shape)?)
 }
 
 async fn write(cluster: &NewCluster, node: NodeId, folder: &Path) -> anyhow::Result<()> {

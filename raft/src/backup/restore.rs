@@ -23,6 +23,9 @@ const RUN_ENTRIES: usize = 256;
 /// Bytes that may wait for the disk, and the most of one run.
 const QUEUED_BYTES: usize = 16 << 20;
 
+/// More elections than a group has between a backup and the loss of its cluster.
+const TERMS_SKIPPED: u64 = 100_000;
+
 /// The replica to write.
 pub struct Restore {
     pub group: GroupId,
@@ -71,8 +74,12 @@ impl Restore {
         self.append(writer, &machine, run).await?;
         let last = machine.published().last().ok_or_else(|| invalid("copy", "it is empty"))?;
         log.save_committed(Some(last)).await?;
-        // The first election has to start a later term. The vote's sync also covers all earlier writes.
-        log.save_vote(&Ballot { term: last.leader_id.term, replica: self.replica, committed: false }.into()).await
+
+        // Terms are Kafka's leader epochs. A consumer that outlives the copied cluster asks where its epoch ended only
+        // if it meets a higher one (KIP-320). Otherwise it would keep its offset, and skip the new records below it.
+        let term = last.leader_id.term + TERMS_SKIPPED;
+        // The vote's sync also covers all earlier writes.
+        log.save_vote(&Ballot { term, replica: self.replica, committed: false }.into()).await
     }
 
     fn membership(&self) -> Membership {
