@@ -17,6 +17,7 @@ mod named_tests;
 pub mod peers;
 mod reader;
 pub mod roster;
+pub mod runs;
 mod size;
 pub mod stats;
 mod tail;

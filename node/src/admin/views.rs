@@ -30,6 +30,9 @@ pub struct Cluster {
     /// What an operator should change, in words: topics with two replicas, and disks that are nearly full.
     #[serde(default)]
     pub warnings: Vec<String>,
+    /// A sentence for each node whose data folder contradicts this node's, because one of the two is an old copy.
+    #[serde(default)]
+    pub forks: Vec<String>,
     pub nodes: Vec<NodeReport>,
 }
 
@@ -67,6 +70,7 @@ pub async fn cluster(rooms: &Rooms) -> Cluster {
         founders_missing: if has_shrunk { 0 } else { (image.founders as usize).saturating_sub(image.nodes.len()) },
         differences: rooms.cluster.differences(),
         warnings,
+        forks: rooms.cluster.forks(),
         nodes: rooms.cluster.nodes(),
     }
 }

@@ -168,7 +168,16 @@ impl Cluster {
             Membership::Member => self.lagging(),
             Membership::Seeking(reason) | Membership::Refused(reason) => Some(reason.clone()),
         };
-        Readiness { ready: reason.is_none(), reason: reason.unwrap_or_default() }
+        let Some(reason) = reason else { return Readiness { ready: true, reason: String::new() } };
+
+        // A fork is the likely cause. It does not make a node unready, since the larger side goes on serving.
+        let reasons: Vec<String> = [reason].into_iter().chain(self.forks()).collect();
+        Readiness { ready: false, reason: reasons.join("; ") }
+    }
+
+    /// Says for each node whose data folder contradicts this node's which of the two is an old copy.
+    pub fn forks(&self) -> Vec<String> {
+        self.peers.directory().forks()
     }
 
     fn lagging(&self) -> Option<String> {

@@ -1,6 +1,7 @@
 //! The members that may connect and their addresses, learned from registrations, hellos and heartbeats. Never connects.
 //! Invariants: Raft traffic passes only from a registered (node id, store id). A node that returns with less synced
-//! data than it reported is refused, since it could vote twice and lacks acknowledged writes.
+//! data than it reported, or with other data in its place, is refused: it could vote twice, and lacks acknowledged
+//! writes.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -10,7 +11,8 @@ use model::{NodeId, StoreId};
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
 use storage::peers::{Disk, Disks};
-use tokio::sync::watch;
+use storage::runs::{Run, Runs, Start};
+use tokio::sync::{Notify, watch};
 
 use super::opening::{Hello, Lane};
 use crate::config::Secret;
@@ -25,6 +27,10 @@ pub enum Refusal {
     /// The node's data folder is refused permanently.
     #[error("{0}")]
     OldCopy(String),
+    /// The node's data folder is an old copy that has taken writes of its own, so it is not marked as unusable. Since
+    /// peer format 17.
+    #[error("{0}")]
+    Forked(String),
 }
 
 /// A member of the cluster.
@@ -43,6 +49,10 @@ pub struct Directory {
     formats: Formats,
     /// This node's disk. Without one, the node reports sync position 0.
     disk: Option<Arc<dyn storage::Engine>>,
+    /// The recent starts on this node's folder, oldest first.
+    starts: Vec<Start>,
+    /// Notified when another node is seen in a new run.
+    new_run: Notify,
     secret: Secret,
     known: RwLock<Known>,
     /// Why this node's folder must not be used, once a peer has said so.
@@ -61,6 +71,7 @@ struct Known {
     retired: Arc<Retirements>,
     /// The sync positions that other nodes reported before this node started.
     recalled: Disks,
+    runs: Runs,
 }
 
 struct Entry {
@@ -73,11 +84,13 @@ struct Entry {
     synced: u64,
     /// The formats of the member's build, if it has sent a hello since this node started.
     formats: Option<Formats>,
+    /// Why the member's folder and this node's contradict each other.
+    fork: Option<String>,
 }
 
 impl Entry {
     fn new(member: Member) -> Self {
-        Self { member, told: false, boot: 0, synced: 0, formats: None }
+        Self { member, told: false, boot: 0, synced: 0, formats: None, fork: None }
     }
 }
 
@@ -88,7 +101,8 @@ impl Directory {
         let known = RwLock::default();
         let condemned = watch::Sender::new(None);
         let (formats, storage) = (Formats::OURS, watch::Sender::new(Formats::BASELINE.storage));
-        Self { me: (node, store, boot), formats, disk: None, secret, known, condemned, storage }
+        let me = (node, store, boot);
+        Self { me, formats, disk: None, starts: Vec::new(), new_run: Notify::new(), secret, known, condemned, storage }
     }
 
     /// Announces these formats instead of this build's.
@@ -101,6 +115,12 @@ impl Directory {
     #[must_use]
     pub fn with_disk(self, disk: Arc<dyn storage::Engine>) -> Self {
         Self { disk: Some(disk), ..self }
+    }
+
+    /// Tells other nodes the recent `starts` on this node's folder.
+    #[must_use]
+    pub fn with_starts(self, starts: Vec<Start>) -> Self {
+        Self { starts, ..self }
     }
 
     /// Accepts only nodes that know `secret`.
@@ -170,6 +190,10 @@ impl Directory {
         &self.secret
     }
 
+    pub(super) fn starts(&self) -> &[Start] {
+        &self.starts
+    }
+
     /// How far this node's disk is synced.
     pub fn synced(&self) -> u64 {
         self.disk.as_ref().map_or(0, |disk| disk.synced())
@@ -229,31 +253,69 @@ impl Directory {
     }
 
     /// Records the hello of an admitted member.
-    pub(super) fn met(&self, hello: &Hello) {
-        self.hear(hello.node, hello.store, hello.address.clone());
-        if let Some(entry) =
-            self.known.write().members.get_mut(&hello.node).filter(|entry| entry.member.store == hello.store)
-        {
-            entry.synced = entry.synced.max(hello.synced);
-            // A newer build also sends hellos in format 14, to probe for an upgrade. Such a hello must not lower its
-            // formats.
-            let restarted = entry.boot != hello.boot;
-            let known = entry.formats.filter(|known| !restarted && known.newest > hello.formats.newest);
-            (entry.boot, entry.formats) = (hello.boot, known.or(Some(hello.formats)));
+    fn met(&self, hello: &Hello, starts: &[Start]) {
+        let Hello { node, store, boot, synced, .. } = *hello;
+        self.hear(node, store, hello.address.clone());
+        let Known { members, runs, .. } = &mut *self.known.write();
+        let Some(entry) = members.get_mut(&node).filter(|entry| entry.member.store == store) else { return };
+
+        entry.synced = entry.synced.max(synced);
+        // A newer build also sends hellos in format 14, to probe for an upgrade. Such a hello must not lower its
+        // formats.
+        let restarted = entry.boot != boot;
+        let known = entry.formats.filter(|known| !restarted && known.newest > hello.formats.newest);
+        (entry.boot, entry.formats) = (boot, known.or(Some(hello.formats)));
+
+        // An older build records no start, so its run would later seem lost.
+        if !starts.is_empty() && runs.get(&node).is_none_or(|run| run.boot != boot) {
+            runs.insert(node, Run { store, boot, synced });
+            self.new_run.notify_one();
         }
     }
 
-    /// Records the sync position that a member reports.
+    /// Records the sync position in a member's heartbeat.
     pub fn record_synced(&self, node: NodeId, store: StoreId, synced: u64) {
-        if let Some(entry) = self.known.write().members.get_mut(&node).filter(|entry| entry.member.store == store) {
-            entry.synced = entry.synced.max(synced);
+        let Known { members, runs, .. } = &mut *self.known.write();
+        let Some(entry) = members.get_mut(&node).filter(|entry| entry.member.store == store) else { return };
+
+        entry.synced = entry.synced.max(synced);
+        if let Some(run) = runs.get_mut(&node).filter(|run| run.boot == entry.boot) {
+            run.synced = run.synced.max(synced);
+        }
+        // A heartbeat arrives only after each node has admitted the other.
+        entry.fork = None;
+    }
+
+    /// Loads what other nodes reported before this node started.
+    pub fn recall(&self, disks: Disks, runs: Runs) {
+        if !planted::is(Bug::RestoredUnasked) {
+            let mut known = self.known.write();
+            known.recalled = disks;
+            known.runs = runs;
         }
     }
 
-    /// Loads the sync positions that other nodes reported before this node started.
-    pub fn recall(&self, disks: Disks) {
-        if !planted::is(Bug::RestoredUnasked) {
-            self.known.write().recalled = disks;
+    /// The last run of each other node that has told its starts.
+    pub fn runs(&self) -> Runs {
+        self.known.read().runs.clone()
+    }
+
+    /// Waits until another node is seen in a new run.
+    pub(super) async fn new_run(&self) {
+        self.new_run.notified().await;
+    }
+
+    /// Says for each member whose folder contradicts this node's which of the two is an old copy.
+    pub fn forks(&self) -> Vec<String> {
+        self.known.read().members.values().filter_map(|entry| entry.fork.clone()).collect()
+    }
+
+    /// Records that the folders of this node and of the sender of `hello` contradict each other.
+    pub(super) fn note_fork(&self, hello: &Hello, reason: &str) {
+        let mut known = self.known.write();
+        let entry = known.members.get_mut(&hello.node).filter(|entry| entry.member.store == hello.store);
+        if entry.is_some_and(|entry| entry.fork.replace(reason.to_owned()).is_none()) {
+            tracing::error!(node = hello.node.0, "{reason}");
         }
     }
 
@@ -296,11 +358,22 @@ impl Directory {
         Hello { cluster, node, store, boot, lane, address, synced: self.synced(), formats: self.formats }
     }
 
-    /// Checks whether the sender of `hello` may use the connection.
+    /// Checks whether the sender of `hello` may use the connection, and records its hello if so. `starts` are those on
+    /// its folder; a node below peer format 17 tells none.
     ///
     /// # Errors
     /// See [`Refusal`].
-    pub fn admit(&self, hello: &Hello) -> Result<(), Refusal> {
+    pub(super) fn admit(&self, hello: &Hello, starts: &[Start]) -> Result<(), Refusal> {
+        let verdict = self.judge(hello, starts);
+        match &verdict {
+            Ok(()) => self.met(hello, starts),
+            Err(Refusal::OldCopy(reason) | Refusal::Forked(reason)) => self.note_fork(hello, reason),
+            Err(Refusal::Stranger(_)) => {}
+        }
+        verdict
+    }
+
+    fn judge(&self, hello: &Hello, starts: &[Start]) -> Result<(), Refusal> {
         let known = self.known.read();
         if known.retired.has(hello.node, hello.store) {
             return Err(Refusal::OldCopy(format!(
@@ -309,10 +382,14 @@ impl Directory {
             )));
         }
         let entry = known.members.get(&hello.node).filter(|entry| entry.member.store == hello.store);
-        match entry.and_then(|entry| went_back(entry, hello)) {
-            Some(reason) => Err(Refusal::OldCopy(reason)),
-            None => self.belongs(&known, hello).map_err(Refusal::Stranger),
+        if let Some(reason) = entry.and_then(|entry| went_back(entry, hello)) {
+            return Err(Refusal::OldCopy(reason));
         }
+        let run = known.runs.get(&hello.node).filter(|run| run.store == hello.store);
+        if run.is_some_and(|run| run.is_lost_in(starts)) && !planted::is(Bug::ForkUnnoticed) {
+            return Err(Refusal::Forked(forked(hello.node, self.me.0)));
+        }
+        self.belongs(&known, hello).map_err(Refusal::Stranger)
     }
 
     fn belongs(&self, known: &Known, hello: &Hello) -> Result<(), String> {
@@ -370,4 +447,12 @@ fn went_back(entry: &Entry, hello: &Hello) -> Option<String> {
              lost what was synced; set its data folder aside and let the node be rebuilt from its peers"
         )
     })
+}
+
+fn forked(older: NodeId, witness: NodeId) -> String {
+    format!(
+        "the data folders have forked: node {older} runs on an old copy, which lacks writes that node {witness} has seen it \
+         confirm; the two refuse each other, and neither folder is replaced: copy the folders, then start the nodes of the \
+         side that you give up with empty ones"
+    )
 }

@@ -1,5 +1,6 @@
 //! The handshake between nodes: the caller's opening, the called node's opening and proof, the caller's proof, the
-//! verdict. A refusal carries its reason. Invariant: a node without the cluster's secret learns nothing but a hello.
+//! verdict. From peer format 17 the starts on each side's folder follow the caller's proof and a good verdict.
+//! A refusal carries its reason. Invariant: a node without the cluster's secret learns nothing but a hello.
 use std::io;
 use std::time::Duration;
 
@@ -7,6 +8,7 @@ use bytes::{BufMut, BytesMut};
 use model::NodeId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use storage::runs::Start;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 
@@ -14,7 +16,7 @@ use super::directory::{Directory, Refusal};
 use super::messages::format14::Opening14;
 use super::opening::Opening;
 use super::proof::{Proof, Side, transcript};
-use crate::seams::formats::{BASELINE, HELLO};
+use crate::seams::formats::{BASELINE, HELLO, NAMED};
 
 pub use super::opening::{Hello, Lane};
 
@@ -77,7 +79,7 @@ pub async fn call<S: AsyncRead + AsyncWrite + Unpin>(
     expected: Option<NodeId>,
     format: u16,
 ) -> io::Result<Hello> {
-    let other = match format {
+    let (other, starts) = match format {
         BASELINE => in_time(introduce::<Opening14, _>(io, directory, lane)).await?,
         _ => in_time(introduce::<Opening, _>(io, directory, lane)).await?,
     };
@@ -89,8 +91,7 @@ pub async fn call<S: AsyncRead + AsyncWrite + Unpin>(
         )));
     }
     let other = Hello { lane, ..other };
-    directory.admit(&other).map_err(|refusal| refused(&refusal.to_string()))?;
-    directory.met(&other);
+    directory.admit(&other, &starts).map_err(|refusal| refused(&refusal.to_string()))?;
     Ok(other)
 }
 
@@ -98,7 +99,7 @@ async fn introduce<O: OpeningFormat, S: AsyncRead + AsyncWrite + Unpin>(
     io: &mut S,
     directory: &Directory,
     lane: Lane,
-) -> io::Result<Hello> {
+) -> io::Result<(Hello, Vec<Start>)> {
     let mine = O::of(directory, lane);
     write(io, O::FORMAT, &mine).await?;
     let (theirs, proof) = read::<Answer<O>>(io, O::FORMAT).await?.map_err(|reason| refused(&reason))?;
@@ -106,15 +107,33 @@ async fn introduce<O: OpeningFormat, S: AsyncRead + AsyncWrite + Unpin>(
     if !proof.holds(directory.secret(), Side::Called, &openings) {
         return Err(refused(OTHER_SECRET));
     }
+
+    let hello = Into::<Opening>::into(theirs).hello;
     write(io, O::FORMAT, &Proof::of(directory.secret(), Side::Caller, &openings)).await?;
-    read::<Verdict>(io, O::FORMAT).await?.map_err(|refusal| {
-        if let Refusal::OldCopy(reason) = &refusal {
-            directory.condemn(reason.clone());
+    write_starts(io, directory, &hello).await?;
+
+    if let Err(refusal) = read::<Verdict>(io, O::FORMAT).await? {
+        match &refusal {
+            Refusal::OldCopy(reason) => directory.condemn(reason.clone()),
+            Refusal::Forked(reason) => directory.note_fork(&hello, reason),
+            Refusal::Stranger(_) => {}
         }
-        refused(&refusal.to_string())
-    })?;
-    let theirs: Opening = theirs.into();
-    Ok(theirs.hello)
+        return Err(refused(&refusal.to_string()));
+    }
+    let starts = read_starts(io, directory, &hello).await?;
+    Ok((hello, starts))
+}
+
+async fn write_starts(io: &mut (impl AsyncWrite + Unpin), directory: &Directory, other: &Hello) -> io::Result<()> {
+    if directory.format_with(other) >= NAMED { write(io, NAMED, &directory.starts()).await } else { Ok(()) }
+}
+
+async fn read_starts(
+    io: &mut (impl AsyncRead + Unpin),
+    directory: &Directory,
+    other: &Hello,
+) -> io::Result<Vec<Start>> {
+    if directory.format_with(other) >= NAMED { read(io, NAMED).await } else { Ok(Vec::new()) }
 }
 
 /// The called side of the handshake, in the caller's format.
@@ -157,14 +176,14 @@ async fn receive<O: OpeningFormat, S: AsyncRead + AsyncWrite + Unpin>(
         _ => error,
     })?;
     let verdict = match proof.holds(directory.secret(), Side::Caller, &openings) {
-        true => directory.admit(&hello),
+        true => directory.admit(&hello, &read_starts(io, directory, &hello).await?),
         false => Err(Refusal::Stranger(OTHER_SECRET.to_owned())),
     };
-    if verdict.is_ok() {
-        directory.met(&hello);
-    }
     write::<Verdict>(io, O::FORMAT, &verdict).await?;
-    verdict.map(|()| hello).map_err(|refusal| refused(&refusal.to_string()))
+    verdict.map_err(|refusal| refused(&refusal.to_string()))?;
+
+    write_starts(io, directory, &hello).await?;
+    Ok(hello)
 }
 
 async fn in_time<T>(talk: impl Future<Output = io::Result<T>>) -> io::Result<T> {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use storage::peers::{self, Disks};
+use storage::runs::{self, Runs};
 use storage::{Engine, Error};
 
 use super::directory::Directory;
@@ -11,17 +12,18 @@ use super::directory::Directory;
 /// After a crash this node recognises copies older than this interval. After a clean shutdown it recognises all.
 const EVERY: Duration = Duration::from_secs(5);
 
-/// Stores the positions whenever they have changed. Never returns.
+/// Stores the positions whenever they have changed, and a new run at once. Never returns.
 pub async fn keep(directory: Arc<Directory>, engine: Arc<dyn Engine>) {
-    let mut written = Disks::new();
+    let mut written = (Disks::new(), Runs::new());
     loop {
-        tokio::time::sleep(EVERY).await;
-        let disks = directory.disks();
-        if disks != written {
-            written.clone_from(&disks);
+        let _new_run_or_not = tokio::time::timeout(EVERY, directory.new_run()).await;
+        let known = (directory.disks(), directory.runs());
+        if known != written {
+            written = known;
+            let directory = directory.clone();
             let store = engine.clone();
             let write = move || {
-                if let Err(error) = peers::write(store.as_ref(), &disks) {
+                if let Err(error) = write(&directory, store.as_ref()) {
                     tracing::debug!(%error, "the sync positions of the other nodes are not stored");
                 }
             };
@@ -30,12 +32,13 @@ pub async fn keep(directory: Arc<Directory>, engine: Arc<dyn Engine>) {
     }
 }
 
-/// Stores the positions at shutdown.
+/// Stores the positions, which become durable with the next sync.
 ///
 /// # Errors
 /// The storage engine fails.
 pub fn write(directory: &Directory, engine: &dyn Engine) -> Result<(), Error> {
-    peers::write(engine, &directory.disks())
+    peers::write(engine, &directory.disks())?;
+    runs::write(engine, &directory.runs())
 }
 
 #[cfg(test)]
@@ -54,7 +57,7 @@ mod tests {
     fn start(node: u32, boot: u64, disk: &SimDisk) -> Directory {
         let engine = disk.open();
         let directory = Directory::new(NodeId(node), StoreId(u64::from(node)), boot).with_disk(engine.clone());
-        directory.recall(peers::read(engine.as_ref()).unwrap());
+        directory.recall(peers::read(engine.as_ref()).unwrap(), Runs::new());
         directory.set_cluster("c".to_owned());
         let member =
             |node| Member { node: NodeId(node), store: StoreId(u64::from(node)), address: format!("n{node}:1") };

@@ -66,11 +66,14 @@ pub(super) fn connect_peers(
     tasks: &Tasks,
     stop: &Stop,
 ) -> Result<Arc<Peers>, Error> {
-    let directory = Directory::new(NodeId(config.node_id), store.identity.store, rand::random())
+    let engine = store.engine.as_ref();
+    let boot = rand::random();
+    let directory = Directory::new(NodeId(config.node_id), store.identity.store, boot)
         .with_formats(seams.formats)
         .with_disk(store.engine.clone())
+        .with_starts(storage::runs::start(engine, boot)?)
         .with_secret(config.raft.secret.clone());
-    directory.recall(storage::peers::read(store.engine.as_ref())?);
+    directory.recall(storage::peers::read(engine)?, storage::runs::read(engine)?);
     if let Some(cluster) = &store.identity.cluster {
         directory.set_cluster(cluster.clone());
     }

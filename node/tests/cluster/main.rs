@@ -4,6 +4,7 @@ mod admin;
 mod backup;
 mod console;
 mod digests;
+mod forks;
 mod forming;
 mod inspecting;
 mod lag;

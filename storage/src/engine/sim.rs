@@ -200,6 +200,11 @@ impl SimDisk {
         self.state.lock().replace(Tables::default());
     }
 
+    /// What `Engine::synced` says, without opening the device.
+    pub fn synced(&self) -> u64 {
+        self.state.lock().durable.batches
+    }
+
     /// Saves a copy of the durable state.
     pub fn backup(&self) {
         let mut state = self.state.lock();

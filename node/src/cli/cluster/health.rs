@@ -71,6 +71,7 @@ async fn check_nodes(list: &str) -> anyhow::Result<Health> {
         health.problems.push(format!("{} of the founding nodes did not register yet", cluster.founders_missing));
     }
     health.problems.extend(cluster.differences.iter().map(ToString::to_string));
+    health.problems.extend(cluster.forks);
     if cluster.leaderless > 0 {
         health.problems.push(format!("{} of {} partitions have no leader", cluster.leaderless, cluster.partitions));
     }

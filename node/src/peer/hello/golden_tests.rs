@@ -81,3 +81,11 @@ fn a_whole_talk() {
     check("14/hello", a_whole_talk_in::<Opening14>);
     check("15/hello", a_whole_talk_in::<Opening>);
 }
+
+#[test]
+fn starts_and_the_verdict_on_a_fork() {
+    check("17/hello", |golden| {
+        pin((&mut *golden, NAMED), "Starts", &vec![Start { boot: 1 << 33, synced: 70_000 }]);
+        pin((&mut *golden, HELLO), "Verdict, forked", &Verdict::Err(Refusal::Forked("forked".to_owned())));
+    });
+}
