@@ -8,6 +8,7 @@ pub mod committed_durable;
 pub mod committed_stays;
 pub mod compacted_newest;
 pub mod end_linearizable;
+pub mod fork_named;
 pub mod group_commits;
 pub mod group_covers;
 pub mod group_fenced;

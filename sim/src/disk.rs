@@ -127,6 +127,11 @@ impl Disks {
         raft::purged_index(&self.disk(node)?.durable_row(group, RowKind::Purged)?).ok()
     }
 
+    /// The sync position of the disk of `node`.
+    pub fn synced(&self, node: u32) -> u64 {
+        self.of_node(node).synced()
+    }
+
     /// The format of the folder of `node`, 0 while it is empty.
     pub fn format(&self, node: u32) -> u32 {
         let row = self.disk(node).and_then(|disk| disk.written_row(GroupId(0), RowKind::Identity));

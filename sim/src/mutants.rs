@@ -83,7 +83,8 @@ pub async fn run(options: Options) -> ExitCode {
 
 /// Looks for `bug` in the seeds from 1 on, in their order.
 async fn hunt(bug: Bug, seeds_max: u64, jobs: usize) -> Hunt {
-    let trial = |seed| async move { (seed, Trial::of(seed).planted(Some(bug)).run().await) };
+    let plain = move |seed| if bug == Bug::ForkUnnoticed { Trial::of(seed).forked() } else { Trial::of(seed) };
+    let trial = |seed| async move { (seed, plain(seed).planted(Some(bug)).run().await) };
     let mut ended = stream::iter((1..=seeds_max).map(trial)).buffered(jobs);
     let mut hunt = Hunt::default();
     while let Some((seed, outcome)) = ended.next().await {
@@ -92,7 +93,7 @@ async fn hunt(bug: Bug, seeds_max: u64, jobs: usize) -> Hunt {
             continue;
         };
         let Some(promise) = report.promise() else { continue };
-        if Trial::of(seed).run().await.promise().is_none() {
+        if plain(seed).run().await.promise().is_none() {
             hunt.found = Some((seed, promise.to_owned()));
             break;
         }

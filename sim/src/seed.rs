@@ -31,6 +31,9 @@ pub struct Options {
     /// Writes the seed's own schedule to this file and runs nothing.
     #[arg(long)]
     write_schedule: Option<PathBuf>,
+    /// Runs a forked majority instead of the clients and their faults.
+    #[arg(long, conflicts_with = "schedule")]
+    fork: bool,
     /// Plants this bug first. Needs the feature `planted`.
     #[arg(long, value_parser = mutants::parse_bug)]
     planted: Option<Bug>,
@@ -49,7 +52,7 @@ pub struct Options {
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     options.planted.into_iter().for_each(mutants::plant);
     let seed = options.seed;
-    let own = || Ok(nemesis::schedule(seed, NODES));
+    let own = || Ok(if options.fork { Schedule::default() } else { nemesis::schedule(seed, NODES) });
     let schedule = options.schedule.as_deref().map_or_else(own, Schedule::read)?;
     if let Some(path) = &options.write_schedule {
         schedule.write(path)?;
@@ -66,7 +69,7 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
         history = History::with_events(BufWriter::new(file));
     }
     entropy::seed(seed);
-    let mut history = world::run(seed, &schedule, history);
+    let mut history = if options.fork { world::fork::run(seed, history) } else { world::run(seed, &schedule, history) };
     history.flush_events()?;
     if let Some(path) = &options.history {
         let file = File::create(path).with_context(|| format!("history {}", path.display()))?;

@@ -42,6 +42,12 @@ impl Trial {
         self
     }
 
+    /// Runs a forked majority instead of the clients and their faults.
+    pub fn forked(mut self) -> Self {
+        self.options.push("--fork".to_owned());
+        self
+    }
+
     pub async fn run(&self) -> Outcome {
         let own = std::env::current_exe().expect("a process knows its own path");
         let mut command = Command::new(own);

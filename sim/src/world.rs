@@ -2,6 +2,8 @@
 //! hosts (kernels and clients) run first, then every process, then the observers.
 //! Invariant: the seed decides everything. Never reads a real clock.
 
+pub mod fork;
+
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;

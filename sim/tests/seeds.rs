@@ -32,6 +32,13 @@ fn further_seeds_keep_every_promise() {
     sweep(if std::env::var_os("FLOTILLA_LONG").is_some() { "21..500" } else { "21..60" });
 }
 
+#[test]
+fn a_forked_majority_is_named_and_the_newer_node_keeps_its_logs() {
+    for seed in 1..=8 {
+        assert!(succeeds(&["seed", &seed.to_string(), "--fork"]), "the fork of seed {seed} fails");
+    }
+}
+
 fn sweep(seeds: &str) {
     assert!(succeeds(&["run", "--seeds", seeds]), "make sim-seed SEED=N tells the story of a failed seed");
 }
