@@ -1,5 +1,7 @@
 //! Configuration errors as an operator sees them: all at once, each with its source.
 
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
 use std::process::Command;
 
 use crate::{flotilla, ok};
@@ -65,4 +67,18 @@ fn the_files_of_a_cluster_are_compared_also_when_windows_saved_one() {
         assert!(errors.contains(words), "{errors}");
     }
     assert_eq!(output.status.code(), Some(1));
+}
+
+#[test]
+fn a_variable_in_latin_1_is_refused_only_if_it_is_a_setting() {
+    let with = |name: &str| {
+        let mut server = Command::new(harness::binary());
+        server.args(["server", "--print-config"]).env(name, OsStr::from_bytes(b"K\xf6ln"));
+        server.output().expect("flotilla runs")
+    };
+    assert!(with("CITY").status.success());
+
+    let refused = with("FLOTILLA__RACK");
+    assert_eq!(refused.status.code(), Some(1));
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("$FLOTILLA__RACK is not UTF-8"));
 }

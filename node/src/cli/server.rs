@@ -10,6 +10,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::{check, output};
 use crate::config::Limits;
+use crate::config::keys::PREFIX;
 use crate::config::load::{Loaded, Sources, load};
 use crate::config::settings::Settings;
 use crate::config::units::Raw;
@@ -86,13 +87,21 @@ impl Options {
         let given = flags.into_iter().filter_map(|(flag, key, value)| {
             value.as_ref().map(|value| (flag.to_owned(), key, Raw::Text(value.clone())))
         });
-        Ok(Sources {
-            file,
-            variables: std::env::vars().collect(),
-            flags: given.collect(),
-            assignments: self.set.clone(),
-        })
+        Ok(Sources { file, variables: variables()?, flags: given.collect(), assignments: self.set.clone() })
     }
+}
+
+/// The variables of the environment that are Unicode. Those of other programs need not be.
+fn variables() -> anyhow::Result<Vec<(String, String)>> {
+    let mut variables = Vec::new();
+    for (name, value) in std::env::vars_os() {
+        let name = name.to_string_lossy().into_owned();
+        match value.into_string() {
+            Ok(value) => variables.push((name, value)),
+            Err(_) => anyhow::ensure!(!name.starts_with(PREFIX), "the value of ${name} is not UTF-8"),
+        }
+    }
+    Ok(variables)
 }
 
 /// Loads the configuration, then runs the node until it is stopped.
