@@ -136,10 +136,11 @@ impl Alarm {
     }
 
     /// Notes the connection's first publish, and then reports a disk alarm if one is active.
-    fn see(&mut self, frame: &Frame, outbox: &Outbox) {
+    fn see(&mut self, frame: &Frame, outbox: &Outbox, registered: &Registered) {
         let is_publish = || frame.kind == Kind::Method && Method::id_of(&frame.payload) == Some(PUBLISH);
         if !self.publishes && is_publish() {
             self.publishes = true;
+            registered.note_publish();
             self.tell(outbox);
         }
     }
@@ -216,7 +217,7 @@ impl Connection<'_> {
         }
         let number = frame.channel;
         let Some(slot) = self.channels.get_mut(&number) else { return self.open(frame) };
-        self.alarm.see(&frame, &self.session.outbox);
+        self.alarm.see(&frame, &self.session.outbox, &self.registered);
         let Some(command) = slot.assembly.take(frame, &self.session.shared.budget).await? else { return Ok(()) };
         let is_last = match &command.method {
             Method::Channel(channel::Method::Open(_)) => {

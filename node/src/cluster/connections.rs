@@ -1,7 +1,7 @@
 //! The client connections of this node: the limit across all protocols, and the list that operators see and close
 //! connections from.
 //! A connection takes a permit first, and is listed as long as its [`Registered`] lives.
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -29,6 +29,7 @@ pub(super) struct Connections {
 struct Open {
     report: ConnectionReport,
     channels: ChannelList,
+    has_published: bool,
     close: oneshot::Sender<String>,
 }
 
@@ -55,6 +56,13 @@ impl Registered {
     pub fn list_channel(&self, number: u16) -> ListedChannel {
         let mut open = self.cluster.0.connections.open.lock();
         open.get_mut(&self.number).map(|open| open.channels.add(number)).unwrap_or_default()
+    }
+
+    /// Records the connection's first publish, from which on a disk alarm blocks it.
+    pub fn note_publish(&self) {
+        if let Some(open) = self.cluster.0.connections.open.lock().get_mut(&self.number) {
+            open.has_published = true;
+        }
     }
 
     /// Waits until the node closes the connection, and returns the reason. Completes once. Cancel safe.
@@ -107,7 +115,10 @@ impl Cluster {
         let connections = &self.0.connections;
         let number = connections.last.fetch_add(1, Ordering::Relaxed);
         let (close, closed) = oneshot::channel();
-        connections.open.lock().insert(number, Open { report, channels: ChannelList::default(), close });
+        connections
+            .open
+            .lock()
+            .insert(number, Open { report, channels: ChannelList::default(), has_published: false, close });
         Registered { cluster: self.clone(), number, closed }
     }
 
@@ -116,6 +127,19 @@ impl Cluster {
         let open = self.0.connections.open.lock();
         let report = |open: &Open| ConnectionReport { channels: open.channels.count(), ..open.report.clone() };
         open.values().map(report).collect()
+    }
+
+    pub(crate) fn publishers_here(&self) -> Vec<String> {
+        let open = self.0.connections.open.lock();
+        open.values().filter(|open| open.has_published).map(|open| open.report.name.clone()).collect()
+    }
+
+    /// The names of the connections that a disk alarm blocks, because they have published; `None` without an alarm.
+    pub async fn blocked_connections(&self) -> Option<BTreeSet<String>> {
+        if self.disk_alarms().is_empty() {
+            return None;
+        }
+        Some(self.ask_all(requests::Publishers {}).await.into_iter().flatten().collect())
     }
 
     pub(crate) fn channels_here(&self, queue: Option<GroupId>) -> Vec<(ConnectionReport, Vec<ChannelReport>)> {

@@ -41,6 +41,7 @@ fn questions() {
             CommittedTopics: Question::CommittedTopics(GROUP);
             HistoryBytes: Question::HistoryBytes(GROUP);
             Trim: Question::Trim(GROUP, 300);
+            Publishers: Question::Publishers;
         });
     });
 }
@@ -70,6 +71,7 @@ fn answers() {
             CommittedTopics: Answered::CommittedTopics(vec![model::TopicId([7; 16])]);
             HistoryBytes: Answered::HistoryBytes(1 << 40);
             Trimmed: Answered::Trimmed(300);
+            Publishers: Answered::Publishers(vec!["a:1 -> b:2".to_owned()]);
         });
     });
 }

@@ -73,6 +73,8 @@ pub enum Question {
     HistoryBytes(GroupId),
     /// Delete the settled messages below this offset from the log of a queue that the receiver leads.
     Trim(GroupId, i64),
+    /// The names of the receiver's AMQP connections that have published.
+    Publishers,
 }
 
 /// The answer to the [`Question`] of the same name.
@@ -107,6 +109,7 @@ pub enum Answered {
     HistoryBytes(u64),
     /// By how many offsets the log start has moved.
     Trimmed(u64),
+    Publishers(Vec<String>),
 }
 
 /// The version of a node and what it uses of its machine. A figure that the system does not give is null.
@@ -307,8 +310,8 @@ impl Question {
             | Self::CloseConnection { .. }
             | Self::Image(_) => BASELINE,
             Self::State | Self::Channels(_) | Self::ConsumerGroup(_) => NODE_STATE,
-            Self::Digests | Self::LastIndex(_) => NAMED,
             Self::CommittedTopics(_) | Self::HistoryBytes(_) | Self::Trim(..) => NAMED,
+            Self::Digests | Self::LastIndex(_) | Self::Publishers => NAMED,
             Self::Tools(request) => match request {
                 tools::Request::Logs(..)
                 | tools::Request::Scan(_)

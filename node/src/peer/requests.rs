@@ -96,6 +96,10 @@ requests! {
         Question::Connections;
         Answered::Connections(connections) => connections
     }
+    Publishers {} -> Vec<String>, Reads within 2_000 ms {
+        Question::Publishers;
+        Answered::Publishers(names) => names
+    }
     CloseConnection { name: String, why: String } -> bool, Changes within 2_000 ms {
         Question::CloseConnection { name, why };
         Answered::Closed(existed) => existed

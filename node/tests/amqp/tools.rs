@@ -96,11 +96,15 @@ async fn datadog_and_telegraf_find_every_page_of_their_round() {
             json!({ "queue_totals": { "messages": 1 }, "object_totals": { "channels": 1 }, "message_stats": { "publish": 1 } }),
         ),
         ("nodes", json!([figures])),
-        ("nodes/flotilla@1/memory", json!({ "memory": { "total": { "rss": "<number>" } } })),
+        (
+            "nodes/flotilla@1/memory",
+            json!({ "memory": { "total": { "rss": "<number>" }, "other_system": "<number>", "mnesia": 0 } }),
+        ),
         ("queues", json!([{ "name": "jobs", "vhost": "/", "node": "flotilla@1", "messages_ready": 1 }])),
         ("queues/%2F/jobs/bindings", json!([{ "source": "", "routing_key": "jobs" }])),
         ("queues/%2F/deleted-since/bindings", json!([])),
         ("vhosts/%2F/connections", json!([{ "vhost": "/", "state": "running" }])),
+        ("vhosts/idle", json!({ "cluster_state": { "flotilla@1": "running" } })),
         ("vhosts/idle/connections", json!([])),
         ("aliveness-test/idle", json!({ "status": "ok" })),
         ("federation-links", json!([])),
@@ -266,4 +270,27 @@ async fn channels_and_consumers_of_other_nodes_are_listed() {
     shows(observer, "/api/channels", json!([{ "node": "flotilla@2", "consumer_count": 0 }])).await;
     assert_eq!(raw(observer, "DELETE /api/connections/username/guest", GUEST, "").await.0, 204);
     clients[1].closed(320).await;
+}
+
+#[tokio::test]
+async fn a_void_argument_reads_undefined_except_in_definitions() {
+    let node = start().await;
+    create(&node, "/api/queues/%2F/jobs", &json!({ "arguments": { "note": null } })).await;
+
+    assert_eq!(get(&node, "/api/queues/%2F/jobs").await["arguments"], json!({ "note": "undefined" }));
+    assert_eq!(get(&node, "/api/definitions").await["queues"][0]["arguments"], json!({ "note": null }));
+}
+
+#[tokio::test]
+async fn in_a_disk_alarm_a_connection_is_blocking_until_it_publishes() {
+    let node = start().await;
+    let mut client = Frames::channel(&node).await;
+    client.declare("jobs", Default::default()).await;
+
+    node.disk.set_free(128 << 20);
+    shows(&node, "/api/connections", json!([{ "state": "blocking" }])).await;
+    client.publish_to("jobs", b"work").await;
+    shows(&node, "/api/connections", json!([{ "state": "blocked" }])).await;
+    node.disk.free();
+    shows(&node, "/api/connections", json!([{ "state": "running" }])).await;
 }

@@ -16,7 +16,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-use super::fields::Fields;
+use super::fields::{Fields, with_undefined};
 use super::request::{Named, Scope};
 use super::{Refusal, exchanges};
 use crate::queues::{BindingReport, DestinationKind};
@@ -142,7 +142,7 @@ fn views(bindings: impl IntoIterator<Item = BindingReport>) -> Json<Value> {
 }
 
 fn view(binding: BindingReport) -> Value {
-    let mut view = definition(&binding);
+    let mut view = with_undefined(definition(&binding));
     view["properties_key"] = properties_key(&binding).into();
     view
 }

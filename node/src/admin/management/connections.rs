@@ -1,5 +1,7 @@
 //! AMQP connections of all nodes: listed, and ended.
 
+use std::collections::BTreeSet;
+
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::{HeaderMap, StatusCode};
@@ -11,15 +13,20 @@ use crate::cluster::ConnectionReport;
 use crate::rooms::Rooms;
 
 pub async fn list(State(rooms): State<Rooms>, scope: Scope) -> Json<Value> {
-    Json(rooms.cluster.connections().await.iter().filter(|connection| scope.has(&connection.vhost)).map(view).collect())
+    views(&rooms, |connection| scope.has(&connection.vhost)).await
 }
 
 pub async fn of_user(State(rooms): State<Rooms>, Path(user): Path<String>) -> Json<Value> {
-    Json(rooms.cluster.connections().await.iter().filter(|connection| connection.user == user).map(view).collect())
+    views(&rooms, |connection| connection.user == user).await
+}
+
+async fn views(rooms: &Rooms, is_wanted: impl Fn(&&ConnectionReport) -> bool) -> Json<Value> {
+    let (all, blocked) = tokio::join!(rooms.cluster.connections(), rooms.cluster.blocked_connections());
+    Json(all.iter().filter(is_wanted).map(|connection| view(connection, blocked.as_ref())).collect())
 }
 
 pub async fn one(State(rooms): State<Rooms>, Path(name): Path<String>) -> Result<Json<Value>, Refusal> {
-    Ok(Json(view(&find(&rooms, &name).await?)))
+    Ok(Json(view(&find(&rooms, &name).await?, rooms.cluster.blocked_connections().await.as_ref())))
 }
 
 pub async fn find(rooms: &Rooms, name: &str) -> Result<ConnectionReport, Refusal> {
@@ -55,13 +62,18 @@ fn reason(headers: &HeaderMap) -> &str {
     headers.get("x-reason").and_then(|why| why.to_str().ok()).unwrap_or("closed by an operator")
 }
 
-fn view(connection: &ConnectionReport) -> Value {
+fn view(connection: &ConnectionReport, blocked: Option<&BTreeSet<String>>) -> Value {
     let ConnectionReport { name, node, user, vhost, peer_host, peer_port, host, port, connected_ms, client, channels } =
         connection;
+    let state = match blocked {
+        None => "running",
+        Some(blocked) if blocked.contains(name) => "blocked",
+        Some(_) => "blocking",
+    };
     json!({
         "name": name, "node": node_name(*node), "user": user, "vhost": vhost, "peer_host": peer_host, "peer_port": peer_port,
         "host": host, "port": port, "connected_at": connected_ms, "client_properties": client, "channels": channels,
         "user_provided_name": client.get("connection_name"), "protocol": "AMQP 0-9-1", "type": "network",
-        "state": "running", "ssl": false,
+        "state": state, "ssl": false,
     })
 }

@@ -7,7 +7,7 @@ use axum::http::StatusCode;
 use serde_json::{Value, json};
 
 use super::Refusal;
-use super::fields::Fields;
+use super::fields::{Fields, with_undefined};
 use super::request::{Conditions, Named, Scope, declared};
 use crate::queues::ExchangeReport;
 use crate::rooms::Rooms;
@@ -17,11 +17,11 @@ pub async fn list(State(rooms): State<Rooms>, scope: Scope) -> Json<Value> {
     all.extend(rooms.queues.vhosts().into_iter().map(default_exchange));
     all.retain(|exchange| scope.has(&exchange.vhost));
     all.sort_by(|one, other| (&one.vhost, &one.name).cmp(&(&other.vhost, &other.name)));
-    Json(all.iter().map(view).collect())
+    Json(all.iter().map(view).map(with_undefined).collect())
 }
 
 pub async fn one(State(rooms): State<Rooms>, Path(named): Path<Named>) -> Result<Json<Value>, Refusal> {
-    Ok(Json(view(&find(&rooms, named)?)))
+    Ok(Json(with_undefined(view(&find(&rooms, named)?))))
 }
 
 pub async fn declare(

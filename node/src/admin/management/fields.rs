@@ -17,7 +17,7 @@ use crate::queues::{
 };
 
 pub const QUEUE_TYPE: &str = "x-queue-type";
-/// What RabbitMQ 3.13 exports as a queue type where none is set.
+/// What RabbitMQ 3.13 exports as a queue type where none is set, and what RabbitMQ shows for a void argument.
 pub const UNDEFINED: &str = "undefined";
 
 type Result<T, E = TopologyError> = std::result::Result<T, E>;
@@ -28,6 +28,16 @@ pub struct Fields(Map<String, Value>);
 
 pub fn invalid(why: impl Display) -> TopologyError {
     TopologyError::Precondition(why.to_string())
+}
+
+/// Makes the void arguments in a view read as in RabbitMQ. Definitions keep null, which imports as void again.
+pub fn with_undefined(mut view: Value) -> Value {
+    for value in view["arguments"].as_object_mut().into_iter().flat_map(Map::values_mut) {
+        if value.is_null() {
+            *value = UNDEFINED.into();
+        }
+    }
+    view
 }
 
 fn expected(name: &str, kind: &str, found: &Value) -> TopologyError {

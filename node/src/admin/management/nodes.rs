@@ -9,6 +9,34 @@ use crate::cluster::NodeReport;
 use crate::queues::RABBITMQ_VERSION;
 use crate::rooms::Rooms;
 
+/// The parts of a RabbitMQ node's memory that Flotilla does not have. rabbitmqadmin v2 needs each of them.
+const ERLANG_PARTS: [&str; 24] = [
+    "allocated_unused",
+    "atom",
+    "binary",
+    "code",
+    "connection_channels",
+    "connection_other",
+    "connection_readers",
+    "connection_writers",
+    "metadata_store",
+    "metadata_store_ets",
+    "metrics",
+    "mgmt_db",
+    "mnesia",
+    "msg_index",
+    "other_ets",
+    "other_proc",
+    "plugins",
+    "queue_procs",
+    "quorum_ets",
+    "quorum_queue_procs",
+    "reserved_unallocated",
+    "stream_queue_coordinator_procs",
+    "stream_queue_procs",
+    "stream_queue_replica_reader_procs",
+];
+
 pub async fn list(State(rooms): State<Rooms>) -> Json<Value> {
     Json(rooms.cluster.nodes_with_state().await.iter().map(|node| view(&rooms, node)).collect())
 }
@@ -17,10 +45,19 @@ pub async fn one(State(rooms): State<Rooms>, Path(name): Path<String>) -> Result
     Ok(Json(view(&rooms, &find(&rooms, &name).await?)))
 }
 
-/// Only the total is known. Telegraf reports nothing of a node without this page.
+/// All memory counts as `other_system`. Telegraf reports nothing of a node without this page.
 pub async fn memory(State(rooms): State<Rooms>, Path(name): Path<String>) -> Result<Json<Value>, Refusal> {
     let resident = find(&rooms, &name).await?.state.and_then(|state| state.memory_bytes);
-    Ok(Json(json!({ "memory": resident.map(|bytes| json!({ "strategy": "rss", "total": { "rss": bytes } })) })))
+    Ok(Json(json!({ "memory": resident.map(breakdown) })))
+}
+
+fn breakdown(resident: u64) -> Value {
+    let total = json!({ "rss": resident, "allocated": resident, "erlang": resident });
+    let mut parts = json!({ "strategy": "rss", "total": total, "other_system": resident });
+    for part in ERLANG_PARTS {
+        parts[part] = 0.into();
+    }
+    parts
 }
 
 async fn find(rooms: &Rooms, name: &str) -> Result<NodeReport, Refusal> {

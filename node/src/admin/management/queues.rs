@@ -7,7 +7,7 @@ use axum::http::StatusCode;
 use model::{GroupId, NodeId};
 use serde_json::{Value, json};
 
-use super::fields::{Fields, QUEUE_TYPE};
+use super::fields::{Fields, QUEUE_TYPE, with_undefined};
 use super::request::{Conditions, Named, Scope, declared};
 use super::{Refusal, channels, node_name};
 use crate::queues::{QueueCounts, QueueReport, QueueStats, QueueTraffic, Scalar};
@@ -96,7 +96,7 @@ fn view(rooms: &Rooms, queue: &QueueReport) -> Value {
         view["consumers"] = stats.counts.consumers.into();
         view["message_stats"] = message_stats(&stats.traffic);
     }
-    view
+    with_undefined(view)
 }
 
 /// `None` unless the queue or its policy sets a limit: NServiceBus would create a policy for every queue that reports

@@ -10,21 +10,21 @@ use model::GroupId;
 use model::controller::topology::Vhost;
 use serde_json::{Value, json};
 
-use super::Refusal;
 use super::fields::{Fields, UNDEFINED};
 use super::queues::{add_messages, message_stats, totals};
 use super::request::declared;
+use super::{Refusal, node_name};
 use crate::queues::QueueStats;
 use crate::rooms::Rooms;
 
 pub async fn list(State(rooms): State<Rooms>) -> Json<Value> {
     let all_stats = rooms.queues.all_queue_stats().await;
-    Json(rooms.image().topology.vhosts.iter().map(|(name, vhost)| view(name, vhost, &all_stats)).collect())
+    Json(rooms.image().topology.vhosts.iter().map(|(name, vhost)| view(&rooms, name, vhost, &all_stats)).collect())
 }
 
 pub async fn one(State(rooms): State<Rooms>, Path(name): Path<String>) -> Result<Json<Value>, Refusal> {
     let vhost = rooms.image().topology.vhost(&name).cloned().ok_or_else(Refusal::not_found)?;
-    Ok(Json(view(&name, &vhost, &rooms.queues.all_queue_stats().await)))
+    Ok(Json(view(&rooms, &name, &vhost, &rooms.queues.all_queue_stats().await)))
 }
 
 pub async fn declare(State(rooms): State<Rooms>, Path(name): Path<String>, body: Bytes) -> Result<StatusCode, Refusal> {
@@ -41,7 +41,7 @@ pub async fn delete(State(rooms): State<Rooms>, Path(name): Path<String>) -> Res
     Ok(StatusCode::NO_CONTENT)
 }
 
-fn view(name: &str, vhost: &Vhost, all_stats: &BTreeMap<GroupId, QueueStats>) -> Value {
+fn view(rooms: &Rooms, name: &str, vhost: &Vhost, all_stats: &BTreeMap<GroupId, QueueStats>) -> Value {
     let (counts, traffic) = totals(vhost.queues.values().filter_map(|queue| all_stats.get(&queue.partition_group)));
     let metadata = &vhost.metadata;
     let mut view = json!({
@@ -50,6 +50,11 @@ fn view(name: &str, vhost: &Vhost, all_stats: &BTreeMap<GroupId, QueueStats>) ->
         "tracing": false, "message_stats": message_stats(&traffic),
     });
     add_messages(&mut view, &counts);
+
+    // A virtual host runs wherever a node does.
+    for node in rooms.image().nodes.keys() {
+        view["cluster_state"][node_name(*node)] = if rooms.is_alive(*node) { "running" } else { "nodedown" }.into();
+    }
     view
 }
 
