@@ -1,12 +1,15 @@
 //! The HTTP listener: metrics, health and the admin API with its OpenAPI document. `listener` bounds the connections,
-//! and `foreign` keeps other sites' web pages out. Never decides anything, never reaches below the rooms.
+//! `budget` their memory, and `foreign` keeps other sites' web pages out. Never decides anything, never reaches below
+//! the rooms.
 
 mod backups;
+mod budget;
 mod configs;
 mod cursors;
 mod describe;
 mod foreign;
 mod groups;
+mod json;
 mod leaders;
 mod listener;
 mod management;
@@ -23,6 +26,7 @@ mod topology;
 pub(crate) mod views;
 
 use std::io;
+use std::sync::Arc;
 
 use axum::extract::{MatchedPath, Request, State};
 use axum::http::{StatusCode, header};
@@ -150,6 +154,7 @@ fn routes(rooms: Rooms, console: Router<Rooms>) -> Router {
         .method_not_allowed_fallback(async || {
             Problem::new(StatusCode::METHOD_NOT_ALLOWED, "the page answers to another method")
         })
+        .layer(from_fn_with_state(Arc::default(), budget::take_turn))
         .layer(from_fn_with_state(rooms.clone(), foreign::refuse))
         .layer(from_fn_with_state(rooms.clone(), timed))
         .layer(from_fn(listener::pause_deadline))

@@ -91,6 +91,17 @@ pub struct Peer {
     deadline: Arc<Mutex<Option<Instant>>>,
 }
 
+impl Peer {
+    /// Stops the client's time while the node makes its request wait.
+    pub async fn without_deadline<T>(&self, wait: impl Future<Output = T>) -> T {
+        let began = Instant::now();
+        let deadline = self.deadline.lock().take();
+        let result = wait.await;
+        *self.deadline.lock() = deadline.map(|deadline| deadline + began.elapsed());
+        result
+    }
+}
+
 impl Connected<IncomingStream<'_, Connections>> for Peer {
     fn connect_info(stream: IncomingStream<'_, Connections>) -> Self {
         stream.io().peer.clone()

@@ -4,6 +4,7 @@
 use std::fmt;
 
 use axum::Json;
+use axum::body::Bytes;
 use axum::extract::{FromRequest, FromRequestParts, Request};
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode, header};
@@ -14,6 +15,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::json;
 use crate::base::{self, AskError};
 use crate::cluster::{NotBegun, NotSet, Unmoved};
 use crate::groups::NotRebalanced;
@@ -235,7 +237,13 @@ where
     type Rejection = Problem;
 
     async fn from_request(request: Request, state: &S) -> Result<Self, Problem> {
-        match Json::<T>::from_request(request, state).await {
+        let (head, body) = request.into_parts();
+        let read = Bytes::from_request(Request::from_parts(head.clone(), body), state).await;
+        let text = read.map_err(|rejection| Problem::new(rejection.status(), rejection.body_text()))?;
+        let checked = json::check(&text, json::REQUEST_BYTES_MAX);
+        checked.map_err(|error| Problem::new(StatusCode::PAYLOAD_TOO_LARGE, error.to_string()))?;
+
+        match Json::<T>::from_request(Request::from_parts(head, text.into()), state).await {
             Ok(Json(body)) => Ok(Self(body)),
             Err(rejection) => Err(Problem::new(rejection.status(), rejection.body_text())),
         }

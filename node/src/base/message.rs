@@ -3,6 +3,7 @@
 
 mod deaths;
 pub mod fields;
+pub(crate) mod unpacker;
 pub(crate) mod view;
 
 use bytes::Bytes;

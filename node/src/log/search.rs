@@ -194,9 +194,11 @@ impl Log {
         let mut scanned = Scanned { records: Vec::new(), start: bounds.log_start, next: end, end };
         let mut unpacked = 0;
         for batch in batches {
-            for record in view::records(placed(&batch)).map_err(Refusal::failed)? {
+            let records = view::records(placed(&batch)).map_err(Refusal::failed)?;
+            unpacked += records.bytes();
+            for record in records {
                 let record = record.map_err(Refusal::failed)?;
-                unpacked += size_of::<Record>() + record.value.as_ref().map_or(0, |value| value.len());
+                unpacked += size_of::<Record>();
                 if record.offset < from || !matches(&scan.filter, &record) {
                     continue;
                 }

@@ -2,10 +2,13 @@
 //! never falls behind. The leaders keep nothing between two reads.
 
 use std::cmp::Reverse;
+use std::time::Duration;
 
-use futures::future::join_all;
+use futures::{StreamExt, stream};
 use model::GroupId;
 use model::controller::Topic;
+use tokio::task::yield_now;
+use tokio::time::Instant;
 
 use super::Log;
 use super::search::{RECORDS_MAX, SCAN_BYTES, SearchError, chosen_partitions, read_token};
@@ -16,6 +19,10 @@ use crate::peer::tools::{Filter, LogState, RecordView, Scan};
 pub const FOLLOWED_MAX: usize = 64;
 /// The scans for the newest records of one partition.
 const SCANS_MAX: usize = 4;
+/// The partitions that are scanned at a time.
+const LOGS_AT_ONCE: usize = 8;
+/// No scan begins after this time, since each may decompress a batch of 64 MiB.
+const READ_TIME: Duration = Duration::from_secs(2);
 
 /// A reader's place at the end of a topic.
 pub struct Tail {
@@ -43,30 +50,31 @@ impl Tail {
 
 impl Log {
     /// The newest records that `tail` has not seen, newest first; those that do not fit one response are skipped.
-    /// A log whose leader does not answer is left for the next call.
+    /// A log whose leader does not answer, or whose turn comes too late, is left for the next call.
     pub async fn newest(&self, tail: &mut Tail) -> Vec<RecordView> {
         let states = self.states(tail.logs.clone(), Whence::At(SeekTo::End)).await;
+        let until = Instant::now() + READ_TIME;
         let mut reads = Vec::new();
         for (log, seen) in tail.logs.iter().zip(&mut tail.seen) {
             if let Some(state) = states.get(log) {
-                reads.push(self.newest_of(state, seen));
+                reads.push(self.newest_of(state, seen, until));
             }
         }
 
-        let mut records = join_all(reads).await.concat();
+        let mut records = stream::iter(reads).buffered(LOGS_AT_ONCE).concat().await;
         records.sort_unstable_by_key(|record| Reverse((record.timestamp_ms, record.offset)));
         records.truncate(RECORDS_MAX);
         records
     }
 
-    async fn newest_of(&self, state: &LogState, seen: &mut i64) -> Vec<RecordView> {
+    async fn newest_of(&self, state: &LogState, seen: &mut i64, until: Instant) -> Vec<RecordView> {
         let mean_bytes = state.bytes / (state.end - state.start).max(1).unsigned_abs();
         let count = (SCAN_BYTES / mean_bytes.max(1) as usize).clamp(SCANS_MAX, RECORDS_MAX);
         *seen = (state.end - count as i64).max(*seen);
 
         let mut records = Vec::new();
         for _ in 0..SCANS_MAX {
-            if *seen >= state.end {
+            if *seen >= state.end || Instant::now() >= until {
                 break;
             }
             let from = SeekTo::Offset(*seen);
@@ -74,6 +82,7 @@ impl Log {
             let Ok(scanned) = self.request_scan(scan).await else { break };
             records.extend(scanned.records);
             *seen = scanned.next;
+            yield_now().await;
         }
         records
     }

@@ -6,6 +6,7 @@ use model::controller::topology::Queue;
 
 use super::{PEEK_MAX, Queues};
 use crate::base::AskError;
+use crate::base::message::unpacker::Unpacker;
 use crate::base::message::view;
 use crate::peer::channels::ConsumerKey;
 use crate::peer::questions::ConnectionReport;
@@ -64,16 +65,15 @@ impl Queues {
 
         let offsets: Vec<i64> = cursor.messages.iter().map(|message| message.peeked.offset).collect();
         let found = self.records(&local, &offsets, READ_BYTES).await.map_err(Refusal::failed)?;
-        let mut batches: Vec<_> = found.batches.into_values().collect();
-        batches.dedup_by_key(|(base, _)| *base);
 
-        for (_, batch) in batches {
-            for record in view::records(batch).map_err(Refusal::failed)?.map_while(Result::ok) {
-                if let Ok(index) = offsets.binary_search(&record.offset) {
-                    cursor.messages[index].record = Some(view::brief(&record));
-                }
+        let mut unpacker = Unpacker::default();
+        for message in &mut cursor.messages {
+            let offset = message.peeked.offset;
+            let record = found.batches.get(&offset).and_then(|(_, batch)| unpacker.record(batch, offset));
+            message.record = record.as_ref().map(view::brief);
+            if unpacker.is_spent() {
+                break;
             }
-            tokio::task::yield_now().await;
         }
         Ok(cursor)
     }

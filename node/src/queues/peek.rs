@@ -1,5 +1,5 @@
 //! Shows messages to operators without consuming them: properties and headers as JSON, the body on request. Bounded:
-//! `PEEK_MAX` messages and about `PEEK_BYTES` per request.
+//! `PEEK_MAX` messages per request, about `PEEK_BYTES` as they are stored, and the budget of an `Unpacker`.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -15,7 +15,8 @@ use super::Queues;
 use super::leader::Handle;
 use super::types::ConsumeError;
 use crate::base::message::fields::properties_view;
-use crate::base::message::{Content, record};
+use crate::base::message::unpacker::Unpacker;
+use crate::base::message::{Content, view};
 use crate::peer::queues::{PeekState, Peeked, Request, Response};
 
 /// Messages per request.
@@ -47,7 +48,7 @@ pub struct MessageReport {
     pub properties: BTreeMap<String, Json>,
     /// The size of the body in bytes.
     pub body_bytes: usize,
-    /// The body, if requested: as text if it is UTF-8, otherwise in base64.
+    /// The body, if requested: as text if it is UTF-8 and not megabytes of control characters, otherwise in base64.
     pub body: Option<String>,
     /// `string` or `base64`.
     pub body_encoding: Option<String>,
@@ -65,11 +66,21 @@ impl Queues {
         let count = u32::try_from(count).unwrap_or(u32::MAX);
         let (response, parts) = self.ask_queue(queue, Request::Peek { from, count }).await?;
         let Response::Peeked(peeked) = response else { return Err(ConsumeError::unexpected(&response)) };
-        let report = |peeked: &Peeked| {
-            let batch = parts.get(peeked.part as usize)?;
-            report(peeked, batch, &queue.name, with_body)
-        };
-        Ok(peeked.iter().filter_map(report).collect())
+
+        let mut unpacker = Unpacker::default();
+        let mut reports = Vec::new();
+        for peeked in &peeked {
+            let batch = parts.get(peeked.part as usize);
+            if let Some(record) = batch.and_then(|batch| unpacker.record(batch, peeked.offset)) {
+                let content = view::content(&record, &queue.name);
+                unpacker.count_shown(content.properties.as_bytes());
+                reports.push(report(peeked, record.timestamp_ms, content, with_body));
+            }
+            if unpacker.is_spent() {
+                break;
+            }
+        }
+        Ok(reports)
     }
 
     /// Adds the batches to a peek's response, and drops messages that the log does not have.
@@ -93,15 +104,14 @@ impl Queues {
     }
 }
 
-fn report(peeked: &Peeked, batch: &Bytes, queue: &str, with_body: bool) -> Option<MessageReport> {
-    let record = record(batch, peeked.offset)?;
-    let published_ms = record.timestamp_ms;
-    let Content { exchange, routing_key, properties, body, .. } = Content::from_record(record, queue);
-    let (encoding, text) = match std::str::from_utf8(&body) {
-        Ok(text) => ("string", text.to_owned()),
-        Err(_) => ("base64", BASE64.encode(&body)),
-    };
-    Some(MessageReport {
+fn report(peeked: &Peeked, published_ms: i64, content: Content, with_body: bool) -> MessageReport {
+    let Content { exchange, routing_key, properties, body, .. } = content;
+    let shown = with_body.then(|| match view::text(&body) {
+        Some(text) => (text.to_owned(), "string".to_owned()),
+        None => (BASE64.encode(&body), "base64".to_owned()),
+    });
+    let (text, body_encoding) = shown.unzip();
+    MessageReport {
         offset: peeked.offset,
         state: peeked.state,
         failures: peeked.failures,
@@ -112,7 +122,7 @@ fn report(peeked: &Peeked, batch: &Bytes, queue: &str, with_body: bool) -> Optio
         routing_key: routing_key.to_string_lossy().into_owned(),
         properties: properties_view(properties.read()),
         body_bytes: body.len(),
-        body: with_body.then_some(text),
-        body_encoding: with_body.then(|| encoding.to_owned()),
-    })
+        body: text,
+        body_encoding,
+    }
 }

@@ -12,14 +12,15 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use utoipa::ToSchema;
-use wire::kafka::BatchError;
+use wire::kafka::batch::{BatchError, Record};
 
 use super::Queues;
 use super::gateway::Subscription;
 use super::types::{
     ConsumeError, ConsumerSpec, Delivered, Message, PublishError, PublishOptions, QueueCounts, QueueEvent,
 };
-use crate::base::message::Content;
+use crate::base::message::unpacker::Unpacker;
+use crate::base::message::{Content, view};
 
 /// Messages held at a time. Those that cannot be moved stay held until the redrive ends.
 const HELD_MAX: u64 = 256;
@@ -125,13 +126,25 @@ impl Redrive<'_> {
             let Ok(Ok(Some(QueueEvent::Delivered(mut messages)))) = next else { break };
             messages.truncate(usize::try_from(wanted - seen).unwrap_or(usize::MAX));
             seen += messages.len() as u64;
-            self.take(&subscription, &messages).await;
+
+            let mut rest = &messages[..];
+            while !rest.is_empty() && Instant::now() < until {
+                rest = &rest[self.take(&subscription, rest).await..];
+            }
         }
         Ok(())
     }
 
-    async fn take(&mut self, subscription: &Subscription, messages: &[Delivered]) {
-        let moves: Vec<_> = messages.iter().map(|message| self.send(message)).collect();
+    /// Moves the first messages, as many as fit in memory together, and returns their number.
+    async fn take(&mut self, subscription: &Subscription, messages: &[Delivered]) -> usize {
+        let mut unpacker = Unpacker::default();
+        let mut moves = Vec::new();
+        while let Some(message) = messages.get(moves.len()).filter(|_| !unpacker.is_spent()) {
+            moves.push(self.send(unpacker.record(&message.record, message.offset)));
+        }
+        drop(unpacker);
+
+        let count = moves.len();
         for (message, outcome) in messages.iter().zip(join_all(moves).await) {
             match outcome {
                 Ok(()) => {
@@ -141,18 +154,18 @@ impl Redrive<'_> {
                 Err(why) => *self.stayed.entry(why.to_string()).or_default() += 1,
             }
         }
+        count
     }
 
     /// Publishes a message to its target.
-    fn send(&self, message: &Delivered) -> impl Future<Output = Result<(), NotMoved>> + use<> {
-        let publishing = self.prepare(message).map(|(target, message)| self.queues.publish_to(&target, message));
+    fn send(&self, record: Option<Record>) -> impl Future<Output = Result<(), NotMoved>> + use<> {
+        let publishing = self.prepare(record).map(|(target, message)| self.queues.publish_to(&target, message));
         async move { Ok(publishing?.await?) }
     }
 
-    fn prepare(&self, message: &Delivered) -> Result<(Arc<Queue>, Message), NotMoved> {
-        let content = Content::from_batch(&message.record, message.offset, &self.from.name);
-        let content = content.ok_or(NotMoved::Unreadable)?;
-        let (content, origin) = content.revived();
+    fn prepare(&self, record: Option<Record>) -> Result<(Arc<Queue>, Message), NotMoved> {
+        let record = record.filter(|record| !view::has_outsize_headers(record)).ok_or(NotMoved::Unreadable)?;
+        let (content, origin) = Content::from_record(record, &self.from.name).revived();
 
         let target = match (self.to, origin) {
             (Some(to), _) => to.clone(),

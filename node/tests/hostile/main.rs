@@ -1,5 +1,6 @@
 //! Malformed and hostile input: each connection gets a response or is closed, the node survives, and its memory stays
 //! bounded. A separate binary that runs one test at a time, because the tests measure this process's memory.
+mod admin;
 #[path = "../kafka/client.rs"]
 #[allow(dead_code, reason = "shared with the tests of the protocol")]
 mod client;
@@ -30,8 +31,12 @@ async fn turn() -> MutexGuard<'static, ()> {
 
 /// Resident memory of this process, which is the node's too.
 fn resident_kib() -> u64 {
+    memory_kib("VmRSS:")
+}
+
+fn memory_kib(field: &str) -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").expect("Linux");
-    let line = status.lines().find(|line| line.starts_with("VmRSS:")).expect("resident memory");
+    let line = status.lines().find(|line| line.starts_with(field)).expect("a field of the status");
     line.split_whitespace().nth(1).and_then(|number| number.parse().ok()).expect("a number")
 }
 

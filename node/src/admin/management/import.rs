@@ -31,6 +31,8 @@ use crate::rooms::Rooms;
 /// make nodes miss heartbeats. With few at once the import slows down as soon as elections do.
 const QUEUES_AT_ONCE: usize = 8;
 const OTHERS_AT_ONCE: usize = 64;
+/// How long the patterns of one document's policies may take to compile. A single one can take a second.
+const PATTERNS_TIME: Duration = Duration::from_secs(10);
 /// Between two lines of progress in the log.
 const LOG_EVERY: Duration = Duration::from_secs(5);
 
@@ -80,11 +82,19 @@ pub async fn status(Extension(imports): Extension<Arc<Imports>>) -> Json<Report>
 }
 
 /// Gives the rows that have to be proposed, and a report of all others.
-async fn plan(rooms: &Rooms, document: Document) -> Result<(Vec<Step>, Report), TopologyFailure> {
+async fn plan(rooms: &Rooms, document: Document) -> Result<(Vec<Step>, Report), Refusal> {
     let mut draft = rooms.queues.draft_topology().await?;
     let Document { rows, mut report, .. } = document;
     let mut steps = Vec::new();
+    let until = Instant::now() + PATTERNS_TIME;
     for Row { label, wanted } in rows {
+        // Policies are the first rows but for the virtual hosts.
+        if label.kind == Kind::Policy {
+            if Instant::now() >= until {
+                return Err(Refusal::bad_request("The policies take too long to check: send them in parts."));
+            }
+            tokio::task::yield_now().await;
+        }
         match wanted.and_then(|wanted| draft.declare(wanted)) {
             Ok(Some(command)) => steps.push(Step { label, command }),
             Ok(None) => report.count_taken(label.kind),

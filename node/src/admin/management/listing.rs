@@ -14,13 +14,17 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::Refusal;
-use super::request::read;
+use super::request::read_within;
 
 /// The default and the largest page size.
 const SIZE_DEFAULT: usize = 100;
 const SIZE_MAX: usize = 500;
 /// Bytes of a compiled expression.
 const REGEX_BYTES_MAX: usize = 1 << 20;
+/// Bytes of `name` and of `sort`. Parsing an expression is costly before its compiled size is known.
+const TEXT_BYTES_MAX: usize = 512;
+/// Each column is looked up in every row.
+const COLUMNS_MAX: usize = 200;
 
 /// What is asked of a list.
 #[derive(Debug, Default, Deserialize)]
@@ -45,12 +49,16 @@ pub async fn shape(Query(paging): Query<Paging>, request: Request, next: Next) -
     let Paging { page, sort, sort_reverse, columns, .. } = &paging;
     let is_asked = page.is_some() || sort.is_some() || sort_reverse.is_some() || columns.is_some();
     let applies = is_asked && request.method() == Method::GET;
+    if applies {
+        paging.check()?;
+    }
+
     let response = next.run(request).await;
     if !applies || response.status() != StatusCode::OK {
         return Ok(response);
     }
     let body = to_bytes(response.into_body(), usize::MAX).await.unwrap_or_default();
-    let shaped = match read(&body)? {
+    let shaped = match read_within(&body, usize::MAX)? {
         Value::Array(rows) => paging.of(rows)?,
         object => Json(paging.narrowed(object)),
     };
@@ -68,6 +76,17 @@ fn compare(one: Option<&Value>, other: Option<&Value>) -> Ordering {
 }
 
 impl Paging {
+    fn check(&self) -> Result<(), Refusal> {
+        let columns = self.columns.as_deref().unwrap_or_default().split(',');
+        if columns.clone().count() > COLUMNS_MAX {
+            return Err(Refusal::bad_request(format!("a query may name {COLUMNS_MAX} columns")));
+        }
+        if columns.chain(self.name.as_deref()).chain(self.sort.as_deref()).any(|text| text.len() > TEXT_BYTES_MAX) {
+            return Err(Refusal::bad_request(format!("name, sort and each column may have {TEXT_BYTES_MAX} bytes")));
+        }
+        Ok(())
+    }
+
     /// The page of `rows`; all of them, bare, if no page is asked for.
     fn of(&self, mut rows: Vec<Value>) -> Result<Json<Value>, Refusal> {
         if let Some(sort) = &self.sort {

@@ -1,5 +1,5 @@
 //! Publish, get and purge for people and set-up scripts.
-//! Bounded: `GET_MAX` messages and `GET_BYTES` of bodies per response.
+//! Bounded: `GET_MAX` messages and the budget of an `Unpacker` per response.
 
 use std::time::Duration;
 
@@ -20,16 +20,15 @@ use super::auth::User;
 use super::request::{Named, read};
 use super::{Refusal, exchanges};
 use crate::admin::properties;
-use crate::base::message::Content;
 use crate::base::message::fields::properties_view;
+use crate::base::message::unpacker::Unpacker;
+use crate::base::message::{Content, view};
 use crate::queues::publication::{NotConfirmed, PublishRequest, Published, Unpublishable};
 use crate::queues::{ConsumeError, Got, PublishError};
 use crate::rooms::Rooms;
 
 /// Messages of one answer.
 const GET_MAX: usize = 1_000;
-/// The last body may exceed this limit.
-const GET_BYTES: usize = 16 << 20;
 /// How long a response waits until the messages that it shows are settled or back in their queue.
 const SETTLED_WITHIN: Duration = Duration::from_secs(2);
 
@@ -130,20 +129,32 @@ pub async fn get(
     let queue = rooms.queues.queue(&vhost, &name).ok_or_else(Refusal::not_found)?;
     let count = number(&count)?.ok_or_else(|| Refusal::bad_request("count is missing"))?.min(GET_MAX);
     let truncate = number(&truncate)?;
+
+    // Hold all messages until the end: the next get would return a requeued one.
     let mut held = Vec::new();
     let mut rows = Vec::new();
-    let mut taken = 0;
-    // Hold all messages until the end: the next get would return a requeued one.
-    while rows.len() < count && taken < GET_BYTES {
+    let mut unpacker = Unpacker::default();
+    while rows.len() < count && !unpacker.is_spent() {
         let Some(got) = rooms.queues.get(&queue).await.map_err(refused)? else { break };
-        if let Some(content) = Content::from_batch(&got.delivered.record, got.delivered.offset, &name) {
-            taken += content.body.len();
+        let offset = got.delivered.offset;
+        let verdict = if let Some(record) = unpacker.record(&got.delivered.record, offset) {
+            let content = view::content(&record, &name);
+            unpacker.count_shown(content.properties.as_bytes());
             rows.push(row(&got, &content, encoding, truncate));
-        }
-        held.push(got);
+            ackmode.verdict()
+        } else {
+            // A message that the response cannot show stays in its queue.
+            AckMode::AckRequeueTrue.verdict()
+        };
+        held.push((got.subscription, offset, verdict));
     }
-    held.iter().for_each(|got| got.subscription.settle(got.delivered.offset, ackmode.verdict()));
-    let departures: Vec<_> = held.into_iter().filter_map(|got| got.subscription.departure()).collect();
+    drop(unpacker);
+
+    let mut departures = Vec::new();
+    for (subscription, offset, verdict) in held {
+        subscription.settle(offset, verdict);
+        departures.extend(subscription.departure());
+    }
     let _as_far_as_it_goes = timeout(SETTLED_WITHIN, join_all(departures)).await;
     Ok(Json(rows.into()))
 }
@@ -168,15 +179,18 @@ fn refused(error: ConsumeError) -> Refusal {
 
 fn row(got: &Got, content: &Content, encoding: Encoding, truncate: Option<usize>) -> Value {
     let body = &content.body[..truncate.unwrap_or(usize::MAX).min(content.body.len())];
-    let text = std::str::from_utf8(body).ok().filter(|_| encoding != Encoding::Base64);
+    let text = view::text(body).filter(|_| encoding != Encoding::Base64);
     let (payload, encoding) =
         text.map_or_else(|| (STANDARD.encode(body), "base64"), |text| (text.to_owned(), "string"));
-    json!({
+    let mut row = json!({
         "payload_bytes": content.body.len(), "redelivered": got.delivered.redelivered,
         "exchange": content.exchange.to_string_lossy(), "routing_key": content.routing_key.to_string_lossy(),
         "message_count": got.remaining, "properties": properties_view(content.properties.read()),
-        "payload": payload, "payload_encoding": encoding,
-    })
+        "payload_encoding": encoding,
+    });
+    // The macro would copy the payload.
+    row["payload"] = payload.into();
+    row
 }
 
 /// Reads a count from a number or a string; `None` if the value is absent.

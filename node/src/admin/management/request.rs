@@ -8,6 +8,7 @@ use serde::de::{DeserializeOwned, Error, Unexpected};
 use serde::{Deserialize, Deserializer};
 
 use super::Refusal;
+use crate::admin::json;
 use crate::config::text;
 use crate::rooms::Rooms;
 
@@ -65,7 +66,15 @@ pub fn switch<'de, D: Deserializer<'de>>(from: D) -> Result<bool, D::Error> {
 
 /// Reads a body as JSON whatever its content type is, as RabbitMQ does.
 pub fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
+    read_within(body, json::REQUEST_BYTES_MAX)
+}
+
+/// Like [`read`], for a body whose parsed values may take `bytes_max`.
+pub fn read_within<T: DeserializeOwned>(body: &[u8], bytes_max: usize) -> Result<T, Refusal> {
     let text = text::decode(body).map_err(|error| Refusal::bad_request(error.to_string()))?;
+    let checked = json::check(text.as_bytes(), bytes_max);
+    checked.map_err(|error| Refusal::new(StatusCode::PAYLOAD_TOO_LARGE, error.to_string()))?;
+
     let read = Json::from_bytes(text.as_bytes());
     read.map(|Json(read)| read).map_err(|rejection| Refusal::bad_request(rejection.body_text()))
 }

@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use serde_json::Value as Json;
-use wire::kafka::batch::{Batch, BatchError, Record, Records};
+use wire::kafka::batch::{Batch, BatchError, Headers, Record, Records};
 
-use super::Content;
 use super::fields::properties_view;
+use super::{BATCH_BYTES_MAX, Content};
 use crate::peer::tools::{LastDeath, RecordField, RecordView};
 
 /// The bytes shown of a key or value in a list.
@@ -14,15 +14,43 @@ const BRIEF_BYTES: usize = 160;
 const VALUE_BYTES: usize = 64 << 10;
 const HEADER_BYTES: usize = 2 << 10;
 const HEADERS_MAX: usize = 100;
-/// The limit of a decompressed batch.
-const BATCH_BYTES_MAX: usize = 64 << 20;
+/// Larger headers are not shown, since each of their bytes can become a JSON value. No AMQP frame holds so many.
+const HEADERS_BYTES_MAX: usize = 1 << 20;
+/// A text that grows by more in JSON is shown in base64.
+const ESCAPES_BYTES_MAX: usize = 16 << 20;
 
 pub fn records(mut batch: Bytes) -> Result<Records, BatchError> {
     Batch::take(&mut batch)?.records(BATCH_BYTES_MAX)
 }
 
+/// Whether a record's headers and key, which AMQP shows as a header, are too large to be shown.
+pub fn has_outsize_headers(record: &Record) -> bool {
+    record.headers.bytes() + record.key.as_ref().map_or(0, Bytes::len) > HEADERS_BYTES_MAX
+}
+
+/// The record as a message, without outsize headers. `queue` is the routing key that a Kafka client's record gets.
+pub fn content(record: &Record, queue: &str) -> Content {
+    let mut record = record.clone();
+    if has_outsize_headers(&record) {
+        record.headers = Headers::default();
+        record.key = None;
+    }
+    Content::from_record(record, queue)
+}
+
+/// A body as text, if it is UTF-8 and JSON's escapes do not multiply its size.
+pub fn text(body: &[u8]) -> Option<&str> {
+    let escape_bytes = |byte: u8| match byte {
+        b'"' | b'\\' | b'\n' | b'\r' | b'\t' => 1,
+        ..b' ' => 5,
+        _ => 0,
+    };
+    let text = std::str::from_utf8(body).ok()?;
+    (text.bytes().map(escape_bytes).sum::<usize>() <= ESCAPES_BYTES_MAX).then_some(text)
+}
+
 pub fn brief(record: &Record) -> RecordView {
-    let death = Content::from_record(record.clone(), "").last_death();
+    let death = content(record, "").last_death();
     RecordView {
         offset: record.offset,
         timestamp_ms: record.timestamp_ms,
@@ -45,7 +73,7 @@ pub fn detailed(record: &Record, queue: &str) -> RecordView {
         other => field(name.as_bytes(), other.to_string().as_bytes()),
     };
 
-    let content = Content::from_record(record.clone(), queue);
+    let content = content(record, queue);
     let mut amqp = vec![field(b"exchange", &content.exchange), field(b"routing key", &content.routing_key)];
     for (name, value) in properties_view(content.properties.read()) {
         match value {

@@ -29,7 +29,7 @@ pub struct Header {
 }
 
 /// Iterator over the headers of one record. They were checked when the record was read.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Headers {
     rest: Bytes,
     left: i32,
@@ -45,6 +45,12 @@ impl Headers {
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.left == 0
+    }
+
+    /// The encoded size of the headers left.
+    #[must_use]
+    pub const fn bytes(&self) -> usize {
+        self.rest.len()
     }
 }
 
@@ -68,6 +74,12 @@ pub struct Records {
 impl Records {
     pub(super) const fn new(header: &BatchHeader, body: Bytes) -> Self {
         Self { header: *header, rest: body, next: 0 }
+    }
+
+    /// The decompressed size of the records left.
+    #[must_use]
+    pub const fn bytes(&self) -> usize {
+        self.rest.len()
     }
 
     /// What is not read yet.

@@ -7,19 +7,23 @@ use std::fmt;
 
 use model::controller::TopologyError;
 use model::controller::topology::DEFAULT_VHOST;
+use model::limits::NAME_BYTES_MAX;
 use regex::bytes::Regex;
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, Visitor};
 use serde_json::{Map, Value};
 
 use super::report::{Kind, Label, Report};
+use crate::admin::json;
 use crate::admin::management::definitions::is_predeclared;
 use crate::admin::management::fields::{Fields, QUEUE_TYPE, invalid};
-use crate::admin::management::request::read;
+use crate::admin::management::request::read_within;
 use crate::admin::management::{Refusal, absent};
 use crate::queues::{Declaration, Scalar};
 
-/// The most rows in one list. A request of the largest size holds fewer real rows.
-const ROWS_MAX: usize = 500_000;
+/// The most rows and keys of a document. A cluster holds fewer.
+const ROWS_MAX: usize = 200_000;
+/// Only the first unknown keys get a suggestion, since comparing spellings is slow.
+const HINTS_MAX: usize = 100;
 
 /// The lists of a document, in the order in which they are made.
 /// Policies come before queues, so that no queue starts without its policy.
@@ -70,14 +74,22 @@ pub struct Document {
 impl Document {
     /// `target` is the virtual host in the request's path.
     pub fn read(body: &[u8], target: Option<String>) -> Result<Self, Refusal> {
-        let Keys(keys) = read(uploaded_file(body).unwrap_or(body))?;
+        let Keys(keys) = read_within(uploaded_file(body).unwrap_or(body), json::DEFINITIONS_BYTES_MAX)?;
         let rows = keys.values().filter_map(Value::as_array).flatten();
+        if keys.len() + rows.clone().count() > ROWS_MAX {
+            return Err(Refusal::bad_request(format!("The document has over {ROWS_MAX} rows: send them in parts.")));
+        }
+
         let named: BTreeSet<&str> = rows.filter_map(|row| row["vhost"].as_str()).collect();
         let listed = keys.get("vhosts").and_then(Value::as_array).map_or(0, Vec::len);
         let is_moved = target.is_some() && named.len() <= 1 && listed <= 1;
         let mut keys = Fields::of("document", keys.into())?;
         let origin = keys.text("original_vhost_name")?;
         let vhost = target.clone().or(origin.clone()).unwrap_or_else(|| DEFAULT_VHOST.to_owned());
+        // Each row gets a copy of this name.
+        if vhost.len() > NAME_BYTES_MAX {
+            return Err(Refusal::bad_request(format!("The name of a virtual host may have {NAME_BYTES_MAX} bytes.")));
+        }
         let mut document = Self { vhost: vhost.clone(), is_moved, ..Self::default() };
 
         // The export of one virtual host describes it at the top.
@@ -87,15 +99,13 @@ impl Document {
         }
         for (key, kind) in LISTS {
             match keys.list(key) {
-                Ok(rows) if rows.len() > ROWS_MAX => {
-                    return Err(Refusal::bad_request(format!("'{key}' has over {ROWS_MAX} rows: send them in parts.")));
-                }
                 Ok(rows) => document.add_rows(key, kind, rows),
                 Err(error) => document.leave_out_key(key, error),
             }
         }
-        for key in keys.unread().filter(|key| !PROVENANCE.contains(&key.as_str())) {
-            let meant = LISTS.iter().find(|(known, _)| strsim::damerau_levenshtein(known, &format!("{key:.40}")) <= 2);
+        for (number, key) in keys.unread().filter(|key| !PROVENANCE.contains(&key.as_str())).enumerate() {
+            let is_near = |known| number < HINTS_MAX && strsim::damerau_levenshtein(known, &format!("{key:.40}")) <= 2;
+            let meant = LISTS.iter().find(|(known, _)| is_near(known));
             let hint = meant.map(|(known, _)| format!("; did you mean '{known}'?")).unwrap_or_default();
             document.leave_out_key(key, format!("definitions have no such key{hint}"));
         }

@@ -1,0 +1,103 @@
+//! Bounds the memory of many requests at once: large bodies share a budget, and the routes with large responses take
+//! turns. A request waits before its body is read, and keeps its turn until the client has taken the response.
+//! Invariant: a small request to any other route, such as a probe, never waits.
+
+use std::sync::Arc;
+
+use axum::body::{Body, to_bytes};
+use axum::extract::{ConnectInfo, MatchedPath, Request, State};
+use axum::http::{Method, header};
+use axum::middleware::Next;
+use axum::response::Response;
+use futures::stream;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use super::listener::Peer;
+
+/// A body up to this size needs no budget.
+const SMALL_BYTES: u64 = 16 << 10;
+/// A body counts this many times for its parsed form, up to `SHARE_MAX`.
+const BODY_WEIGHT: u64 = 16;
+/// The share of a body of unknown length, and the largest.
+const SHARE_MAX: u64 = 32 << 20;
+const BODIES_BYTES: usize = 2 * SHARE_MAX as usize + (4 << 20);
+/// Responses of each large kind that exist at a time.
+const TURNS: usize = 2;
+/// The connection copies what it sends, so it gets a response in pieces.
+const PIECE_BYTES: usize = 64 << 10;
+
+pub struct Budget {
+    bodies: Semaphore,
+    /// The turns of responses with the bodies of messages.
+    messages: Arc<Semaphore>,
+    /// The turns of responses with all bindings.
+    bindings: Arc<Semaphore>,
+}
+
+impl Default for Budget {
+    fn default() -> Self {
+        let turns = || Arc::new(Semaphore::new(TURNS));
+        Self { bodies: Semaphore::new(BODIES_BYTES), messages: turns(), bindings: turns() }
+    }
+}
+
+impl Budget {
+    fn turns_of(&self, request: &Request) -> Option<Arc<Semaphore>> {
+        match request.extensions().get::<MatchedPath>()?.as_str() {
+            "/v1/queues/{queue}/messages" | "/api/queues/{vhost}/{name}/get" => Some(self.messages.clone()),
+            _ if request.method() != Method::GET => None,
+            "/v1/bindings" | "/api/bindings" | "/api/bindings/{vhost}" => Some(self.bindings.clone()),
+            "/api/definitions" | "/api/definitions/{vhost}" => Some(self.bindings.clone()),
+            _ => None,
+        }
+    }
+}
+
+pub async fn take_turn(
+    State(budget): State<Arc<Budget>>,
+    ConnectInfo(peer): ConnectInfo<Peer>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let mut turn = None;
+    if let Some(turns) = budget.turns_of(&request) {
+        turn = peer.without_deadline(turns.acquire_owned()).await.ok();
+    }
+
+    let length = declared_length(&request);
+    let mut share = None;
+    if length > SMALL_BYTES {
+        let bytes = length.saturating_mul(BODY_WEIGHT).min(SHARE_MAX) as u32;
+        share = peer.without_deadline(budget.bodies.acquire_many(bytes)).await.ok();
+    }
+
+    let response = next.run(request).await;
+    drop(share);
+    match turn {
+        Some(turn) => in_pieces(response, turn).await,
+        None => response,
+    }
+}
+
+/// The length of a request's body. Its `size_hint` does not survive the layers that wrap it.
+fn declared_length(request: &Request) -> u64 {
+    if request.headers().contains_key(header::TRANSFER_ENCODING) {
+        return SHARE_MAX;
+    }
+    let length = request.headers().get(header::CONTENT_LENGTH);
+    length.and_then(|length| length.to_str().ok()?.parse().ok()).unwrap_or(0)
+}
+
+/// Makes a response that keeps `turn` until its last piece is sent, or its connection ends.
+async fn in_pieces(response: Response, turn: OwnedSemaphorePermit) -> Response {
+    let (mut head, body) = response.into_parts();
+    let mut rest = to_bytes(body, usize::MAX).await.unwrap_or_default();
+    head.headers.insert(header::CONTENT_LENGTH, rest.len().into());
+
+    let pieces = std::iter::from_fn(move || {
+        let _owned_by_the_body = &turn;
+        let piece = rest.split_to(rest.len().min(PIECE_BYTES));
+        if piece.is_empty() { None } else { Some(std::io::Result::Ok(piece)) }
+    });
+    Response::from_parts(head, Body::from_stream(stream::iter(pieces)))
+}
