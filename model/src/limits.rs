@@ -126,9 +126,14 @@ pub const PRODUCERS_PER_PARTITION_MAX: usize = 10_000;
 /// Expired producers dropped by one apply, so that no single apply stalls.
 pub const PRODUCER_EXPIRE_PER_APPLY_MAX: usize = 64;
 
-/// Bytes of a cursor's per-message state: eight million messages with a time each. Beyond it no state is added, but
+/// Bytes of a cursor's per-message state: ten for each time. Beyond it no state is added, but
 /// messages can still be acknowledged. A checkpoint holds it all, encoded at most 1.5 times as large.
 pub const CURSOR_BYTES_MAX: usize = 80 * 1024 * 1024;
+/// Bytes of a cursor from which its leader appends no message with a time or a priority. The rest is for draining.
+pub const CURSOR_BYTES_PUBLISHED: usize = 72 * 1024 * 1024;
+/// Bytes of a cursor from which its leader notes no more failures and retry times. The rest is for dead letters, which
+/// free memory as they leave.
+pub const CURSOR_BYTES_FAILED: usize = 78 * 1024 * 1024;
 /// The most that one message adds to a cursor's state: a chunk and two blocks, or a dead letter.
 pub const CURSOR_MESSAGE_BYTES: usize = 448;
 /// Cursors on one log: a queue has one. More would need checkpoints in several parts, or less memory for each cursor.
@@ -168,6 +173,7 @@ const _: () = assert!(BATCHES_PER_ENTRY_MAX <= u16::MAX as usize);
 const _: () = assert!(ENTRY_BYTES_MAX <= u32::MAX as usize);
 const _: () = assert!(FORGET_PER_APPLY_MAX >= 2 * BATCHES_PER_ENTRY_MAX);
 const _: () = assert!(CURSOR_SETTLE_MAX * CURSOR_MESSAGE_BYTES < CURSOR_BYTES_MAX);
+const _: () = assert!(CURSOR_BYTES_PUBLISHED < CURSOR_BYTES_FAILED && CURSOR_BYTES_FAILED < CURSOR_BYTES_MAX);
 // The fullest checkpoint of a partition, with room for the start of 100,000 leader epochs.
 const _: () = assert!(
     CURSOR_BYTES_MAX / 2 * 3 * CURSORS_PER_LOG_MAX

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use model::controller::topology::Queue;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 
 use crate::base::Base;
 use crate::cluster::Cluster;
@@ -16,6 +16,7 @@ use crate::metrics::{ListenerLabel, Metrics};
 use crate::queues::Queues;
 use crate::seams::{Listener, Stop};
 
+mod alarm;
 mod assembly;
 mod channel;
 mod connection;
@@ -33,6 +34,9 @@ const LISTENER: ListenerLabel = ListenerLabel { listener: "amqp" };
 const DISK_CHECK: Duration = Duration::from_secs(1);
 /// The delay between attempts to delete a leftover exclusive queue.
 const CLEAN_UP_AGAIN: Duration = Duration::from_secs(1);
+
+/// Publishes that outlive their channels keep at most 1/`ORPHANS_PART` of the request budget.
+const ORPHANS_PART: usize = 8;
 
 /// The rooms that AMQP clients may use.
 #[derive(Clone)]
@@ -55,8 +59,9 @@ pub async fn serve(rooms: Rooms, budget: Budget, listener: Box<dyn Listener>, st
     let metrics = rooms.metrics().clone();
     let (left_over, queues) = mpsc::unbounded_channel();
     let connections = AtomicU64::new(0);
+    let orphans = Arc::new(Semaphore::new(rooms.config().limits.request_memory_bytes / ORPHANS_PART));
     let listening = Listening { listener, label: LISTENER, cluster: rooms.cluster.clone() };
-    let shared = Shared { metrics, rooms, budget, disks_low, connections, left_over };
+    let shared = Shared { metrics, rooms, budget, disks_low, connections, left_over, orphans };
     let shared = Arc::new(shared);
     let connection = |stream| connection::serve(stream, shared.clone(), stop.clone(), true);
     let refusal = |stream| Some(connection::serve(stream, shared.clone(), stop.clone(), false));
@@ -98,6 +103,8 @@ struct Shared {
     connections: AtomicU64,
     /// Exclusive queues that could not be deleted with their connections.
     left_over: mpsc::UnboundedSender<Arc<Queue>>,
+    /// The bytes left for publishes that outlive their channels.
+    orphans: Arc<Semaphore>,
 }
 
 impl Shared {

@@ -14,7 +14,7 @@ use crate::cluster::Cluster;
 use crate::metrics::ListenerLabel;
 use crate::seams::{Listener, Stop, Stream};
 
-pub use budget::{Allowance, Budget, Held, Taken};
+pub use budget::{Allowance, Budget, Held, Taken, UNIT_BYTES};
 use refusals::Refusals;
 
 /// The delay after `accept` fails for lack of files or memory.

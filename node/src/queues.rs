@@ -5,6 +5,7 @@
 mod answers;
 mod cursor;
 mod dead_letters;
+mod deletion;
 mod gateway;
 pub mod headers;
 mod history;
@@ -18,6 +19,7 @@ mod records;
 mod redrive;
 pub mod replies;
 mod rules;
+mod standing;
 mod stats;
 mod topology;
 mod types;
@@ -32,11 +34,11 @@ use futures::future::{BoxFuture, ready};
 use model::cursor::ackset::AckSet;
 use model::{GroupId, NodeId};
 use parking_lot::Mutex;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
 use self::answers::GatewayState;
 use self::gateway::Link;
-use self::leader::{Command, Handle};
+use self::leader::{Command, Handle, Synced};
 use crate::base::Base;
 use crate::cluster::Cluster;
 use crate::log::Log;
@@ -46,6 +48,7 @@ use crate::peer::refusal::Refusal;
 
 pub use crate::peer::tools::{CursorView, MessageView, StateCounts, Stretch};
 pub use cursor::QueueConsumer;
+pub use deletion::{DeleteIf, NotDeleted};
 pub use gateway::{Got, Subscription};
 pub use history::{NotTrimmed, Trimmed};
 pub use operate::{NotSought, QueueChange};
@@ -182,14 +185,11 @@ impl Queues {
             Request::Publish(options) => bare(self.publish_here(&handle, &options, parts)),
             Request::Letters(letters) => bare(self.take_letters(&handle, &letters, parts)),
             Request::SyncConsumers { attachment, all, consumers, gone } => {
-                bare(handle.ask(|responder| Command::SyncConsumers {
-                    from,
-                    attachment,
-                    all,
-                    consumers,
-                    gone,
-                    responder,
-                }))
+                let standings = standing::from_parts(&parts).unwrap_or_default();
+                let synced = Synced { from, attachment, all, consumers, gone, standings };
+                let (admitted, places) = oneshot::channel();
+                let response = handle.ask(|responder| Command::SyncConsumers { synced, admitted, responder });
+                Box::pin(async move { (response.await, places.await.map(standing::to_parts).unwrap_or_default()) })
             }
             Request::Settle(settled) => bare(handle.ask(|responder| Command::Settle { from, settled, responder })),
             Request::Get { attachment, consumer } => {
@@ -226,6 +226,11 @@ impl Queues {
             },
             Err(_) => (Response::NotHere, Vec::new()),
         }
+    }
+
+    /// Waits for publishes whose publisher has gone, so that they keep their share of the budget until they are done.
+    pub fn finish_publishes(&self, publishes: impl Future<Output = ()> + Send + 'static) {
+        self.0.work("orphaned publishes", publishes);
     }
 
     /// Reads the cursor of a queue as its replica here has it, for operators.

@@ -1,6 +1,8 @@
 //! The part of the image that is stored with field names, so that it can grow (ADR 019).
 //! Invariant: only commands of storage level 4 or above change it, so the snapshots of lower levels lose nothing.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use crate::named::is_default;
@@ -11,4 +13,7 @@ pub struct Sections {
     /// The storage level at which the cluster was founded; `None` if that was below 4.
     #[serde(default, skip_serializing_if = "is_default")]
     pub founded_at: Option<i16>,
+    /// The policies whose delivery limit spares classic queues, as virtual host and name.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub policies_sparing_classic: BTreeSet<(String, String)>,
 }

@@ -91,6 +91,9 @@ pub enum TopologyChange {
     SetPolicyAs(String, Policy, Args),
     /// [`TopologyChange::AddVhost`] that also sets the metadata, of an existing virtual host too. Storage level 3.
     AddVhostAs(VhostMetadata),
+    /// [`TopologyChange::SetPolicyAs`] whose delivery limit spares classic queues, unless the policy is stored
+    /// unchanged with a limit for all. Storage level 4.
+    SetPolicySparingClassic(String, Policy, Args),
 }
 
 /// A queue to create unless it exists.
@@ -354,6 +357,9 @@ impl Image {
             }
             TopologyChange::SetPolicyAs(name, policy, declared) => {
                 self.set_policy(&vhost, &name, Policy { declared: Some(declared), ..policy })
+            }
+            TopologyChange::SetPolicySparingClassic(name, policy, declared) => {
+                self.set_policy_sparing_classic(&vhost, &name, Policy { declared: Some(declared), ..policy })
             }
         };
         self.check_topology(&vhost);

@@ -58,6 +58,11 @@ pub(crate) struct Appended<'a> {
 }
 
 impl MessageMeta {
+    /// Whether the message takes memory in a cursor.
+    pub fn needs_room(&self) -> bool {
+        self.surplus || self.fact(0).is_some()
+    }
+
     /// The priority and times for the cursors, given the record's offset; `None` if the message has none.
     pub(crate) fn fact(&self, offset: i64) -> Option<Fact> {
         let MessageMeta { priority, not_before, expires_at, .. } = *self;

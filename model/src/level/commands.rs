@@ -3,7 +3,7 @@
 //! Invariant: the level of a released command never changes.
 #![deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
 
-use super::Level::{self, V1, V3};
+use super::Level::{self, V1, V3, V4};
 use crate::command::Tag;
 use crate::controller::topology::{AppliesTo, Policy, TopologyChange};
 use crate::controller::{self, ConfigResource, Operate, OperationKind, Placing, Wanted};
@@ -118,6 +118,7 @@ impl TopologyChange {
             Self::DeclareExchangeAs(_, spec, _) => spec.kind.level().max(V3),
             Self::SetPolicy { policy, .. } => policy.level(),
             Self::SetPolicyAs(_, policy, _) => policy.level().max(V3),
+            Self::SetPolicySparingClassic(..) => V4,
         }
     }
 }

@@ -55,8 +55,7 @@ impl Cursors {
         if meta.once.is_some_and(|once| self.recent.knows(once.key, at.leader_ts)) {
             return Ok(true);
         }
-        let needs_room = meta.surplus || meta.fact(0).is_some();
-        let full = needs_room && self.open.values().any(|cursor| cursor.has_room(pending + 1).is_err());
+        let full = meta.needs_room() && self.open.values().any(|cursor| cursor.has_room(pending + 1).is_err());
         if full { Err(AppendError::QueueFull) } else { Ok(false) }
     }
 

@@ -1,20 +1,56 @@
 //! Assembles a channel's frames into commands: a method, with header and body if it has content. Bound: a body counts
-//! against the node's request budget from its header on, and has a deadline. One above `BODY_BYTES_MAX` is discarded as
-//! it arrives.
+//! against the node's request budget from its header on, and has a limited time to arrive. One above `BODY_BYTES_MAX`
+//! is discarded as it arrives. Invariant: no time counts against a client while this node is the slow side.
 
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use tokio::time::{Instant, timeout};
+use tokio::sync::watch;
+use tokio::time::timeout;
 use wire::amqp::{ContentHeader, Frame, Kind, Method, RawProperties};
 
 use super::failure::{Failure, Result, failure};
-use crate::listening::{Budget, Taken};
+use crate::listening::{Allowance, Held};
 use crate::queues::publication::BODY_BYTES_MAX;
 
-/// The longest wait for budget. A body then has this long to arrive, plus its length at `BODY_BYTES_PER_SECOND`.
+/// A body has this long to arrive, plus its length at `BODY_BYTES_PER_SECOND`.
 const BODY_TIME: Duration = Duration::from_secs(60);
 const BODY_BYTES_PER_SECOND: u64 = 64 << 10;
+
+/// A connection's part of the budget.
+pub struct Memory {
+    allowance: Allowance,
+    disks_low: watch::Receiver<bool>,
+    /// The bodies that have begun and not ended.
+    bodies: usize,
+    /// A channel has selected transactions.
+    pub transacts: bool,
+}
+
+impl Memory {
+    pub fn new(allowance: Allowance, disks_low: watch::Receiver<bool>) -> Self {
+        Self { allowance, disks_low, bodies: 0, transacts: false }
+    }
+
+    /// Waits for room for a message. The connection reads nothing meanwhile, so with an unfinished body or transaction
+    /// it may be waiting for itself: only then, and outside of a disk alarm, is the wait limited.
+    async fn take(&mut self, bytes: usize) -> Result<Held> {
+        if self.bodies == 0 && !self.transacts {
+            return Ok(self.allowance.frame(bytes).await);
+        }
+
+        let mut room = std::pin::pin!(self.allowance.frame_beyond_part(bytes));
+        loop {
+            let was_low = *self.disks_low.borrow_and_update();
+            if let Ok(held) = timeout(BODY_TIME, &mut room).await {
+                return Ok(held);
+            }
+            if !was_low && !self.disks_low.has_changed().unwrap_or_default() {
+                return Err(failure!(ResourceError, "no room for a message of {bytes} bytes within {BODY_TIME:?}"));
+            }
+        }
+    }
+}
 
 #[derive(Debug)]
 pub struct Command {
@@ -31,7 +67,7 @@ pub struct Content {
     /// Empty above `BODY_BYTES_MAX`.
     pub body: Bytes,
     /// Its share of the budget.
-    pub held: Taken,
+    pub held: Held,
 }
 
 /// The frames of an incomplete command.
@@ -48,13 +84,13 @@ pub enum Assembly {
 pub struct Body {
     method: Method,
     header: ContentHeader,
-    held: Taken,
+    held: Held,
     /// The body, if it came in one frame.
     whole: Bytes,
     /// The body of several frames, copied: separate parts would take more memory than their length.
     joined: BytesMut,
     came_bytes: u64,
-    due: Instant,
+    time_left: Duration,
 }
 
 impl Assembly {
@@ -62,14 +98,14 @@ impl Assembly {
     ///
     /// # Errors
     /// 501, 502, 503 and 505, which close the connection.
-    pub async fn take(&mut self, frame: Frame, budget: &Budget) -> Result<Option<Command>> {
+    pub async fn take(&mut self, frame: Frame, memory: &mut Memory) -> Result<Option<Command>> {
         let next = match (std::mem::take(self), frame.kind) {
             (Self::Idle, Kind::Method) => {
                 let id = Method::id_of(&frame.payload).unwrap_or_default();
                 let method = Method::decode(frame.payload).map_err(|error| Failure::wire(&error).of(id))?;
                 Self::Method(method)
             }
-            (Self::Method(method), Kind::Header) => Self::begin(method, frame.payload, budget).await?,
+            (Self::Method(method), Kind::Header) => Self::begin(method, frame.payload, memory).await?,
             (Self::Body(mut body), Kind::Body) => {
                 body.push(frame.payload)?;
                 Self::Body(body)
@@ -78,26 +114,31 @@ impl Assembly {
             (_, kind) => return Err(failure!(UnexpectedFrame, "content is expected, not a frame of kind {kind:?}")),
         };
         let (command, rest) = next.finish();
+        if command.as_ref().is_some_and(|command| command.content.is_some()) {
+            memory.bodies -= 1;
+        }
         *self = rest;
         Ok(command)
     }
 
-    async fn begin(method: Method, payload: Bytes, budget: &Budget) -> Result<Self> {
+    async fn begin(method: Method, payload: Bytes, memory: &mut Memory) -> Result<Self> {
         let header = ContentHeader::decode(payload).map_err(|error| Failure::wire(&error).of(method.id()))?;
         let kept_bytes = if header.body_bytes > BODY_BYTES_MAX { 0 } else { header.body_bytes as usize };
-        let room = budget.frame(kept_bytes + header.properties.as_bytes().len());
-        let held = timeout(BODY_TIME, room).await.map_err(|_elapsed| {
-            failure!(ResourceError, "no room for a message of {} bytes within {BODY_TIME:?}", header.body_bytes)
-        })?;
-        let due = Instant::now() + BODY_TIME + Duration::from_secs(header.body_bytes / BODY_BYTES_PER_SECOND);
+        let held = memory.take(kept_bytes + header.properties.as_bytes().len()).await?;
+        memory.bodies += 1;
+
+        let time_left = BODY_TIME + Duration::from_secs(header.body_bytes / BODY_BYTES_PER_SECOND);
         let whole = Bytes::new();
         let joined = BytesMut::new();
-        Ok(Self::Body(Box::new(Body { method, header, held, whole, joined, came_bytes: 0, due })))
+        Ok(Self::Body(Box::new(Body { method, header, held, whole, joined, came_bytes: 0, time_left })))
     }
 
-    /// Whether the rest of a body should have come by now.
-    pub fn is_late(&self) -> bool {
-        matches!(self, Self::Body(body) if body.due <= Instant::now())
+    /// Counts a time in which the connection was reading. Returns whether the rest of a body should have come before.
+    pub fn is_late_after(&mut self, reading: Duration) -> bool {
+        let Self::Body(body) = self else { return false };
+        let is_late = body.time_left.is_zero();
+        body.time_left = body.time_left.saturating_sub(reading);
+        is_late
     }
 
     fn finish(self) -> (Option<Command>, Self) {
@@ -140,6 +181,7 @@ mod tests {
     use wire::amqp::{Properties, frame};
 
     use super::*;
+    use crate::listening::Budget;
 
     const FRAME_BYTES: usize = 4096;
 
@@ -148,7 +190,7 @@ mod tests {
     }
 
     /// A publish whose body has so many bytes, up to its header.
-    async fn begun(body_bytes: u64, budget: &Budget) -> Result<Assembly> {
+    async fn begun(body_bytes: u64, memory: &mut Memory) -> Result<Assembly> {
         let mut bytes = BytesMut::new();
         let publish = basic::Publish::default().into();
         frame::put_method(&mut bytes, 1, &publish, FRAME_BYTES).expect("a small frame");
@@ -156,35 +198,42 @@ mod tests {
         frame::put_header(&mut bytes, 1, &header, FRAME_BYTES).expect("a small frame");
         let mut assembly = Assembly::default();
         while let Some(frame) = frame::next_frame(&mut bytes, FRAME_BYTES).expect("frames") {
-            assert!(assembly.take(frame, budget).await?.is_none());
+            assert!(assembly.take(frame, memory).await?.is_none());
         }
         Ok(assembly)
     }
 
     #[tokio::test]
     async fn a_body_is_whole_in_one_part_or_many() {
-        let budget = Budget::new(1 << 20);
+        let mut memory = Memory::new(Budget::new(1 << 20).connection(), watch::channel(false).1);
         for parts in [vec!["abc"], vec!["a", "", "bc"]] {
-            let mut assembly = begun(3, &budget).await.unwrap();
+            let mut assembly = begun(3, &mut memory).await.unwrap();
             let mut command = None;
             for text in parts {
                 assert!(command.is_none());
-                command = assembly.take(part(text), &budget).await.unwrap();
+                command = assembly.take(part(text), &mut memory).await.unwrap();
             }
             assert_eq!(command.unwrap().content.unwrap().body, "abc");
         }
-        let mut assembly = begun(3, &budget).await.unwrap();
-        assert!(assembly.take(part("abcd"), &budget).await.is_err());
+        let mut assembly = begun(3, &mut memory).await.unwrap();
+        assert!(assembly.take(part("abcd"), &mut memory).await.is_err());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_body_that_does_not_come_is_late_and_one_without_room_is_refused() {
+    async fn a_wait_for_room_ends_only_if_the_connection_may_wait_for_itself_and_no_alarm_is_on() {
+        const HOUR: Duration = Duration::from_secs(3_600);
         let budget = Budget::new(2 << 20);
-        let assembly = begun(1 << 20, &budget).await.unwrap();
-        assert!(!assembly.is_late());
-        let refused = begun(1 << 20, &budget).await.unwrap_err();
+        let alarm = watch::Sender::new(true);
+        let [mut holder, mut other] = [(); 2].map(|()| Memory::new(budget.connection(), alarm.subscribe()));
+        let mut assembly = begun(1 << 20, &mut holder).await.unwrap();
+        assert!(timeout(HOUR, begun(1 << 20, &mut holder)).await.is_err());
+
+        alarm.send_replace(false);
+        assert!(timeout(HOUR, begun(1 << 20, &mut other)).await.is_err());
+        let refused = begun(1 << 20, &mut holder).await.unwrap_err();
         assert_eq!(refused.code, wire::amqp::ReplyCode::ResourceError);
-        tokio::time::advance(Duration::from_secs(20)).await;
-        assert!(assembly.is_late());
+
+        let checks = (1..).find(|_| assembly.is_late_after(Duration::from_secs(10)));
+        assert_eq!(checks, Some(9), "the body has 76 s of reading");
     }
 }

@@ -1,8 +1,10 @@
-//! One channel: runs its commands in order, delivers to its consumers and confirms its publishes. Invariant: its
-//! unsettled messages are requeued, if their queues answer in time, before the client hears that it is closed.
+//! One channel: runs its commands in order, delivers to its consumers and confirms its publishes. Invariants: a
+//! command sees what the commands before it did. Before close-ok, the channel's publishes have arrived, and its
+//! unsettled messages are requeued if their queues answer in time.
 
 mod acknowledge;
 mod basic;
+mod commands;
 mod confirms;
 mod consumers;
 mod exchanges;
@@ -21,10 +23,12 @@ use model::controller::topology::{EntityKind, TopologyError};
 use model::exchange::Args;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
+use wire::amqp::method::basic::Method as BasicMethod;
 use wire::amqp::method::{Method, access, channel, confirm, tx};
 use wire::amqp::{ReplyCode, ShortStr, Table};
 
 use self::acknowledge::Unacked;
+use self::commands::Commands;
 use self::confirms::Confirms;
 use self::consumers::Consumers;
 use self::replies::Replies;
@@ -57,7 +61,7 @@ enum Over {
 pub struct Channel {
     number: u16,
     session: Arc<Session>,
-    commands: mpsc::Receiver<Command>,
+    commands: Commands,
     /// The queue that an empty name stands for.
     last_queue: String,
     mode: Mode,
@@ -73,9 +77,14 @@ pub struct Channel {
     listed: ListedChannel,
 }
 
-/// Unsettled deliveries may count as failures, unless this node is stopping.
+/// Publishes go on without their channel. Unsettled deliveries may count as failures, unless this node is stopping.
 impl Drop for Channel {
     fn drop(&mut self) {
+        if !std::thread::panicking() {
+            let _client_has_gone = self.carry_out_rest();
+            self.hand_over_publishes();
+        }
+
         let mut held = self.unacked.take_all();
         if let Mode::Transacting(transaction) = &mut self.mode {
             held.extend(std::mem::take(transaction).into_held());
@@ -98,7 +107,7 @@ impl Channel {
         Self {
             number,
             session,
-            commands,
+            commands: Commands::new(commands),
             last_queue,
             mode,
             confirms,
@@ -118,9 +127,13 @@ impl Channel {
     pub async fn run(mut self) -> Result<()> {
         self.put(channel::OpenOk {});
         let ended = self.live().await;
+        if ended.is_ok() {
+            self.all_arrived().await;
+        }
+
         let number = self.number;
         let session = self.session.clone();
-        let mut commands = std::mem::replace(&mut self.commands, mpsc::channel(1).1);
+        let mut commands = std::mem::replace(&mut self.commands, Commands::new(mpsc::channel(1).1));
         let departures = std::mem::take(&mut self.departures);
         drop(self);
         let _as_far_as_it_goes = timeout(GIVEN_BACK_WITHIN, departures.count()).await;
@@ -131,7 +144,7 @@ impl Channel {
             Err(failure) => {
                 session.outbox.put_method(number, failure.channel_close());
                 // Until close-ok arrives, every method but close is ignored.
-                while let Some(command) = commands.recv().await {
+                while let Some(command) = commands.next(&session, false).await {
                     if let Method::Channel(channel::Method::Close(_)) = command.method {
                         session.outbox.put_method(number, channel::CloseOk {});
                     }
@@ -163,8 +176,9 @@ impl Channel {
         loop {
             self.show();
             let prefetch_left = self.unacked.has_room();
+            let blocks = matches!(self.mode, Mode::Plain);
             tokio::select! {
-                command = self.commands.recv(), if self.confirms.has_room() => {
+                command = self.commands.next(&self.session, blocks), if self.confirms.has_room() => {
                     let Some(command) = command else { return Ok(Over::Left) };
                     let id = command.method.id();
                     if self.carry_out(command).await.map_err(|failure| failure.of(id))?.is_break() {
@@ -200,6 +214,22 @@ impl Channel {
             other => return Err(failure!(CommandInvalid, "{} is not for a server", other.name())),
         }
         Ok(ControlFlow::Continue(()))
+    }
+
+    /// Carries out the publishes and settlements that still waited when the connection ended.
+    fn carry_out_rest(&mut self) -> Result<()> {
+        while let Some(Command { method, content }) = self.commands.try_next() {
+            match method {
+                Method::Basic(BasicMethod::Publish(publish)) => self.publish(publish, content)?,
+                Method::Basic(BasicMethod::Ack(ack)) => self.acknowledge(&ack)?,
+                Method::Basic(BasicMethod::Nack(nack)) => self.nack(&nack)?,
+                Method::Basic(BasicMethod::Reject(reject)) => self.reject(&reject)?,
+                // What follows may be meant for a transaction.
+                Method::Tx(_) => break,
+                _ => {}
+            }
+        }
+        Ok(())
     }
 
     fn flow(&self, flow: &channel::Flow) -> Result<()> {
@@ -265,7 +295,7 @@ fn arguments(table: &Table) -> Result<Args> {
     Ok(read)
 }
 
-/// Treats a missing queue or exchange as deleted.
+/// Treats a missing exchange as deleted.
 fn fine_if_gone(failure: TopologyFailure) -> std::result::Result<(), TopologyFailure> {
     match failure {
         TopologyFailure::Refused(TopologyError::NotFound { .. }) => Ok(()),

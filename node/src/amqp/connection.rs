@@ -1,7 +1,7 @@
 //! One client connection: its frames go to its channels, what they put into the outbox goes to the client.
 //! Owns the channels: a task each, ended with the connection. Invariant: exclusive queues are gone before the client
-//! hears that the connection is; what a client sent before it closed is carried out; a connection that fails says why
-//! with connection.close, and waits a moment for the answer.
+//! hears that the connection is; what a client sent before it closed is carried out before close-ok; a connection that
+//! fails says why with connection.close, and waits a moment for the answer.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -9,14 +9,17 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
+use futures::future::FusedFuture;
 use tokio::io::{AsyncRead, ReadHalf};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
-use wire::amqp::method::{Method, basic, channel, connection};
-use wire::amqp::{Frame, Kind, ShortStr};
+use tokio::time::{MissedTickBehavior, timeout};
+use wire::amqp::method::{Method, channel, connection};
+use wire::amqp::{Frame, Kind};
 
-use super::assembly::{Assembly, Command};
+use super::alarm::Alarm;
+use super::assembly::{Assembly, Command, Memory};
 use super::channel::Channel;
 use super::end::{CLOSE_TIMEOUT, End, close_handshake, drain_input};
 use super::failure::{self, Failure, failure};
@@ -34,8 +37,6 @@ const HANDSHAKE: Duration = Duration::from_secs(10);
 const DEADLINE_CHECK: Duration = Duration::from_secs(10);
 /// Commands of a channel that wait for those before them; the budget bounds their bytes.
 const COMMANDS: usize = 64;
-/// Class and method of basic.publish.
-const PUBLISH: (u16, u16) = (basic::CLASS, 40);
 
 /// Serves one connection until either side ends it. Without `has_place` it is refused after login.
 pub async fn serve(stream: Stream, shared: Arc<Shared>, stop: Stop, has_place: bool) {
@@ -92,25 +93,23 @@ async fn live(
         }
         Err(_elapsed) => return End::Dropped("the handshake takes too long".to_owned()),
     };
-    let channel_max = agreed.channel_max;
-    let alarm = Alarm::new(shared, agreed.blocks_notified);
-    let Agreed { user, vhost, cancels_notified, client, .. } = agreed;
+    let Agreed { user, vhost, channel_max, cancels_notified, blocks_notified, client } = agreed;
     let connected = Connected { peer, local, user: user.clone(), vhost: vhost.clone(), client };
-    let registered = shared.rooms.cluster.register_connection(connected);
-    let session = Session::new(shared.clone(), outbox.clone(), user, vhost, cancels_notified);
-    let session = Arc::new(session);
-    let channels = BTreeMap::new();
-    let tasks = JoinSet::new();
-    let mut connection = Connection { session, registered, input, channels, tasks, channel_max, alarm };
-    let end = connection.run(stop).await;
-    let Connection { session, input, channels, mut tasks, .. } = connection;
-    drop(channels);
-    if !matches!(end, End::Failed(_)) {
-        let ended = async { while tasks.join_next().await.is_some() {} };
-        let _as_far_as_it_goes = timeout(CLOSE_TIMEOUT, ended).await;
-    }
-    tasks.shutdown().await;
-    session.end().await;
+    let connection = Connection {
+        session: Arc::new(Session::new(shared.clone(), outbox.clone(), user, vhost, cancels_notified)),
+        registered: shared.rooms.cluster.register_connection(connected),
+        input,
+        channels: BTreeMap::new(),
+        tasks: JoinSet::new(),
+        channel_max,
+        memory: Memory::new(shared.budget.connection(), shared.disks_low.clone()),
+    };
+
+    let alarm = Alarm::new(outbox, &shared.disks_low, blocks_notified);
+    let end = tokio::select! {
+        end = connection.run(&alarm, stop) => end,
+        never = alarm.follow() => match never {},
+    };
     close_handshake(&end, input, outbox).await;
     end
 }
@@ -121,44 +120,6 @@ struct Slot {
     assembly: Assembly,
 }
 
-/// Sends connection.blocked and unblocked on disk alarms, only to connections that have published.
-struct Alarm {
-    disks_low: watch::Receiver<bool>,
-    /// The client has the capability `connection.blocked`.
-    is_wanted: bool,
-    publishes: bool,
-    is_told: bool,
-}
-
-impl Alarm {
-    fn new(shared: &Shared, is_wanted: bool) -> Self {
-        Self { disks_low: shared.disks_low.clone(), is_wanted, publishes: false, is_told: false }
-    }
-
-    /// Notes the connection's first publish, and then reports a disk alarm if one is active.
-    fn see(&mut self, frame: &Frame, outbox: &Outbox, registered: &Registered) {
-        let is_publish = || frame.kind == Kind::Method && Method::id_of(&frame.payload) == Some(PUBLISH);
-        if !self.publishes && is_publish() {
-            self.publishes = true;
-            registered.note_publish();
-            self.tell(outbox);
-        }
-    }
-
-    fn tell(&mut self, outbox: &Outbox) {
-        let are_low = *self.disks_low.borrow_and_update();
-        if !self.is_wanted || !self.publishes || self.is_told == are_low {
-            return;
-        }
-        self.is_told = are_low;
-        if are_low {
-            outbox.put_method(0, connection::Blocked { reason: ShortStr::shortened("the disk is full") });
-        } else {
-            outbox.put_method(0, connection::Unblocked {});
-        }
-    }
-}
-
 struct Connection<'a> {
     session: Arc<Session>,
     registered: Registered,
@@ -167,29 +128,58 @@ struct Connection<'a> {
     /// One task per channel. An error closes the connection.
     tasks: JoinSet<failure::Result<()>>,
     channel_max: u16,
-    alarm: Alarm,
+    memory: Memory,
 }
 
 impl Connection<'_> {
-    async fn run(&mut self, stop: &Stop) -> End {
+    /// Serves until the connection ends, and lets its channels finish.
+    async fn run(mut self, alarm: &Alarm<'_>, stop: &Stop) -> End {
+        let closed = self.registered.closed();
+        let mut forced = std::pin::pin!(async {
+            tokio::select! {
+                () = stop.stopped() => End::from(failure!(ConnectionForced, "the server is shutting down")),
+                why = closed => End::from(failure!(ConnectionForced, "{why}")),
+            }
+        });
+        let mut end = tokio::select! {
+            end = self.read(alarm) => end,
+            end = &mut forced => end,
+        };
+
+        self.channels.clear();
+        let mut finished = Box::pin(async { while self.tasks.join_next().await.is_some() {} }.fuse());
+        // close-ok says that all publishes have arrived, so it waits for them as long as the client does.
+        if matches!(end, End::Closed) {
+            tokio::select! {
+                biased;
+                () = &mut finished => {}
+                _gone = self.input.end() => {}
+                forced = forced => end = forced,
+            }
+        }
+        if !finished.is_terminated() {
+            let _as_far_as_it_goes = timeout(CLOSE_TIMEOUT, &mut finished).await;
+        }
+
+        drop(finished);
+        self.tasks.shutdown().await;
+        self.session.end().await;
+        end
+    }
+
+    async fn read(&mut self, alarm: &Alarm<'_>) -> End {
+        // A check that is missed while a frame waits for room is not made up for, so that time does not count.
         let mut deadline_checks = tokio::time::interval(DEADLINE_CHECK);
+        deadline_checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let outcome = tokio::select! {
-                () = stop.stopped() => Err(failure!(ConnectionForced, "the server is shutting down").into()),
-                why = self.registered.closed() => Err(failure!(ConnectionForced, "{why}").into()),
                 Some(ended) = self.tasks.join_next() => channel_end(ended),
-                Ok(()) = self.alarm.disks_low.changed() => {
-                    self.alarm.tell(&self.session.outbox);
-                    Ok(())
-                }
                 _ = deadline_checks.tick() => self.check_deadlines(),
                 frame = next_frame(self.input, &self.session.outbox) => match frame {
-                    // Taking a frame may block for long, and must not delay a stop.
-                    Ok(frame) => tokio::select! {
-                        biased;
-                        taken = self.take(frame) => taken,
-                        () = stop.stopped() => Err(failure!(ConnectionForced, "the server is shutting down").into()),
-                    },
+                    Ok(frame) => {
+                        alarm.see(&frame, &self.registered);
+                        self.take(frame).await
+                    }
                     Err(error) => Err(error.into()),
                 },
             };
@@ -199,13 +189,13 @@ impl Connection<'_> {
         }
     }
 
-    fn check_deadlines(&self) -> Result<(), End> {
-        match self.channels.iter().find(|(_, slot)| slot.assembly.is_late()) {
-            Some((number, _)) => {
-                Err(failure!(ResourceError, "the body of a message on channel {number} does not come").into())
+    fn check_deadlines(&mut self) -> Result<(), End> {
+        for (number, slot) in &mut self.channels {
+            if slot.assembly.is_late_after(DEADLINE_CHECK) {
+                return Err(failure!(ResourceError, "the body of a message on channel {number} does not come").into());
             }
-            None => Ok(()),
         }
+        Ok(())
     }
 
     async fn take(&mut self, frame: Frame) -> Result<(), End> {
@@ -217,8 +207,8 @@ impl Connection<'_> {
         }
         let number = frame.channel;
         let Some(slot) = self.channels.get_mut(&number) else { return self.open(frame) };
-        self.alarm.see(&frame, &self.session.outbox, &self.registered);
-        let Some(command) = slot.assembly.take(frame, &self.session.shared.budget).await? else { return Ok(()) };
+        let Some(command) = slot.assembly.take(frame, &mut self.memory).await? else { return Ok(()) };
+        self.memory.transacts |= matches!(command.method, Method::Tx(_));
         let is_last = match &command.method {
             Method::Channel(channel::Method::Open(_)) => {
                 return Err(failure!(ChannelError, "second 'channel.open' seen").of(command.method.id()).into());

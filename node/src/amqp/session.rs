@@ -53,7 +53,7 @@ impl Session {
     pub async fn end(&self) {
         let queues: Vec<_> = self.exclusive.lock().values().cloned().collect();
         for queue in queues {
-            if let Ok(Ok(())) = timeout(QUEUES_GONE, self.rooms().queues.delete_this_queue(&queue)).await {
+            if let Ok(Ok(())) = timeout(QUEUES_GONE, self.rooms().queues.delete_owned(&queue)).await {
                 self.exclusive.lock().remove(&queue.topic);
             }
         }

@@ -6,6 +6,8 @@ pub mod fields;
 pub(crate) mod unpacker;
 pub(crate) mod view;
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 use wire::amqp::{Properties, RawProperties, ShortStr, Table, TableBuilder, Value};
 use wire::compression::Compression;
@@ -21,6 +23,8 @@ pub const ROUTING_KEY: &[u8] = b"amqp.routing-key";
 pub const PROPERTIES: &[u8] = b"amqp.properties";
 /// How many leading entries of `x-death` the cluster added. Set only if the message was published with that header.
 const NEW_DEATHS: &[u8] = b"amqp.new-deaths";
+/// Record header, once for each key in the header BCC.
+const BLIND_KEY: &[u8] = b"amqp.bcc";
 /// The prefix of Flotilla's record headers. An application header with this prefix is kept only in the properties.
 const RESERVED: &[u8] = b"amqp.";
 /// Message header: the key of a record that a Kafka client made.
@@ -37,6 +41,8 @@ pub struct Content {
     pub body: Bytes,
     /// How many leading entries of `x-death` the cluster added. Set only if the message was published with that header.
     pub new_deaths: Option<usize>,
+    /// The keys of the header BCC. Consumers do not see them, but they route the message's dead letter.
+    pub blind_keys: Vec<ShortStr>,
 }
 
 impl Content {
@@ -60,6 +66,7 @@ impl Content {
         ];
         let new_deaths = self.new_deaths.map(|new| new.to_string());
         headers.extend(new_deaths.as_ref().map(|new| (NEW_DEATHS, Some(new.as_bytes()))));
+        headers.extend(self.blind_keys.iter().map(|key| (BLIND_KEY, Some(&**key))));
         headers.extend(application.iter().map(|(name, text)| (&**name, text.as_deref())));
         // Kafka clients ignore epoch and sequence without a producer id.
         // Queue leaders use them to recognise a resent message.
@@ -80,7 +87,9 @@ impl Content {
         let header = |name| record.headers.clone().find(|header| header.key == name).and_then(|header| header.value);
         let properties = header(PROPERTIES).and_then(|bytes| RawProperties::from_bytes(bytes).ok());
         let short = |name| header(name).and_then(|bytes| ShortStr::new(bytes).ok());
+        let blind_keys = record.headers.clone().filter(|header| header.key == BLIND_KEY);
         Self {
+            blind_keys: blind_keys.filter_map(|header| ShortStr::new(header.value?).ok()).collect(),
             exchange: short(EXCHANGE).unwrap_or_default(),
             routing_key: short(ROUTING_KEY).unwrap_or_else(|| ShortStr::shortened(queue)),
             new_deaths: header(NEW_DEATHS).and_then(|new| std::str::from_utf8(&new).ok()?.parse().ok()),
@@ -89,17 +98,51 @@ impl Content {
         }
     }
 
-    /// The keys it is routed by: its own, and those of the headers CC and BCC.
+    /// The keys that it is routed by: its own, and those of the headers CC and BCC.
     pub fn routing_keys(&self) -> Vec<ShortStr> {
-        let mut keys = vec![self.routing_key.clone()];
-        let headers = self.properties.read().headers.unwrap_or_default();
-        for name in ["CC", "BCC"] {
-            if let Some(Value::Array(more)) = headers.get(name) {
-                keys.extend(more.iter().filter_map(as_key));
-            }
-        }
+        let mut keys = self.visible_keys();
+        keys.extend(self.blind_keys.iter().cloned());
         keys
     }
+
+    fn visible_keys(&self) -> Vec<ShortStr> {
+        let mut keys = vec![self.routing_key.clone()];
+        keys.extend(keys_in(&self.properties.read(), "CC"));
+        keys
+    }
+}
+
+/// The routing keys that the header CC or BCC lists.
+pub fn keys_in(properties: &Properties, header: &str) -> Vec<ShortStr> {
+    match properties.headers.as_ref().and_then(|headers| headers.get(header)) {
+        Some(Value::Array(keys)) => keys.iter().filter_map(as_key).collect(),
+        _ => Vec::new(),
+    }
+}
+
+/// A routing or binding key as exchanges compare it. A byte that is not UTF-8 becomes a character for private use.
+pub fn key_text(key: &ShortStr) -> Cow<'_, str> {
+    if let Some(text) = key.to_str() {
+        return text.into();
+    }
+
+    let mut text = String::new();
+    for chunk in key.utf8_chunks() {
+        text.push_str(chunk.valid());
+        text.extend(chunk.invalid().iter().filter_map(|byte| char::from_u32(0xF700 + u32::from(*byte))));
+    }
+    text.into()
+}
+
+/// The offset of each record of a batch, with the bytes of its body. Empty if the batch cannot be read.
+pub fn body_sizes(batch: &Bytes) -> Vec<(i64, u64)> {
+    let Ok(records) = Batch::take(&mut batch.clone()).and_then(|batch| batch.records(BATCH_BYTES_MAX)) else {
+        return Vec::new();
+    };
+    records
+        .map_while(Result::ok)
+        .map(|record| (record.offset, record.value.map_or(0, |body| body.len() as u64)))
+        .collect()
 }
 
 /// The record at `offset` of a batch. `None` if there is none: compacted away, or a batch that cannot be read.

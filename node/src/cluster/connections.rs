@@ -65,9 +65,10 @@ impl Registered {
         }
     }
 
-    /// Waits until the node closes the connection, and returns the reason. Completes once. Cancel safe.
-    pub async fn closed(&mut self) -> String {
-        (&mut self.closed).await.unwrap_or_default()
+    /// Waits until the node closes the connection, and returns the reason. Call it once.
+    pub fn closed(&mut self) -> impl Future<Output = String> + use<> {
+        let closed = std::mem::replace(&mut self.closed, oneshot::channel().1);
+        async move { closed.await.unwrap_or_default() }
     }
 }
 

@@ -89,7 +89,7 @@ impl Cluster {
 
     /// Checks that the cluster stores at `level` or above. The image of a new cluster, or of a node that starts,
     /// reaches the level of the data folder a moment late: a refusal waits for that.
-    pub(super) async fn require(&self, level: Level) -> Result<(), LevelTooLow> {
+    pub(crate) async fn require(&self, level: Level) -> Result<(), LevelTooLow> {
         let awaited = self.peers.directory().storage().min(level.number());
         let mut images = self.image_watch();
         let reached = images.wait_for(|image| image.feature(STORAGE_VERSION) >= awaited);

@@ -10,7 +10,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 /// Frames up to this size draw on their own share: metadata, heartbeats, small produces.
 const SMALL_BYTES: usize = 64 << 10;
 /// One permit stands for this many bytes, so that any budget fits the semaphore's u32 requests.
-const UNIT_BYTES: usize = 1 << 10;
+pub const UNIT_BYTES: usize = 1 << 10;
 
 /// The node's budgets. Cheap to clone.
 #[derive(Clone)]
@@ -85,6 +85,7 @@ pub struct Allowance {
 }
 
 /// Room for one request of a connection, given back on drop.
+#[derive(Debug)]
 pub struct Held {
     taken: Taken,
     by: Arc<Holder>,
@@ -95,7 +96,7 @@ struct Own {
     held: Arc<Holder>,
 }
 
-#[derive(Default)]
+#[derive(Debug, Default)]
 struct Holder {
     units: AtomicUsize,
     released: Notify,
@@ -105,13 +106,23 @@ impl Allowance {
     /// Waits for budget for a frame. A connection that holds more than its part first waits for its own responses. One
     /// frame is always allowed. Only one caller may wait at a time.
     pub async fn frame(&self, bytes: usize) -> Held {
-        let Own { share, held } = if bytes <= SMALL_BYTES { &self.small } else { &self.large };
+        let Own { share, held } = self.own(bytes);
         while held.units.load(Relaxed) > share.permits.available_permits() / PARTS {
             held.released.notified().await;
         }
+        self.frame_beyond_part(bytes).await
+    }
+
+    /// Waits for budget for a frame of a connection that must read on before it can give anything back.
+    pub async fn frame_beyond_part(&self, bytes: usize) -> Held {
+        let Own { share, held } = self.own(bytes);
         let taken = share.take(bytes).await;
         held.units.fetch_add(taken.0.num_permits(), Relaxed);
         Held { taken, by: held.clone() }
+    }
+
+    fn own(&self, bytes: usize) -> &Own {
+        if bytes <= SMALL_BYTES { &self.small } else { &self.large }
     }
 }
 

@@ -20,7 +20,7 @@ use super::Queues;
 use super::types::{ConsumeError, ConsumerSpec, Delivered, Events, Message, PublishError};
 use crate::peer::queues::{QueueCounts, Request, Response};
 
-/// How long a publish waits for a leader, and for the leader's response.
+/// How long a publish with a confirm waits for a leader, and any publish for the leader's response.
 pub(super) const PATIENCE: Duration = Duration::from_secs(30);
 /// How long other client requests wait for the leader.
 const ANSWER: Duration = Duration::from_secs(10);
@@ -74,12 +74,14 @@ impl Queues {
 
     /// One message, if one is ready.
     pub async fn get(&self, queue: &Arc<Queue>) -> Result<Option<Got>, ConsumeError> {
-        let (subscription, got) = self.link(queue).get()?;
-        match timeout(ANSWER, got).await {
-            Ok(Ok(got)) => Ok(got?.map(|(delivered, remaining)| Got { delivered, remaining, subscription })),
-            Ok(Err(_dropped)) => Err(ConsumeError::NotFound),
-            Err(_elapsed) => Err(late()),
-        }
+        let link = self.link(queue);
+        let answered = async {
+            link.verdicts_committed().await;
+            let (subscription, got) = link.get()?;
+            let got = got.await.map_err(|_dropped| ConsumeError::NotFound)??;
+            Ok(got.map(|(delivered, remaining)| Got { delivered, remaining, subscription }))
+        };
+        timeout(ANSWER, answered).await.unwrap_or_else(|_elapsed| Err(late()))
     }
 
     /// Drops the ready messages and returns their number.
@@ -98,13 +100,18 @@ impl Queues {
         }
     }
 
-    /// Asks the leader until it answers.
+    /// Asks the leader until it answers. The answer includes what this node's consumers did before the call.
     pub(super) async fn ask_queue(
         &self,
         queue: &Arc<Queue>,
         request: Request,
     ) -> Result<(Response, Vec<Bytes>), ConsumeError> {
         let answered = async {
+            if let Some(link) = self.linked(queue.partition_group) {
+                link.verdicts_committed().await;
+                link.consumers_reported().await;
+            }
+
             let mut pauses = link::PAUSES;
             loop {
                 if self.is_over(queue) {

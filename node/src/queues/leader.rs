@@ -8,6 +8,7 @@ mod deliver;
 mod deliveries;
 mod discovery;
 mod handle;
+mod length;
 mod letters;
 mod pace;
 mod peek;
@@ -16,6 +17,7 @@ mod push;
 mod recent;
 mod role;
 mod shown;
+mod sizes;
 mod strays;
 #[cfg(test)]
 mod tests;
@@ -31,18 +33,20 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use model::controller::topology::Arguments;
 use model::cursor::ackset::{Ranges, Verdict};
-use model::limits::QUEUE_MS_MAX;
+use model::limits::{CURSOR_BYTES_FAILED, QUEUE_MS_MAX};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
 use self::deliveries::Deliveries;
 use self::discovery::ConsumerDiscovery;
 use self::handle::ReplySender;
-pub(super) use self::handle::{CURSOR, Command, Handle};
+pub(super) use self::handle::{CURSOR, Command, Handle, Synced};
+use self::length::Counting;
 use self::letters::Round;
 use self::pending::{Decided, InFlight, PendingCommit};
 use self::push::Pushed;
 use self::recent::Recent;
+use self::sizes::Sizes;
 use self::timers::{GATEWAY_CHECK, Timers};
 use super::Queues;
 use crate::router::Liveness;
@@ -53,8 +57,6 @@ const TURN_MAX: usize = 4_096;
 const CONSUMER_TIMEOUT_MS: i64 = QUEUE_MS_MAX;
 /// The pause after a failed proposal.
 const AGAIN: Duration = Duration::from_millis(50);
-/// The pause after a full cursor refuses settlements: dead letters have to leave first.
-const FULL_PAUSE: Duration = Duration::from_millis(200);
 
 /// The time, by two clocks.
 #[derive(Clone, Copy, Debug, Default)]
@@ -77,6 +79,9 @@ pub(super) struct Leader {
     discovery: ConsumerDiscovery,
     pending: PendingCommit,
     in_flight: Option<InFlight>,
+    /// Settlements that a full cursor refused. They wait for room, and hold up nothing else.
+    deferred: PendingCommit,
+    counting: Counting,
     pushes: FuturesUnordered<BoxFuture<'static, Pushed>>,
     letters: Option<BoxFuture<'static, Round>>,
     /// The read of the log's tail after a takeover. The queue opens only when it is done.
@@ -99,6 +104,8 @@ impl Leader {
             discovery: ConsumerDiscovery::over(),
             pending: PendingCommit::default(),
             in_flight: None,
+            deferred: PendingCommit::default(),
+            counting: Counting::default(),
             pushes: FuturesUnordered::new(),
             letters: None,
             recent: None,
@@ -127,6 +134,7 @@ impl Leader {
                 Some(pushed) = self.pushes.next() => self.pushed(pushed),
                 round = letters::ended(&mut self.letters) => self.letters_sent(round),
                 recent = recent::was_read(&mut self.recent) => self.handle.remember(recent),
+                () = Sizes::measured(&mut self.counting.sizes) => {}
                 Some(()) = self.discovery.answered() => {}
                 Ok(()) = rules.changed() => self.deliveries.follow(&self.handle.rules()),
                 command = commands.recv() => match command {
@@ -161,9 +169,14 @@ impl Leader {
         self.handle.open.load(Ordering::Relaxed)
     }
 
-    /// Whether delivery must wait, because gateways may still claim an earlier leader's deliveries.
+    /// Whether delivery must wait, because gateways may still claim an earlier leader's deliveries, or report the
+    /// single active consumer.
     fn holds_back(&self) -> bool {
-        !self.discovery.is_over() && self.handle.cursor(|cursor| self.deliveries.has_old(cursor)) == Some(true)
+        !self.discovery.is_over() && (self.has_old() || self.handle.rules().single_active_consumer)
+    }
+
+    fn has_old(&self) -> bool {
+        self.handle.cursor(|cursor| self.deliveries.has_old(cursor)) == Some(true)
     }
 
     /// Does the work that the cursor's state and the timers make due.
@@ -171,14 +184,14 @@ impl Leader {
         if self.leads && self.is_open() {
             self.check_discovery();
             self.check_gateways();
+            self.measure();
+            let is_offered = self.keep_rules(now);
             self.end_if_unused();
-            if !self.holds_back() {
-                self.keep_rules(now);
-            }
             self.push();
             self.send_letters();
             self.forget_sources();
             self.show();
+            self.answer_questions(now, is_offered);
         }
         self.propose();
     }
@@ -210,14 +223,17 @@ impl Leader {
     /// Gives up on the nodes that did not report their consumers in time.
     fn check_discovery(&mut self) {
         let missed = self.discovery.overdue(&self.queues.router);
-        if !missed.is_empty() {
+        if missed.is_empty() {
+            return;
+        }
+        if self.has_old() {
             tracing::warn!(
                 queue = self.handle.queue.name,
                 ?missed,
                 "these nodes did not report their consumers in time, so their messages are redelivered"
             );
-            self.handle.cursor(|cursor| self.deliveries.missed(cursor, missed));
         }
+        self.handle.cursor(|cursor| self.deliveries.missed(cursor, missed));
     }
 
     /// Drops the gateways that are dead or silent.
@@ -250,6 +266,12 @@ impl Leader {
         {
             self.pending.open(config);
         }
+        self.handle.cursor(|cursor| {
+            self.pending.take_from(&mut self.deferred, || cursor.room().min(TURN_MAX));
+            if self.pending.settles(pending::needs_note) && cursor.bytes() >= CURSOR_BYTES_FAILED {
+                self.pending.forgive();
+            }
+        });
         if self.pending.is_empty() {
             return;
         }
@@ -269,13 +291,11 @@ impl Leader {
                 if strained {
                     self.timers.letters_at = Instant::now() + self.timers.letters_pauses.longest();
                 }
-                if !refused.is_empty() {
-                    self.pending.put_back(refused);
-                    self.timers.propose_at = Instant::now() + FULL_PAUSE;
-                }
+                self.deferred.append(refused);
                 self.applied(ranges);
                 if let Some(to) = rewind {
                     self.deliveries.dispatch().rewind(to);
+                    self.counting.sizes = None;
                 }
             }
             Decided::Failed(pending, why) => {

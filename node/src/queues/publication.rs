@@ -16,7 +16,7 @@ use wire::kafka::batch::BatchError;
 use super::Queues;
 use super::headers::MessageHeaders;
 use super::replies::{Address, PSEUDO_QUEUE};
-use crate::base::message::Content;
+use crate::base::message::{Content, keys_in};
 
 pub use routing::{NotConfirmed, Published, Routing};
 
@@ -146,7 +146,9 @@ impl Queues {
         check_copies(&properties)?;
 
         let new_deaths = properties.headers.as_ref().and_then(|headers| headers.get("x-death")).map(|_| 0);
-        let mut content = Content { exchange, routing_key, properties: request.properties, body, new_deaths };
+        let blind_keys = keys_in(&properties, "BCC");
+        let mut content =
+            Content { exchange, routing_key, properties: request.properties, body, new_deaths, blind_keys };
         let keys = content.routing_keys();
         let had_blind_copies = without_blind_copies(&mut properties);
         if wants_reply || had_blind_copies {

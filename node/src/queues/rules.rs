@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use model::controller::Image;
 use model::controller::topology::{Arguments, Policy, Queue, Topology, TypedRetry};
 use parking_lot::Mutex;
 
@@ -34,11 +35,16 @@ struct Compiled {
 
 impl Policies {
     /// The effective arguments of a queue: its own merged with its policy's.
-    pub fn rules(&self, topology: &Topology, queue: &Queue) -> Rules {
-        let found = self.find(topology, &queue.vhost, &queue.name, |policy| policy.takes(&queue.spec));
+    pub fn rules(&self, image: &Image, queue: &Queue) -> Rules {
+        let found = self.find(&image.topology, &queue.vhost, &queue.name, |policy| policy.takes(&queue.spec));
         let policy = found.as_ref().map(|(_, policy)| &**policy);
         let own = &queue.spec.arguments;
         let mut arguments = policy.map_or_else(|| own.clone(), |policy| own.with(&policy.definition));
+        let is_classic = own.queue_type.as_deref() == Some("classic");
+        if is_classic && found.as_ref().is_some_and(|(name, _)| image.spares_classic(&queue.vhost, name)) {
+            arguments.delivery_limit = own.delivery_limit;
+        }
+
         let typed_retry = TypedRetry::of(&queue.spec, policy);
         if typed_retry.is_some() {
             arguments.retry = None;
@@ -91,7 +97,7 @@ impl Policies {
 #[cfg(test)]
 mod tests {
     use model::controller::topology::{AppliesTo, DEFAULT_VHOST, QueueSpec, TopologyChange, TopologyCommand};
-    use model::controller::{Command, ControllerMachine, Image};
+    use model::controller::{Command, ControllerMachine};
     use model::{At, GroupId, Out, TopicId};
 
     use super::*;
@@ -112,8 +118,7 @@ mod tests {
     fn a_delivery_limit_is_the_queues_own_or_its_policys() {
         let mut machine = ControllerMachine::new();
         let policies = Policies::default();
-        let limited =
-            |image: &Image, queue: Queue| policies.rules(&image.topology, &queue).arguments.failures_max() > 0;
+        let limited = |image: &Image, queue: Queue| policies.rules(image, &queue).arguments.failures_max() > 0;
         assert!(limited(&machine.image(), queue("jobs", Some(3))) && !limited(&machine.image(), queue("jobs", None)));
         let definition = Arguments { delivery_limit: Some(5), ..Arguments::default() };
         let policy =

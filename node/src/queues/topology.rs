@@ -68,7 +68,17 @@ impl Queues {
     ///
     /// # Errors
     /// Refused, or the controller cannot be reached.
-    pub async fn declare_queue(&self, vhost: &str, name: &str, spec: QueueSpec) -> Result<Arc<Queue>, TopologyFailure> {
+    pub async fn declare_queue(
+        &self,
+        vhost: &str,
+        name: &str,
+        mut spec: QueueSpec,
+    ) -> Result<Arc<Queue>, TopologyFailure> {
+        // An exclusive queue ends with its connection, so RabbitMQ does not compare this flag.
+        if let Some(known) = self.queue(vhost, name).filter(|known| known.spec.exclusive.is_some()) {
+            spec.durable = known.spec.durable;
+        }
+
         let server_named = name.is_empty();
         let topic = random_topic_id();
         let name = if server_named { format!("{GENERATED}{topic}") } else { name.to_owned() };
@@ -130,6 +140,12 @@ impl Queues {
         let change = if self.0.cluster.has_level3().await { change.at_level3() } else { change };
         let version = self.commit_topology(TopologyCommand { vhost: vhost.to_owned(), change }).await?;
         self.0.cluster.spread(version).await;
+        Ok(())
+    }
+
+    /// Brings this node's image up to date, by a command that changes nothing.
+    pub(super) async fn refresh_topology(&self) -> Result<(), TopologyFailure> {
+        self.commit_topology(TopologyCommand { vhost: default_vhost(), change: TopologyChange::AddVhost }).await?;
         Ok(())
     }
 

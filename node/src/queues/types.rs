@@ -16,7 +16,8 @@ pub struct Message {
     pub batch: Bytes,
     /// The queue's own limits win where they are lower. The key counts only if the queue deduplicates.
     pub options: PublishOptions,
-    /// The publisher gets no confirm, so the message is resent while its outcome is in doubt, and may be duplicated.
+    /// The publisher would not hear of a failure, so the message is resent for as long as its outcome is awaited, and
+    /// may be duplicated.
     pub unconfirmed: bool,
 }
 

@@ -1,6 +1,7 @@
 //! A frame-level AMQP client: one socket, no retries, nothing hidden. Panics on a response that the test does not
 //! expect.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use ::node::config::Amqp;
@@ -31,6 +32,11 @@ pub fn short(text: &str) -> ShortStr {
     ShortStr::shortened(text)
 }
 
+pub fn rules(named: &[(&str, Value)]) -> Table {
+    let table = named.iter().fold(TableBuilder::default(), |table, (name, value)| table.put(name, value));
+    table.build().expect("flat")
+}
+
 /// Client properties with the capabilities of a current client.
 pub fn capable() -> Table {
     let capabilities = ["authentication_failure_close", "consumer_cancel_notify", "connection.blocked"];
@@ -55,8 +61,11 @@ pub struct Frames {
 
 impl Frames {
     pub async fn connect(node: &Node) -> Self {
-        let stream =
-            TcpStream::connect(node.running.addresses().amqp.expect("AMQP is set up")).await.expect("the node listens");
+        Self::connect_to(node.running.addresses().amqp.expect("AMQP is set up")).await
+    }
+
+    pub async fn connect_to(address: SocketAddr) -> Self {
+        let stream = TcpStream::connect(address).await.expect("the node listens");
         stream.set_nodelay(true).expect("an option of every socket");
         Self { stream, input: BytesMut::new(), output: BytesMut::new() }
     }
@@ -67,7 +76,10 @@ impl Frames {
     }
 
     pub async fn open_with(node: &Node, vhost: &str, heartbeat: u16) -> Self {
-        let mut client = Self::connect(node).await;
+        Self::log_in(Self::connect(node).await, vhost, heartbeat).await
+    }
+
+    async fn log_in(mut client: Self, vhost: &str, heartbeat: u16) -> Self {
         client.begin(b"\0guest\0guest").await;
         let Method::Connection(connection::Method::Tune(tune)) = client.method(0).await else { panic!("no tune") };
         let connection::Tune { channel_max, frame_max, .. } = tune;
@@ -87,7 +99,12 @@ impl Frames {
 
     /// An open connection with channel 1.
     pub async fn channel(node: &Node) -> Self {
-        let mut client = Self::open(node).await;
+        Self::connect(node).await.with_channel().await
+    }
+
+    /// Completes the handshake, and opens channel 1.
+    pub async fn with_channel(self) -> Self {
+        let mut client = Self::log_in(self, "/", 0).await;
         assert_eq!(client.method(0).await, connection::OpenOk {}.into());
         client.open_channel(1).await;
         client
@@ -182,13 +199,18 @@ impl Frames {
     pub async fn content(&mut self, channel: u16) -> (Method, Content) {
         let method = self.method(channel).await;
         assert!(method.has_content(), "{method:?}");
+        (method, self.message().await)
+    }
+
+    /// The content behind a method that has one.
+    pub async fn message(&mut self) -> Content {
         let header = self.frame().await.expect("a header");
         let header = ContentHeader::decode(header.payload).expect("a header");
         let mut body = BytesMut::new();
         while (body.len() as u64) < header.body_bytes {
             body.extend_from_slice(&self.frame().await.expect("a body").payload);
         }
-        (method, Content { properties: header.properties.read(), body: body.freeze() })
+        Content { properties: header.properties.read(), body: body.freeze() }
     }
 
     /// The next delivery on channel 1: delivery tag, redelivered flag, content.

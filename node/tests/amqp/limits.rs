@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use wire::amqp::method::{Method, basic, confirm, queue};
-use wire::amqp::{Properties, Table, TableBuilder, Value};
+use wire::amqp::{Properties, Table, Value};
 
-use crate::frames::{Frames, short, start};
+use crate::frames::{Frames, rules, short, start};
 
 /// Publishes to `queue` and returns whether the node confirms the message, whose delivery tag is `tag`.
 async fn is_confirmed(client: &mut Frames, queue: &str, properties: &Properties, tag: u64) -> bool {
@@ -18,11 +18,6 @@ async fn is_confirmed(client: &mut Frames, queue: &str, properties: &Properties,
     let refused = answer == basic::Nack { delivery_tag: tag, ..Default::default() }.into();
     assert!(confirmed || refused, "{answer:?}");
     confirmed
-}
-
-fn rules(named: &[(&str, Value)]) -> Table {
-    let table = named.iter().fold(TableBuilder::default(), |table, (name, value)| table.put(name, value));
-    table.build().expect("flat")
 }
 
 #[tokio::test]

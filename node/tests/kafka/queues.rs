@@ -28,6 +28,7 @@ pub fn message(text: &str) -> Message {
         properties: Properties::default().to_raw(),
         body: Bytes::copy_from_slice(text.as_bytes()),
         new_deaths: None,
+        blind_keys: Vec::new(),
     };
     let batch = content.to_batch(1).expect("a small message");
     Message { batch, options: PublishOptions::default(), unconfirmed: false }

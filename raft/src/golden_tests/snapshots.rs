@@ -188,6 +188,13 @@ fn controller_at_level4() {
 }
 
 #[test]
+fn policies_that_spare_classic_queues() {
+    let mut sections = Sections::default();
+    sections.policies_sparing_classic.insert(("/".to_owned(), "limit".to_owned()));
+    check("4/policies-sparing-classic", |golden| golden.value("Snapshot", &at_level4(sections), encode, decode));
+}
+
+#[test]
 fn a_snapshot_with_an_unknown_section_is_refused() {
     let image = at_level4(Sections::default()).snapshot();
     let newer = (&image, image.annotations.as_ref().unwrap(), Named(BTreeMap::from([("later", 1)])));

@@ -102,6 +102,7 @@ fn changes() {
             DeclareExchangeAs: TopologyChange::DeclareExchangeAs(name(), exchange_spec(), binding().arguments);
             SetPolicyAs: TopologyChange::SetPolicyAs(name(), policy(), binding().arguments);
             AddVhostAs: TopologyChange::AddVhostAs(vhost_metadata());
+            SetPolicySparingClassic: TopologyChange::SetPolicySparingClassic(name(), policy(), binding().arguments);
         });
     });
 }

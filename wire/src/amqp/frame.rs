@@ -9,6 +9,8 @@ use super::{ContentHeader, Error, Method, Result};
 
 /// The first bytes from a client, and the server's answer to any other first bytes.
 pub const PROTOCOL_HEADER: [u8; 8] = *b"AMQP\0\0\x09\x01";
+/// The header of AMQP 0-9, with which some clients of 0-9-1 begin. RabbitMQ takes it.
+const OLD_PROTOCOL_HEADER: [u8; 8] = *b"AMQP\x01\x01\0\x09";
 /// The smallest frame_max that may be negotiated: until then no peer may send more (clause 4.2.3 of the specification).
 pub const FRAME_MIN_BYTES: usize = 4096;
 /// Limit of a frame from a client before connection.tune-ok, as RabbitMQ has it: client properties and SASL responses
@@ -53,7 +55,7 @@ pub struct Frame {
 /// [`Error::ProtocolHeader`] at the first byte that differs.
 pub fn take_protocol_header(buf: &mut BytesMut) -> Result<bool> {
     let present = buf.len().min(PROTOCOL_HEADER.len());
-    if buf[..present] != PROTOCOL_HEADER[..present] {
+    if [PROTOCOL_HEADER, OLD_PROTOCOL_HEADER].iter().all(|header| buf[..present] != header[..present]) {
         let mut received = [0; 8];
         received[..present].copy_from_slice(&buf[..present]);
         return Err(Error::ProtocolHeader { received });

@@ -121,11 +121,14 @@ impl Arguments {
                 "x-dead-letter-routing-key" => read.dead_letter_routing_key = Some(text(name, value)?.to_owned()),
                 "x-max-priority" => read.max_priority = Some(number(name, value, 0, 255)? as u8),
                 "x-single-active-consumer" => read.single_active_consumer = truth(name, value)?,
+                // RabbitMQ exports this word for a queue without a type.
+                "x-queue-type" if value.as_text() == Some("undefined") => {}
                 "x-queue-type" => {
                     let types = ["classic", "quorum", "stream"].map(|kind| (kind, kind));
                     read.queue_type = Some(one_of(name, value, &types)?.to_owned());
                 }
                 "x-delivery-limit" => read.delivery_limit = Some(number(name, value, -1, i32::MAX.into())? as i32),
+                "x-consumer-timeout" if *value == ArgValue::Int(0) => {}
                 "x-consumer-timeout" => read.consumer_timeout_ms = Some(number(name, value, 1, QUEUE_MS_MAX)?),
                 "x-max-rate" => read.max_rate = Some(max_rate(name, value)?),
                 "x-dedup-window" => read.dedup_ms = Some(number(name, value, 1, QUEUE_MS_MAX)?),

@@ -70,6 +70,17 @@ impl TopologyChange {
             other => other,
         }
     }
+
+    /// The form of this change in a cluster of storage level 4.
+    #[must_use]
+    pub fn at_level4(self) -> Self {
+        match self.at_level3() {
+            Self::SetPolicyAs(name, policy, declared) if policy.definition.delivery_limit.is_some() => {
+                Self::SetPolicySparingClassic(name, policy, declared)
+            }
+            other => other,
+        }
+    }
 }
 
 impl QueueSpec {

@@ -86,9 +86,12 @@ impl Image {
             return Err(TopologyError::AccessRefused(format!("virtual host '{name}' cannot be deleted")));
         }
         let none = || TopologyError::none(EntityKind::Vhost, name, name);
-        let queues = self.topology.vhost(name).ok_or_else(none)?.queues.clone();
-        for queue in queues.values() {
+        let vhost = self.topology.vhost(name).ok_or_else(none)?.clone();
+        for queue in vhost.queues.values() {
             self.delete_queue(name, &queue.name, Some(queue.topic))?;
+        }
+        for policy in vhost.policies.keys() {
+            self.set_spares_classic(name, policy, false);
         }
         Arc::make_mut(&mut self.topology).vhosts.remove(name);
         Ok(true)

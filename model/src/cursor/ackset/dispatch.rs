@@ -212,17 +212,18 @@ impl Dispatch {
     }
 
     /// Ends up to `count_max` deliveries that are past their deadline. The caller releases the messages by a command.
-    pub fn overdue(&mut self, now: i64, count_max: usize) -> Ranges {
-        let late = self.deadlines.iter().take_while(|(deadline, _)| *deadline <= now).map(|(_, offset)| *offset);
-        let mut late: Vec<i64> = late.take(count_max).collect();
-        late.sort_unstable();
-        self.land_all(&late);
-        Ranges::of(late.into_iter().map(|offset| (offset, offset + 1)))
+    pub fn overdue(&mut self, now: i64, count_max: usize) -> Vec<(ConsumerId, i64)> {
+        let late = self.deadlines.iter().take_while(|(deadline, _)| *deadline <= now).take(count_max);
+        let late: Vec<_> = late.map(|(_, offset)| (self.in_flight[offset].consumer, *offset)).collect();
+        for (_, offset) in &late {
+            self.land(*offset);
+        }
+        late
     }
 
     /// Up to `count_max` expired messages that are not taken, for `Verdict::Expire`.
     pub fn expired(&self, cursor: &AckSet, now: i64, count_max: usize) -> Ranges {
-        let over = cursor.expired(now, count_max.saturating_add(self.in_flight.len()));
+        let over = cursor.expired(now, count_max.saturating_add(self.taken_count() as usize));
         // Consumers may hold long runs of expired messages: one look-up serves a run.
         let mut taken = 0..0;
         let is_free = |offset: &i64| {
@@ -265,25 +266,23 @@ impl Dispatch {
         self.taken.count(0, i64::MAX)
     }
 
-    /// Picks up to `count_max` ready messages to drop from an overfull queue: lowest priority first, then oldest first.
-    /// The caller settles them by a command; until then they stay taken.
-    pub fn surplus(&mut self, cursor: &AckSet, now: i64, count_max: usize) -> Ranges {
-        let mut surplus = BTreeSet::new();
-        for priority in cursor.priorities().into_iter().rev() {
-            let mut from = 0;
-            while surplus.len() < count_max
-                && let Some((first, end)) = cursor.next_ready(priority, from, now)
-            {
-                let free = self.taken.gaps(first, end).flat_map(|(from, to)| from..to);
-                surplus.extend(free.take(count_max - surplus.len()));
-                from = end;
-            }
-        }
-        let ranges: Vec<(i64, i64)> = surplus.into_iter().map(|offset| (offset, offset + 1)).collect();
-        for (from, to) in &ranges {
-            self.taken.insert(*from, *to);
-        }
-        Ranges::of(ranges)
+    /// The parts of `from..to` that are not taken.
+    pub fn untaken(&self, from: i64, to: i64) -> impl Iterator<Item = (i64, i64)> + '_ {
+        self.taken.gaps(from, to)
+    }
+
+    /// The ready messages in the order in which an overfull queue drops them: lowest priority first, then oldest first.
+    pub fn surplus<'a>(&'a self, cursor: &'a AckSet, now: i64) -> impl Iterator<Item = i64> + 'a {
+        let runs = cursor.priorities().into_iter().rev().flat_map(move |priority| {
+            let first = cursor.next_ready(priority, 0, now);
+            std::iter::successors(first, move |(_, end)| cursor.next_ready(priority, *end, now))
+        });
+        runs.flat_map(|(from, to)| self.untaken(from, to)).flat_map(|(from, to)| from..to)
+    }
+
+    /// Takes a message that the caller settles by a command, so that it is not ready meanwhile.
+    pub fn take(&mut self, offset: i64) {
+        self.taken.insert(offset, offset + 1);
     }
 
     /// The number of messages that consumers hold.

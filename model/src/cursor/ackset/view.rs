@@ -5,6 +5,7 @@ use super::AckSet;
 use super::command::{CursorId, Reason};
 use super::outbox::{Dead, Sending};
 use super::rows::State;
+use crate::limits;
 use crate::planted::{self, Bug};
 
 /// Messages by state. Only the leader knows which are in flight, so those count as ready here.
@@ -48,6 +49,19 @@ impl AckSet {
         let (delayed, dead_pending) = (self.due.count_after(now) as u64, self.outbox.dead.len() as u64);
         let open = (next - floor) as u64 - self.done.count(floor, next);
         Counts { ready: open - delayed - dead_pending, delayed, dead_pending, dead }
+    }
+
+    /// How many messages of `from..to` count as ready at `now`.
+    pub fn ready_in(&self, from: i64, to: i64, now: i64) -> u64 {
+        let timed = std::iter::successors(self.due.next(from), |offset| self.due.next(offset + 1));
+        let delayed = timed.take_while(|offset| *offset < to).filter(|offset| self.due.get(*offset) > Some(now));
+        self.needed_in(from, to) - (delayed.count() + self.outbox.dead.range(from..to).count()) as u64
+    }
+
+    /// The unsettled messages that cannot be delivered at `now`: the delayed ones, and the dead ones.
+    pub fn withheld(&self, now: i64) -> impl Iterator<Item = i64> + '_ {
+        let delayed = self.due.iter().filter(move |(_, time)| *time > now);
+        delayed.map(|(offset, _)| offset).chain(self.outbox.dead.keys().copied())
     }
 
     /// The failures, delay and death of the message at `offset`.
@@ -175,6 +189,11 @@ impl AckSet {
     pub fn needed_in(&self, from: i64, to: i64) -> u64 {
         let (from, to) = (from.max(self.state.floor), to.min(self.state.next));
         if from < to { (to - from) as u64 - self.done.count(from, to) } else { 0 }
+    }
+
+    /// The most messages for which [`AckSet::has_room`] holds.
+    pub fn room(&self) -> usize {
+        limits::CURSOR_BYTES_MAX.saturating_sub(self.bytes()) / limits::CURSOR_MESSAGE_BYTES
     }
 
     /// Estimated memory use, from the sizes of the structures.

@@ -102,6 +102,10 @@ async fn plan(rooms: &Rooms, document: Document) -> Result<(Vec<Step>, Report), 
         }
         coop::consume_budget().await;
     }
+
+    for queue in draft.newly_limited(&rooms.image()) {
+        report.note_limited(Label { kind: Kind::Queue, name: queue.name.clone(), vhost: queue.vhost.clone() });
+    }
     Ok((steps, report))
 }
 

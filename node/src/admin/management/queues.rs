@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::fields::{Fields, QUEUE_TYPE, with_undefined};
 use super::request::{Conditions, Named, Scope, declared};
 use super::{Refusal, channels, node_name};
-use crate::queues::{QueueCounts, QueueReport, QueueStats, QueueTraffic, Scalar};
+use crate::queues::{DeleteIf, NotDeleted, QueueCounts, QueueReport, QueueStats, QueueTraffic, Scalar};
 use crate::rooms::Rooms;
 
 pub async fn list(State(rooms): State<Rooms>, scope: Scope) -> Json<Value> {
@@ -48,18 +48,18 @@ pub async fn delete(
     Path(Named { vhost, name }): Path<Named>,
     Query(Conditions { if_unused, if_empty }): Query<Conditions>,
 ) -> Result<StatusCode, Refusal> {
-    if if_unused || if_empty {
-        let queue = rooms.queues.queue(&vhost, &name).ok_or_else(Refusal::not_found)?;
-        let counts = rooms.queues.counts(&queue).await.map_err(|error| Refusal::unavailable(error.to_string()))?;
-        if if_unused && counts.consumers > 0 {
-            return Err(Refusal::bad_request(format!("queue '{name}' in vhost '{vhost}' in use")));
-        }
-        if if_empty && counts.ready > 0 {
-            return Err(Refusal::bad_request(format!("queue '{name}' in vhost '{vhost}' is not empty")));
-        }
+    if !if_unused && !if_empty {
+        rooms.queues.delete_queue(&vhost, &name).await?;
+        return Ok(StatusCode::NO_CONTENT);
     }
-    rooms.queues.delete_queue(&vhost, &name).await?;
-    Ok(StatusCode::NO_CONTENT)
+
+    let queue = rooms.queues.queue(&vhost, &name).ok_or_else(Refusal::not_found)?;
+    match rooms.queues.delete_queue_if(&queue, DeleteIf { unused: if_unused, empty: if_empty }).await {
+        Ok(_ready) => Ok(StatusCode::NO_CONTENT),
+        Err(NotDeleted::Topology(failure)) => Err(failure.into()),
+        Err(NotDeleted::Uncounted(error)) => Err(Refusal::unavailable(error.to_string())),
+        Err(unmet) => Err(Refusal::bad_request(unmet.to_string())),
+    }
 }
 
 fn view(rooms: &Rooms, queue: &QueueReport) -> Value {
@@ -84,7 +84,7 @@ fn view(rooms: &Rooms, queue: &QueueReport) -> Value {
     if let Some(policy) = &queue.policy {
         view["policy"] = policy.as_str().into();
     }
-    if let Some(limit) = delivery_limit(queue) {
+    if let Some(limit) = delivery_limit(rooms, queue) {
         view["delivery_limit"] = limit;
     }
     if let Some(leader) = queue.leader {
@@ -101,13 +101,10 @@ fn view(rooms: &Rooms, queue: &QueueReport) -> Value {
 
 /// `None` unless the queue or its policy sets a limit: NServiceBus would create a policy for every queue that reports
 /// "unlimited".
-fn delivery_limit(queue: &QueueReport) -> Option<Value> {
-    let named = [queue.arguments.get("x-delivery-limit"), queue.policy_definition.get("delivery-limit")];
-    let limits = named.into_iter().flatten().map(|limit| match limit {
-        Scalar::Int(limit @ 0..) => *limit,
-        _ => i64::MAX,
-    });
-    limits.min().map(|limit| if limit == i64::MAX { "unlimited".into() } else { limit.into() })
+fn delivery_limit(rooms: &Rooms, queue: &QueueReport) -> Option<Value> {
+    let queue = rooms.queues.queue(&queue.vhost, &queue.name)?;
+    let limit = rooms.queues.rules(&queue).arguments.delivery_limit?;
+    Some(if limit < 0 { "unlimited".into() } else { limit.into() })
 }
 
 /// Delayed messages are not among `messages`: no consumer could take them.

@@ -12,7 +12,7 @@ use wire::amqp::method::basic::{self, Method};
 use super::acknowledge::Held;
 use super::consumers::{Consumer, credit, readable, traced};
 use super::queues::{clamp, unanswered};
-use super::{Channel, Mode, argument, text};
+use super::{Channel, argument, text};
 use crate::amqp::assembly::Content;
 use crate::amqp::failure::{Result, failure};
 use crate::amqp::outbox;
@@ -26,18 +26,14 @@ const EVENTS: usize = 4;
 impl Channel {
     pub(super) async fn basic(&mut self, method: Method, content: Option<Content>) -> Result<()> {
         match method {
-            Method::Publish(publish) => {
-                if let Mode::Plain = self.mode {
-                    self.session.disks_have_room().await;
-                }
-                self.publish(publish, content)
-            }
+            Method::Publish(publish) => self.publish(publish, content),
             Method::Ack(ack) => self.acknowledge(&ack),
             Method::Nack(nack) => self.nack(&nack),
             Method::Reject(reject) => self.reject(&reject),
             Method::Qos(qos) => self.qos(&qos),
             Method::Consume(consume) => self.consume(consume).await,
             Method::Cancel(cancel) => {
+                self.all_arrived().await;
                 self.cancel_for_client(&cancel.consumer_tag).await;
                 self.replies.take_if(|replies| replies.tag == cancel.consumer_tag);
                 self.answer(basic::CancelOk { consumer_tag: cancel.consumer_tag }, cancel.no_wait);
@@ -84,6 +80,7 @@ impl Channel {
             return self.consume_replies(tag, consume.no_ack, consume.no_wait);
         }
         let queue = self.named(&consume.queue)?;
+        self.all_arrived().await;
         let priority = match consume.arguments.get("x-priority") {
             Some(value) => {
                 value.as_integer().ok_or_else(|| failure!(PreconditionFailed, "x-priority is no integer"))?

@@ -12,6 +12,7 @@ use wire::amqp::method::basic;
 use super::Channel;
 use crate::amqp::LISTENER;
 use crate::base::message::Content;
+use crate::listening::UNIT_BYTES;
 use crate::metrics::ApiLabel;
 
 /// Messages of one channel that no majority has yet.
@@ -97,6 +98,18 @@ impl Channel {
         while !self.confirms.is_empty() {
             let sent = self.confirms.next().await;
             self.confirm(sent);
+        }
+    }
+
+    /// Has the publishes of a channel that ends awaited elsewhere, as far as there is room for that. The others are
+    /// given up if their queues take none for long.
+    pub(super) fn hand_over_publishes(&mut self) {
+        let Confirms { in_flight, bytes, .. } = std::mem::take(&mut self.confirms);
+        let budget_bytes = u32::try_from(bytes + in_flight.len() * UNIT_BYTES).unwrap_or(u32::MAX);
+        if !in_flight.is_empty()
+            && let Ok(room) = self.session.shared.orphans.clone().try_acquire_many_owned(budget_bytes)
+        {
+            self.session.rooms().queues.finish_publishes(in_flight.count().map(|_| drop(room)));
         }
     }
 

@@ -88,6 +88,9 @@ impl Consumers {
     pub(super) fn retire(&mut self, tag: &ShortStr) {
         if let Some(mut consumer) = self.by_tag.remove(tag) {
             consumer.subscription.retire();
+            while let Ok(QueueEvent::Delivered(messages)) = consumer.events.try_recv() {
+                consumer.backlog.extend(messages);
+            }
             consumer.give_back_backlog();
             self.retired.push(consumer);
         }

@@ -9,6 +9,7 @@ use wire::amqp::method::exchange::{self, Method};
 use super::queues::without_breaks;
 use super::{Channel, arguments, refused, text};
 use crate::amqp::failure::{Result, failure};
+use crate::base::message::key_text;
 
 impl Channel {
     pub(super) async fn exchange(&mut self, method: Method) -> Result<()> {
@@ -74,7 +75,7 @@ impl Channel {
         Ok(Binding {
             source: self.exchange_name(source)?,
             destination: Destination::Exchange(self.exchange_name(destination)?),
-            key: text(key)?.to_owned(),
+            key: key_text(key).into_owned(),
             arguments: arguments(given)?,
         })
     }

@@ -11,14 +11,14 @@ use super::{Channel, Mode, text};
 use crate::amqp::failure::{Failure, Result, failure};
 use crate::amqp::{assembly, outbox};
 use crate::base::message::Content;
-use crate::listening::Taken;
+use crate::listening::Held;
 use crate::queues::publication::{Publication, PublishRequest, Published, Unpublishable};
 
 /// A checked message that is not sent yet.
 pub(super) struct Publishing {
     publication: Publication,
     mandatory: bool,
-    held: Taken,
+    held: Held,
 }
 
 impl Publishing {
@@ -36,7 +36,6 @@ impl Channel {
             return Err(failure!(NotImplemented, "immediate=true"));
         }
         text(&exchange)?;
-        text(&routing_key)?;
 
         let request = PublishRequest {
             vhost: self.session.vhost.clone(),
@@ -53,7 +52,7 @@ impl Channel {
         let publishing = Publishing { publication, mandatory, held: content.held };
 
         let number = match &mut self.mode {
-            Mode::Transacting(transaction) => return transaction.publish(publishing),
+            Mode::Transacting(transaction) => return transaction.publish(publishing, self.session.rooms().config()),
             Mode::Confirming => Some(self.confirms.number()),
             Mode::Plain => None,
         };

@@ -8,9 +8,10 @@ use model::exchange::{Binding, Destination};
 use wire::amqp::method::queue::{self, Method};
 use wire::amqp::{ShortStr, Table};
 
-use super::{Channel, arguments, fine_if_gone, refused, replies, text};
+use super::{Channel, arguments, refused, replies, text};
 use crate::amqp::failure::{Failure, Result, failure};
-use crate::queues::{ConsumeError, QueueCounts};
+use crate::base::message::key_text;
+use crate::queues::{ConsumeError, DeleteIf, NotDeleted, QueueCounts};
 
 impl Channel {
     pub(super) async fn queue(&mut self, method: Method) -> Result<()> {
@@ -71,10 +72,12 @@ impl Channel {
         }
         self.last_queue.clone_from(&queue.name);
         if !declare.no_wait {
-            // A new queue is empty. The declaration succeeds even if the queue has no leader yet.
-            let counts =
-                if is_new { QueueCounts::default() } else { rooms.queues.counts(&queue).await.unwrap_or_default() };
-            let QueueCounts { ready, consumers, .. } = counts;
+            // A new queue is empty. Only a passive declaration is made for its counts, and fails without them.
+            let counts = if is_new { Ok(QueueCounts::default()) } else { rooms.queues.counts(&queue).await };
+            let QueueCounts { ready, consumers, .. } = match counts {
+                Err(error) if declare.passive => return Err(unanswered(&queue, error)),
+                counts => counts.unwrap_or_default(),
+            };
             let message_count = clamp(ready);
             let consumer_count = clamp(consumers);
             self.put(queue::DeclareOk { queue: ShortStr::shortened(&queue.name), message_count, consumer_count });
@@ -88,24 +91,17 @@ impl Channel {
         let name = self.name_or_last(&delete.queue)?.into_owned();
         if let Some(queue) = self.session.rooms().queues.queue(&self.session.vhost, &name) {
             self.check_owner(&queue)?;
-            let counts = self.counts(&queue).await?;
-            let vhost = &self.session.vhost;
-            if delete.if_unused && counts.consumers > 0 {
-                return Err(failure!(PreconditionFailed, "queue '{name}' in vhost '{vhost}' in use"));
-            }
-            if delete.if_empty && counts.ready > 0 {
-                return Err(failure!(PreconditionFailed, "queue '{name}' in vhost '{vhost}' is not empty"));
-            }
-            message_count = counts.ready;
-            let deleted = self.session.rooms().queues.delete_this_queue(&queue).await;
-            deleted.or_else(fine_if_gone).map_err(refused)?;
+            let conditions = DeleteIf { unused: delete.if_unused, empty: delete.if_empty };
+            message_count = match self.session.rooms().queues.delete_queue_if(&queue, conditions).await {
+                Ok(ready) => ready,
+                Err(NotDeleted::Uncounted(ConsumeError::NotFound)) => 0,
+                Err(NotDeleted::Uncounted(error)) => return Err(unanswered(&queue, error)),
+                Err(NotDeleted::Topology(failure)) => return Err(refused(failure)),
+                Err(unmet) => return Err(failure!(PreconditionFailed, "{unmet}")),
+            };
         }
         self.answer(queue::DeleteOk { message_count: clamp(message_count) }, delete.no_wait);
         Ok(())
-    }
-
-    async fn counts(&mut self, queue: &Arc<Queue>) -> Result<QueueCounts> {
-        self.session.rooms().queues.counts(queue).await.map_err(|error| unanswered(queue, error))
     }
 
     /// The queue need not exist: unbinding a queue that is gone succeeds, as in RabbitMQ.
@@ -115,7 +111,7 @@ impl Channel {
             self.check_owner(&queue)?;
         }
         // If queue and key are both empty, the key is the name of the last declared queue.
-        let key = if queue.is_empty() && key.is_empty() { name.clone() } else { text(key)?.to_owned() };
+        let key = if queue.is_empty() && key.is_empty() { name.clone() } else { key_text(key).into_owned() };
         let source = self.exchange_name(exchange)?;
         let arguments = arguments(given)?;
         Ok(Binding { source, destination: Destination::Queue(name), key, arguments })

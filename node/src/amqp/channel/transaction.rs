@@ -1,5 +1,5 @@
 //! Class tx: what a channel publishes and acknowledges waits until it is committed. Bound: `MESSAGES_MAX` messages,
-//! `BYTES_MAX` bytes. A commit is answered when a majority of each queue has all messages; acknowledgements follow.
+//! a part of the budget. A commit is answered when a majority of each queue has all messages; acknowledgements follow.
 //! Over several queues it is not atomic: if a node fails in the middle, some queues may have their messages and others
 //! not, as in RabbitMQ.
 
@@ -10,11 +10,13 @@ use super::acknowledge::Held;
 use super::publish::Publishing;
 use super::{Channel, Mode};
 use crate::amqp::failure::{Result, failure};
+use crate::config::Config;
 
 /// Messages of one transaction.
 const MESSAGES_MAX: usize = 8192;
-/// Applies to transactions of several messages. Below the node's request budget, so that the commit can still be read.
-const BYTES_MAX: usize = 4 << 20;
+/// A transaction of several messages takes at most 1/`BUDGET_PART` of the node's request budget, so that its commit can
+/// still be read.
+const BUDGET_PART: usize = 8;
 
 /// What waits for the commit.
 #[derive(Default)]
@@ -25,14 +27,15 @@ pub(super) struct Transaction {
 }
 
 impl Transaction {
-    pub(super) fn publish(&mut self, publication: Publishing) -> Result<()> {
+    pub(super) fn publish(&mut self, publication: Publishing, config: &Config) -> Result<()> {
+        let bytes_max = config.limits.request_memory_bytes / BUDGET_PART;
         self.bytes += publication.bytes();
         self.publications.push(publication);
         let count = self.publications.len();
-        if count > MESSAGES_MAX || (count > 1 && self.bytes > BYTES_MAX) {
+        if count > MESSAGES_MAX || (count > 1 && self.bytes > bytes_max) {
             return Err(failure!(
                 PreconditionFailed,
-                "a transaction holds at most {MESSAGES_MAX} messages of {BYTES_MAX} bytes together, or one that is larger"
+                "a transaction holds at most {MESSAGES_MAX} messages of {bytes_max} bytes together, or one that is larger"
             ));
         }
         Ok(())

@@ -59,6 +59,7 @@ impl Content {
             properties: properties.to_raw(),
             body: self.body.clone(),
             new_deaths,
+            blind_keys: if routing_key.is_some() { Vec::new() } else { self.blind_keys.clone() },
         }
     }
 
@@ -95,7 +96,7 @@ impl Content {
     }
 
     fn first_death(&self, death: &Death<'_>, expiration: Option<&ShortStr>) -> TableBuilder {
-        let keys: Vec<Value> = self.routing_keys().iter().map(|key| Value::Str(key.as_bytes().clone())).collect();
+        let keys: Vec<Value> = self.visible_keys().iter().map(|key| Value::Str(key.as_bytes().clone())).collect();
         let mut entry = TableBuilder::default()
             .put("reason", &Value::text(death.reason()))
             .put("queue", &Value::text(death.queue))

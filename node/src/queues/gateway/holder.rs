@@ -9,6 +9,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::peer::queues::{ConsumerRefused, ConsumerState, Hold};
 use crate::queues::answers::NotAdmitted;
+use crate::queues::standing::{Place, Standing};
 use crate::queues::types::{CREDIT_MAX, ConsumeError, ConsumerSpec, MessagesLost, QueueEvent};
 
 /// A consumer with more unread bytes than this is paused.
@@ -50,6 +51,7 @@ pub(super) struct Consumer {
     pub(super) events: mpsc::UnboundedSender<QueueEvent>,
     joined: Option<oneshot::Sender<Result<(), ConsumeError>>>,
     pub(super) watchers: Watchers,
+    pub(super) place: Option<Place>,
 }
 
 impl Consumer {
@@ -71,6 +73,7 @@ impl Consumer {
             events,
             joined: Some(joined),
             watchers: Watchers::default(),
+            place: None,
         }
     }
 
@@ -86,6 +89,16 @@ impl Consumer {
         let Self { priority, exclusive, max_rate, gets, .. } = *self;
         let holds = if with_holds { holds(&self.held) } else { Vec::new() };
         ConsumerState { consumer, credit, priority, exclusive, max_rate, gets, holds }
+    }
+
+    /// Whether no leader has admitted the consumer yet.
+    pub(super) fn joins(&self) -> bool {
+        self.joined.is_some()
+    }
+
+    pub(super) fn standing(&self, with_holds: bool) -> Standing {
+        let settles = with_holds && self.held.values().any(|held| held.settled.is_some());
+        Standing { joins: self.joins(), settles, place: self.place }
     }
 
     /// Reports the outcome of joining. Only the first call has an effect.

@@ -25,8 +25,8 @@ use super::PATIENCE;
 use super::state::{Doubt, GotOne, Pending, Report, State, Waiting};
 use crate::peer::link::Failure;
 use crate::peer::queues::{Attachment, Item, Request, Response, Unpublished};
-use crate::queues::Queues;
 use crate::queues::types::{ConsumeError, ConsumerSpec, Events, Message, MessagesLost, PublishError};
+use crate::queues::{Queues, standing};
 
 /// The pauses between attempts to reach a leader. A new queue has a leader within milliseconds.
 pub(super) const PAUSES: Pauses = Pauses::doubling(Duration::from_millis(2), Duration::from_millis(30));
@@ -45,6 +45,8 @@ pub(in crate::queues) struct Link {
     session: u64,
     state: Mutex<State>,
     wake: Notify,
+    /// Notified when a request has ended.
+    progress: Notify,
 }
 
 /// A finished request with its response or failure.
@@ -76,7 +78,7 @@ impl InFlight {
 impl Link {
     /// The caller must spawn [`Link::run`].
     pub(super) fn new(queues: Queues, queue: Arc<Queue>, session: u64) -> Arc<Self> {
-        Arc::new(Self { queues, queue, session, state: Mutex::default(), wake: Notify::new() })
+        Arc::new(Self { queues, queue, session, state: Mutex::default(), wake: Notify::new(), progress: Notify::new() })
     }
 
     fn change<R>(&self, change: impl FnOnce(&mut State) -> R) -> R {
@@ -91,7 +93,7 @@ impl Link {
     ) -> Result<oneshot::Receiver<Result<(), PublishError>>, PublishError> {
         let (responder, outcome) = oneshot::channel();
         let waiting = Waiting { message, since: Instant::now(), responder, doubt: None };
-        self.change(|state| state.publish(waiting)).map(|()| outcome)
+        self.change(|state| state.publish(waiting, self.queues.config().limits.request_memory_bytes)).map(|()| outcome)
     }
 
     pub(super) fn join(
@@ -145,6 +147,33 @@ impl Link {
 
     pub(in crate::queues) fn end(&self, why: &str) {
         self.change(|state| state.end(why));
+        self.progress.notify_waiters();
+    }
+
+    /// Waits until the requeues and rejections so far are committed. An acknowledgement changes no count meanwhile.
+    pub(super) async fn verdicts_committed(&self) {
+        let last = self.state.lock().progress.last_verdict;
+        self.until(|state| state.progress.has_committed(last)).await;
+    }
+
+    /// Waits until the leader knows of the changes of consumers so far.
+    pub(super) async fn consumers_reported(&self) {
+        let needed = self.state.lock().report_needed();
+        self.until(|state| state.progress.answered >= needed).await;
+    }
+
+    async fn until(&self, is_done: impl Fn(&State) -> bool) {
+        let is_done = || {
+            let state = self.state.lock();
+            state.is_over() || is_done(&state)
+        };
+        loop {
+            let progress = self.progress.notified();
+            if is_done() {
+                return;
+            }
+            progress.await;
+        }
     }
 
     pub(in crate::queues) fn queue(&self) -> &Arc<Queue> {
@@ -180,7 +209,10 @@ impl Link {
             let next = self.step(&mut in_flight);
             tokio::select! {
                 biased;
-                Some(completed) = in_flight.all.next() => self.completed(completed, &mut in_flight),
+                Some(completed) = in_flight.all.next() => {
+                    self.completed(completed, &mut in_flight);
+                    self.progress.notify_waiters();
+                }
                 () = self.wake.notified() => {}
                 () = sleep_until(next.unwrap_or(now)), if next.is_some() => {}
             }
@@ -222,7 +254,17 @@ impl Link {
 
     /// Fails the publishes that have waited too long.
     fn expire(&self, state: &mut State, now: Instant) {
-        for waiting in state.take_expired(now, PATIENCE) {
+        let expired = state.take_expired(now, PATIENCE);
+        let lost = expired.iter().filter(|waiting| waiting.message.unconfirmed).count();
+        if lost > 0 {
+            tracing::warn!(
+                queue = self.queue.name,
+                lost,
+                "messages without a confirm are dropped: their publisher has gone, and their queue takes none"
+            );
+        }
+
+        for waiting in expired {
             let reason = format!("no leader of the queue took the message within {} s", PATIENCE.as_secs());
             let _gone = waiting.responder.send(Err(PublishError::Unavailable(reason)));
         }
@@ -254,12 +296,9 @@ impl Link {
             in_flight.reminded = now;
         }
         let attachment = state.attachment(self.session);
-        let report = Report {
-            attachment: attachment.number,
-            consumers: consumers.iter().map(|consumer_state| consumer_state.consumer).collect(),
-            finished: state.finished(),
-        };
-        let answer = self.send(leader, Request::SyncConsumers { attachment, all, consumers, gone }, Vec::new());
+        let report = state.report(&consumers);
+        let standings = standing::to_parts(state.standings(&consumers, all));
+        let answer = self.send(leader, Request::SyncConsumers { attachment, all, consumers, gone }, standings);
         in_flight.all.push(Box::pin(async move { Completed::ConsumersSynced(report, answer.await) }));
     }
 
@@ -321,13 +360,17 @@ impl Link {
                 }
                 state.publish_again(again);
             }
-            Completed::ConsumersSynced(report, Ok((Response::ConsumersSynced(refused), _))) => {
-                in_flight.pauses.reset();
-                if state.synced(&report, &refused, &self.queue.name) {
+            Completed::ConsumersSynced(report, Ok((Response::ConsumersSynced(refused), parts))) => {
+                if state.refused(&refused, &self.queue.name) {
                     tracing::warn!(
                         queue = self.queue.name,
                         "messages that consumers here held were redelivered, because this node did not answer the leader"
                     );
+                }
+                if state.synced(&report, standing::from_parts(&parts).as_ref()) {
+                    in_flight.pauses.reset();
+                } else {
+                    in_flight.wait();
                 }
             }
             Completed::ConsumersSynced(report, _) => {

@@ -4,16 +4,19 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use model::NodeId;
 use model::cursor::ackset::Verdict;
+use model::planted::{self, Bug};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::holder::{Consumer, Held, UNREAD_MAX, departed_state, holds};
 use crate::peer::queues::{Attachment, ConsumerRefused, ConsumerState, Item, Settled};
 use crate::queues::answers::NotAdmitted;
+use crate::queues::standing::{Places, Standings};
 use crate::queues::types::{
     CREDIT_MAX, ConsumeError, ConsumerSpec, Delivered, Message, MessagesLost, PublishError, QueueEvent,
 };
@@ -53,15 +56,44 @@ pub(super) type GotOne = Result<Option<(Delivered, u64)>, ConsumeError>;
 pub(super) struct Pending {
     pub(super) settled: Settled,
     serial: u64,
+    /// Its number in [`Progress`], unless it is an acknowledgement.
+    verdict: Option<u64>,
+}
+
+/// How far the leader has followed this link, for requests that must not overtake its work.
+#[derive(Default)]
+pub(super) struct Progress {
+    /// Counts requeues and rejections.
+    pub(super) last_verdict: u64,
+    uncommitted: BTreeSet<u64>,
+    /// Counts the syncs of consumers.
+    reported: u64,
+    /// The last sync that a leader has answered.
+    pub(super) answered: u64,
+}
+
+impl Progress {
+    fn next_verdict(&mut self) -> u64 {
+        self.last_verdict += 1;
+        self.uncommitted.insert(self.last_verdict);
+        self.last_verdict
+    }
+
+    /// Whether all verdicts up to this one are committed.
+    pub(super) fn has_committed(&self, verdict: u64) -> bool {
+        self.uncommitted.first().is_none_or(|first| *first > verdict)
+    }
 }
 
 /// What one `SyncConsumers` request reported, kept until its response arrives.
 pub(super) struct Report {
+    /// Its number in [`Progress`].
+    number: u64,
     pub(super) attachment: u64,
     /// The consumers that the request lists.
-    pub(super) consumers: Vec<u64>,
+    consumers: Vec<u64>,
     /// Watched consumers that have left and whose settlements are all committed.
-    pub(super) finished: Vec<u64>,
+    finished: Vec<u64>,
 }
 
 #[derive(Default)]
@@ -94,8 +126,7 @@ pub(super) struct State {
     changed: BTreeSet<u64>,
     gone: BTreeSet<u64>,
     settling: VecDeque<Pending>,
-    /// Uncommitted settlements that requeue a message. Gets wait for them, to keep the queue's order.
-    giving_back: usize,
+    pub(super) progress: Progress,
     publishes: VecDeque<Waiting>,
     publish_bytes: usize,
     gets: VecDeque<(u64, oneshot::Sender<GotOne>)>,
@@ -246,17 +277,19 @@ impl State {
         held.settled = Some(verdict);
         let settled = Settled { consumer: number, offset, failures: held.failures, verdict };
         if self.over.is_none() {
-            self.giving_back += usize::from(gives_back(verdict));
-            self.settling.push_back(Pending { settled, serial: held.serial });
+            let verdict = if verdict == Verdict::Accept { None } else { Some(self.progress.next_verdict()) };
+            self.settling.push_back(Pending { settled, serial: held.serial, verdict });
         }
     }
 
-    pub(super) fn publish(&mut self, waiting: Waiting) -> Result<(), PublishError> {
+    /// A message without a confirm may exceed the link's bound by `budget_bytes`, all that clients can have sent.
+    pub(super) fn publish(&mut self, waiting: Waiting, budget_bytes: usize) -> Result<(), PublishError> {
         if self.is_over() {
             return Err(PublishError::NotFound);
         }
         let bytes = waiting.message.batch.len();
-        if self.publish_bytes > 0 && self.publish_bytes + bytes > PUBLISH_BYTES_MAX {
+        let bytes_max = PUBLISH_BYTES_MAX + if waiting.message.unconfirmed { budget_bytes } else { 0 };
+        if self.publish_bytes > 0 && self.publish_bytes + bytes > bytes_max {
             return Err(PublishError::Unavailable(
                 "too many bytes wait on this node to be published to the queue".to_owned(),
             ));
@@ -266,11 +299,20 @@ impl State {
         Ok(())
     }
 
-    /// Takes the publishes that have waited for `max` or longer.
-    pub(super) fn take_expired(&mut self, now: Instant, max: std::time::Duration) -> Vec<Waiting> {
-        let late = self.publishes.iter().take_while(|waiting| now.duration_since(waiting.since) >= max).count();
-        let late: Vec<Waiting> = self.publishes.drain(..late).collect();
-        self.publish_bytes -= late.iter().map(|waiting| waiting.message.batch.len()).sum::<usize>();
+    /// Takes the publishes that have waited for `max` or longer. One without a confirm stays while it is awaited.
+    pub(super) fn take_expired(&mut self, now: Instant, max: Duration) -> Vec<Waiting> {
+        let max = if planted::is(Bug::BlockedPublishDropped) { max / 30 } else { max };
+        let old = self.publishes.iter().take_while(|waiting| now.duration_since(waiting.since) >= max).count();
+        let is_late = |waiting: &Waiting| {
+            !waiting.message.unconfirmed || waiting.responder.is_closed() || planted::is(Bug::BlockedPublishDropped)
+        };
+        if !self.publishes.iter().take(old).any(is_late) {
+            return Vec::new();
+        }
+
+        let (late, patient): (Vec<_>, Vec<_>) = self.publishes.drain(..old).partition(is_late);
+        self.publish_bytes -= late.iter().chain(&patient).map(|waiting| waiting.message.batch.len()).sum::<usize>();
+        self.publish_again(patient);
         late
     }
 
@@ -331,8 +373,10 @@ impl State {
 
     /// Forgets deliveries whose settlement is committed.
     pub(super) fn settled(&mut self, done: &[Pending]) {
-        for Pending { settled, serial } in done {
-            self.giving_back = self.giving_back.saturating_sub(usize::from(gives_back(settled.verdict)));
+        for Pending { settled, serial, verdict } in done {
+            if let Some(verdict) = verdict {
+                self.progress.uncommitted.remove(verdict);
+            }
             let consumer = self.consumers.get_mut(&settled.consumer).map(|consumer| &mut consumer.held);
             if let Some(held) = consumer.or_else(|| self.departed.get_mut(&settled.consumer))
                 && held.get(&settled.offset).is_some_and(|held| held.serial == *serial)
@@ -343,9 +387,8 @@ impl State {
         self.gone.extend(self.departed.extract_if(.., |_, held| held.is_empty()).map(|(number, _)| number));
     }
 
-    /// Takes the pending gets; none while a requeue is uncommitted.
     pub(super) fn take_gets(&mut self) -> Vec<(u64, oneshot::Sender<GotOne>)> {
-        if self.giving_back > 0 { Vec::new() } else { self.gets.drain(..).collect() }
+        self.gets.drain(..).collect()
     }
 
     pub(super) fn get_again(&mut self, number: u64, responder: oneshot::Sender<GotOne>) {
@@ -373,33 +416,64 @@ impl State {
         (changed.into_iter().filter_map(consumer_state).collect(), gone)
     }
 
-    /// Watched consumers that have left and whose settlements are all committed.
-    pub(super) fn finished(&self) -> Vec<u64> {
-        self.departing.keys().copied().filter(|number| !self.departed.contains_key(number)).collect()
+    /// Notes a sync of these consumers.
+    pub(super) fn report(&mut self, consumers: &[ConsumerState]) -> Report {
+        self.progress.reported += 1;
+        Report {
+            number: self.progress.reported,
+            attachment: self.attachment.number,
+            consumers: consumers.iter().map(|state| state.consumer).collect(),
+            finished: self.departing.keys().copied().filter(|number| !self.departed.contains_key(number)).collect(),
+        }
     }
 
-    /// Applies the leader's response to a sync. Returns whether a refused consumer lost messages.
-    pub(super) fn synced(&mut self, report: &Report, refused: &[(u64, ConsumerRefused)], queue: &str) -> bool {
-        if self.attachment.to.is_some() && self.attachment.number == report.attachment {
-            self.attachment.must_resync = false;
-        }
+    /// The number of the sync that reports the changes so far.
+    pub(super) fn report_needed(&self) -> u64 {
+        let has_gone = self.gone.iter().any(|number| !self.departed.contains_key(number));
+        self.progress.reported + u64::from(has_gone || !self.changed.is_empty())
+    }
 
+    /// `with_holds` says that the sync lists the messages that each consumer holds.
+    pub(super) fn standings(&self, consumers: &[ConsumerState], with_holds: bool) -> Standings {
+        let consuming = consumers.iter().filter(|state| !state.gets).map(|state| state.consumer);
+        consuming.filter_map(|number| Some((number, self.consumers.get(&number)?.standing(with_holds)))).collect()
+    }
+
+    /// Removes the consumers that the leader refuses. Returns whether one of them lost messages.
+    pub(super) fn refused(&mut self, refused: &[(u64, ConsumerRefused)], queue: &str) -> bool {
         let mut lost = false;
         for (number, refusal) in refused {
             if let Some(consumer) = self.consumers.remove(number) {
                 lost |= consumer.refuse(*refusal, queue) == NotAdmitted::MessagesLost;
             }
         }
+        lost
+    }
 
+    /// Applies the leader's response to a sync. `places` is `None` if the leader is a released build. Returns false if
+    /// a new consumer is neither admitted nor refused, and must be reported again.
+    pub(super) fn synced(&mut self, report: &Report, places: Option<&Places>) -> bool {
+        if self.attachment.to.is_some() && self.attachment.number == report.attachment {
+            self.attachment.must_resync = false;
+            self.progress.answered = self.progress.answered.max(report.number);
+        }
+
+        let mut all_decided = true;
         for number in &report.consumers {
-            if let Some(consumer) = self.consumers.get_mut(number) {
+            let Some(consumer) = self.consumers.get_mut(number) else { continue };
+            consumer.place = places.and_then(|places| places.get(number).copied()).or(consumer.place);
+            if consumer.joins() && places.is_some_and(|places| !places.contains_key(number)) {
+                self.changed.insert(*number);
+                all_decided = false;
+            } else {
                 consumer.finish_join(Ok(()));
             }
         }
+
         for finished in report.finished.iter().filter_map(|number| self.departing.remove(number)) {
             let _gone = finished.send(());
         }
-        lost
+        all_decided
     }
 
     /// Hands a push to its consumers. Returns false if its attachment is stale.
@@ -455,12 +529,7 @@ impl State {
         self.settling.clear();
         self.departed.clear();
         self.departing.clear();
-        self.giving_back = 0;
     }
-}
-
-fn gives_back(verdict: Verdict) -> bool {
-    matches!(verdict, Verdict::Release { .. })
 }
 
 #[cfg(test)]
@@ -482,7 +551,7 @@ mod tests {
 
     /// A report of this attachment that lists no consumer.
     fn report(attachment: u64) -> Report {
-        Report { attachment, consumers: Vec::new(), finished: Vec::new() }
+        Report { number: 0, attachment, consumers: Vec::new(), finished: Vec::new() }
     }
 
     #[test]
@@ -495,26 +564,59 @@ mod tests {
         state.settle(number, 7, Verdict::Accept);
         state.leave(number);
         let settling = state.take_settlements();
-        assert_eq!((state.take_changes().1, state.finished()), (vec![], vec![]));
+        assert_eq!((state.take_changes().1, state.report(&[]).finished), (vec![], vec![]));
         state.settled(&settling);
-        let (gone, finished) = (state.take_changes().1, state.finished());
+        let (gone, finished) = (state.take_changes().1, state.report(&[]).finished);
         assert_eq!((&gone[..], &finished[..]), (&[number][..], &[number][..]));
         assert!(back.try_recv().is_err());
-        state.synced(&Report { finished, ..report(1) }, &[], "");
+        state.synced(&Report { finished, ..report(1) }, None);
         assert_eq!(back.try_recv(), Ok(()));
     }
 
     #[test]
     fn a_refusal_reports_a_loss_to_a_joined_consumer_and_exclusivity_to_a_joining_one() {
         let (mut state, number) = holding();
-        state.synced(&Report { consumers: vec![number], ..report(1) }, &[], "");
+        state.synced(&Report { consumers: vec![number], ..report(1) }, None);
         let mut lost = state.watch_loss(number);
         let (joined, mut outcome) = oneshot::channel();
         let (late, _unread) = state.join(&ConsumerSpec::default(), mpsc::unbounded_channel().0, joined);
-        assert!(!state.synced(&report(1), &[(late, ConsumerRefused::Exclusive)], "jobs"));
+        assert!(!state.refused(&[(late, ConsumerRefused::Exclusive)], "jobs"));
         assert_eq!(outcome.try_recv(), Ok(Err(ConsumeError::Exclusive)));
-        assert!(state.synced(&report(1), &[(number, ConsumerRefused::Exclusive)], "jobs"));
+        assert!(state.refused(&[(number, ConsumerRefused::Exclusive)], "jobs"));
         assert_eq!(lost.try_recv(), Ok(MessagesLost { queue: "jobs".to_owned() }));
+    }
+
+    #[test]
+    fn a_consumer_that_the_leader_leaves_undecided_is_reported_again_and_then_keeps_its_place() {
+        let (mut state, number) = holding();
+        let listed = Report { consumers: vec![number], ..report(1) };
+        assert!(!state.synced(&listed, Some(&Places::new())));
+        let (changed, _) = state.take_changes();
+        assert!(state.standings(&changed, false)[&number].joins);
+
+        assert!(state.synced(&listed, Some(&Places::from([(number, 5)]))));
+        let standing = state.standings(&changed, true)[&number];
+        assert_eq!((standing.joins, standing.place), (false, Some(5)));
+    }
+
+    #[test]
+    fn only_a_publish_whose_publisher_hears_of_it_or_has_gone_expires() {
+        let mut state = State::default();
+        let mut publish = |unconfirmed| {
+            let (responder, outcome) = oneshot::channel();
+            let message = Message { batch: Bytes::from_static(b"x"), options: Default::default(), unconfirmed };
+            state.publish(Waiting { message, since: Instant::now(), responder, doubt: None }, 0).unwrap();
+            outcome
+        };
+        let (awaited, _confirmed) = (publish(true), publish(false));
+
+        let expired = |state: &mut State| {
+            let late = state.take_expired(Instant::now(), Duration::ZERO);
+            Vec::from_iter(late.iter().map(|waiting| waiting.message.unconfirmed))
+        };
+        assert_eq!(expired(&mut state), [false]);
+        drop(awaited);
+        assert_eq!((expired(&mut state), state.publish_bytes), (vec![true], 0));
     }
 
     #[test]
@@ -558,9 +660,9 @@ mod tests {
         state.detach(1);
         assert!(state.is_needed(), "the leader may think that the consumer is there");
         state.attach(NodeId(1), 1, None);
-        state.synced(&report(1), &[], "");
+        state.synced(&report(1), None);
         assert!(state.is_needed(), "an answer of before says nothing");
-        state.synced(&report(2), &[], "");
+        state.synced(&report(2), None);
         assert!(!state.is_needed());
     }
 

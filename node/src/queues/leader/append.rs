@@ -1,24 +1,62 @@
 //! Appends messages and dead letters on the queue's leader: checks the length limit, adds their metadata, and queues
-//! them for the partition in the order of the calls.
-use std::collections::BTreeSet;
+//! them for the partition in order. Invariant: a message is refused for the queue's length only while no append is in
+//! flight, and after consumers have taken what they can.
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use model::controller::topology::Overflow;
 use model::cursor::{DeadLetterMeta, MessageMeta, Once};
+use model::limits::CURSOR_BYTES_PUBLISHED;
 use model::machine::AppendError;
 use model::planted::{self, Bug};
 use tokio::sync::oneshot;
 
-use super::{Handle, recent};
+use super::length::Length;
+use super::{Command, Handle, recent};
 use crate::base::Error;
+use crate::base::message::body_sizes;
 use crate::peer::queues::{DeadLetter, PublishOptions, Response, Unpublished};
 use crate::queues::Queues;
 use crate::router::{Committed, Refused};
 
 /// The shortest life of a delayed message once it is due: the leader needs a moment to wake and offer it to consumers.
 const DELAYED_TTL_MS_MIN: i64 = 100;
+
+/// A message or a dead letter that is to be appended.
+struct Arrival {
+    options: PublishOptions,
+    batch: Bytes,
+    letter: Option<DeadLetterMeta>,
+}
+
+/// The length of a queue that refuses messages beyond `max`.
+struct Room {
+    length: Length,
+    max: Length,
+    /// `length` includes appends in flight, which consumers may take at once.
+    is_upper_bound: bool,
+}
+
+impl Room {
+    /// Counts the message in, if it fits.
+    fn admits(&mut self, arrival: &Arrival) -> bool {
+        let mut length = Length { messages: self.length.messages + 1, ..self.length };
+        // A dead letter that is larger than the limit would wait for ever, so it passes when the queue is empty.
+        let is_alone = arrival.letter.is_some() && self.length.messages == 0;
+        if self.max.bytes < u64::MAX {
+            length.bytes += body_sizes(&arrival.batch).iter().map(|(_, bytes)| bytes).sum::<u64>();
+        }
+        if length.exceeds(self.max) && !is_alone {
+            return false;
+        }
+
+        self.length = length;
+        self.is_upper_bound = true;
+        true
+    }
+}
 
 enum Taken {
     /// A duplicate of a message in the log.
@@ -35,13 +73,10 @@ enum Taken {
 }
 
 impl Handle {
-    /// How many more messages the queue accepts.
-    /// Appends in flight are not counted, so the limit may be exceeded a little.
-    fn room(&self, now_ms: i64) -> u64 {
-        let refuses = self.rules().overflow != Overflow::DropHead;
-        let Some(max) = self.length_max().filter(|_| refuses) else { return u64::MAX };
-        let held = self.cursor(|cursor| cursor.counts(now_ms).ready).unwrap_or_default();
-        max.saturating_sub(held.saturating_sub(self.shown().taken))
+    /// The limit of a queue that refuses messages beyond it.
+    fn refuses_beyond(&self) -> Option<Length> {
+        let rules = self.rules();
+        Length::max_of(&rules).filter(|_| rules.overflow != Overflow::DropHead)
     }
 
     /// Whether a message that the queue is too full for goes to dead letters.
@@ -51,13 +86,9 @@ impl Handle {
         may && !options.is_kept
     }
 
-    fn heeds_keys(&self) -> bool {
-        self.rules().dedup_ms.is_some()
-    }
-
     /// Whether a committed message has the same deduplication key.
     fn knows(&self, options: &PublishOptions, now_ms: i64) -> bool {
-        let key = options.key.filter(|_| self.heeds_keys());
+        let key = options.key.filter(|_| self.rules().dedup_ms.is_some());
         key.is_some_and(|key| self.local.raft().partition(|machine| machine.knows(key, now_ms)).unwrap_or_default())
     }
 
@@ -79,61 +110,107 @@ impl Handle {
 }
 
 impl Queues {
-    /// Appends messages to the queue that is led here; they are queued when this returns.
+    /// Appends messages to the queue that is led here.
     pub(in crate::queues) fn publish_here(
         &self,
         handle: &Arc<Handle>,
         options: &[PublishOptions],
         batches: Vec<Bytes>,
     ) -> BoxFuture<'static, Response> {
-        let now_ms = self.clock.wall_ms();
-        let mut room = handle.room(now_ms);
-        let mut keys = BTreeSet::new();
-        let mut comes_again = false;
-        let appended = handle.recent();
-        let outcomes = options.iter().zip(batches).map(|(options, batch)| {
-            if appended.has(&batch) || handle.knows(options, now_ms) {
-                return Ok(Taken::Known);
-            }
-            // A duplicate within this request needs no room: apply drops it.
-            let is_again = options.key.is_some_and(|key| keys.contains(&key)) && handle.heeds_keys();
-            let surplus = room == 0 && !is_again;
-            if !surplus && !is_again {
-                room -= 1;
-                keys.extend(options.key);
-            }
-            if surplus && !handle.dead_letters_overflow(options) {
-                return Err(Unpublished::Full);
-            }
-            // Once one message must be resent, so must all later ones, to keep their order.
-            if comes_again {
-                return Err(Unpublished::NotHere);
-            }
-            let note = handle.note(options, now_ms, None);
-            let note = if surplus { MessageMeta { once: note.once, surplus, ..MessageMeta::default() } } else { note };
-            let queued = self.queue_up(handle, batch, note);
-            comes_again = matches!(queued, Err(Unpublished::NotHere));
-            queued
-        });
-        published(handle, outcomes.collect())
+        let arrivals = options.iter().zip(batches).map(|(&options, batch)| Arrival { options, batch, letter: None });
+        self.append(handle.clone(), arrivals.collect())
     }
 
-    /// Appends dead letters of other queues. They ignore the length limit, since they have nowhere else to go.
+    /// Appends dead letters of other queues. A source keeps those that are refused, and sends them again.
     pub(in crate::queues) fn take_letters(
         &self,
         handle: &Arc<Handle>,
         letters: &[DeadLetter],
         batches: Vec<Bytes>,
     ) -> BoxFuture<'static, Response> {
-        let outcomes = letters.iter().zip(batches).map(|(letter, batch)| {
+        let arrivals = letters.iter().zip(batches).map(|(letter, batch)| {
             let DeadLetter { source, number, lowest, options } = *letter;
-            let note = handle.note(&options, self.clock.wall_ms(), Some(DeadLetterMeta { source, number, lowest }));
-            self.queue_up(handle, batch, note)
+            Arrival { options, batch, letter: Some(DeadLetterMeta { source, number, lowest }) }
         });
-        published(handle, outcomes.collect())
+        self.append(handle.clone(), arrivals.collect())
     }
 
-    fn queue_up(&self, handle: &Arc<Handle>, batch: Bytes, note: MessageMeta) -> Result<Taken, Unpublished> {
+    fn append(&self, handle: Arc<Handle>, mut arrivals: VecDeque<Arrival>) -> BoxFuture<'static, Response> {
+        if let Some(max) = handle.refuses_beyond() {
+            return Box::pin(self.clone().append_within(handle, arrivals, max));
+        }
+
+        let taken = self.queue_some(&handle, &mut arrivals, None);
+        Box::pin(async move {
+            let outcomes = committed(&handle, taken).await;
+            // The count waits until these messages are measured, so the publisher's next command sees the limit kept.
+            if handle.rules().max_length_bytes.is_some() {
+                handle.ask(Command::Count).await;
+            }
+            Response::Published(outcomes)
+        })
+    }
+
+    /// Appends in rounds: what surely fits, then what fits once consumers have had their turn.
+    async fn append_within(self, handle: Arc<Handle>, mut arrivals: VecDeque<Arrival>, max: Length) -> Response {
+        let _alone = handle.admitting.lock().await;
+        let count = arrivals.len();
+        let mut outcomes = Vec::with_capacity(count);
+        while !arrivals.is_empty()
+            && !outcomes.contains(&Err(Unpublished::NotHere))
+            && let Some(length) = handle.length().await
+        {
+            let taken = self.queue_some(&handle, &mut arrivals, Some(Room { length, max, is_upper_bound: false }));
+            outcomes.extend(committed(&handle, taken).await);
+        }
+
+        outcomes.resize(count, Err(Unpublished::NotHere));
+        Response::Published(outcomes)
+    }
+
+    /// Queues or refuses the arrivals, up to the first whose fate depends on those before it.
+    fn queue_some(
+        &self,
+        handle: &Handle,
+        arrivals: &mut VecDeque<Arrival>,
+        mut room: Option<Room>,
+    ) -> Vec<Result<Taken, Unpublished>> {
+        let now_ms = self.clock.wall_ms();
+        let appended = handle.recent();
+        let is_crowded = handle.cursor(|cursor| cursor.bytes() >= CURSOR_BYTES_PUBLISHED) == Some(true);
+        let mut outcomes = Vec::with_capacity(arrivals.len());
+        let mut failed: Option<Unpublished> = None;
+
+        while let Some(arrival) = arrivals.pop_front() {
+            if appended.has(&arrival.batch) || handle.knows(&arrival.options, now_ms) {
+                outcomes.push(Ok(Taken::Known));
+                continue;
+            }
+            let surplus = room.as_mut().is_some_and(|room| !room.admits(&arrival));
+            if surplus && room.as_ref().is_some_and(|room| room.is_upper_bound) {
+                arrivals.push_front(arrival);
+                break;
+            }
+
+            let Arrival { options, batch, letter } = arrival;
+            let mut note = handle.note(&options, now_ms, letter);
+            if surplus {
+                note = MessageMeta { once: note.once, letter, surplus, ..MessageMeta::default() };
+            }
+            let is_full = (surplus && !handle.dead_letters_overflow(&options)) || (is_crowded && note.needs_room());
+            let taken = match &failed {
+                Some(error) => Err(error.clone()),
+                None if is_full => Err(Unpublished::Full),
+                None => self.queue_up(handle, batch, note),
+            };
+            // What follows a message that will be sent again must not overtake it.
+            failed = taken.as_ref().err().filter(|error| **error != Unpublished::Full || letter.is_some()).cloned();
+            outcomes.push(taken);
+        }
+        outcomes
+    }
+
+    fn queue_up(&self, handle: &Handle, batch: Bytes, note: MessageMeta) -> Result<Taken, Unpublished> {
         if !handle.is_open() {
             return Err(Unpublished::NotHere);
         }
@@ -151,31 +228,32 @@ impl Queues {
     }
 }
 
-fn published(handle: &Arc<Handle>, outcomes: Vec<Result<Taken, Unpublished>>) -> BoxFuture<'static, Response> {
-    let handle = handle.clone();
-    Box::pin(async move {
-        let each = outcomes.into_iter().map(async |taken| {
-            let Taken::Queued { outcome, bytes, surplus, marked } = taken? else { return Ok(()) };
-            if planted::is(Bug::ConfirmBeforeQuorum) {
-                return Ok(());
-            }
-            let outcome = outcome.await.unwrap_or(Err(Refused::Unknown(None)));
-            // Resending is safe: the next leader recognises the mark.
-            if marked && matches!(outcome, Err(Refused::Unknown(_))) {
-                return Err(Unpublished::NotHere);
-            }
-            let is_new = judge(outcome)?;
-            if surplus && is_new {
-                return Err(Unpublished::Full);
-            }
-            if is_new {
-                handle.local.traffic().produced_bytes.inc_by(bytes as u64);
-                handle.local.traffic().produced_records.inc();
-            }
-            Ok(())
-        });
-        Response::Published(join_all(each).await)
-    })
+/// Waits for the outcome of each message.
+async fn committed(handle: &Handle, all: Vec<Result<Taken, Unpublished>>) -> Vec<Result<(), Unpublished>> {
+    join_all(all.into_iter().map(|taken| outcome(handle, taken))).await
+}
+
+async fn outcome(handle: &Handle, taken: Result<Taken, Unpublished>) -> Result<(), Unpublished> {
+    let Taken::Queued { outcome, bytes, surplus, marked } = taken? else { return Ok(()) };
+    if planted::is(Bug::ConfirmBeforeQuorum) {
+        return Ok(());
+    }
+
+    let outcome = outcome.await.unwrap_or(Err(Refused::Unknown(None)));
+    // Resending is safe: the next leader recognises the mark.
+    if marked && matches!(outcome, Err(Refused::Unknown(_))) {
+        return Err(Unpublished::NotHere);
+    }
+    let is_new = judge(outcome)?;
+    if surplus && is_new {
+        return Err(Unpublished::Full);
+    }
+
+    if is_new {
+        handle.local.traffic().produced_bytes.inc_by(bytes as u64);
+        handle.local.traffic().produced_records.inc();
+    }
+    Ok(())
 }
 
 /// Returns whether the message was appended; false for a duplicate.

@@ -5,10 +5,11 @@ use model::cursor::ackset::Verdict;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::deliveries::ConsumerUpdate;
+use super::deliveries::Phase;
 use super::handle::COMMANDS_MAX;
+use super::length::Question;
 use super::pending::Change;
-use super::{Command, Leader, Now, ReplySender, push};
+use super::{Command, Leader, Now, ReplySender, Synced, push};
 use crate::peer::queues::{Response, Settled};
 use crate::queues::answers::NotAdmitted;
 
@@ -30,14 +31,18 @@ impl Leader {
         let now = self.now();
         let handle = self.handle.clone();
         let deadline = self.deadline(now);
-        if !matches!(command, Command::Peek { .. } | Command::View { .. } | Command::Missing(_)) {
+        if !matches!(command, Command::Peek { .. } | Command::View { .. } | Command::Length(_) | Command::Missing(_)) {
             self.timers.used = Instant::now();
+        }
+        // A get or a purge must not take what a waiting consumer or a rule of the queue would have taken before it.
+        if matches!(command, Command::Get { .. } | Command::Purge(_)) {
+            self.keep_rules(now);
         }
 
         match command {
-            Command::SyncConsumers { from, attachment, all, consumers, gone, responder } => {
-                let update = ConsumerUpdate { from, attachment, all, consumers: &consumers };
-                let response = self.sync_consumers(update, gone, deadline);
+            Command::SyncConsumers { synced, admitted, responder } => {
+                let response = self.sync_consumers(&synced, deadline);
+                let _gone = admitted.send(self.deliveries.places(&synced));
                 self.answer_consumers(responder, response);
             }
             Command::Settle { from, settled, responder } => self.settle(from, &settled, now, responder),
@@ -58,11 +63,8 @@ impl Leader {
                 }
             }
             Command::Purge(responder) => self.pending.change(Change::Purge, responder),
-            Command::Count(responder) => {
-                self.show();
-                let counts = handle.cursor(|cursor| handle.shown().counts(cursor, now)).unwrap_or_default();
-                let _gone = responder.send(Response::Counted(counts));
-            }
+            Command::Count(responder) => self.ask(Question::Count(responder)),
+            Command::Length(responder) => self.ask(Question::Length(responder)),
             Command::Peek { from, count, responder } => {
                 let peeked = handle.cursor(|cursor| self.deliveries.peek(cursor, from, count, now));
                 let _gone = responder.send(peeked.map_or(Response::NotHere, Response::Peeked));
@@ -74,18 +76,26 @@ impl Leader {
         }
     }
 
-    fn sync_consumers(&mut self, update: ConsumerUpdate<'_>, gone: Vec<u64>, deadline: i64) -> Response {
-        let ConsumerUpdate { from, attachment, all, .. } = update;
-        // Remove consumers before adding any: one of them may be exclusive.
-        if self.deliveries.attachment(from) == Some(attachment) {
-            self.deliveries.gone(from, gone);
-        }
+    fn ask(&mut self, question: Question) {
+        let end = self.handle.cursor(|cursor| cursor.state().next).unwrap_or_default();
+        self.counting.questions.push((end, question));
+    }
 
-        let synced = self.handle.cursor(|cursor| self.deliveries.sync_consumers(cursor, update, deadline));
+    fn sync_consumers(&mut self, synced: &Synced, deadline: i64) -> Response {
+        let from = synced.from;
+        let phase = if self.discovery.awaits_other_than(from) {
+            Phase::Discovering
+        } else if self.discovery.is_over() {
+            Phase::Settled
+        } else {
+            Phase::LastReport
+        };
+
+        let outcome = self.handle.cursor(|cursor| self.deliveries.sync_consumers(cursor, synced, phase, deadline));
         self.deliveries.set_boot(from, self.queues.router.hears(from));
-        let Some(Ok(refused)) = synced else { return Response::NotHere };
+        let Some(Ok(refused)) = outcome else { return Response::NotHere };
 
-        if all {
+        if synced.all {
             self.discovery.synced(from);
         }
         NotAdmitted::response(refused)

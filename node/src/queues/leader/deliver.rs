@@ -2,8 +2,7 @@
 //! Invariant: waiting consumers are offered a message before a rule of the queue can end it.
 use std::time::Duration;
 
-use model::controller::topology::Overflow;
-use model::cursor::ackset::{AckSet, Reason, Verdict};
+use model::cursor::ackset::{AckSet, Verdict};
 use model::limits::{CONSUMER_HELD_SHARE, QUEUE_HELD_MAX};
 use tokio::time::Instant;
 
@@ -13,24 +12,46 @@ use super::{Leader, Now, TURN_MAX, pending};
 const WARNING_PAUSE: Duration = Duration::from_secs(600);
 
 impl Leader {
-    /// Call it only once all held messages are known: they neither expire nor count towards the length limit.
-    pub(super) fn keep_rules(&mut self, now: Now) {
-        let handle = self.handle.clone();
-        let again = Verdict::Release { counted: true, delay_ms: None };
-        for offset in pending::offsets(&self.deliveries.overdue(now, TURN_MAX)) {
-            self.pending.settle(offset, again);
+    /// Returns whether consumers have taken all that they can, so that the ready messages are those that wait.
+    pub(super) fn keep_rules(&mut self, now: Now) -> bool {
+        // Held messages neither expire nor count towards the length, so they must be known first.
+        if self.holds_back() {
+            return false;
         }
+        self.take_back_overdue(now);
         self.watch_held();
-        if !self.gives_back() {
-            let deadline = self.deadline(now);
-            handle.cursor(|cursor| self.deliveries.deliver(cursor, now, deadline));
+
+        let handle = self.handle.clone();
+        let deadline = self.deadline(now);
+        let is_offered = handle.cursor(|cursor| {
+            let is_offered = !self.gives_back() && self.deliveries.deliver(cursor, now, deadline);
+            let has_expired = self.expire(cursor, now);
+            // A full cursor takes no more dead messages for now.
+            if is_offered && has_expired && self.deferred.is_empty() {
+                self.drop_surplus(cursor, now);
+            }
+            is_offered && has_expired
+        });
+        is_offered == Some(true)
+    }
+
+    /// Requeues the deliveries that are past the consumer timeout. It is no failure if a node was the slow side.
+    fn take_back_overdue(&mut self, now: Now) {
+        if self.deliveries.next_deadline().is_none_or(|deadline| deadline > now.steady) {
+            return;
         }
-        handle.cursor(|cursor| self.expire(cursor, now));
-        // Only messages that no consumer took count towards the limit.
-        if let Some(max) = handle.length_max()
-            && handle.rules().overflow == Overflow::DropHead
-        {
-            handle.cursor(|cursor| self.keep_length(cursor, now, max));
+        let router = &self.queues.router;
+        let stood_still = router.tick().is_some();
+        for (offset, counted) in self.deliveries.overdue(now, TURN_MAX, |node| !stood_still && router.is_alive(node)) {
+            self.pending.settle(offset, Verdict::Release { counted, delay_ms: None });
+        }
+    }
+
+    /// Settles ready messages by a rule of the queue.
+    pub(super) fn end_messages(&mut self, offsets: Vec<i64>, verdict: Verdict) {
+        for offset in offsets {
+            self.deliveries.dispatch().take(offset);
+            self.pending.settle(offset, verdict);
         }
     }
 
@@ -65,13 +86,19 @@ impl Leader {
         }
     }
 
-    fn expire(&mut self, cursor: &AckSet, now: Now) {
-        if cursor.next_expiry().is_some_and(|time| time <= now.wall)
-            && !self.is_settling(|verdict| verdict == Verdict::Expire)
-        {
-            let over = self.deliveries.dispatch().expired(cursor, now.wall, TURN_MAX);
-            pending::offsets(&over).into_iter().for_each(|offset| self.pending.settle(offset, Verdict::Expire));
+    /// Returns false if expired messages may be left for a later turn.
+    fn expire(&mut self, cursor: &AckSet, now: Now) -> bool {
+        if cursor.next_expiry().is_none_or(|time| time > now.wall) || !self.deferred.is_empty() {
+            return true;
         }
+        if self.pending.settlements() >= TURN_MAX {
+            return false;
+        }
+
+        let over = pending::offsets(&self.deliveries.dispatch().expired(cursor, now.wall, TURN_MAX));
+        let is_all = over.len() < TURN_MAX;
+        self.end_messages(over, Verdict::Expire);
+        is_all
     }
 
     fn is_settling(&self, verdict: impl Fn(Verdict) -> bool + Copy) -> bool {
@@ -86,15 +113,5 @@ impl Leader {
             Verdict::Release { delay_ms, .. } => delay_ms.map_or(!waits, |delay| delay <= 0),
             _ => false,
         })
-    }
-
-    /// Rejects the ready messages in excess of `max`.
-    fn keep_length(&mut self, cursor: &AckSet, now: Now, max: u64) {
-        let over = self.deliveries.ready(cursor, now.wall).saturating_sub(max);
-        let count = usize::try_from(over).unwrap_or(usize::MAX).min(TURN_MAX);
-        if count > 0 {
-            let surplus = pending::offsets(&self.deliveries.dispatch().surplus(cursor, now.wall, count));
-            surplus.into_iter().for_each(|offset| self.pending.settle(offset, Verdict::Reject(Reason::Overflow)));
-        }
     }
 }

@@ -2,6 +2,7 @@
 //! messages to consumers and judges their settlements. Pure: the caller passes time and cursor.
 //! Bounded: deliveries by credit, unsent ones by `OUTBOX_MAX`.
 mod consumers;
+mod line;
 mod liveness;
 mod pushes;
 
@@ -9,15 +10,17 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use model::NodeId;
 use model::controller::topology::Arguments;
-use model::cursor::ackset::{AckSet, ConsumerId, Delivery, Dispatch, OffsetSet, Ranges, Verdict};
+use model::cursor::ackset::{AckSet, ConsumerId, Delivery, Dispatch, OffsetSet, Verdict};
 use model::planted::{self, Bug};
 
+use self::line::Line;
 use super::Now;
 use super::pace::Pace;
 use super::shown::Shown;
 use super::strays::Strays;
 use crate::peer::channels::ConsumerKey;
-use crate::peer::queues::{Attachment, ConsumerState, Settled};
+use crate::peer::queues::{Attachment, Settled};
+use crate::queues::standing::Place;
 
 /// Messages that were given to consumers and did not leave for their gateways yet.
 const OUTBOX_MAX: usize = 1_024;
@@ -43,6 +46,7 @@ struct Consumer {
     exclusive: bool,
     pace: Option<Pace>,
     gets: bool,
+    place: Place,
 }
 
 impl Consumer {
@@ -81,13 +85,14 @@ pub(super) struct Push {
     pub(super) items: Vec<Outgoing>,
 }
 
-#[derive(Clone, Copy)]
-pub(super) struct ConsumerUpdate<'a> {
-    pub(super) from: NodeId,
-    pub(super) attachment: Attachment,
-    /// `consumers` is the gateway's full list.
-    pub(super) all: bool,
-    pub(super) consumers: &'a [ConsumerState],
+/// How much a leader knows of the consumers that its predecessor had, when a gateway reports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Phase {
+    /// Other gateways have yet to report.
+    Discovering,
+    /// Only this gateway has not reported yet.
+    LastReport,
+    Settled,
 }
 
 /// The attachment has ended; the gateway must start a new one.
@@ -110,10 +115,8 @@ pub(super) struct Deliveries {
     old_below: i64,
     /// Offsets below this were settled once, and count as redelivered after a seek.
     settled_below: i64,
-    /// `x-single-active-consumer`.
-    single: bool,
-    active: Option<ConsumerId>,
-    /// Priorities, consumers' rate limits or a single active consumer require delivery by level.
+    line: Line,
+    /// Priorities, consumers' rate limits or consumers that are passed over require delivery by level.
     mixed: bool,
     /// The queue's rate limit.
     pace: Option<Pace>,
@@ -136,15 +139,15 @@ impl Deliveries {
             strays: Strays::default(),
             old_below,
             settled_below: 0,
-            single: rules.single_active_consumer,
-            active: None,
+            line: Line::new(rules),
             mixed: false,
             pace: rules.max_rate.map(Pace::new),
         }
     }
 
-    /// Applies a changed rate limit.
+    /// Applies changed rules.
     pub(super) fn follow(&mut self, rules: &Arguments) {
+        self.line.times_out = rules.consumer_timeout_ms.is_some();
         match (self.pace, rules.max_rate) {
             (Some(pace), Some(rate)) if pace.is(rate) => {}
             (_, rate) => self.pace = rate.map(Pace::new),
@@ -169,14 +172,17 @@ impl Deliveries {
         self.gateways.keys().any(|node| *node != me)
     }
 
-    /// The number of ready messages that no consumer holds.
+    /// The number of ready messages that no consumer holds. A taken message may be settled or delayed in the cursor
+    /// already, since the leader hears of a commit after it is applied.
     pub(super) fn ready(&self, cursor: &AckSet, now_ms: i64) -> u64 {
-        cursor.counts(now_ms).ready.saturating_sub(self.dispatch.taken_count())
+        let taken = self.dispatch.taken().within(i64::MAX).unwrap_or_default();
+        let taken_ready: u64 = taken.into_iter().map(|(from, to)| cursor.ready_in(from, to, now_ms)).sum();
+        cursor.counts(now_ms).ready - taken_ready
     }
 
     /// The statistics of deliveries. `timeout_ms` is the consumer timeout, which turns a deadline into a start time.
     pub(super) fn shown(&self, timeout_ms: i64) -> Shown {
-        let active = self.active.and_then(|id| self.consumers.get(&id));
+        let active = self.line.active.and_then(|id| self.consumers.get(&id));
         Shown {
             taken: self.dispatch.taken_count(),
             unacked: self.dispatch.in_flight() as u64,
@@ -201,8 +207,9 @@ impl Deliveries {
         self.consumers.iter().map(|(id, consumer)| (consumer.key(), self.dispatch.count_of(*id))).collect()
     }
 
-    /// Gives messages to consumers: to those of the highest priority first.
-    pub(super) fn deliver(&mut self, cursor: &AckSet, now: Now, deadline: i64) {
+    /// Gives messages to consumers: to those of the highest priority first. Returns whether they have all that they
+    /// can take.
+    pub(super) fn deliver(&mut self, cursor: &AckSet, now: Now, deadline: i64) -> bool {
         let paced = self.pace.map_or(usize::MAX, |pace| pace.room(now.steady));
         let room = self.outbox_room().min(paced);
         if self.mixed {
@@ -211,9 +218,11 @@ impl Deliveries {
             self.deliver_alike(cursor, now, deadline, room);
         }
         // A full outbox says nothing about the consumers: they may still take what is left.
-        if self.outbox_room() > 0 {
+        let is_offered = self.outbox_room() > 0;
+        if is_offered {
             self.dispatch.offered_below(cursor.state().next);
         }
+        is_offered
     }
 
     fn outbox_room(&self) -> usize {
@@ -223,9 +232,10 @@ impl Deliveries {
     fn deliver_by_level(&mut self, cursor: &AckSet, now: Now, deadline: i64, mut room: usize) {
         let consuming = self.consumers.values().filter(|consumer| !consumer.gets);
         let levels: BTreeSet<i32> = consuming.map(|consumer| consumer.priority).collect();
+        let hands_over = self.hands_over();
         for level in levels.into_iter().rev() {
             for (id, consumer) in &self.consumers {
-                let turn = consumer.priority == level && (!self.single || self.active == Some(*id));
+                let turn = consumer.priority == level && !hands_over && self.line.serves(*id);
                 let more = consumer.pace.map_or(usize::MAX, |pace| pace.room(now.steady));
                 let credit = consumer.credit.min(self.dispatch.count_of(*id).saturating_add(more));
                 self.dispatch.set_credit(*id, if turn && !consumer.gets { credit } else { 0 });
@@ -297,6 +307,7 @@ impl Deliveries {
                 exclusive: false,
                 pace: None,
                 gets: true,
+                place: 0,
             })
         });
         if let Some(offset) = self.dispatch.held(id).first().copied() {
@@ -315,6 +326,9 @@ impl Deliveries {
         let Settled { consumer, offset, failures, verdict } = *settled;
         let sender = self.id(from, consumer);
         let holder = self.dispatch.holder(offset);
+        if sender.is_some_and(|sender| self.line.keep_late(sender, |late| _ = late.remove(&offset))) {
+            self.recount();
+        }
         if !cursor.is_live(offset) {
             if holder.is_some() && holder == sender {
                 self.dispatch.applied([(offset, offset + 1)]);
@@ -352,11 +366,6 @@ impl Deliveries {
     pub(super) fn again_at(&self, now: Now) -> Option<i64> {
         let paces = self.pace.into_iter().chain(self.consumers.values().filter_map(|consumer| consumer.pace));
         paces.filter_map(|pace| pace.again_at(now.steady)).min()
-    }
-
-    /// The deliveries whose consumer timeout has passed.
-    pub(super) fn overdue(&mut self, now: Now, count_max: usize) -> Ranges {
-        self.dispatch.overdue(now.steady, count_max)
     }
 }
 

@@ -57,6 +57,11 @@ impl ConsumerDiscovery {
         Some(())
     }
 
+    /// Starts the gateways' time anew, since a closed queue has refused their reports.
+    pub(super) fn prolong(&mut self) {
+        self.until = Instant::now() + GRACE;
+    }
+
     /// All consumers of this node are known.
     pub(super) fn synced(&mut self, node: NodeId) {
         self.silent.remove(&node);
@@ -71,6 +76,16 @@ impl ConsumerDiscovery {
             self.until = Instant::now() + GRACE;
         }
         if self.is_over() { std::mem::take(&mut self.silent).into_keys().collect() } else { BTreeSet::new() }
+    }
+
+    /// Whether a node that is alive has yet to report, which takes it milliseconds.
+    pub(super) fn awaits_living(&self, router: &Router) -> bool {
+        !self.is_over() && self.silent.keys().any(|node| router.is_alive(*node))
+    }
+
+    /// Whether a node other than `node` has yet to report.
+    pub(super) fn awaits_other_than(&self, node: NodeId) -> bool {
+        !self.is_over() && self.silent.keys().any(|silent| *silent != node)
     }
 
     pub(super) fn next_check(&self) -> Instant {

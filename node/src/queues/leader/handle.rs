@@ -14,11 +14,13 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use super::Now;
+use super::length::Length;
 use super::recent::Recent;
 use super::shown::{Meter, Shown};
 use crate::peer::channels::ConsumerKey;
 use crate::peer::queues::{Attachment, ConsumerState, Deaths, QueueStats, QueueTraffic, Response, Settled};
 use crate::peer::tools::CursorView;
+use crate::queues::standing::{Places, Standings};
 use crate::router::LocalPartition;
 
 /// The one cursor of a queue.
@@ -33,6 +35,8 @@ pub(in crate::queues) struct Handle {
     commands: mpsc::Sender<Command>,
     /// This node leads and the cursor is open, so messages may be appended.
     pub(super) open: AtomicBool,
+    /// Held while messages are appended to a queue that refuses beyond its limit, so that the length stays true.
+    pub(super) admitting: tokio::sync::Mutex<()>,
     /// What earlier leaders appended last.
     recent: Mutex<Arc<Recent>>,
     /// Sources and targets of dead letters that are missing from the image, and since when.
@@ -43,13 +47,22 @@ pub(in crate::queues) struct Handle {
 
 pub(in crate::queues) type ReplySender = oneshot::Sender<Response>;
 
+/// A gateway's report of its consumers: [`crate::peer::queues::Request::SyncConsumers`] with its part.
+pub(in crate::queues) struct Synced {
+    pub(in crate::queues) from: NodeId,
+    pub(in crate::queues) attachment: Attachment,
+    /// `consumers` is the gateway's full list.
+    pub(in crate::queues) all: bool,
+    pub(in crate::queues) consumers: Vec<ConsumerState>,
+    pub(in crate::queues) gone: Vec<u64>,
+    /// Empty if the gateway is a released build.
+    pub(in crate::queues) standings: Standings,
+}
+
 pub(in crate::queues) enum Command {
     SyncConsumers {
-        from: NodeId,
-        attachment: Attachment,
-        all: bool,
-        consumers: Vec<ConsumerState>,
-        gone: Vec<u64>,
+        synced: Synced,
+        admitted: oneshot::Sender<Places>,
         responder: ReplySender,
     },
     Settle {
@@ -67,6 +80,7 @@ pub(in crate::queues) enum Command {
     Missing(Vec<i64>),
     Purge(ReplySender),
     Count(ReplySender),
+    Length(oneshot::Sender<Length>),
     Peek {
         from: i64,
         count: usize,
@@ -97,7 +111,8 @@ impl Handle {
         let rules = watch::Sender::new(Arc::new(rules));
         let recent = Mutex::default();
         let missing = Mutex::default();
-        (Arc::new(Self { queue, rules, local, commands, open, recent, missing, shown, meter }), taken)
+        let admitting = tokio::sync::Mutex::default();
+        (Arc::new(Self { queue, rules, local, commands, open, admitting, recent, missing, shown, meter }), taken)
     }
 
     /// The effective arguments of a queue: its own merged with its policy's.
@@ -161,6 +176,13 @@ impl Handle {
         view.await.ok()
     }
 
+    /// The length once consumers have taken what they can; `None` if this node does not lead.
+    pub(super) async fn length(&self) -> Option<Length> {
+        let (responder, length) = oneshot::channel();
+        self.commands.try_send(Command::Length(responder)).ok()?;
+        length.await.ok()
+    }
+
     /// Reports to the loop that these records are missing from the log.
     pub(in crate::queues) fn missing(&self, offsets: Vec<i64>) {
         if !offsets.is_empty() {
@@ -180,22 +202,6 @@ impl Handle {
     /// Whether messages may be appended.
     pub(in crate::queues) fn is_open(&self) -> bool {
         self.open.load(Ordering::Acquire) && self.local.role().leads
-    }
-
-    /// The most messages that may be ready. A limit in bytes is converted with the mean size of the log's records.
-    pub(in crate::queues) fn length_max(&self) -> Option<u64> {
-        let arguments = self.rules();
-        let bytes = arguments.max_length_bytes.map(|bytes| {
-            let (size, count) = self
-                .local
-                .raft()
-                .partition(|machine| (machine.size_bytes(), machine.high_watermark() - machine.log_start()))
-                .unwrap_or_default();
-            let mean = size / u64::try_from(count).unwrap_or(0).max(1);
-            u64::try_from(bytes).unwrap_or(0) / mean.max(1)
-        });
-        let count = arguments.max_length.map(|count| u64::try_from(count).unwrap_or(0));
-        count.into_iter().chain(bytes).min()
     }
 
     pub(in crate::queues) fn cursor<R>(&self, read: impl FnOnce(&AckSet) -> R) -> Option<R> {
@@ -246,7 +252,7 @@ impl Command {
             | Command::Seek { responder, .. }
             | Command::Purge(responder)
             | Command::Count(responder) => drop(responder.send(Response::NotHere)),
-            Command::View { .. } | Command::Missing(_) => {}
+            Command::View { .. } | Command::Length(_) | Command::Missing(_) => {}
         }
     }
 }

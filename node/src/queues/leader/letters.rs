@@ -5,19 +5,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
+use model::controller::topology::Queue;
 use model::cursor::CursorCommand;
 use model::cursor::ackset::{Command, CursorId, Sending};
 use model::exchange::Routed;
+use model::limits::DEAD_TARGETS_MAX;
 use model::planted::{self, Bug};
-use tokio::time::Instant;
-use wire::amqp::ShortStr;
+use tokio::time::{Instant, sleep};
 
+use super::timers::LETTERS_PAUSES;
 use super::{CURSOR, Handle, Leader, TURN_MAX};
-use crate::base::message::{Content, Death};
+use crate::base::message::{Content, Death, key_text};
 use crate::peer::queues::{DeadLetter, PublishOptions, Request, Response};
 use crate::queues::headers::MessageHeaders;
-use crate::queues::{Queues, STRAY};
+use crate::queues::{Message, PublishError, Queues, STRAY};
 
 /// Messages that a round routes, and dead letters that it sends to one target.
 const ROUND_MAX: usize = 256;
@@ -118,31 +120,61 @@ impl Queues {
             round.failed = true;
             return;
         };
+        // A stale image may lack a binding that the message needs, so nothing is dropped before it is brought up to date.
+        let mut is_current = false;
         for offset in offsets.into_iter().filter(|offset| *offset < found.upto) {
             let content = found.batches.get(&offset);
             let content = content.and_then(|(_, batch)| Content::from_batch(batch, offset, &handle.queue.name));
             let Some(death) = death(handle, offset, self.clock().wall_ms()) else { continue };
-            let targets = content.map(|content| self.targets(handle, &death, &content)).unwrap_or_default();
-            round.commands.push(Command::Resolve { offset, targets });
+            let route = || content.as_ref().map(|content| self.targets(handle, &death, content)).unwrap_or_default();
+
+            let mut targets = route();
+            if targets.is_empty() && !is_current {
+                if self.refresh_topology().await.is_err() {
+                    round.failed = true;
+                    return;
+                }
+                is_current = true;
+                targets = route();
+            }
+
+            let further = targets.split_off(targets.len().min(DEAD_TARGETS_MAX));
+            if let Some(content) = content.as_ref().filter(|_| !further.is_empty()) {
+                self.publish_letter(handle, content, offset, &further).await;
+            }
+            let targets = targets.iter().map(|target| CursorId { group: target.partition_group, queue: CURSOR });
+            round.commands.push(Command::Resolve { offset, targets: targets.collect() });
         }
     }
 
+    /// Publishes a dead letter to the targets that the outbox has no room for. A new leader may do so again.
+    async fn publish_letter(&self, handle: &Handle, content: &Content, offset: i64, targets: &[Arc<Queue>]) {
+        let Some(batch) = dead(handle, content, offset, self.clock().wall_ms()) else { return };
+        let message = Message { batch, options: letter_options(content), unconfirmed: true };
+        let sent = targets.iter().map(async |target| {
+            while self.publish_to(target, message.clone()).await.is_err_and(|error| error != PublishError::NotFound) {
+                sleep(LETTERS_PAUSES.longest()).await;
+            }
+        });
+        join_all(sent).await;
+    }
+
     /// The target queues of a dead message, without those that would close a cycle. Empty if the exchange is missing.
-    fn targets(&self, handle: &Handle, death: &Death<'_>, content: &Content) -> Vec<CursorId> {
+    fn targets(&self, handle: &Handle, death: &Death<'_>, content: &Content) -> Vec<Arc<Queue>> {
         let arguments = handle.rules();
         let Some(exchange) = &arguments.dead_letter_exchange else { return Vec::new() };
         let own = content.routing_keys();
+        let own: Vec<_> = own.iter().map(key_text).collect();
         let keys: Vec<&str> = match &arguments.dead_letter_routing_key {
             Some(key) => vec![key],
-            None => own.iter().filter_map(ShortStr::to_str).collect(),
+            None => own.iter().map(AsRef::as_ref).collect(),
         };
         let headers = MessageHeaders(content.properties.read());
         let route = self.route(&handle.queue.vhost, exchange, &Routed { keys: &keys, headers: &headers, waits: false });
         let mut targets = route.unwrap_or_default().queues;
         targets.sort_by_key(|target| target.partition_group);
-        let straight = targets.iter().filter(|target| !content.goes_in_a_circle(death, &target.name));
-        let places = straight.map(|target| CursorId { group: target.partition_group, queue: CURSOR });
-        places.take(model::limits::DEAD_TARGETS_MAX).collect()
+        targets.retain(|target| !content.goes_in_a_circle(death, &target.name));
+        targets
     }
 
     /// Sends letters to one target, in order.
@@ -202,13 +234,17 @@ impl Queues {
             let content = content.and_then(|(_, batch)| Content::from_batch(batch, sending.offset, &handle.queue.name));
             let Some(content) = content else { break };
             let Some(batch) = dead(handle, &content, sending.offset, at_ms) else { break };
-            let options = PublishOptions { priority: content.properties.read().priority, ..PublishOptions::default() };
+            let options = letter_options(&content);
             letters.push(DeadLetter { source, number: sending.number, lowest: sending.lowest, options });
             batches.push(batch);
         }
         let is_later = sendings.first().is_some_and(|first| first.offset >= found.upto);
         (!is_later).then_some((letters, batches))
     }
+}
+
+fn letter_options(content: &Content) -> PublishOptions {
+    PublishOptions { priority: content.properties.read().priority, ..PublishOptions::default() }
 }
 
 fn death(handle: &Handle, offset: i64, at_ms: i64) -> Option<Death<'_>> {

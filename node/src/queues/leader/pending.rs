@@ -126,12 +126,42 @@ impl PendingCommit {
     /// Puts earlier changes back in front of these.
     pub(super) fn put_back(&mut self, before: PendingCommit) {
         let later = std::mem::replace(self, before);
+        self.append(later);
+    }
+
+    pub(super) fn append(&mut self, later: PendingCommit) {
         for (verdict, offsets) in later.settlements {
             offsets.into_iter().for_each(|offset| self.settle(offset, verdict));
         }
         self.waiters.extend(later.waiters);
         self.commands.extend(later.commands);
         self.changes.extend(later.changes);
+    }
+
+    /// Takes as many settlements from `deferred` as there is room for.
+    pub(super) fn take_from(&mut self, deferred: &mut PendingCommit, room: impl FnOnce() -> usize) {
+        if deferred.is_empty() {
+            return;
+        }
+        let mut room = room();
+        for (verdict, offsets) in &mut deferred.settlements {
+            while room > 0
+                && let Some(offset) = offsets.pop_first()
+            {
+                self.settle(offset, *verdict);
+                deferred.count -= 1;
+                room -= 1;
+            }
+        }
+    }
+
+    /// Requeues without a failure or a delay, which a nearly full cursor has no room to note.
+    pub(super) fn forgive(&mut self) {
+        for (verdict, _) in &mut self.settlements {
+            if needs_note(*verdict) {
+                *verdict = Verdict::Release { counted: false, delay_ms: None };
+            }
+        }
     }
 
     /// Answers all waiting callers with `NotHere`.
@@ -233,6 +263,11 @@ impl PendingCommit {
     }
 }
 
+/// Whether the verdict requeues a message with a failure or a delay.
+pub(super) fn needs_note(verdict: Verdict) -> bool {
+    matches!(verdict, Verdict::Release { counted, delay_ms } if counted || delay_ms.is_some())
+}
+
 async fn commit(raft: raft::Group, payload: Payload) -> Result<Vec<Result<Reply, CursorRefusal>>, NotCommitted> {
     if !raft.can_propose() {
         raft.wake().await?;
@@ -311,5 +346,17 @@ mod tests {
         };
         assert_eq!(ranges, [(3, 4)]);
         assert!(refused.settles(|verdict| verdict == Verdict::Expire) && refused.settlements() == 1);
+    }
+
+    #[test]
+    fn deferred_settlements_come_back_as_far_as_there_is_room() {
+        let mut deferred = PendingCommit::default();
+        (0..5).for_each(|offset| deferred.settle(offset, Verdict::Expire));
+        let mut pending = PendingCommit::default();
+        for (room, taken) in [(0, 0), (2, 2), (9, 5)] {
+            pending.take_from(&mut deferred, || room);
+            assert_eq!((pending.settlements(), deferred.settlements()), (taken, 5 - taken));
+        }
+        assert!(deferred.is_empty());
     }
 }

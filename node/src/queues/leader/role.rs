@@ -8,6 +8,8 @@ use tokio::time::Instant;
 
 use super::deliveries::Deliveries;
 use super::discovery::ConsumerDiscovery;
+use super::length::Counting;
+use super::pending::PendingCommit;
 use super::{Leader, cursor_config, recent};
 
 impl Leader {
@@ -27,9 +29,13 @@ impl Leader {
         if !leads {
             self.handle.open.store(false, Ordering::Release);
             self.pending.dismiss();
+            self.counting.questions.clear();
         } else if !self.is_open() && self.recent.is_none() && self.in_flight.is_none() && self.pending.is_empty() {
             match self.missing_config() {
-                None => self.handle.open.store(true, Ordering::Release),
+                None => {
+                    self.discovery.prolong();
+                    self.handle.open.store(true, Ordering::Release);
+                }
                 Some(config) => self.pending.open(config),
             }
         }
@@ -49,8 +55,8 @@ impl Leader {
         self.timers.used = now;
 
         self.recent = Some(Box::pin(recent::read(self.queues.clone(), self.handle.local.clone())));
-        let has_old = self.handle.cursor(|cursor| self.deliveries.has_old(cursor)) == Some(true);
-        self.discovery = if has_old || self.had_consumers {
+        // The first leader opens the cursor, so a queue without one has had no consumers.
+        self.discovery = if self.handle.cursor(|_| ()).is_some() {
             ConsumerDiscovery::start(&self.queues, self.handle.local.group())
         } else {
             ConsumerDiscovery::over()
@@ -76,6 +82,8 @@ impl Leader {
             in_flight.refuse();
         }
 
+        self.deferred = PendingCommit::default();
+        self.counting = Counting::default();
         self.pushes = FuturesUnordered::new();
         self.letters = None;
         self.recent = None;

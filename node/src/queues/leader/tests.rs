@@ -3,10 +3,11 @@ use model::NodeId;
 use model::cursor::ackset::{AckSet, Command, Fact, Reason, Settlement};
 use model::machine::At;
 
-use super::deliveries::{ConsumerUpdate, Deliveries, Outgoing};
+use super::deliveries::{Deliveries, Outgoing, Phase};
 use super::*;
 use crate::peer::queues::{Attachment, ConsumerState, Hold, Settled};
 use crate::queues::answers::NotAdmitted;
+use crate::queues::standing::{Place, Standing, Standings};
 
 const HERE: NodeId = NodeId(1);
 const THERE: NodeId = NodeId(2);
@@ -42,14 +43,27 @@ fn sync_consumers(
     number: u64,
     who: &[ConsumerState],
 ) -> Option<usize> {
-    deliveries
-        .sync_consumers(
-            cursor,
-            ConsumerUpdate { from, attachment: attachment(number), all: true, consumers: who },
-            1_000,
-        )
-        .ok()
-        .map(|refused| refused.len())
+    let refused = deliveries.sync_consumers(cursor, &synced(from, number, who), Phase::Settled, 1_000);
+    refused.ok().map(|refused| refused.len())
+}
+
+fn synced(from: NodeId, number: u64, who: &[ConsumerState]) -> Synced {
+    let attachment = attachment(number);
+    Synced { from, attachment, all: true, consumers: who.to_vec(), gone: Vec::new(), standings: Standings::new() }
+}
+
+/// Syncs the one consumer of a gateway, and returns its place if it is admitted.
+fn report(
+    deliveries: &mut Deliveries,
+    cursor: &AckSet,
+    from: NodeId,
+    who: ConsumerState,
+    standing: Standing,
+    phase: Phase,
+) -> Option<Place> {
+    let synced = Synced { standings: [(who.consumer, standing)].into(), ..synced(from, 1, &[who]) };
+    assert!(deliveries.sync_consumers(cursor, &synced, phase, 1_000).is_ok());
+    deliveries.places(&synced).into_values().next()
 }
 
 /// Delivers, and returns the node, consumer, offset and redelivered flag of each pushed message.
@@ -107,13 +121,8 @@ fn a_gateway_that_comes_anew_keeps_what_it_says_it_holds() {
     assert_eq!(sync_consumers(&mut deliveries, &cursor, THERE, 1, &[]), None, "that attachment is over");
     assert_eq!(leaves(&mut deliveries, &cursor), [(2, 1, 0, true), (2, 1, 2, true)]);
     let other_start = Attachment { session: 8, number: 1 };
-    deliveries
-        .sync_consumers(
-            &cursor,
-            ConsumerUpdate { from: THERE, attachment: other_start, all: true, consumers: &[consumer(5, 9)] },
-            1_000,
-        )
-        .ok();
+    let restarted = Synced { attachment: other_start, ..synced(THERE, 1, &[consumer(5, 9)]) };
+    deliveries.sync_consumers(&cursor, &restarted, Phase::Settled, 1_000).ok();
     assert_eq!(leaves(&mut deliveries, &cursor).len(), 4, "messages of an earlier process are given back");
 }
 
@@ -307,13 +316,7 @@ fn a_returning_gateway_learns_which_of_its_consumers_lost_messages() {
     assert_eq!(leaves(&mut deliveries, &cursor), [(1, 1, 0, true)]);
     let holding = |number, offset| ConsumerState { holds: vec![hold(offset, 0)], ..consumer(number, 1) };
     let back = [holding(1, 0), holding(2, 1)];
-    let refused = deliveries
-        .sync_consumers(
-            &cursor,
-            ConsumerUpdate { from: THERE, attachment: attachment(2), all: true, consumers: &back },
-            1_000,
-        )
-        .ok();
+    let refused = deliveries.sync_consumers(&cursor, &synced(THERE, 2, &back), Phase::Settled, 1_000).ok();
     assert_eq!(refused, Some(vec![(1, NotAdmitted::MessagesLost)]));
     assert!(deliveries.has_strays(), "the answer may be lost");
     assert_eq!(sync_consumers(&mut deliveries, &cursor, THERE, 3, &[holding(2, 1)]), Some(0));
@@ -409,4 +412,89 @@ fn a_new_leader_takes_over_all_that_a_consumer_holds_and_gives_more_once_that_is
     assert_eq!(leaves(&mut deliveries, &cursor), []);
     deliveries.dispatch().allow_beyond_share();
     assert_eq!(leaves(&mut deliveries, &cursor), [(1, 1, 25_000, false)]);
+}
+
+fn single(queue_type: &str) -> Arguments {
+    Arguments { single_active_consumer: true, queue_type: Some(queue_type.to_owned()), ..Arguments::default() }
+}
+
+#[test]
+fn a_new_leader_keeps_the_line_and_admits_newcomers_only_once_it_knows_all_of_it() {
+    let cursor = published(1);
+    let mut deliveries = Deliveries::new(0, &single("quorum"));
+    let placed = |place| Standing { place: Some(place), ..Standing::default() };
+    let joining = Standing { joins: true, ..Standing::default() };
+    let mut report = |from, standing, phase| report(&mut deliveries, &cursor, from, consumer(1, 9), standing, phase);
+    assert_eq!(report(NodeId(3), joining, Phase::Discovering), None);
+    assert_eq!(report(HERE, placed(8), Phase::Discovering), Some(8));
+    assert_eq!(report(THERE, placed(5), Phase::LastReport), Some(5));
+    assert_eq!(report(NodeId(3), joining, Phase::Settled), Some(9));
+    assert_eq!(report(NodeId(4), placed(1), Phase::Settled), Some(10), "it was away, and others have moved up");
+    assert_eq!(leaves(&mut deliveries, &cursor), [(2, 1, 0, false)]);
+}
+
+#[test]
+fn a_higher_priority_takes_over_a_quorum_queue_once_the_active_consumer_holds_nothing() {
+    for (queue_type, next) in [("quorum", 2), ("classic", 1)] {
+        let mut cursor = published(2);
+        let mut deliveries = Deliveries::new(0, &single(queue_type));
+        sync_consumers(&mut deliveries, &cursor, HERE, 1, &[consumer(1, 1)]);
+        assert_eq!(leaves(&mut deliveries, &cursor), [(1, 1, 0, false)]);
+
+        let important = ConsumerState { priority: 5, ..consumer(2, 9) };
+        sync_consumers(&mut deliveries, &cursor, HERE, 1, &[consumer(1, 1), important]);
+        assert_eq!(leaves(&mut deliveries, &cursor), []);
+        assert!(settle(&mut deliveries, &mut cursor, HERE, settled(1, 0, 0, Verdict::Accept)));
+        assert_eq!(leaves(&mut deliveries, &cursor), [(1, next, 1, false)], "{queue_type}");
+    }
+}
+
+#[test]
+fn a_consumer_past_its_timeout_gets_nothing_from_any_leader_until_it_has_answered_all() {
+    let rules = Arguments { consumer_timeout_ms: Some(1_000), ..Arguments::default() };
+    let mut cursor = published(4);
+    let mut first = Deliveries::new(0, &rules);
+    sync_consumers(&mut first, &cursor, HERE, 1, &[consumer(1, 2)]);
+    assert_eq!(leaves(&mut first, &cursor).len(), 2);
+    assert_eq!(first.overdue(Now { steady: 1_000, wall: 0 }, 9, |_| true), [(0, true), (1, true)]);
+    apply(&mut cursor, Command::Settle(vec![Settlement { verdict: AGAIN, ranges: Ranges::of([(0, 2)]) }]));
+    first.dispatch().applied([(0, 2)]);
+
+    let mut next = Deliveries::new(4, &rules);
+    let holding = ConsumerState { holds: vec![Hold { first: 0, end: 2, failures: 0 }], ..consumer(1, 2) };
+    report(&mut next, &cursor, HERE, holding, Standing::default(), Phase::LastReport);
+
+    for mut deliveries in [first, next] {
+        for offset in [0, 1] {
+            assert_eq!(leaves(&mut deliveries, &cursor), []);
+            assert!(!settle(&mut deliveries, &mut cursor, HERE, settled(1, offset, 0, AGAIN)), "it is counted already");
+        }
+        assert_eq!(leaves(&mut deliveries, &cursor).len(), 2);
+    }
+}
+
+#[test]
+fn a_timeout_is_no_failure_of_a_message_that_has_not_left_or_whose_gateway_is_silent() {
+    let cursor = published(2);
+    let mut deliveries = Deliveries::new(0, &Arguments::default());
+    sync_consumers(&mut deliveries, &cursor, THERE, 1, &[consumer(1, 1)]);
+    leaves(&mut deliveries, &cursor);
+    sync_consumers(&mut deliveries, &cursor, HERE, 1, &[consumer(1, 1)]);
+    deliveries.deliver(&cursor, Now::default(), 1_000);
+    assert_eq!(deliveries.overdue(Now { steady: 1_000, wall: 0 }, 9, |node| node == HERE), [(0, false), (1, false)]);
+}
+
+#[test]
+fn a_settlement_that_is_applied_and_not_yet_reported_hides_no_other_message() {
+    let mut cursor = published(3);
+    let mut deliveries = Deliveries::new(0, &Arguments::default());
+    sync_consumers(&mut deliveries, &cursor, HERE, 1, &[consumer(1, 2)]);
+    leaves(&mut deliveries, &cursor);
+
+    let delayed = Verdict::Release { counted: true, delay_ms: Some(50) };
+    for (offset, verdict) in [(0, Verdict::Accept), (1, delayed)] {
+        let ranges = Ranges::of([(offset, offset + 1)]);
+        apply(&mut cursor, Command::Settle(vec![Settlement { verdict, ranges }]));
+        assert_eq!(deliveries.ready(&cursor, 0), 1);
+    }
 }

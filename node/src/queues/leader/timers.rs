@@ -5,12 +5,13 @@ use std::time::Duration;
 use model::pauses::Pauses;
 use tokio::time::Instant;
 
+use super::length::Length;
 use super::{Leader, Now};
 
 /// How often remote gateways are checked for liveness.
 pub(super) const GATEWAY_CHECK: Duration = Duration::from_millis(500);
 /// The pauses after failed rounds of dead letters.
-const LETTERS_PAUSES: Pauses = Pauses::doubling(Duration::from_millis(5), Duration::from_millis(200));
+pub(super) const LETTERS_PAUSES: Pauses = Pauses::doubling(Duration::from_millis(5), Duration::from_millis(200));
 /// The longest sleep towards a time of day, since the clock may be corrected meanwhile.
 const WALL_SLEEP_MAX: Duration = Duration::from_secs(5);
 
@@ -72,7 +73,7 @@ impl Leader {
 
         // A delayed message that comes due matters only to a consumer or to a length limit.
         if let Some(due_ms) = self.handle.cursor(|cursor| cursor.due_after(now.wall)).flatten()
-            && (self.deliveries.has_consumers() || self.handle.length_max().is_some())
+            && (self.deliveries.has_consumers() || Length::max_of(&self.handle.rules()).is_some())
         {
             wake.no_later_than(instant + time_until(due_ms, now.wall).min(WALL_SLEEP_MAX));
         }
@@ -83,7 +84,7 @@ impl Leader {
             wake.no_later_than(self.timers.letters_at.max(instant));
         }
 
-        if let Some(timeout_ms) = self.deliveries.next_deadline() {
+        if let Some(timeout_ms) = self.deliveries.next_deadline().filter(|_| !self.holds_back()) {
             wake.no_later_than(instant + time_until(timeout_ms, now.steady));
         }
         if let Some(rate_allows_ms) = self.deliveries.again_at(now) {
@@ -97,15 +98,7 @@ impl Leader {
             wake.no_later_than(self.discovery.next_check());
         }
 
-        if !self.ending
-            && let Some(time) = self.auto_delete_at()
-        {
-            wake.no_later_than(time);
-        }
-        if !self.ending
-            && !self.deliveries.has_consumers()
-            && let Some(time) = self.expires_at()
-        {
+        if let Some(time) = self.unused_at() {
             wake.no_later_than(time);
         }
         wake.0

@@ -1,6 +1,6 @@
 //! Deletes a queue that is not used: an auto-delete queue after its last consumer, any queue after its `x-expires`.
 //! Invariant: no consumer of an auto-delete queue gets consume-ok before the next leader could tell that there was one
-//! (`cursor_config`).
+//! (`cursor_config`); and no queue goes before its dead letters.
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -26,25 +26,33 @@ impl Leader {
         if self.deliveries.has_consumers() {
             self.timers.used = Instant::now();
         }
-        let unused = self.auto_delete_at().is_some_and(|time| time <= Instant::now());
-        let expired = self.expires_at().is_some_and(|time| time <= Instant::now());
-        if (unused || expired) && !std::mem::replace(&mut self.ending, true) {
+        if self.unused_at().is_some_and(|time| time <= Instant::now()) {
+            self.ending = true;
             self.queues.end_queue(self.handle.queue.clone());
         }
     }
 
-    /// When to delete an auto-delete queue that has lost its consumers. A new leader waits for `STRAY` while a node has
-    /// not reported.
-    pub(super) fn auto_delete_at(&self) -> Option<Instant> {
-        if !self.handle.queue.spec.auto_delete || !self.had_consumers || self.deliveries.has_consumers() {
+    /// When to delete the queue, if nothing happens until then. A new leader waits for `STRAY` while a node has not
+    /// reported its consumers.
+    pub(super) fn unused_at(&self) -> Option<Instant> {
+        if self.ending || self.deliveries.has_consumers() {
             return None;
         }
-        let all_known = self.discovery.is_over() && !self.deliveries.has_strays();
-        Some(if all_known { self.timers.led } else { self.timers.led + STRAY })
+        let abandoned =
+            if self.handle.queue.spec.auto_delete && self.had_consumers { Some(self.timers.led) } else { None };
+        let expires =
+            self.handle.rules().expires_ms.map(|ms| self.timers.used + Duration::from_millis(ms.unsigned_abs()));
+        let unused = abandoned.into_iter().chain(expires).min()?;
+        if !self.discovery.is_over() || self.has_dead_letters() {
+            return None;
+        }
+        Some(if self.deliveries.has_strays() { unused.max(self.timers.led + STRAY) } else { unused })
     }
 
-    pub(super) fn expires_at(&self) -> Option<Instant> {
-        let expires = u64::try_from(self.handle.rules().expires_ms?).ok()?;
-        Some(self.timers.used + Duration::from_millis(expires))
+    /// Whether dead letters have yet to leave, counting messages whose death is not committed.
+    fn has_dead_letters(&self) -> bool {
+        let settles = !self.pending.is_empty() || self.in_flight.is_some() || !self.deferred.is_empty();
+        let has_letters = self.handle.cursor(|cursor| cursor.counts(0).dead_pending > 0) == Some(true);
+        has_letters || (settles && self.handle.rules().dead_letter_exchange.is_some())
     }
 }

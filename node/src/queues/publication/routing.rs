@@ -7,10 +7,9 @@ use bytes::Bytes;
 use futures::future::{join, join_all};
 use model::controller::topology::{Queue, Route};
 use model::exchange::Routed;
-use wire::amqp::ShortStr;
 
 use super::{Publication, Unpublishable, delay};
-use crate::base::message::Content;
+use crate::base::message::{Content, key_text};
 use crate::base::trace::{Operation, Traced};
 use crate::queues::replies::{Address, Replied};
 use crate::queues::{Message, PublishError, PublishOptions, Queues};
@@ -64,7 +63,8 @@ impl Publication {
     /// A copy for each queue; behind a delayed exchange, a delayed one.
     fn copies(&self) -> Result<Vec<(Arc<Queue>, Message)>, Unpublishable> {
         let Self { ref vhost, ref content, ref headers, ttl_ms, unconfirmed, .. } = *self;
-        let keys: Vec<&str> = self.keys.iter().filter_map(ShortStr::to_str).collect();
+        let keys: Vec<_> = self.keys.iter().map(key_text).collect();
+        let keys: Vec<&str> = keys.iter().map(AsRef::as_ref).collect();
         let delay_ms = delay::read(&headers.0);
         let routed = Routed { keys: &keys, headers, waits: delay_ms != Some(0) };
         let exchange = content.exchange.to_string_lossy();

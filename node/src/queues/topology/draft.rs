@@ -2,15 +2,17 @@
 //! those that change something are proposed. The controller still decides: other clients may change the topology in
 //! between.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use model::controller::topology::{DEFAULT_VHOST, NewQueue, TopologyChange, VhostMetadata};
+use model::controller::topology::{NewQueue, Queue, TopologyChange, VhostMetadata};
 use model::controller::{Image, Terms, TopologyCommand, TopologyError};
+use model::level::Level;
 use tokio::time::{Instant, sleep};
 
 use super::{BindingReport, ExchangeDeclaration, PolicyDeclaration, QueueDeclaration, TopologyFailure};
 use crate::cluster::random_topic_id;
-use crate::queues::Queues;
+use crate::queues::{Policies, Queues};
 
 /// How often one change is proposed, each time with the deadline of a controller command.
 const ATTEMPTS: usize = 6;
@@ -63,8 +65,30 @@ impl Draft {
             Declaration::Binding(one) => (TopologyChange::Bind(one.clone().into()), one.vhost),
         };
         let change = if self.has_level3 { change.at_level3() } else { change };
+        let change = if self.image.require(Level::V4).is_ok() { change.at_level4() } else { change };
         let command = TopologyCommand { vhost, change };
         Ok(self.image.try_topology(command.clone(), &self.terms)?.then_some(command))
+    }
+
+    /// The queues without a type that get a delivery limit from a policy, and have none in `before`. In RabbitMQ they
+    /// are classic queues, which a policy gives no limit.
+    pub fn newly_limited(&self, before: &Image) -> Vec<Arc<Queue>> {
+        let policies_now = Policies::default();
+        let policies_before = Policies::default();
+        let had_limit = |queue: &Queue| {
+            let known = before.topology.vhost(&queue.vhost).and_then(|vhost| vhost.queue(&queue.name));
+            known.is_some_and(|known| policies_before.rules(before, known).arguments.failures_max() > 0)
+        };
+
+        let mut limited = Vec::new();
+        for queue in self.image.topology.vhosts.values().flat_map(|vhost| vhost.queues.values()) {
+            let own = &queue.spec.arguments;
+            let is_plain = own.queue_type.is_none() && own.failures_max() == 0;
+            if is_plain && policies_now.rules(&self.image, queue).arguments.failures_max() > 0 && !had_limit(queue) {
+                limited.push(queue.clone());
+            }
+        }
+        limited
     }
 }
 
@@ -75,9 +99,8 @@ impl Queues {
     /// The controller cannot be reached.
     pub async fn draft_topology(&self) -> Result<Draft, TopologyFailure> {
         let has_level3 = self.0.cluster.has_level3().await;
-        // A command that changes nothing brings this node's image up to date.
-        // A stale one would show deleted things as present.
-        self.add_vhost(DEFAULT_VHOST).await?;
+        // A stale image would show deleted things as present.
+        self.refresh_topology().await?;
         let image = Image::clone(&self.image());
         Ok(Draft { terms: self.0.cluster.terms(&image), image, has_level3 })
     }

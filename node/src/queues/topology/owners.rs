@@ -20,7 +20,9 @@ impl Queues {
         loop {
             sleep(OWNER_CHECK).await;
             let image = self.image();
-            let leads = self.controller() == Some(self.node_id());
+            // A leader that is cut off, or has just stood still, hears nobody.
+            let has_quorum = self.router.controller().is_some_and(|controller| controller.status_now().leads());
+            let leads = has_quorum && self.router.tick().is_none();
             // This node's own queues need one check per image; other nodes can die without a new image.
             if checked_version == Some(image.version) && !leads {
                 continue;

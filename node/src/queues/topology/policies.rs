@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use model::controller::topology::{AppliesTo, Arguments, Policy, Queue, TopologyChange};
 use model::controller::{Image, TopologyError};
+use model::level::Level;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -111,7 +112,10 @@ impl Queues {
     pub async fn set_policy(&self, wanted: PolicyDeclaration) -> Result<(), TopologyFailure> {
         let policy = wanted.policy()?;
         let PolicyDeclaration { vhost, name, .. } = wanted;
-        self.change_topology(&vhost, TopologyChange::SetPolicy { name, policy }).await
+        let spares_classic =
+            policy.definition.delivery_limit.is_some() && self.0.cluster.require(Level::V4).await.is_ok();
+        let change = TopologyChange::SetPolicy { name, policy };
+        self.change_topology(&vhost, if spares_classic { change.at_level4() } else { change }).await
     }
 
     /// Deletes a policy.
@@ -124,7 +128,7 @@ impl Queues {
 
     /// The effective arguments of a queue: its own merged with its policy's.
     pub fn rules(&self, queue: &Queue) -> Rules {
-        self.0.policies.rules(&self.image().topology, queue)
+        self.0.policies.rules(&self.image(), queue)
     }
 
     /// Whether any of these queues may deduplicate.

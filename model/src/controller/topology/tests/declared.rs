@@ -80,3 +80,18 @@ fn a_modulus_hash_gives_each_key_to_one_queue_and_each_queue_its_share() {
     let shares = ["a", "b", "c"].map(|name| routed.iter().filter(|queue| *queue == name).count());
     assert!(routed.len() == 300 && shares.iter().all(|share| *share > 70), "{shares:?}");
 }
+
+#[test]
+fn only_a_new_or_changed_policy_of_level_4_spares_classic_queues() {
+    let mut world = World::new();
+    let mut spares_after = |limit, form: fn(TopologyChange) -> TopologyChange| {
+        let policy = policy(AppliesTo::All, &[("delivery-limit", ArgValue::Int(limit))]);
+        world.change(form(TopologyChange::SetPolicy { name: "p".to_owned(), policy })).expect("legal");
+        world.machine.image().spares_classic(DEFAULT_VHOST, "p")
+    };
+    assert!(!spares_after(1, TopologyChange::at_level3));
+    assert!(!spares_after(1, TopologyChange::at_level4), "set again unchanged");
+    assert!(spares_after(2, TopologyChange::at_level4));
+    assert!(spares_after(2, TopologyChange::at_level4));
+    assert!(!spares_after(2, |_| TopologyChange::DropPolicy { name: "p".to_owned() }));
+}

@@ -51,8 +51,9 @@ fn the_surplus_is_the_oldest_unheld_messages_of_the_lowest_priority() {
     let mut dispatch = consumers(&[(ONE, 2)]);
     assert_eq!(deliver(&mut dispatch, &cursor, 0), [(1, 1), (1, 0)]);
     assert_eq!((dispatch.holder(0), dispatch.held(ONE)), (Some(ONE), vec![0, 1]));
-    assert_eq!(dispatch.surplus(&cursor, 0, 2), Ranges::of([(3, 5)]));
-    assert_eq!(dispatch.surplus(&cursor, 0, 9), Ranges::of([(5, 6)]));
+    assert_eq!(Vec::from_iter(dispatch.surplus(&cursor, 0)), [3, 4, 5]);
+    (3..6).for_each(|offset| dispatch.take(offset));
+    assert_eq!(dispatch.surplus(&cursor, 0).next(), None);
     assert_eq!((dispatch.taken(), dispatch.taken_count()), (Ranges::of([(0, 2), (3, 6)]), 5));
     assert!(dispatch.is_taken(5) && !dispatch.is_taken(2));
     dispatch.set_credit(ONE, 9);
@@ -124,8 +125,8 @@ fn a_message_is_released_when_its_consumer_times_out_or_is_removed() {
     let mut cursor = published(2, &[]);
     let mut dispatch = consumers(&[(ONE, 1), (TWO, 1)]);
     assert_eq!(deliver(&mut dispatch, &cursor, 0), [(1, 0), (2, 1)]);
-    assert_eq!((dispatch.next_deadline(), dispatch.overdue(99, 9)), (Some(100), Ranges::default()));
-    assert_eq!(dispatch.overdue(100, 1), one(0));
+    assert_eq!((dispatch.next_deadline(), dispatch.overdue(99, 9)), (Some(100), vec![]));
+    assert_eq!(dispatch.overdue(100, 1), [(ONE, 0)]);
     assert_eq!(dispatch.remove(TWO), one(1));
     // The commands that release them are on their way.
     assert_eq!(deliver(&mut dispatch, &cursor, 100), []);
@@ -229,8 +230,9 @@ impl Day {
                 }
             }
             10 => {
-                let late = self.dispatch.overdue(self.now, 3);
-                self.give_back(&late);
+                for (_, offset) in self.dispatch.overdue(self.now, 3) {
+                    self.give_back(&one(offset));
+                }
             }
             11 if bits & 16 > 0 => {
                 let held = self.dispatch.remove(consumer);
@@ -265,8 +267,9 @@ proptest! {
         steps.into_iter().for_each(|(kind, bits)| day.step(kind, bits));
         // At the end one consumer takes every message, which shows that none is orphaned.
         day.now += 1_000;
-        let late = day.dispatch.overdue(day.now, usize::MAX);
-        day.give_back(&late);
+        for (_, offset) in day.dispatch.overdue(day.now, usize::MAX) {
+            day.give_back(&one(offset));
+        }
         while let Some((offset, verdict)) = day.proposed.pop_first() {
             commit(&mut day.dispatch, &mut day.cursor, day.now, offset, verdict);
         }

@@ -102,6 +102,9 @@ pub struct Report {
     pub made: BTreeMap<Kind, usize>,
     pub left_out_count: usize,
     pub left_out: Vec<LeftOut>,
+    /// Queues without a type that get a policy's `delivery-limit`, which they did not have in RabbitMQ.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub delivery_limited: Vec<Label>,
 }
 
 impl Report {
@@ -121,10 +124,23 @@ impl Report {
         }
     }
 
+    pub fn note_limited(&mut self, label: Label) {
+        if self.delivery_limited.len() < LISTED_MAX {
+            self.delivery_limited.push(label);
+        }
+    }
+
     /// rabbitmqadmin shows no report, and refers its user to the server's log.
     pub fn log(&self) {
         for row in self.left_out.iter().take(SPELLED_OUT_MAX) {
             tracing::warn!(row = row.to_string(), "a definition is left out");
+        }
+        for Label { name, vhost, .. } in self.delivery_limited.iter().take(SPELLED_OUT_MAX) {
+            tracing::warn!(
+                queue = name,
+                vhost,
+                "a queue without a type gets a policy's delivery limit; one declared classic would not"
+            );
         }
         let made: usize = self.made.values().sum();
         let found = self.taken.values().sum::<usize>() - made;
@@ -152,7 +168,7 @@ impl IntoResponse for Report {
             let rows: Vec<String> = self.left_out.iter().take(SPELLED_OUT_MAX).map(LeftOut::to_string).collect();
             return self.failed(StatusCode::BAD_REQUEST, "bad_request", rows.join("\n"));
         }
-        if self.left_out.is_empty() && self.state == Stage::Done {
+        if self.left_out.is_empty() && self.delivery_limited.is_empty() && self.state == Stage::Done {
             return StatusCode::NO_CONTENT.into_response();
         }
         Json(self).into_response()

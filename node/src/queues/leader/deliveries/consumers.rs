@@ -6,10 +6,12 @@ use model::NodeId;
 use model::cursor::ackset::{AckSet, ConsumerId};
 use model::planted::{self, Bug};
 
-use super::{Consumer, ConsumerUpdate, Deliveries, Gateway, StaleAttachment};
+use super::{Consumer, Deliveries, Gateway, Phase, StaleAttachment};
 use crate::peer::queues::{Attachment, ConsumerState};
 use crate::queues::answers::NotAdmitted;
+use crate::queues::leader::Synced;
 use crate::queues::leader::pace::Pace;
+use crate::queues::standing::{Places, Standing};
 use crate::queues::types::CREDIT_MAX;
 
 impl Deliveries {
@@ -17,31 +19,52 @@ impl Deliveries {
     pub fn sync_consumers(
         &mut self,
         cursor: &AckSet,
-        update: ConsumerUpdate<'_>,
+        synced: &Synced,
+        phase: Phase,
         deadline: i64,
     ) -> Result<Vec<(u64, NotAdmitted)>, StaleAttachment> {
-        let ConsumerUpdate { from, attachment, all, consumers } = update;
+        let Synced { from, attachment, all, .. } = *synced;
         if self.is_stale(from, attachment) {
             return Err(StaleAttachment);
         }
+        // Other consumers have moved up while a gateway was away, unless the leader was new and waited for it.
+        let keeps_places = phase != Phase::Settled || self.attachment(from).is_some();
         if self.attachment(from) != Some(attachment) {
             self.leave(from);
             self.open(from, attachment);
         }
 
+        // Remove consumers before adding any: one of them may be exclusive.
+        self.gone(from, synced.gone.iter().copied());
         if all {
-            let named: BTreeSet<u64> = consumers.iter().map(|state| state.consumer).collect();
+            let named: BTreeSet<u64> = synced.consumers.iter().map(|state| state.consumer).collect();
             let gateway = self.gateways.get(&from).into_iter();
             let others: Vec<u64> = gateway.flat_map(|gateway| gateway.consumers.keys().copied()).collect();
             self.gone(from, others.into_iter().filter(|consumer| !named.contains(consumer)));
         }
 
         // New consumers come last, or an exclusive one that has left would get its successor refused.
-        let mut consumers: Vec<&ConsumerState> = consumers.iter().collect();
-        consumers.sort_by_key(|state| self.id(from, state.consumer).is_none());
+        let joins = |state: &ConsumerState| synced.standings.get(&state.consumer).is_some_and(|one| one.joins);
+        let mut consumers: Vec<&ConsumerState> = synced.consumers.iter().collect();
+        consumers.sort_by_key(|state| (self.id(from, state.consumer).is_none(), joins(state)));
+
         let mut refused = Vec::new();
         for state in consumers {
-            if let Err(why) = self.admit(cursor, from, state, deadline) {
+            if let Some(id) = self.id(from, state.consumer) {
+                self.update(id, state, all);
+                continue;
+            }
+            // A gateway that has yet to report may have an exclusive consumer, or an earlier one. This one asks again.
+            if phase == Phase::Discovering && joins(state) && state.holds.is_empty() {
+                continue;
+            }
+            let mut standing = synced.standings.get(&state.consumer).copied();
+            if let Some(standing) = &mut standing
+                && (!keeps_places || planted::is(Bug::PlacesForgotten))
+            {
+                standing.place = None;
+            }
+            if let Err(why) = self.admit(cursor, from, state, standing, deadline) {
                 refused.push((state.consumer, why));
             }
         }
@@ -75,24 +98,39 @@ impl Deliveries {
         self.gateways.insert(node, gateway);
     }
 
+    /// The places of those reported consumers that are admitted.
+    pub fn places(&self, synced: &Synced) -> Places {
+        let place = |number: &u64| Some((*number, self.consumers.get(&self.id(synced.from, *number)?)?.place));
+        synced.standings.keys().filter_map(place).collect()
+    }
+
+    /// `has_holds` says that `state` lists the messages that the consumer holds.
+    fn update(&mut self, id: ConsumerId, state: &ConsumerState, has_holds: bool) {
+        self.set_credit(id, state.credit.min(CREDIT_MAX) as usize);
+        if let Some(known) = self.consumers.get_mut(&id) {
+            known.exclusive = state.exclusive;
+            known.gets = state.gets;
+        }
+
+        // A delivery that never reached the gateway will not be answered.
+        if has_holds {
+            let is_held = |offset: &i64| {
+                let hold = state.holds.get(state.holds.partition_point(|hold| hold.end <= *offset));
+                hold.is_some_and(|hold| hold.first <= *offset)
+            };
+            self.line.keep_late(id, |late| late.retain(is_held));
+        }
+    }
+
     fn admit(
         &mut self,
         cursor: &AckSet,
         from: NodeId,
         state: &ConsumerState,
+        standing: Option<Standing>,
         deadline: i64,
     ) -> Result<(), NotAdmitted> {
         let ConsumerState { consumer: number, priority, exclusive, max_rate, gets, .. } = *state;
-        let credit = state.credit.min(CREDIT_MAX) as usize;
-        if let Some(id) = self.id(from, number) {
-            self.set_credit(id, credit);
-            if let Some(known) = self.consumers.get_mut(&id) {
-                known.exclusive = exclusive;
-                known.gets = gets;
-            }
-            return Ok(());
-        }
-
         if self.strays.has_lost(from, &state.holds) {
             return Err(NotAdmitted::MessagesLost);
         }
@@ -101,12 +139,20 @@ impl Deliveries {
             return Err(NotAdmitted::Exclusive);
         }
 
+        // A released build remembers no place, but a consumer that holds messages was the active one.
+        let by_holds = if state.holds.is_empty() { None } else { Some(0) };
+        let place = self.line.place(standing.and_then(|standing| standing.place).or(by_holds));
+        let credit = state.credit.min(CREDIT_MAX) as usize;
         let pace = max_rate.map(Pace::new);
-        let id = self.add(Consumer { gateway: from, number, credit, priority, exclusive, pace, gets });
+        let id = self.add(Consumer { gateway: from, number, credit, priority, exclusive, pace, gets, place });
+
+        // A message that the consumer has not answered, and that is no longer its own, has timed out.
+        let may_be_late = self.line.times_out && standing.is_some_and(|standing| !standing.settles);
         for hold in &state.holds {
-            for offset in hold.first.max(cursor.state().floor)..hold.end.min(cursor.state().next) {
-                if cursor.is_live(offset) && cursor.exception(offset).failures == hold.failures {
-                    self.dispatch.claim(id, offset, deadline);
+            for offset in hold.first.max(0)..hold.end.min(cursor.state().next) {
+                let is_current = cursor.is_live(offset) && cursor.exception(offset).failures == hold.failures;
+                if !(is_current && self.dispatch.claim(id, offset, deadline)) && may_be_late {
+                    self.mark_late(id, offset);
                 }
             }
         }
@@ -173,29 +219,21 @@ impl Deliveries {
 
     fn forget(&mut self, id: ConsumerId) {
         self.consumers.remove(&id);
+        self.line.keep_late(id, BTreeSet::clear);
         let held = if planted::is(Bug::UnackedOrphaned) { Vec::new() } else { self.dispatch.held(id) };
         self.dispatch.remove(id);
         self.dispatch.applied(held.into_iter().map(|offset| (offset, offset + 1)));
     }
 
-    /// Recounts the consumers and picks the single active one. It prefers one that holds messages, then the current
-    /// one, then the highest priority, then the oldest.
-    fn recount(&mut self) {
+    /// Recounts the consumers and picks the single active one.
+    pub(super) fn recount(&mut self) {
         let consuming = self.consumers.values().filter(|consumer| !consumer.gets);
         self.consuming = consuming.clone().count() as u64;
+
         let mut levels = consuming.map(|consumer| consumer.priority);
         let first = levels.next();
-        self.mixed = self.single || levels.any(|level| Some(level) != first);
+        self.mixed = !self.line.serves_all() || levels.any(|level| Some(level) != first);
         self.mixed |= self.consumers.values().any(|consumer| consumer.pace.is_some());
-        if !self.single {
-            return;
-        }
-
-        let candidates = self.consumers.iter().filter(|(_, consumer)| !consumer.gets);
-        let rank = |(id, consumer): &(&ConsumerId, &Consumer)| {
-            let works = self.dispatch.count_of(**id) > 0;
-            (works, self.active == Some(**id), consumer.priority, std::cmp::Reverse(id.0))
-        };
-        self.active = candidates.max_by_key(rank).map(|(id, _)| *id);
+        self.line.choose_active(&self.consumers);
     }
 }

@@ -1,0 +1,75 @@
+//! Deletes a queue for a client, which may name conditions. Invariant: dead letters that can leave the queue do so
+//! before it goes.
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::controller::topology::Queue;
+use tokio::time::{Instant, sleep};
+
+use super::{ConsumeError, QueueCounts, Queues, TopologyFailure};
+
+/// How long a deletion waits for the next dead letter to leave; enough for a target's change of leader.
+const LETTERS_STUCK: Duration = Duration::from_secs(5);
+/// How often the dead letters are counted meanwhile.
+const LETTERS_CHECK: Duration = Duration::from_millis(10);
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct DeleteIf {
+    /// The queue has no consumer.
+    pub unused: bool,
+    /// The queue has no messages but those that consumers hold.
+    pub empty: bool,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum NotDeleted {
+    #[error("queue '{}' in vhost '{}' in use", .0.name, .0.vhost)]
+    InUse(Arc<Queue>),
+    #[error("queue '{}' in vhost '{}' is not empty", .0.name, .0.vhost)]
+    NotEmpty(Arc<Queue>),
+    #[error(transparent)]
+    Uncounted(#[from] ConsumeError),
+    #[error(transparent)]
+    Topology(#[from] TopologyFailure),
+}
+
+impl Queues {
+    /// Deletes the queue if it meets the conditions, and returns the number of its ready messages.
+    pub async fn delete_queue_if(&self, queue: &Arc<Queue>, conditions: DeleteIf) -> Result<u64, NotDeleted> {
+        let counts = self.counts_after_letters(queue).await?;
+        if conditions.unused && counts.consumers > 0 {
+            return Err(NotDeleted::InUse(queue.clone()));
+        }
+        if conditions.empty && counts.ready + counts.delayed + counts.dead_pending > 0 {
+            return Err(NotDeleted::NotEmpty(queue.clone()));
+        }
+
+        self.delete_this_queue(queue).await?;
+        Ok(counts.ready)
+    }
+
+    /// Deletes the exclusive queue of a connection that has ended.
+    pub async fn delete_owned(&self, queue: &Arc<Queue>) -> Result<(), TopologyFailure> {
+        if self.rules(queue).arguments.dead_letter_exchange.is_some() {
+            let _deleted_anyway = self.counts_after_letters(queue).await;
+        }
+        self.delete_this_queue(queue).await
+    }
+
+    /// Counts the messages once the queue's dead letters have left, or have stopped getting fewer.
+    async fn counts_after_letters(&self, queue: &Arc<Queue>) -> Result<QueueCounts, ConsumeError> {
+        let mut fewest = u64::MAX;
+        let mut moved = Instant::now();
+        loop {
+            let counts = self.counts(queue).await?;
+            if counts.dead_pending < fewest {
+                fewest = counts.dead_pending;
+                moved = Instant::now();
+            }
+            if fewest == 0 || moved.elapsed() >= LETTERS_STUCK {
+                return Ok(counts);
+            }
+            sleep(LETTERS_CHECK).await;
+        }
+    }
+}

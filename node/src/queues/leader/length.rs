@@ -1,0 +1,108 @@
+//! The length of a queue and its limit: drops the surplus, and answers the questions that depend on the length.
+//! Invariant: a length that decides over a message counts only what no consumer takes and what has not expired.
+use model::controller::topology::{Arguments, Overflow};
+use model::cursor::ackset::{AckSet, Reason, Verdict};
+use tokio::sync::oneshot;
+
+use super::sizes::Sizes;
+use super::{Leader, Now, ReplySender, TURN_MAX};
+use crate::peer::queues::{QueueCounts, Response};
+
+/// Ready messages, and the bytes of their bodies.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(in crate::queues) struct Length {
+    pub(super) messages: u64,
+    pub(super) bytes: u64,
+}
+
+impl Length {
+    /// `None` if the queue has no limit.
+    pub(super) fn max_of(rules: &Arguments) -> Option<Self> {
+        rules.max_length.or(rules.max_length_bytes)?;
+        let bound = |limit: Option<i64>| limit.map_or(u64::MAX, i64::unsigned_abs);
+        Some(Self { messages: bound(rules.max_length), bytes: bound(rules.max_length_bytes) })
+    }
+
+    pub(super) fn exceeds(self, max: Self) -> bool {
+        self.messages > max.messages || self.bytes > max.bytes
+    }
+}
+
+/// A question that waits until the messages before it have had their turn.
+pub(in crate::queues) enum Question {
+    /// The counts that clients see.
+    Count(ReplySender),
+    /// The length that decides whether the queue refuses a message.
+    Length(oneshot::Sender<Length>),
+}
+
+#[derive(Default)]
+pub(super) struct Counting {
+    /// Only while the queue has a limit in bytes.
+    pub(super) sizes: Option<Sizes>,
+    /// Each with the end of the log when it came.
+    pub(super) questions: Vec<(i64, Question)>,
+}
+
+impl Leader {
+    /// Keeps the sizes of the bodies up to date, if the queue has a limit in bytes.
+    pub(super) fn measure(&mut self) {
+        if self.handle.rules().max_length_bytes.is_none() {
+            self.counting.sizes = None;
+            return;
+        }
+        self.handle.cursor(|cursor| {
+            let sizes = self.counting.sizes.get_or_insert_with(|| Sizes::new(cursor));
+            sizes.measure(&self.queues, &self.handle, cursor);
+        });
+    }
+
+    fn length(&mut self, cursor: &AckSet, now: Now) -> Length {
+        let sizes = self.counting.sizes.as_ref();
+        let bytes = sizes.map_or(0, |sizes| sizes.ready(cursor, self.deliveries.dispatch(), now.wall));
+        Length { messages: self.deliveries.ready(cursor, now.wall), bytes }
+    }
+
+    /// Rejects the oldest ready messages of a queue that is too long and makes room that way.
+    pub(super) fn drop_surplus(&mut self, cursor: &AckSet, now: Now) {
+        let rules = self.handle.rules();
+        let Some(max) = Length::max_of(&rules).filter(|_| rules.overflow == Overflow::DropHead) else { return };
+        let mut length = self.length(cursor, now);
+        if !length.exceeds(max) {
+            return;
+        }
+
+        let mut surplus = Vec::new();
+        for offset in self.deliveries.dispatch().surplus(cursor, now.wall).take(TURN_MAX) {
+            if !length.exceeds(max) {
+                break;
+            }
+            length.messages -= 1;
+            length.bytes -= self.counting.sizes.as_ref().map_or(0, |sizes| sizes.of(offset));
+            surplus.push(offset);
+        }
+        self.end_messages(surplus, Verdict::Reject(Reason::Overflow));
+    }
+
+    /// Answers the questions that need wait no longer. `is_offered` says that consumers have taken all they can.
+    pub(super) fn answer_questions(&mut self, now: Now, is_offered: bool) {
+        let handle = self.handle.clone();
+        for (end, question) in std::mem::take(&mut self.counting.questions) {
+            let is_measured = !self.counting.sizes.as_ref().is_some_and(|sizes| sizes.is_about_to_reach(end));
+            match question {
+                Question::Count(responder) if is_measured && !self.discovery.awaits_living(&self.queues.router) => {
+                    let counts = handle.cursor(|cursor| {
+                        let ready = self.deliveries.ready(cursor, now.wall);
+                        QueueCounts { ready, ..handle.shown().counts(cursor, now) }
+                    });
+                    let _gone = responder.send(Response::Counted(counts.unwrap_or_default()));
+                }
+                Question::Length(responder) if is_measured && is_offered => {
+                    let length = handle.cursor(|cursor| self.length(cursor, now)).unwrap_or_default();
+                    let _gone = responder.send(length);
+                }
+                question => self.counting.questions.push((end, question)),
+            }
+        }
+    }
+}

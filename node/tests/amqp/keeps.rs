@@ -1,0 +1,210 @@
+//! Ways in which a message could be lost between two commands, in a disk alarm, or on its way to dead letters.
+
+use std::time::Duration;
+
+use serde_json::json;
+use tokio::time::timeout;
+use wire::amqp::method::{Method, basic, channel, connection, queue, tx};
+use wire::amqp::{Array, Properties, ShortStr, Table, Value};
+
+use crate::frames::{Frames, listening, rules, short, start};
+use crate::management::{GUEST, import, raw};
+use crate::node::{Node, start_three_with, until};
+use crate::policies::has;
+
+fn buries_in(queue: &str) -> [(&'static str, Value); 2] {
+    [("x-dead-letter-exchange", Value::text("")), ("x-dead-letter-routing-key", Value::text(queue))]
+}
+
+/// Gets a message that must be there, and returns its delivery tag.
+async fn get(client: &mut Frames, queue: &str) -> u64 {
+    client.send(1, basic::Get { queue: short(queue), ..Default::default() }).await;
+    let (Method::Basic(basic::Method::GetOk(ok)), _) = client.content(1).await else { panic!("no get-ok") };
+    ok.delivery_tag
+}
+
+async fn count(client: &mut Frames, queue: &str) -> u32 {
+    let declare = queue::Declare { queue: short(queue), passive: true, ..Default::default() };
+    let Method::Queue(queue::Method::DeclareOk(ok)) = client.ask(1, declare).await else { panic!("no declare-ok") };
+    ok.message_count
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deletion_sees_what_its_channel_and_closed_connections_did_before() {
+    let nodes = start_three_with(listening).await;
+    let delayed = rules(&[("x-delayed-retry-min", Value::I32(60_000))]);
+    for (round, node) in nodes.iter().cycle().take(12).enumerate() {
+        let name = &format!("jobs-{round}");
+        let mut client = Frames::channel(node).await;
+        client.declare(name, if round < 9 { Table::default() } else { delayed.clone() }).await;
+
+        let mut publisher = Frames::channel(&nodes[0]).await;
+        publisher.publish_to(name, b"job").await;
+        assert_eq!(publisher.ask(0, connection::Close::default()).await, connection::CloseOk {}.into());
+
+        let delivery_tag = get(&mut client, name).await;
+        client.send(1, basic::Reject { delivery_tag, requeue: true }).await;
+        client.send(1, queue::Delete { queue: short(name), if_empty: true, ..Default::default() }).await;
+        assert!(client.channel_closed(406).await.contains("is not empty"));
+
+        client.ask(1, queue::Purge { queue: short(name), ..Default::default() }).await;
+        client.ask(1, basic::Consume { queue: short(name), consumer_tag: short("me"), ..Default::default() }).await;
+        client.send(1, basic::Cancel { consumer_tag: short("me"), no_wait: true }).await;
+        let deleted = client.ask(1, queue::Delete { queue: short(name), if_unused: true, ..Default::default() }).await;
+        assert_eq!(deleted, queue::DeleteOk { message_count: 0 }.into());
+    }
+}
+
+async fn raise_alarm(node: &Node) {
+    node.disk.set_free(node.rooms().config().storage.disk_free_bytes_min / 2);
+    until("the alarm", async || node.rooms().is_disk_low().then_some(())).await;
+}
+
+#[tokio::test]
+async fn messages_without_confirms_outlast_a_disk_alarm_and_their_connection() {
+    let node = start().await;
+    let mut closing = Frames::channel(&node).await;
+    let mut vanishing = Frames::channel(&node).await;
+    closing.declare("files", Table::default()).await;
+    raise_alarm(&node).await;
+
+    for client in [&mut closing, &mut vanishing] {
+        for _ in 0..5 {
+            client.publish_to("files", b"file").await;
+        }
+        let Method::Connection(connection::Method::Blocked(_)) = client.method(0).await else { panic!("not blocked") };
+    }
+    drop(vanishing);
+    closing.send(0, connection::Close::default()).await;
+    assert!(timeout(Duration::from_secs(5), closing.method(0)).await.is_err(), "close-ok would be a lie");
+
+    node.disk.free();
+    while closing.method(0).await != Method::from(connection::CloseOk {}) {}
+    has(&node, "files", 10).await;
+}
+
+#[tokio::test]
+async fn a_dead_letter_is_routed_by_its_blind_copies_which_nobody_sees() {
+    let node = start().await;
+    let mut client = Frames::channel(&node).await;
+    client.declare("jobs", rules(&[("x-dead-letter-exchange", Value::text("amq.direct"))])).await;
+    client.declare("graves", Table::default()).await;
+    let key = ShortStr::new(&b"m\xfcnchen"[..]).expect("short");
+    for (queue, exchange) in [("jobs", "amq.topic"), ("graves", "amq.direct")] {
+        let routing_key = key.clone();
+        client
+            .ask(1, queue::Bind { queue: short(queue), exchange: short(exchange), routing_key, ..Default::default() })
+            .await;
+    }
+
+    let blind = Array::new(&[Value::Str(key.as_bytes().clone())]).expect("flat");
+    let properties = Properties { headers: Some(rules(&[("BCC", Value::Array(blind))])), ..Properties::default() };
+    let routing_key = ShortStr::new(&b"m\xf6nchen"[..]).expect("short");
+    client
+        .publish(
+            basic::Publish { exchange: short("amq.topic"), routing_key, ..Default::default() },
+            &properties,
+            b"job",
+        )
+        .await;
+    let delivery_tag = get(&mut client, "jobs").await;
+    client.send(1, basic::Reject { delivery_tag, requeue: false }).await;
+
+    client.ask(1, basic::Consume { queue: short("graves"), ..Default::default() }).await;
+    let (_, _, letter) = client.delivery().await;
+    assert!(!letter.properties.to_raw().as_bytes().windows(key.len()).any(|bytes| *bytes == *key));
+}
+
+#[tokio::test]
+async fn dead_letters_wait_for_room_in_their_target_and_keep_their_queue_from_expiring() {
+    let node = start().await;
+    let mut client = Frames::channel(&node).await;
+    client
+        .declare("graves", rules(&[("x-max-length", Value::I32(3)), ("x-overflow", Value::text("reject-publish"))]))
+        .await;
+    let brief = [("x-message-ttl", Value::I32(0)), ("x-expires", Value::I32(2_000))];
+    client.declare("brief", rules(&[brief, buries_in("graves")].concat())).await;
+    for body in 0..20 {
+        client.publish_to("brief", &[body]).await;
+    }
+    has(&node, "graves", 3).await;
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    assert_eq!(count(&mut client, "graves").await, 3);
+
+    client.ask(1, basic::Consume { queue: short("graves"), no_ack: true, ..Default::default() }).await;
+    for body in 0..20 {
+        assert_eq!(*client.delivery().await.2.body, [body]);
+    }
+    until("the end of the source", async || node.rooms().queues.queue("/", "brief").is_none().then_some(())).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "test-all: slow"]
+async fn a_dead_letter_reaches_more_queues_than_its_outbox_can_name() {
+    let node = start().await;
+    let mut client = Frames::channel(&node).await;
+    let names: Vec<String> = (0..model::limits::DEAD_TARGETS_MAX + 2).map(|number| format!("grave-{number}")).collect();
+    for name in &names {
+        client.declare(name, Table::default()).await;
+        client.ask(1, queue::Bind { queue: short(name), exchange: short("amq.fanout"), ..Default::default() }).await;
+    }
+    client
+        .declare(
+            "jobs",
+            rules(&[("x-message-ttl", Value::I32(0)), ("x-dead-letter-exchange", Value::text("amq.fanout"))]),
+        )
+        .await;
+
+    client.publish_to("jobs", b"job").await;
+    for name in &names {
+        has(&node, name, 1).await;
+    }
+}
+
+#[tokio::test]
+async fn the_delivery_limit_of_a_policy_spares_classic_queues_and_an_import_names_untyped_ones() {
+    let node = start().await;
+    let mut client = Frames::channel(&node).await;
+    client.declare("classic", rules(&[("x-queue-type", Value::text("classic"))])).await;
+    client
+        .declare("untyped", rules(&[("x-queue-type", Value::text("undefined")), ("x-consumer-timeout", Value::I32(0))]))
+        .await;
+
+    let policy = json!({ "vhost": "/", "name": "limit", "pattern": ".", "definition": { "delivery-limit": 0 } });
+    let (status, _, report) =
+        raw(&node, "POST /api/definitions", GUEST, &json!({ "policies": [policy] }).to_string()).await;
+    assert_eq!(
+        (status, &report["delivery_limited"]),
+        (200, &json!([{ "kind": "queue", "name": "untyped", "vhost": "/" }]))
+    );
+    assert_eq!(import(&node, &json!({ "policies": [policy] })).await.0, 204, "nothing changes");
+
+    for (name, left) in [("classic", 1), ("untyped", 0)] {
+        client.publish_to(name, b"job").await;
+        let delivery_tag = get(&mut client, name).await;
+        client.send(1, basic::Reject { delivery_tag, requeue: true }).await;
+        assert_eq!(count(&mut client, name).await, left, "{name}");
+    }
+}
+
+#[tokio::test]
+async fn what_rabbitmq_takes_from_odd_clients_is_taken() {
+    let node = start().await;
+    let mut old = Frames::connect(&node).await;
+    old.raw(b"AMQP\x01\x01\x00\x09").await;
+    let Method::Connection(connection::Method::Start(_)) = old.method(0).await else { panic!("no start") };
+
+    let mut client = Frames::channel(&node).await;
+    for durable in [true, false] {
+        let declare = queue::Declare { queue: short("mine"), exclusive: true, durable, ..Default::default() };
+        let Method::Queue(queue::Method::DeclareOk(_)) = client.ask(1, declare).await else { panic!("refused") };
+    }
+
+    client.ask(1, tx::Select {}).await;
+    for _ in 0..5 {
+        client.publish_to("mine", &vec![0; 1 << 20]).await;
+    }
+    assert_eq!(client.ask(1, tx::Commit {}).await, tx::CommitOk {}.into());
+    assert_eq!(count(&mut client, "mine").await, 5);
+    assert_eq!(client.ask(1, channel::Close::default()).await, channel::CloseOk {}.into());
+}
