@@ -6,6 +6,7 @@ mod hints;
 pub mod inbox;
 pub mod lag;
 mod leads;
+mod links;
 mod liveness;
 pub mod partition;
 mod pause;
@@ -15,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::planted::{self, Bug};
 use model::{GroupId, NodeId};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::broadcast;
@@ -50,6 +52,7 @@ pub struct Router {
     unopened: RwLock<BTreeMap<GroupId, String>>,
     controller: RwLock<Option<raft::Group>>,
     peers: RwLock<BTreeMap<NodeId, liveness::Peer>>,
+    links: Mutex<links::Links>,
     changes: broadcast::Sender<GroupId>,
     leads: leads::Cache,
 }
@@ -67,6 +70,7 @@ impl Router {
             unopened: RwLock::default(),
             controller: RwLock::default(),
             peers: RwLock::default(),
+            links: Mutex::default(),
             changes: broadcast::Sender::new(CHANGES_KEPT),
             leads: leads::Cache::default(),
         }
@@ -167,6 +171,19 @@ impl Router {
         let voters = local.raft().status_now().voters;
         let living = voters.iter().filter(|voter| self.is_alive(voter.node())).count();
         local.role().is_leader && living > voters.len() / 2
+    }
+
+    /// Whether a leader that no quorum answers may get one back: no other node has taken over, and a majority of its
+    /// voters is alive or only paused.
+    pub fn may_still_lead(&self, local: &LocalPartition) -> bool {
+        if planted::is(Bug::RefusalOvertaken) {
+            return false;
+        }
+        let status = local.raft().status_now();
+        let may_answer = |node| !matches!(self.liveness(node), Liveness::Missing | Liveness::Ended);
+        let answering = status.voters.iter().filter(|voter| may_answer(voter.node())).count();
+        let is_replaced = self.claim(local.group()).is_some_and(|claim| claim.term > status.term);
+        status.is_leader && status.stopped.is_none() && !is_replaced && answering > status.voters.len() / 2
     }
 
     /// How many partitions `node` leads; 0 if it is not alive.

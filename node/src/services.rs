@@ -10,7 +10,7 @@ use crate::cluster::bootstrap::Bootstrap;
 use crate::peer::clock::SharedClock;
 use crate::peer::hello::Hello;
 use crate::peer::listener::Services;
-use crate::peer::messages::{BootstrapRequest, BootstrapResponse, Heartbeat};
+use crate::peer::messages::{BootstrapRequest, BootstrapResponse, Heartbeat, Outlook};
 use crate::peer::questions::{Answered, Question};
 use crate::peer::refusal::Refusal;
 use crate::peer::tools::{Request, Response};
@@ -62,12 +62,13 @@ impl Services for NodeServices {
         self.rooms.queues.serve_queue(from, group, head, body)
     }
 
-    fn heartbeat(&self, from: NodeId, heartbeat: Heartbeat) {
+    fn heartbeat(&self, from: NodeId, heartbeat: Heartbeat, outlook: Option<Outlook>) {
         let Heartbeat { boot, hears, image_version: _, synced: _, disk_ok, stopping, leads, wall_ms } = heartbeat;
         let leads = leads.map(|leads| leads.into_iter().collect());
         if let Some(wall_ms) = wall_ms {
             self.clock.heard(from, wall_ms);
         }
+        self.router.hears_of(from, outlook.map(|outlook| outlook.hears));
         let reported = PeerState { boot, hears_us: hears == Some(self.boot), disk_ok, stopping };
         if self.router.heard(from, reported, leads) {
             tracing::info!(node = from.0, "a node has restarted");

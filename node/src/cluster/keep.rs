@@ -1,10 +1,11 @@
-//! Moves leaderships automatically: a drained node transfers all that it gets, and a preferred leader gets its
-//! partitions back (Kafka's `auto.leader.rebalance.enable`). Bounded: `AT_ONCE` transfers at a time, each of which
-//! pauses its partition for some milliseconds.
+//! Moves leaderships automatically: a node that is drained, or that another cannot reach, transfers all that it gets,
+//! and a preferred leader gets its partitions back (Kafka's `auto.leader.rebalance.enable`). Bounded: `AT_ONCE`
+//! transfers at a time, each of which pauses its partition for some milliseconds.
 use std::time::Duration;
 
 use futures::StreamExt;
 use model::controller::{Image, Partition};
+use model::planted::{self, Bug};
 use model::{GroupId, NodeId};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -29,7 +30,7 @@ impl Cluster {
         loop {
             sleep(CHECK_INTERVAL).await;
             let image = self.image();
-            if image.duty(self.node_id()).is_some() {
+            if !self.is_fit_to_lead(&image, self.node_id()) {
                 self.hand_over(self.successions(&image)).await;
                 self.hand_over(self.controller_succession(&image)).await;
             } else if !every.is_zero() && balanced_at.elapsed() >= every {
@@ -58,9 +59,14 @@ impl Cluster {
         partitions.filter(move |partition| leads(partition.group)).collect::<Vec<_>>().into_iter()
     }
 
-    /// Whether `node` may lead `group`: it is alive, in sync, and neither drained nor leaving.
+    /// Whether `node` is alive, neither drained nor leaving, and reached by all nodes, so that it can serve their clients.
+    fn is_fit_to_lead(&self, image: &Image, node: NodeId) -> bool {
+        let is_reached = self.router.cut_from(node).is_empty() || planted::is(Bug::CutLinkIgnored);
+        image.duty(node).is_none() && self.is_alive(node) && is_reached
+    }
+
     fn may_lead(&self, image: &Image, group: GroupId, node: NodeId) -> bool {
-        image.duty(node).is_none() && self.is_alive(node) && !self.behind(group).contains(&node)
+        self.is_fit_to_lead(image, node) && !self.behind(group).contains(&node)
     }
 
     /// A successor for each partition led here. The group id spreads the partitions over the eligible nodes.
@@ -77,7 +83,7 @@ impl Cluster {
     fn controller_succession(&self, image: &Image) -> Option<(GroupId, NodeId)> {
         let status = self.router.controller()?.status_now();
         let others = status.voters.iter().map(|voter| voter.node()).filter(|node| *node != self.node_id());
-        let mut able = others.filter(|node| image.duty(*node).is_none() && self.is_alive(*node));
+        let mut able = others.filter(|node| self.is_fit_to_lead(image, *node));
         able.next().filter(|_| status.is_leader).map(|node| (GroupId::CONTROLLER, node))
     }
 

@@ -59,6 +59,10 @@ pub struct NodeReport {
     pub rack: Option<String>,
     /// Whether the node's heartbeats arrive. Always true for the answering node.
     pub alive: bool,
+    /// The running nodes that this node cannot talk to, although other nodes reach both.
+    #[serde(default)]
+    #[schema(value_type = Vec<u32>)]
+    pub cut_from: Vec<NodeId>,
     /// The number of partitions that the node leads.
     pub leads: usize,
     /// Whether the node leads the controller.

@@ -60,6 +60,7 @@ impl Cluster {
             peer: address(node.id, ListenerKind::Peer),
             rack: node.rack.clone(),
             alive: self.router.is_alive(node.id),
+            cut_from: self.router.cut_from(node.id),
             leads: self.router.partitions_led_by(node.id),
             controller: controller == Some(node.id),
             duty: match image.duty(node.id) {

@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use model::NodeId;
 use tokio::time::MissedTickBehavior;
 
 use super::Peers;
 use super::frame::{Frame, Kind, Service};
-use super::messages::Heartbeat;
+use super::messages::{Heartbeat, Outlook};
 use crate::router::Leads;
+use crate::seams::formats::NAMED;
 
 /// The list is repeated after this many heartbeats, in case one was lost.
 const REPEAT_BEATS: u64 = 20;
@@ -19,6 +21,14 @@ const REPEAT_BEATS: u64 = 20;
 struct LastSent {
     generation: u64,
     leads: Leads,
+}
+
+/// What one heartbeat may say.
+#[derive(Clone, Copy)]
+struct News<'a> {
+    heartbeat: &'a Heartbeat,
+    outlook: &'a Bytes,
+    leads: &'a Leads,
 }
 
 /// Never returns. `now` builds the heartbeat without the list of led groups, `leads` builds that list, and `hears`
@@ -37,16 +47,22 @@ pub async fn run(
         ticks.tick().await;
         let (mut heartbeat, leads) = (now(), leads());
         let me = peers.directory().node();
-        for member in peers.directory().members().into_iter().filter(|member| member.node != me) {
-            heartbeat.hears = hears(member.node);
-            let last_sent = last_sent.entry(member.node).or_default();
-            peers.beat(member.node, last_sent, &heartbeat, &leads, beat % REPEAT_BEATS == 0);
+        let others: Vec<NodeId> =
+            peers.directory().members().iter().map(|member| member.node).filter(|node| *node != me).collect();
+        let outlook =
+            Outlook { hears: others.iter().copied().filter(|node| hears(*node).is_some()).collect() }.encode();
+
+        for node in others {
+            heartbeat.hears = hears(node);
+            let news = News { heartbeat: &heartbeat, outlook: &outlook, leads: &leads };
+            peers.beat(node, last_sent.entry(node).or_default(), news, beat % REPEAT_BEATS == 0);
         }
     }
 }
 
 impl Peers {
-    fn beat(&self, to: NodeId, last_sent: &mut LastSent, heartbeat: &Heartbeat, leads: &Leads, repeat: bool) {
+    fn beat(&self, to: NodeId, last_sent: &mut LastSent, news: News<'_>, repeat: bool) {
+        let News { heartbeat, outlook, leads } = news;
         let pair = self.pair(to);
         let generation = pair.control.generation();
         let has_changed = !Arc::ptr_eq(leads, &last_sent.leads) && *leads != last_sent.leads;
@@ -55,14 +71,10 @@ impl Peers {
             beat.leads = Some(leads.to_vec());
             *last_sent = LastSent { generation, leads: leads.clone() };
         }
-        let head = beat.encode(pair.control.format());
-        pair.control.notify(Frame {
-            kind: Kind::Notice,
-            service: Service::Heartbeat,
-            id: 0,
-            group: 0,
-            head,
-            body: Vec::new(),
-        });
+
+        let format = pair.control.format();
+        let head = beat.encode(format);
+        let body = if format >= NAMED { vec![outlook.clone()] } else { Vec::new() };
+        pair.control.notify(Frame { kind: Kind::Notice, service: Service::Heartbeat, id: 0, group: 0, head, body });
     }
 }

@@ -20,7 +20,7 @@ use tokio::task::JoinSet;
 use super::directory::Directory;
 use super::frame::{BOOTSTRAP_FRAME_BYTES_MAX, FRAME_BYTES_MAX, Frame, Kind, Service, Slices, read_length, read_rest};
 use super::hello::{self, Hello, Lane};
-use super::messages::{BootstrapRequest, BootstrapResponse, Heartbeat};
+use super::messages::{BootstrapRequest, BootstrapResponse, Heartbeat, Outlook};
 use super::questions::{Answered, Question};
 use super::refusal::Refusal;
 use crate::metrics::{ListenerLabel, Metrics};
@@ -56,7 +56,7 @@ pub trait Services: Send + Sync + 'static {
         head: Bytes,
         body: Vec<Bytes>,
     ) -> BoxFuture<'static, Result<(Bytes, Vec<Bytes>), Refusal>>;
-    fn heartbeat(&self, from: NodeId, heartbeat: Heartbeat);
+    fn heartbeat(&self, from: NodeId, heartbeat: Heartbeat, outlook: Option<Outlook>);
     /// A request to found or join the cluster.
     fn bootstrap(
         &self,
@@ -256,7 +256,8 @@ impl Server {
             (Service::Heartbeat, Kind::Notice) if member => {
                 let heartbeat = Heartbeat::decode(&frame.head)?;
                 self.directory.record_synced(from, hello.store, heartbeat.synced);
-                services.heartbeat(from, heartbeat);
+                let outlook = frame.body.first().map(|part| Outlook::decode(part)).transpose()?;
+                services.heartbeat(from, heartbeat, outlook);
                 return Ok(None);
             }
             (Service::Bootstrap, Kind::Request) => {

@@ -2,9 +2,11 @@
 //! Plain data, encoded by `storage::codec`; `format14` has the encoding for nodes of peer format 14.
 pub(super) mod format14;
 
+use std::collections::BTreeSet;
 use std::io;
 
 use bytes::Bytes;
+use model::named::Report;
 use model::{GroupId, NodeId, ReplicaId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -38,6 +40,23 @@ pub struct Heartbeat {
     pub leads: Option<Vec<(GroupId, Led)>>,
     /// The sender's wall clock; `None` in peer format 14.
     pub wall_ms: Option<i64>,
+}
+
+/// What peer format 17 adds to a heartbeat, as the body of its frame.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Outlook {
+    /// The nodes whose heartbeats reach the sender.
+    pub hears: BTreeSet<NodeId>,
+}
+
+impl Outlook {
+    pub fn encode(&self) -> Bytes {
+        storage::codec::encode(&Report(self))
+    }
+
+    pub fn decode(bytes: &[u8]) -> io::Result<Self> {
+        decode(bytes, HEARTBEAT_BYTES_MAX).map(|Report(outlook)| outlook)
+    }
 }
 
 /// A bootstrap request. The sender need not be a member.

@@ -1,5 +1,5 @@
 //! What the heartbeats of the other nodes say, and what their silence means.
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -124,11 +124,17 @@ impl Router {
         !matches!(self.liveness(node), Liveness::Alive | Liveness::Awaited)
     }
 
-    /// Whether `node` has been silent long enough that its node id and its exclusive queues may be released. Only the
-    /// silence counts, even if the node has [`Liveness::Ended`].
+    /// Whether `node` has been silent long enough that its node id and its exclusive queues may be released, and not only
+    /// towards this node. Only the silence counts, even if the node has [`Liveness::Ended`].
     pub fn is_gone(&self, node: NodeId) -> bool {
         let silent = self.peers.read().get(&node).map_or(self.uptime(), |peer| peer.seen.elapsed());
+        let silent = self.witnessed_ago(node).map_or(silent, |ago| ago.min(silent));
         node != self.node && silent >= GONE.max(self.dead_after)
+    }
+
+    /// The other nodes that are alive.
+    pub fn heard_nodes(&self) -> BTreeSet<NodeId> {
+        self.peers.read().iter().filter(|(_, peer)| peer.lives(self.dead_after)).map(|(node, _)| *node).collect()
     }
 
     /// Whether the heartbeats of any node have stopped.

@@ -99,6 +99,7 @@ fn send_heartbeats(parts: &Parts) -> impl Future<Output = ()> + Send + use<> {
         };
         let leads = || {
             rooms.router.tick();
+            rooms.router.check_links();
             rooms.router.leads()
         };
         heartbeat::run(rooms.peers.clone(), rooms.config().raft.node_heartbeat, hears, now, leads).await;

@@ -55,7 +55,7 @@ impl Services for Echo {
     ) -> BoxFuture<'static, Result<(Bytes, Vec<Bytes>), Refusal>> {
         Box::pin(async { Ok((head, body)) })
     }
-    fn heartbeat(&self, _: NodeId, _: Heartbeat) {}
+    fn heartbeat(&self, _: NodeId, _: Heartbeat, _: Option<node::peer::messages::Outlook>) {}
     fn bootstrap(&self, _: Hello, _: BootstrapRequest) -> BoxFuture<'static, Result<BootstrapResponse, Refusal>> {
         Box::pin(async { Ok(BootstrapResponse::Founded) })
     }

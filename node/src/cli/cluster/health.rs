@@ -78,6 +78,11 @@ async fn check_nodes(list: &str) -> anyhow::Result<Health> {
     health.warnings.clone_from(&cluster.warnings);
     for node in &cluster.nodes {
         let id = node.id;
+        for other in node.cut_from.iter().filter(|other| **other > id) {
+            health.problems.push(format!(
+                "nodes {id} and {other} cannot reach each other: check the network between their peer ports"
+            ));
+        }
         match node.duty.as_str() {
             "drained" => {
                 health.notes.push(format!("node {id} is drained: `flotilla node undrain {id}` lets it lead again"))
