@@ -21,6 +21,7 @@ mod answer;
 mod api;
 mod connection;
 mod errors;
+mod refusals;
 mod response;
 mod sessions;
 mod table;
@@ -85,13 +86,20 @@ struct Client {
     /// Set by the first response other than ApiVersions. Until then the connection ends with a reset: franz-go takes an
     /// orderly close without a response for a failed login, and drops its records.
     answered: Arc<SetOnce<()>>,
+    refusals: parking_lot::Mutex<refusals::Refusals>,
 }
 
 impl Client {
     fn new(rooms: &Rooms, stream: &mut Stream) -> Self {
         let via = stream.local_addr();
         let peer = stream.peer_addr();
-        Self { via, peer, topics: rooms.cluster.token_bucket(), answered: stream.reset_until() }
+        Self {
+            via,
+            peer,
+            topics: rooms.cluster.token_bucket(),
+            answered: stream.reset_until(),
+            refusals: Default::default(),
+        }
     }
 }
 

@@ -272,6 +272,12 @@ impl Group {
         self.sleep_state().can_propose()
     }
 
+    /// Whether openraft would take a proposal. It refuses one once a quorum has been silent for a lease, and takes the
+    /// next as soon as the quorum answers again.
+    pub fn has_lease(&self) -> bool {
+        status::has_lease(self.raft())
+    }
+
     /// Wakes a sleeping leader, whose heartbeats wake the followers. Returns once a quorum has confirmed its
     /// leadership.
     ///

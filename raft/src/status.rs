@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::published::Published;
-use crate::settings::QUORUM_CONTACT;
+use crate::settings::{ELECTION_MAX, QUORUM_CONTACT};
 use crate::sleep::rules::{LogStatus, Member, SleepAgreement};
 use crate::sleep::state::SleepState;
 use crate::state_machine::Raft;
@@ -26,6 +26,8 @@ use crate::types::{Ballot, LogId, Position, SMALL_BYTES_MAX, TypeConfig};
 const SNAPSHOT_WAIT: Duration = Duration::from_secs(5);
 /// How often a leader without quorum contact checks whether the quorum is back.
 const CONTACT_TICK: Duration = Duration::from_millis(100);
+/// The time allowed for a proposal to reach openraft's core.
+const PROPOSAL_WAY: Duration = Duration::from_millis(100);
 
 type RaftMetrics = openraft::RaftMetrics<TypeConfig>;
 
@@ -152,6 +154,13 @@ pub fn voted_term(row: &[u8]) -> Result<u64, storage::Error> {
 /// Not a purge mark.
 pub fn purged_index(row: &[u8]) -> Result<u64, storage::Error> {
     storage::codec::decode::<Position>(row, SMALL_BYTES_MAX).map(|position| position.index)
+}
+
+pub(crate) fn has_lease(raft: &Raft) -> bool {
+    let receiver = raft.metrics();
+    let metrics = receiver.borrow_watched();
+    let is_alone = metrics.membership_config.membership().voter_ids().count() <= 1;
+    is_alone || acked_ago(&metrics).is_some_and(|ago| ago + PROPOSAL_WAY < ELECTION_MAX)
 }
 
 fn acked_ago(metrics: &RaftMetrics) -> Option<Duration> {

@@ -29,13 +29,15 @@ const TURN_BATCHES: usize = 2048;
 /// A proposal that stays undecided this long releases its budget, so that a group without a quorum does not starve
 /// other groups.
 const BUDGET_HELD_MAX: Duration = Duration::from_secs(5);
+/// How long appends are held after the quorum fell silent: as long as a node counts as paused.
+const HELD_MAX: Duration = Duration::from_secs(5);
 
 /// How long an opened group without a live quorum holds its opening permit.
 const OPENING: Duration = Duration::from_millis(300);
 /// How long an opened group with a live quorum holds its opening permit while it has no leader. Must exceed an election
 /// on a busy machine, or thousands of elections run at once and never finish.
 const ELECTING: Duration = Duration::from_secs(10);
-/// How often a group that holds an opening permit is checked.
+/// How often a group that holds an opening permit or appends is checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a group keeps its opening permit after the election, waiting to fall asleep. A node can carry only a
 /// limited number of awake groups.
@@ -69,7 +71,7 @@ pub enum Message {
         /// Bytes in the inbox at the decision, before any caller got its reply.
         waiting: usize,
     },
-    /// The linger time is over.
+    /// The linger time is over, or held appends are due for another look.
     Lingered,
     /// The result of waking a sleeping leader.
     Woken(Result<(), ProposeError>),
@@ -97,6 +99,8 @@ pub struct State {
     timed: bool,
     /// The Raft group is being woken; appends wait.
     waking: bool,
+    /// Since when appends have found no quorum, in this term.
+    without_quorum: Option<Instant>,
     term: u64,
     /// The last term for which this replica's leadership was logged.
     led_term: u64,
@@ -133,7 +137,16 @@ impl Actor for Partition {
             let _stopping = myself.cast(Message::Work);
         }));
         self.context.router.insert(local.clone());
-        Ok(State { local, linger: Linger::default(), timed: false, waking: false, term: 0, led_term: 0, watches })
+        Ok(State {
+            local,
+            linger: Linger::default(),
+            timed: false,
+            waking: false,
+            without_quorum: None,
+            term: 0,
+            led_term: 0,
+            watches,
+        })
     }
 
     async fn handle(
@@ -154,14 +167,13 @@ impl Actor for Partition {
             }
             Message::Woken(outcome) => {
                 state.waking = false;
-                if let Err(error) = outcome {
-                    let leader = match error {
-                        ProposeError::NotLeader { leader } | ProposeError::Lost { leader } => leader,
-                        ProposeError::Busy | ProposeError::Level(_) | ProposeError::Closed(_) => None,
-                    };
-                    self.refuse(&Refused::NotLeader(leader));
+                match outcome {
+                    Ok(()) => {
+                        state.without_quorum = None;
+                        self.propose(&myself, state).await;
+                    }
+                    Err(_no_quorum) => self.hold(&myself, state),
                 }
-                self.propose(&myself, state).await;
             }
             Message::Role => {
                 let raft = state.local.raft();
@@ -170,6 +182,7 @@ impl Actor for Partition {
                 }
                 super::check_runs(raft)?;
                 self.role(state);
+                self.propose(&myself, state).await;
             }
             Message::TaskFailed(panicked) => return Err(panicked.into()),
             Message::Panic => panic!("a partition was told to fail"),
@@ -281,27 +294,41 @@ impl Partition {
         if role.term != state.term {
             self.context.metrics.raft.elections.inc();
             state.term = role.term;
+            state.without_quorum = None;
         }
         if role.is_leader && std::mem::replace(&mut state.led_term, role.term) != role.term {
             tracing::info!(group = state.local.group().0, partition = state.local.name(), term = role.term, "leads");
         }
-
-        if !role.leads {
-            self.refuse(&Refused::NotLeader(role.leader));
-        }
         state.local.pulse();
     }
 
-    /// Sets the timer that ends the linger time of queued appends.
-    fn linger(&self, myself: &ActorRef<Message>, state: &mut State) {
-        let Some(until) = state.linger.until() else { return };
+    /// Keeps the queued appends while this replica may still lead, and refuses them otherwise. A producer would send a
+    /// refused batch again behind later ones.
+    fn hold(&self, myself: &ActorRef<Message>, state: &mut State) {
+        if self.inbox.is_empty() {
+            return;
+        }
+
+        let since = *state.without_quorum.get_or_insert_with(Instant::now);
+        if since.elapsed() < HELD_MAX && self.context.router.may_still_lead(&state.local) {
+            // A quorum that was just woken shows within a moment.
+            let pause = since.elapsed().clamp(Duration::from_millis(1), CHECK_INTERVAL);
+            self.try_again_at(Instant::now() + pause, myself, state);
+        } else {
+            let role = state.local.role();
+            self.refuse(&Refused::NotLeader(role.leader.filter(|_| !role.is_leader)));
+        }
+    }
+
+    /// Sets the timer after which the queued appends are looked at again.
+    fn try_again_at(&self, time: Instant, myself: &ActorRef<Message>, state: &mut State) {
         if self.inbox.is_empty() || std::mem::replace(&mut state.timed, true) {
             return;
         }
 
         let actor = myself.clone();
         tokio::spawn(self.task(myself, "linger timer", async move {
-            sleep_until(until).await;
+            sleep_until(time).await;
             let _stopping = actor.cast(Message::Lingered);
         }));
     }
@@ -309,11 +336,22 @@ impl Partition {
     /// Proposes the queued appends once [`Linger`] finds them large or old enough.
     async fn propose(&self, myself: &ActorRef<Message>, state: &mut State) {
         loop {
-            if state.local.role().leads && !state.local.raft().can_propose() {
+            if !state.local.role().leads {
+                return self.hold(myself, state);
+            }
+            if !state.local.raft().can_propose() {
                 return self.wake(myself, state);
             }
+            if !state.local.raft().has_lease() && !planted::is(Bug::RefusalOvertaken) {
+                return self.hold(myself, state);
+            }
+            state.without_quorum = None;
+
             if !self.inbox.has(state.linger.wanted(Instant::now())) {
-                return self.linger(myself, state);
+                if let Some(until) = state.linger.until() {
+                    self.try_again_at(until, myself, state);
+                }
+                return;
             }
             let jobs = self.inbox.take(TURN_BYTES, TURN_BATCHES);
             if jobs.is_empty() {

@@ -1,10 +1,8 @@
 //! Append: from a caller's batches to the inbox of the partition's actor, and the outcome back.
 //! Invariants: `enqueue` is the only way into an inbox. A job is queued before `append` returns, so a caller's appends
 //! keep their order.
-use std::sync::Arc;
-
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, ready};
 use model::cursor::MessageMeta;
 use model::record::BatchFacts;
 use tokio::sync::oneshot;
@@ -21,17 +19,23 @@ impl Log {
     /// Appends batches; they are enqueued by this call, in call order, and the future only waits for the commit.
     /// Dropping the future takes nothing back.
     pub fn append(&self, request: AppendRequest) -> BoxFuture<'static, Result<Appended, Error>> {
+        self.try_append(request).unwrap_or_else(|error| Box::pin(ready(Err(error))))
+    }
+
+    /// [`Log::append`] for a caller that must know at once whether the batches are enqueued.
+    pub fn try_append(&self, request: AppendRequest) -> Result<BoxFuture<'static, Result<Appended, Error>>, Error> {
         let partition = request.partition;
         let timeout = request.timeout;
         let log = self.clone();
         let bytes: usize = request.batches.iter().map(Bytes::len).sum();
         let records: u64 = request.batches.iter().map(records_in).sum();
         let traced = self.traced_batch(partition, request.batches.first());
-        let queued = self.enqueue_request(request);
+        let local = self.appendable(partition)?;
+        let outcome = self.enqueue(&local, request.batches, None)?;
+
         // The timeout starts with this call, not with the first poll.
         let deadline = Instant::now() + timeout;
-        Box::pin(async move {
-            let (outcome, local) = queued?;
+        Ok(Box::pin(async move {
             let appended = match timeout_at(deadline, outcome).await {
                 Ok(Ok(Ok(committed))) => {
                     local.traffic().produced_bytes.inc_by(bytes as u64);
@@ -48,13 +52,7 @@ impl Log {
                 traced.log(Operation { op: "produce", offset, result: &result });
             }
             appended
-        })
-    }
-
-    fn enqueue_request(&self, request: AppendRequest) -> Result<(Outcome, Arc<LocalPartition>), Error> {
-        let local = self.led(request.partition, None)?;
-        let outcome = self.enqueue(&local, request.batches, None)?;
-        Ok((outcome, local))
+        }))
     }
 
     /// Queues batches for a partition that is led here, if the disks and the node's budget have room for them.

@@ -38,6 +38,14 @@ impl Log {
         Ok(local)
     }
 
+    /// The local replica, if it leads or may still do so: its actor holds appends until that is clear.
+    pub(super) fn appendable(&self, partition: PartitionRef) -> Result<Arc<LocalPartition>, Error> {
+        self.led(partition, None).or_else(|error| {
+            let local = self.router.local(self.group(partition)?);
+            local.filter(|local| self.router.may_still_lead(local)).ok_or(error)
+        })
+    }
+
     /// Whether the partition has a live leader.
     pub fn is_led(&self, partition: PartitionRef) -> bool {
         self.group(partition).is_ok_and(|group| self.leader(group).node.is_some())

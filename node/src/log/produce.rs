@@ -74,7 +74,7 @@ impl Log {
 
         // Leadership comes before the batch, whose check may have to decompress it.
         let partition = PartitionRef { topic: topic.id, index: PartitionIndex(request.partition) };
-        self.led(partition, None)?;
+        self.appendable(partition)?;
 
         let batch = admission.check(records, self.0.rules.rules(image, topic, self.node_id()))?;
         Ok(AppendRequest { partition, batches: vec![batch], timeout })

@@ -21,6 +21,7 @@ use crate::base::{Error as BaseError, Leader};
 use crate::kafka::Call;
 use crate::kafka::answer::{Answer, Error};
 use crate::kafka::errors::{Refusal, Verb};
+use crate::kafka::refusals::{Failure, Key};
 use crate::log::{self, Admission, AppendRequest, Appended, ProduceError};
 
 /// From this version on a client may use zstd (KIP-110).
@@ -62,8 +63,7 @@ pub(in crate::kafka) fn begin(call: Call, body: Bytes) -> Result<Answer, Error> 
     let batches = requests.flat_map(|request| &mut request.batches).collect();
     leave_frame(batches, frame_bytes);
 
-    let append = |admitted: Admitted| Ok(call.rooms().log.append(admitted?));
-    let topics: Vec<Topic<Pending>> = admitted.into_iter().map(|topic| topic.map(append)).collect();
+    let topics = append_all(&call, admitted);
     Ok(Box::pin(async move {
         // All appends are in flight with their own deadlines, so awaiting them in order costs nothing.
         let mut answered = Vec::with_capacity(topics.len());
@@ -74,9 +74,24 @@ pub(in crate::kafka) fn begin(call: Call, body: Bytes) -> Result<Answer, Error> 
             let failed = answered.iter().any(|topic| topic.partitions.iter().any(|(_, outcome)| outcome.is_err()));
             return if failed { Err(Error::Refused("a produce with acks=0 failed")) } else { Ok(None) };
         }
+        let mut answered = in_line(&call, answered);
         let response = respond(&call, &mut answered);
         Ok(Some(messages::encode_response(call.correlation_id, call.version, &response)?.into()))
     }))
+}
+
+fn append_all(call: &Call, topics: Vec<Topic<Admitted>>) -> Vec<Topic<Pending>> {
+    let mut refusals = call.client.refusals.lock();
+    refusals.make_room();
+    let mut append =
+        |key, admitted: Admitted| refusals.unless_behind(key, || Ok(call.rooms().log.try_append(admitted?)?));
+    topics.into_iter().map(|topic| topic.map(&mut append)).collect()
+}
+
+/// Makes the outcomes agree with the refusals that the connection got before them.
+fn in_line(call: &Call, topics: Vec<Topic<Outcome>>) -> Vec<Topic<Outcome>> {
+    let mut refusals = call.client.refusals.lock();
+    topics.into_iter().map(|topic| topic.map(|key, outcome| refusals.answer(key, outcome))).collect()
 }
 
 /// Runs the validation of a request. For a large request, this thread's other tasks move to another worker, if there is
@@ -107,15 +122,9 @@ fn refusal_of_all(request: &ProduceRequest) -> Option<Refusal> {
     request.transactional_id.as_ref().map(|_| Refusal::new(ErrorCode::TransactionalIdAuthorizationFailed, words))
 }
 
-/// Why one partition's batch was not appended, with the leader to go to instead if that is the reason.
-struct Failure {
-    refusal: Refusal,
-    leader: Option<Leader>,
-}
-
 impl From<Refusal> for Failure {
     fn from(refusal: Refusal) -> Self {
-        Self { refusal, leader: None }
+        Self::new(refusal, None)
     }
 }
 
@@ -125,7 +134,7 @@ impl From<BaseError> for Failure {
             BaseError::NotLeader { leader } | BaseError::FencedEpoch { leader } => Some(*leader),
             _ => None,
         };
-        Self { refusal: Verb::Append.refusal(&error), leader }
+        Self::new(Verb::Append.refusal(&error), leader)
     }
 }
 
@@ -139,7 +148,7 @@ impl From<ProduceError> for Failure {
             }
             ProduceError::Invalid(invalid) => Refusal::from(invalid),
         };
-        Self { refusal, leader: None }
+        Self::new(refusal, None)
     }
 }
 
@@ -157,8 +166,9 @@ struct Topic<P> {
 }
 
 impl<P> Topic<P> {
-    fn map<Q>(self, mut step: impl FnMut(P) -> Q) -> Topic<Q> {
-        let partitions = self.partitions.into_iter().map(|(index, partition)| (index, step(partition))).collect();
+    fn map<Q>(self, mut step: impl FnMut(Key, P) -> Q) -> Topic<Q> {
+        let key = |index| Key::of(self.name.as_str(), self.id, index);
+        let partitions = self.partitions.into_iter().map(|(index, one)| (index, step(key(index), one))).collect();
         Topic { name: self.name, id: self.id, partitions }
     }
 }
@@ -238,7 +248,7 @@ fn answer(index: i32, outcome: Outcome, leaders: &mut BTreeSet<NodeId>) -> Parti
             answer.log_append_time_ms = appended.log_append_time_ms.unwrap_or(-1);
             answer.log_start_offset = appended.log_start;
         }
-        Err(Failure { refusal, leader }) => {
+        Err(Failure { refusal, leader, .. }) => {
             answer.error_code = refusal.code.code();
             answer.error_message = refusal.text();
             let blame = |batch_index| BatchIndexAndErrorMessage {
