@@ -7,6 +7,7 @@ pub mod batches_whole;
 pub mod committed_durable;
 pub mod committed_stays;
 pub mod compacted_newest;
+pub mod cut_link_served;
 pub mod end_linearizable;
 pub mod fork_named;
 pub mod group_commits;
@@ -25,13 +26,17 @@ pub mod operations_end;
 pub mod operations_finish;
 pub mod orphans_wake;
 pub mod produced_once;
+pub mod queue_active;
+pub mod queue_bytes;
 pub mod queue_counts;
 pub mod queue_dead_letters;
+pub mod queue_hung;
 pub mod queue_keeps;
 pub mod queue_one_consumer;
 pub mod queue_order;
 pub mod queue_settled;
 pub mod queue_times;
+pub mod queue_unconfirmed;
 pub mod queues_drain;
 pub mod read_stays;
 pub mod ready;
@@ -67,6 +72,10 @@ pub const ALL: &[Checker] = &[
     ("S9 NothingVanishes", queue_keeps::check),
     ("S9 DeadLettersOnce", queue_dead_letters::check),
     ("S9 SettledStays", queue_settled::check),
+    ("S9 SurplusOnly", queue_bytes::check),
+    ("S9 UnconfirmedArrive", queue_unconfirmed::check),
+    ("S10 HungUnfed", queue_hung::check),
+    ("S10 ActiveStays", queue_active::check),
     ("S10 CountsKnown", queue_counts::check),
     ("S10 OneConsumer", queue_one_consumer::check),
     ("S10 OrderKept", queue_order::check),

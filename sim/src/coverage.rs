@@ -50,6 +50,8 @@ pub const SOMETIMES: &[&str] = &[
     "learner installed a snapshot",
     "log cut back to a leader's",
     "message outlived a requeue storm",
+    "consumer hung beyond its timeout",
+    "publisher without confirms was held up",
     "move cancelled or replaced",
     "move finished",
     "move went on after its leader was gone",

@@ -4,6 +4,7 @@
 
 pub mod groups;
 pub mod operation;
+pub mod probes;
 pub mod queues;
 pub mod table;
 pub mod troubles;
@@ -21,6 +22,7 @@ use crate::fault::Fault;
 use crate::plan::TOPICS;
 use groups::{Groups, Outcome};
 use operation::{Action, Kind, Operation};
+use probes::Probes;
 use queues::{Queues, Settled, Verdict};
 use table::Table;
 
@@ -159,6 +161,7 @@ pub struct History {
     pub table: Table,
     pub groups: Groups,
     pub queues: Queues,
+    pub probes: Probes,
     /// Broken promises noticed on the way.
     pub violations: Vec<String>,
     /// Counts by name, for the summary.

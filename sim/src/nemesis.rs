@@ -14,7 +14,6 @@ use rand::{Rng, SeedableRng};
 use crate::fault::Fault;
 use crate::plan::{BEGIN_MS, HEAL_MS, JOINER};
 use crate::schedule::{Act, Schedule};
-use crate::workload::queues;
 
 use law::UNDISTURBED_MS;
 use scenarios::ALL;
@@ -34,7 +33,7 @@ const MOVING_SALT: u64 = 0x6d6f_7665;
 /// The share of the remaining runs in which operators work.
 const OPERATING: f64 = 0.35;
 
-/// The share of runs with queues that get extra faults for them.
+/// The share of runs that get extra faults for their queues.
 const QUEUEING: f64 = 0.5;
 const QUEUEING_SALT: u64 = 0x7175_6575;
 
@@ -116,6 +115,7 @@ pub fn every() -> impl Iterator<Item = &'static Scenario> {
     ALL.iter().chain(scenarios::DAMAGE).chain([
         &scenarios::IDLE,
         &scenarios::ROLL_BACK,
+        &scenarios::LASTING_CUT,
         &scenarios::MOVING,
         &scenarios::OPERATING,
         &scenarios::QUEUES,
@@ -127,6 +127,10 @@ pub fn every() -> impl Iterator<Item = &'static Scenario> {
 pub fn schedule(seed: u64, nodes: u32) -> Schedule {
     let mut rng = SmallRng::seed_from_u64(seed ^ SALT);
     let mut acts = Vec::new();
+    if keeps_a_link_cut(seed) {
+        play(&scenarios::LASTING_CUT, BEGIN_MS + PAUSE_MS_MAX, HEAL_MS, nodes, &mut rng, &mut acts);
+        return Schedule::new(acts);
+    }
     if rolls_back(seed) {
         play(&scenarios::ROLL_BACK, BEGIN_MS, HEAL_MS, nodes, &mut rng, &mut acts);
     } else if rng.random_bool(0.05) {
@@ -152,7 +156,7 @@ pub fn schedule(seed: u64, nodes: u32) -> Schedule {
     }
     let mut rng = SmallRng::seed_from_u64(seed ^ SALT ^ QUEUEING_SALT);
     let damaged = acts.iter().any(|act| act.fault.damages().is_some());
-    if queues::is_enabled(seed) && !damaged && rng.random_bool(QUEUEING) {
+    if !damaged && rng.random_bool(QUEUEING) {
         play(&scenarios::QUEUES, BEGIN_MS, HEAL_MS, nodes, &mut rng, &mut acts);
     }
     let mut rng = SmallRng::seed_from_u64(seed ^ SALT ^ UPGRADING_SALT);
@@ -169,6 +173,11 @@ pub fn schedule(seed: u64, nodes: u32) -> Schedule {
 /// Whether the run's only fault is a rolled-back volume.
 fn rolls_back(seed: u64) -> bool {
     seed % 24 == 15
+}
+
+/// Whether the run's only fault is a cut link. Such a seed has the probes, which publish through every node.
+fn keeps_a_link_cut(seed: u64) -> bool {
+    seed % 24 == 7
 }
 
 /// One scenario after the other, with pauses.

@@ -15,7 +15,7 @@ use crate::checker::replicas_as_wanted::{self, Led, ReplicasAsWanted};
 use crate::checker::sleepers_agree::{Sleeper, SleepersAgree};
 use crate::checker::works_after_healing::{Replicas, WorksAfterHealing};
 use crate::checker::{
-    committed_durable, log_start_allowed, metadata_linearizable, minority_bounded, replicas_identical,
+    committed_durable, cut_link_served, log_start_allowed, metadata_linearizable, minority_bounded, replicas_identical,
 };
 use crate::cluster::{State, View};
 use crate::disk::Disks;
@@ -170,6 +170,9 @@ impl Probe {
         }
         for words in minority_bounded::check(&self.faults, history) {
             history.violate(at, format!("L3 MinorityBounded: {words}"));
+        }
+        for words in cut_link_served::check(&self.faults, history) {
+            history.violate(at, format!("L8 CutLinkServed: {words}"));
         }
         if let Some(image) = newest_image(views) {
             for group in image.topic(LEDGER).iter().flat_map(|ledger| ledger.partitions.iter().map(|one| one.group)) {

@@ -8,6 +8,7 @@ pub mod client;
 pub mod groups;
 pub mod loose;
 pub mod monitor;
+pub mod probes;
 pub mod process;
 pub mod produce;
 pub mod queues;
@@ -79,6 +80,9 @@ pub async fn run(seed: u64, nodes: u32, history: SharedHistory) -> turmoil::Resu
     history.borrow_mut().tell(now(), "the topics exist");
     let mut rng = SmallRng::seed_from_u64(seed ^ 0xC11E);
     let mut tasks = tokio::task::JoinSet::new();
+    if !with_queues {
+        probes::spawn(nodes, &history, &mut rng, &mut tasks).await;
+    }
     for number in 0..PRODUCERS {
         let history = history.clone();
         tasks
@@ -120,15 +124,19 @@ pub async fn run(seed: u64, nodes: u32, history: SharedHistory) -> turmoil::Resu
     while let Some(ended) = tasks.join_next().await {
         ended?;
     }
+    read_everything(seed, nodes, history).await;
+    Ok(())
+}
+
+async fn read_everything(seed: u64, nodes: u32, history: SharedHistory) {
     history.borrow_mut().tell(now(), "every batch is acknowledged; reading everything");
-    if with_groups {
+    if groups::is_enabled(seed) {
         groups::everything(nodes, history.clone()).await;
     }
-    if with_queues {
+    if queues::is_enabled(seed) {
         queues::everything(nodes, history.clone()).await;
     }
     table::everything(nodes, history.clone(), Duration::ZERO).await;
     read::everything(nodes, history.clone()).await;
     read::follow::everything(nodes, history).await;
-    Ok(())
 }

@@ -1,5 +1,5 @@
 //! S10: no message expires before its time to live, and none is redelivered before its retry delay. The check allows
-//! for a node's time to run a little fast, because clocks drift and jump.
+//! for a node's time to run a little fast, because clocks drift and jump. Two leaders' clocks may differ by more.
 
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ fn expired_early(queues: &Queues, number: usize, delivery: &Delivery) -> Option<
     let rule = queues.kind(publication.queue)?.ttl_ms;
     let ttl = Duration::from_millis(rule.into_iter().chain(publication.ttl_ms).min()?);
     let age = delivery.at.saturating_sub(publication.sent);
-    (at_most(age) < ttl).then(|| {
+    (at_most(age) < ttl && !queues.troubles.may_change_clocks(publication.sent, delivery.at)).then(|| {
         format!("message {number} of {} is dead at the age of {age:?}, its time is {ttl:?}", publication.queue)
     })
 }
@@ -54,7 +54,8 @@ fn came_back_early(queues: &Queues, deliveries: &[&Delivery], delivery: &Deliver
     let is_last = all_known && failed.len() == delivery.failures as usize;
     let Some(last) = failed.iter().max().filter(|_| is_last) else { return false };
     let wait = first_ms.saturating_mul(1 << (failed.len() - 1).min(32)).min(max_ms);
-    at_most(delivery.at.saturating_sub(*last)) < Duration::from_millis(wait)
+    let is_early = at_most(delivery.at.saturating_sub(*last)) < Duration::from_millis(wait);
+    is_early && !queues.troubles.may_change_clocks(*last, delivery.at)
 }
 
 /// The longest that `time` may measure on a node's clock.

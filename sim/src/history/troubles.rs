@@ -15,6 +15,8 @@ struct Trouble {
     until: Option<Duration>,
     /// The fault that ends this one.
     ending: Option<Fault>,
+    /// The fault sets a wall clock.
+    is_jump: bool,
 }
 
 #[derive(Default)]
@@ -30,7 +32,8 @@ impl Troubles {
         over.for_each(|trouble| trouble.until = Some(at));
         let ending = fault.ending();
         let until = ending.is_none().then_some(at);
-        self.all.push(Trouble { nodes: nodes(fault), from: at, until, ending });
+        let is_jump = matches!(fault, Fault::ClockJump { .. });
+        self.all.push(Trouble { nodes: nodes(fault), from: at, until, ending, is_jump });
     }
 
     /// A node stopped by itself.
@@ -47,6 +50,13 @@ impl Troubles {
     pub fn of(&self, node: u32, from: Duration, until: Duration) -> bool {
         let meets = |trouble: &Trouble| trouble.meets(from, until);
         self.all.iter().any(|trouble| trouble.nodes.is_some_and(|nodes| nodes.contains(&node)) && meets(trouble))
+    }
+
+    /// Whether a time may have been set by one leader and judged by the next, whose clock differs: a clock has jumped,
+    /// and another fault falls into this time.
+    pub fn may_change_clocks(&self, from: Duration, until: Duration) -> bool {
+        let has_jumped = self.all.iter().any(|trouble| trouble.is_jump && trouble.from <= until);
+        has_jumped && self.all.iter().any(|trouble| !trouble.is_jump && trouble.meets(from, until))
     }
 
     /// Whether nothing at all was wrong in this time.

@@ -51,6 +51,7 @@ pub const ALL: &[Scenario] = scenarios! {
     "a node loses power for a moment" [18, 19] power_blink;
     "a node loses power" [18, 19] power;
     "a disk is full" [22] disk_full;
+    "all disks are full" [22] disks_full;
     "a sync fails" [23] sync_error;
     "a disk is slow" [24] disk_slow;
     "a clock jumps an hour" [27] clock_jump;
@@ -72,6 +73,9 @@ pub const IDLE: Scenario = Scenario { name: "an idle cluster restarts", cases: &
 
 /// All nodes stop in order, twice, and one comes back with the volume that it had after the first time.
 pub const ROLL_BACK: Scenario = Scenario { name: "an old volume comes back", cases: &[26], play: roll_back };
+
+/// Two nodes cannot talk for most of the run, and both reach the third.
+pub const LASTING_CUT: Scenario = Scenario { name: "one link stays cut", cases: &[4], play: bridge };
 
 /// Replicas move between the founders and a node that joins, whatever else happens.
 pub const MOVING: Scenario = Scenario { name: "replicas are moved about", cases: &[30, 31, 32], play: moving };
@@ -118,6 +122,12 @@ fn cut(stage: &mut Stage<'_>, node: u32, outwards: bool, inwards: bool) {
 fn bridge(stage: &mut Stage<'_>) {
     let (one, other) = stage.pair();
     stage.cut_pair(one, other, stage.from_ms, stage.until_ms);
+}
+
+fn disks_full(stage: &mut Stage<'_>) {
+    for node in 1..=stage.nodes {
+        stage.during(stage.from_ms, stage.until_ms, Fault::DiskFull { node });
+    }
 }
 
 fn flap(stage: &mut Stage<'_>) {

@@ -15,6 +15,8 @@ use wire::kafka::messages::{self, MetadataRequest, RequestBody};
 use crate::history::Partition;
 use crate::plan::{JOBS, KAFKA_PORT, TABLE, TOPICS, host};
 
+/// Between the requests of one pipeline, so that a node's role can change in between.
+const REQUEST_GAP: Duration = Duration::from_millis(15);
 /// A request that takes longer is given up, and its connection with it.
 const DEADLINE: Duration = Duration::from_secs(3);
 /// The deadline of clients that find a new leader before the old one knows that it is deposed.
@@ -182,6 +184,9 @@ impl Client {
         };
         let mut sent = Vec::with_capacity(requests.len());
         for request in requests {
+            if !sent.is_empty() {
+                tokio::time::sleep(REQUEST_GAP).await;
+            }
             sent.push(connection.send(version, request).await?);
         }
         for correlation in sent {

@@ -1,5 +1,6 @@
 //! An idempotent producer with up to five batches of a partition in flight (KIP-98). It retries each batch until it is
 //! acknowledged, so every outcome is known, and any duplicate, gap or reordering is the cluster's fault.
+//! Like librdkafka it raises its epoch after a sequence error, and sends its unacknowledged batches as new ones.
 
 use std::time::Duration;
 
@@ -91,7 +92,9 @@ impl Producer {
             let (asked, end) = (now(), self.history.borrow().acknowledged_end(partition));
             let answers = self.send(partition, &waiting).await;
             let mut left = Vec::new();
-            for (place, (batch, answer)) in waiting.into_iter().zip(answers).enumerate() {
+            let is_out_of_order =
+                answers.iter().flatten().any(|(code, _)| *code == ErrorCode::OutOfOrderSequenceNumber as i16);
+            for (batch, answer) in waiting.into_iter().zip(answers) {
                 match answer {
                     Ok((0, base)) => {
                         if base < end {
@@ -100,7 +103,7 @@ impl Producer {
                         self.acknowledged(partition, base, &batch);
                     }
                     Ok((code, _)) => {
-                        self.refused(partition, code, place == 0, now() - asked);
+                        self.refused(partition, code, now() - asked);
                         left.push(batch);
                     }
                     Err(_) => {
@@ -113,6 +116,9 @@ impl Producer {
                 return;
             }
             waiting = left;
+            if is_out_of_order {
+                self.raise_epoch(partition, &mut waiting);
+            }
             self.client.forget_leaders();
             tokio::time::sleep(PAUSE).await;
         }
@@ -123,11 +129,24 @@ impl Producer {
         let serials: Vec<Serial> =
             (self.begun..self.begun + records).map(|number| Serial { producer: self.number, number }).collect();
         self.begun += records;
+        self.processes[slot].invoke(sending(partition, &serials, None));
+        Unacknowledged { slot, request: self.numbered(partition, &serials), serials }
+    }
+
+    /// The request for these records, with the partition's next sequence.
+    fn numbered(&mut self, partition: Partition, serials: &[Serial]) -> ProduceRequest {
         let sequence = &mut self.sequences[partition.index as usize];
         let builder = BatchBuilder::new(Compression::None).producer(self.id, self.epoch, *sequence);
-        *sequence += records as i32;
-        self.processes[slot].invoke(sending(partition, &serials, None));
-        Unacknowledged { slot, request: request(partition, encode(builder, &serials)), serials }
+        *sequence += serials.len() as i32;
+        request(partition, encode(builder, serials))
+    }
+
+    fn raise_epoch(&mut self, partition: Partition, waiting: &mut [Unacknowledged]) {
+        self.epoch += 1;
+        self.sequences.fill(0);
+        for batch in waiting {
+            batch.request = self.numbered(partition, &batch.serials);
+        }
     }
 
     async fn send(&mut self, partition: Partition, waiting: &[Unacknowledged]) -> Vec<anyhow::Result<(i16, i64)>> {
@@ -146,9 +165,9 @@ impl Producer {
         self.processes[batch.slot].ok(sending(partition, &batch.serials, Some(base)));
     }
 
-    /// All batches before the first one of a round are acknowledged: a sequence error can only mean that the cluster
-    /// forgot one.
-    fn refused(&self, partition: Partition, code: i16, first: bool, waited: Duration) {
+    /// A round begins with the first unacknowledged batch. So a sequence error means that the cluster forgot a batch, or
+    /// judged one behind another that it refused; the next epoch may then double records.
+    fn refused(&self, partition: Partition, code: i16, waited: Duration) {
         let mut history = self.history.borrow_mut();
         history.count("produces refused");
         if code == ErrorCode::NotLeaderOrFollower as i16 {
@@ -157,9 +176,9 @@ impl Producer {
         }
         let forgotten = [ErrorCode::OutOfOrderSequenceNumber as i16, ErrorCode::UnknownProducerId as i16];
         let fenced = code == ErrorCode::InvalidProducerEpoch as i16;
-        if fenced || (first && forgotten.contains(&code)) {
+        if fenced || forgotten.contains(&code) {
             let number = self.number;
-            history.violate(now(), format!("S12 ProducedOnce: producer {number} got error {code} for the first unacknowledged batch on {partition}"));
+            history.violate(now(), format!("S12 ProducedOnce: producer {number} got error {code} on {partition}"));
         }
     }
 }

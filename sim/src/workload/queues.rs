@@ -68,7 +68,7 @@ pub const KINDS: [Kind; 5] = [
 /// The dead-letter queue.
 const DEAD: Kind = Kind { name: DEAD_LETTERS, is_published: false, consumers: 2, ..PLAIN };
 
-/// Whether the run of `seed` has queues. One run in three goes without, because they cost about as much as groups.
+/// Whether the run of `seed` has queues. One run in three has the cheaper `probes` instead.
 pub fn is_enabled(seed: u64) -> bool {
     seed % 3 != 1
 }

@@ -99,7 +99,15 @@ impl Connection {
     /// Sends a method and waits for its response.
     pub async fn ask(&mut self, method: impl Into<Method>) -> anyhow::Result<Method> {
         self.send(CHANNEL, method).await?;
-        let until = now() + DEADLINE;
+        self.answered().await
+    }
+
+    /// Waits for the next method.
+    pub async fn answered(&mut self) -> anyhow::Result<Method> {
+        self.answered_by(now() + DEADLINE).await
+    }
+
+    pub async fn answered_by(&mut self, until: Duration) -> anyhow::Result<Method> {
         loop {
             if let Ok(answer) = timeout(BEAT, self.answer()).await {
                 return answer;

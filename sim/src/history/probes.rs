@@ -1,0 +1,59 @@
+//! What the probes of single rules of queues saw, for their checkers.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// The `x-max-length-bytes` of the probed queues.
+pub const BYTES_MAX: usize = 2_000;
+
+/// A queue's count of messages, taken after the confirm of the last of `bodies`.
+#[derive(Clone, Debug)]
+pub struct Counted {
+    /// When the last publish began, and when the count came.
+    pub from: Duration,
+    pub at: Duration,
+    /// The bytes of every body that the queue has got.
+    pub bodies: Vec<usize>,
+    pub count: usize,
+}
+
+/// A delivery that its consumer, whose prefetch is 1, left unanswered beyond the consumer timeout.
+#[derive(Clone, Copy, Debug)]
+pub struct Hang {
+    pub node: u32,
+    pub from: Duration,
+    /// When the consumer got another message meanwhile.
+    pub fed: Option<Duration>,
+}
+
+/// A consumer of the queue with a single active consumer.
+#[derive(Clone, Debug)]
+pub struct Waiter {
+    pub node: u32,
+    /// When it sent basic.consume, and when it got consume-ok.
+    pub asked: Duration,
+    pub admitted: Duration,
+    /// When it was last known to be subscribed.
+    pub heard: Duration,
+    pub deliveries: Vec<Duration>,
+}
+
+/// An attempt to get a confirm through one node.
+#[derive(Clone, Copy, Debug)]
+pub struct Attempt {
+    pub node: u32,
+    pub from: Duration,
+    pub until: Duration,
+    pub is_confirmed: bool,
+}
+
+#[derive(Default)]
+pub struct Probes {
+    pub counts: Vec<Counted>,
+    pub hangs: Vec<Hang>,
+    pub waiters: Vec<Waiter>,
+    pub attempts: Vec<Attempt>,
+    /// Messages without a confirm whose channel was then closed in order, and those that a consumer got.
+    pub closed_over: BTreeSet<usize>,
+    pub arrived: BTreeSet<usize>,
+}
