@@ -29,8 +29,10 @@ const BLIND_KEY: &[u8] = b"amqp.bcc";
 const RESERVED: &[u8] = b"amqp.";
 /// Message header: the key of a record that a Kafka client made.
 const KAFKA_KEY: &str = "kafka.key";
-/// The limit of a decompressed batch.
-const BATCH_BYTES_MAX: usize = 64 << 20;
+/// Decompressed bytes of one batch, for producers and for every reader alike. Clients limit a batch by its bytes before
+/// compression, to what they may send in one request.
+pub const BATCH_BYTES_MAX: usize = 128 << 20;
+const _: () = assert!(BATCH_BYTES_MAX > wire::kafka::frame::MAX_FRAME_BYTES);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Content {
@@ -136,7 +138,7 @@ pub fn key_text(key: &ShortStr) -> Cow<'_, str> {
 
 /// The offset of each record of a batch, with the bytes of its body. Empty if the batch cannot be read.
 pub fn body_sizes(batch: &Bytes) -> Vec<(i64, u64)> {
-    let Ok(records) = Batch::take(&mut batch.clone()).and_then(|batch| batch.records(BATCH_BYTES_MAX)) else {
+    let Ok(records) = view::records(batch.clone()) else {
         return Vec::new();
     };
     records

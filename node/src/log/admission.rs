@@ -8,15 +8,12 @@ use wire::compression::Compression;
 use wire::kafka::batch::{self, Batch, BatchError, RecordFacts};
 
 use super::rules::Rules;
+use crate::base::message::BATCH_BYTES_MAX;
 
 /// Kafka's "no timestamp".
 const NO_TIMESTAMP: i64 = -1;
 
-/// Decompressed bytes of one batch. Clients limit a batch by its bytes before compression, to what they may send in one
-/// request.
-const UNPACKED_BYTES_MAX: usize = 128 << 20;
-const _: () = assert!(UNPACKED_BYTES_MAX > wire::kafka::frame::MAX_FRAME_BYTES);
-/// A request may decompress to this multiple of its size, if that exceeds `UNPACKED_BYTES_MAX`.
+/// A request may decompress to this multiple of its size, if that exceeds `BATCH_BYTES_MAX`.
 const EXPANSION_MAX: usize = 64;
 
 /// An error names at most this many invalid records.
@@ -54,7 +51,7 @@ pub struct Admission {
 impl Admission {
     /// For the batches of a request of `bytes`, at the time `now_ms`.
     pub fn new(now_ms: i64, bytes: usize) -> Self {
-        let unpacked_left = Cell::new(UNPACKED_BYTES_MAX.max(bytes.saturating_mul(EXPANSION_MAX)));
+        let unpacked_left = Cell::new(BATCH_BYTES_MAX.max(bytes.saturating_mul(EXPANSION_MAX)));
         Self { allows_zstd: true, now_ms, unpacked_left }
     }
 
@@ -101,7 +98,7 @@ impl Admission {
     /// Returns the largest timestamp, or refuses the whole batch and names its invalid records.
     fn check_records(&self, batch: &Batch, rules: Rules) -> Result<i64, InvalidBatch> {
         let left = self.unpacked_left.get();
-        let mut room = left.min(UNPACKED_BYTES_MAX);
+        let mut room = left.min(BATCH_BYTES_MAX);
         let for_later_batches = left - room;
 
         let mut newest_ms = NO_TIMESTAMP;
@@ -304,7 +301,7 @@ mod tests {
     #[test]
     fn a_request_may_not_have_more_decompressed_than_its_share() {
         let mut builder = BatchBuilder::new(Compression::Zstd);
-        builder.push(1, None, Some(&vec![0; UNPACKED_BYTES_MAX / 2]));
+        builder.push(1, None, Some(&vec![0; BATCH_BYTES_MAX / 2]));
         let half = builder.build().unwrap();
         let request = Admission::new(0, half.len());
         assert!(request.check(half.clone(), RULES).is_ok());

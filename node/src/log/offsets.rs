@@ -12,13 +12,12 @@ use wire::kafka::Batch;
 use super::read::bounds;
 use super::types::Step;
 use super::{Log, OffsetAt, Position};
+use crate::base::message::BATCH_BYTES_MAX;
 use crate::base::{Error, PartitionRef};
 use crate::router::{LocalPartition, Refused};
 
 /// How long a question may wait for the quorum.
 const DEADLINE: Duration = Duration::from_secs(5);
-/// Decompressed bytes of one batch looked into for a timestamp.
-const RECORDS_BYTES_MAX: usize = 128 << 20;
 
 impl Log {
     /// Finds the offset at a position.
@@ -194,7 +193,7 @@ fn first_in(batch: &LiveBatch, timestamp: i64, log_start: i64) -> Option<OffsetA
         return Some(found(batch.base_offset.max(log_start), header.max_timestamp));
     }
     let stored_base = header.base_offset;
-    let records = view.records(RECORDS_BYTES_MAX).ok()?;
+    let records = view.records(BATCH_BYTES_MAX).ok()?;
     let offsets = records.map_while(Result::ok).map(|record| (record.offset - stored_base, record.timestamp_ms));
     let mut offsets = offsets.map(|(delta, at)| (batch.base_offset + delta, at));
     offsets.find(|(offset, at)| *at >= timestamp && *offset >= log_start).map(|(offset, at)| found(offset, at))

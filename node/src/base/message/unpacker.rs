@@ -1,5 +1,5 @@
 //! Reads messages out of batches for one request of an operator, and counts what that costs in memory. Stored bytes say
-//! nothing about it: a batch of 2 KiB can decompress to 64 MiB.
+//! nothing about it: a batch of 4 KiB can decompress to 128 MiB.
 //! Invariant: a request that stops once its budget is spent has decompressed at most the budget and one more batch.
 
 use std::iter::Peekable;

@@ -13,6 +13,7 @@ use wire::kafka::{Batch, batch::Record};
 
 use super::keys::Keys;
 use crate::base::Error;
+use crate::base::message::BATCH_BYTES_MAX;
 use crate::log::Log;
 use crate::log::read::{bounds, bytes_of};
 use crate::log::types::Step;
@@ -23,8 +24,6 @@ const CHUNK_BYTES: (u64, u64) = (4 << 10, 256 << 10);
 /// Batches that become one entry.
 const CHUNK_BATCHES: usize = 512;
 const _: () = assert!(CHUNK_BATCHES < model::limits::BATCHES_PER_ENTRY_MAX);
-/// A batch that decompresses to more than this is kept whole.
-const RECORDS_BYTES_MAX: usize = 128 << 20;
 /// On a full disk, a pass may use this part of the space that is left.
 const RESERVE_PART: u64 = 4;
 /// An entry undecided for so long ends the pass.
@@ -179,7 +178,7 @@ impl<'a> Pass<'a> {
 
     fn learn_batch(&mut self, batch: &LiveBatch) {
         let Some((view, stored)) = view(batch) else { return };
-        let records = view.records(RECORDS_BYTES_MAX).into_iter().flatten().map_while(Result::ok);
+        let records = view.records(BATCH_BYTES_MAX).into_iter().flatten().map_while(Result::ok);
         for record in records {
             if let Some(key) = &record.key {
                 self.keys.note(key, batch.base_offset + record.offset - stored);
@@ -217,7 +216,7 @@ impl<'a> Pass<'a> {
     /// About how many bytes of a batch would be left.
     fn left_of(&self, batch: &LiveBatch, view: &Batch, stored: i64, now_ms: i64) -> u64 {
         let bytes = batch.bytes.len() as u64;
-        let Ok(records) = view.records(RECORDS_BYTES_MAX) else { return bytes };
+        let Ok(records) = view.records(BATCH_BYTES_MAX) else { return bytes };
         let (mut all, mut kept) = (0, 0);
         for record in records.map_while(Result::ok) {
             let offset = batch.base_offset + record.offset - stored;
@@ -322,7 +321,7 @@ impl<'a> Pass<'a> {
     fn thin(&self, batch: &LiveBatch, now_ms: i64) -> Result<Option<MovedBatch>, Abandoned> {
         let (view, _) = view(batch).ok_or(Abandoned::NoBatch(batch.base_offset))?;
         let mut tombstones = false;
-        let thinned = view.thin(batch.base_offset, batch.leader_epoch, RECORDS_BYTES_MAX, |record| {
+        let thinned = view.thin(batch.base_offset, batch.leader_epoch, BATCH_BYTES_MAX, |record| {
             let keeps = self.keeps(record, batch.horizon_ms, now_ms);
             tombstones |= keeps && record.value.is_none();
             keeps
