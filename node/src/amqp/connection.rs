@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, timeout};
 use wire::amqp::method::{Method, channel, connection};
-use wire::amqp::{Frame, Kind};
+use wire::amqp::{Frame, Kind, ReplyCode};
 
 use super::alarm::Alarm;
 use super::assembly::{Assembly, Command, Memory};
@@ -65,6 +65,11 @@ pub async fn serve(stream: Stream, shared: Arc<Shared>, stop: Stop, has_place: b
         drain_input(&end, input, &stop).await;
     } else {
         input.into_reader().unsplit(writer).reset();
+    }
+    if let End::Failed(failure) = &end
+        && failure.code == ReplyCode::ResourceError
+    {
+        tracing::warn!(%peer, %failure, "an amqp connection is closed for a limit of this node");
     }
     let why = match end {
         End::Closed => return,

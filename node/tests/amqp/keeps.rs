@@ -2,10 +2,16 @@
 
 use std::time::Duration;
 
+use ::node::base::PartitionRef;
+use ::node::log::AppendRequest;
+use model::PartitionIndex;
+use model::cursor::ackset::AckSet;
 use serde_json::json;
 use tokio::time::timeout;
-use wire::amqp::method::{Method, basic, channel, connection, queue, tx};
+use wire::amqp::method::{Method, basic, channel, confirm, connection, queue, tx};
 use wire::amqp::{Array, Properties, ShortStr, Table, Value};
+use wire::compression::Compression;
+use wire::kafka::batch::BatchBuilder;
 
 use crate::frames::{Frames, listening, rules, short, start};
 use crate::management::{GUEST, import, raw};
@@ -159,6 +165,54 @@ async fn a_dead_letter_reaches_more_queues_than_its_outbox_can_name() {
     for name in &names {
         has(&node, name, 1).await;
     }
+}
+
+/// Dead letters that cannot leave are the fastest way to fill a cursor.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "test-all: slow"]
+async fn a_queue_whose_cursor_is_full_refuses_timed_messages_and_is_drained() {
+    let node = start().await;
+    let mut client = Frames::channel(&node).await;
+    client
+        .declare("graves", rules(&[("x-max-length", Value::I32(1)), ("x-overflow", Value::text("reject-publish"))]))
+        .await;
+    client.declare("jobs", rules(&[&[("x-max-length", Value::I32(10))], &buries_in("graves")[..]].concat())).await;
+
+    let rooms = node.rooms();
+    let queue = rooms.queues.queue("/", "jobs").expect("declared");
+    let room = || rooms.queues.read_cursor(queue.partition_group, AckSet::room).unwrap_or(usize::MAX);
+    let mut batch = BatchBuilder::new(Compression::None);
+    (0..100).for_each(|_| batch.push(1, None, None));
+    let batches = vec![batch.build().expect("small"); 200];
+    while room() > 0 {
+        let partition = PartitionRef { topic: queue.topic, index: PartitionIndex(0) };
+        let request = AppendRequest { partition, batches: batches.clone(), timeout: Duration::from_secs(60) };
+        rooms.log.append(request).await.expect("records without times need no room");
+        until("the surplus", async || {
+            let ready = rooms.queues.counts(&queue).await.ok()?.ready;
+            (ready == 10 || room() == 0).then_some(())
+        })
+        .await;
+    }
+
+    client.ask(1, confirm::Select { no_wait: false }).await;
+    let timed = Properties { expiration: Some(short("60000")), ..Properties::default() };
+    client.publish(basic::Publish { routing_key: short("jobs"), ..Default::default() }, &timed, b"").await;
+    assert_eq!(client.method(1).await, basic::Nack { delivery_tag: 1, ..Default::default() }.into());
+
+    client.ask(1, basic::Qos { prefetch_count: 1, ..Default::default() }).await;
+    client.ask(1, basic::Consume { queue: short("jobs"), ..Default::default() }).await;
+    let (delivery_tag, ..) = client.delivery().await;
+    client.send(1, basic::Reject { delivery_tag, requeue: true }).await;
+    for _ in 0..10 {
+        let (delivery_tag, ..) = client.delivery().await;
+        client.send(1, basic::Ack { delivery_tag, multiple: false }).await;
+    }
+
+    let floor = || rooms.queues.read_cursor(queue.partition_group, |cursor| cursor.state().floor).unwrap_or(0);
+    let mut reader = Frames::channel(&node).await;
+    reader.ask(1, basic::Consume { queue: short("graves"), no_ack: true, ..Default::default() }).await;
+    until("dead letters to leave", async || (floor() > 100).then_some(())).await;
 }
 
 #[tokio::test]

@@ -42,6 +42,11 @@ struct Room {
 impl Room {
     /// Counts the message in, if it fits.
     fn admits(&mut self, arrival: &Arrival) -> bool {
+        // A delayed message is not ready.
+        if arrival.options.delay_ms > Some(0) {
+            return true;
+        }
+
         let mut length = Length { messages: self.length.messages + 1, ..self.length };
         // A dead letter that is larger than the limit would wait for ever, so it passes when the queue is empty.
         let is_alone = arrival.letter.is_some() && self.length.messages == 0;

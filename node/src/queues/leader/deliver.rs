@@ -41,8 +41,9 @@ impl Leader {
             return;
         }
         let router = &self.queues.router;
-        let stood_still = router.tick().is_some();
-        for (offset, counted) in self.deliveries.overdue(now, TURN_MAX, |node| !stood_still && router.is_alive(node)) {
+        // In a disk alarm, an acknowledgement may wait behind a blocked publish.
+        let is_slow = router.tick().is_some() || !self.queues.disk_alarms().is_empty();
+        for (offset, counted) in self.deliveries.overdue(now, TURN_MAX, |node| !is_slow && router.is_alive(node)) {
             self.pending.settle(offset, Verdict::Release { counted, delay_ms: None });
         }
     }
