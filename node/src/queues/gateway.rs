@@ -64,12 +64,13 @@ impl Queues {
         events: Events,
     ) -> Result<Subscription, ConsumeError> {
         let link = self.link(queue);
-        let (subscription, joined) = link.join(&spec, events)?;
-        match timeout(ANSWER, joined).await {
-            Ok(Ok(joined)) => joined.map(|()| subscription),
-            Ok(Err(_dropped)) => Err(ConsumeError::NotFound),
-            Err(_elapsed) => Err(late()),
-        }
+        let answered = async {
+            link.verdicts_committed().await;
+            let (subscription, joined) = link.join(&spec, events)?;
+            joined.await.map_err(|_dropped| ConsumeError::NotFound)??;
+            Ok(subscription)
+        };
+        timeout(ANSWER, answered).await.unwrap_or_else(|_elapsed| Err(late()))
     }
 
     /// One message, if one is ready.

@@ -8,20 +8,24 @@ use rand::{Rng, SeedableRng};
 use wire::amqp::method::{Method, basic, confirm, queue};
 use wire::amqp::{Properties, ShortStr, Table, Value};
 
-use crate::frames::{Frames, listening, rules, short};
-use crate::node::start_three_with;
+use crate::frames::{Frames, rules, short, start};
 use crate::rabbit_rules::{Arguments, Message, Queue, Seen};
 
-const SEEDS: u64 = 60;
+const SEEDS: u64 = 100;
 const STEPS: usize = 40;
 const BURST_MAX: usize = 5;
+const ANY: &[u8] = &[0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19];
+/// Only a command with a response waits for a requeue, and for what the queue drops because of it.
+const AFTER_REQUEUE: &[u8] = &[0, 9, 10, 12];
+/// A consumer that gets room at the moment of the confirm may still get a message whose time to live is 0.
+const AFTER_EXPIRING: &[u8] = &[0, 9, 10];
 const _: () = assert!(STEPS * BURST_MAX < u8::MAX as usize, "a message's id is one byte");
 
 #[tokio::test(flavor = "multi_thread")]
-async fn queues_keep_the_rules_of_rabbitmq_through_any_node() {
-    let nodes = start_three_with(listening).await;
-    for (seed, node) in (0..SEEDS).zip(nodes.iter().cycle()) {
-        let address = node.running.addresses().amqp.expect("AMQP is set up");
+async fn queues_keep_the_rules_of_rabbitmq() {
+    let node = start().await;
+    let address = node.running.addresses().amqp.expect("AMQP is set up");
+    for seed in 0..SEEDS {
         Run::start(address, seed, |_| {}).await.play().await;
     }
 }
@@ -32,13 +36,13 @@ async fn queues_keep_the_rules_of_rabbitmq_through_any_node() {
 async fn the_model_beside_rabbitmq() {
     let address = std::env::var("RABBITMQ").expect("an address").parse().expect("an address");
     let mut differing = Vec::new();
-    for seed in 0..5 * SEEDS {
+    for seed in 0..3 * SEEDS {
         let run = Run::start(address, seed, |classic| classic.delivery_limit = None).await;
         if tokio::spawn(run.play()).await.is_err() {
             differing.push(seed);
         }
     }
-    println!("{} of {} seeds differ: {differing:?}", differing.len(), 5 * SEEDS);
+    println!("{} of {} seeds differ: {differing:?}", differing.len(), 3 * SEEDS);
 }
 
 struct Run {
@@ -50,6 +54,8 @@ struct Run {
     has_expirations: bool,
     published: u8,
     consumers: usize,
+    /// The commands that the next step may be, by their numbers in `step`.
+    next: &'static [u8],
     /// The delivery tags of the publishes that are not confirmed.
     unconfirmed: Vec<u64>,
     /// What was done so far, for the message of a failure.
@@ -98,7 +104,18 @@ impl Run {
 
         let story = format!("seed {seed}: {arguments:?}");
         let model = Queue::new(arguments);
-        Self { client, name, model, dice, has_expirations, published: 0, consumers: 0, unconfirmed: Vec::new(), story }
+        Self {
+            client,
+            name,
+            model,
+            dice,
+            has_expirations,
+            published: 0,
+            consumers: 0,
+            next: ANY,
+            unconfirmed: Vec::new(),
+            story,
+        }
     }
 
     async fn play(mut self) {
@@ -120,7 +137,8 @@ impl Run {
     async fn step(&mut self) {
         let queue = short(&self.name);
         let held = self.model.held.keys().copied().choose(&mut self.dice);
-        let method: Method = match (self.dice.random_range(0..20), held) {
+        let kind = *std::mem::replace(&mut self.next, ANY).choose(&mut self.dice).expect("a command");
+        let method: Method = match (kind, held) {
             (0..3, _) => {
                 let no_ack = self.dice.random_bool(0.3);
                 self.model.get(no_ack);
@@ -133,6 +151,7 @@ impl Run {
             (5..9, Some(delivery_tag)) => {
                 let requeue = self.dice.random_bool(0.7);
                 self.model.reject(delivery_tag, requeue);
+                self.next = if requeue { AFTER_REQUEUE } else { ANY };
                 basic::Reject { delivery_tag, requeue }.into()
             }
             (9, _) => {
@@ -176,6 +195,9 @@ impl Run {
             let message = Message { id: self.published, bytes, priority, expires, failures: 0 };
             self.story += &format!("\n{message:?}");
             self.model.publish(message);
+            if expires || self.model.arguments.expires {
+                self.next = AFTER_EXPIRING;
+            }
 
             let expiration = expires.then(|| short("0"));
             let properties = Properties { priority: Some(priority), expiration, ..Properties::default() };

@@ -39,7 +39,7 @@ pub enum Seen {
 
 #[derive(Default)]
 pub struct Queue {
-    arguments: Arguments,
+    pub arguments: Arguments,
     ready: Vec<Message>,
     /// By delivery tag, each with whether it takes a place in the consumer's prefetch.
     pub held: BTreeMap<u64, (Message, bool)>,

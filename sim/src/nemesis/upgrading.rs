@@ -16,14 +16,19 @@ const DOWN_MS_MAX: u64 = 1_500;
 pub(super) fn play(stage: &mut Stage<'_>) {
     let mut turns: Vec<(u32, bool)> = (1..=stage.nodes).map(|node| (node, false)).collect();
     turns.shuffle(stage.rng);
+    // A request that all nodes are ready for may succeed at any later moment, so nobody goes back after it.
+    let mut first_request = 0;
     if stage.rng.random_bool(0.4) {
         let place = stage.rng.random_range(1..=turns.len());
         let (node, _) = turns[place - 1];
+        if place == turns.len() {
+            first_request = place + 1;
+        }
         turns.insert(place, (node, true));
         turns.push((node, false));
     }
     let mut at = stage.from_ms;
-    for (node, first) in turns {
+    for (turn, (node, first)) in turns.into_iter().enumerate() {
         at += stage.rng.random_range(200..PAUSE_MS_MAX);
         let until = at + stage.rng.random_range(100..DOWN_MS_MAX);
         let down = if stage.rng.random_bool(0.3) { Fault::Kill { node } } else { Fault::Stop { node } };
@@ -31,7 +36,9 @@ pub(super) fn play(stage: &mut Stage<'_>) {
         stage.during(at, until, down);
         for _ in 0..stage.rng.random_range(0..3) {
             let asked = stage.rng.random_range(at..until + PAUSE_MS_MAX);
-            stage.once(asked, Fault::Finalize);
+            if turn >= first_request {
+                stage.once(asked, Fault::Finalize);
+            }
         }
         at = until;
     }

@@ -27,6 +27,8 @@ const CREATE_TOPICS_VERSION: i16 = 7;
 const DELETE_TOPICS_VERSION: i16 = 6;
 const CREATE_PARTITIONS_VERSION: i16 = 3;
 const ALTER_CONFIGS_VERSION: i16 = 1;
+/// A resource of IncrementalAlterConfigs that is a broker, or all.
+const BROKER: i8 = 4;
 /// A resource of IncrementalAlterConfigs that is a topic.
 const TOPIC: i8 = 2;
 /// In one turn of this many, an admin works on a private topic.
@@ -36,6 +38,24 @@ const PARTITIONS_MAX: i32 = 3;
 /// A topic is abandoned after this many operations, or after `UNKNOWN_MAX` unknown outcomes.
 const OPERATIONS_MAX: u32 = 20;
 const UNKNOWN_MAX: u32 = 2;
+
+/// Sets broker keys for the whole cluster, until that succeeds.
+pub async fn configure_cluster(nodes: u32, configs: &[(&str, String)]) {
+    let config = |(name, value): &(&str, String)| {
+        AlterableConfig::default().with_name((*name).to_owned().into()).with_value(Some(value.clone().into()))
+    };
+    let broker =
+        AlterConfigsResource::default().with_resource_type(BROKER).with_configs(configs.iter().map(config).collect());
+    let alter = IncrementalAlterConfigsRequest::default().with_resources(vec![broker]);
+
+    let mut client = Client::new(nodes, 0);
+    loop {
+        match client.call_any(ALTER_CONFIGS_VERSION, &alter).await {
+            Ok(answer) if answer.responses.iter().all(|response| response.error_code == 0) => return,
+            _ => tokio::time::sleep(PAUSE).await,
+        }
+    }
+}
 
 /// Creates a topic; returns when it exists.
 pub async fn create(nodes: u32, topic: &'static str, partitions: i32, configs: &[(&'static str, String)]) {

@@ -13,11 +13,10 @@ use std::time::Duration;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use tokio::task::JoinSet;
-use wire::kafka::messages::incremental_alter_configs::{AlterConfigsResource, AlterableConfig};
-use wire::kafka::messages::{FindCoordinatorRequest, IncrementalAlterConfigsRequest};
+use wire::kafka::messages::FindCoordinatorRequest;
 
 use super::client::Client;
-use super::{PAUSE, SharedHistory, now};
+use super::{PAUSE, SharedHistory, admin, now};
 use crate::plan::{GROUPS, HEAL, JOBS, WORKLOAD_END};
 use coordinator::FIND_VERSION;
 
@@ -35,9 +34,6 @@ const CALM: Duration = HEAL;
 const GIVE_UP: Duration = Duration::from_secs(48);
 /// The most members of a group at a time. Members in the last slot are often short-lived.
 const SLOTS: u32 = 4;
-/// The version of IncrementalAlterConfigs, and its resource type for brokers.
-const ALTER_CONFIGS_VERSION: i16 = 1;
-const BROKER: i8 = 4;
 
 /// Whether there are groups in the run of `seed`: they cost a third of a run, so one in four goes without.
 pub fn is_enabled(seed: u64) -> bool {
@@ -53,17 +49,8 @@ pub async fn prepare(nodes: u32) {
         ("group.initial.rebalance.delay.ms", GATHER_MS.to_string()),
         ("offsets.topic.num.partitions", SHARDS.to_string()),
     ];
-    let configs = configs.map(|(name, value)| {
-        AlterableConfig::default().with_name(name.to_owned().into()).with_value(Some(value.into()))
-    });
-    let broker = AlterConfigsResource::default().with_resource_type(BROKER).with_configs(configs.into());
-    let alter = IncrementalAlterConfigsRequest::default().with_resources(vec![broker]);
-    loop {
-        match client.call_any(ALTER_CONFIGS_VERSION, &alter).await {
-            Ok(answer) if answer.responses.iter().all(|response| response.error_code == 0) => break,
-            _ => tokio::time::sleep(PAUSE).await,
-        }
-    }
+    admin::configure_cluster(nodes, &configs).await;
+
     let keys = GROUPS.iter().map(|group| group.name.to_owned().into()).collect();
     let find = FindCoordinatorRequest::default().with_coordinator_keys(keys);
     loop {

@@ -64,6 +64,13 @@ async fn confirming(node: u32) -> anyhow::Result<Connection> {
     Ok(connection)
 }
 
+/// The ready messages of a queue. Fails on a node that does not know the queue yet, and so would route nothing to it.
+async fn count(connection: &mut Connection, queue: &str) -> anyhow::Result<usize> {
+    let answer = connection.ask(queue::Declare { queue: short(queue), passive: true, ..Default::default() }).await?;
+    let Method::Queue(queue::Method::DeclareOk(ok)) = answer else { anyhow::bail!("{answer:?}") };
+    Ok(ok.message_count as usize)
+}
+
 /// Publishes a message, and fails unless it is confirmed.
 async fn publish(connection: &mut Connection, queue: &str, body: &[u8]) -> anyhow::Result<()> {
     connection.publish("", queue, &Properties::default(), body).await?;

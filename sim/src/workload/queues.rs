@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use wire::amqp::method::{Method, exchange, queue};
 use wire::amqp::{Table, TableBuilder, Value};
 
-use super::{SharedHistory, now};
+use super::{SharedHistory, admin, now};
 use crate::history::queues::Kind;
 use crate::plan::{DEAD_LETTERS, HEAL, WORKLOAD_END};
 use client::{Connection, short};
@@ -75,6 +75,9 @@ pub fn is_enabled(seed: u64) -> bool {
 
 /// Makes the queues of this seed, through any node.
 pub async fn prepare(seed: u64, nodes: u32, history: &SharedHistory) {
+    // The checkers read the whole logs, so settled messages must not give way on a full disk. For the probes they do.
+    admin::configure_cluster(nodes, &[("log.retention.ms", "-1".to_owned())]).await;
+
     let mut rng = SmallRng::seed_from_u64(seed ^ 0x9EE5);
     let mut kinds: Vec<Kind> = KINDS.choose_multiple(&mut rng, PLAYED).copied().collect();
     if kinds.iter().any(|kind| kind.has_dead_letters) {

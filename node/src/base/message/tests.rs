@@ -77,6 +77,7 @@ fn carbon_copies_are_routing_keys() {
     let more = |keys: &[&str]| {
         Value::Array(Array::new(&keys.iter().map(|key| Value::text(key)).collect::<Vec<_>>()).expect("flat"))
     };
-    let message = with_headers(TableBuilder::default().put("CC", &more(&["a"])).put("BCC", &more(&["b", "c"])));
+    let visible = with_headers(TableBuilder::default().put("CC", &more(&["a"])));
+    let message = Content { blind_keys: vec![short("b"), short("c")], ..visible };
     assert_eq!(message.routing_keys(), ["eu.new", "a", "b", "c"].map(short));
 }

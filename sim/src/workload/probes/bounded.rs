@@ -2,12 +2,10 @@
 
 use rand::Rng;
 use wire::amqp::Value;
-use wire::amqp::method::{Method, queue};
 
-use super::{Probe, confirming, publish};
+use super::{Probe, confirming, count, publish};
 use crate::history::probes::{BYTES_MAX, Counted};
 use crate::plan::WORKLOAD_END;
-use crate::workload::queues::client::short;
 use crate::workload::{PAUSE, now};
 
 /// A message without a confirm may still arrive, so each one makes the probe go on with a new queue.
@@ -28,6 +26,7 @@ pub(super) async fn run(mut probe: Probe) {
 /// `is_known` stays false if a publish fails.
 async fn fill(probe: &mut Probe, name: &str, bodies: &mut Vec<usize>, is_known: &mut bool) -> anyhow::Result<()> {
     let mut connection = confirming(probe.node()).await?;
+    count(&mut connection, name).await?;
     while now() < WORKLOAD_END {
         let from = now();
         let bytes = if probe.rng.random_bool(0.2) { 900 } else { probe.rng.random_range(1..50) };
@@ -36,9 +35,8 @@ async fn fill(probe: &mut Probe, name: &str, bodies: &mut Vec<usize>, is_known: 
         *is_known = true;
         bodies.push(bytes);
 
-        let answer = connection.ask(queue::Declare { queue: short(name), passive: true, ..Default::default() }).await?;
-        let Method::Queue(queue::Method::DeclareOk(ok)) = answer else { anyhow::bail!("{answer:?}") };
-        let counted = Counted { from, at: now(), bodies: bodies.clone(), count: ok.message_count as usize };
+        let count = count(&mut connection, name).await?;
+        let counted = Counted { from, at: now(), bodies: bodies.clone(), count };
         probe.history.borrow_mut().probes.counts.push(counted);
         tokio::time::sleep(5 * PAUSE).await;
     }

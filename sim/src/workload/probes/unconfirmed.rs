@@ -1,4 +1,4 @@
-//! Publishes without confirms, and closes the channel in order, which waits out a disk alarm. Reads the queue at the end.
+//! Publishes without confirms, and closes the channel in order, which waits out a disk alarm. Reads the queue last.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use wire::amqp::Properties;
 use wire::amqp::method::{Method, basic, channel};
 
-use super::{Probe, consume, delivery};
+use super::{Probe, consume, count, delivery};
 use crate::plan::WORKLOAD_END;
 use crate::workload::queues::client::Connection;
 use crate::workload::{PAUSE, now};
@@ -40,6 +40,7 @@ pub(super) async fn run(mut probe: Probe) {
 
 async fn publish(node: u32, numbers: Range<usize>) -> anyhow::Result<()> {
     let mut connection = Connection::open(node).await?;
+    count(&mut connection, QUEUE).await?;
     for number in numbers {
         connection.publish("", QUEUE, &Properties::default(), number.to_string().as_bytes()).await?;
     }
