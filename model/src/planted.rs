@@ -91,6 +91,7 @@ bugs! {
     BlockedPublishDropped = "a message without a confirm is dropped when its queue takes none for a second",
     PlacesForgotten = "the order of consumers is known to the leader only, and the next one makes another of them active",
     CutLinkIgnored = "a node that another one cannot reach keeps its leaderships (the clients of that other node wait until it heals)",
+    StaleRouteTrusted = "a node that has missed a declaration confirms a message for the new queue as unroutable",
     RefusalOvertaken = "a leader refuses a batch while its quorum is silent, and calls the next one out of order (librdkafka raises its epoch, and records double)",
     FinalizedUnasked = "the cluster stores at a new level before every node can read it (an upgrade that cannot be taken back)",
     BackupOfDeposed = "a backup believes a leader without asking a majority (it lacks what the next leader acknowledged)",

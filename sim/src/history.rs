@@ -22,7 +22,6 @@ use crate::fault::Fault;
 use crate::plan::TOPICS;
 use groups::{Groups, Outcome};
 use operation::{Action, Kind, Operation};
-use probes::Probes;
 use queues::{Queues, Settled, Verdict};
 use table::Table;
 
@@ -161,7 +160,6 @@ pub struct History {
     pub table: Table,
     pub groups: Groups,
     pub queues: Queues,
-    pub probes: Probes,
     /// Broken promises noticed on the way.
     pub violations: Vec<String>,
     /// Counts by name, for the summary.

@@ -16,7 +16,6 @@ use utoipa::ToSchema;
 use super::problem::{InBody, InPath, Problem};
 use super::properties;
 use crate::log::{NewRecord, ProduceError};
-use crate::queues::PublishError;
 use crate::queues::publication::{NotConfirmed, PublishRequest, Published, Unpublishable};
 use crate::rooms::Rooms;
 
@@ -148,7 +147,7 @@ pub async fn publish(
     let body = message.body_encoding.decode("body", message.body)?;
     let request = PublishRequest::new(vhost, &message.exchange, &message.routing_key, &properties, body)?;
 
-    let routing = rooms.queues.admit(request)?.route()?;
+    let routing = rooms.queues.admit(request)?.route().await?;
     let queues = routing.queues().map(|queue| queue.name.clone()).collect();
     let is_routed = if message.dry_run {
         routing.unroutable().is_none()
@@ -186,9 +185,6 @@ impl From<Unpublishable> for Problem {
 
 impl From<NotConfirmed> for Problem {
     fn from(error: NotConfirmed) -> Self {
-        match error {
-            NotConfirmed::Queue { error: PublishError::Unavailable(_), .. } => Self::unavailable(error.to_string()),
-            _ => Self::conflict(error.to_string()),
-        }
+        if error.is_unavailable() { Self::unavailable(error.to_string()) } else { Self::conflict(error.to_string()) }
     }
 }

@@ -220,7 +220,7 @@ impl Channel {
     fn carry_out_rest(&mut self) -> Result<()> {
         while let Some(Command { method, content }) = self.commands.try_next() {
             match method {
-                Method::Basic(BasicMethod::Publish(publish)) => self.publish(publish, content)?,
+                Method::Basic(BasicMethod::Publish(publish)) => self.publish_at_once(publish, content)?,
                 Method::Basic(BasicMethod::Ack(ack)) => self.acknowledge(&ack)?,
                 Method::Basic(BasicMethod::Nack(nack)) => self.nack(&nack)?,
                 Method::Basic(BasicMethod::Reject(reject)) => self.reject(&reject)?,

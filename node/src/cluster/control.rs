@@ -26,6 +26,9 @@ use crate::peer::requests::{AwaitImage, LastIndex, Request};
 const DEADLINE: Duration = Duration::from_secs(10);
 /// Between two attempts to find the controller's leader.
 const RETRY: Duration = Duration::from_millis(50);
+/// How long a check of the image may take, election of a controller included, and how long its result holds.
+const CHECK_WITHIN: Duration = Duration::from_secs(3);
+const CHECK_HOLDS: Duration = Duration::from_millis(100);
 /// An encoded reply, at most.
 const REPLY_BYTES_MAX: usize = 64 << 20;
 
@@ -35,6 +38,8 @@ pub(super) struct Control {
     /// Ids that are left of this node's block.
     producer_ids: tokio::sync::Mutex<Range<i64>>,
     image_size: Arc<Mutex<ImageSize>>,
+    /// When [`Cluster::check_image`] last had to ask, and its result.
+    image_checked: tokio::sync::Mutex<Option<(Instant, bool)>>,
 }
 
 /// The size of the image, as the controller's leader counts it during one term.
@@ -189,6 +194,29 @@ impl Cluster {
         let mut applied = controller.applied();
         timeout(LastIndex::WITHIN, applied.wait_for(|applied| *applied >= index)).await.ok()?.ok()?;
         controller.image()
+    }
+
+    /// Brings this node's image up to date, unless that was just tried. False if no controller's leader confirms it.
+    pub async fn check_image(&self) -> bool {
+        let mut checked = self.0.control.image_checked.lock().await;
+        if let Some((at, is_current)) = *checked
+            && at.elapsed() < CHECK_HOLDS
+        {
+            return is_current;
+        }
+
+        let deadline = Instant::now() + CHECK_WITHIN;
+        let caught_up = async {
+            loop {
+                match self.confirmed_image().await {
+                    Some(image) => return self.catch_up(image.version, deadline).await,
+                    None => sleep(RETRY).await,
+                }
+            }
+        };
+        let is_current = matches!(timeout_at(deadline, caught_up).await, Ok(Ok(())));
+        *checked = Some((Instant::now(), is_current));
+        is_current
     }
 
     pub(super) async fn catch_up(&self, version: u64, deadline: Instant) -> Result<(), Error> {

@@ -59,7 +59,7 @@ impl Cluster {
         partitions.filter(move |partition| leads(partition.group)).collect::<Vec<_>>().into_iter()
     }
 
-    /// Whether `node` is alive, neither drained nor leaving, and reached by all nodes, so that it can serve their clients.
+    /// Whether `node` is alive, neither drained nor leaving, and reached by all nodes and so by their clients.
     fn is_fit_to_lead(&self, image: &Image, node: NodeId) -> bool {
         let is_reached = self.router.cut_from(node).is_empty() || planted::is(Bug::CutLinkIgnored);
         image.duty(node).is_none() && self.is_alive(node) && is_reached

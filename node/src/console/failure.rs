@@ -12,7 +12,7 @@ use crate::cluster::{NotBegun, NotSet};
 use crate::groups::{NotChanged, NotRebalanced, NotReported};
 use crate::log::{ProduceError, SearchError};
 use crate::queues::publication::{NotConfirmed, Unpublishable};
-use crate::queues::{ConsumeError, NotSought, PublishError, TopologyFailure};
+use crate::queues::{ConsumeError, NotSought, TopologyFailure};
 
 const INVALID: StatusCode = StatusCode::BAD_REQUEST;
 const MISSING: StatusCode = StatusCode::NOT_FOUND;
@@ -201,10 +201,6 @@ impl From<Unpublishable> for Failure {
 
 impl From<NotConfirmed> for Failure {
     fn from(error: NotConfirmed) -> Self {
-        let status = match error {
-            NotConfirmed::Queue { error: PublishError::Unavailable(_), .. } => UNAVAILABLE,
-            _ => REFUSED,
-        };
-        Self::new(status, error)
+        Self::new(if error.is_unavailable() { UNAVAILABLE } else { REFUSED }, error)
     }
 }

@@ -48,6 +48,7 @@ use self::push::Pushed;
 use self::recent::Recent;
 use self::sizes::Sizes;
 use self::timers::{GATEWAY_CHECK, Timers};
+use self::unused::Usage;
 use super::Queues;
 use crate::router::Liveness;
 
@@ -86,10 +87,7 @@ pub(super) struct Leader {
     letters: Option<BoxFuture<'static, Round>>,
     /// The read of the log's tail after a takeover. The queue opens only when it is done.
     recent: Option<BoxFuture<'static, Recent>>,
-    /// The queue had consumers in this term or, if it is auto-delete, in an earlier one.
-    had_consumers: bool,
-    /// The queue is being deleted.
-    ending: bool,
+    usage: Usage,
 }
 
 impl Leader {
@@ -109,8 +107,7 @@ impl Leader {
             pushes: FuturesUnordered::new(),
             letters: None,
             recent: None,
-            had_consumers: false,
-            ending: false,
+            usage: Usage::default(),
         }
     }
 

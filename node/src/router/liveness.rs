@@ -124,8 +124,8 @@ impl Router {
         !matches!(self.liveness(node), Liveness::Alive | Liveness::Awaited)
     }
 
-    /// Whether `node` has been silent long enough that its node id and its exclusive queues may be released, and not only
-    /// towards this node. Only the silence counts, even if the node has [`Liveness::Ended`].
+    /// Whether `node` has been silent long enough that its node id and its exclusive queues may be released, and not
+    /// only towards this node. Only the silence counts, even if the node has [`Liveness::Ended`].
     pub fn is_gone(&self, node: NodeId) -> bool {
         let silent = self.peers.read().get(&node).map_or(self.uptime(), |peer| peer.seen.elapsed());
         let silent = self.witnessed_ago(node).map_or(silent, |ago| ago.min(silent));

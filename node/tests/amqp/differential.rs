@@ -142,7 +142,7 @@ impl Run {
             (0..3, _) => {
                 let no_ack = self.dice.random_bool(0.3);
                 self.model.get(no_ack);
-                basic::Get { queue, no_ack, ..Default::default() }.into()
+                basic::Get { queue, no_ack }.into()
             }
             (3..5, Some(delivery_tag)) => {
                 self.model.acknowledge(delivery_tag);
@@ -255,12 +255,7 @@ impl Run {
     async fn compare_dead_letters(&mut self) {
         let queue = short(&format!("{}-dead", self.name));
         let mut dead = Vec::new();
-        while self
-            .client
-            .ask(1, basic::Get { queue: queue.clone(), no_ack: true, ..Default::default() })
-            .await
-            .has_content()
-        {
+        while self.client.ask(1, basic::Get { queue: queue.clone(), no_ack: true }).await.has_content() {
             let letter = self.client.message().await;
             let reason = letter.properties.headers.and_then(|headers| headers.get("x-first-death-reason"));
             let Some(Value::Str(reason)) = reason else { panic!("no reason in {}", self.story) };

@@ -262,3 +262,20 @@ async fn what_rabbitmq_takes_from_odd_clients_is_taken() {
     assert_eq!(count(&mut client, "mine").await, 5);
     assert_eq!(client.ask(1, channel::Close::default()).await, channel::CloseOk {}.into());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_without_a_majority_calls_no_message_unroutable() {
+    let mut nodes = start_three_with(listening).await;
+    let mut client = Frames::channel(&nodes[0]).await;
+    client.ask(1, confirm::Select { no_wait: false }).await;
+    client.publish_to("unknown", b"job").await;
+    assert!(matches!(client.method(1).await, Method::Basic(basic::Method::Ack(_))));
+
+    for node in nodes.split_off(1) {
+        node.running.stop().await;
+    }
+    // The result of the last check holds for a moment.
+    tokio::time::sleep(Duration::from_millis(200)).await;
+    client.publish_to("unknown", b"job").await;
+    assert!(matches!(client.method(1).await, Method::Basic(basic::Method::Nack(_))));
+}

@@ -16,7 +16,7 @@ pub fn check(faults: &[(Duration, Fault)], history: &History) -> Vec<String> {
         return Vec::new();
     }
 
-    let during = history.probes.attempts.iter().filter(|one| one.from >= *cut + BOUND && one.until < *healed);
+    let during = history.queues.probes.attempts.iter().filter(|one| one.from >= *cut + BOUND && one.until < *healed);
     let failed = during.filter(|one| !one.is_confirmed);
     failed
         .map(|one| format!("node {} gives no confirm at {:?}, with nodes {from} and {to} apart", one.node, one.from))

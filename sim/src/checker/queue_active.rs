@@ -5,7 +5,7 @@ use crate::history::History;
 use crate::history::probes::Waiter;
 
 pub fn check(history: &History) -> Vec<String> {
-    let waiters = &history.probes.waiters;
+    let waiters = &history.queues.probes.waiters;
     let mut violations = Vec::new();
     for later in waiters {
         let is_passed_over = |earlier: &&Waiter| {

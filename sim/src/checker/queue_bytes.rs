@@ -6,7 +6,7 @@ use crate::history::probes::{BYTES_MAX, Counted};
 
 pub fn check(history: &History) -> Vec<String> {
     let mut violations = Vec::new();
-    for Counted { from, at, bodies, count } in &history.probes.counts {
+    for Counted { from, at, bodies, count } in &history.queues.probes.counts {
         let fitting = (1..=bodies.len())
             .take_while(|newest| bodies.iter().rev().take(*newest).sum::<usize>() <= BYTES_MAX)
             .count();

@@ -4,6 +4,6 @@
 use crate::history::History;
 
 pub fn check(history: &History) -> Vec<String> {
-    let lost = history.probes.closed_over.difference(&history.probes.arrived);
+    let lost = history.queues.probes.closed_over.difference(&history.queues.probes.arrived);
     lost.map(|number| format!("message {number} was published before close-ok, and no consumer got it")).collect()
 }

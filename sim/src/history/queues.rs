@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::probes::Probes;
 use super::troubles::Troubles;
 
 /// A queue of the workload, with its arguments.
@@ -136,6 +137,8 @@ pub struct Queues {
     pub logs: BTreeMap<&'static str, Vec<Logged>>,
     /// When faults affected each node.
     pub troubles: Troubles,
+    /// For the runs without the workload of queues.
+    pub probes: Probes,
 }
 
 impl Queues {

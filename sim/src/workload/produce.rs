@@ -165,8 +165,8 @@ impl Producer {
         self.processes[batch.slot].ok(sending(partition, &batch.serials, Some(base)));
     }
 
-    /// A round begins with the first unacknowledged batch. So a sequence error means that the cluster forgot a batch, or
-    /// judged one behind another that it refused; the next epoch may then double records.
+    /// A round begins with the first unacknowledged batch. So a sequence error means that the cluster forgot a batch,
+    /// or judged one behind another that it refused; the next epoch may then double records.
     fn refused(&self, partition: Partition, code: i16, waited: Duration) {
         let mut history = self.history.borrow_mut();
         history.count("produces refused");

@@ -95,7 +95,7 @@ pub async fn publish(
     let mut request = PublishRequest::new(&vhost, exchanges::real_name(&name), &routing_key, &properties, body.into())?;
     request.user = Some(&user);
 
-    let published = rooms.queues.admit(request)?.route()?.send().await?;
+    let published = rooms.queues.admit(request)?.route().await?.send().await?;
     Ok(Json(json!({ "routed": matches!(published, Published::Routed) })))
 }
 
@@ -114,6 +114,7 @@ impl From<NotConfirmed> for Refusal {
         match error {
             NotConfirmed::Queue { error: PublishError::Unavailable(why), .. } => Self::unavailable(why),
             NotConfirmed::Queue { error, .. } => Self::bad_request(format!("unable to publish the message: {error}")),
+            NotConfirmed::Doubtful => Self::unavailable(error.to_string()),
             NotConfirmed::MailboxFull => Self::bad_request(format!("unable to publish the message: {error}")),
         }
     }

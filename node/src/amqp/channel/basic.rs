@@ -26,7 +26,7 @@ const EVENTS: usize = 4;
 impl Channel {
     pub(super) async fn basic(&mut self, method: Method, content: Option<Content>) -> Result<()> {
         match method {
-            Method::Publish(publish) => self.publish(publish, content),
+            Method::Publish(publish) => self.publish(publish, content).await,
             Method::Ack(ack) => self.acknowledge(&ack),
             Method::Nack(nack) => self.nack(&nack),
             Method::Reject(reject) => self.reject(&reject),

@@ -1,5 +1,5 @@
-//! The commands that wait for a channel. A publish may wait at their head for the end of a disk alarm, while the channel
-//! goes on delivering and confirming.
+//! The commands that wait for a channel. A publish may wait at their head for the end of a disk alarm, while the
+//! channel goes on delivering and confirming.
 
 use tokio::sync::mpsc;
 

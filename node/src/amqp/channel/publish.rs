@@ -12,11 +12,19 @@ use crate::amqp::failure::{Failure, Result, failure};
 use crate::amqp::{assembly, outbox};
 use crate::base::message::Content;
 use crate::listening::Held;
-use crate::queues::publication::{Publication, PublishRequest, Published, Unpublishable};
+use crate::queues::publication::{Publication, PublishRequest, Published, Routing, Unpublishable};
 
 /// A checked message that is not sent yet.
 pub(super) struct Publishing {
     publication: Publication,
+    terms: Terms,
+}
+
+/// What the channel needs to answer for a message.
+struct Terms {
+    /// Its sequence number in confirm mode.
+    number: Option<u64>,
+    bytes: usize,
     mandatory: bool,
     held: Held,
 }
@@ -24,12 +32,29 @@ pub(super) struct Publishing {
 impl Publishing {
     /// The approximate size in bytes.
     pub(super) fn bytes(&self) -> usize {
-        self.publication.bytes()
+        self.terms.bytes
     }
 }
 
 impl Channel {
-    pub(super) fn publish(&mut self, publish: basic::Publish, content: Option<assembly::Content>) -> Result<()> {
+    pub(super) async fn publish(&mut self, publish: basic::Publish, content: Option<assembly::Content>) -> Result<()> {
+        let Some(publishing) = self.admit(publish, content)? else { return Ok(()) };
+        self.route_and_send(publishing).await
+    }
+
+    /// For a channel that has ended, and so can wait for nothing.
+    pub(super) fn publish_at_once(
+        &mut self,
+        publish: basic::Publish,
+        content: Option<assembly::Content>,
+    ) -> Result<()> {
+        let Some(Publishing { publication, terms }) = self.admit(publish, content)? else { return Ok(()) };
+        self.send(publication.route_at_once()?, terms);
+        Ok(())
+    }
+
+    /// Checks the message. `None` if a transaction keeps it.
+    fn admit(&mut self, publish: basic::Publish, content: Option<assembly::Content>) -> Result<Option<Publishing>> {
         let content = content.ok_or_else(|| failure!(UnexpectedFrame, "a message without content"))?;
         let basic::Publish { exchange, routing_key, mandatory, immediate, .. } = publish;
         if immediate {
@@ -49,22 +74,21 @@ impl Channel {
             unconfirmed: !matches!(self.mode, Mode::Confirming),
         };
         let publication = self.session.rooms().queues.admit(request)?;
-        let publishing = Publishing { publication, mandatory, held: content.held };
+        let number = matches!(self.mode, Mode::Confirming).then(|| self.confirms.number());
+        let terms = Terms { number, bytes: publication.bytes(), mandatory, held: content.held };
+        let publishing = Publishing { publication, terms };
 
-        let number = match &mut self.mode {
-            Mode::Transacting(transaction) => return transaction.publish(publishing, self.session.rooms().config()),
-            Mode::Confirming => Some(self.confirms.number()),
-            Mode::Plain => None,
-        };
-        self.send(publishing, number)
+        let Mode::Transacting(transaction) = &mut self.mode else { return Ok(Some(publishing)) };
+        transaction.publish(publishing, self.session.rooms().config()).map(|()| None)
     }
 
-    /// Sends the message to its queues and reply mailboxes. `number` is its sequence number in confirm mode.
-    pub(super) fn send(&mut self, publishing: Publishing, number: Option<u64>) -> Result<()> {
-        let Publishing { publication, mut mandatory, held } = publishing;
-        let bytes = publication.bytes();
-        let routing = publication.route()?;
+    pub(super) async fn route_and_send(&mut self, Publishing { publication, terms }: Publishing) -> Result<()> {
+        self.send(publication.route().await?, terms);
+        Ok(())
+    }
 
+    /// Sends the message to its queues and reply mailboxes.
+    fn send(&mut self, routing: Routing, Terms { number, bytes, mut mandatory, held }: Terms) {
         // The return leaves at once, because the channel's next command may close it.
         if mandatory && let Some(content) = routing.unroutable() {
             self.give_back(content);
@@ -82,7 +106,6 @@ impl Channel {
             Sent { number, bytes, since, is_safe, returned }
         });
         self.confirms.push(bytes, sent.boxed());
-        Ok(())
     }
 
     pub(super) fn give_back(&self, content: &Content) {

@@ -65,7 +65,7 @@ impl Channel {
     pub(super) async fn commit(&mut self) -> Result<()> {
         let Transaction { publications, settled, .. } = self.take_transaction()?;
         for publication in publications {
-            self.send(publication, None)?;
+            self.route_and_send(publication).await?;
         }
         let mut is_safe = true;
         while !self.confirms.is_empty() {

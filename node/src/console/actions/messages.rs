@@ -71,7 +71,7 @@ async fn publish(request: &Request) -> Result<Step> {
     let properties = properties(request)?;
     let message =
         PublishRequest::new(request.vhost(), request.text("exchange"), request.text("key"), &properties, body)?;
-    let routing = request.queues.admit(message)?.route()?;
+    let routing = request.queues.admit(message)?.route().await?;
 
     let Some(first) = routing.queues().next().cloned() else {
         return Err(Failure::refused("no queue would get this message; check the routing key and the bindings"));

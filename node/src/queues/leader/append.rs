@@ -13,7 +13,7 @@ use model::machine::AppendError;
 use model::planted::{self, Bug};
 use tokio::sync::oneshot;
 
-use super::length::Length;
+use super::shown::Length;
 use super::{Command, Handle, recent};
 use crate::base::Error;
 use crate::base::message::body_sizes;

@@ -14,9 +14,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use super::Now;
-use super::length::Length;
 use super::recent::Recent;
-use super::shown::{Meter, Shown};
+use super::shown::{Length, Meter, Shown};
 use crate::peer::channels::ConsumerKey;
 use crate::peer::queues::{Attachment, ConsumerState, Deaths, QueueStats, QueueTraffic, Response, Settled};
 use crate::peer::tools::CursorView;

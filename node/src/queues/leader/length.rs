@@ -1,32 +1,13 @@
 //! The length of a queue and its limit: drops the surplus, and answers the questions that depend on the length.
 //! Invariant: a length that decides over a message counts only what no consumer takes and what has not expired.
-use model::controller::topology::{Arguments, Overflow};
+use model::controller::topology::Overflow;
 use model::cursor::ackset::{AckSet, Reason, Verdict};
 use tokio::sync::oneshot;
 
+use super::shown::Length;
 use super::sizes::Sizes;
 use super::{Leader, Now, ReplySender, TURN_MAX};
 use crate::peer::queues::{QueueCounts, Response};
-
-/// Ready messages, and the bytes of their bodies.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::queues) struct Length {
-    pub(super) messages: u64,
-    pub(super) bytes: u64,
-}
-
-impl Length {
-    /// `None` if the queue has no limit.
-    pub(super) fn max_of(rules: &Arguments) -> Option<Self> {
-        rules.max_length.or(rules.max_length_bytes)?;
-        let bound = |limit: Option<i64>| limit.map_or(u64::MAX, i64::unsigned_abs);
-        Some(Self { messages: bound(rules.max_length), bytes: bound(rules.max_length_bytes) })
-    }
-
-    pub(super) fn exceeds(self, max: Self) -> bool {
-        self.messages > max.messages || self.bytes > max.bytes
-    }
-}
 
 /// A question that waits until the messages before it have had their turn.
 pub(in crate::queues) enum Question {

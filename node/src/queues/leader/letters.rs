@@ -120,7 +120,7 @@ impl Queues {
             round.failed = true;
             return;
         };
-        // A stale image may lack a binding that the message needs, so nothing is dropped before it is brought up to date.
+        // A stale image may lack a binding that the message needs, so nothing is dropped before it is up to date.
         let mut is_current = false;
         for offset in offsets.into_iter().filter(|offset| *offset < found.upto) {
             let content = found.batches.get(&offset);

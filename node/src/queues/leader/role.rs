@@ -45,9 +45,9 @@ impl Leader {
         let rules = self.handle.rules();
         let old_below = self.handle.local.raft().partition(|machine| machine.high_watermark()).unwrap_or(0);
         self.deliveries = Deliveries::new(old_below, &rules);
-        self.had_consumers =
+        self.usage.had_consumers =
             self.handle.cursor(|cursor| cursor_config::had_consumers(&rules, cursor.config())) == Some(true);
-        self.ending = false;
+        self.usage.ending = false;
 
         let now = Instant::now();
         self.timers.gateways_checked = now;
@@ -67,7 +67,7 @@ impl Leader {
     pub(super) fn missing_config(&self) -> Option<Config> {
         let spec = &self.handle.queue.spec;
         // Only the next leader of an auto-delete queue has to know of earlier consumers.
-        let config = cursor_config::of(&self.handle.rules(), spec.auto_delete && self.had_consumers);
+        let config = cursor_config::of(&self.handle.rules(), spec.auto_delete && self.usage.had_consumers);
         let config = Config { priority: spec.priority_default(), ..config };
 
         let is_stored = self.handle.cursor(|cursor| *cursor.config() == config) == Some(true);

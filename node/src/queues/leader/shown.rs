@@ -2,12 +2,33 @@
 //! does not wake the loop and does not count as using the queue.
 use std::time::Duration;
 
+use model::controller::topology::Arguments;
 use model::cursor::ackset::AckSet;
 use tokio::time::Instant;
 
 use super::Now;
 use crate::peer::channels::ConsumerKey;
 use crate::peer::queues::{QueueCounts, QueueTraffic};
+
+/// Ready messages, and the bytes of their bodies.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(in crate::queues) struct Length {
+    pub(super) messages: u64,
+    pub(super) bytes: u64,
+}
+
+impl Length {
+    /// `None` if the queue has no limit.
+    pub(super) fn max_of(rules: &Arguments) -> Option<Self> {
+        rules.max_length.or(rules.max_length_bytes)?;
+        let bound = |limit: Option<i64>| limit.map_or(u64::MAX, i64::unsigned_abs);
+        Some(Self { messages: bound(rules.max_length), bytes: bound(rules.max_length_bytes) })
+    }
+
+    pub(super) fn exceeds(self, max: Self) -> bool {
+        self.messages > max.messages || self.bytes > max.bytes
+    }
+}
 
 /// The shortest interval over which rates are averaged.
 const RATE_OVER: Duration = Duration::from_secs(5);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use model::pauses::Pauses;
 use tokio::time::Instant;
 
-use super::length::Length;
+use super::shown::Length;
 use super::{Leader, Now};
 
 /// How often remote gateways are checked for liveness.

@@ -9,10 +9,18 @@ use super::{Leader, ReplySender};
 use crate::peer::queues::Response;
 use crate::queues::STRAY;
 
+#[derive(Default)]
+pub(super) struct Usage {
+    /// The queue had consumers in this term or, if it is auto-delete, in an earlier one.
+    pub(super) had_consumers: bool,
+    /// The queue is being deleted.
+    pub(super) ending: bool,
+}
+
 impl Leader {
     /// Answers a gateway that reported its consumers.
     pub(super) fn answer_consumers(&mut self, responder: ReplySender, answer: Response) {
-        self.had_consumers |= self.deliveries.has_consumers();
+        self.usage.had_consumers |= self.deliveries.has_consumers();
         let spec = &self.handle.queue.spec;
         // An exclusive queue has no next leader.
         if spec.auto_delete && spec.exclusive.is_none() && self.missing_config().is_some() {
@@ -27,7 +35,7 @@ impl Leader {
             self.timers.used = Instant::now();
         }
         if self.unused_at().is_some_and(|time| time <= Instant::now()) {
-            self.ending = true;
+            self.usage.ending = true;
             self.queues.end_queue(self.handle.queue.clone());
         }
     }
@@ -35,11 +43,11 @@ impl Leader {
     /// When to delete the queue, if nothing happens until then. A new leader waits for `STRAY` while a node has not
     /// reported its consumers.
     pub(super) fn unused_at(&self) -> Option<Instant> {
-        if self.ending || self.deliveries.has_consumers() {
+        if self.usage.ending || self.deliveries.has_consumers() {
             return None;
         }
         let abandoned =
-            if self.handle.queue.spec.auto_delete && self.had_consumers { Some(self.timers.led) } else { None };
+            if self.handle.queue.spec.auto_delete && self.usage.had_consumers { Some(self.timers.led) } else { None };
         let expires =
             self.handle.rules().expires_ms.map(|ms| self.timers.used + Duration::from_millis(ms.unsigned_abs()));
         let unused = abandoned.into_iter().chain(expires).min()?;

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures::future::{join, join_all};
 use model::controller::topology::{Queue, Route};
 use model::exchange::Routed;
+use model::planted::{self, Bug};
 
 use super::{Publication, Unpublishable, delay};
 use crate::base::message::{Content, key_text};
@@ -22,6 +23,8 @@ pub struct Routing {
     mailboxes: BTreeSet<Address>,
     /// The message as its mailboxes get it, if it has any.
     reply: Option<Bytes>,
+    /// The image that found no receiver may be stale.
+    is_doubtful: bool,
 }
 
 /// The outcome of a publish that is confirmed.
@@ -41,11 +44,32 @@ pub enum NotConfirmed {
     Queue { queue: Arc<Queue>, error: PublishError, taken: usize, all: usize },
     #[error("the requester has too many unread replies")]
     MailboxFull,
+    #[error("this node knows no queue for the message, and reaches no controller to make sure")]
+    Doubtful,
+}
+
+impl NotConfirmed {
+    /// Whether the cluster is the cause, so that a later try may succeed.
+    pub fn is_unavailable(&self) -> bool {
+        matches!(self, Self::Queue { error: PublishError::Unavailable(_), .. } | Self::Doubtful)
+    }
 }
 
 impl Publication {
-    /// Finds the receivers in this node's image. Fails if the exchange has been deleted since the check.
-    pub fn route(self) -> Result<Routing, Unpublishable> {
+    /// Finds the receivers. If there are none it waits for an up-to-date image, since this node may have missed a
+    /// declaration. Fails if the exchange has been deleted since the check.
+    pub async fn route(self) -> Result<Routing, Unpublishable> {
+        let routing = self.route_at_once()?;
+        if routing.unroutable().is_none() || planted::is(Bug::StaleRouteTrusted) {
+            return Ok(routing);
+        }
+
+        let is_doubtful = !routing.publication.queues.0.cluster.check_image().await;
+        Ok(Routing { is_doubtful, ..routing.publication.route_at_once()? })
+    }
+
+    /// Finds the receivers in this node's image as it is.
+    pub fn route_at_once(self) -> Result<Routing, Unpublishable> {
         let copies = self.copies()?;
 
         let mut mailboxes = BTreeSet::new();
@@ -57,7 +81,7 @@ impl Publication {
             reply = Some(self.content.to_batch(self.queues.clock().wall_ms())?);
         }
 
-        Ok(Routing { publication: self, copies, mailboxes, reply })
+        Ok(Routing { publication: self, copies, mailboxes, reply, is_doubtful: false })
     }
 
     /// A copy for each queue; behind a delayed exchange, a delayed one.
@@ -109,7 +133,8 @@ impl Routing {
         if self.unroutable().is_some() {
             self.publication.queues.metrics.queues.unroutable.inc();
         }
-        let Self { publication: Publication { queues, content, headers, .. }, copies, mailboxes, reply } = self;
+        let Self { publication: Publication { queues, content, headers, .. }, copies, mailboxes, reply, is_doubtful } =
+            self;
 
         let mut targets = Vec::with_capacity(copies.len());
         for (queue, _) in &copies {
@@ -128,6 +153,7 @@ impl Routing {
             }
 
             match returnable {
+                Some(_) if is_doubtful => Err(NotConfirmed::Doubtful),
                 Some(content) if !replied.contains(&Replied::Taken) => {
                     if !replied.is_empty() {
                         queues.metrics.queues.unroutable.inc();

@@ -26,7 +26,6 @@ pub(super) async fn run(mut probe: Probe) {
 /// `is_known` stays false if a publish fails.
 async fn fill(probe: &mut Probe, name: &str, bodies: &mut Vec<usize>, is_known: &mut bool) -> anyhow::Result<()> {
     let mut connection = confirming(probe.node()).await?;
-    count(&mut connection, name).await?;
     while now() < WORKLOAD_END {
         let from = now();
         let bytes = if probe.rng.random_bool(0.2) { 900 } else { probe.rng.random_range(1..50) };
@@ -37,7 +36,7 @@ async fn fill(probe: &mut Probe, name: &str, bodies: &mut Vec<usize>, is_known: 
 
         let count = count(&mut connection, name).await?;
         let counted = Counted { from, at: now(), bodies: bodies.clone(), count };
-        probe.history.borrow_mut().probes.counts.push(counted);
+        probe.history.borrow_mut().queues.probes.counts.push(counted);
         tokio::time::sleep(5 * PAUSE).await;
     }
     Ok(())

@@ -33,7 +33,7 @@ async fn work(probe: &mut Probe) -> anyhow::Result<()> {
         let from = now();
         let until = from + Duration::from_millis(probe.rng.random_range(HANG_MS));
         let fed = delivery(&mut connection, until).await?.map(|_| now());
-        probe.history.borrow_mut().probes.hangs.push(Hang { node, from, fed });
+        probe.history.borrow_mut().queues.probes.hangs.push(Hang { node, from, fed });
         probe.history.borrow_mut().count("consumer hung beyond its timeout");
         anyhow::ensure!(fed.is_none(), "the consumer holds two messages");
 

@@ -35,7 +35,7 @@ pub(super) async fn publish(probe: Probe, node: u32) {
         connection = attempt.await.ok();
 
         let attempt = Attempt { node, from, until: now(), is_confirmed: connection.is_some() };
-        probe.history.borrow_mut().probes.attempts.push(attempt);
+        probe.history.borrow_mut().queues.probes.attempts.push(attempt);
         tokio::time::sleep(BEAT).await;
     }
 }
@@ -52,17 +52,17 @@ async fn live(probe: &mut Probe, node: u32) -> anyhow::Result<()> {
     let asked = now();
     consume(&mut connection, QUEUE, 5).await?;
 
-    let number = probe.history.borrow().probes.waiters.len();
+    let number = probe.history.borrow().queues.probes.waiters.len();
     let waiter = Waiter { node, asked, admitted: now(), heard: now(), deliveries: Vec::new() };
-    probe.history.borrow_mut().probes.waiters.push(waiter);
+    probe.history.borrow_mut().queues.probes.waiters.push(waiter);
 
     let until = WORKLOAD_END.min(now() + Duration::from_millis(probe.rng.random_range(LIFE_MS)));
     while now() < until {
         if let Some(message) = delivery(&mut connection, now() + BEAT).await? {
-            probe.history.borrow_mut().probes.waiters[number].deliveries.push(now());
+            probe.history.borrow_mut().queues.probes.waiters[number].deliveries.push(now());
             connection.tell(basic::Ack { delivery_tag: message.deliver.delivery_tag, multiple: false }).await?;
         }
-        probe.history.borrow_mut().probes.waiters[number].heard = connection.heard;
+        probe.history.borrow_mut().queues.probes.waiters[number].heard = connection.heard;
     }
     connection.close().await
 }

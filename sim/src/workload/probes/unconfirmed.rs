@@ -25,7 +25,7 @@ pub(super) async fn run(mut probe: Probe) {
         let from = now();
         if publish(probe.node(), numbers.clone()).await.is_ok() {
             let mut history = probe.history.borrow_mut();
-            history.probes.closed_over.extend(numbers);
+            history.queues.probes.closed_over.extend(numbers);
             if now() - from >= HELD_UP {
                 history.count("publisher without confirms was held up");
             }
@@ -57,13 +57,13 @@ async fn read(probe: &mut Probe) -> anyhow::Result<()> {
 
     let until = now() + READING;
     let is_complete = || {
-        let probes = &probe.history.borrow().probes;
+        let probes = &probe.history.borrow().queues.probes;
         probes.closed_over.is_subset(&probes.arrived)
     };
     while !is_complete()
         && let Some(message) = delivery(&mut connection, until).await?
     {
-        probe.history.borrow_mut().probes.arrived.insert(std::str::from_utf8(&message.body)?.parse()?);
+        probe.history.borrow_mut().queues.probes.arrived.insert(std::str::from_utf8(&message.body)?.parse()?);
         connection.tell(basic::Ack { delivery_tag: message.deliver.delivery_tag, multiple: false }).await?;
     }
     Ok(())
