@@ -178,6 +178,8 @@ async fn a_queue_whose_cursor_is_full_refuses_timed_messages_and_is_drained() {
         .await;
     client.declare("jobs", rules(&[&[("x-max-length", Value::I32(10))], &buries_in("graves")[..]].concat())).await;
 
+    assert_eq!(count(&mut client, "jobs").await, 0, "a count waits for the queue's leader");
+
     let rooms = node.rooms();
     let queue = rooms.queues.queue("/", "jobs").expect("declared");
     let room = || rooms.queues.read_cursor(queue.partition_group, AckSet::room).unwrap_or(usize::MAX);

@@ -4,6 +4,7 @@ use model::controller::topology::Overflow;
 use model::cursor::ackset::{AckSet, Reason, Verdict};
 use tokio::sync::oneshot;
 
+use super::pending::InFlight;
 use super::shown::Length;
 use super::sizes::Sizes;
 use super::{Leader, Now, ReplySender, TURN_MAX};
@@ -65,6 +66,15 @@ impl Leader {
         self.end_messages(surplus, Verdict::Reject(Reason::Overflow));
     }
 
+    /// The dead letters whose death is not committed yet. A deletion must wait for them too.
+    fn coming_letters(&self) -> u64 {
+        if self.handle.rules().dead_letter_exchange.is_none() {
+            return 0;
+        }
+        let in_flight = self.in_flight.as_ref().map_or(0, InFlight::deaths);
+        (self.pending.deaths() + in_flight + self.deferred.deaths()) as u64
+    }
+
     /// Answers the questions that need wait no longer. `is_offered` says that consumers have taken all they can.
     pub(super) fn answer_questions(&mut self, now: Now, is_offered: bool) {
         let handle = self.handle.clone();
@@ -74,7 +84,8 @@ impl Leader {
                 Question::Count(responder) if is_measured && !self.discovery.awaits_living(&self.queues.router) => {
                     let counts = handle.cursor(|cursor| {
                         let ready = self.deliveries.ready(cursor, now.wall);
-                        QueueCounts { ready, ..handle.shown().counts(cursor, now) }
+                        let counts = handle.shown().counts(cursor, now);
+                        QueueCounts { ready, dead_pending: counts.dead_pending + self.coming_letters(), ..counts }
                     });
                     let _gone = responder.send(Response::Counted(counts.unwrap_or_default()));
                 }

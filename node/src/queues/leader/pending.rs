@@ -83,6 +83,13 @@ impl PendingCommit {
         self.settlements.iter().any(|(ordered, _)| verdict(*ordered))
     }
 
+    /// How many messages these settlements reject or expire.
+    pub(super) fn deaths(&self) -> usize {
+        let fatal =
+            self.settlements.iter().filter(|(verdict, _)| matches!(verdict, Verdict::Reject(_) | Verdict::Expire));
+        fatal.map(|(_, offsets)| offsets.len()).sum()
+    }
+
     pub(super) fn purges(&self) -> bool {
         self.changes.iter().any(|(change, _)| matches!(change, Change::Purge))
     }
@@ -292,6 +299,10 @@ pub(super) async fn decided(in_flight: &mut Option<InFlight>) -> Decided {
 }
 
 impl InFlight {
+    pub(super) fn deaths(&self) -> usize {
+        self.pending.deaths()
+    }
+
     /// Whether any settlement has a matching verdict.
     pub(super) fn settles(&self, verdict: impl Fn(Verdict) -> bool) -> bool {
         self.pending.settles(verdict)
