@@ -24,6 +24,8 @@ impl Leader {
         let handle = self.handle.clone();
         let deadline = self.deadline(now);
         let is_offered = handle.cursor(|cursor| {
+            // A message that came after the turn began would not look expired by the turn's time.
+            let now = self.now();
             let is_offered = !self.gives_back() && self.deliveries.deliver(cursor, now, deadline);
             let has_expired = self.expire(cursor, now);
             // A full cursor takes no more dead messages for now.
