@@ -226,7 +226,10 @@ class Run:
     def migrate(self):
         self.prepare()
         self.produce(10)
+        # librdkafka's sticky assignor puts user data into later assignments. As in Kafka, that forbids the way there.
+        os.environ["FLOTILLA_ASSIGNOR"] = "range"
         members = [self.start("classic") for _ in range(MEMBERS)]
+        del os.environ["FLOTILLA_ASSIGNOR"]
         self.until("three members share the partitions", lambda: self.is_even(members))
         self.check_type("classic")
         there = self.roll(members, "consumer")

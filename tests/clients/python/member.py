@@ -33,7 +33,8 @@ def confluent(group, topic, protocol, ended):
     config = {"bootstrap.servers": BOOTSTRAP, "group.id": group, "group.protocol": protocol}
     config |= {"auto.offset.reset": "earliest", "enable.auto.commit": False, "log_level": 2}
     if protocol == "classic":
-        config |= {"session.timeout.ms": SESSION_MS, "partition.assignment.strategy": "cooperative-sticky"}
+        assignor = os.environ.get("FLOTILLA_ASSIGNOR", "cooperative-sticky")
+        config |= {"session.timeout.ms": SESSION_MS, "partition.assignment.strategy": assignor}
     consumer = Consumer(config)
     consumer.subscribe([topic])
     while not ended.is_set():
