@@ -96,7 +96,7 @@ impl Run {
         change(&mut arguments);
         let has_expirations = dice.random_bool(0.3);
 
-        let name = format!("seed-{seed}");
+        let name = format!("run-{}-seed-{seed}", std::process::id());
         let mut client = Frames::connect_to(address).await.with_channel().await;
         client.declare(&format!("{name}-dead"), Table::default()).await;
         client.declare(&name, table(&arguments, &format!("{name}-dead"))).await;
