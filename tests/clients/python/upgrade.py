@@ -152,7 +152,7 @@ def main() -> int:
         lost = sorted(client.acknowledged - client.read)
         if lost:
             errors.append(f"{name}: {len(lost)} lost: {lost[:10]}")
-        if len(client.acknowledged) < 40:
+        if len(client.acknowledged) < 100:
             errors.append(f"{name}: too little to prove anything")
     told = " ".join(f"{name}={len(client.acknowledged)}" for name, client in clients.items())
     print(f"{told} errors={len(errors)} {'; '.join(errors[:5])}", flush=True)
