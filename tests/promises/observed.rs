@@ -53,6 +53,11 @@ pub fn use_everything(cluster: &Cluster) {
     }
     let group = ["-b", &cluster.bootstrap(), "-G", "readers", "-c", "2", "-X", "auto.offset.reset=earliest", "read"];
     assert!(feed(Command::new("kcat").args(group), "").status.success(), "kcat reads as a group");
+
+    // A frame of negative length, so that a connection has failed.
+    let mut stream = TcpStream::connect(&cluster.nodes[0].kafka).expect("the Kafka port answers");
+    stream.write_all(&[0xff; 16]).expect("the node reads");
+    let _closed = stream.read(&mut [0]);
 }
 
 /// The fields of the events that `flotilla dev --plain` prints.
