@@ -8,6 +8,7 @@ mod configs;
 mod cursors;
 mod describe;
 mod foreign;
+mod gathered;
 mod groups;
 mod json;
 mod leaders;
@@ -44,6 +45,7 @@ use crate::metrics::{ApiLabel, ConsumerGroupLabel, GroupLabel, LagLabel, QueueRo
 use crate::queues::QueueStats;
 use crate::rooms::Rooms;
 use crate::seams::{Listener, Stop};
+pub(crate) use gathered::INCOMPLETE;
 use listener::Peer;
 pub(crate) use problem::Problem;
 

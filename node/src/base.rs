@@ -21,7 +21,7 @@ use crate::router::{AppendBudget, LocalPartition, Router};
 use crate::seams::Clock;
 use crate::tasks::Tasks;
 
-pub use ask::AskError;
+pub use ask::{AskError, Gathered};
 pub use context::Context;
 pub use error::{Error, Leader};
 

@@ -23,6 +23,7 @@ use crate::router::shard::GroupRequest;
 
 pub use crate::peer::questions::{ConsumerGroup, GroupMember, GroupState, PartitionLag, Rebalanced};
 pub use crate::router::shard::{Beating, Denied, Joined, Joining, Synced};
+pub use lag::ShownGroup;
 pub use reset::{NotChanged, OffsetMove, Reset, ensure_no_members};
 
 /// How long creating the shards and finding their leaders may take before the client gets a retriable error.

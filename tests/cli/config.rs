@@ -28,6 +28,25 @@ fn all_errors_of_a_file_are_reported_at_once() {
 }
 
 #[test]
+fn an_open_peer_port_and_an_empty_file_pass_with_a_warning() {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let path = file.path().to_str().expect("UTF-8");
+    let warnings = |text: &str| {
+        std::fs::write(path, text).expect("written");
+        let output = flotilla(&["check", "config", path], "");
+        assert!(output.status.success() && output.stdout.ends_with(b": ok\n"), "{output:?}");
+        String::from_utf8(output.stderr).expect("UTF-8")
+    };
+
+    let open = "insecure = true\nlisteners.peer = \"10.77.0.1:9740\"\n";
+    let said = warnings(open);
+    assert!(said.starts_with(&format!("warning: {path}:2: ")) && said.contains("without cluster.secret"), "{said}");
+    assert_eq!(warnings(&format!("{open}cluster.secret = \"sixteen bytes or more\"")), "");
+    assert_eq!(warnings("insecure = true"), "");
+    assert!(warnings("# node_id = 2\n").contains("the file is empty"));
+}
+
+#[test]
 fn the_effective_configuration_names_its_sources() {
     let folder = tempfile::tempdir().expect("a folder");
     let file = folder.path().join("node.toml");

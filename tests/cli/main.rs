@@ -4,6 +4,7 @@ mod bench;
 mod config;
 mod context;
 mod dev;
+mod escapes;
 mod group;
 mod node;
 mod queue;
@@ -11,6 +12,7 @@ mod records;
 mod shell;
 mod topic;
 mod typed;
+mod unknown;
 
 use std::process::{Command, Output};
 

@@ -1,9 +1,13 @@
 //! What commands and logs show an operator while nodes are missing, down or misconfigured.
 
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use harness::{Servers, binary};
+use harness::program::Program;
+use harness::{Cluster, Options, Servers, binary, free_ports};
 
 use crate::context::{said, with};
 use crate::dev::within;
@@ -29,6 +33,47 @@ fn a_node_that_finds_no_cluster_says_why() {
     servers.start(2);
     logged(&mut servers, 2, ": the two nodes have different secrets");
     logged(&mut servers, 1, "node 2 hung up in the handshake; if that repeats, the two nodes have different secrets");
+}
+
+#[test]
+fn nodes_on_several_loopback_addresses_are_advertised_where_they_listen() {
+    let home = tempfile::tempdir().expect("a folder");
+    let port = free_ports(3);
+    let hosts = ["127.0.0.1", "127.0.23.2"];
+    let at = |host: &str, listener: u16| format!("{host}:{}", port + listener);
+    let seeds = hosts.map(|host| at(host, 2)).join(",");
+    let mut nodes = Vec::new();
+    for (id, host) in (1..).zip(hosts) {
+        let mut server = Command::new(binary());
+        server.args(["server", "--parent-pipe", "--amqp=", "--bootstrap-expect=2", "--seeds", &seeds]);
+        server.args(["--kafka", &at(host, 0), "--admin", &at(host, 1), "--peer", &at(host, 2)]);
+        server.arg(format!("--node-id={id}")).arg("--data").arg(home.path().join(host));
+        nodes.push(Program::start(&mut server));
+    }
+
+    for asked in hosts {
+        let names_both = |text: String| hosts.iter().all(|host| text.contains(&at(host, 0)));
+        within(PATIENCE, "node ls", || names_both(said(&flotilla(&["node", "ls", "--admin", &at(asked, 1)], ""))));
+        within(PATIENCE, "Kafka's metadata", || {
+            let listed = said(&Command::new("kcat").args(["-L", "-b", &at(asked, 0)]).output().expect("kcat runs"));
+            names_both(listed.lines().filter(|line| line.starts_with("  broker ")).collect())
+        });
+    }
+}
+
+#[test]
+fn a_new_data_folder_is_closed_to_other_users_and_an_old_one_keeps_its_mode() {
+    let mode = |folder: &Path| folder.metadata().expect("a folder").permissions().mode() & 0o777;
+    let mut servers = Servers::new(2, &[]);
+    std::fs::remove_dir(&servers.node(1).data).expect("an empty folder");
+    std::fs::set_permissions(&servers.node(2).data, Permissions::from_mode(0o755)).expect("a folder");
+    servers.start_all();
+    servers.ready_within(PATIENCE);
+    assert_eq!([1, 2].map(|id| mode(&servers.node(id).data)), [0o700, 0o755]);
+
+    let data = servers.home.path().join("dev");
+    Cluster::start(Options { nodes: 1, data: Some(data.clone()), ..Options::default() }).stop();
+    assert_eq!(mode(&data), 0o700);
 }
 
 #[test]

@@ -33,6 +33,55 @@ fn a_slip_is_refused_and_what_is_understood_is_said() {
 }
 
 #[test]
+fn a_misspelt_name_is_warned_of_and_a_right_one_is_not() {
+    let sh = Shell::start(1);
+    sh.out("flotilla topic create orders -p 1; flotilla group reset readers -t orders --to 0");
+    sh.out("flotilla queue declare jobs; flotilla exchange declare dead; flotilla vhost add shop");
+    sh.out("flotilla queue bind amq.topic jobs -k a; flotilla exchange bind amq.topic dead -k a -a n=1");
+
+    // A line with a gap, then what fills it wrongly, the warning, and what fills it rightly.
+    for [line, wrong, warning, right] in [
+        ["group reset _ -t orders --to 0", "readerz", "group readerz is new to topic orders", "readers"],
+        ["topic produce _", "orderz", "there was no topic orderz", "orders"],
+        ["topic consume orders -n 0 -G _", "reader", "group reader is new to topic orders", "readers"],
+        ["topic alter orders --unset _", "retention", "a topic has no config retention", "retention.ms"],
+        ["queue unbind amq.topic jobs -k _", "b", "with the key \"b\"; other keys are [\"a\"]", "a"],
+        ["exchange unbind amq.topic dead -k a -a _", "n=2", "with the key \"a\" and these arguments", "n=1"],
+        ["queue ls --vhost _", "shob", "there is no virtual host \"shob\"", "shop"],
+        ["exchange ls --vhost _", "shob", "there is no virtual host \"shob\"", "shop"],
+        ["policy ls --vhost _", "shob", "there is no virtual host \"shob\"", "shop"],
+        ["queue declare to-_ -a x-dead-letter-exchange=_", "deat", "there is no exchange \"deat\"", "dead"],
+        ["exchange declare to-_ -a alternate-exchange=_", "deat", "there is no exchange \"deat\"", "dead"],
+        ["policy set p ^_ max-length=5", "jops", "policy p applies to no queue", "jobs"],
+    ] {
+        let errors = |name: &str| sh.out(&format!("flotilla {} 2>&1 >/dev/null", line.replace('_', name)));
+        let said = errors(wrong);
+        assert!(said.contains("warning: ") && said.contains(warning), "{line}: {said}");
+        let said = errors(right);
+        assert!(!said.contains("warning"), "{line}: {said}");
+    }
+    sh.cluster.stop();
+}
+
+#[test]
+fn what_is_skipped_or_dropped_is_counted_on_standard_error() {
+    let sh = Shell::start(1);
+    sh.out("flotilla topic create t -p 2; for p in 0 1; do seq 4 | flotilla topic produce t -p $p; done");
+    sh.says("flotilla group reset g -t t --to 1", "skipped 2 unread records");
+    sh.says("flotilla group reset g -t t --to latest --dry-run", "would skip 6 unread records");
+    assert_eq!(sh.out("flotilla topic rm t 2>said; cat said"), "removed t\ndropped up to 8 records\n");
+
+    sh.out("flotilla queue declare jobs; seq 9 | flotilla topic produce jobs");
+    sh.awaits("flotilla queue describe jobs", "9 ready");
+    sh.says("flotilla queue seek jobs --to 2", "skipped 2 messages");
+    sh.says("flotilla queue seek jobs --to latest", "skipped 7 messages");
+    assert!(!sh.out("flotilla queue seek jobs --to 4 2>&1").contains("skipped"));
+    assert_eq!(sh.out("flotilla queue rm jobs 2>said; cat said"), "deleted jobs\ndropped 5 messages\n");
+    sh.says("flotilla vhost add shop; flotilla vhost rm shop", "dropped 0 messages");
+    sh.cluster.stop();
+}
+
+#[test]
 fn replicas_come_and_go_and_every_node_finds_a_group() {
     let sh = Shell::start(3);
     sh.out("flotilla topic create t -p 2 --replication-factor 1; seq 3 | flotilla topic produce t");

@@ -4,6 +4,7 @@ use axum::Json;
 use axum::extract::State;
 
 use super::views;
+use crate::base::Gathered;
 use crate::cluster::{ConnectionReport, GroupReport, NodeReport, PartitionReport};
 use crate::rooms::Rooms;
 
@@ -38,7 +39,8 @@ pub async fn topics(State(rooms): State<Rooms>) -> Json<Vec<views::TopicView>> {
 }
 
 /// The AMQP connections of all nodes
-#[utoipa::path(get, path = "/v1/connections", tag = "nodes", responses((status = 200, description = "The connections, sorted by name", body = Vec<ConnectionReport>)))]
-pub async fn connections(State(rooms): State<Rooms>) -> Json<Vec<ConnectionReport>> {
-    Json(rooms.cluster.connections().await)
+#[utoipa::path(get, path = "/v1/connections", tag = "nodes", responses((status = 200, description = "The connections, sorted by name", body = Vec<ConnectionReport>,
+    headers(("flotilla-incomplete" = String, description = "Present if a node does not answer, and names it")))))]
+pub async fn connections(State(rooms): State<Rooms>) -> Gathered<ConnectionReport> {
+    rooms.cluster.gather_connections().await
 }

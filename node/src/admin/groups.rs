@@ -8,8 +8,9 @@ use utoipa::ToSchema;
 use super::nodes::Trial;
 use super::problem::{InBody, InPath, Problem};
 use super::topics;
+use crate::base::Gathered;
 use crate::config::units::Whence;
-use crate::groups::{ConsumerGroup, NotChanged, OffsetMove, Rebalanced, Reset};
+use crate::groups::{ConsumerGroup, NotChanged, OffsetMove, Rebalanced, Reset, ShownGroup};
 use crate::rooms::Rooms;
 
 /// Where a group reads next.
@@ -40,20 +41,19 @@ pub async fn find(rooms: &Rooms, group: &str) -> Result<ConsumerGroup, Problem> 
 }
 
 /// The consumer groups, with the lag of each in records and seconds
-#[utoipa::path(get, path = "/v1/groups", tag = "groups", responses((status = 200, description = "The groups of all coordinators, sorted by id", body = Vec<ConsumerGroup>)))]
-pub async fn list(State(rooms): State<Rooms>) -> Json<Vec<ConsumerGroup>> {
-    Json(rooms.groups.consumer_groups().await)
+#[utoipa::path(get, path = "/v1/groups", tag = "groups", responses((status = 200, description = "The groups of the coordinators that answer, sorted by id", body = Vec<ShownGroup>,
+    headers(("flotilla-incomplete" = String, description = "Present if groups may be missing, and says why")))))]
+pub async fn list(State(rooms): State<Rooms>) -> Gathered<ShownGroup> {
+    let Gathered { rows, lacks } = rooms.groups.gather_groups().await;
+    Gathered { rows: rows.into_iter().map(ShownGroup::from).collect(), lacks }
 }
 
 /// One consumer group, with its lag in records and seconds
 #[utoipa::path(get, path = "/v1/groups/{group}", operation_id = "describe_group", tag = "groups", params(("group" = String, Path, description = "The group's id")),
-    responses((status = 200, description = "The group as its coordinator sees it", body = ConsumerGroup),
+    responses((status = 200, description = "The group as its coordinator sees it", body = ShownGroup),
         (status = "default", description = "There is no such group, or its coordinator does not answer", body = Problem, content_type = "application/problem+json")))]
-pub async fn describe(
-    State(rooms): State<Rooms>,
-    InPath(group): InPath<String>,
-) -> Result<Json<ConsumerGroup>, Problem> {
-    Ok(Json(find(&rooms, &group).await?))
+pub async fn describe(State(rooms): State<Rooms>, InPath(group): InPath<String>) -> Result<Json<ShownGroup>, Problem> {
+    Ok(Json(find(&rooms, &group).await?.into()))
 }
 
 /// Makes a consumer group rebalance, though nothing has changed in it
@@ -89,14 +89,14 @@ pub async fn reset_group(
 /// Deletes a consumer group without members, and its committed offsets
 #[utoipa::path(delete, path = "/v1/groups/{group}", tag = "groups", params(("group" = String, Path, description = "The group's id")),
     request_body = Trial,
-    responses((status = 200, description = "The group as it was before the deletion or the dry run", body = ConsumerGroup),
+    responses((status = 200, description = "The group as it was before the deletion or the dry run", body = ShownGroup),
         (status = "default", description = "There is no such group, or it has members", body = Problem, content_type = "application/problem+json")))]
 pub async fn delete_group(
     State(rooms): State<Rooms>,
     InPath(group): InPath<String>,
     InBody(trial): InBody<Trial>,
-) -> Result<Json<ConsumerGroup>, Problem> {
-    Ok(Json(rooms.groups.delete_group(&group, trial.dry_run).await?))
+) -> Result<Json<ShownGroup>, Problem> {
+    Ok(Json(rooms.groups.delete_group(&group, trial.dry_run).await?.into()))
 }
 
 impl From<NotChanged> for Problem {

@@ -37,7 +37,7 @@ pub struct HistoryReport {
     step_ms: i64,
     /// The points, oldest first.
     points: Vec<Point>,
-    /// Whether a node's share is missing, so that the figures are too low.
+    /// Whether a node's share is missing or a leader did not answer within the span, so that some figures are too low.
     partial: bool,
 }
 

@@ -1,5 +1,7 @@
 //! Requests to the rooms of any node, this one included. `peer::requests` lists them; `services` answers them.
 //! The one place that checks a question's peer format, its time limit and the kind of its answer. Never retries.
+use std::collections::BTreeMap;
+
 use futures::future::join_all;
 use model::{GroupId, NodeId};
 use tokio::time::timeout;
@@ -36,6 +38,13 @@ pub enum AskError {
     Unexpected(NodeId),
 }
 
+/// A list that is gathered from several nodes.
+pub struct Gathered<T> {
+    pub rows: Vec<T>,
+    /// What may be missing and why, in ASCII; `None` if the list is complete.
+    pub lacks: Option<String>,
+}
+
 impl Base {
     /// Sends `request` to `node`, and waits for the response until the request's time limit.
     pub async fn ask<R: Request>(&self, node: NodeId, request: R) -> Result<R::Response, AskError> {
@@ -59,13 +68,18 @@ impl Base {
 
     /// Sends `request` to every live node, including this one. Nodes that give no response are left out.
     pub async fn ask_all<R: Request + Clone>(&self, request: R) -> Vec<R::Response> {
+        self.ask_each(request).await.into_values().collect()
+    }
+
+    /// Like [`Self::ask_all`], and says which node gave which response.
+    pub async fn ask_each<R: Request + Clone>(&self, request: R) -> BTreeMap<NodeId, R::Response> {
         let nodes: Vec<NodeId> = self.image().nodes.keys().copied().filter(|node| self.is_alive(*node)).collect();
         let results = join_all(nodes.iter().map(|node| self.ask(*node, request.clone()))).await;
 
-        let mut responses = Vec::new();
+        let mut responses = BTreeMap::new();
         for (node, result) in nodes.into_iter().zip(results) {
             match result {
-                Ok(response) => responses.push(response),
+                Ok(response) => drop(responses.insert(node, response)),
                 // An upgrade in progress is no fault, and open consoles would repeat the line every few seconds.
                 Err(AskError::OlderBuild(_)) => {}
                 Err(error) => tracing::info!(%node, %error, ?request, "a node does not answer"),

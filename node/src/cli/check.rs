@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use anyhow::Context;
 use clap::{Args, Subcommand};
 
+use super::output::{note, warn};
 use crate::config::load::{Sources, load};
 use crate::config::{compare, text};
 
@@ -28,7 +29,7 @@ enum Verb {
     },
 }
 
-/// Exit code 1 if any file has a problem.
+/// Exit code 1 if any file has a problem. Warnings do not count.
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let Verb::Config { files } = &options.verb;
     let mut nodes = Vec::new();
@@ -36,10 +37,11 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
         match load(&Sources { file: Some(read(file)?), ..Sources::default() }) {
             Ok(loaded) => {
                 println!("{}: ok", file.display());
+                loaded.warnings().into_iter().for_each(warn);
                 nodes.push(compare::Node { file: file.display().to_string(), config: loaded.settings.node });
             }
-            Err(problems) if files.len() > 1 => eprintln!("{}: {problems}", file.display()),
-            Err(problems) => eprintln!("{problems}"),
+            Err(problems) if files.len() > 1 => note(format!("{}: {problems}", file.display())),
+            Err(problems) => note(problems),
         }
     }
     if nodes.len() < files.len() {

@@ -64,7 +64,7 @@ pub async fn candidates(mut root: Command, words: Vec<OsString>) -> anyhow::Resu
         Some((command, field)) => names(command, field, &cursor.options).await?,
         None => cursor.values,
     };
-    let lines = found.iter().filter(|name| !name.is_empty() && !name.contains(char::is_control));
+    let lines = found.iter().filter(|name| !name.is_empty() && output::escape::line(name) == **name);
     output::write(lines.map(|name| format!("{name}\n")).collect::<String>().as_bytes())?;
     Ok(ExitCode::SUCCESS)
 }

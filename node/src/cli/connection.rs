@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 
-use super::output::{print, time};
+use super::output::{print, time, warn};
 use super::{Admin, Output, get, terminal};
 use crate::cluster::ConnectionReport;
 
@@ -27,11 +27,17 @@ enum Verb {
 
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let Verb::Ls = options.verb;
-    let connections: Vec<ConnectionReport> = get(&options.admin.admin, "/v1/connections").await?.json()?;
+    let response = get(&options.admin.admin, "/v1/connections").await?;
+    let connections: Vec<ConnectionReport> = response.json()?;
     print(options.output.output, &connections, |connections| {
         let rows: Vec<_> = connections.iter().map(row).collect();
         terminal::table(["FROM", "NODE", "USER", "VHOST", "CHANNELS", "SINCE", "CLIENT"], &rows, &["SINCE"])
     })?;
+
+    // A node that is down has no connections, so the list is most likely right, and the command succeeds.
+    if let Some(lacks) = response.lacks {
+        warn(lacks);
+    }
     Ok(ExitCode::SUCCESS)
 }
 
@@ -44,6 +50,6 @@ fn row(connection: &ConnectionReport) -> [String; 7] {
         connection.vhost.clone(),
         connection.channels.to_string(),
         time(connection.connected_ms),
-        client.map_or_else(|| "-".to_owned(), |name| name.replace(char::is_control, " ")),
+        client.map_or_else(|| "-".to_owned(), String::clone),
     ]
 }

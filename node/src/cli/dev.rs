@@ -11,7 +11,9 @@ mod ready;
 mod view;
 mod window;
 
+use std::fs::{DirBuilder, Permissions};
 use std::io::IsTerminal;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -88,11 +90,14 @@ pub enum Home {
 
 impl Home {
     pub fn open(options: &Options) -> anyhow::Result<Self> {
+        const CLOSED_TO_OTHERS: u32 = 0o700;
         if options.ephemeral {
-            let folder = tempfile::Builder::new().prefix("flotilla-dev-").tempdir();
+            let permissions = Permissions::from_mode(CLOSED_TO_OTHERS);
+            let folder = tempfile::Builder::new().prefix("flotilla-dev-").permissions(permissions).tempdir();
             return Ok(Self::Temporary(folder.context("cannot make a temporary folder")?));
         }
-        std::fs::create_dir_all(&options.data).with_context(|| format!("cannot make {}", options.data.display()))?;
+        let made = DirBuilder::new().recursive(true).mode(CLOSED_TO_OTHERS).create(&options.data);
+        made.with_context(|| format!("cannot make {}", options.data.display()))?;
         Ok(Self::Kept(std::path::absolute(&options.data)?))
     }
 

@@ -1,17 +1,21 @@
 //! `flotilla group`: shows the members, assignments and lag of consumer groups, and resets their committed offsets.
 
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
 
-use super::output::{Format, counted, print, table};
+use super::output::{Format, UNKNOWN, counted, known, note, print, table, warn};
 use super::whence::{offsets, understood, whence};
 use super::{Admin, Bootstrap, Output, get, post, segment};
 use crate::client::Client;
-use crate::config::units::Whence;
-use crate::groups::{ConsumerGroup, GroupState, OffsetMove, PartitionLag, Rebalanced, ensure_no_members};
+use crate::config::units::{SeekTo, Whence};
+use crate::groups::{ConsumerGroup, GroupState, OffsetMove, PartitionLag, Rebalanced, ShownGroup, ensure_no_members};
+
+/// The exit code of a list that may lack groups.
+const INCOMPLETE: u8 = 3;
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -100,8 +104,8 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let format = options.output.output;
     let admin = &options.admin.admin;
     match options.verb {
-        Verb::Ls => ls(format, &groups(admin).await?)?,
-        Verb::Describe { group } => describe(format, &one(admin, &group).await?)?,
+        Verb::Ls => return ls(admin, format).await,
+        Verb::Describe { group } => describe(format, &one(admin, &group).await?.into())?,
         Verb::Reset(reset) => self::reset(&client, format, reset).await?,
         Verb::Rebalance(wanted) => rebalance(admin, format, &wanted).await?,
         Verb::Remove { group, member } => {
@@ -123,20 +127,26 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-async fn groups(admin: &str) -> anyhow::Result<Vec<ConsumerGroup>> {
-    get(admin, "/v1/groups").await?.json()
-}
-
 async fn one(admin: &str, group: &str) -> anyhow::Result<ConsumerGroup> {
     get(admin, &format!("/v1/groups/{}", segment(group))).await?.json()
 }
 
-/// `-` if no partition's lag is known: 0 would say that all is read.
-fn lag(group: &ConsumerGroup) -> String {
-    if group.partitions.iter().any(|partition| partition.lag.is_some()) {
-        group.lag.to_string()
-    } else {
-        "-".to_owned()
+/// `-` without partitions, since 0 would say that all is read. `20+?` if only a part of the lag is known.
+fn lag(shown: &ShownGroup) -> String {
+    match shown.group.lag {
+        _ if shown.group.partitions.is_empty() => "-".to_owned(),
+        0 if shown.lag_partial => UNKNOWN.to_owned(),
+        lag if shown.lag_partial => format!("{lag}+{UNKNOWN}"),
+        lag => lag.to_string(),
+    }
+}
+
+fn warn_of_unknown_lags(groups: &[ShownGroup]) {
+    let rows = groups.iter().flat_map(|shown| &shown.group.partitions);
+    let unknown: BTreeSet<_> = rows.filter(|row| row.lag.is_none()).map(|row| (&row.topic, row.partition)).collect();
+    if !unknown.is_empty() {
+        let partitions = counted(unknown.len() as u64, "partition");
+        warn(format!("no leader answers for {partitions}, so the lag there is unknown; see `flotilla cluster health`"));
     }
 }
 
@@ -173,34 +183,41 @@ fn told(format: Format, group: &str, facts: &[(&str, usize)]) -> anyhow::Result<
     })
 }
 
-fn ls(format: Format, groups: &Vec<ConsumerGroup>) -> anyhow::Result<()> {
-    print(format, groups, |groups| {
-        let row = |group: &ConsumerGroup| {
+async fn ls(admin: &str, format: Format) -> anyhow::Result<ExitCode> {
+    let response = get(admin, "/v1/groups").await?;
+    let groups: Vec<ShownGroup> = response.json::<Vec<ConsumerGroup>>()?.into_iter().map(ShownGroup::from).collect();
+    print(format, &groups, |groups| {
+        let row = |shown: &ShownGroup| {
+            let group = &shown.group;
             [
                 group.group.clone(),
                 group.protocol.clone(),
                 group.state.clone(),
                 group.members.len().to_string(),
                 group.partitions.len().to_string(),
-                lag(group),
+                lag(shown),
                 group.coordinator.to_string(),
             ]
         };
         let head = ["GROUP", "PROTOCOL", "STATE", "MEMBERS", "PARTITIONS", "LAG", "COORDINATOR"];
         table(head, &groups.iter().map(row).collect::<Vec<_>>())
-    })
+    })?;
+
+    warn_of_unknown_lags(&groups);
+    let Some(lacks) = response.lacks else { return Ok(ExitCode::SUCCESS) };
+    warn(format!("{lacks}; see `flotilla cluster health`"));
+    Ok(ExitCode::from(INCOMPLETE))
 }
 
-fn describe(format: Format, group: &ConsumerGroup) -> anyhow::Result<()> {
-    print(format, group, |group| {
-        let show = |number: Option<i64>| number.map_or_else(|| "-".to_owned(), |number| number.to_string());
-        let tenths = |number: Option<f64>| number.map_or_else(|| "-".to_owned(), |number| format!("{number:.1}"));
+fn describe(format: Format, shown: &ShownGroup) -> anyhow::Result<()> {
+    print(format, shown, |ShownGroup { group, .. }| {
+        let tenths = |number: Option<f64>| known(number.map(|number| format!("{number:.1}")));
         let row = |partition: &PartitionLag| {
             [
                 format!("{}-{}", partition.topic, partition.partition),
-                show(partition.committed),
-                show(partition.end),
-                show(partition.lag),
+                partition.committed.map_or_else(|| "-".to_owned(), |offset| offset.to_string()),
+                known(partition.end),
+                known(partition.lag),
                 tenths(partition.lag_seconds),
                 tenths(partition.growth_per_second),
                 partition.owner.clone().unwrap_or_else(|| "-".to_owned()),
@@ -210,9 +227,11 @@ fn describe(format: Format, group: &ConsumerGroup) -> anyhow::Result<()> {
         let head = ["PARTITION", "COMMITTED", "END", "LAG", "SECONDS", "GROWTH/S", "MEMBER", "HOST"];
         let members = counted(group.members.len() as u64, "member");
         let title =
-            format!("{}: {}, {} protocol, {members}, lag {}\n", group.group, group.state, group.protocol, lag(group));
+            format!("{}: {}, {} protocol, {members}, lag {}\n", group.group, group.state, group.protocol, lag(shown));
         title + &super::terminal::table(head, &group.partitions.iter().map(row).collect::<Vec<_>>(), &["GROWTH/S"])
-    })
+    })?;
+    warn_of_unknown_lags(std::slice::from_ref(shown));
+    Ok(())
 }
 
 /// Speaks Kafka's protocol, since the bootstrap address alone says which cluster is meant. The checks and the rows are
@@ -222,16 +241,28 @@ async fn reset(client: &Client, format: Format, reset: Reset) -> anyhow::Result<
     let partitions = client.chosen_partitions(&topic, &partition, false).await?;
     ensure_no_members(&group, client.members(&group).await?)?;
 
-    let before = client.committed(&group, &topic, &partitions).await?;
+    let before = client.committed(&group, &topic, &client.partitions(&topic, false).await?).await?;
+    let starts = offsets(client, &topic, &partitions, Whence::At(SeekTo::Start)).await?;
     let after = offsets(client, &topic, &partitions, to).await?;
     if !dry_run {
         client.commit(&group, &topic, &after).await?;
     }
-    eprintln!("{} {group} to {}", if dry_run { "would move" } else { "moved" }, understood(to));
 
     let mut moved = Vec::new();
+    let mut skipped = 0;
     for (partition, after) in after {
-        moved.push(OffsetMove { topic: topic.clone(), partition, before: before.get(&partition).copied(), after });
+        let before = before.get(&partition).copied();
+        let first_unread = before.unwrap_or(0).max(starts[&partition]);
+        skipped += (after - first_unread).max(0).unsigned_abs();
+        moved.push(OffsetMove { topic: topic.clone(), partition, before, after });
+    }
+
+    note(format!("{} {group} to {}", if dry_run { "would move" } else { "moved" }, understood(to)));
+    if skipped > 0 {
+        note(format!("{} {}", if dry_run { "would skip" } else { "skipped" }, counted(skipped, "unread record")));
+    }
+    if before.is_empty() {
+        warn(format!("group {group} is new to topic {topic}: it had no offsets there (see `flotilla group ls`)"));
     }
     print(format, &moved, |moved| {
         let row = |one: &OffsetMove| {

@@ -6,9 +6,9 @@ use clap::{Args, Subcommand};
 use model::controller::topology::DEFAULT_VHOST;
 use serde_json::{Value, json};
 
-use super::output::{print, table};
+use super::output::{print, table, warn};
 use super::quantity::{argument, arguments};
-use super::queue::shown;
+use super::queue::{absent, shown};
 use super::{Admin, Output, delete, get, post, segment};
 use crate::queues::{ArgumentsOf, PolicyDeclaration, PolicyReport};
 
@@ -63,6 +63,9 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
         Verb::Ls => {
             let mut policies: Vec<PolicyReport> = get(address, "/v1/policies").await?.json()?;
             policies.retain(|report| report.policy.vhost == vhost);
+            if policies.is_empty() {
+                absent::vhost(address, &vhost).await;
+            }
             print(format, &policies, |policies| {
                 let row = |PolicyReport { policy, queues, .. }: &PolicyReport| {
                     let name = policy.name.clone();
@@ -81,6 +84,8 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
             let wanted = PolicyDeclaration { vhost, name, pattern, apply_to, priority, definition };
             post(address, "/v1/policies", &json!(wanted)).await?.json::<Value>()?;
             print(format, &wanted, |wanted| format!("policy {} is there\n", wanted.name))?;
+            absent::exchanges(address, &wanted.vhost, &wanted.definition).await;
+            warn_if_unused(address, &wanted).await;
         }
         Verb::Delete { name } => {
             let path = format!("/v1/policies/{}", segment(&name));
@@ -89,6 +94,20 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// A misspelt pattern matches nothing. Nodes count a policy's queues only, so one that is meant for exchanges passes.
+async fn warn_if_unused(address: &str, wanted: &PolicyDeclaration) {
+    if wanted.apply_to == "exchanges" || wanted.definition.contains_key("alternate-exchange") {
+        return;
+    }
+
+    let policies = get(address, "/v1/policies").await.and_then(|response| response.json::<Vec<PolicyReport>>());
+    for PolicyReport { policy, queues, .. } in policies.unwrap_or_default() {
+        if policy.vhost == wanted.vhost && policy.name == wanted.name && queues == 0 {
+            warn(format!("policy {} applies to no queue yet (see `flotilla queue ls`)", policy.name));
+        }
+    }
 }
 
 /// A note on a policy that would apply to other queues if it were set again; else nothing.

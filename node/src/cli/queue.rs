@@ -1,5 +1,6 @@
 //! `flotilla queue ...`: declares, binds, shows and deletes queues. `exchange` shares the bindings.
 
+pub(super) mod absent;
 pub mod exchange;
 mod operate;
 
@@ -9,7 +10,7 @@ use clap::{Args, Subcommand};
 use model::controller::topology::DEFAULT_VHOST;
 use serde_json::{Value, json};
 
-use super::output::{Format, bytes, pairs, print, table};
+use super::output::{Format, UNKNOWN, bytes, counted, note, pairs, print, table, warn};
 use super::quantity::{argument, arguments};
 use super::{Admin, Output, delete, get, post, segment};
 use crate::queues::{
@@ -132,6 +133,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
             });
             let queue: QueueReport = post(at.address, "/v1/queues", &wanted).await?.json()?;
             print(at.format, &queue, |queue| format!("queue {} is there, in topic {}\n", queue.name, queue.topic))?;
+            absent::exchanges(at.address, at.vhost, &arguments).await;
         }
         Verb::Bind(binding) => bind(at, binding, DestinationKind::Queue).await?,
         Verb::Unbind(binding) => unbind(at, binding, DestinationKind::Queue).await?,
@@ -140,7 +142,11 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
         Verb::Trim { name, force } => operate::trim(at, &name, force).await?,
         Verb::Redrive(redrive) => operate::redrive(at, redrive).await?,
         Verb::Seek(seek) => operate::seek(at, seek).await?,
-        Verb::Delete { name } => remove(at, "queues", &name, false).await?,
+        Verb::Delete { name } => {
+            let queue = report(at, &name).await.ok();
+            remove(at, "queues", &name, false).await?;
+            note_dropped(queue.as_ref().map(std::slice::from_ref));
+        }
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -151,25 +157,41 @@ async fn remove(at: At<'_>, kind: &str, name: &str, if_unused: bool) -> anyhow::
     print(at.format, &json!({ "name": name, "result": "deleted" }), |_| format!("deleted {name}\n"))
 }
 
-fn wanted(vhost: &str, binding: Binding, to: DestinationKind) -> anyhow::Result<Value> {
+/// Says how many messages went with deleted queues, by their reports from before. `None` if they could not be listed.
+pub(super) fn note_dropped(queues: Option<&[QueueReport]>) {
+    let waiting = |stats: QueueStats| stats.counts.ready + stats.counts.unacked + stats.counts.delayed;
+    let total: Option<u64> = queues.and_then(|queues| queues.iter().map(|queue| queue.stats.map(waiting)).sum());
+    match total {
+        Some(total) => note(format!("dropped {}", counted(total, "message"))),
+        None => note("dropped an unknown number of messages: a leader did not answer"),
+    }
+}
+
+fn wanted(vhost: &str, binding: Binding, destination_type: DestinationKind) -> anyhow::Result<BindingReport> {
     let Binding { source, destination, key, argument } = binding;
     let arguments = arguments(ArgumentsOf::Binding, argument)?;
-    Ok(json!({
-        "vhost": vhost, "source": source, "destination": destination, "destination_type": to, "key": key,
-        "arguments": arguments,
-    }))
+    Ok(BindingReport { vhost: vhost.to_owned(), source, destination, destination_type, key, arguments })
 }
 
 async fn bind(at: At<'_>, binding: Binding, to: DestinationKind) -> anyhow::Result<()> {
-    let wanted = wanted(at.vhost, binding, to)?;
+    let wanted = json!(wanted(at.vhost, binding, to)?);
     post(at.address, "/v1/bindings", &wanted).await?.json::<Value>()?;
     print(at.format, &wanted, |_| "bound\n".to_owned())
 }
 
+/// Succeeds without such a binding, as in RabbitMQ. Only the node can compare arguments, so the bindings are counted.
 async fn unbind(at: At<'_>, binding: Binding, to: DestinationKind) -> anyhow::Result<()> {
     let wanted = wanted(at.vhost, binding, to)?;
-    delete(at.address, "/v1/bindings", &wanted).await?.json::<Value>()?;
-    print(at.format, &wanted, |_| "unbound\n".to_owned())
+    let before = absent::binding_keys(at.address, &wanted).await;
+    delete(at.address, "/v1/bindings", &json!(wanted)).await?.json::<Value>()?;
+    print(at.format, &json!(wanted), |_| "unbound\n".to_owned())?;
+
+    if let Some(keys) = absent::binding_keys(at.address, &wanted).await
+        && before.as_ref() == Some(&keys)
+    {
+        absent::binding(&wanted, &keys);
+    }
+    Ok(())
 }
 
 fn leader(queue: &QueueReport) -> String {
@@ -229,12 +251,22 @@ async fn ls(at: At<'_>) -> anyhow::Result<()> {
             "ARGUMENTS",
         ];
         super::terminal::table(head, &queues.iter().map(row).collect::<Vec<_>>(), &["TOPIC", "ARGUMENTS", "KIND"])
-    })
+    })?;
+
+    let silent = queues.iter().filter(|queue| queue.stats.is_none()).count();
+    if silent > 0 {
+        let queues = counted(silent as u64, "queue");
+        warn(format!("no leader answers for {queues}, so the counts there are unknown; see `flotilla cluster health`"));
+    }
+    if queues.is_empty() {
+        absent::vhost(at.address, at.vhost).await;
+    }
+    Ok(())
 }
 
 /// Formats one of the queue leader's figures, if the leader answered.
 fn known(queue: &QueueReport, of: impl FnOnce(&QueueStats) -> String) -> String {
-    queue.stats.as_ref().map_or_else(|| "?".to_owned(), of)
+    queue.stats.as_ref().map_or_else(|| UNKNOWN.to_owned(), of)
 }
 
 /// The age of the oldest unacknowledged delivery.
@@ -265,12 +297,20 @@ fn traffic(stats: &QueueStats) -> String {
     )
 }
 
-async fn describe(at: At<'_>, name: &str) -> anyhow::Result<()> {
-    // An older node ignores the query and lists everything.
-    let query = format!("vhost={}&queue={}", segment(at.vhost), segment(name));
-    let queues: Vec<QueueReport> = get(at.address, &format!("/v1/queues?{query}")).await?.json()?;
+/// Narrows a list to one queue. An older node ignores the query and lists everything.
+fn query(vhost: &str, name: &str) -> String {
+    format!("vhost={}&queue={}", segment(vhost), segment(name))
+}
+
+async fn report(at: At<'_>, name: &str) -> anyhow::Result<QueueReport> {
+    let queues: Vec<QueueReport> = get(at.address, &format!("/v1/queues?{}", query(at.vhost, name))).await?.json()?;
     let found = queues.into_iter().find(|queue| queue.vhost == at.vhost && queue.name == name);
-    let queue = found.ok_or_else(|| anyhow::anyhow!("there is no queue {name} in virtual host {}", at.vhost))?;
+    found.ok_or_else(|| anyhow::anyhow!("there is no queue {name} in virtual host {}", at.vhost))
+}
+
+async fn describe(at: At<'_>, name: &str) -> anyhow::Result<()> {
+    let queue = report(at, name).await?;
+    let query = query(at.vhost, name);
     let mut bindings: Vec<BindingReport> = get(at.address, &format!("/v1/bindings?{query}")).await?.json()?;
     let is_its = |kind, vhost: &str, to: &str| kind == DestinationKind::Queue && vhost == at.vhost && to == name;
     bindings.retain(|binding| is_its(binding.destination_type, &binding.vhost, &binding.destination));
@@ -281,7 +321,7 @@ async fn describe(at: At<'_>, name: &str) -> anyhow::Result<()> {
             ("group", queue.group.to_string()),
             ("leader", leader(&queue)),
             ("messages", known(&queue, messages)),
-            ("history", queue.history_bytes.map_or_else(|| "?".to_owned(), history)),
+            ("history", queue.history_bytes.map_or_else(|| UNKNOWN.to_owned(), history)),
             ("oldest unacked", known(&queue, oldest)),
             ("dead", known(&queue, deaths)),
             ("traffic", known(&queue, traffic)),

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 
 use super::leader::transfer;
-use super::output::{Format, list, print, table};
+use super::output::{Format, known, list, print, table};
 use super::{Admin, Output, get, terminal};
 use crate::cluster::{GroupReport, Member, Quorum};
 
@@ -49,7 +49,6 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
 async fn quorum(address: &str, format: Format) -> anyhow::Result<ExitCode> {
     let quorum: Quorum = get(address, "/v1/quorum").await?.json()?;
     print(format, &quorum, |quorum| {
-        let known = |number: Option<u64>| number.map_or_else(|| "-".to_owned(), |number| number.to_string());
         let row = |member: &Member| {
             let role = match member {
                 _ if member.node == quorum.leader => "leader",
@@ -57,7 +56,8 @@ async fn quorum(address: &str, format: Format) -> anyhow::Result<ExitCode> {
                 _ => "learner",
             };
             let lag = member.matched.map(|matched| quorum.committed.saturating_sub(matched));
-            [member.node.to_string(), role.to_owned(), known(member.matched), known(lag), known(member.heard_ms_ago)]
+            let heard = member.heard_ms_ago.map_or_else(|| "-".to_owned(), |ms| ms.to_string());
+            [member.node.to_string(), role.to_owned(), known(member.matched), known(lag), heard]
         };
         let rows: Vec<_> = quorum.members.iter().map(row).collect();
         format!("term {}, committed {}\n", quorum.term, quorum.committed)

@@ -111,8 +111,12 @@ pub fn run(options: Options) -> anyhow::Result<ExitCode> {
         output::write(loaded.print().as_bytes())?;
         return Ok(ExitCode::SUCCESS);
     }
+    let warnings = loaded.warnings();
     let Settings { mut node, log_format, log_level, workers } = loaded.settings;
     telemetry::start(log_format, &log_level);
+    for warning in warnings {
+        tracing::warn!("{warning}");
+    }
     leave_files_to_the_store(&mut node.limits);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(workers as usize).enable_all().build()?;
     let seams = Seams::real();

@@ -7,15 +7,22 @@ mod produce;
 mod replication;
 
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use futures::future::try_join_all;
 use serde::Serialize;
+use tokio::time::timeout;
 use wire::kafka::messages::metadata::MetadataResponseTopic;
 
 use super::Bootstrap;
-use super::output::{Format, list, print, table};
+use super::output::{Format, counted, list, note, print, table, warn};
 use super::quantity::kafka_settings;
 use crate::client::{Client, ConfigChange, ConfigEntry, Error};
+use crate::config::units::SeekTo;
+
+/// The longest that counting a topic's records delays its deletion.
+const COUNT_WITHIN: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -141,8 +148,7 @@ pub async fn run(mut options: Options) -> anyhow::Result<ExitCode> {
         }
         Verb::Rm { names } => {
             for name in names {
-                client.delete_topic(&name).await?;
-                done(format, "removed", &name)?;
+                remove(&client, format, &name).await?;
             }
         }
         Verb::Produce(produce) => produce::run(client, format, produce).await?,
@@ -153,6 +159,31 @@ pub async fn run(mut options: Options) -> anyhow::Result<ExitCode> {
 
 fn done(format: Format, what: &str, name: &str) -> anyhow::Result<()> {
     print(format, &serde_json::json!({ "topic": name, "result": what }), |_| format!("{what} {name}\n"))
+}
+
+async fn remove(client: &Client, format: Format, name: &str) -> anyhow::Result<()> {
+    let offsets = timeout(COUNT_WITHIN, count_offsets(client, name)).await;
+    client.delete_topic(name).await?;
+    done(format, "removed", name)?;
+
+    match offsets {
+        Ok(Ok(0)) => note("dropped 0 records"),
+        // Compaction leaves offsets without a record.
+        Ok(Ok(offsets)) => note(format!("dropped up to {}", counted(offsets, "record"))),
+        Ok(Err(_)) | Err(_) => note("dropped an unknown number of records: a leader did not answer"),
+    }
+    Ok(())
+}
+
+/// The number of offsets between the start and the end of all partitions.
+async fn count_offsets(client: &Client, topic: &str) -> Result<u64, Error> {
+    let partitions = client.partitions(topic, false).await?;
+    let counts = partitions.into_iter().map(async |partition| {
+        let start = client.await_offset(topic, partition, SeekTo::Start).await?;
+        let end = client.await_offset(topic, partition, SeekTo::End).await?;
+        Ok::<u64, Error>(end.abs_diff(start))
+    });
+    Ok(try_join_all(counts).await?.into_iter().sum())
 }
 
 #[derive(Serialize)]
@@ -258,6 +289,14 @@ fn show(description: &Description) -> String {
 
 async fn alter(client: &Client, format: Format, wanted: Alter) -> anyhow::Result<()> {
     let Alter { ref name, set, unset, partitions, replication, wait } = wanted;
+    // Kafka's protocol takes any key for a reset.
+    if !unset.is_empty() {
+        let configs = client.topic_configs(name).await.unwrap_or_default();
+        for key in unset.iter().filter(|key| !configs.is_empty() && configs.iter().all(|config| config.name != **key)) {
+            warn(format!("a topic has no config {key} (see `flotilla topic describe {name}`)"));
+        }
+    }
+
     let sets = kafka_settings(set)?.into_iter().map(|(key, value)| ConfigChange::Set(key, value));
     let changes: Vec<ConfigChange> = sets.chain(unset.into_iter().map(ConfigChange::Unset)).collect();
     anyhow::ensure!(

@@ -6,8 +6,9 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use super::output::{print, table};
+use super::queue::note_dropped;
 use super::{Admin, Output, delete, get, post, segment};
-use crate::queues::VhostReport;
+use crate::queues::{QueueReport, VhostReport};
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -54,9 +55,16 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
             print(format, &json!({ "name": name }), |_| format!("virtual host {name} is there\n"))?;
         }
         Verb::Delete { name } => {
+            let queues = queues(address, &name).await.ok();
             delete(address, &format!("/v1/vhosts/{}", segment(&name)), &json!({})).await?.json::<Value>()?;
             print(format, &json!({ "name": name, "result": "deleted" }), |_| format!("deleted {name}\n"))?;
+            note_dropped(queues.as_deref());
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+async fn queues(address: &str, vhost: &str) -> anyhow::Result<Vec<QueueReport>> {
+    let all: Vec<QueueReport> = get(address, "/v1/queues").await?.json()?;
+    Ok(all.into_iter().filter(|queue| queue.vhost == vhost).collect())
 }

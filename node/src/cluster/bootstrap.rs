@@ -7,7 +7,7 @@ mod roster;
 mod seek;
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Arc, OnceLock};
 
 use model::NodeId;
@@ -145,7 +145,8 @@ impl Bootstrap {
         let endpoint = |advertise: &Option<String>, bound: IpAddr, port| {
             let advertised = advertise.as_deref().and_then(host_port);
             // An empty host stands for the address that a client itself connected to.
-            let fixed = if bound.is_unspecified() || bound.is_loopback() { String::new() } else { bound.to_string() };
+            let is_usual = bound.is_unspecified() || (bound.is_loopback() && !is_loopback_alias(bound));
+            let fixed = if is_usual { String::new() } else { bound.to_string() };
             advertised.unwrap_or((fixed, port))
         };
         let Listeners { kafka, admin, amqp, .. } = &self.config.listeners;
@@ -165,6 +166,11 @@ impl Bootstrap {
             rack: self.config.rack.clone(),
         }
     }
+}
+
+/// Whether `ip` is a loopback address other than 127.0.0.1 and ::1. A listener there is reached at no other address.
+pub(super) fn is_loopback_alias(ip: IpAddr) -> bool {
+    matches!(ip, IpAddr::V4(ip) if ip.is_loopback() && ip != Ipv4Addr::LOCALHOST)
 }
 
 fn bracketed(host: &str) -> String {

@@ -7,12 +7,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use model::GroupId;
+use model::{GroupId, NodeId};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::Cluster;
 use super::channels::{ChannelList, ListedChannel};
+use crate::base::Gathered;
 use crate::peer::channels::ChannelReport;
 use crate::peer::questions::ConnectionReport;
 use crate::peer::requests;
@@ -168,9 +169,28 @@ impl Cluster {
 
     /// The connections of all nodes that answer, by name.
     pub async fn connections(&self) -> Vec<ConnectionReport> {
-        let mut all = self.ask_all(requests::Connections {}).await.concat();
-        all.sort_by(|one, other| one.name.cmp(&other.name));
-        all
+        self.gather_connections().await.rows
+    }
+
+    /// Like [`Self::connections`], and names the nodes that do not answer.
+    pub async fn gather_connections(&self) -> Gathered<ConnectionReport> {
+        let by_node = self.ask_each(requests::Connections {}).await;
+        let lacks = self.lacking_clients(|node| by_node.contains_key(&node));
+
+        let mut rows: Vec<ConnectionReport> = by_node.into_values().flatten().collect();
+        rows.sort_by(|one, other| one.name.cmp(&other.name));
+        Gathered { rows, lacks }
+    }
+
+    /// Says whose clients are missing from a list, unless all nodes have answered.
+    pub fn lacking_clients(&self, has_answered: impl Fn(NodeId) -> bool) -> Option<String> {
+        let image = self.image();
+        let silent: Vec<_> = image.nodes.keys().filter(|node| !has_answered(**node)).map(NodeId::to_string).collect();
+        match &silent[..] {
+            [] => None,
+            [node] => Some(format!("node {node} does not answer, so its clients are not listed")),
+            nodes => Some(format!("nodes {} do not answer, so their clients are not listed", nodes.join(", "))),
+        }
     }
 
     /// Closes the named connection on whichever node has it. Returns whether it existed.

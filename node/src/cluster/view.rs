@@ -40,7 +40,15 @@ impl Cluster {
         }
         let peer_host = listeners.get(ListenerKind::Peer.name()).map(|peer| peer.host.clone()).unwrap_or_default();
         let elsewhere = node != self.node_id() && !is_local(&peer_host);
-        let host = if elsewhere { peer_host } else { via.ip().to_canonical().to_string() };
+        let via = via.ip().to_canonical();
+        let host = if elsewhere {
+            peer_host
+        } else if node != self.node_id() && super::bootstrap::is_loopback_alias(via) {
+            // The other node listens on 127.0.0.1 or on all addresses, and may not be reached at the alias.
+            "127.0.0.1".to_owned()
+        } else {
+            via.to_string()
+        };
         Some((host, endpoint.port))
     }
 

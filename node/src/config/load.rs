@@ -55,6 +55,12 @@ pub struct Problem {
     pub text: String,
 }
 
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.source, self.text)
+    }
+}
+
 /// Everything that is wrong.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct Problems(pub Vec<Problem>);
@@ -63,8 +69,8 @@ impl fmt::Display for Problems {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let noun = if self.0.len() == 1 { "problem" } else { "problems" };
         write!(f, "{} {noun} in the configuration", self.0.len())?;
-        for Problem { source, text } in &self.0 {
-            write!(f, "\n  {source}: {text}")?;
+        for problem in &self.0 {
+            write!(f, "\n  {problem}")?;
         }
         Ok(())
     }
@@ -88,12 +94,34 @@ pub struct Sources {
 pub struct Loaded {
     pub settings: Settings,
     origin: BTreeMap<&'static str, Source>,
+    /// The path of the file, if it sets nothing.
+    empty_file: Option<String>,
 }
 
 impl Loaded {
     /// Where the value of that key came from.
     pub fn source(&self, key: &str) -> Source {
         self.origin.get(key).cloned().unwrap_or(Source::Default)
+    }
+
+    /// What is allowed, and most likely a mistake.
+    pub fn warnings(&self) -> Vec<Problem> {
+        let mut warnings = Vec::new();
+        if let Some(path) = &self.empty_file {
+            let text = "the file is empty or has only comments, so it sets nothing".to_owned();
+            warnings.push(Problem { source: Source::File { path: path.clone(), line: 1 }, text });
+        }
+
+        let config = &self.settings.node;
+        let peer = config.listeners.peer.bind;
+        if !peer.ip().is_loopback() && config.raft.secret.is_empty() {
+            let text = format!(
+                "listeners.peer: {peer} is reachable from other machines without cluster.secret, so any of them can \
+                 join as a node; set the same secret on all nodes, in the file or as {PREFIX}CLUSTER__SECRET"
+            );
+            warnings.push(Problem { source: self.source("listeners.peer"), text });
+        }
+        warnings
     }
 
     /// The effective configuration as TOML, with each setting's help and source. Loading it gives the same values.
@@ -110,10 +138,11 @@ impl Loaded {
 
 /// Loads, in order of precedence, and checks.
 pub fn load(sources: &Sources) -> Result<Loaded, Problems> {
-    let mut loader =
-        Loader { loaded: Loaded { settings: Settings::default(), origin: BTreeMap::new() }, problems: Vec::new() };
+    let loaded = Loaded { settings: Settings::default(), origin: BTreeMap::new(), empty_file: None };
+    let mut loader = Loader { loaded, problems: Vec::new() };
     if let Some((path, text)) = &sources.file {
         loader.file(path, text);
+        loader.loaded.empty_file = loader.loaded.origin.is_empty().then(|| path.clone());
     }
     loader.variables(&sources.variables);
     for (flag, key, raw) in &sources.flags {

@@ -4,7 +4,7 @@ use maud::{Markup, html};
 use model::exchange::{Binding, Destination};
 
 use super::request::Request;
-use super::text::{count, known, rate, url};
+use super::text::{at_least, count, known, rate, url};
 use super::widgets::badge;
 use crate::monitor::{Point, Span, Subject};
 use crate::queues::{CursorView, StateCounts};
@@ -16,10 +16,12 @@ pub const STATES: [&str; 5] = ["ready", "unacknowledged", "delayed", "dead", "se
 pub async fn history(request: &Request, subject: Subject, waiting: &str) -> Markup {
     let span = if request.text("span") == "day" { Span::Day } else { Span::Hour };
     let series = request.monitor.history(subject, span).await;
+    let is_last_partial = series.is_partial && request.monitor.lacks_leader();
     let step = span.step_ms() / 1_000;
     let line = |colour: usize, label: &str, figure: fn(&Point) -> f32| {
         let values: Vec<_> = series.points.iter().map(|point| format!("{:.1}", figure(point))).collect();
         let last = series.points.last().map(|point| rate(figure(point).into()).trim_end_matches(".0").to_owned());
+        let last = if is_last_partial { last.map(at_least) } else { last };
         html! { span class={ "line line" (colour) } data-values=(values.join(",")) { (label) " " b { (known(last)) } } }
     };
     let chart = |title: &str, lines: Markup| {
@@ -38,7 +40,7 @@ pub async fn history(request: &Request, subject: Subject, waiting: &str) -> Mark
                 (line(1, "consumed", |point| point.consumed))
             }))
             p.spans {
-                @if series.is_partial { span { "Incomplete: a node's share is missing." } }
+                @if series.is_partial { span { "Incomplete: a node or a leader did not answer, so figures may be too low." } }
                 @for (choice, value, label) in [(Span::Hour, "", "Last hour"), (Span::Day, "day", "24 hours")] {
                     a href=(request.with(&[("span", value)])) aria-current=(choice == span) { (label) }
                 }

@@ -49,6 +49,11 @@ impl Request {
     /// Without users, every client may do everything.
     pub async fn read(rooms: Rooms, http: extract::Request) -> Result<Self> {
         let page = http.uri().path().rsplit('/').next().unwrap_or_default().to_owned();
+        // The name begins this page's relative links, where `js:` or a backslash would make another kind of address.
+        if !page.chars().all(|letter| letter.is_ascii_alphanumeric() || matches!(letter, '-' | '.')) {
+            return Err(Failure::missing("page", &page));
+        }
+
         let Query(query) = Query::try_from_uri(http.uri()).map_err(Failure::invalid)?;
         let mut request = Self { rooms, page, query, form: Parameters::new(), headers: http.headers().clone() };
         if http.method() == Method::POST {

@@ -5,9 +5,12 @@ use model::controller::topology::{DEFAULT_VHOST, Queue};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 pub use crate::config::units::rounded_bytes as bytes;
+use crate::monitor::Lag;
 
 /// Stands for a figure that is not known.
-pub const UNKNOWN: &str = "–";
+pub const UNKNOWN: &str = "?";
+/// Stands for a value that does not exist.
+pub const ABSENT: &str = "–";
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
 
 /// A page's address relative to `/console/`, without empty and default parameters.
@@ -44,6 +47,23 @@ pub fn counted(number: u64, noun: &str) -> String {
 
 pub fn known(text: Option<String>) -> String {
     text.unwrap_or_else(|| UNKNOWN.to_owned())
+}
+
+pub fn optional(text: Option<String>) -> String {
+    text.unwrap_or_else(|| ABSENT.to_owned())
+}
+
+/// A figure of which a part is not known: `20+?`, or `?` if the known part is zero.
+pub fn at_least(figure: String) -> String {
+    if figure.split(' ').next() == Some("0") { UNKNOWN.to_owned() } else { format!("{figure}+{UNKNOWN}") }
+}
+
+pub fn lag_records(lag: Lag) -> String {
+    if lag.partial { at_least(count(lag.records)) } else { count(lag.records) }
+}
+
+pub fn lag_time(lag: Lag) -> String {
+    if lag.partial { at_least(duration(lag.ms)) } else { duration(lag.ms) }
 }
 
 pub fn rate(per_second: f64) -> String {

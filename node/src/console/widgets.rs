@@ -8,7 +8,7 @@ use model::balance::Move;
 use model::controller::topology::{DEFAULT_VHOST, Queue};
 
 use super::request::Request;
-use super::text::{bytes, count, duration, nodes, queue_url, sentence, url};
+use super::text::{bytes, count, lag_records, lag_time, nodes, queue_url, sentence, url};
 use crate::monitor::Lag;
 
 /// The rows of one page of a table.
@@ -88,6 +88,11 @@ pub fn problem(message: &str) -> Markup {
     html! { p.notice.bad role="alert" { (sentence(message)) } }
 }
 
+/// Says what the page's list lacks, if anything.
+pub fn incomplete(lacks: Option<&str>) -> Markup {
+    html! { @if let Some(lacks) = lacks { p.notice.warn { (sentence(lacks)) } } }
+}
+
 /// A link to the topic or group of this name.
 pub fn link(kind: &str, name: &str) -> Markup {
     html! { a.name href=(url(kind, &[(kind, name)])) { (name) } }
@@ -106,7 +111,7 @@ pub fn leader(node: Option<NodeId>) -> Markup {
 
 /// The cells of a lag in records and in time.
 pub fn lag_cells(lag: Lag) -> Markup {
-    html! { (numbers(&[count(lag.records)])) td.number.slow[lag.is_slow()] { (duration(lag.ms)) } }
+    html! { (numbers(&[lag_records(lag)])) td.number.slow[lag.is_slow()] { (lag_time(lag)) } }
 }
 
 /// The first moves of a plan or an operation.

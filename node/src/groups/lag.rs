@@ -6,13 +6,17 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use model::assign::Spot;
+use model::controller::internal::CONSUMER_OFFSETS;
 use model::coordinator::{Group, Kind};
 use model::{GroupId, NodeId};
 use parking_lot::Mutex;
+use serde::Serialize;
 use tokio::time::Instant;
+use utoipa::ToSchema;
 use wire::kafka::subscription;
 
 use super::{ConsumerGroup, Denied, GroupMember, Groups, NotReported, PartitionLag};
+use crate::base::Gathered;
 use crate::log::bounds;
 use crate::peer::questions::OffsetLookup;
 use crate::peer::requests::{self, Places};
@@ -42,6 +46,21 @@ struct Report {
     rows: Vec<Row>,
 }
 
+/// A consumer group as `/v1` and the command line show it. `ConsumerGroup` travels between nodes, and cannot grow.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct ShownGroup {
+    #[serde(flatten)]
+    pub group: ConsumerGroup,
+    /// Whether the lag of a partition is unknown, so that `lag` is only a lower bound.
+    pub lag_partial: bool,
+}
+
+impl From<ConsumerGroup> for ShownGroup {
+    fn from(group: ConsumerGroup) -> Self {
+        Self { lag_partial: group.partitions.iter().any(|row| row.lag.is_none()), group }
+    }
+}
+
 /// Where an offset is looked up, and for which row.
 struct Wanted {
     leader: NodeId,
@@ -53,9 +72,31 @@ struct Wanted {
 impl Groups {
     /// All consumer groups of the cluster, by id; those of a node that does not answer are missing.
     pub async fn consumer_groups(&self) -> Vec<ConsumerGroup> {
-        let mut all = self.ask_all(requests::ConsumerGroups {}).await.concat();
-        all.sort_by(|one, other| one.group.cmp(&other.group));
-        all
+        self.gather_groups().await.rows
+    }
+
+    /// Like [`Self::consumer_groups`], and says whether groups may be missing.
+    pub async fn gather_groups(&self) -> Gathered<ConsumerGroup> {
+        let image = self.image();
+        let shards = image.topic(CONSUMER_OFFSETS).into_iter().flat_map(|topic| &topic.partitions);
+        let leaders: Vec<_> = shards.map(|shard| (shard.group, self.leader(shard.group).node)).collect();
+        let by_node = self.ask_each(requests::ConsumerGroups {}).await;
+
+        // A shard that has changed its leader meanwhile may be in no response.
+        let mut silent = 0;
+        for &(shard, leader) in &leaders {
+            let has_answered = leader.is_some_and(|node| by_node.contains_key(&node));
+            if !has_answered || self.leader(shard).node != leader {
+                silent += 1;
+            }
+        }
+        let lacks = (silent > 0).then(|| {
+            format!("groups may be missing: no leader answers for {silent} of {} coordinator shards", leaders.len())
+        });
+
+        let mut rows: Vec<ConsumerGroup> = by_node.into_values().flatten().collect();
+        rows.sort_by(|one, other| one.group.cmp(&other.group));
+        Gathered { rows, lacks }
     }
 
     /// One consumer group, if it exists. Only its coordinator is asked.
@@ -95,8 +136,9 @@ impl Groups {
 
     fn reports_here(&self) -> Vec<Report> {
         let mut groups = Vec::new();
-        for local in self.router.locals().into_iter().filter(|local| local.shard().is_some() && local.role().is_leader)
-        {
+        // A leader without a majority knows only the last state, and another node may have taken over.
+        let shards = self.router.locals().into_iter().filter(|local| local.shard().is_some());
+        for local in shards.filter(|local| self.router.leads_on(local)) {
             local
                 .raft()
                 .coordinator(|machine| groups.extend(machine.groups().map(|(id, group)| self.report(id, group))));
@@ -139,7 +181,7 @@ impl Groups {
 
     fn wanted(&self, spot: Spot, offset: Option<i64>, row: (usize, usize)) -> Option<Wanted> {
         let log = self.image().topic_by_id(spot.topic)?.partition(spot.partition)?.group;
-        let leader = self.router.leader(log).node?;
+        let leader = self.leader(log).node?;
         Some(Wanted { leader, log, offset: offset.unwrap_or(0), row })
     }
 
@@ -218,7 +260,7 @@ impl Groups {
     }
 
     async fn place(&self, log: GroupId, offset: i64) -> Option<OffsetLookup> {
-        let local = self.0.log.current_leader(log).ok()?;
+        let local = self.0.log.current_leader(log).ok().filter(|local| self.router.leads_on(local))?;
         let bounds = bounds(&local).ok()?;
         let from = offset.max(bounds.log_start);
         let timestamp_ms = match from < bounds.high_watermark {

@@ -6,6 +6,7 @@ use std::ops::{AddAssign, Range};
 
 use model::TopicId;
 use model::controller::Image;
+use model::controller::internal::CONSUMER_OFFSETS;
 
 use super::Monitor;
 use crate::peer::requests;
@@ -80,6 +81,8 @@ struct Track {
     rings: [Vec<Point>; 2],
     /// The last slot with a figure above zero.
     active: i64,
+    /// The last slot at which a figure was unknown.
+    gap: Option<i64>,
 }
 
 impl History {
@@ -117,8 +120,21 @@ impl History {
                 return;
             }
             let rings = SPANS.map(|span| vec![Point::default(); span.points() as usize]);
-            self.tracks.insert(subject.clone(), Track { rings, active: slot });
+            self.tracks.insert(subject.clone(), Track { rings, active: slot, gap: None });
         }
+    }
+
+    /// Notes that the figures of a subject are too low at `slot`. The sample of that slot must have named the subject.
+    pub fn record_gap(&mut self, slot: i64, subject: &Subject) {
+        if let Some(track) = self.tracks.get_mut(subject) {
+            track.gap = Some(slot);
+            track.active = slot;
+        }
+    }
+
+    fn has_gap(&self, subject: &Subject, span: Span) -> bool {
+        let first_slot = self.slots.end - span.points() * span.slots_per_point();
+        self.tracks.get(subject).and_then(|track| track.gap).is_some_and(|gap| gap >= first_slot)
     }
 
     pub fn series(&self, subject: &Subject, span: Span) -> Series {
@@ -126,7 +142,8 @@ impl History {
         let first = self.slots.start.div_euclid(span.slots_per_point()).max(last + 1 - span.points());
         let ring = self.tracks.get(subject).map(|track| &track.rings[span as usize]);
         let point = |at: i64| ring.map_or(Point::default(), |ring| ring[at.rem_euclid(span.points()) as usize]);
-        Series { first, points: (first..=last).map(point).collect(), is_partial: self.is_full && ring.is_none() }
+        let is_partial = (self.is_full && ring.is_none()) || self.has_gap(subject, span);
+        Series { first, points: (first..=last).map(point).collect(), is_partial }
     }
 }
 
@@ -172,7 +189,21 @@ impl Monitor {
     }
 
     pub(crate) fn series_here(&self, subject: &Subject, span: Span) -> Series {
-        self.history.lock().series(subject, span)
+        let shards = self.image().topic(CONSUMER_OFFSETS).map(|topic| Subject::Topic(topic.id));
+        let history = self.history.lock();
+        let mut series = history.series(subject, span);
+
+        // Coordinators sample the lags, and nobody knows which groups a shard without a leader has.
+        if matches!(subject, Subject::Group(_) | Subject::Topic(_)) {
+            series.is_partial |= shards.is_some_and(|shards| history.has_gap(&shards, span));
+        }
+        series
+    }
+
+    /// Whether a partition has no leader, so that the newest point of an incomplete history may be too low.
+    pub fn lacks_leader(&self) -> bool {
+        let image = self.image();
+        image.topics.values().flat_map(|topic| &topic.partitions).any(|placed| self.leader(placed.group).node.is_none())
     }
 }
 
@@ -206,6 +237,20 @@ mod tests {
         history.record(HOUR_SLOTS + 1, &[(queue(4_999), all(2.0))].into());
         assert_eq!(history.series(&queue(4_999), Span::Hour).points.last(), Some(&all(2.0)));
         assert_eq!(history.tracks.len(), 1);
+    }
+
+    #[test]
+    fn a_span_is_partial_while_it_holds_a_gap() {
+        let mut history = History::default();
+        let is_partial = |history: &History| SPANS.map(|span| history.series(&Subject::Cluster, span).is_partial);
+        history.record(0, &[(Subject::Cluster, all(0.0))].into());
+        assert_eq!(is_partial(&history), [false, false]);
+
+        history.record_gap(0, &Subject::Cluster);
+        history.record(HOUR_SLOTS - 1, &BTreeMap::new());
+        assert_eq!(is_partial(&history), [true, true]);
+        history.record(HOUR_SLOTS, &BTreeMap::new());
+        assert_eq!(is_partial(&history), [false, true]);
     }
 
     #[test]

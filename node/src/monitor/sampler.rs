@@ -2,14 +2,16 @@
 //! here and on the leaders of the groups' partitions: never a disk, and never through Raft, so sleeping partitions stay
 //! asleep.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use model::GroupId;
+use model::controller::internal::CONSUMER_OFFSETS;
 use tokio::time::{Instant, sleep};
 
 use super::Monitor;
 use super::history::STEP_MS;
+use super::lag::Lag;
 use crate::base::Membership;
 use crate::groups::PartitionLag;
 use crate::peer::tools::{Point, Subject};
@@ -60,6 +62,8 @@ struct Sample {
     now: Counters,
     seconds: f32,
     points: BTreeMap<Subject, Point>,
+    /// The subjects with a figure that is unknown.
+    gaps: BTreeSet<Subject>,
 }
 
 impl Sample {
@@ -70,6 +74,14 @@ impl Sample {
                 consumed: consumed as f32 / self.seconds,
                 waiting: waiting as f32,
             };
+        }
+    }
+
+    /// A gap of any subject is also one of the cluster.
+    fn add_gap(&mut self, subject: Subject) {
+        for subject in [subject, Subject::Cluster] {
+            self.points.entry(subject.clone()).or_default();
+            self.gaps.insert(subject);
         }
     }
 
@@ -97,11 +109,35 @@ impl Monitor {
             sleep(Duration::from_millis((slot * STEP_MS - now_ms).unsigned_abs())).await;
 
             let seconds = std::mem::replace(&mut sampled, Instant::now()).elapsed().as_secs_f32();
-            let mut sample = Sample { before, now: Counters::default(), seconds, points: BTreeMap::new() };
+            let now = Counters::default();
+            let mut sample = Sample { before, now, seconds, points: BTreeMap::new(), gaps: BTreeSet::new() };
             self.sample_logs(&mut sample);
+            self.sample_leaderless(&mut sample);
             self.sample_groups(&mut sample).await;
-            self.history.lock().record(slot, &sample.points);
+
+            let mut history = self.history.lock();
+            history.record(slot, &sample.points);
+            sample.gaps.iter().for_each(|subject| history.record_gap(slot, subject));
             before = sample.now;
+        }
+    }
+
+    /// No node samples a queue or a coordinator shard without a leader. One that is newer than the last sample is still
+    /// electing its first leader, and has no backlog.
+    fn sample_leaderless(&self, sample: &mut Sample) {
+        let image = self.image();
+        let next_log = sample.before.next_log;
+        let is_leaderless = |log| next_log.is_some_and(|next| log < next) && self.leader(log).node.is_none();
+
+        for queue in image.topology.vhosts.values().flat_map(|vhost| vhost.queues.values()) {
+            if is_leaderless(queue.partition_group) {
+                sample.add_gap(Subject::Queue(queue.partition_group));
+            }
+        }
+        if let Some(shards) = image.topic(CONSUMER_OFFSETS)
+            && shards.partitions.iter().any(|shard| is_leaderless(shard.group))
+        {
+            sample.add_gap(Subject::Topic(shards.id));
         }
     }
 
@@ -136,8 +172,15 @@ impl Monitor {
                 let Some(topic) = image.topic(&rows[0].topic) else { continue };
                 let key = (group.group.clone(), topic.name.clone());
                 let before = sample.before.lags.get(&key).copied().filter(|before| before.partitions == rows.len());
-                // While a leader does not answer, the lag stays as it was.
-                let Some(now) = TopicLag::of(rows).or(before) else { continue };
+                let Some(now) = TopicLag::of(rows) else {
+                    // Only the lags that are known count. The rates go on from the last complete sample.
+                    for subject in [Subject::Group(group.group.clone()), Subject::Topic(topic.id), Subject::Cluster] {
+                        sample.add(subject.clone(), 0, 0, Lag::of(rows).records);
+                        sample.add_gap(subject);
+                    }
+                    sample.now.lags.extend(before.map(|before| (key, before)));
+                    continue;
+                };
                 let before = before.unwrap_or(now);
 
                 // The group has consumed the records that were written, less the growth of its lag.

@@ -232,6 +232,6 @@ pub struct Series {
     /// The time of the first point, in steps of the span since 1970.
     pub first: i64,
     pub points: Vec<Point>,
-    /// A node does not answer, or has no memory left for this subject.
+    /// A node does not answer or has no memory left for this subject, or a figure was unknown within the span.
     pub is_partial: bool,
 }

@@ -29,12 +29,15 @@ impl Queues {
         self.queues_led_here(only).into_iter().map(|(queue, stats)| (queue.partition_group, stats)).collect()
     }
 
-    /// The queues that are led here: all, or that of one group.
+    /// The queues that are led here: all, or that of one group. A leader without a majority knows only the last
+    /// figures, so its queue is left out.
     pub fn queues_led_here(&self, of: Option<GroupId>) -> Vec<(Arc<Queue>, QueueStats)> {
         let leaders = self.0.leaders.lock();
         let wanted = of.map_or_else(|| leaders.range(..), |of| leaders.range(of..=of));
-        let handles: Vec<_> = wanted.map(|(_, handle)| handle.clone()).collect();
+        let mut handles: Vec<_> = wanted.map(|(_, handle)| handle.clone()).collect();
         drop(leaders);
+
+        handles.retain(|handle| self.router.leads_on(&handle.local));
         let now = self.queue_now();
         handles.into_iter().filter_map(|handle| Some((handle.queue.clone(), handle.stats(now)?))).collect()
     }

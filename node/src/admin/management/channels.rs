@@ -7,16 +7,17 @@ use serde_json::{Map, Value, json};
 
 use super::request::Scope;
 use super::{Refusal, connections, node_name};
+use crate::base::Gathered;
 use crate::cluster::{ChannelReport, Channels, ConnectionReport, ConsumerKey, ConsumerReport};
 use crate::rooms::Rooms;
 
-pub async fn list(State(rooms): State<Rooms>, scope: Scope) -> Json<Value> {
-    Json(views(&rooms.queues.channels(None).await, |connection| scope.has(&connection.vhost)))
+pub async fn list(State(rooms): State<Rooms>, scope: Scope) -> Gathered<Value> {
+    of_live_nodes(&rooms, views(&rooms.queues.channels(None).await, |connection| scope.has(&connection.vhost)))
 }
 
 pub async fn of_connection(State(rooms): State<Rooms>, Path(name): Path<String>) -> Result<Json<Value>, Refusal> {
     connections::find(&rooms, &name).await?;
-    Ok(Json(views(&rooms.queues.channels(None).await, |connection| connection.name == name)))
+    Ok(Json(views(&rooms.queues.channels(None).await, |connection| connection.name == name).into()))
 }
 
 pub async fn one(State(rooms): State<Rooms>, Path(wanted): Path<String>) -> Result<Json<Value>, Refusal> {
@@ -25,17 +26,21 @@ pub async fn one(State(rooms): State<Rooms>, Path(wanted): Path<String>) -> Resu
     let found = each(&all).find(|(connection, channel)| is_wanted(connection, channel));
     let (connection, channel) = found.ok_or_else(Refusal::not_found)?;
     let mut view = view(connection, channel);
-    view["consumer_details"] = consumer_views(&rooms, &all, is_wanted);
+    view["consumer_details"] = consumer_views(&rooms, &all, is_wanted).into();
     Ok(Json(view))
 }
 
-pub async fn consumers(State(rooms): State<Rooms>, scope: Scope) -> Json<Value> {
+pub async fn consumers(State(rooms): State<Rooms>, scope: Scope) -> Gathered<Value> {
     let all = rooms.queues.channels(None).await;
-    Json(consumer_views(&rooms, &all, |connection, _| scope.has(&connection.vhost)))
+    of_live_nodes(&rooms, consumer_views(&rooms, &all, |connection, _| scope.has(&connection.vhost)))
 }
 
 pub async fn consumers_of(rooms: &Rooms, queue: GroupId) -> Value {
-    consumer_views(rooms, &rooms.queues.channels(Some(queue)).await, |_, _| true)
+    consumer_views(rooms, &rooms.queues.channels(Some(queue)).await, |_, _| true).into()
+}
+
+fn of_live_nodes(rooms: &Rooms, rows: Vec<Value>) -> Gathered<Value> {
+    Gathered { rows, lacks: rooms.cluster.lacking_clients(|node| rooms.is_alive(node)) }
 }
 
 fn each(all: &Channels) -> impl Iterator<Item = (&ConnectionReport, &ChannelReport)> {
@@ -48,7 +53,7 @@ fn name(connection: &ConnectionReport, channel: &ChannelReport) -> String {
     format!("{} ({})", connection.name, channel.number)
 }
 
-fn views(all: &Channels, is_wanted: impl Fn(&ConnectionReport) -> bool) -> Value {
+fn views(all: &Channels, is_wanted: impl Fn(&ConnectionReport) -> bool) -> Vec<Value> {
     let wanted = each(all).filter(|(connection, _)| is_wanted(connection));
     wanted.map(|(connection, channel)| view(connection, channel)).collect()
 }
@@ -69,7 +74,7 @@ fn consumer_views(
     rooms: &Rooms,
     all: &Channels,
     is_wanted: impl Fn(&ConnectionReport, &ChannelReport) -> bool,
-) -> Value {
+) -> Vec<Value> {
     let image = rooms.image();
     let mut views = Vec::new();
     for (connection, channel) in each(all).filter(|(connection, channel)| is_wanted(connection, channel)) {
@@ -96,7 +101,7 @@ fn consumer_views(
             }));
         }
     }
-    views.into()
+    views
 }
 
 /// The arguments of `basic.consume` that are in force.

@@ -9,20 +9,22 @@ use serde_json::{Value, json};
 
 use super::request::Scope;
 use super::{Refusal, node_name};
+use crate::base::Gathered;
 use crate::cluster::ConnectionReport;
 use crate::rooms::Rooms;
 
-pub async fn list(State(rooms): State<Rooms>, scope: Scope) -> Json<Value> {
+pub async fn list(State(rooms): State<Rooms>, scope: Scope) -> Gathered<Value> {
     views(&rooms, |connection| scope.has(&connection.vhost)).await
 }
 
-pub async fn of_user(State(rooms): State<Rooms>, Path(user): Path<String>) -> Json<Value> {
+pub async fn of_user(State(rooms): State<Rooms>, Path(user): Path<String>) -> Gathered<Value> {
     views(&rooms, |connection| connection.user == user).await
 }
 
-async fn views(rooms: &Rooms, is_wanted: impl Fn(&&ConnectionReport) -> bool) -> Json<Value> {
-    let (all, blocked) = tokio::join!(rooms.cluster.connections(), rooms.cluster.blocked_connections());
-    Json(all.iter().filter(is_wanted).map(|connection| view(connection, blocked.as_ref())).collect())
+async fn views(rooms: &Rooms, is_wanted: impl Fn(&&ConnectionReport) -> bool) -> Gathered<Value> {
+    let (all, blocked) = tokio::join!(rooms.cluster.gather_connections(), rooms.cluster.blocked_connections());
+    let rows = all.rows.iter().filter(is_wanted).map(|connection| view(connection, blocked.as_ref())).collect();
+    Gathered { rows, lacks: all.lacks }
 }
 
 pub async fn one(State(rooms): State<Rooms>, Path(name): Path<String>) -> Result<Json<Value>, Refusal> {

@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 
 use super::Refusal;
 use super::request::read_within;
+use crate::admin::INCOMPLETE;
 
 /// The default and the largest page size.
 const SIZE_DEFAULT: usize = 100;
@@ -57,12 +58,14 @@ pub async fn shape(Query(paging): Query<Paging>, request: Request, next: Next) -
     if !applies || response.status() != StatusCode::OK {
         return Ok(response);
     }
+
+    let lacks = response.headers().get(INCOMPLETE).cloned();
     let body = to_bytes(response.into_body(), usize::MAX).await.unwrap_or_default();
     let shaped = match read_within(&body, usize::MAX)? {
         Value::Array(rows) => paging.of(rows)?,
         object => Json(paging.narrowed(object)),
     };
-    Ok(shaped.into_response())
+    Ok((lacks.map(|lacks| [(INCOMPLETE, lacks)]), shaped).into_response())
 }
 
 fn field<'a>(row: &'a Value, path: &str) -> Option<&'a Value> {

@@ -7,7 +7,7 @@ use model::exchange::ExchangeKind;
 use serde_json::{Value, json};
 
 use super::auth::User;
-use super::queues::{add_messages, message_stats, totals};
+use super::queues::Totals;
 use super::{Refusal, node_name};
 use crate::queues::RABBITMQ_VERSION;
 use crate::rooms::Rooms;
@@ -28,10 +28,10 @@ const NO_ERLANG: &str = "none";
 pub async fn overview(State(rooms): State<Rooms>) -> Json<Value> {
     let all_stats = rooms.queues.all_queue_stats().await;
     let connections = rooms.cluster.connections().await;
-    let (counts, traffic) = totals(all_stats.values());
-    let mut queue_totals = json!({});
-    add_messages(&mut queue_totals, &counts);
     let image = rooms.image();
+    let totals = Totals::of(image.topology.vhosts.values().map(|vhost| &**vhost), &all_stats);
+    let mut queue_totals = json!({});
+    totals.add_messages(&mut queue_totals);
     let queues: usize = image.topology.vhosts.values().map(|vhost| vhost.queues.len()).sum();
     let exchanges = rooms.queues.exchange_reports().len() + image.topology.vhosts.len();
     let channels: usize = connections.iter().map(|connection| connection.channels).sum();
@@ -47,9 +47,9 @@ pub async fn overview(State(rooms): State<Rooms>) -> Json<Value> {
         "exchange_types": types.map(|name| json!({ "name": name, "enabled": true })).collect::<Value>(),
         "object_totals": {
             "queues": queues, "exchanges": exchanges, "connections": connections.len(), "channels": channels,
-            "consumers": counts.consumers,
+            "consumers": totals.consumers(),
         },
-        "queue_totals": queue_totals, "message_stats": message_stats(&traffic),
+        "queue_totals": queue_totals, "message_stats": totals.message_stats(),
     }))
 }
 

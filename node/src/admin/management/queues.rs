@@ -1,9 +1,12 @@
 //! Queues: listed with their counts, declared and deleted. A queue whose leader does not answer has no counts.
 
+use std::collections::BTreeMap;
+
 use axum::Json;
 use axum::body::Bytes;
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
+use model::controller::topology::Vhost;
 use model::{GroupId, NodeId};
 use serde_json::{Value, json};
 
@@ -108,31 +111,63 @@ fn delivery_limit(rooms: &Rooms, queue: &QueueReport) -> Option<Value> {
 }
 
 /// Delayed messages are not among `messages`: no consumer could take them.
-pub fn add_messages(view: &mut Value, counts: &QueueCounts) {
+fn add_messages(view: &mut Value, counts: &QueueCounts) {
     view["messages"] = (counts.ready + counts.unacked).into();
     view["messages_ready"] = counts.ready.into();
     view["messages_unacknowledged"] = counts.unacked.into();
 }
 
-/// The sums of what [`add_messages`] and [`message_stats`] show, and of the consumers.
-pub fn totals<'a>(all_stats: impl Iterator<Item = &'a QueueStats>) -> (QueueCounts, QueueTraffic) {
-    let mut counts = QueueCounts::default();
-    let mut traffic = QueueTraffic::default();
-    for queue in all_stats {
-        counts.ready += queue.counts.ready;
-        counts.unacked += queue.counts.unacked;
-        counts.consumers += queue.counts.consumers;
-        traffic.published += queue.traffic.published;
-        traffic.publish_rate += queue.traffic.publish_rate;
-        traffic.delivered += queue.traffic.delivered;
-        traffic.deliver_rate += queue.traffic.deliver_rate;
-        traffic.redelivered += queue.traffic.redelivered;
+/// Sums over the queues whose leaders answer.
+#[derive(Default)]
+pub struct Totals {
+    counts: QueueCounts,
+    traffic: QueueTraffic,
+    /// The number of queues that are left out.
+    down: usize,
+}
+
+impl Totals {
+    pub fn of<'a>(vhosts: impl IntoIterator<Item = &'a Vhost>, all_stats: &BTreeMap<GroupId, QueueStats>) -> Self {
+        let mut totals = Self::default();
+        for queue in vhosts.into_iter().flat_map(|vhost| vhost.queues.values()) {
+            match all_stats.get(&queue.partition_group) {
+                Some(stats) => totals.add(stats),
+                None => totals.down += 1,
+            }
+        }
+        totals
     }
-    (counts, traffic)
+
+    fn add(&mut self, queue: &QueueStats) {
+        self.counts.ready += queue.counts.ready;
+        self.counts.unacked += queue.counts.unacked;
+        self.counts.consumers += queue.counts.consumers;
+        self.traffic.published += queue.traffic.published;
+        self.traffic.publish_rate += queue.traffic.publish_rate;
+        self.traffic.delivered += queue.traffic.delivered;
+        self.traffic.deliver_rate += queue.traffic.deliver_rate;
+        self.traffic.redelivered += queue.traffic.redelivered;
+    }
+
+    /// While `queues_down` is above 0 the counts are lower bounds. They are left out if they would say "empty".
+    pub fn add_messages(&self, view: &mut Value) {
+        view["queues_down"] = self.down.into();
+        if self.down == 0 || self.counts.ready + self.counts.unacked > 0 {
+            add_messages(view, &self.counts);
+        }
+    }
+
+    pub fn consumers(&self) -> u64 {
+        self.counts.consumers
+    }
+
+    pub fn message_stats(&self) -> Value {
+        message_stats(&self.traffic)
+    }
 }
 
 /// Traffic under RabbitMQ's field names.
-pub fn message_stats(traffic: &QueueTraffic) -> Value {
+fn message_stats(traffic: &QueueTraffic) -> Value {
     json!({
         "publish": traffic.published, "publish_details": { "rate": traffic.publish_rate },
         "deliver_get": traffic.delivered, "deliver_get_details": { "rate": traffic.deliver_rate },

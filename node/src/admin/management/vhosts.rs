@@ -11,7 +11,7 @@ use model::controller::topology::Vhost;
 use serde_json::{Value, json};
 
 use super::fields::{Fields, UNDEFINED};
-use super::queues::{add_messages, message_stats, totals};
+use super::queues::Totals;
 use super::request::declared;
 use super::{Refusal, node_name};
 use crate::queues::QueueStats;
@@ -42,14 +42,14 @@ pub async fn delete(State(rooms): State<Rooms>, Path(name): Path<String>) -> Res
 }
 
 fn view(rooms: &Rooms, name: &str, vhost: &Vhost, all_stats: &BTreeMap<GroupId, QueueStats>) -> Value {
-    let (counts, traffic) = totals(vhost.queues.values().filter_map(|queue| all_stats.get(&queue.partition_group)));
+    let totals = Totals::of([vhost], all_stats);
     let metadata = &vhost.metadata;
     let mut view = json!({
         "name": name, "metadata": metadata_view(vhost), "description": metadata.description, "tags": metadata.tags,
         "default_queue_type": metadata.default_queue_type.as_deref().unwrap_or(UNDEFINED),
-        "tracing": false, "message_stats": message_stats(&traffic),
+        "tracing": false, "message_stats": totals.message_stats(),
     });
-    add_messages(&mut view, &counts);
+    totals.add_messages(&mut view);
 
     // A virtual host runs wherever a node does.
     for node in rooms.image().nodes.keys() {

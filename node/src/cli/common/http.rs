@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::net::TcpStream;
 
-use crate::admin::Problem;
+use crate::admin::{INCOMPLETE, Problem};
 
 const DEFAULT_PORT: u16 = 9640;
 const DEADLINE: Duration = Duration::from_secs(5);
@@ -28,6 +28,8 @@ const RESPONSE_BYTES_MAX: usize = 512 << 20;
 pub struct Response {
     pub status: u16,
     pub body: String,
+    /// What the list in the body lacks, in the node's words.
+    pub lacks: Option<String>,
 }
 
 impl Response {
@@ -58,7 +60,8 @@ pub async fn get(address: &str, path: &str) -> anyhow::Result<Response> {
 
 /// Gets the bytes of `path`; `None` if the node says that they are gone.
 pub async fn download(address: &str, path: &str) -> anyhow::Result<Option<Bytes>> {
-    match request(&choose(address).await?, Method::GET, path, None, DOWNLOAD_DEADLINE).await? {
+    let response = request(&choose(address).await?, Method::GET, path, None, DOWNLOAD_DEADLINE).await?;
+    match (response.status().as_u16(), response.into_body()) {
         (200, bytes) => Ok(Some(bytes)),
         (410, _) => Ok(None),
         (status, bytes) => bail!(failure(status, &String::from_utf8_lossy(&bytes))),
@@ -141,18 +144,19 @@ impl Address {
 
 async fn send(host: &str, method: Method, path: &str, body: Option<&Value>) -> anyhow::Result<Response> {
     let within = if method == Method::GET { DEADLINE } else { CHANGE_DEADLINE };
-    let (status, bytes) = request(host, method, path, body, within).await?;
-    Ok(Response { status, body: String::from_utf8_lossy(&bytes).into_owned() })
+    let response = request(host, method, path, body, within).await?;
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    let lacks = response.headers().get(INCOMPLETE).map(|lacks| text(lacks.as_bytes()));
+    Ok(Response { status: response.status().as_u16(), body: text(response.body()), lacks })
 }
 
-/// Returns the status and the body.
 async fn request(
     host: &str,
     method: Method,
     path: &str,
     body: Option<&Value>,
     within: Duration,
-) -> anyhow::Result<(u16, Bytes)> {
+) -> anyhow::Result<hyper::Response<Bytes>> {
     let request = Request::builder().method(method).uri(path).header(HOST, host).header(CONNECTION, "close");
     let request = match body {
         Some(body) => request.header(CONTENT_TYPE, "application/json").body(body.to_string()),
@@ -163,7 +167,7 @@ async fn request(
     response.map_err(|_| anyhow!("http://{host}{path}: no answer within {within:?}"))?
 }
 
-async fn exchange(host: &str, request: Request<String>) -> anyhow::Result<(u16, Bytes)> {
+async fn exchange(host: &str, request: Request<String>) -> anyhow::Result<hyper::Response<Bytes>> {
     let stream = TcpStream::connect(host)
         .await
         .with_context(|| format!("cannot connect to http://{host} (is a node running?)"))?;
@@ -173,10 +177,10 @@ async fn exchange(host: &str, request: Request<String>) -> anyhow::Result<(u16, 
     let response = sender.send_request(request).await.map_err(|error| {
         anyhow!("{host} gave no HTTP answer ({error}): is it a Kafka, AMQP or peer port? The admin port is {DEFAULT_PORT} by default")
     })?;
-    let status = response.status().as_u16();
-    let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
+    let (head, body) = response.into_parts();
+    let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await;
     let body = body.map_err(|error| anyhow!("the answer of http://{host} was cut off: {error}"))?;
-    Ok((status, body.to_bytes()))
+    Ok(hyper::Response::from_parts(head, body.to_bytes()))
 }
 
 #[cfg(test)]

@@ -1,10 +1,16 @@
-//! Tables for people, JSON for programs.
+//! Tables for people, JSON for programs, and notes on standard error.
+//! Invariant: all but [`write`] escape what a terminal would obey, so a command passes names on as they are.
 
-use std::io::Write;
+use std::fmt::Display;
+use std::io::{IsTerminal, Write};
 
 use serde::Serialize;
 
 pub use crate::config::units::rounded_bytes as bytes;
+pub use crate::telemetry::escape;
+
+/// Stands for a figure that is not known.
+pub const UNKNOWN: &str = "?";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Format {
@@ -24,10 +30,25 @@ pub struct Output {
 /// Prints `value` as JSON, or the table made of it.
 pub fn print<T: Serialize>(format: Format, value: &T, table: impl FnOnce(&T) -> String) -> anyhow::Result<()> {
     let text = match format {
-        Format::Json => serde_json::to_string_pretty(value)? + "\n",
-        Format::Table => table(value),
+        Format::Json => escape::json(&serde_json::to_string_pretty(value)?) + "\n",
+        Format::Table => escape::lines(table(value)),
     };
     Ok(write(text.as_bytes())?)
+}
+
+/// Prints a message on standard error.
+pub fn note(message: impl Display) {
+    eprintln!("{}", escape::lines(message.to_string()));
+}
+
+/// Prints a warning on standard error, as one line.
+pub fn warn(message: impl Display) {
+    eprintln!("warning: {}", escape::line(message.to_string()));
+}
+
+/// Whether keys, values and bodies are escaped. A pipe and `--raw` keep their bytes.
+pub fn escapes_bodies(is_raw: bool) -> bool {
+    !is_raw && std::io::stdout().is_terminal()
 }
 
 /// Writes to standard output; a reader that left is no error.
@@ -46,6 +67,7 @@ pub fn table<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> String {
 
 /// Like [`table`], without the columns whose headings are in `left_out`.
 pub fn table_without<const N: usize>(head: [&str; N], rows: &[[String; N]], left_out: &[&str]) -> String {
+    let rows: Vec<[String; N]> = rows.iter().map(|row| row.each_ref().map(escape::line)).collect();
     let shown: Vec<usize> = (0..N).filter(|column| !left_out.contains(&head[*column])).collect();
     let width = |column: usize| {
         rows.iter().map(|row| row[column].chars().count()).chain([head[column].chars().count()]).max().unwrap_or(0)
@@ -58,7 +80,7 @@ pub fn table_without<const N: usize>(head: [&str; N], rows: &[[String; N]], left
     };
     let head: Vec<String> = head.iter().map(|cell| (*cell).to_owned()).collect();
     let mut text = line(&head);
-    for row in rows {
+    for row in &rows {
         text.push_str(&line(row));
     }
     text
@@ -67,7 +89,12 @@ pub fn table_without<const N: usize>(head: [&str; N], rows: &[[String; N]], left
 /// "name  value" lines.
 pub fn pairs(rows: &[(&str, String)]) -> String {
     let width = rows.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
-    rows.iter().map(|(name, value)| format!("{name:<width$}  {value}\n")).collect()
+    rows.iter().map(|(name, value)| format!("{name:<width$}  {}\n", escape::line(value))).collect()
+}
+
+/// A figure, or [`UNKNOWN`].
+pub fn known(figure: Option<impl ToString>) -> String {
+    figure.map_or_else(|| UNKNOWN.to_owned(), |figure| figure.to_string())
 }
 
 /// Numbers with commas: `1,2,3`.

@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use model::controller::topology::DEFAULT_VHOST;
 use serde_json::json;
 
-use super::{At, Binding, bind, features, remove, shown, unbind};
+use super::{At, Binding, absent, bind, features, remove, shown, unbind};
 use crate::cli::output::{print, table};
 use crate::cli::quantity::{argument, arguments};
 use crate::cli::{Admin, Output, get, post};
@@ -92,6 +92,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
             });
             let exchange: ExchangeReport = post(at.address, "/v1/exchanges", &wanted).await?.json()?;
             print(at.format, &exchange, |exchange| format!("exchange {} is there\n", exchange.name))?;
+            absent::exchanges(at.address, at.vhost, &exchange.arguments).await;
         }
         Verb::Bind(binding) => bind(at, binding, DestinationKind::Exchange).await?,
         Verb::Unbind(binding) => unbind(at, binding, DestinationKind::Exchange).await?,
@@ -105,6 +106,9 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
 async fn ls(at: At<'_>) -> anyhow::Result<()> {
     let mut exchanges: Vec<ExchangeReport> = get(at.address, "/v1/exchanges").await?.json()?;
     exchanges.retain(|exchange| exchange.vhost == at.vhost);
+    if exchanges.is_empty() {
+        absent::vhost(at.address, at.vhost).await;
+    }
     print(at.format, &exchanges, |exchanges| {
         let row = |exchange: &ExchangeReport| {
             let marks = [("auto-delete", exchange.auto_delete), ("internal", exchange.internal)];

@@ -7,10 +7,10 @@ use clap::Args;
 use serde_json::json;
 
 use super::At;
-use crate::cli::output::{bytes, print, table, time};
+use crate::cli::output::{Format, bytes, counted, escape, escapes_bodies, note, print, table, time, write};
 use crate::cli::whence::{hint, understood, whence};
 use crate::cli::{get, post, segment};
-use crate::config::units::Whence;
+use crate::config::units::{SeekTo, Whence};
 use crate::queues::{MessageReport, PeekState, QueueChange, QueueCounts, Redriven, Trimmed};
 
 #[derive(Debug, Args)]
@@ -26,6 +26,9 @@ pub struct Peek {
     /// Show message bodies
     #[arg(long)]
     body: bool,
+    /// Do not escape control characters of bodies on a terminal; a pipe always gets them unchanged
+    #[arg(long, requires = "body")]
+    raw: bool,
 }
 
 #[derive(Debug, Args)]
@@ -54,11 +57,14 @@ fn path(name: &str, verb: &str) -> String {
 }
 
 pub async fn peek(at: At<'_>, peek: Peek) -> anyhow::Result<()> {
-    let Peek { name, from, limit, body } = peek;
+    let Peek { name, from, limit, body, raw } = peek;
     let path = path(&name, "messages");
     let vhost = segment(at.vhost);
     let page = format!("{path}?vhost={vhost}&from={from}&limit={limit}&body={body}");
     let messages: Vec<MessageReport> = get(at.address, &page).await?.json()?;
+    if body && at.format == Format::Table && !escapes_bodies(raw) {
+        return Ok(write(whole(&messages).as_bytes())?);
+    }
     print(at.format, &messages, |messages| if body { whole(messages) } else { rows(messages) })
 }
 
@@ -100,7 +106,7 @@ fn whole(messages: &[MessageReport]) -> String {
         let offset = message.offset;
         let size = bytes(message.body_bytes as u64);
         let state = state(message);
-        let properties = properties(message);
+        let properties = escape::line(properties(message));
         let _to_memory = writeln!(text, "--- {offset} {state}, {size}, {encoding}; {properties}\n{body}");
         text
     })
@@ -114,13 +120,15 @@ fn before_and_after(before: &QueueCounts, after: &QueueCounts) -> String {
     table(["", "READY", "UNACKED", "DELAYED", "CONSUMERS"], &[row("before", before), row("after", after)])
 }
 
-async fn change(at: At<'_>, path: &str, how: &serde_json::Value) -> anyhow::Result<()> {
+async fn change(at: At<'_>, path: &str, how: &serde_json::Value) -> anyhow::Result<QueueChange> {
     let change: QueueChange = post(at.address, path, how).await?.json()?;
-    print(at.format, &change, |change| before_and_after(&change.before, &change.after))
+    print(at.format, &change, |change| before_and_after(&change.before, &change.after))?;
+    Ok(change)
 }
 
 pub async fn purge(at: At<'_>, name: &str) -> anyhow::Result<()> {
-    change(at, &path(name, "purge"), &json!({ "vhost": at.vhost })).await
+    change(at, &path(name, "purge"), &json!({ "vhost": at.vhost })).await?;
+    Ok(())
 }
 
 pub async fn trim(at: At<'_>, name: &str, force: bool) -> anyhow::Result<()> {
@@ -141,8 +149,14 @@ pub async fn trim(at: At<'_>, name: &str, force: bool) -> anyhow::Result<()> {
 pub async fn seek(at: At<'_>, seek: Seek) -> anyhow::Result<()> {
     let to = seek.to.in_queue().map_err(anyhow::Error::msg)?;
     let changed = change(at, &path(&seek.name, "seek"), &json!({ "vhost": at.vhost, "to": to })).await;
-    changed.map_err(|error| anyhow!("{error:#}{}", hint(seek.to)))?;
-    eprintln!("moved {} to {}", seek.name, understood(seek.to));
+    let QueueChange { before, after, changed } = changed.map_err(|error| anyhow!("{error:#}{}", hint(seek.to)))?;
+    note(format!("moved {} to {}", seek.name, understood(seek.to)));
+
+    // Before the end, `changed` also counts the messages that are delivered again.
+    let skipped = if to == SeekTo::End { changed } else { changed.min(before.ready.saturating_sub(after.ready)) };
+    if skipped > 0 {
+        note(format!("skipped {}", counted(skipped, "message")));
+    }
     Ok(())
 }
 

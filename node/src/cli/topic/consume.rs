@@ -10,7 +10,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use self::printer::{Layout, Printer};
 use self::reader::Reader;
-use crate::cli::output::{Format, list};
+use crate::cli::output::{Format, list, warn};
 use crate::cli::whence::{offsets, understood, whence};
 use crate::client::{Client, Member, Offsets};
 use crate::config::units::{SeekTo, Whence};
@@ -103,6 +103,11 @@ async fn alone(mut reader: Reader<'_>) -> anyhow::Result<()> {
 /// However reading ends, the member leaves, so that the group need not wait for its session to expire.
 async fn in_group(mut reader: Reader<'_>, group: &str) -> anyhow::Result<()> {
     let starts = std::mem::take(&mut reader.positions);
+    let partitions: Vec<i32> = starts.keys().copied().collect();
+    if reader.client.committed(group, reader.topic, &partitions).await?.is_empty() {
+        warn(format!("group {group} is new to topic {}: it has no offsets there", reader.topic));
+    }
+
     let mut member = Member::new(reader.client.clone(), group, reader.topic).await?;
     let mut terminate = signal(SignalKind::terminate())?;
     let read = tokio::select! {

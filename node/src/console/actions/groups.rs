@@ -7,7 +7,7 @@ use super::{Action, Step, hidden, paragraph};
 use crate::config::units::{SeekTo, Whence};
 use crate::console::failure::Result;
 use crate::console::request::{POSITIONS, Request};
-use crate::console::text::{count, counted, known, url};
+use crate::console::text::{count, counted, optional, url};
 use crate::console::widgets::{ROWS, numbers, table};
 use crate::groups::Reset;
 
@@ -54,7 +54,7 @@ async fn reset(request: &Request) -> Result<Step> {
         @for moved in moves.iter().take(ROWS) {
             tr {
                 td { (moved.topic) "-" (moved.partition) }
-                (numbers(&[known(moved.before.map(count)), count(moved.after)]))
+                (numbers(&[optional(moved.before.map(count)), count(moved.after)]))
             }
         }
     };

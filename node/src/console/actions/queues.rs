@@ -114,9 +114,11 @@ async fn seek(request: &Request) -> Result<Step> {
     let position = request.position("position")?.in_queue().map_err(Failure::invalid)?;
     if !request.is_confirmed() {
         let log = request.queues.plan_seek(&queue, position).await?;
+        let skipped = if log.offset == log.end { request.queues.counts(&queue).await?.ready } else { 0 };
         return Ok(Step::Warning(html! {
             (hidden("position", &log.offset.to_string()))
             p { "Moves the cursor to offset " (log.offset) ". Earlier messages are not delivered any more." }
+            @if skipped > 0 { p { "Skips " (counted(skipped, "ready message")) "." } }
             p { "Up to " (counted(log.end.abs_diff(log.offset), "message")) " follow, acknowledged ones included." }
         }));
     }

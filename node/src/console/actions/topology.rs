@@ -9,7 +9,7 @@ use model::exchange::Binding;
 use super::Field::{self, Choice, Line, Lines};
 use super::{Action, Step, paragraph};
 use crate::cluster::{RAISE_REPLICAS, random_topic_id};
-use crate::config::units::kafka_setting;
+use crate::config::units::{SeekTo, Whence, kafka_setting};
 use crate::console::failure::{Failure, Result};
 use crate::console::pictures::bindings;
 use crate::console::request::Request;
@@ -156,8 +156,13 @@ async fn configure_topic(request: &Request) -> Result<Step> {
 async fn delete_topic(request: &Request) -> Result<Step> {
     let topic = request.topic()?;
     if !request.is_confirmed() {
+        let logs = topic.partitions.iter().map(|placed| placed.group).collect();
+        let states = request.log.states(logs, Whence::At(SeekTo::End)).await;
+        let offsets = states.values().map(|state| state.end.abs_diff(state.start)).sum();
         return Ok(Step::Warning(html! {
             p { "Deletes " (counted(topic.partitions.len() as u64, "partition")) " with all records, for good." }
+            @if states.len() == topic.partitions.len() { p { "It has up to " (counted(offsets, "record")) "." } }
+            @else { p { "A leader does not answer, so the number of records is unknown." } }
             @if let Some(queue) = request.image().queue_of_topic(topic.id) {
                 p { "The queue " (queue_link(queue)) " lives in this topic, and goes with it." }
             }
@@ -195,7 +200,7 @@ async fn delete_queue(request: &Request) -> Result<Step> {
             @if let Some(counts) = counts {
                 @let messages = counts.ready + counts.unacked + counts.delayed;
                 p { "It has " (counted(messages, "message")) " and " (counted(counts.consumers, "consumer")) "." }
-            }
+            } @else { p { "The leader does not answer, so the number of messages is unknown." } }
         }));
     }
     request.queues.delete_this_queue(&queue).await?;

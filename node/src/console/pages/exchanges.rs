@@ -8,7 +8,7 @@ use crate::console::failure::{Failure, Result};
 use crate::console::frame::Page;
 use crate::console::pictures::bindings;
 use crate::console::request::Request;
-use crate::console::text::{count, known, url};
+use crate::console::text::{count, optional, url};
 use crate::console::widgets::{badge, button, card, figures, filter, numbers, paged, table};
 
 pub fn list(request: &Request) -> Page {
@@ -43,7 +43,7 @@ pub fn one(request: &Request) -> Result<Page> {
         (figures(&[
             ("Type", exchange.spec.type_name().to_owned()),
             ("Bindings", count(exchange.bindings.len())),
-            ("Alternate exchange", known(exchange.spec.alternate.clone())),
+            ("Alternate exchange", optional(exchange.spec.alternate.clone())),
         ]))
         (picture(request, &[(request.vhost(), &*exchange)]))
     };

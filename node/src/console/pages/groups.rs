@@ -2,12 +2,15 @@
 
 use maud::{Markup, html};
 
+use crate::base::Gathered;
 use crate::console::failure::Result;
 use crate::console::frame::Page;
 use crate::console::pictures::history;
 use crate::console::request::Request;
-use crate::console::text::{count, duration, known, rate, record_url, url};
-use crate::console::widgets::{ROWS, badge, button, card, figures, filter, lag_cells, link, numbers, paged, table};
+use crate::console::text::{count, known, lag_records, lag_time, optional, rate, record_url, url};
+use crate::console::widgets::{
+    ROWS, badge, button, card, figures, filter, incomplete, lag_cells, link, numbers, paged, table,
+};
 use crate::groups::{ConsumerGroup, PartitionLag};
 use crate::monitor::{Lag, Subject, lags_by_member};
 
@@ -15,7 +18,7 @@ use crate::monitor::{Lag, Subject, lags_by_member};
 const COLOURS: usize = 6;
 
 pub async fn list(request: &Request) -> Result<Page> {
-    let mut groups = request.groups.consumer_groups().await;
+    let Gathered { rows: mut groups, lacks } = request.groups.gather_groups().await;
     let matches = request.filter();
     groups.retain(|group| matches(&group.group));
     let (shown, pager) = paged(request, "page", groups.len());
@@ -31,7 +34,10 @@ pub async fn list(request: &Request) -> Result<Page> {
         }
     };
     let heads = ["Group", "State", "#Members", "#Partitions", "#Lag", "#Behind", "#Trend"];
-    let body = html! { div.card { (table(&heads, "No consumer groups found.", rows)) (pager) } };
+    let body = html! {
+        (incomplete(lacks.as_deref()))
+        div.card { (table(&heads, "No consumer groups found.", rows)) (pager) }
+    };
     Ok(Page::live("groups", "Consumer groups", filter(request), body))
 }
 
@@ -41,8 +47,8 @@ pub async fn one(request: &Request) -> Result<Page> {
     let lag = Lag::of(&group.partitions);
     let body = html! {
         (figures(&[
-            ("Lag", count(lag.records)),
-            ("Behind", duration(lag.ms)),
+            ("Lag", lag_records(lag)),
+            ("Behind", lag_time(lag)),
             ("Trend", trend(&group.partitions)),
             ("Members", count(group.members.len())),
             ("State", group.state.trim_end_matches("Rebalance").to_owned()),
@@ -88,14 +94,14 @@ fn partitions(request: &Request, group: &ConsumerGroup) -> Markup {
             tr {
                 td { (link("topic", &row.topic)) "-" (row.partition) }
                 td { @if let Some(index) = member { (owner(group, index)) } @else { span.faint { "nobody" } } }
-                (numbers(&[row.committed, row.end].map(|offset| known(offset.map(count)))))
+                (numbers(&[optional(row.committed.map(count)), known(row.end.map(count))]))
+                (lag_cells(Lag::of(std::slice::from_ref(row))))
                 @if let (Some(lag), Some(end)) = (row.lag, row.end) {
-                    (lag_cells(Lag::of(std::slice::from_ref(row))))
                     td { progress aria-label="Lag beside the largest" value=(lag) max=(largest) {} }
                     td.number {
                         @if lag > 0 { a href=(record_url(&row.topic, row.partition, end - lag)) { "Next record" } }
                     }
-                } @else { td.faint colspan="4" { "The leader does not answer." } }
+                } @else { td.faint colspan="2" { "The leader does not answer." } }
             }
         }
     };

@@ -9,7 +9,7 @@ use crate::console::frame::Page;
 use crate::console::pictures::{STATES, bindings, history, strip};
 use crate::console::records::{death, nullable};
 use crate::console::request::Request;
-use crate::console::text::{count, known, queue_url, rate, reason, record_url, time, url};
+use crate::console::text::{count, known, optional, queue_url, rate, reason, record_url, time, url};
 use crate::console::widgets::{
     badge, button, card, fields, figures, filter, numbers, paged, problem, queue_link, table,
 };
@@ -28,12 +28,14 @@ pub async fn list(request: &Request) -> Result<Page> {
     let (shown, pager) = paged(request, "page", queues.len());
     let rows = html! {
         @for queue in &queues[shown] {
+            @let stats = all_stats.get(&queue.partition_group);
             tr {
-                td { (queue_link(queue)) }
-                @if let Some(stats) = all_stats.get(&queue.partition_group) {
-                    (numbers(&counts(stats).map(|(_, count)| count)))
-                    (numbers(&[stats.traffic.publish_rate, stats.traffic.deliver_rate].map(rate)))
-                } @else { td.faint colspan="7" { "The leader does not answer." } }
+                td { (queue_link(queue)) @if stats.is_none() { " " (badge("bad", "the leader does not answer")) } }
+                (numbers(&counts(stats).map(|(_, count)| count)))
+                (numbers(&[
+                    known(stats.map(|stats| rate(stats.traffic.publish_rate))),
+                    known(stats.map(|stats| rate(stats.traffic.deliver_rate))),
+                ]))
             }
         }
     };
@@ -54,7 +56,7 @@ pub async fn one(request: &Request) -> Result<Page> {
     let deaths = deaths(request, &queue, &report).await;
 
     let body = html! {
-        @if let Some(stats) = &report.stats { (figures(&counts(stats))) }
+        (figures(&counts(report.stats.as_ref())))
         @match &cursor {
             Ok(cursor) => {
                 (card("Cursor", strip(request, cursor)))
@@ -80,13 +82,14 @@ pub async fn one(request: &Request) -> Result<Page> {
     Ok(Page::live("queues", &queue.name, controls, body))
 }
 
-fn counts(stats: &QueueStats) -> [(&'static str, String); 5] {
+fn counts(stats: Option<&QueueStats>) -> [(&'static str, String); 5] {
+    let figure = |of: fn(&QueueStats) -> u64| known(stats.map(of).map(count));
     [
-        ("Ready", count(stats.counts.ready)),
-        ("Unacknowledged", count(stats.counts.unacked)),
-        ("Delayed", count(stats.counts.delayed)),
-        ("Dead", count(stats.dead.all())),
-        ("Consumers", count(stats.counts.consumers)),
+        ("Ready", figure(|stats| stats.counts.ready)),
+        ("Unacknowledged", figure(|stats| stats.counts.unacked)),
+        ("Delayed", figure(|stats| stats.counts.delayed)),
+        ("Dead", figure(|stats| stats.dead.all())),
+        ("Consumers", figure(|stats| stats.counts.consumers)),
     ]
 }
 
@@ -174,8 +177,8 @@ fn settings(report: &QueueReport) -> Markup {
     let mut all = vec![
         ("virtual host".to_owned(), report.vhost.clone()),
         ("topic".to_owned(), report.topic.clone()),
-        ("leader".to_owned(), known(report.leader.map(|node| format!("node {node}")))),
-        ("policy".to_owned(), known(report.policy.clone())),
+        ("leader".to_owned(), optional(report.leader.map(|node| format!("node {node}")))),
+        ("policy".to_owned(), optional(report.policy.clone())),
     ];
     for (name, value) in report.policy_definition.iter().chain(&report.arguments) {
         all.push((name.clone(), value.to_string()));

@@ -8,9 +8,9 @@ use crate::console::failure::Result;
 use crate::console::frame::Page;
 use crate::console::pictures::history;
 use crate::console::request::Request;
-use crate::console::text::{bytes, count, known, url};
+use crate::console::text::{ABSENT, bytes, count, known, lag_records, optional, url};
 use crate::console::widgets::{
-    badge, button, card, fields, filter, lag_cells, leader, link, numbers, paged, queue_link, table,
+    badge, button, card, fields, filter, incomplete, lag_cells, leader, link, numbers, paged, queue_link, table,
 };
 use crate::groups::ConsumerGroup;
 use crate::log::LogState;
@@ -27,19 +27,19 @@ pub async fn list(request: &Request) -> Result<Page> {
     let topics = &topics[shown];
     let logs = topics.iter().flat_map(|topic| &topic.partitions).map(|placed| placed.group).collect();
     let (states, groups) =
-        tokio::join!(request.log.states(logs, Whence::At(SeekTo::End)), request.groups.consumer_groups());
+        tokio::join!(request.log.states(logs, Whence::At(SeekTo::End)), request.groups.gather_groups());
     let sum = |topic: &Topic, figure: fn(&LogState) -> u64| -> Option<u64> {
         topic.partitions.iter().map(|placed| states.get(&placed.group).map(figure)).sum()
     };
     let rows = html! {
         @for topic in topics {
-            @let readers = readers(&groups, topic);
+            @let readers = readers(&groups.rows, topic);
             tr {
                 td { (link("topic", &topic.name)) }
                 td {
                     @if let Some(queue) = image.queue_of_topic(topic.id) { div { "queue " (queue_link(queue)) } }
                     @for (group, lag) in readers.iter().take(READERS_MAX) {
-                        div { "group " (link("group", group)) span.faint { " lag " (count(lag.records)) } }
+                        div { "group " (link("group", group)) span.faint { " lag " (lag_records(*lag)) } }
                     }
                     @if readers.len() > READERS_MAX { "and " (readers.len() - READERS_MAX) " more" }
                 }
@@ -53,7 +53,10 @@ pub async fn list(request: &Request) -> Result<Page> {
         }
     };
     let heads = ["Topic", "Read by", "#Partitions", "#Replicas", "#Offsets", "#Size"];
-    let body = html! { div.card { (table(&heads, "No topics found.", rows)) (pager) } };
+    let body = html! {
+        (incomplete(groups.lacks.as_deref()))
+        div.card { (table(&heads, "No topics found.", rows)) (pager) }
+    };
     Ok(Page::live("topics", "Topics", html! { (filter(request)) (button("create-topic", "Create topic")) }, body))
 }
 
@@ -64,20 +67,22 @@ pub async fn one(request: &Request) -> Result<Page> {
     let (charts, partitions, groups, stats) = tokio::join!(
         history(request, Subject::of_topic(&image, topic.id), "Backlog"),
         partitions(request, &topic),
-        request.groups.consumer_groups(),
+        request.groups.gather_groups(),
         async { request.queues.queue_stats(queue?).await },
     );
-    let readers = readers(&groups, &topic);
+    let readers = readers(&groups.rows, &topic);
     let (shown, pager) = paged(request, "readers", readers.len());
     let cursors = html! {
         @if let Some(queue) = queue {
             @let waiting = stats.map(|it| count(it.counts.ready + it.counts.unacked + it.counts.delayed));
-            tr { td { "queue " (queue_link(queue)) } (numbers(&[known(waiting), known(None)])) }
+            tr { td { "queue " (queue_link(queue)) } (numbers(&[known(waiting), ABSENT.to_owned()])) }
         }
         @for (group, lag) in &readers[shown] { tr { td { "group " (link("group", group)) } (lag_cells(*lag)) } }
     };
-    let cursors = table(&["Cursor", "#Lag", "#Behind"], "No group or queue reads this topic.", cursors);
+    let empty = if groups.lacks.is_some() { "No reader is known." } else { "No group or queue reads this topic." };
+    let cursors = table(&["Cursor", "#Lag", "#Behind"], empty, cursors);
     let body = html! {
+        (incomplete(groups.lacks.as_deref()))
         (charts)
         div.pair { (card("Read by", html! { (cursors) (pager) })) (configs(request, &topic)) }
         (partitions)
@@ -142,7 +147,7 @@ fn configs(request: &Request, topic: &Topic) -> Markup {
     for config in request.image().describe_topic(topic, Some(request.node_id()), &Default::default()) {
         let is_main = config.source == Source::Topic || ["cleanup.policy", "retention.ms"].contains(&config.name);
         let list = if is_main { &mut main } else { &mut others };
-        list.push((config.name.to_owned(), known(config.value)));
+        list.push((config.name.to_owned(), optional(config.value)));
     }
     card("Configs", html! { (fields(&main)) details { summary { "Other defaults" } (fields(&others)) } })
 }

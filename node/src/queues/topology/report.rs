@@ -273,7 +273,7 @@ impl Queues {
             name: queue.name.clone(),
             topic: self.image().topic_by_id(queue.topic).map(|topic| topic.name.clone()).unwrap_or_default(),
             group: queue.partition_group.0,
-            leader: self.router.leader(queue.partition_group).node.map(|node| node.0),
+            leader: self.leader(queue.partition_group).node.map(|node| node.0),
             durable: queue.spec.durable,
             exclusive: queue.spec.exclusive.is_some(),
             auto_delete: queue.spec.auto_delete,

@@ -2,16 +2,17 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
 /// With a larger read-ahead, each read of old records delays commits by milliseconds. Linux's default is 128 KiB.
 const READ_AHEAD_MAX: u64 = 1 << 20;
 
-/// Creates a folder and its missing parents, and syncs their directory entries.
+/// Creates a folder and its missing parents, closed to other users, and syncs their directory entries.
+/// A folder that exists keeps its mode.
 pub(super) fn make_folder(path: &Path) -> io::Result<()> {
     let made: Vec<&Path> = path.ancestors().take_while(|folder| !folder.exists()).collect();
-    fs::create_dir_all(path)?;
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(path)?;
     for folder in made.into_iter().filter(|folder| !folder.as_os_str().is_empty()) {
         let above = folder.parent().filter(|above| !above.as_os_str().is_empty());
         File::open(above.unwrap_or(Path::new(".")))?.sync_all()?;

@@ -1,7 +1,7 @@
 //! How `topic consume` prints a record: by a format with kcat's letters, or as one line of JSON.
 //! Invariant: JSON loses no byte of a key or a value; what is not UTF-8 is base64, and a field says so.
 
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, Write};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -9,7 +9,7 @@ use clap::Args;
 use serde::Serialize;
 use wire::kafka::batch::Record;
 
-use crate::cli::output::Format;
+use crate::cli::output::{Format, escape, escapes_bodies};
 use crate::cli::topic::escape::{next_byte, unescape};
 
 /// The options of `topic consume` that shape its text.
@@ -27,6 +27,9 @@ pub struct Layout {
     /// Print NULL for a null key or value
     #[arg(long, short = 'Z')]
     null: bool,
+    /// Do not escape control characters on a terminal; a pipe always gets the bytes unchanged
+    #[arg(long)]
+    raw: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -84,7 +87,7 @@ pub struct Printer<'a> {
     format: Format,
     parts: Vec<Part>,
     null: &'static [u8],
-    is_terminal: bool,
+    is_escaping: bool,
 }
 
 impl<'a> Printer<'a> {
@@ -101,14 +104,14 @@ impl<'a> Printer<'a> {
             format,
             parts,
             null: if layout.null { b"NULL" } else { b"" },
-            is_terminal: io::stdout().is_terminal(),
+            is_escaping: escapes_bodies(layout.raw),
         }
     }
 
     pub fn print(&self, partition: i32, record: &Record, out: &mut impl Write) -> io::Result<()> {
         if self.format == Format::Json {
-            serde_json::to_writer(&mut *out, &Line::new(self.topic, partition, record))?;
-            return out.write_all(b"\n");
+            let line = serde_json::to_string(&Line::new(self.topic, partition, record))?;
+            return writeln!(out, "{}", if self.is_escaping { escape::json(&line) } else { line });
         }
         let length = |bytes: &Option<bytes::Bytes>| bytes.as_ref().map_or(-1, |bytes| bytes.len() as i32);
         self.parts.iter().try_for_each(|part| match part {
@@ -117,28 +120,27 @@ impl<'a> Printer<'a> {
             Part::Partition => write!(out, "{partition}"),
             Part::Offset => write!(out, "{}", record.offset),
             Part::Timestamp => write!(out, "{}", record.timestamp_ms),
-            Part::Key => out.write_all(record.key.as_deref().unwrap_or(self.null)),
+            Part::Key => self.field(record.key.as_deref().unwrap_or(self.null), escape::line, out),
             Part::KeyLength => write!(out, "{}", length(&record.key)),
-            Part::Value => out.write_all(record.value.as_deref().unwrap_or(self.null)),
+            Part::Value => self.field(record.value.as_deref().unwrap_or(self.null), escape::lines, out),
             Part::ValueLength => write!(out, "{}", length(&record.value)),
             Part::BinaryValueLength => out.write_all(&length(&record.value).to_be_bytes()),
             Part::Headers => self.headers(record, out),
         })
     }
 
-    /// A terminal gets binary values escaped: every AMQP message has one in `amqp.properties`.
     fn headers(&self, record: &Record, out: &mut impl Write) -> io::Result<()> {
         for (index, header) in record.headers.clone().enumerate() {
-            write!(out, "{}{}=", if index == 0 { "" } else { "," }, String::from_utf8_lossy(&header.key))?;
-            let value = header.value.as_deref().unwrap_or(b"NULL");
-            let is_printable = str::from_utf8(value).is_ok_and(|text| !text.contains(char::is_control));
-            if self.is_terminal && !is_printable {
-                write!(out, "{}", value.escape_ascii())?;
-            } else {
-                out.write_all(value)?;
-            }
+            let name = format!("{}{}=", if index == 0 { "" } else { "," }, String::from_utf8_lossy(&header.key));
+            self.field(name.as_bytes(), escape::line, out)?;
+            self.field(header.value.as_deref().unwrap_or(b"NULL"), escape::line, out)?;
         }
         Ok(())
+    }
+
+    /// Writes bytes that a producer has chosen.
+    fn field<'b>(&self, bytes: &'b [u8], escaped: fn(&'b [u8]) -> String, out: &mut impl Write) -> io::Result<()> {
+        if self.is_escaping { out.write_all(escaped(bytes).as_bytes()) } else { out.write_all(bytes) }
     }
 }
 

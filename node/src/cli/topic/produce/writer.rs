@@ -59,7 +59,13 @@ pub struct Writer<'a> {
 
 impl<'a> Writer<'a> {
     pub async fn new(client: Client, format: Format, options: &'a Produce) -> anyhow::Result<Self> {
+        let known = client.metadata(Some(&[&options.name]), false).await;
+        let is_new = known.is_ok_and(|known| known.topics.iter().all(|topic| topic.partitions.is_empty()));
         let partitions = client.chosen_partitions(&options.name, options.partition.as_slice(), true).await?;
+        if is_new {
+            output::warn(format!("there was no topic {}, so it was created", options.name));
+        }
+
         // A client may be allowed to write and not to read the configuration: then the broker alone checks sizes.
         let configs = client.topic_configs(&options.name).await.unwrap_or_default();
         let limit = configs.into_iter().find(|entry| entry.name == LIMIT).and_then(|entry| entry.value?.parse().ok());

@@ -1,0 +1,48 @@
+//! The lag of a group or a member, summed over its partitions.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::groups::{ConsumerGroup, GroupMember, PartitionLag};
+
+/// A consumer is slow once a record has waited for it this long.
+pub(super) const SLOW_MS: u64 = 60_000;
+
+/// The lag of some partitions together; ordered by age first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
+pub struct Lag {
+    /// The age of the oldest unread record, in milliseconds.
+    pub ms: u64,
+    /// The number of unread records.
+    pub records: u64,
+    /// Whether the lag of a partition is unknown, so that both figures are only lower bounds.
+    pub partial: bool,
+}
+
+impl Lag {
+    pub fn of(rows: &[PartitionLag]) -> Self {
+        rows.iter().fold(Self::default(), Self::with)
+    }
+
+    pub fn is_slow(self) -> bool {
+        self.ms >= SLOW_MS
+    }
+
+    fn with(self, row: &PartitionLag) -> Self {
+        let ms = (row.lag_seconds.unwrap_or(0.0) * 1_000.0) as u64;
+        let records = self.records + row.lag.unwrap_or(0).unsigned_abs();
+        Self { ms: self.ms.max(ms), records, partial: self.partial || row.lag.is_none() }
+    }
+}
+
+/// Each member with the lag of its partitions.
+pub fn lags_by_member(group: &ConsumerGroup) -> Vec<(&GroupMember, Lag)> {
+    let mut lags = BTreeMap::<Option<&String>, Lag>::new();
+    for row in &group.partitions {
+        let lag = lags.entry(row.owner.as_ref()).or_default();
+        *lag = lag.with(row);
+    }
+    group.members.iter().map(|member| (member, lags.get(&Some(&member.id)).copied().unwrap_or_default())).collect()
+}
