@@ -1,129 +1,227 @@
-# Alerts for Prometheus (rule_files). Each says what it means and what to do. A unit test checks that every metric exists.
+# Alerts for Prometheus (rule_files). Each says what it means and what to do, and has the label cluster_id. The job may have any name.
+# tests/deploy/alerts.yml has a firing and a quiet case for each. Keep the rules in one group: the alerts read the three records.
 groups:
   - name: flotilla
     rules:
+      # 1 for each target that is a node, with its cluster_id and node_id. A node that does not answer keeps them.
+      # A node of 0.1.0, or one that was down when Prometheus started, has neither.
+      - record: flotilla:node
+        expr: |
+          topk by (job, instance) (1, group by (job, instance, cluster_id, node_id) (flotilla_node_info))
+          or on (job, instance) (flotilla:node and on (job, instance) up == 0)
+          or on (job, instance) group by (job, instance) (
+            up{job="flotilla"} or (up and on (job, instance) last_over_time(flotilla_image_version[1h]))
+          )
+      # What `flotilla cluster health` finds, as each node sees it.
+      - record: flotilla:node_findings
+        expr: max by (job, instance, kind) (flotilla_findings) * on (job, instance) group_left (cluster_id, node_id) flotilla:node
+      # The same for each cluster. A node that is cut off takes the others for dead, so it counts only if no node has a majority.
+      - record: flotilla:findings
+        expr: |
+          max by (cluster_id, kind) (
+            flotilla:node_findings{cluster_id!=""} unless on (job, instance) flotilla:node_findings{kind="no_majority"} > 0
+          )
+          or max by (cluster_id, kind) (flotilla:node_findings{cluster_id!=""})
+
+      # The finding covers a node that is cut off from the others, or is no target, like a pod that cannot be scheduled.
       - alert: NodeDown
-        expr: "up{job=\"flotilla\"} == 0"
+        expr: |
+          (up == 0) * on (job, instance) group_left (cluster_id, node_id) flotilla:node
+          or on (cluster_id) flotilla:findings{kind="node_down"} > 0
         for: 1m
         labels: { severity: page }
         annotations:
-          summary: "Node {{ $labels.instance }} does not answer. Its partitions have leaders elsewhere; start it again, or replace it before a second one goes."
+          summary: "{{ if $labels.instance }}Node {{ $labels.instance }} does not answer{{ else }}The cluster misses {{ $value }} of its nodes; `flotilla cluster health` names them{{ end }}. Start the node again, or replace it before a second one goes."
+      - alert: NoMajority
+        expr: flotilla:findings{kind="no_majority"} > 0
+        for: 30s
+        labels: { severity: page }
+        annotations:
+          summary: "No node reaches a majority of the cluster, so nothing can be written. Start the nodes that `flotilla cluster health` names, or mend the network between them."
       - alert: NoController
-        expr: "max(flotilla_raft_leader{group=\"0\"}) == 0"
+        expr: flotilla:findings{kind="no_controller"} > 0
         for: 30s
         labels: { severity: page }
         annotations:
           summary: "Nobody leads the controller: topics and nodes cannot change. Look at /readyz of each node: a majority has to be up and reach each other."
       - alert: OfflinePartition
-        expr: "count(max by (group) (flotilla_raft_leader) == 0) > 0"
+        expr: flotilla:findings{kind="leaderless"} > 0
         for: 1m
         labels: { severity: page }
         annotations:
           summary: "{{ $value }} partitions have no leader: a majority of their replicas is down. `flotilla topic describe` says which nodes hold them."
+      - alert: NodeUnready
+        expr: flotilla:node_findings{kind="node_unready"} > 0 unless on (cluster_id) flotilla:findings{kind="no_majority"} > 0
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: "Node {{ $labels.instance }} runs and does not serve. Its /readyz says why."
+      - alert: FoundersMissing
+        expr: flotilla:findings{kind="founders_missing"} > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $value }} of the nodes that founded the cluster have not registered. Start every node that `seeds` names."
+      - alert: LinkCut
+        expr: flotilla:findings{kind="link_cut"} > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $value }} links between nodes are cut. `flotilla cluster health` names them: look at the network and the firewalls."
+      - alert: SharedAddress
+        expr: flotilla:findings{kind="shared_address"} > 0
+        for: 5m
+        labels: { severity: page }
+        annotations:
+          summary: "Two nodes tell clients the same address, so clients miss one of them. `flotilla cluster health` names them: give each its own under `advertise`."
+      - alert: FolderForked
+        expr: flotilla:findings{kind="fork"} > 0
+        for: 0m
+        labels: { severity: page }
+        annotations:
+          summary: "The data folders of two nodes have different histories, and refuse each other. Nothing is replaced by itself; `flotilla cluster health` says what to do."
       - alert: UnderReplicated
-        expr: "sum(flotilla_under_replicated_partitions) > 0"
+        expr: flotilla:findings{kind="under_replicated"} > 0
         for: 5m
         labels: { severity: ticket }
         annotations:
           summary: "{{ $value }} partitions have fewer replicas alive and in sync than they should. One more failure may stop them."
+      - alert: FewReplicas
+        expr: |
+          sum by (cluster_id) (flotilla:findings{kind=~"one_replica|two_replicas"}) > 0
+          and on (cluster_id) count by (cluster_id) (flotilla:node) >= 3
+        for: 1h
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $value }} topics have one or two replicas, and stop when one node dies. `flotilla cluster health` names them; `flotilla topic alter NAME --replication 3` mends each."
+      - alert: NodeStalls
+        expr: flotilla:findings{kind="node_stalls"} > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $value }} nodes keep standing still, so failovers wait longer. `flotilla cluster health` names them: give them processor time, or raise raft.node_dead_after on all nodes."
       - alert: QuarantinedReplica
-        expr: "sum(flotilla_quarantined_replicas) > 0"
+        expr: sum by (cluster_id) (flotilla_quarantined_replicas * on (job, instance) group_left (cluster_id) flotilla:node) > 0
         for: 0m
         labels: { severity: ticket }
         annotations:
           summary: "A replica takes no part because its disk contradicts its leader's log or itself. /readyz of its node says which, why and what to do."
       - alert: ReplicasDiffer
-        expr: "max by (group, nodes) (flotilla_replicas_differ_at_index)"
+        expr: max by (cluster_id, group, nodes) (flotilla_replicas_differ_at_index * on (job, instance) group_left (cluster_id) flotilla:node)
         for: 0m
         labels: { severity: page }
         annotations:
           summary: "Nodes {{ $labels.nodes }} hold different metadata or consumer groups in Raft group {{ $labels.group }}, at index {{ $value }}. Nothing is replaced by itself; `flotilla cluster health` says what to do."
       - alert: OutgrownReplica
-        expr: "sum(flotilla_outgrown_replicas) > 0"
+        expr: sum by (cluster_id) (flotilla_outgrown_replicas * on (job, instance) group_left (cluster_id) flotilla:node) > 0
         for: 0m
         labels: { severity: ticket }
         annotations:
           summary: "The metadata or a coordinator of groups is too large for a snapshot, so that its log only grows. The node's log says which: delete groups, or topics, queues and bindings."
+      - alert: BrokenInvariant
+        expr: flotilla_broken_invariants * on (job, instance) group_left (cluster_id) flotilla:node > 0
+        for: 0m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $value }} internal checks have failed on {{ $labels.instance }}. That is a bug: report it with the errors in the node's log. A restart resets the count."
       - alert: GroupLagSeconds
-        expr: "max by (group, topic) (flotilla_consumer_group_lag_seconds) > 300"
+        expr: max by (cluster_id, group, topic) (flotilla_consumer_group_lag_seconds * on (job, instance) group_left (cluster_id) flotilla:node) > 300
         for: 5m
         labels: { severity: ticket }
         annotations:
           summary: "Group {{ $labels.group }} has left records of {{ $labels.topic }} unread for {{ $value }} s. `flotilla group describe {{ $labels.group }}` says which member reads them."
       - alert: GroupLagGrowing
-        expr: "sum by (group) (deriv(flotilla_consumer_group_lag_records[10m])) > 0 and sum by (group) (flotilla_consumer_group_lag_records) > 10000"
+        expr: |
+          sum by (cluster_id, group) (deriv(flotilla_consumer_group_lag_records[10m]) * on (job, instance) group_left (cluster_id) flotilla:node) > 0
+          and sum by (cluster_id, group) (flotilla_consumer_group_lag_records * on (job, instance) group_left (cluster_id) flotilla:node) > 10000
         for: 15m
         labels: { severity: ticket }
         annotations:
           summary: "The lag of group {{ $labels.group }} grows by {{ $value }} records a second: it reads more slowly than is written."
       - alert: GroupWithoutMembers
-        expr: "flotilla_consumer_group_members == 0 and on (group) sum by (group) (flotilla_consumer_group_lag_records) > 0"
+        expr: |
+          max by (cluster_id, group) (flotilla_consumer_group_members * on (job, instance) group_left (cluster_id) flotilla:node) == 0
+          and sum by (cluster_id, group) (flotilla_consumer_group_lag_records * on (job, instance) group_left (cluster_id) flotilla:node) > 0
         for: 15m
         labels: { severity: ticket }
         annotations:
           summary: "Group {{ $labels.group }} has records to read and no member to read them."
       - alert: QueueBacklog
-        expr: "sum by (vhost, queue) (flotilla_queue_messages_ready) > 10000 and sum by (vhost, queue) (deriv(flotilla_queue_messages_ready[10m])) > 0"
+        expr: |
+          sum by (cluster_id, vhost, queue) (flotilla_queue_messages_ready * on (job, instance) group_left (cluster_id) flotilla:node) > 10000
+          and sum by (cluster_id, vhost, queue) (deriv(flotilla_queue_messages_ready[10m]) * on (job, instance) group_left (cluster_id) flotilla:node) > 0
         for: 15m
         labels: { severity: ticket }
         annotations:
           summary: "Queue {{ $labels.queue }} has {{ $value }} messages to be delivered and grows: its consumers are too few or too slow. `flotilla queue describe --vhost {{ $labels.vhost }} {{ $labels.queue }}` says how many there are."
       - alert: QueueOldestUnacked
-        expr: "max by (vhost, queue) (flotilla_queue_oldest_unacked_seconds) > 600"
+        expr: max by (cluster_id, vhost, queue) (flotilla_queue_oldest_unacked_seconds * on (job, instance) group_left (cluster_id) flotilla:node) > 600
         for: 5m
         labels: { severity: ticket }
         annotations:
           summary: "A consumer of queue {{ $labels.queue }} has had a message for {{ $value }} s without acknowledging it: look whether it hangs. After x-consumer-timeout the message is given to another."
       - alert: QueueDeadLetters
-        expr: "sum by (vhost, queue, reason) (rate(flotilla_queue_dead_total[5m])) > 1"
+        expr: sum by (cluster_id, vhost, queue, reason) (rate(flotilla_queue_dead_total[5m]) * on (job, instance) group_left (cluster_id) flotilla:node) > 1
         for: 10m
         labels: { severity: ticket }
         annotations:
           summary: "{{ $value }} messages a second die in queue {{ $labels.queue }} ({{ $labels.reason }}). `flotilla queue peek` of where its dead letters go shows them; `flotilla queue redrive` sends them back once the cause is gone."
       - alert: MessagesUnroutable
-        expr: "sum by (instance) (rate(flotilla_unroutable_total[5m])) > 0"
+        expr: sum by (cluster_id, instance) (rate(flotilla_unroutable_total[5m]) * on (job, instance) group_left (cluster_id) flotilla:node) > 0
         for: 10m
         labels: { severity: ticket }
         annotations:
           summary: "Clients of {{ $labels.instance }} publish messages that no queue gets: a binding is missing, or a routing key is wrong."
       - alert: DiskFullSoon
-        expr: "predict_linear(flotilla_disk_free_bytes[6h], 24 * 3600) < 0"
+        expr: predict_linear(flotilla_disk_free_bytes[6h], 24 * 3600) * on (job, instance) group_left (cluster_id) flotilla:node < 0
         for: 30m
         labels: { severity: ticket }
         annotations:
           summary: "The disk of {{ $labels.instance }} is full within a day at this rate. `flotilla partition describe` says what holds the bytes; retention.ms and retention.bytes free them."
       - alert: DiskLow
-        expr: "flotilla_disk_free_bytes < 2 * 1024 * 1024 * 1024"
+        expr: flotilla_disk_free_bytes * on (job, instance) group_left (cluster_id) flotilla:node < 2 * 1024 * 1024 * 1024
         for: 5m
         labels: { severity: page }
         annotations:
           summary: "Less than 2 GiB are left on the disk of {{ $labels.instance }}. Below storage.disk_free_bytes_min it refuses appends."
+      - alert: DiskFull
+        expr: flotilla:findings{kind="disk_low"} > 0
+        for: 30s
+        labels: { severity: page }
+        annotations:
+          summary: "The disks of {{ $value }} nodes are below storage.disk_free_bytes_min, and writes are refused. `flotilla cluster health` names the nodes and their largest topics."
       - alert: FsyncSlow
-        expr: "histogram_quantile(0.99, sum by (instance, le) (rate(flotilla_fsync_seconds_bucket[5m]))) > 0.1"
+        expr: |
+          histogram_quantile(0.99, sum by (cluster_id, instance, le) (
+            rate(flotilla_fsync_seconds_bucket[5m]) * on (job, instance) group_left (cluster_id) flotilla:node
+          )) > 0.1
         for: 10m
         labels: { severity: ticket }
         annotations:
           summary: "One in a hundred fsyncs of {{ $labels.instance }} takes more than 100 ms. Every confirm waits for them."
       - alert: CommitSlow
-        expr: "histogram_quantile(0.99, sum by (instance, le) (rate(flotilla_commit_seconds_bucket[5m]))) > 1"
+        expr: |
+          histogram_quantile(0.99, sum by (cluster_id, instance, le) (
+            rate(flotilla_commit_seconds_bucket[5m]) * on (job, instance) group_left (cluster_id) flotilla:node
+          )) > 1
         for: 10m
         labels: { severity: ticket }
         annotations:
           summary: "One in a hundred commits through {{ $labels.instance }} takes more than a second."
       - alert: ElectionChurn
-        expr: "sum by (instance) (rate(flotilla_raft_elections_total[10m])) > 1"
+        expr: sum by (cluster_id, instance) (rate(flotilla_raft_elections_total[10m]) * on (job, instance) group_left (cluster_id) flotilla:node) > 1
         for: 10m
         labels: { severity: ticket }
         annotations:
           summary: "Leaders of partitions change all the time on {{ $labels.instance }}: look for pauses, slow disks and lost packets between the nodes."
       - alert: ConnectionsRefused
-        expr: "sum by (instance) (rate(flotilla_connections_refused_total[5m])) > 0"
+        expr: sum by (cluster_id, instance) (rate(flotilla_connections_refused_total[5m]) * on (job, instance) group_left (cluster_id) flotilla:node) > 0
         for: 5m
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.instance }} closes connections over its bound: limits.connections_max, too few open files, or clients that reconnect in a loop."
       - alert: ActorsRestart
-        expr: "increase(flotilla_actor_restarts_total[10m]) > 5"
+        expr: increase(flotilla_actor_restarts_total[10m]) * on (job, instance) group_left (cluster_id) flotilla:node > 5
         for: 0m
         labels: { severity: ticket }
         annotations:

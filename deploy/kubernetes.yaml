@@ -68,9 +68,9 @@ metadata:
 spec:
   replicas: 3
   serviceName: flotilla-nodes
-  # No node is ready alone, so all start together. Updates still go pod by pod.
+  # No node is ready alone, so all start together. An update then stops a pod even while another is down: see preStop.
   podManagementPolicy: Parallel
-  # Lets cached addresses of a replaced pod expire before the next pod stops.
+  # Lets cached addresses of a replaced pod expire before the next pod stops. Some versions of Kubernetes ignore it.
   minReadySeconds: 30
   selector:
     matchLabels: { app.kubernetes.io/name: flotilla, app.kubernetes.io/instance: "flotilla" }
@@ -81,8 +81,8 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # A minute for preStop, and half a minute for the node.
-      terminationGracePeriodSeconds: 90
+      # The time of preStop, and half a minute for the node.
+      terminationGracePeriodSeconds: 1830
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001
@@ -124,6 +124,7 @@ spec:
             - --set=advertise.amqp=$(POD).$(DOMAIN):5672
             - --set=advertise.admin=$(POD).$(DOMAIN):9640
             - --set=advertise.peer=$(POD).$(DOMAIN):9740
+            - "--set=admin.hosts=$(POD),flotilla,flotilla.$(NAMESPACE),flotilla.$(NAMESPACE).svc,flotilla.$(NAMESPACE).svc.cluster.local,flotilla-nodes,flotilla-nodes.$(NAMESPACE),flotilla-nodes.$(NAMESPACE).svc,flotilla-nodes.$(NAMESPACE).svc.cluster.local,$(POD).flotilla-nodes,$(POD).flotilla-nodes.$(NAMESPACE),$(POD).flotilla-nodes.$(NAMESPACE).svc,$(POD).flotilla-nodes.$(NAMESPACE).svc.cluster.local"
           env:
             - name: POD
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
@@ -141,14 +142,32 @@ spec:
             - { name: admin, containerPort: 9640 }
             - { name: peer, containerPort: 9740 }
           # /livez answers once the store is open. /readyz needs a majority, so it must never restart a pod.
-          startupProbe: { httpGet: { path: /livez, port: admin }, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 900 }
-          livenessProbe: { httpGet: { path: /livez, port: admin }, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6 }
+          # A node that hangs is restarted without the long wait of preStop.
+          startupProbe: { httpGet: { path: /livez, port: admin }, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 900, terminationGracePeriodSeconds: 30 }
+          livenessProbe: { httpGet: { path: /livez, port: admin }, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6, terminationGracePeriodSeconds: 30 }
           readinessProbe: { httpGet: { path: /readyz, port: admin }, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 3 }
-          # Waits until every partition can spare this node. SIGTERM then drains it; unlike `node drain`, that ends with the process.
+          # Waits until the cluster can spare this node. SIGTERM then drains it; unlike `node drain`, that ends with the process.
           lifecycle:
             preStop:
               exec:
-                command: [timeout, "60", sh, -c, 'until flotilla cluster can-stop $((${POD##*-} + 1)); do sleep 1; done']
+                command:
+                  - timeout
+                  - "1800"
+                  - sh
+                  - -c
+                  - |
+                    node=$((${POD##*-} + 1))
+                    # Pods that wait together must not leave together, so they ask in turns: five of 3 s each, by the clock.
+                    await_turn() { sleep $((14 - ($(date +%s) + 14 - 3 * node) % 15)); }
+                    is_no_member() { wget -q -Y off -O - "http://$FLOTILLA_ADMIN/metrics" | grep -q '^flotilla_node_info.*cluster_id=""'; }
+                    # An uninstall deletes the Service, and no pod comes back. Only a name server that knows the cluster is believed.
+                    look_up() { nslookup -type=a "$1.svc.${DOMAIN#*.*.svc.}." 2>&1; }
+                    is_uninstalled() { look_up kubernetes.default > /dev/null && look_up "${POD%-*}.$NAMESPACE" | grep -q NXDOMAIN; }
+                    until await_turn && flotilla cluster can-stop "$node" --ignore-unavoidable || is_no_member || is_uninstalled; do
+                      sleep 1
+                    done
+          # Shows in `kubectl describe pod` why a node refuses to start.
+          terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
             readOnlyRootFilesystem: true
             allowPrivilegeEscalation: false

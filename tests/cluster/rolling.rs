@@ -1,19 +1,26 @@
 //! A rolling restart under real producers: each of three nodes is stopped once that is safe, hands over its
 //! leaderships, and restarts. Clients see only errors that they handle themselves, and no record is lost.
+//! The Helm chart's preStop hook keeps the majority when Kubernetes tells pods to stop while another is down.
 
+use std::fs;
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::path::PathBuf;
+use std::process::{Child, Command};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use harness::load::Load;
-use harness::{Servers, count, http, silence_max};
+use harness::{Servers, binary, count, http, repository, silence_max};
 use serde_json::Value;
 
-use crate::alone;
+use crate::{alone, within};
 
 /// Between the bursts of a producer.
 const REST: Duration = Duration::from_millis(200);
 const READY_WITHIN: Duration = Duration::from_secs(40);
 const SAFE_WITHIN: Duration = Duration::from_secs(20);
+/// Several of a hook's turns.
+const TURNS_WITHIN: Duration = Duration::from_secs(90);
 const POLL: Duration = Duration::from_millis(50);
 
 #[test]
@@ -38,6 +45,98 @@ fn three_nodes_are_restarted_in_turn_and_clients_see_no_error() {
     }
     let pause = load.finish();
     assert!(pause < silence_max(), "a producer waited for {pause:?}");
+}
+
+#[test]
+#[ignore = "test-all: slow"]
+fn two_pods_that_are_told_to_stop_while_the_third_is_down_leave_one_by_one() {
+    let _room = alone();
+    let mut servers = Servers::new(3, &[]);
+    servers.start_all();
+    servers.ready_within(READY_WITHIN);
+    let load = Load::start(&servers.bootstrap(), REST);
+    // No node of these partitions can ever be spared, which must not hold a pod.
+    let create = ["topic", "create", "single", "--partitions", "3", "--replication", "1", "-b", &servers.bootstrap()];
+    assert!(Command::new(binary()).args(create).status().expect("flotilla runs").success());
+
+    servers.node(2).terminate();
+    let mut hooks = vec![PreStop::start(&mut servers, 1), PreStop::start(&mut servers, 3)];
+    within(TURNS_WITHIN, || {
+        assert!(!hooks.iter_mut().any(PreStop::has_ended), "a pod may leave while node 2 is down");
+        if hooks.iter().all(PreStop::was_refused) { Ok(()) } else { Err("a hook has not asked".to_owned()) }
+    });
+
+    // Nothing but the hooks waits for the node that starts.
+    servers.start(2);
+    while !hooks.is_empty() {
+        let ended = within(TURNS_WITHIN, || hooks.iter_mut().position(PreStop::has_ended).ok_or("all wait".to_owned()));
+        let id = hooks.remove(ended).id;
+        assert_eq!(servers.unready(), None, "node {id} may leave before the others are back");
+        servers.node(id).terminate();
+        assert!(!hooks.iter_mut().any(PreStop::has_ended), "a second pod may leave with node {id}");
+        servers.start(id);
+    }
+    servers.ready_within(READY_WITHIN);
+    load.finish();
+}
+
+/// The chart's preStop command for one node, in a pod whose name server does not answer.
+struct PreStop {
+    id: u32,
+    /// The programs that the image would provide.
+    folder: PathBuf,
+    child: Child,
+}
+
+impl PreStop {
+    fn start(servers: &mut Servers, id: u32) -> Self {
+        let folder = servers.home.path().join(format!("pod-{id}"));
+        fs::create_dir(&folder).expect("a folder");
+        symlink(binary(), folder.join("flotilla")).expect("a link");
+        let nslookup = folder.join("nslookup");
+        fs::write(&nslookup, "#!/bin/sh\ntouch \"$0.ran\"\nexit 1\n").expect("a script");
+        fs::set_permissions(&nslookup, fs::Permissions::from_mode(0o755)).expect("a script that runs");
+
+        let words = pre_stop_command();
+        let mut command = Command::new(&words[0]);
+        command.args(&words[1..]).env("POD", format!("flotilla-{}", id - 1));
+        command.env("PATH", format!("{}:{}", folder.display(), std::env::var("PATH").expect("a path")));
+        command.env("FLOTILLA_ADMIN", servers.node(id).admin().to_string());
+        Self { id, folder, child: command.spawn().expect("the hook starts") }
+    }
+
+    /// The hook looks for its Service only after a refusal.
+    fn was_refused(&self) -> bool {
+        self.folder.join("nslookup.ran").exists()
+    }
+
+    fn has_ended(&mut self) -> bool {
+        let status = self.child.try_wait().expect("the hook can be asked");
+        assert!(status.is_none_or(|status| status.success()), "the hook of node {}: {status:?}", self.id);
+        status.is_some()
+    }
+}
+
+impl Drop for PreStop {
+    /// `timeout` hands SIGTERM on to the script; after SIGKILL the script would go on.
+    fn drop(&mut self) {
+        if let Ok(None) = self.child.try_wait() {
+            drop(Command::new("kill").args(["-TERM", &self.child.id().to_string()]).status());
+            drop(self.child.wait());
+        }
+    }
+}
+
+/// The words of the hook in `deploy/kubernetes.yaml`. The last one is the script.
+fn pre_stop_command() -> Vec<String> {
+    let manifests = fs::read_to_string(repository().join("deploy/kubernetes.yaml")).expect("the manifests");
+    let (_, hook) = manifests.split_once("preStop:\n").expect("a hook");
+    let (words, rest) = hook.split_once("- |\n").expect("a script");
+    let indent = &rest[..rest.len() - rest.trim_start().len()];
+    let script: Vec<&str> = rest.lines().map_while(|line| line.strip_prefix(indent)).collect();
+
+    let words = words.lines().filter_map(|line| line.trim().strip_prefix("- "));
+    words.map(|word| word.trim_matches('"').to_owned()).chain([script.join("\n")]).collect()
 }
 
 /// Waits until every partition keeps its majority without the node.

@@ -6,6 +6,7 @@ import os
 import signal
 import subprocess
 import sys
+import threading
 import time
 from pathlib import Path
 
@@ -15,6 +16,8 @@ from manifests import NODES, SET, Pod
 RESOLVER = WORK / "resolv.conf"
 # How long a pod's name leads nowhere, or to its old address.
 DNS_LAG_S = 10
+# Within this time every preStop hook has had a turn to ask.
+TURNS_S = 15
 
 
 class Container:
@@ -88,60 +91,102 @@ class RunningPod(Pod):
 
     def __init__(self, ordinal: int) -> None:
         super().__init__(ordinal)
-        self.files = Container(self.env)
+        self.files, self.address = Container(self.env), ""
 
     def start(self) -> None:
         self.address = add_host(next(self.numbers))
         self.enter = ["nsenter", f"--net=/run/netns/{self.address}", *self.files.enter]
         self.process = subprocess.Popen(self.enter + self.command)
-        self.await_probe("startupProbe")
 
     def await_probe(self, name: str) -> None:
         probe = self.container[name]
         url = f"http://{self.address}:{self.ports[probe['httpGet']['port']]}{probe['httpGet']['path']}"
         until(lambda: get(url, probe["timeoutSeconds"]), f"{name} passes", probe["periodSeconds"])
 
-    def delete(self) -> None:
-        deadline = time.monotonic() + self.spec["terminationGracePeriodSeconds"]
-        run(*self.enter, *self.pre_stop)
+    def run_hook(self) -> subprocess.Popen:
+        """Tells the pod to stop."""
+        return subprocess.Popen(self.enter + self.pre_stop, stdout=subprocess.DEVNULL)
+
+    def stop(self) -> None:
         self.process.terminate()
-        assert self.process.wait(deadline - time.monotonic()) == 0
+        assert self.process.wait(30) == 0
         run("ip", "netns", "delete", self.address)
 
 
-def rolling() -> None:
-    build()
-    pods = [RunningPod(ordinal) for ordinal in range(SET["replicas"])]
-    hosts = WORK / "hosts"
-    hosts.touch()
-    dns = subprocess.Popen(["dnsmasq", "--no-daemon", "--conf-file=/dev/null", "--no-resolv", "--local=/local/", f"--addn-hosts={hosts}"])
+class Names:
+    """The cluster's name server."""
 
-    def start(new: list[RunningPod]) -> None:
+    def __init__(self, pods: list[RunningPod]) -> None:
+        self.pods, self.services, self.hosts = pods, ["kubernetes.default", "flotilla.trial"], WORK / "hosts"
+        self.hosts.touch()
+        flags = ["--no-daemon", "--conf-file=/dev/null", "--no-resolv", "--local=/local/", f"--addn-hosts={self.hosts}"]
+        self.server = subprocess.Popen(["dnsmasq", *flags])
+
+    def publish(self) -> None:
+        lines = [f"{pod.address} {pod.host}\n" for pod in self.pods if pod.address]
+        self.hosts.write_text("".join(lines + [f"{BRIDGE} {name}.svc.cluster.local\n" for name in self.services]))
+        self.server.send_signal(signal.SIGHUP)
+
+    def start(self, *new: RunningPod) -> None:
         for pod in new:
             pod.start()
-        time.sleep(DNS_LAG_S)
-        hosts.write_text("".join(f"{pod.address} {pod.host}\n" for pod in pods))
-        dns.send_signal(signal.SIGHUP)
-        for pod in new:
-            pod.await_probe("readinessProbe")
-            pod.await_probe("livenessProbe")
+        threading.Timer(DNS_LAG_S, self.publish).start()
 
-    start(pods)
+
+def replace(names: Names, hooks: dict[RunningPod, subprocess.Popen]) -> None:
+    """Replaces each pod when its hook ends, and returns when the last one is ready."""
+
+    def ended() -> list[RunningPod]:
+        return [pod for pod, hook in hooks.items() if hook.poll() is not None]
+
+    while hooks:
+        until(ended, "a hook ends", 0.1)
+        pod = ended()[0]
+        assert hooks.pop(pod).returncode == 0
+        pod.stop()
+        assert not ended(), "two pods leave together"
+        names.start(pod)
+    pod.await_probe("readinessProbe")
+    pod.await_probe("livenessProbe")
+
+
+def hold(*pods: RunningPod) -> dict[RunningPod, subprocess.Popen]:
+    """Tells pods to stop that cannot be spared."""
+    hooks = {pod: pod.run_hook() for pod in pods}
+    time.sleep(TURNS_S + 5)
+    assert all(hook.poll() is None for hook in hooks.values()), "preStop lets a second node go"
+    return hooks
+
+
+def rolling() -> None:
+    """Kubernetes' controller makes no pause between pods, and stops the next one while another is down."""
+    build()
+    pods = [RunningPod(ordinal) for ordinal in range(SET["replicas"])]
+    names = Names(pods)
+    names.start(pods[0])
+    pods[0].await_probe("startupProbe")
+    assert pods[0].run_hook().wait(60) == 0, "a pod without a cluster has nothing to wait for"
+    names.start(*pods[1:])
+    until(lambda: all(succeeds("getent", "hosts", pod.host) for pod in pods), "all names resolve")
+    for pod in pods:
+        pod.await_probe("readinessProbe")
+
     with load([pod.host for pod in pods]):
-        for pod in reversed(pods):
-            pod.delete()
-            start([pod])
-            time.sleep(SET["minReadySeconds"])
+        pods[0].stop()
+        hooks = hold(pods[2])
+        names.start(pods[0])
+        replace(names, hooks)
+        for pod in (pods[1], pods[0]):
+            replace(names, {pod: pod.run_hook()})
+        replace(names, {pod: pod.run_hook() for pod in pods})  # kubectl delete pods --all
     nodes = json.loads(run(*pods[0].enter, "flotilla", "node", "ls", "-o", "json"))
     assert [node["duty"] for node in nodes if node["alive"]] == ["serving"] * 3, nodes
 
-    pods[2].delete()
-    until(lambda: not succeeds(*pods[0].enter, "flotilla", "cluster", "can-stop", "1"), "the missing node is noticed")
-    hook = subprocess.Popen(pods[0].enter + pods[0].pre_stop, stdout=subprocess.DEVNULL)
-    time.sleep(3)
-    assert hook.poll() is None, "preStop lets a second node go"
-    start([pods[2]])
-    assert hook.wait() == 0
+    pods[2].stop()
+    hooks = hold(*pods[:2])
+    names.services.remove("flotilla.trial")  # helm uninstall
+    names.publish()
+    assert [hook.wait(60) for hook in hooks.values()] == [0, 0]
 
 
 if __name__ == "__main__":

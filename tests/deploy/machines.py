@@ -89,6 +89,7 @@ def serve(machines: list[Machine], binary: str) -> None:
     machines[0].sh("flotilla cluster health --wait")
     for machine in machines:
         assert machine.runs(binary)
+        assert machine.sh("stat --format=%a /var/lib/flotilla") == "700"
         assert machine.sh(f"kcat -b {machine.address} -C -t hello -e -q") == "kept"
 
 
@@ -96,11 +97,24 @@ def package() -> None:
     pack()
     machines = cluster(documented("Debian package"))
     serve(machines, "/usr/bin/flotilla")
+
+    main_pid = "systemctl show --value -p MainPID flotilla"
+    before = machines[0].sh(main_pid)
+    machines[0].sh("echo 'exit 101' > /usr/sbin/policy-rc.d; chmod +x /usr/sbin/policy-rc.d; dpkg --install flotilla_*.deb")
+    assert machines[0].sh(f"rm /usr/sbin/policy-rc.d; {main_pid}") == before, "the machine's policy forbids a restart"
+    machines[0].sh("dpkg --install flotilla_*.deb")
+    assert machines[0].sh(main_pid) not in (before, "0"), "an upgrade restarts the node"
+
     for machine in machines:
         machine.sh("dpkg --remove flotilla; ! systemctl is-active flotilla")
+        assert machine.sh("find /etc/systemd -name flotilla.service") == ""
         machine.sh("cp -p /etc/flotilla/node.toml ~; dpkg --purge flotilla; test ! -e /etc/flotilla")
     for machine in machines:
         machine.sh("dpkg --install flotilla_*.deb; cp -p ~/node.toml /etc/flotilla; systemctl start flotilla")
+    serve(machines, "/usr/bin/flotilla")
+
+    machines[0].sh("""systemctl stop flotilla; mv /var/lib/flotilla /srv
+        sed -i s,/var/lib/flotilla,/srv/flotilla, /etc/flotilla/node.toml\n""" + documented("Another data folder"))
     serve(machines, "/usr/bin/flotilla")
 
 
@@ -127,7 +141,7 @@ def upgrade() -> None:
     with load([machine.address for machine in machines]):
         for machine in machines:
             steps = documented("Upgrade and removal").replace("can-stop 1", f"can-stop {machine.number}")
-            machine.sh(steps.replace("10.77.0.1", machine.address))
+            machine.sh("PATH=/mnt:$PATH\n" + steps.replace("10.77.0.1", machine.address))
     serve(machines, "/usr/bin/flotilla")
     machines[0].sh("flotilla cluster features finalize")
 

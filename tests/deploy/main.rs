@@ -1,4 +1,4 @@
-//! Runs the Python tests of `deploy/`: packages, image, compose file, chart and release.
+//! Runs the Python tests of `deploy/`: packages, image, compose file, chart, alerts and release.
 //! The long ones need root. Each has mount and process namespaces of its own, so no mount or process outlives it.
 
 use std::process::Command;
@@ -45,6 +45,30 @@ fn compose_file_and_manifests_fit_the_binary() {
 #[ignore = "test-all: needs helm"]
 fn the_chart_renders_the_manifests_and_its_settings() {
     passes(&mut Command::new("env"), "manifests.py", "chart");
+}
+
+#[test]
+#[ignore = "test-all: needs prometheus"]
+fn every_alert_has_a_firing_and_a_quiet_case() {
+    passes(&mut Command::new("env"), "alerts.py", "rules");
+}
+
+#[test]
+#[ignore = "test-long: needs prometheus and root"]
+fn outages_of_real_nodes_fire_their_alerts() {
+    long("alerts.py", "live");
+}
+
+#[test]
+#[ignore = "test-long: needs clone, helm, kubernetes and root"]
+fn kubernetes_takes_the_chart_from_the_previous_release_to_its_uninstall() {
+    long("releases.py", "lifetime");
+}
+
+#[test]
+#[ignore = "test-long: needs dpkg-dev and lintian"]
+fn lintian_accepts_the_package() {
+    passes(&mut Command::new("env"), "packages.py", "lint");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-"""Reads the compose file and the Kubernetes manifests, and checks them against the binary and the cluster at FLOTILLA_ADMIN.
+"""Reads the compose file, the Kubernetes manifests and the alerts, and checks them against the binary and the cluster at FLOTILLA_ADMIN.
 
 The metrics that the mounted rules and dashboard name are checked in node/src/metrics/tests.rs.
 """
@@ -9,9 +9,10 @@ import sys
 from pathlib import Path
 
 import yaml
-from common import BINARY, DEPLOY, WORK, get, run, until, version
+from common import BINARY, DEPLOY, WORK, get, run, succeeds, until, version
 
 SECRET = {"cluster.secret": "sixteen bytes or more", "amqp.users": "guest:guest"}
+RENDER = ["helm", "template", "flotilla", DEPLOY / "helm/flotilla"]
 SERVICES = yaml.safe_load((DEPLOY / "compose.yaml").read_text())["services"]
 NODES = [SERVICES[f"node{number}"] for number in (1, 2, 3)]
 
@@ -92,7 +93,9 @@ def kubernetes_fits() -> None:
         assert node["data"] == pod.container["volumeMounts"][0]["mountPath"]
         for name, port in pod.ports.items():
             assert node[f"listeners.{name}"] == f"0.0.0.0:{port}" and node[f"advertise.{name}"] == f"{pod.host}:{port}"
-        assert f"node {ordinal + 1} can stop" in run(*pod.pre_stop, env=os.environ | pod.env)
+        assert {pod.host, "flotilla", "flotilla.trial.svc"} <= set(node["admin.hosts"])
+    grace = pod.spec["terminationGracePeriodSeconds"]
+    assert pod.container["livenessProbe"]["terminationGracePeriodSeconds"] == grace - int(pod.pre_stop[1]) == 30
     assert pod.container["image"] == f"localhost/flotilla:{version()}"
     for probe in ("startupProbe", "livenessProbe", "readinessProbe"):
         assert pod.container[probe]["httpGet"]["port"] == "admin"
@@ -107,13 +110,31 @@ def kubernetes_fits() -> None:
     assert nodes["publishNotReadyAddresses"] and SET["podManagementPolicy"] == "Parallel", "the founders could not meet"
 
 
+def alerts_fit() -> None:
+    metrics = get(os.environ["FLOTILLA_ADMIN"] + "/metrics")
+    exported = set(re.findall(r'^flotilla_findings{.*kind="(\w+)"', metrics, re.M))
+    named = set("|".join(re.findall(r'kind=~?"(.*?)"', (DEPLOY / "alerts.yml").read_text())).split("|"))
+    # ReplicasDiffer reads the metric that also names the group and the nodes.
+    assert named ^ exported == {"replicas_differ"}, f"a finding lacks its alert, or an alert its finding: {named ^ exported}"
+
+
+def rendered(*flags: str, values: dict | None = None) -> dict[str, dict]:
+    return objects(run(*RENDER, "--values=-", *flags, input=yaml.dump(values or {})))
+
+
 def chart() -> None:
-    render = ["helm", "template", "flotilla", DEPLOY / "helm/flotilla"]
-    assert objects(run(*render)) == PLAIN, "deploy/kubernetes.yaml differs from the chart: run `make manifests`"
+    assert rendered() == PLAIN, "deploy/kubernetes.yaml differs from the chart: run `make manifests`"
     given = {"rack": "a b", "limits.shard_offsets_max": 2000000, "admin.hosts": ["c", "d"], "auto_create.enabled": False}
-    rendered = run(*render, "--values=-", input=yaml.dump({"replicas": 5, "settings": given}))
-    pod = Pod(4, objects(rendered)["StatefulSet/flotilla"])
-    assert settings(pod.command, pod.env).items() >= (given | {"node_id": 5, "bootstrap_expect": 3}).items()
+    nested = ["--set=settings.runtime.workers=4", "--set=settings.log.level=null"]
+    pod = Pod(4, rendered(*nested, values={"replicas": 5, "settings": given})["StatefulSet/flotilla"])
+    assert settings(pod.command, pod.env).items() >= (given | {"node_id": 5, "bootstrap_expect": 3, "runtime.workers": 4}).items()
+
+    pod = Pod(0, rendered(values={"stopWaitSeconds": 2000000, "adminHosts": ["e"]})["StatefulSet/flotilla"])
+    assert (pod.pre_stop[1], pod.spec["terminationGracePeriodSeconds"]) == ("2000000", 2000030)
+    assert {"e", pod.host} <= set(settings(pod.command, pod.env)["admin.hosts"])
+    assert "lifecycle" not in rendered("--set=stopWaitSeconds=0")["StatefulSet/flotilla"]["template"]["spec"]["containers"][0]
+    for mistake in ("stopWaitSeconds=30m", "stopWaitSeconds=-1", r"settings.log.level=warn,settings.log\.level=info"):
+        assert not succeeds(*RENDER, "--set", mistake), mistake
 
 
 def install() -> None:
@@ -125,6 +146,7 @@ def install() -> None:
 def fit() -> None:
     compose_fits()
     kubernetes_fits()
+    alerts_fit()
 
 
 if __name__ == "__main__":

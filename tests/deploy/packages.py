@@ -3,6 +3,7 @@
 import os
 import re
 import shutil
+import subprocess
 import sys
 from pathlib import Path
 
@@ -37,6 +38,11 @@ def contents() -> None:
     depends = run("dpkg-deb", "--field", deb, "Depends")
     needed = max(map(int, re.findall(r"GLIBC_2\.(\d+)", run("readelf", "--version-info", BINARY))))
     assert int(re.search(r"libc6 \(>= 2\.(\d+)", depends)[1]) >= needed and "libstdc++6" in depends, depends
+
+
+def lint() -> None:
+    deb, _ = pack()
+    subprocess.run(["lintian", "--allow-root", "--fail-on", "error,warning", deb], check=True)
 
 
 def release() -> None:

@@ -12,9 +12,16 @@ image:
 # An existing Secret with the keys cluster.secret and, for RabbitMQ's clients, amqp.users (name:password,...). Empty: the release's name.
 secret: ""
 
-# Further settings, for example { runtime.workers: 4, storage.block_cache_bytes: 1 GiB }.
+# Further settings, nested or with dots, for example { runtime: { workers: 4 }, storage.block_cache_bytes: 1 GiB }.
 settings: {}
 
+# Names of the admin port beside those of the Services and pods, for example that of an Ingress.
+adminHosts: []
+
+# How long a pod that is told to stop waits until the cluster can spare it. Afterwards it stops anyway. 0: no wait.
+stopWaitSeconds: 1800
+
+# An upgrade cannot change these for existing volumes; its notes say what to do.
 storage:
   size: 20Gi
   # Empty: the default class.

@@ -1,3 +1,52 @@
 {{- define "flotilla.labels" -}}
 { app.kubernetes.io/name: flotilla, app.kubernetes.io/instance: {{ quote .Release.Name }} }
 {{- end }}
+
+{{- /* The specification of the release's StatefulSet in the cluster, as JSON. Empty in a new release and in `helm template`. */}}
+{{- define "flotilla.installed" -}}
+{{ (lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name).spec | default dict | toJson }}
+{{- end }}
+
+{{- /* Writes the settings of the map `from` into the map `into`, as text under their dotted keys. */}}
+{{- define "flotilla.flatten" -}}
+{{- range $name, $value := .from }}
+{{- $key := print $.prefix $name }}
+{{- if kindIs "map" $value }}
+{{- include "flotilla.flatten" (dict "from" $value "into" $.into "prefix" (print $key ".")) }}
+{{- else if kindIs "invalid" $value }}
+{{- else if hasKey $.into $key }}
+{{- fail (printf "The setting %s is given twice, once nested and once with dots in its key. Remove one of them." $key) }}
+{{- else }}
+{{- /* Without toJson, a million is written as 1e+06. */}}
+{{- $_ := set $.into $key (kindIs "float64" $value | ternary (toJson $value) (join "," $value)) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- /* The settings as a JSON map. `admin.hosts` is missing only in a release that took any host name and still names none. */}}
+{{- define "flotilla.settings" -}}
+{{- $settings := dict }}
+{{- include "flotilla.flatten" (dict "from" .Values.settings "into" $settings "prefix" "") }}
+{{- $installed := include "flotilla.installed" . }}
+{{- $takesAny := and (fromJson $installed) (not (contains "--set=admin.hosts=" $installed)) }}
+{{- if and (not (hasKey $settings "admin.hosts")) (or .Values.adminHosts (not $takesAny)) }}
+{{- $hosts := list "$(POD)" }}
+{{- range $name := list .Release.Name (print .Release.Name "-nodes") (print "$(POD)." .Release.Name "-nodes") }}
+{{- range list "" ".$(NAMESPACE)" ".$(NAMESPACE).svc" (print ".$(NAMESPACE).svc." $.Values.clusterDomain) }}
+{{- $hosts = append $hosts (print $name .) }}
+{{- end }}
+{{- end }}
+{{- $_ := set $settings "admin.hosts" (concat $hosts (.Values.adminHosts | default list) | join ",") }}
+{{- end }}
+{{- toJson $settings }}
+{{- end }}
+
+{{- /* The size and class of new volumes, as JSON. Kubernetes refuses to change those of an installed StatefulSet. */}}
+{{- define "flotilla.storage" -}}
+{{- with (include "flotilla.installed" . | fromJson).volumeClaimTemplates }}
+{{- $claim := (first .).spec }}
+{{- dict "size" $claim.resources.requests.storage "className" ($claim.storageClassName | default "") | toJson }}
+{{- else }}
+{{- toJson .Values.storage }}
+{{- end }}
+{{- end }}

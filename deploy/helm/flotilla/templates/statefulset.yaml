@@ -1,5 +1,11 @@
 {{- $founders := min 3 .Values.replicas | int }}
 {{- $secret := .Values.secret | default .Release.Name }}
+{{- $storage := include "flotilla.storage" . | fromJson }}
+{{- /* `helm upgrade --reuse-values` does not add the defaults of a newer chart. */}}
+{{- $stopWait := dig "stopWaitSeconds" 1800 .Values.AsMap | toJson | trimAll "\"" }}
+{{- if not (regexMatch "^(0|[1-9][0-9]*)$" $stopWait) }}
+{{- fail (printf "stopWaitSeconds is %s. Give a whole number of seconds, such as 1800." $stopWait) }}
+{{- end }}
 {{- $seeds := list }}
 {{- range until $founders }}
 {{- $seeds = append $seeds (printf "%s-%d.$(DOMAIN):9740" $.Release.Name .) }}
@@ -12,9 +18,9 @@ metadata:
 spec:
   replicas: {{ .Values.replicas }}
   serviceName: {{ .Release.Name }}-nodes
-  # No node is ready alone, so all start together. Updates still go pod by pod.
+  # No node is ready alone, so all start together. An update then stops a pod even while another is down: see preStop.
   podManagementPolicy: Parallel
-  # Lets cached addresses of a replaced pod expire before the next pod stops.
+  # Lets cached addresses of a replaced pod expire before the next pod stops. Some versions of Kubernetes ignore it.
   minReadySeconds: 30
   selector:
     matchLabels: {{ include "flotilla.labels" . }}
@@ -25,8 +31,8 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # A minute for preStop, and half a minute for the node.
-      terminationGracePeriodSeconds: 90
+      # The time of preStop, and half a minute for the node.
+      terminationGracePeriodSeconds: {{ add $stopWait 30 }}
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001
@@ -70,9 +76,8 @@ spec:
             - --set=advertise.amqp=$(POD).$(DOMAIN):5672
             - --set=advertise.admin=$(POD).$(DOMAIN):9640
             - --set=advertise.peer=$(POD).$(DOMAIN):9740
-            {{- range $key, $value := .Values.settings }}
-            {{- /* Without toJson, a million is written as 1e+06. */}}
-            - {{ printf "--set=%s=%s" $key (kindIs "float64" $value | ternary (toJson $value) (join "," $value)) | quote }}
+            {{- range $key, $value := include "flotilla.settings" . | fromJson }}
+            - {{ printf "--set=%s=%s" $key $value | quote }}
             {{- end }}
           env:
             - name: POD
@@ -91,16 +96,34 @@ spec:
             - { name: admin, containerPort: 9640 }
             - { name: peer, containerPort: 9740 }
           # /livez answers once the store is open. /readyz needs a majority, so it must never restart a pod.
-          startupProbe: { httpGet: { path: /livez, port: admin }, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 900 }
-          livenessProbe: { httpGet: { path: /livez, port: admin }, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6 }
+          # A node that hangs is restarted without the long wait of preStop.
+          startupProbe: { httpGet: { path: /livez, port: admin }, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 900, terminationGracePeriodSeconds: 30 }
+          livenessProbe: { httpGet: { path: /livez, port: admin }, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6, terminationGracePeriodSeconds: 30 }
           readinessProbe: { httpGet: { path: /readyz, port: admin }, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 3 }
-          {{- if eq $founders 3 }}
-          # Waits until every partition can spare this node. SIGTERM then drains it; unlike `node drain`, that ends with the process.
+          {{- if and (eq $founders 3) (ne $stopWait "0") }}
+          # Waits until the cluster can spare this node. SIGTERM then drains it; unlike `node drain`, that ends with the process.
           lifecycle:
             preStop:
               exec:
-                command: [timeout, "60", sh, -c, 'until flotilla cluster can-stop $((${POD##*-} + 1)); do sleep 1; done']
+                command:
+                  - timeout
+                  - {{ quote $stopWait }}
+                  - sh
+                  - -c
+                  - |
+                    node=$((${POD##*-} + 1))
+                    # Pods that wait together must not leave together, so they ask in turns: five of 3 s each, by the clock.
+                    await_turn() { sleep $((14 - ($(date +%s) + 14 - 3 * node) % 15)); }
+                    is_no_member() { wget -q -Y off -O - "http://$FLOTILLA_ADMIN/metrics" | grep -q '^flotilla_node_info.*cluster_id=""'; }
+                    # An uninstall deletes the Service, and no pod comes back. Only a name server that knows the cluster is believed.
+                    look_up() { nslookup -type=a "$1.svc.${DOMAIN#*.*.svc.}." 2>&1; }
+                    is_uninstalled() { look_up kubernetes.default > /dev/null && look_up "${POD%-*}.$NAMESPACE" | grep -q NXDOMAIN; }
+                    until await_turn && flotilla cluster can-stop "$node" --ignore-unavoidable || is_no_member || is_uninstalled; do
+                      sleep 1
+                    done
           {{- end }}
+          # Shows in `kubectl describe pod` why a node refuses to start.
+          terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
             readOnlyRootFilesystem: true
             allowPrivilegeEscalation: false
@@ -112,7 +135,7 @@ spec:
     - metadata: { name: data }
       spec:
         accessModes: [ReadWriteOnce]
-        {{- with .Values.storage.className }}
+        {{- with $storage.className }}
         storageClassName: {{ . }}
         {{- end }}
-        resources: { requests: { storage: {{ .Values.storage.size }} } }
+        resources: { requests: { storage: {{ $storage.size }} } }

@@ -1,0 +1,482 @@
+# Cases for `promtool test rules`: each rule of deploy/alerts.yml fires, and stays quiet just short of its cause.
+# The nodes a1 to a3 are cluster a, where things go wrong. Node b1 is cluster b, in the same job.
+rule_files: [../../deploy/alerts.yml]
+evaluation_interval: 1m
+tests:
+  - name: a node dies, and is remembered for longer than its metrics
+    interval: 1m
+    input_series:
+      - &a1 { series: 'flotilla_node_info{job="pods", instance="a1", cluster_id="a", node_id="1"}', values: 1x70 }
+      - &b1 { series: 'flotilla_node_info{job="pods", instance="b1", cluster_id="b", node_id="1"}', values: 1x70 }
+      - { series: 'flotilla_node_info{job="pods", instance="a3", cluster_id="a", node_id="3"}', values: 1 1 stale }
+      - { series: 'up{job="pods", instance="a3"}', values: 1 1 0x68 }
+      - { series: 'up{job="pods", instance="a1"}', values: 1x70 }
+      - { series: 'up{job="pods", instance="b1"}', values: 1x70 }
+      - { series: 'up{job="pods", instance="database"}', values: 1 1 0x68 }
+      - { series: 'flotilla_findings{job="pods", instance="a1", kind="node_down"}', values: 0 0 1x68 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="NodeDown", alertstate="firing"}', eval_time: 2m, exp_samples: [] }
+      - expr: count by (cluster_id, instance, node_id) (ALERTS{alertname="NodeDown", alertstate="firing"})
+        eval_time: 3m
+        exp_samples: [{ labels: '{cluster_id="a", instance="a3", node_id="3"}', value: 1 }]
+      - expr: count by (cluster_id, instance, node_id) (ALERTS{alertname="NodeDown", alertstate="firing"})
+        eval_time: 70m
+        exp_samples: [{ labels: '{cluster_id="a", instance="a3", node_id="3"}', value: 1 }]
+
+  - name: a node of 0.1.0 dies, and a node of the shipped job never answers
+    interval: 1m
+    input_series:
+      - { series: 'flotilla_image_version{job="pods", instance="old"}', values: 7 7 stale }
+      - { series: 'up{job="pods", instance="old"}', values: 1 1 0x68 }
+      - { series: 'up{instance="new", job="flotilla"}', values: 0x70 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="NodeDown", alertstate="firing"}', eval_time: 0m, exp_samples: [] }
+      - expr: count by (instance) (ALERTS{alertname="NodeDown", alertstate="firing"})
+        eval_time: 70m
+        exp_samples: [{ labels: '{instance="old"}', value: 1 }, { labels: '{instance="new"}', value: 1 }]
+
+  - name: a pod is gone, and so is its target
+    interval: 1m
+    input_series:
+      - *a1
+      - *b1
+      - { series: 'flotilla_node_info{job="pods", instance="a3", cluster_id="a", node_id="3"}', values: 1 1 stale }
+      - { series: 'up{job="pods", instance="a3"}', values: 1 1 stale }
+      - { series: 'flotilla_findings{job="pods", instance="a1", kind="node_down"}', values: 0 0 1x3 0x9 }
+      - { series: 'flotilla_findings{job="pods", instance="b1", kind="node_down"}', values: 0x15 }
+    promql_expr_test:
+      - expr: count by (cluster_id) (ALERTS{alertname="NodeDown", alertstate="firing"})
+        eval_time: 4m
+        exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
+      - { expr: 'ALERTS{alertname="NodeDown", alertstate="firing"}', eval_time: 6m, exp_samples: [] }
+
+  - name: cluster a loses its majority while cluster b has one
+    interval: 1m
+    input_series:
+      - *a1
+      - *b1
+      - { series: 'flotilla_findings{job="pods", instance="a1", kind="no_majority"}', values: 0 0 1x20 }
+      - { series: 'flotilla_findings{job="pods", instance="a1", kind="no_controller"}', values: 0 0 1x20 }
+      - { series: 'flotilla_findings{job="pods", instance="a1", kind="leaderless"}', values: 0 0 1x20 }
+      - { series: 'flotilla_findings{job="pods", instance="a1", kind="node_unready"}', values: 0 0 1x20 }
+      - { series: 'flotilla_findings{job="pods", instance="b1", kind="no_majority"}', values: 0x22 }
+      - { series: 'flotilla_findings{job="pods", instance="b1", kind="no_controller"}', values: 0x22 }
+      - { series: 'flotilla_findings{job="pods", instance="b1", kind="leaderless"}', values: 0x22 }
+    promql_expr_test:
+      - expr: count by (cluster_id) (ALERTS{alertname="NoMajority", alertstate="firing"})
+        eval_time: 3m
+        exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
+      - expr: count by (cluster_id) (ALERTS{alertname="NoController", alertstate="firing"})
+        eval_time: 3m
+        exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
+      - expr: count by (cluster_id) (ALERTS{alertname="OfflinePartition", alertstate="firing"})
+        eval_time: 3m
+        exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
+      - { expr: 'ALERTS{alertname="NodeUnready", alertstate="firing"}', eval_time: 20m, exp_samples: [] }
+
+  - name: one node is cut off, and the majority works
+    interval: 1m
+    input_series:
+      - *a1
+      - &a3 { series: 'flotilla_node_info{job="pods", instance="a3", cluster_id="a", node_id="3"}', values: 1x70 }
+      - { series: 'flotilla_findings{job="pods", instance="a1", kind="no_majority"}', values: 0x20 }
+      - { series: 'flotilla_findings{job="pods", instance="a1", kind="no_controller"}', values: 0x20 }
+      - { series: 'flotilla_findings{job="pods", instance="a1", kind="leaderless"}', values: 0x20 }
+      - { series: 'flotilla_findings{job="pods", instance="a1", kind="node_down"}', values: 1x20 }
+      - { series: 'flotilla_findings{job="pods", instance="a3", kind="no_majority"}', values: 1x20 }
+      - { series: 'flotilla_findings{job="pods", instance="a3", kind="no_controller"}', values: 1x20 }
+      - { series: 'flotilla_findings{job="pods", instance="a3", kind="leaderless"}', values: 1x20 }
+      - { series: 'flotilla_findings{job="pods", instance="a3", kind="node_unready"}', values: 1x20 }
+      - { series: 'flotilla_findings{job="pods", instance="a3", kind="node_down"}', values: 2x20 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="NoMajority", alertstate="firing"}', eval_time: 20m, exp_samples: [] }
+      - { expr: 'ALERTS{alertname="NoController", alertstate="firing"}', eval_time: 20m, exp_samples: [] }
+      - { expr: 'ALERTS{alertname="OfflinePartition", alertstate="firing"}', eval_time: 20m, exp_samples: [] }
+      - expr: count by (cluster_id) (ALERTS{alertname="NodeDown", alertstate="firing"})
+        eval_time: 20m
+        exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
+      - expr: count by (cluster_id, instance) (ALERTS{alertname="NodeUnready", alertstate="firing"})
+        eval_time: 20m
+        exp_samples: [{ labels: '{cluster_id="a", instance="a3"}', value: 1 }]
+
+  - name: a node waits for its founders
+    interval: 1m
+    input_series:
+      - { series: 'flotilla_node_info{job="pods", instance="c1", cluster_id="", node_id="1"}', values: 1x10 }
+      - { series: 'flotilla_findings{job="pods", instance="c1", kind="node_unready"}', values: 1x10 }
+      - { series: 'flotilla_findings{job="pods", instance="c1", kind="no_majority"}', values: 1x10 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="NodeUnready", alertstate="firing"}', eval_time: 9m, exp_samples: [] }
+      - expr: count by (instance) (ALERTS{alertname="NodeUnready", alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{ labels: '{instance="c1"}', value: 1 }]
+      - { expr: 'ALERTS{alertname="NoMajority", alertstate="firing"}', eval_time: 10m, exp_samples: [] }
+
+  - name: a link is cut, as only one node knows
+    interval: 1m
+    input_series:
+      - *a1
+      - &a2 { series: 'flotilla_node_info{job="pods", instance="a2", cluster_id="a", node_id="2"}', values: 1x70 }
+      - *b1
+      - { series: 'flotilla_findings{job="pods", instance="a1", kind="link_cut"}', values: 0 0 1x9 }
+      - { series: 'flotilla_findings{job="pods", instance="a2", kind="link_cut"}', values: 0x11 }
+      - { series: 'flotilla_findings{job="pods", instance="b1", kind="link_cut"}', values: 0x11 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="LinkCut", alertstate="firing"}', eval_time: 6m, exp_samples: [] }
+      - expr: count by (cluster_id) (ALERTS{alertname="LinkCut", alertstate="firing"})
+        eval_time: 7m
+        exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
+
+  - name: two folders have forked, as only one node knows
+    interval: 1m
+    input_series:
+      - *a1
+      - *a2
+      - *b1
+      - { series: 'flotilla_findings{job="pods", instance="a1", kind="fork"}', values: 0 0 1x9 }
+      - { series: 'flotilla_findings{job="pods", instance="a2", kind="fork"}', values: 0x11 }
+      - { series: 'flotilla_findings{job="pods", instance="b1", kind="fork"}', values: 0x11 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="FolderForked", alertstate="firing"}', eval_time: 1m, exp_samples: [] }
+      - expr: count by (cluster_id) (ALERTS{alertname="FolderForked", alertstate="firing"})
+        eval_time: 2m
+        exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
+
+  - name: replicas are behind, as only one node knows
+    interval: 1m
+    input_series:
+      - *a1
+      - *a2
+      - *b1
+      - { series: 'flotilla_findings{job="pods", instance="a1", kind="under_replicated"}', values: 0 0 1x9 }
+      - { series: 'flotilla_findings{job="pods", instance="a2", kind="under_replicated"}', values: 0x11 }
+      - { series: 'flotilla_findings{job="pods", instance="b1", kind="under_replicated"}', values: 0x11 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="UnderReplicated", alertstate="firing"}', eval_time: 6m, exp_samples: [] }
+      - expr: count by (cluster_id) (ALERTS{alertname="UnderReplicated", alertstate="firing"})
+        eval_time: 7m
+        exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
+
+  - name: a disk refuses writes, as only one node knows
+    interval: 1m
+    input_series:
+      - *a1
+      - *a2
+      - *b1
+      - { series: 'flotilla_findings{job="pods", instance="a1", kind="disk_low"}', values: 0 0 1x9 }
+      - { series: 'flotilla_findings{job="pods", instance="a2", kind="disk_low"}', values: 0x11 }
+      - { series: 'flotilla_findings{job="pods", instance="b1", kind="disk_low"}', values: 0x11 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="DiskFull", alertstate="firing"}', eval_time: 2m, exp_samples: [] }
+      - expr: count by (cluster_id) (ALERTS{alertname="DiskFull", alertstate="firing"})
+        eval_time: 3m
+        exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
+
+  - name: topics have too few replicas, which a single node cannot help
+    interval: 1m
+    input_series:
+      - *a1
+      - *a2
+      - *a3
+      - *b1
+      - { series: 'flotilla_findings{job="pods", instance="a1", kind="one_replica"}', values: 1x30 0x40 }
+      - { series: 'flotilla_findings{job="pods", instance="a1", kind="two_replicas"}', values: 0x30 1x40 }
+      - { series: 'flotilla_findings{job="pods", instance="b1", kind="one_replica"}', values: 5x70 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="FewReplicas", alertstate="firing"}', eval_time: 59m, exp_samples: [] }
+      - expr: count by (cluster_id) (ALERTS{alertname="FewReplicas", alertstate="firing"})
+        eval_time: 60m
+        exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
+
+  - name: a node keeps standing still
+    interval: 1m
+    input_series:
+      - *a1
+      - *a2
+      - *b1
+      - { series: 'flotilla_findings{job="pods", instance="a1", kind="node_stalls"}', values: 0 0 1x9 }
+      - { series: 'flotilla_findings{job="pods", instance="a2", kind="node_stalls"}', values: 0x11 }
+      - { series: 'flotilla_findings{job="pods", instance="b1", kind="node_stalls"}', values: 0x11 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="NodeStalls", alertstate="firing"}', eval_time: 6m, exp_samples: [] }
+      - expr: count by (cluster_id) (ALERTS{alertname="NodeStalls", alertstate="firing"})
+        eval_time: 7m
+        exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
+
+  - name: a founder has not registered
+    interval: 1m
+    input_series:
+      - *a1
+      - *a2
+      - *b1
+      - { series: 'flotilla_findings{job="pods", instance="a1", kind="founders_missing"}', values: 0 0 1x9 }
+      - { series: 'flotilla_findings{job="pods", instance="a2", kind="founders_missing"}', values: 0x11 }
+      - { series: 'flotilla_findings{job="pods", instance="b1", kind="founders_missing"}', values: 0x11 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="FoundersMissing", alertstate="firing"}', eval_time: 6m, exp_samples: [] }
+      - expr: count by (cluster_id) (ALERTS{alertname="FoundersMissing", alertstate="firing"})
+        eval_time: 7m
+        exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
+
+  - name: two nodes advertise one address
+    interval: 1m
+    input_series:
+      - *a1
+      - *a2
+      - *b1
+      - { series: 'flotilla_findings{job="pods", instance="a1", kind="shared_address"}', values: 0 0 1x9 }
+      - { series: 'flotilla_findings{job="pods", instance="a2", kind="shared_address"}', values: 0x11 }
+      - { series: 'flotilla_findings{job="pods", instance="b1", kind="shared_address"}', values: 0x11 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="SharedAddress", alertstate="firing"}', eval_time: 6m, exp_samples: [] }
+      - expr: count by (cluster_id) (ALERTS{alertname="SharedAddress", alertstate="firing"})
+        eval_time: 7m
+        exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
+
+  - name: a replica is quarantined
+    interval: 1m
+    input_series:
+      - *a1
+      - *b1
+      - { series: 'flotilla_quarantined_replicas{job="pods", instance="a1"}', values: 0 0 1 }
+      - { series: 'flotilla_quarantined_replicas{job="pods", instance="b1"}', values: 0x2 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="QuarantinedReplica", alertstate="firing"}', eval_time: 1m, exp_samples: [] }
+      - expr: count by (cluster_id) (ALERTS{alertname="QuarantinedReplica", alertstate="firing"})
+        eval_time: 2m
+        exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
+
+  - name: two replicas differ
+    interval: 1m
+    input_series:
+      - *a1
+      - *a2
+      - { series: 'flotilla_replicas_differ_at_index{job="pods", instance="a1", group="0", nodes="1,2"}', values: _ _ 41 }
+      - { series: 'flotilla_replicas_differ_at_index{job="pods", instance="a2", group="0", nodes="1,2"}', values: _ _ 41 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="ReplicasDiffer", alertstate="firing"}', eval_time: 1m, exp_samples: [] }
+      - expr: count by (cluster_id, group, nodes) (ALERTS{alertname="ReplicasDiffer", alertstate="firing"})
+        eval_time: 2m
+        exp_samples: [{ labels: '{cluster_id="a", group="0", nodes="1,2"}', value: 1 }]
+
+  - name: a replica has outgrown its snapshot
+    interval: 1m
+    input_series:
+      - *a1
+      - *b1
+      - { series: 'flotilla_outgrown_replicas{job="pods", instance="a1"}', values: 0 0 1 }
+      - { series: 'flotilla_outgrown_replicas{job="pods", instance="b1"}', values: 0x2 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="OutgrownReplica", alertstate="firing"}', eval_time: 1m, exp_samples: [] }
+      - expr: count by (cluster_id) (ALERTS{alertname="OutgrownReplica", alertstate="firing"})
+        eval_time: 2m
+        exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
+
+  - name: an internal check fails
+    interval: 1m
+    input_series:
+      - *a1
+      - *b1
+      - { series: 'flotilla_broken_invariants{job="pods", instance="a1"}', values: 0 0 1 }
+      - { series: 'flotilla_broken_invariants{job="pods", instance="b1"}', values: 0x2 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="BrokenInvariant", alertstate="firing"}', eval_time: 1m, exp_samples: [] }
+      - expr: count by (cluster_id, instance) (ALERTS{alertname="BrokenInvariant", alertstate="firing"})
+        eval_time: 2m
+        exp_samples: [{ labels: '{cluster_id="a", instance="a1"}', value: 1 }]
+
+  - name: a group leaves records unread
+    interval: 1m
+    input_series:
+      - *a1
+      - *b1
+      - { series: 'flotilla_consumer_group_lag_seconds{job="pods", instance="a1", group="g", topic="t"}', values: 301x9 }
+      - { series: 'flotilla_consumer_group_lag_seconds{job="pods", instance="b1", group="g", topic="t"}', values: 300x9 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="GroupLagSeconds", alertstate="firing"}', eval_time: 4m, exp_samples: [] }
+      - expr: count by (cluster_id, group, topic) (ALERTS{alertname="GroupLagSeconds", alertstate="firing"})
+        eval_time: 5m
+        exp_samples: [{ labels: '{cluster_id="a", group="g", topic="t"}', value: 1 }]
+
+  - name: a large lag grows, a small one grows and a large one shrinks
+    interval: 1m
+    input_series:
+      - *a1
+      - *b1
+      - { series: 'flotilla_consumer_group_lag_records{job="pods", instance="a1", group="g", topic="t"}', values: 20000+60x20 }
+      - { series: 'flotilla_consumer_group_lag_records{job="pods", instance="a1", group="small", topic="t"}', values: 0+60x20 }
+      - { series: 'flotilla_consumer_group_lag_records{job="pods", instance="b1", group="g", topic="t"}', values: 90000-600x20 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="GroupLagGrowing", alertstate="firing"}', eval_time: 15m, exp_samples: [] }
+      - expr: count by (cluster_id, group) (ALERTS{alertname="GroupLagGrowing", alertstate="firing"})
+        eval_time: 16m
+        exp_samples: [{ labels: '{cluster_id="a", group="g"}', value: 1 }]
+
+  - name: a group has no member, and its namesake has nothing to read
+    interval: 1m
+    input_series:
+      - *a1
+      - *b1
+      - { series: 'flotilla_consumer_group_members{job="pods", instance="a1", group="g"}', values: 0x20 }
+      - { series: 'flotilla_consumer_group_lag_records{job="pods", instance="a1", group="g", topic="t"}', values: 1x20 }
+      - { series: 'flotilla_consumer_group_members{job="pods", instance="a1", group="busy"}', values: 1x20 }
+      - { series: 'flotilla_consumer_group_lag_records{job="pods", instance="a1", group="busy", topic="t"}', values: 1x20 }
+      - { series: 'flotilla_consumer_group_members{job="pods", instance="b1", group="g"}', values: 0x20 }
+      - { series: 'flotilla_consumer_group_lag_records{job="pods", instance="b1", group="g", topic="t"}', values: 0x20 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="GroupWithoutMembers", alertstate="firing"}', eval_time: 14m, exp_samples: [] }
+      - expr: count by (cluster_id, group) (ALERTS{alertname="GroupWithoutMembers", alertstate="firing"})
+        eval_time: 15m
+        exp_samples: [{ labels: '{cluster_id="a", group="g"}', value: 1 }]
+
+  - name: a long queue grows, a short one grows and a long one shrinks
+    interval: 1m
+    input_series:
+      - *a1
+      - *b1
+      - { series: 'flotilla_queue_messages_ready{job="pods", instance="a1", vhost="/", queue="q"}', values: 20000+60x20 }
+      - { series: 'flotilla_queue_messages_ready{job="pods", instance="a1", vhost="/", queue="short"}', values: 0+60x20 }
+      - { series: 'flotilla_queue_messages_ready{job="pods", instance="b1", vhost="/", queue="q"}', values: 90000-600x20 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="QueueBacklog", alertstate="firing"}', eval_time: 15m, exp_samples: [] }
+      - expr: count by (cluster_id, vhost, queue) (ALERTS{alertname="QueueBacklog", alertstate="firing"})
+        eval_time: 16m
+        exp_samples: [{ labels: '{cluster_id="a", vhost="/", queue="q"}', value: 1 }]
+
+  - name: a consumer holds a message
+    interval: 1m
+    input_series:
+      - *a1
+      - *b1
+      - { series: 'flotilla_queue_oldest_unacked_seconds{job="pods", instance="a1", vhost="/", queue="q"}', values: 601x9 }
+      - { series: 'flotilla_queue_oldest_unacked_seconds{job="pods", instance="b1", vhost="/", queue="q"}', values: 600x9 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="QueueOldestUnacked", alertstate="firing"}', eval_time: 4m, exp_samples: [] }
+      - expr: count by (cluster_id, vhost, queue) (ALERTS{alertname="QueueOldestUnacked", alertstate="firing"})
+        eval_time: 5m
+        exp_samples: [{ labels: '{cluster_id="a", vhost="/", queue="q"}', value: 1 }]
+
+  - name: messages die
+    interval: 1m
+    input_series:
+      - *a1
+      - *b1
+      - { series: 'flotilla_queue_dead_total{job="pods", instance="a1", vhost="/", queue="q", reason="expired"}', values: 0+90x20 }
+      - { series: 'flotilla_queue_dead_total{job="pods", instance="b1", vhost="/", queue="q", reason="expired"}', values: 0+50x20 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="QueueDeadLetters", alertstate="firing"}', eval_time: 10m, exp_samples: [] }
+      - expr: count by (cluster_id, vhost, queue, reason) (ALERTS{alertname="QueueDeadLetters", alertstate="firing"})
+        eval_time: 20m
+        exp_samples: [{ labels: '{cluster_id="a", vhost="/", queue="q", reason="expired"}', value: 1 }]
+
+  - name: messages reach no queue
+    interval: 1m
+    input_series:
+      - *a1
+      - *b1
+      - { series: 'flotilla_unroutable_total{job="pods", instance="a1"}', values: 0+1x20 }
+      - { series: 'flotilla_unroutable_total{job="pods", instance="b1"}', values: 9x20 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="MessagesUnroutable", alertstate="firing"}', eval_time: 10m, exp_samples: [] }
+      - expr: count by (cluster_id, instance) (ALERTS{alertname="MessagesUnroutable", alertstate="firing"})
+        eval_time: 11m
+        exp_samples: [{ labels: '{cluster_id="a", instance="a1"}', value: 1 }]
+
+  - name: a disk fills within a day, and another within two
+    interval: 1m
+    input_series:
+      - *a1
+      - *b1
+      - { series: 'flotilla_disk_free_bytes{job="pods", instance="a1"}', values: 100e9-100e6x40 }
+      - { series: 'flotilla_disk_free_bytes{job="pods", instance="b1"}', values: 100e9-35e6x40 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="DiskFullSoon", alertstate="firing"}', eval_time: 30m, exp_samples: [] }
+      - expr: count by (cluster_id, instance) (ALERTS{alertname="DiskFullSoon", alertstate="firing"})
+        eval_time: 31m
+        exp_samples: [{ labels: '{cluster_id="a", instance="a1"}', value: 1 }]
+
+  - name: a disk is nearly full
+    interval: 1m
+    input_series:
+      - *a1
+      - *b1
+      - { series: 'flotilla_disk_free_bytes{job="pods", instance="a1"}', values: 2147483647x9 }
+      - { series: 'flotilla_disk_free_bytes{job="pods", instance="b1"}', values: 2147483648x9 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="DiskLow", alertstate="firing"}', eval_time: 4m, exp_samples: [] }
+      - expr: count by (cluster_id, instance) (ALERTS{alertname="DiskLow", alertstate="firing"})
+        eval_time: 5m
+        exp_samples: [{ labels: '{cluster_id="a", instance="a1"}', value: 1 }]
+
+  - name: one fsync in fifty is slow, and one in two hundred
+    interval: 1m
+    input_series:
+      - *a1
+      - *b1
+      - { series: 'flotilla_fsync_seconds_bucket{job="pods", instance="a1", le="0.1"}', values: 0+980x20 }
+      - { series: 'flotilla_fsync_seconds_bucket{job="pods", instance="a1", le="0.2"}', values: 0+1000x20 }
+      - { series: 'flotilla_fsync_seconds_bucket{job="pods", instance="a1", le="+Inf"}', values: 0+1000x20 }
+      - { series: 'flotilla_fsync_seconds_bucket{job="pods", instance="b1", le="0.1"}', values: 0+995x20 }
+      - { series: 'flotilla_fsync_seconds_bucket{job="pods", instance="b1", le="0.2"}', values: 0+1000x20 }
+      - { series: 'flotilla_fsync_seconds_bucket{job="pods", instance="b1", le="+Inf"}', values: 0+1000x20 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="FsyncSlow", alertstate="firing"}', eval_time: 10m, exp_samples: [] }
+      - expr: count by (cluster_id, instance) (ALERTS{alertname="FsyncSlow", alertstate="firing"})
+        eval_time: 11m
+        exp_samples: [{ labels: '{cluster_id="a", instance="a1"}', value: 1 }]
+
+  - name: one commit in fifty is slow, and one in two hundred
+    interval: 1m
+    input_series:
+      - *a1
+      - *b1
+      - { series: 'flotilla_commit_seconds_bucket{job="pods", instance="a1", le="1"}', values: 0+980x20 }
+      - { series: 'flotilla_commit_seconds_bucket{job="pods", instance="a1", le="2"}', values: 0+1000x20 }
+      - { series: 'flotilla_commit_seconds_bucket{job="pods", instance="a1", le="+Inf"}', values: 0+1000x20 }
+      - { series: 'flotilla_commit_seconds_bucket{job="pods", instance="b1", le="1"}', values: 0+995x20 }
+      - { series: 'flotilla_commit_seconds_bucket{job="pods", instance="b1", le="2"}', values: 0+1000x20 }
+      - { series: 'flotilla_commit_seconds_bucket{job="pods", instance="b1", le="+Inf"}', values: 0+1000x20 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="CommitSlow", alertstate="firing"}', eval_time: 10m, exp_samples: [] }
+      - expr: count by (cluster_id, instance) (ALERTS{alertname="CommitSlow", alertstate="firing"})
+        eval_time: 11m
+        exp_samples: [{ labels: '{cluster_id="a", instance="a1"}', value: 1 }]
+
+  - name: leaders change all the time
+    interval: 1m
+    input_series:
+      - *a1
+      - *b1
+      - { series: 'flotilla_raft_elections_total{job="pods", instance="a1"}', values: 0+90x30 }
+      - { series: 'flotilla_raft_elections_total{job="pods", instance="b1"}', values: 0+50x30 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="ElectionChurn", alertstate="firing"}', eval_time: 10m, exp_samples: [] }
+      - expr: count by (cluster_id, instance) (ALERTS{alertname="ElectionChurn", alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{ labels: '{cluster_id="a", instance="a1"}', value: 1 }]
+
+  - name: connections are refused
+    interval: 1m
+    input_series:
+      - *a1
+      - *b1
+      - { series: 'flotilla_connections_refused_total{job="pods", instance="a1", listener="kafka"}', values: 0+1x9 }
+      - { series: 'flotilla_connections_refused_total{job="pods", instance="b1", listener="kafka"}', values: 9x9 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="ConnectionsRefused", alertstate="firing"}', eval_time: 5m, exp_samples: [] }
+      - expr: count by (cluster_id, instance) (ALERTS{alertname="ConnectionsRefused", alertstate="firing"})
+        eval_time: 6m
+        exp_samples: [{ labels: '{cluster_id="a", instance="a1"}', value: 1 }]
+
+  - name: actors fail again and again
+    interval: 1m
+    input_series:
+      - *a1
+      - *b1
+      - { series: 'flotilla_actor_restarts_total{job="pods", instance="a1"}', values: 0+1x20 }
+      - { series: 'flotilla_actor_restarts_total{job="pods", instance="b1"}', values: 0x5 1x15 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="ActorsRestart", alertstate="firing"}', eval_time: 3m, exp_samples: [] }
+      - expr: count by (cluster_id, instance) (ALERTS{alertname="ActorsRestart", alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{ labels: '{cluster_id="a", instance="a1"}', value: 1 }]
