@@ -25,6 +25,7 @@ const NOTICED: &[(&str, usize, &str)] = &[
     ("raft/src/group.rs", 1, "`status::watch` catches its own panic"),
     ("raft/src/snapshot/install.rs", 1, "the leader's request joins it"),
     ("raft/src/tasks.rs", 2, "this is the watch"),
+    ("storage/src/engine/rocks/device.rs", 1, "`DirBuilder` makes a folder, and no thread"),
     ("storage/src/engine/rocks/threads.rs", 1, "this is the watch"),
     ("storage/src/engine/sim.rs", 1, "a dropped committer closes the store"),
 ];
