@@ -7,6 +7,6 @@ mod restore;
 mod source;
 
 pub use expired::Expired;
-pub use folder::{Error, Folder, Manifest, Part, PartWriter};
+pub use folder::{Error, Folder, LeftOut, Manifest, Part, PartWriter};
 pub use restore::{NewCluster, Shape};
-pub use source::{Backups, NodeCut, Refusal, ReplicaCut};
+pub use source::{Backups, Indexes, NodeCut, Refusal, ReplicaCut};

@@ -22,7 +22,7 @@ use wire::kafka::{ErrorCode, Str};
 
 pub use admin::{ConfigChange, ConfigEntry};
 pub use connection::{Connection, Versions};
-pub use consumer::{Fetched, Position};
+pub use consumer::{Fetched, Position, UNPACKED_BYTES_MAX};
 pub use error::Error;
 pub use group::Offsets;
 pub use member::Member;

@@ -4,9 +4,11 @@
 mod cut;
 mod frame;
 mod progress;
+mod replay;
 mod restore;
 
 pub use cut::{Cut, Pause};
 pub use frame::Frame;
 pub use progress::Progress;
+pub use replay::Replay;
 pub use restore::Restore;

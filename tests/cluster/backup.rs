@@ -1,12 +1,17 @@
 //! Backups under load are restored beside the copied cluster; interrupted and damaged ones are refused.
 //! tests/baseline shows that a backup holds every kind of stored thing.
 
+mod partial;
+mod topic;
+mod troubles;
+
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
 use harness::program::Program;
-use harness::{Servers, binary, http, repository};
+use harness::{Servers, binary, feed, http, repository};
 use serde_json::Value;
 
 use crate::{READY_WITHIN, alone, together};
@@ -15,10 +20,7 @@ use crate::{READY_WITHIN, alone, together};
 fn a_backup_under_load_shows_one_moment_and_holds_all_that_was_acknowledged() {
     let _room = alone();
     let mut source = started(Servers::new(3, &[]));
-    let mut command = Command::new(repository().join("tests/clients/run"));
-    command.arg("--python").arg(repository().join("tests/clients/python/backup.py"));
-    let mut clients =
-        Program::start(command.env("FLOTILLA_BOOTSTRAP", source.bootstrap()).env("FLOTILLA_AMQP", source.amqp()));
+    let mut clients = Program::start(&mut python("backup.py", &source));
     for (nodes, killed) in [(4, None), (1, Some(3))] {
         assert_eq!(clients.ask("mark"), "ok");
         if let Some(id) = killed {
@@ -123,6 +125,27 @@ fn leader_epochs_after_a_restore_exceed_those_that_the_copied_cluster_reached_la
     assert!(epoch(&restored) > epoch(&source));
 }
 
+#[test]
+fn the_root_of_a_volume_is_taken_as_empty_and_all_that_is_written_is_closed_to_others() {
+    let _room = together();
+    let source = started(Servers::new(1, &[]));
+    let home = source.home.path();
+    for volume in ["volume", "restored/node-1"] {
+        fs::create_dir_all(home.join(volume).join("lost+found")).unwrap();
+    }
+    ok(&source, "backup volume", "");
+    ok(&source, "backup new/copy", "");
+    ok(&source, "restore volume restored --nodes 2", "");
+
+    let mut paths = ["new", "restored/node-1", "restored/node-2"].map(|path| home.join(path)).to_vec();
+    assert!(paths[1].join("db").is_dir() && paths[1].join("lost+found").is_dir());
+    while let Some(path) = paths.pop() {
+        assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o077, 0, "{}", path.display());
+        let entries = fs::read_dir(path).into_iter().flatten().map(|entry| entry.unwrap().path());
+        paths.extend(entries.filter(|path| !path.ends_with("lost+found")));
+    }
+}
+
 fn started(mut servers: Servers) -> Servers {
     servers.start_all();
     servers.ready_within(READY_WITHIN);
@@ -142,4 +165,46 @@ fn flotilla(folder: &Path, line: &str) -> Result<String, String> {
     let output = Command::new(binary()).args(line.split(' ')).current_dir(folder).output().unwrap();
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
     if output.status.success() { Ok(said) } else { Err(said) }
+}
+
+/// How a command ended.
+struct Done {
+    code: i32,
+    output: String,
+    errors: String,
+}
+
+/// Runs a command in the folder of `servers`, against its first node.
+fn run(servers: &Servers, line: &str, input: &str) -> Done {
+    let node = &servers.nodes[0];
+    let mut command = Command::new(binary());
+    command.env("FLOTILLA_ADMIN", node.admin().to_string()).env("FLOTILLA_BOOTSTRAP", node.kafka().to_string());
+    let done = feed(command.args(line.split(' ')).current_dir(servers.home.path()), input);
+    let text = |bytes| String::from_utf8(bytes).unwrap();
+    Done { code: done.status.code().unwrap(), output: text(done.stdout), errors: text(done.stderr) }
+}
+
+/// Like [`run`], for a command that must succeed. Returns its standard output.
+fn ok(servers: &Servers, line: &str, input: &str) -> String {
+    let done = run(servers, line, input);
+    assert_eq!(done.code, 0, "{line}: {}", done.errors);
+    done.output
+}
+
+/// The records of a topic by partition and offset, without what a new topic changes.
+fn records(servers: &Servers, topic: &str) -> Vec<Value> {
+    let lines = ok(servers, &format!("topic consume {topic} --exit -o json"), "");
+    let mut records: Vec<Value> = lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    records.sort_by_key(|record| record["partition"].as_u64());
+    for record in &mut records {
+        record.as_object_mut().unwrap().retain(|field, _| field != "topic" && field != "offset");
+    }
+    records
+}
+
+fn python(program: &str, servers: &Servers) -> Command {
+    let mut command = Command::new(repository().join("tests/clients/run"));
+    command.arg("--python").arg(repository().join("tests/clients/python").join(program));
+    command.env("FLOTILLA_BOOTSTRAP", servers.bootstrap()).env("FLOTILLA_AMQP", servers.amqp());
+    command
 }

@@ -8,7 +8,7 @@ use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
 use super::problem::{InBody, InPath, Problem};
-use crate::backup::{NodeCut, Refusal};
+use crate::backup::{Indexes, NodeCut, Refusal};
 use crate::rooms::Rooms;
 
 impl From<Refusal> for Problem {
@@ -17,6 +17,7 @@ impl From<Refusal> for Problem {
             Refusal::Unknown => StatusCode::NOT_FOUND,
             Refusal::TooMany => StatusCode::TOO_MANY_REQUESTS,
             Refusal::Deleted => StatusCode::GONE,
+            Refusal::NotHeld => StatusCode::CONFLICT,
             Refusal::TooSlow | Refusal::Unreadable(_) => StatusCode::SERVICE_UNAVAILABLE,
         };
         Self::new(status, refusal.to_string())
@@ -48,6 +49,20 @@ pub async fn resume(
     _: InBody<IgnoredAny>,
 ) -> Result<Json<NodeCut>, Problem> {
     Ok(Json(rooms.backups.resume(id)?))
+}
+
+/// Lets this node's replica stand in for one that a backup has lost
+#[utoipa::path(post, path = "/v1/backups/{id}/rafts/{group}", tag = "backups", operation_id = "stand_in_for_backup",
+    params(("id" = u64, Path, description = "The id that the pause was given"), ("group" = u32, Path, description = "The Raft group")),
+    request_body = Indexes,
+    responses((status = 200, description = "The indexes to read, which may begin earlier than asked", body = Indexes),
+        (status = "default", description = "The node lacks some of the entries", body = Problem, content_type = "application/problem+json")))]
+pub async fn stand_in(
+    State(rooms): State<Rooms>,
+    InPath((id, group)): InPath<(u64, u32)>,
+    InBody(wanted): InBody<Indexes>,
+) -> Result<Json<Indexes>, Problem> {
+    Ok(Json(rooms.backups.stand_in(id, GroupId(group), wanted)?))
 }
 
 /// A piece of a replica as it was during the pause

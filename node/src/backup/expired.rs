@@ -5,7 +5,7 @@ use std::io;
 
 use model::GroupId;
 use model::command::{Payload, Tag};
-use model::controller::Image;
+use model::controller::{Image, Topic};
 use model::partition::{NO_TIMESTAMP, moved_batches};
 use model::record::BatchFacts;
 use serde::Serialize;
@@ -24,24 +24,24 @@ pub struct Expired {
 }
 
 impl Folder {
-    /// The topics of `image` that have expired records at `at_ms`.
-    pub(super) fn expired(&self, manifest: &Manifest, image: &Image, at_ms: i64) -> Result<Vec<Expired>, Error> {
-        let mut expired = Vec::new();
-        for topic in image.topics.values().filter(|topic| !topic.is_internal()) {
-            let Some(retention_ms) = image.retention(topic, None).ms else { continue };
+    /// The records of `topic` that have expired at `at_ms`, if any have.
+    pub fn expired(
+        &self,
+        manifest: &Manifest,
+        image: &Image,
+        topic: &Topic,
+        at_ms: i64,
+    ) -> Result<Option<Expired>, Error> {
+        let Some(retention_ms) = image.retention(topic, None).ms else { return Ok(None) };
 
-            let mut records = 0;
-            for partition in topic.partitions.iter().filter(|partition| manifest.parts.contains_key(&partition.group)) {
-                let older = self.count_older(partition.group, at_ms.saturating_sub(retention_ms));
-                records += older.map_err(Error::at(&self.path_of(partition.group)))?;
-            }
-
-            if records > 0 {
-                let has_queue = image.queue_of_topic(topic.id).is_some();
-                expired.push(Expired { topic: topic.name.clone(), retention_ms, records, has_queue });
-            }
+        let mut records = 0;
+        for partition in topic.partitions.iter().filter(|partition| manifest.parts.contains_key(&partition.group)) {
+            let older = self.count_older(partition.group, at_ms.saturating_sub(retention_ms));
+            records += older.map_err(Error::at(&self.path_of(partition.group)))?;
         }
-        Ok(expired)
+
+        let has_queue = image.queue_of_topic(topic.id).is_some();
+        Ok((records > 0).then(|| Expired { topic: topic.name.clone(), retention_ms, records, has_queue }))
     }
 
     /// Counts the records of a log up to the first appended batch that reaches `oldest_ms`.

@@ -3,18 +3,22 @@
 //! interrupted backup.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, BufRead, BufReader, Write};
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use model::GroupId;
-use raft::backup::Frame;
+use model::controller::Snapshot;
+use raft::backup::{Frame, Replay};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 const MANIFEST: &str = "manifest.json";
 const SEAL: &str = "manifest.sha256";
+/// The root of a new file system has this folder, and is empty all the same.
+const LOST_AND_FOUND: &str = "lost+found";
 const BUFFER_BYTES: usize = 1 << 20;
 
 #[derive(Debug, thiserror::Error)]
@@ -42,7 +46,8 @@ impl Error {
     }
 }
 
-/// What a backup holds. A group that is neither in `parts` nor in `deleted` was being created, and is restored empty.
+/// What a backup holds. A group that it does not name was being created or served an exclusive queue, and is restored
+/// empty.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Manifest {
     pub format: u32,
@@ -54,10 +59,32 @@ pub struct Manifest {
     pub parts: BTreeMap<GroupId, Part>,
     /// Partitions whose topic was deleted before they were copied.
     pub deleted: BTreeSet<GroupId>,
+    /// What a partial backup could not get.
+    #[serde(default)]
+    pub left_out: BTreeMap<GroupId, LeftOut>,
+}
+
+/// A Raft group that a partial backup lacks.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct LeftOut {
+    /// Topic and partition, for people.
+    pub name: String,
+    pub reason: String,
+    /// The backup has a replica that no majority vouched for, so only the newest writes may be missing.
+    pub has_older_copy: bool,
+}
+
+impl fmt::Display for LeftOut {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let share = if self.has_older_copy { "perhaps the newest writes" } else { "all" };
+        write!(f, "{share} of {}: {}", self.name, self.reason)
+    }
 }
 
 impl Manifest {
     pub const FORMAT: u32 = 1;
+    /// A build that knows no `left_out` must refuse a partial backup, or it would restore it as if it were whole.
+    pub const FORMAT_PARTIAL: u32 = 2;
 
     pub fn bytes(&self) -> u64 {
         self.parts.values().map(|part| part.bytes).sum()
@@ -92,10 +119,6 @@ impl PartWriter {
         self.file.sync_all().map_err(Error::at(&self.path))?;
         Ok(Part { name: name.to_owned(), bytes: self.bytes, sha256: format!("{:x}", self.hash.finalize()) })
     }
-
-    pub fn discard(self) -> Result<(), Error> {
-        fs::remove_file(&self.path).map_err(Error::at(&self.path))
-    }
 }
 
 pub struct Folder(pub PathBuf);
@@ -104,10 +127,22 @@ impl Folder {
     /// Takes an empty folder, or makes one that only its owner can read.
     pub fn create(path: &Path) -> Result<Self, Error> {
         DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(Error::at(path))?;
-        match fs::read_dir(path).map_err(Error::at(path))?.next() {
-            None => Ok(Self(path.to_owned())),
-            Some(_) => Err(Error::NotEmpty(path.to_owned())),
+        Self::check_empty(path)?;
+        Ok(Self(path.to_owned()))
+    }
+
+    /// Passes a folder that is empty or does not exist.
+    pub fn check_empty(path: &Path) -> Result<(), Error> {
+        let entries = match fs::read_dir(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            read => read.map_err(Error::at(path))?,
+        };
+        for entry in entries {
+            if entry.map_err(Error::at(path))?.file_name() != LOST_AND_FOUND {
+                return Err(Error::NotEmpty(path.to_owned()));
+            }
         }
+        Ok(())
     }
 
     pub(super) fn path_of(&self, group: GroupId) -> PathBuf {
@@ -118,8 +153,17 @@ impl Folder {
         Self::writer(self.path_of(group))
     }
 
+    /// Removes a group's file, if there is one.
+    pub fn discard_part(&self, group: GroupId) -> Result<(), Error> {
+        let path = self.path_of(group);
+        match fs::remove_file(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed.map_err(Error::at(&path)),
+        }
+    }
+
     fn writer(path: PathBuf) -> Result<PartWriter, Error> {
-        let file = File::create_new(&path).map_err(Error::at(&path))?;
+        let file = File::options().write(true).create_new(true).mode(0o600).open(&path).map_err(Error::at(&path))?;
         Ok(PartWriter { path, file, hash: Sha256::new(), bytes: 0 })
     }
 
@@ -152,13 +196,14 @@ impl Folder {
         if seal != seal_of(&text).as_bytes() {
             return Err(damaged(format!("does not match {SEAL}")));
         }
-        serde_json::from_slice(&text).ok().filter(|read: &Manifest| read.format == Manifest::FORMAT).ok_or(Error::Newer)
+        let is_known = |read: &Manifest| [Manifest::FORMAT, Manifest::FORMAT_PARTIAL].contains(&read.format);
+        serde_json::from_slice(&text).ok().filter(is_known).ok_or(Error::Newer)
     }
 
-    /// Reads every file, and names all that are missing or changed. `progress` gets the bytes of each step.
-    pub fn verify(&self, manifest: &Manifest, progress: &dyn Fn(u64)) -> Result<(), Error> {
+    /// Reads the files of `parts`, and names all that are missing or changed. `progress` gets the bytes of each step.
+    pub fn verify(&self, parts: &[(&GroupId, &Part)], progress: &dyn Fn(u64)) -> Result<(), Error> {
         let mut faults = Vec::new();
-        for (group, part) in &manifest.parts {
+        for &(group, part) in parts {
             let fault = match self.checksum(*group, progress) {
                 Ok(found) if found == part.sha256 => continue,
                 Ok(_) => "was changed or cut off".to_owned(),
@@ -188,6 +233,20 @@ impl Folder {
     pub(super) fn frames(&self, group: GroupId) -> io::Result<impl Iterator<Item = io::Result<Frame>>> {
         let mut file = self.open(group)?;
         Ok(std::iter::from_fn(move || Frame::read(&mut file).transpose()))
+    }
+
+    /// The controller's one frame, and the metadata in it.
+    pub fn controller(&self) -> Result<(Frame, Snapshot), Error> {
+        let frames = self.frames(GroupId::CONTROLLER);
+        let first = frames.and_then(|mut frames| frames.next().ok_or(io::ErrorKind::UnexpectedEof)?);
+        let frame = first.map_err(Error::at(&self.path_of(GroupId::CONTROLLER)))?;
+        let metadata = frame.image().map_err(|_| Error::Newer)?;
+        Ok((frame, metadata))
+    }
+
+    /// The records of a partition.
+    pub fn replay(&self, group: GroupId) -> Result<Replay<BufReader<File>>, Error> {
+        self.open(group).and_then(Replay::new).map_err(Error::at(&self.path_of(group)))
     }
 }
 

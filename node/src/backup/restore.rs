@@ -2,7 +2,6 @@
 //! Invariant: store ids follow from the backup and the `Shape`, so folders of different restores refuse each other.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::sync::Arc;
 
 use bytes::Buf;
@@ -17,6 +16,9 @@ use super::expired::Expired;
 use super::folder::{Error, Folder, Manifest};
 use crate::cluster::bootstrap::Roster;
 use crate::peer::directory::Member;
+
+/// More entries than a log gains in a millisecond, on average.
+const ENTRIES_PER_MS: u64 = 16;
 
 /// What the operator chooses for the new cluster.
 pub struct Shape {
@@ -37,11 +39,7 @@ pub struct NewCluster {
 impl NewCluster {
     pub fn plan(folder: Folder, manifest: Manifest, shape: Shape) -> Result<Self, Error> {
         let Shape { cluster_id, nodes, keeps_expired } = shape;
-        let first = folder
-            .frames(GroupId::CONTROLLER)
-            .and_then(|mut frames| frames.next().ok_or(io::ErrorKind::UnexpectedEof)?);
-        let frame = first.map_err(Error::at(&folder.path_of(GroupId::CONTROLLER)))?;
-        let mut copied = frame.image().map_err(|_| Error::Newer)?;
+        let (frame, mut copied) = folder.controller()?;
         let nodes = nodes.unwrap_or(copied.nodes.len() as u32);
         let mut seed = Sha256::new_with_prefix(format!("{cluster_id} {nodes}"));
         manifest.parts.values().for_each(|part| seed.update(&part.sha256));
@@ -63,7 +61,11 @@ impl NewCluster {
 
     /// The topics that have records older than their retention at `at_ms`.
     pub fn expired(&self, at_ms: i64) -> Result<Vec<Expired>, Error> {
-        self.folder.expired(&self.manifest, &self.image, at_ms)
+        let mut expired = Vec::new();
+        for topic in self.image.topics.values().filter(|topic| !topic.is_internal()) {
+            expired.extend(self.folder.expired(&self.manifest, &self.image, topic, at_ms)?);
+        }
+        Ok(expired)
     }
 
     /// The size of the partitions that go to `node`.
@@ -85,9 +87,6 @@ impl NewCluster {
         let written = restore.write(&writer, &reader, &mut std::iter::once(Ok(self.controller.clone()))).await;
         written.map_err(Error::at(&self.folder.path_of(group)))?;
         for (topic, _, placed) in self.image.groups_of_node(node) {
-            if !self.manifest.parts.contains_key(&placed.group) {
-                continue;
-            }
             let restore = Restore {
                 group: placed.group,
                 kind: if topic.is_internal() { Kind::Coordinator } else { Kind::Partition },
@@ -96,12 +95,24 @@ impl NewCluster {
                 segment: self.image.retention(topic, Some(node)).segment,
             };
             let path = self.folder.path_of(placed.group);
-            let frames = self.folder.frames(placed.group).map_err(Error::at(&path))?;
-            let mut frames =
-                frames.inspect(|frame| progress(frame.as_ref().map_or(0, |frame| frame.data.len() as u64)));
-            restore.write(&writer, &reader, &mut frames).await.map_err(Error::at(&path))?;
+            if self.manifest.parts.contains_key(&placed.group) {
+                let frames = self.folder.frames(placed.group).map_err(Error::at(&path))?;
+                let mut frames =
+                    frames.inspect(|frame| progress(frame.as_ref().map_or(0, |frame| frame.data.len() as u64)));
+                restore.write(&writer, &reader, &mut frames).await.map_err(Error::at(&path))?;
+            } else if self.manifest.left_out.contains_key(&placed.group) && !topic.is_internal() {
+                let mut frames = std::iter::once(Ok(self.empty_log()));
+                restore.write(&writer, &reader, &mut frames).await.map_err(Error::at(&path))?;
+            }
         }
         Ok(())
+    }
+
+    /// Takes the place of a log that was left out. A queue numbers its dead letters by the index of its log, and their
+    /// targets drop numbers that they have passed. So the new log begins beyond any index of the lost one.
+    fn empty_log(&self) -> Frame {
+        let taken_ms = self.manifest.time.parse().map_or(0, jiff::Timestamp::as_millisecond);
+        Frame::of_empty_log(1 + taken_ms.unsigned_abs() * ENTRIES_PER_MS)
     }
 
     /// Writes what a node stores when it joins a cluster.

@@ -2,7 +2,7 @@
 //! Invariant: whatever becomes of the caller, a pause ends within `PAUSE_MAX`, and the cuts are dropped after
 //! `IDLE_MAX`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,6 +35,8 @@ pub enum Refusal {
     TooSlow,
     #[error("the topic was deleted")]
     Deleted,
+    #[error("this node has no replica that holds these entries")]
+    NotHeld,
     #[error(transparent)]
     Unreadable(#[from] std::io::Error),
 }
@@ -50,6 +52,25 @@ pub struct NodeCut {
     /// The position and size of each replica on the node, by Raft group.
     #[schema(value_type = BTreeMap<String, serde_json::Value>)]
     pub replicas: BTreeMap<GroupId, ReplicaCut>,
+    /// The Raft groups that end with an exclusive queue, and so with a restore.
+    #[serde(default)]
+    #[schema(value_type = Vec<u32>)]
+    pub exclusive: BTreeSet<GroupId>,
+}
+
+/// A range of a Raft log.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, ToSchema)]
+pub struct Indexes {
+    /// The index of the first frame.
+    pub first: u64,
+    /// The index of the last frame.
+    pub last: u64,
+}
+
+impl From<&RangeInclusive<u64>> for Indexes {
+    fn from(range: &RangeInclusive<u64>) -> Self {
+        Self { first: *range.start(), last: *range.end() }
+    }
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -106,11 +127,15 @@ impl Backups {
                 .insert(group.id(), ReplicaCut { progress, indexes: cut.indexes(), bytes: cut.bytes() });
             cuts.insert(group.id(), Arc::new(cut));
         }
+        self.begin(id, Backup { cuts, paused: Some(paused), expires })
+    }
+
+    fn begin(&self, id: u64, backup: Backup) -> Result<(), Refusal> {
         let mut running = self.running.lock();
         if running.len() >= BACKUPS_MAX {
             return Err(Refusal::TooMany);
         }
-        running.insert(id, Backup { cuts, paused: Some(paused), expires });
+        running.insert(id, backup);
         tokio::spawn(self.cluster.tasks.finite("backup expiry", self.clone().expire(id)));
         Ok(())
     }
@@ -132,12 +157,38 @@ impl Backups {
             for (index, partition) in topic.partitions.iter().enumerate() {
                 report.names.insert(partition.group, format!("{}-{index}", topic.name));
             }
+            let queue = image.queue_of_topic(topic.id);
+            if let Some(queue) = queue.filter(|queue| queue.made_topic && queue.spec.exclusive.is_some()) {
+                report.exclusive.insert(queue.partition_group);
+            }
         }
         tracing::info!(id, replicas = report.replicas.len(), "a backup begins");
         Ok(report)
     }
 
-    /// Some frames of a group's cut, from index `from` on.
+    /// Lets this node's replica stand in for one that the backup has lost. The replica may be newer than the pause, and
+    /// so may the process. Returns the indexes of its cut, which ends with `wanted` and may begin earlier.
+    ///
+    /// # Errors
+    /// `NotHeld` or `TooMany`.
+    pub fn stand_in(&self, id: u64, group: GroupId, wanted: Indexes) -> Result<Indexes, Refusal> {
+        let replica = self.cluster.rafts().into_iter().find(|replica| replica.id() == group).ok_or(Refusal::NotHeld)?;
+        let cut = Cut::of_past(&replica, &(wanted.first..=wanted.last));
+        if cut.is_some() && !self.running.lock().contains_key(&id) {
+            self.begin(id, Backup { cuts: BTreeMap::new(), paused: None, expires: Instant::now() + IDLE_MAX })?;
+        }
+
+        let mut running = self.running.lock();
+        let cuts = &mut running.get_mut(&id).ok_or(Refusal::NotHeld)?.cuts;
+        if let Some(cut) = cut {
+            cuts.insert(group, Arc::new(cut));
+        }
+        // A controller or coordinator has no past, but its cut serves if the pause found it at the same entry.
+        let held = cuts.get(&group).map(|cut| Indexes::from(&cut.indexes()));
+        held.filter(|held| held.last == wanted.last).ok_or(Refusal::NotHeld)
+    }
+
+    /// Some frames of a group's cut, from index `from` on. Every call keeps the backup for another `IDLE_MAX`.
     ///
     /// # Errors
     /// `Unknown`, `Deleted` or `Unreadable`.

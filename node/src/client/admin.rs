@@ -1,5 +1,7 @@
 //! Topic administration over the Kafka protocol.
 
+use std::collections::BTreeMap;
+
 use model::balance::Move;
 use wire::kafka::ErrorCode;
 use wire::kafka::messages::alter_partition_reassignments::{ReassignablePartition, ReassignableTopic};
@@ -42,7 +44,40 @@ fn code(code: i16) -> ErrorCode {
     ErrorCode::from_i16(code).unwrap_or(ErrorCode::UnknownServerError)
 }
 
+fn creatable(name: &str, partitions: i32, replication: i16, configs: &[(String, String)]) -> CreatableTopic {
+    let config = |(name, value): &(String, String)| CreatableTopicConfig {
+        name: text(name),
+        value: Some(text(value)),
+        ..Default::default()
+    };
+    CreatableTopic {
+        name: text(name),
+        num_partitions: partitions,
+        replication_factor: replication,
+        configs: configs.iter().map(config).collect(),
+        ..Default::default()
+    }
+}
+
 impl Client {
+    /// Checks that [`Self::create_topic`] would succeed, and gives the value that each config key would have (KIP-525).
+    pub async fn preview_topic(
+        &self,
+        name: &str,
+        partitions: i32,
+        replication: i16,
+        configs: &[(String, String)],
+    ) -> Result<BTreeMap<String, String>, Error> {
+        let topics = vec![creatable(name, partitions, replication, configs)];
+        let request = CreateTopicsRequest { topics, timeout_ms: TIMEOUT_MS, validate_only: true, ..Default::default() };
+        let outcome = |answer: &CreateTopicsResponse| code(answer.topics.first().map_or(0, |topic| topic.error_code));
+        let answer = self.call(&request, outcome).await?.topics.into_iter().next().ok_or(Error::NoLeader)?;
+        Error::check_with(answer.error_code, answer.error_message.as_ref().map(|message| message.as_str()))?;
+
+        let configs = answer.configs.into_iter().flatten();
+        Ok(configs.filter_map(|config| Some((config.name.to_string(), config.value?.to_string()))).collect())
+    }
+
     /// Creates a topic; -1 takes the cluster's default.
     pub async fn create_topic(
         &self,
@@ -51,18 +86,7 @@ impl Client {
         replication: i16,
         configs: &[(String, String)],
     ) -> Result<(), Error> {
-        let config = |(name, value): &(String, String)| CreatableTopicConfig {
-            name: text(name),
-            value: Some(text(value)),
-            ..Default::default()
-        };
-        let topic = CreatableTopic {
-            name: text(name),
-            num_partitions: partitions,
-            replication_factor: replication,
-            configs: configs.iter().map(config).collect(),
-            ..Default::default()
-        };
+        let topic = creatable(name, partitions, replication, configs);
         let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: TIMEOUT_MS, ..Default::default() };
         let outcome = |answer: &CreateTopicsResponse| answer.topics.first().map_or(0, |topic| topic.error_code);
         let late = ErrorCode::RequestTimedOut;

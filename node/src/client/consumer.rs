@@ -14,7 +14,7 @@ use super::{Backoff, Client, Error, PATIENCE, text};
 use crate::config::units::SeekTo;
 
 /// Most bytes one batch may unpack to.
-const UNPACKED_BYTES_MAX: usize = 256 << 20;
+pub const UNPACKED_BYTES_MAX: usize = 256 << 20;
 const FETCH_BYTES: i32 = 16 << 20;
 const PARTITION_BYTES: i32 = 4 << 20;
 

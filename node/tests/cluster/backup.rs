@@ -1,8 +1,8 @@
-//! A node's part in a backup whose caller dies, or whose topic is deleted.
+//! A node's part in a backup whose caller dies, whose topic is deleted, or that needs a stand-in.
 use std::time::Duration;
 
 use model::controller::{Command, DeleteTopics, TopicRef};
-use node::backup::Refusal;
+use node::backup::{Indexes, Refusal};
 
 use crate::world::{World, append, ready, topic};
 
@@ -29,5 +29,28 @@ async fn a_pause_ends_by_itself_and_a_deleted_topic_is_named_as_such() {
         assert!(tokio::time::Instant::now() < deadline, "the deletion is not reported");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stand_in_gives_the_entries_of_the_pause_and_no_later_ones() {
+    let world = World::new(1, 1);
+    let node = world.start(1).await;
+    let rooms = node.rooms();
+    ready(rooms).await;
+    let partition = topic(&[rooms], "t", 1, 1).await[0];
+    let group = rooms.image().topic("t").unwrap().partitions[0].group;
+    append(&[rooms], partition, "before").await;
+
+    rooms.backups.pause(1).await.unwrap();
+    let wanted = Indexes::from(&rooms.backups.resume(1).unwrap().replicas[&group].indexes);
+    let paused = rooms.backups.read(1, group, wanted.first).await.unwrap();
+    rooms.backups.end(1);
+    append(&[rooms], partition, "after").await;
+
+    let unapplied = Indexes { last: wanted.last + 100, ..wanted };
+    assert!(matches!(rooms.backups.stand_in(1, group, unapplied), Err(Refusal::NotHeld)));
+    let held = rooms.backups.stand_in(1, group, wanted).unwrap();
+    assert_eq!(rooms.backups.read(1, group, held.first).await.unwrap(), paused);
     node.stop().await;
 }

@@ -11,6 +11,7 @@ use tokio::sync::OwnedMutexGuard;
 use super::frame::Frame;
 use crate::Group;
 use crate::log_store::{failed, settled};
+use crate::machine::Machine;
 use crate::snapshot::checkpoint;
 use crate::types::Position;
 
@@ -22,13 +23,14 @@ pub struct Pause {
 /// What a replica had applied at one moment.
 pub struct Cut {
     group: Group,
-    last: Position,
+    /// The index of the last entry.
+    last: u64,
     content: Content,
 }
 
 enum Content {
     /// The encoded state of a controller or coordinator.
-    State(Bytes),
+    State { term: u64, data: Bytes },
     /// A partition's log, from the checkpoint that replaces its purged part.
     Log { base: Option<u64>, _pin: Arc<()> },
 }
@@ -38,26 +40,48 @@ impl Cut {
     pub async fn take(group: &Group) -> (Self, Pause) {
         let pause = Pause { _applying: group.published().applying.clone().lock_owned().await };
         let state = group.published().read();
+        let last = state.last.as_ref().map_or(Position { term: 0, index: 0 }, Position::from);
         let content = match state.machine.encode_whole() {
-            Some(data) => Content::State(data),
+            Some(data) => Content::State { term: last.term, data },
             None => Content::Log { base: state.checkpoints.base(), _pin: state.checkpoints.pin() },
         };
-        let last = state.last.as_ref().map_or(Position { term: 0, index: 0 }, Position::from);
-        (Self { group: group.clone(), last, content }, pause)
+        (Self { group: group.clone(), last: last.index, content }, pause)
+    }
+
+    /// Cuts a partition's log at an entry of the past, which needs no pause: applied entries are the same on every
+    /// replica. `None` unless the replica holds all of `indexes`.
+    ///
+    /// `indexes` must begin no later than a cut that was taken at or before their end. A later checkpoint may rely on
+    /// records that compaction has moved behind that end.
+    pub fn of_past(group: &Group, indexes: &RangeInclusive<u64>) -> Option<Self> {
+        if indexes.is_empty() || group.mark().stopped {
+            return None;
+        }
+
+        let state = group.published().read();
+        let base = state.checkpoints.base();
+        let is_log = matches!(state.machine, Machine::Partition(_));
+        let holds_all = base.unwrap_or(0) <= *indexes.start() && state.last?.index >= *indexes.end();
+        if !is_log || !holds_all {
+            return None;
+        }
+
+        let content = Content::Log { base, _pin: state.checkpoints.pin() };
+        Some(Self { group: group.clone(), last: *indexes.end(), content })
     }
 
     /// The indexes of the frames.
     pub fn indexes(&self) -> RangeInclusive<u64> {
         match self.content {
-            Content::State(_) => self.last.index..=self.last.index,
-            Content::Log { base, .. } => base.unwrap_or(0)..=self.last.index,
+            Content::State { .. } => self.last..=self.last,
+            Content::Log { base, .. } => base.unwrap_or(0)..=self.last,
         }
     }
 
     /// An estimate of the size of all frames.
     pub fn bytes(&self) -> u64 {
         match &self.content {
-            Content::State(data) => data.len() as u64,
+            Content::State { data, .. } => data.len() as u64,
             Content::Log { .. } => self.group.reader().group_bytes(self.group.id()),
         }
     }
@@ -75,8 +99,7 @@ impl Cut {
             from += 1;
         }
         while self.indexes().contains(&from) && out.len() < bytes {
-            let reading =
-                self.group.reader().entries_aside(self.group.id(), from, self.last.index + 1, bytes - out.len());
+            let reading = self.group.reader().entries_aside(self.group.id(), from, self.last + 1, bytes - out.len());
             let entries = reading.await.map_err(|error| failed(&error))?;
             if entries.first().is_none_or(|first| first.index != from) || self.group.mark().stopped {
                 return Err(io::Error::other("the replica has stopped, or was moved or rebuilt"));
@@ -93,12 +116,12 @@ impl Cut {
     async fn snapshot(&self) -> io::Result<Option<Frame>> {
         let frame = |at: Position, data| Frame { is_snapshot: true, term: at.term, index: at.index, data };
         match &self.content {
-            Content::State(data) => Ok(Some(frame(self.last, data.clone()))),
+            Content::State { term, data } => Ok(Some(frame(Position { term: *term, index: self.last }, data.clone()))),
             Content::Log { base: None, .. } => Ok(None),
             Content::Log { base: Some(base), .. } => {
                 // The checkpoint's rows may still be queued.
                 settled(self.group.writer()).await?;
-                let read = checkpoint::read(self.group.reader(), self.group.id(), *base, self.last.index)?;
+                let read = checkpoint::read(self.group.reader(), self.group.id(), *base, self.last)?;
                 Ok(read.meta.last_log_id.map(|last| frame(Position::from(&last), read.snapshot)))
             }
         }

@@ -4,12 +4,16 @@
 use std::io::{self, BufRead, Read};
 
 use bytes::{Buf, BufMut, Bytes};
+use model::command::Payload;
 use model::controller::Snapshot;
+use model::partition::PartitionMachine;
+use model::{At, Out};
+use storage::codec;
 
-use crate::snapshot::image_codec;
+use crate::snapshot::{checkpoint, image_codec};
 use crate::types::invalid;
 
-const HEAD_BYTES: usize = 25;
+pub(super) const HEAD_BYTES: usize = 25;
 const ENTRY: u8 = 1;
 const SNAPSHOT: u8 = 2;
 
@@ -23,6 +27,16 @@ pub struct Frame {
 }
 
 impl Frame {
+    /// The whole copy of a partition without records, whose log goes on after `index`.
+    pub fn of_empty_log(index: u64) -> Self {
+        let term = 1;
+        let mut machine = PartitionMachine::new();
+        let mut out = Out::default();
+        machine.apply(At { index, term, leader_ts: 0 }, &Payload::blank(0), &mut out);
+        let data = checkpoint::encode_snapshot(index, &codec::encode(&machine.checkpoint(0, &mut out)));
+        Self { is_snapshot: true, term, index, data }
+    }
+
     pub(super) fn write(&self, out: &mut Vec<u8>) {
         out.put_u8(if self.is_snapshot { SNAPSHOT } else { ENTRY });
         out.put_u64(self.term);
