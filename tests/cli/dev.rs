@@ -87,6 +87,35 @@ fn data_is_there_after_a_restart_of_the_whole() {
     cluster.stop();
 }
 
+#[test]
+fn every_restored_node_is_started_or_the_start_is_refused() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let path = |name: &str| folder.path().join(name).display().to_string();
+    let source = Cluster::start(Options { nodes: 1, ..Options::default() });
+    ok(&["backup", &path("copy"), "--admin", &source.nodes[0].admin], "");
+    source.stop();
+    for nodes in ["1", "4", "6"] {
+        ok(&["restore", &path("copy"), &path(nodes), "--nodes", nodes], "");
+    }
+
+    let dev = |line: String| {
+        let base = free_ports(16);
+        let ports = [("kafka", 0), ("admin", 4), ("peer", 8), ("amqp", 12)];
+        let ports = ports.map(|(name, offset)| format!("--{name}-port={}", base + offset)).join(" ");
+        let output = flotilla(&format!("dev --plain {ports} --data {line}").split(' ').collect::<Vec<_>>(), "stop\n");
+        (String::from_utf8_lossy(&output.stdout).into_owned(), String::from_utf8_lossy(&output.stderr).into_owned())
+    };
+    for nodes in [1, 4] {
+        let (events, errors) = dev(path(&nodes.to_string()));
+        let ready: serde_json::Value = serde_json::from_str(events.lines().next().expect(&errors)).expect("JSON");
+        assert_eq!(ready["nodes"].as_array().expect("nodes").len(), nodes);
+    }
+    for (line, words) in [(path("4") + " --nodes 3", "give --nodes 4"), (path("6"), "has 6 nodes")] {
+        let (events, errors) = dev(line);
+        assert!(events.is_empty() && errors.contains(words), "{events}{errors}");
+    }
+}
+
 /// The flags of three nodes on twelve ports from `base`.
 fn port_flags(base: u16) -> Vec<String> {
     let flag = |(name, offset): (&str, u16)| [format!("--{name}-port"), (base + offset).to_string()];

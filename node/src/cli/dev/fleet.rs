@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use super::child::{Child, Exit};
 use super::{Options, ready};
+use crate::cli::server::FOLDER_REFUSED;
 use crate::client::Client;
 
 /// How long a node may take to stop before it is killed.
@@ -119,7 +120,7 @@ impl Fleet {
     pub fn new(options: &Options, home: &Path) -> anyhow::Result<Self> {
         let (exits, exited) = mpsc::unbounded_channel();
         let (readies, readied) = mpsc::unbounded_channel();
-        let nodes = (1..=options.nodes).map(|id| describe(options, home, id)).collect();
+        let nodes = (1..=options.nodes()).map(|id| describe(options, home, id)).collect();
         let started = Instant::now();
         let options = options.clone();
         let home = home.to_owned();
@@ -164,7 +165,9 @@ impl Fleet {
                 let log = self.node(exit.id).map(|node| node.log.clone()).unwrap_or_default();
                 // Record the exit, or stopping the fleet would wait for this child.
                 self.exit(&exit);
-                anyhow::bail!("node {} ended before the cluster was ready; the end of {}:\n{}", exit.id, log.display(), tail(&log));
+                let is_refused = exit.status.as_ref().is_ok_and(|status| status.code() == Some(FOLDER_REFUSED.into()));
+                let hint = if is_refused { "\nIf the node has left the cluster, --nodes starts fewer." } else { "" };
+                anyhow::bail!("node {} ended before the cluster was ready; the end of {}:\n{}{hint}", exit.id, log.display(), tail(&log));
             }
         }
         self.nodes.iter_mut().for_each(|node| node.state = State::Up);
@@ -323,11 +326,11 @@ fn describe(options: &Options, home: &Path, number: u16) -> Node {
     let admin = address(options.admin_port, number);
     let peer = address(options.peer_port, number);
     let amqp = address(options.amqp_port, number);
-    let seeds: Vec<String> = (1..=options.nodes).map(|other| address(options.peer_port, other)).collect();
-    let joins = number > options.nodes;
-    let seeds = if options.nodes == 1 && !joins { String::new() } else { seeds.join(",") };
+    let seeds: Vec<String> = (1..=options.nodes()).map(|other| address(options.peer_port, other)).collect();
+    let joins = number > options.nodes();
+    let seeds = if options.nodes() == 1 && !joins { String::new() } else { seeds.join(",") };
     // With seeds, 1 makes the node join a cluster and never start one.
-    let expected = if joins { 1 } else { options.nodes };
+    let expected = if joins { 1 } else { options.nodes() };
     let data = home.join(format!("node-{number}"));
     let flags = [
         ("--node-id", number.to_string()),

@@ -19,9 +19,9 @@ pub fn check(options: &Options) -> Result<(), String> {
     let mut text = String::new();
     let mut taken = BTreeMap::new();
     for (flag, first) in uses {
-        for index in 0..options.nodes {
+        for index in 0..options.nodes() {
             let Some(port) = first.checked_add(index) else {
-                return Err(format!("{flag} {first} leaves no room for {} nodes", options.nodes));
+                return Err(format!("{flag} {first} leaves no room for {} nodes", options.nodes()));
             };
             let node = index + 1;
             if let Some(other) = taken.insert(port, flag) {

@@ -1,4 +1,4 @@
-//! When a cluster may be called ready: every node says it serves, and a record written by a client was read back.
+//! When a cluster may be called ready: every member runs and serves, and a record written by a client was read back.
 //! The probe's topic is removed afterwards, so that users do not see it.
 
 use std::time::Duration;
@@ -9,6 +9,7 @@ use wire::compression::Compression;
 use wire::kafka::ErrorCode;
 use wire::kafka::batch::BatchBuilder;
 
+use crate::admin::views::Cluster;
 use crate::cli::get;
 use crate::client::{Backoff, Client, Error, Position, Producer};
 use crate::config::units::SeekTo;
@@ -30,13 +31,25 @@ pub async fn node(admin: &str) {
 pub async fn cluster(client: &Client, admins: &[String]) -> anyhow::Result<()> {
     let started = Instant::now();
     let all = futures::future::join_all(admins.iter().map(|admin| node(admin)));
-    if tokio::time::timeout(PATIENCE, all).await.is_err() {
+    let are_ready = tokio::time::timeout(PATIENCE, all).await.is_ok();
+    check_members(admins).await?;
+    if !are_ready {
         bail!("not every node was ready within {} s{}", PATIENCE.as_secs(), reasons(admins).await);
     }
     let nodes_ms = started.elapsed().as_millis() as u64;
     probe(client, admins.len()).await.context("the produce-consume probe failed")?;
     let probe_ms = started.elapsed().as_millis() as u64 - nodes_ms;
     tracing::info!(nodes_ms, probe_ms, "nodes and probe");
+    Ok(())
+}
+
+/// Fails if the cluster has a member that was not started: the partitions on it would not serve.
+async fn check_members(admins: &[String]) -> anyhow::Result<()> {
+    let Ok(cluster) = get(&admins.join(","), "/v1/cluster").await.and_then(|answer| answer.json::<Cluster>()) else {
+        return Ok(());
+    };
+    let last = cluster.nodes.iter().map(|node| node.id.0 as usize).max().unwrap_or(0);
+    ensure!(last <= admins.len(), "node {last} belongs to this cluster and was not started: give --nodes {last}");
     Ok(())
 }
 

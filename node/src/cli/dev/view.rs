@@ -26,7 +26,7 @@ const LOAD_LEAD: Duration = Duration::from_secs(2);
 pub async fn run(fleet: &mut Fleet, options: &Options, home: &Home) -> anyhow::Result<()> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
-    eprintln!("starting {} nodes ...", options.nodes);
+    eprintln!("starting {} nodes ...", options.nodes());
     tokio::select! {
         ready = fleet.ready() => drop(ready?),
         _ = terminate.recv() => return Ok(()),
