@@ -15,15 +15,19 @@ import pika
 from pika.adapters.blocking_connection import BlockingChannel
 
 PATIENCE = 600
+# Deeper trees and colder caches stay below this.
+GROWTH_MAX = 2.5
 HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
 @dataclass(order=True)
 class Cost:
-    """Seconds for one operation."""
+    """Of one operation."""
 
-    processor: float
-    wall: float
+    # Milliseconds of the nodes' processors, unless the operation's name has another unit.
+    amount: float
+    wall_ms: float
+    growth_max: float = GROWTH_MAX
 
 
 def until(what: str, holds: Callable[[], bool]) -> None:
@@ -83,7 +87,7 @@ class Cluster:
         """Notes the cost of an operation that the block does `count` times."""
         processor, wall = self.processor(), time.monotonic()
         yield
-        self.costs[operation] = Cost((self.processor() - processor) / count, (time.monotonic() - wall) / count)
+        self.costs[operation] = Cost(1000 * (self.processor() - processor) / count, 1000 * (time.monotonic() - wall) / count)
 
 
 @contextmanager

@@ -8,12 +8,11 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 
+import backups
 import queues
 import topics
-from cluster import Cluster, Cost, started
+from cluster import GROWTH_MAX, Cluster, Cost, started
 
-# Deeper trees and colder caches stay below this.
-GROWTH_MAX = 2.5
 # A busy host can double a cost, so the larger size is measured up to so often before its case fails.
 ATTEMPTS = 3
 ROW = "{:<17}{:<13}{:>8}{:>9}{:>9}{:>8}{:>10}{}"
@@ -39,6 +38,7 @@ CASES = {
     "members": Case(topics.members, 2_000),
     "delete-records": Case(topics.delete_records, 10_000),
     "three-nodes": Case(partial(queues.definitions, 10), 50_000, nodes=3),
+    "backup": Case(backups.backup, 2_000),
 }
 
 
@@ -48,8 +48,9 @@ def measure(case: Case, size: int, options: argparse.Namespace) -> dict[str, Cos
         return cluster.costs
 
 
-def growths(small: dict[str, Cost], large: dict[str, Cost]) -> dict[str, float]:
-    return {operation: cost.processor / small[operation].processor for operation, cost in large.items()}
+def growing(small: dict[str, Cost], large: dict[str, Cost]) -> list[str]:
+    """The operations whose cost has grown too much."""
+    return [operation for operation, cost in large.items() if cost.amount > small[operation].amount * cost.growth_max]
 
 
 def passes(name: str, options: argparse.Namespace) -> bool:
@@ -59,18 +60,19 @@ def passes(name: str, options: argparse.Namespace) -> bool:
     try:
         small, large = measure(case, size, options), measure(case, 10 * size, options)
         for _ in range(ATTEMPTS - 1):
-            if max(growths(small, large).values()) <= GROWTH_MAX:
+            if not growing(small, large):
                 break
             large = {operation: min(cost, large[operation]) for operation, cost in measure(case, 10 * size, options).items()}
     except Exception as error:
         print(f"{name:<17}FAIL {error!r}", flush=True)
         return False
-    for operation, growth in growths(small, large).items():
-        seconds = [small[operation].processor, large[operation].processor, large[operation].wall]
-        before, after, wall = (f"{1000 * each:.3f}" for each in seconds)
-        verdict = " FAIL" if growth > GROWTH_MAX else ""
+    failed = growing(small, large)
+    for operation, cost in large.items():
+        before, after, wall = (f"{each:.3f}" for each in [small[operation].amount, cost.amount, cost.wall_ms])
+        growth = cost.amount / small[operation].amount
+        verdict = " FAIL" if operation in failed else ""
         print(ROW.format(name, operation, f"{10 * size:,}", before, after, f"{growth:.1f}", wall, verdict), flush=True)
-    return max(growths(small, large).values()) <= GROWTH_MAX
+    return not failed
 
 
 def main() -> int:
@@ -84,8 +86,8 @@ def main() -> int:
         if not any(name.startswith(wanted) for name in CASES):
             parser.error(f"no case begins with '{wanted}'")
     chosen = [name for name in CASES if name.startswith(tuple(options.cases or CASES))]
-    print(f"Milliseconds for one operation. Growth above {GROWTH_MAX} fails.")
-    print(ROW.format("case", "operation", "size 10x", "CPU 1x", "CPU 10x", "growth", "wall 10x", ""), flush=True)
+    print(f"CPU milliseconds for one operation, unless it names a unit. Growth above {GROWTH_MAX} fails; of memory, above {backups.MEMORY_GROWTH_MAX}.")
+    print(ROW.format("case", "operation", "size 10x", "at 1x", "at 10x", "growth", "wall 10x", ""), flush=True)
     failed = [name for name in chosen if not passes(name, options)]
     print(f"Failed: {', '.join(failed)}." if failed else "Nothing grows faster than its size.")
     return 1 if failed else 0
