@@ -113,7 +113,7 @@ def package() -> None:
         machine.sh("dpkg --install flotilla_*.deb; cp -p ~/node.toml /etc/flotilla; systemctl start flotilla")
     serve(machines, "/usr/bin/flotilla")
 
-    machines[0].sh("""systemctl stop flotilla; mv /var/lib/flotilla /srv
+    machines[0].sh("""cd; systemctl stop flotilla; mv /var/lib/flotilla /srv
         sed -i s,/var/lib/flotilla,/srv/flotilla, /etc/flotilla/node.toml\n""" + documented("Another data folder"))
     serve(machines, "/usr/bin/flotilla")
 
