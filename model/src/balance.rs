@@ -4,6 +4,7 @@
 //! plan of the planned cluster is empty. Same input, same plan: ties go to the lower node id and the earlier partition.
 
 mod leaders;
+mod leaving;
 mod replication;
 mod risk;
 
@@ -14,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{NodeId, PartitionIndex};
 
+pub use leaving::{Departure, Loss, plan_departure};
 pub use replication::plan_replication;
 pub use risk::{Risk, quorum_lost};
 
@@ -96,6 +98,8 @@ pub enum Why {
     NoMajority,
     /// No other node can take the replica from this node without reducing the partition's racks.
     NoPlace(NodeId),
+    /// Every other node holds a replica already, is down or leaves.
+    NoNode(NodeId),
     /// This node is down. Its replica stays, because waiting for the node is cheaper than copying.
     Down(NodeId),
 }
@@ -115,7 +119,10 @@ impl fmt::Display for Why {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Why::Changing => f.write_str("its replicas are being changed already"),
-            Why::NoMajority => f.write_str("too few of its replicas are in sync to change anything"),
+            Why::NoMajority => f.write_str("too few of its replicas are alive and in sync to change anything"),
+            Why::NoNode(node) => {
+                write!(f, "no node can take its replica from node {node}: the others have one, are down or leave")
+            }
             Why::NoPlace(node) => {
                 write!(f, "no other node could take the replica on node {node} without a loss of racks")
             }
@@ -268,6 +275,10 @@ impl<'a> Draft<'a> {
         free && self.racks(&self.replaced(place, from, to)) >= self.racks(nodes)
     }
 
+    fn has_free_node(&self, place: usize) -> bool {
+        self.fleet.nodes.keys().any(|node| self.takes(*node) && !self.placed[place].contains(node))
+    }
+
     fn relocate(&mut self, place: usize, from: NodeId, to: NodeId) {
         let is_leader = self.placed[place].first() == Some(&from);
         self.placed[place] = self.replaced(place, from, to);
@@ -286,7 +297,8 @@ impl<'a> Draft<'a> {
                 if carrier.leaves {
                     match self.lightest(place, from, 0, &[]) {
                         Some(to) => self.relocate(place, from, to),
-                        None => self.stay(place, Why::NoPlace(from)),
+                        None if self.has_free_node(place) => self.stay(place, Why::NoPlace(from)),
+                        None => self.stay(place, Why::NoNode(from)),
                     }
                 } else if !carrier.takes {
                     self.stay(place, Why::Down(from));

@@ -83,6 +83,7 @@ fn documented() -> OpenApiRouter<Rooms> {
         .routes(routes!(metrics))
         .routes(routes!(live))
         .routes(routes!(ready))
+        .routes(routes!(monitor::health))
         .routes(routes!(monitor::findings))
         .routes(routes!(monitor::history))
         .routes(routes!(describe::cluster))
@@ -140,6 +141,7 @@ fn documented() -> OpenApiRouter<Rooms> {
         .routes(routes!(operations::steer))
         .routes(routes!(backups::pause))
         .routes(routes!(backups::resume))
+        .routes(routes!(backups::stand_in))
         .routes(routes!(backups::read))
         .routes(routes!(backups::end))
 }
@@ -179,7 +181,7 @@ async fn live() -> &'static str {
     "ok\n"
 }
 
-/// Whether this node is ready: all its replicas have caught up
+/// Whether this node can serve: it reaches a majority, and has caught up since its start
 #[utoipa::path(get, path = "/readyz", tag = "health", responses(
     (status = 200, description = "The node is ready", body = String, content_type = "text/plain"),
     (status = 503, description = "Why the node is not ready", body = String, content_type = "text/plain")))]
@@ -198,6 +200,7 @@ async fn metrics(State(rooms): State<Rooms>) -> Response {
     // A client's DeleteRecords past the log end also makes a dead entry, which is no bug.
     let checks = InvariantId::ALL.iter().filter(|id| **id != InvariantId::DeadEntry);
     rooms.metrics().raft.broken_invariants.set(checks.map(|id| invariants::broken(*id) as i64).sum());
+    rooms.monitor.show_health();
     refresh_rafts(&rooms);
     refresh_lags(&rooms).await;
     refresh_queues(&rooms);
@@ -258,9 +261,10 @@ fn refresh_rafts(rooms: &Rooms) {
     is_leader.clear();
     for report in rooms.cluster.groups() {
         let label = GroupLabel { group: report.group.0 };
-        let leads = report.leader == Some(rooms.node_id());
+        let led_by = rooms.leader(report.group).node;
+        let leads = led_by == Some(rooms.node_id());
         term.get_or_create(&label).set(i64::try_from(report.term).unwrap_or(i64::MAX));
-        leader.get_or_create(&label).set(report.leader.map_or(0, |node| node.0.into()));
+        leader.get_or_create(&label).set(led_by.map_or(0, |node| node.0.into()));
         is_leader.get_or_create(&label).set(leads.into());
     }
 }

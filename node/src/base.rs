@@ -10,7 +10,7 @@ pub mod trace;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use model::controller::Image;
+use model::controller::{Image, Partition};
 use model::{GroupId, NodeId, PartitionIndex, TopicId};
 use tokio::sync::watch;
 
@@ -106,13 +106,30 @@ impl Base {
 
     /// The controller's leader, if known.
     pub fn controller(&self) -> Option<NodeId> {
-        self.router.leader(GroupId::CONTROLLER).node
+        self.leader(GroupId::CONTROLLER).node
     }
 
-    /// The leader of `group`, from the local replica or from other nodes' heartbeats.
+    /// The leader of `group`, from the local replica or from other nodes' heartbeats. A leader keeps its role when
+    /// its majority is down, but serves nothing, and so counts as none.
     pub fn leader(&self, group: GroupId) -> Leader {
         let found = self.router.leader(group);
-        Leader { node: found.node, epoch: epoch_of(found.term) }
+        Leader { node: found.node.filter(|_| !self.is_majority_down(group)), epoch: epoch_of(found.term) }
+    }
+
+    /// Whether so many voters of `group` are down that it can have no leader.
+    pub fn is_majority_down(&self, group: GroupId) -> bool {
+        let image = self.image();
+        if image.nodes.keys().all(|node| self.is_alive(*node)) {
+            return false;
+        }
+
+        let voters = match self.router.raft(group) {
+            Some(raft) => raft.status_now().voters.iter().map(|voter| voter.node()).collect(),
+            // While replicas change, the image does not say which of them vote.
+            None => image.placed(group).filter(|placed| !placed.is_changing).map(Partition::nodes).unwrap_or_default(),
+        };
+        let down = voters.iter().filter(|voter| self.router.is_down(**voter)).count();
+        down > 0 && down * 2 >= voters.len()
     }
 
     /// Whether `node` is this node or has sent a heartbeat recently.

@@ -90,13 +90,16 @@ enum Command {
     /// Raft groups of one node: ls, quorum, transfer
     Raft(raft::Options),
     /// Back up a running cluster into a folder
-    #[command(after_help = "Examples:\n  flotilla backup backups/monday")]
+    #[command(after_help = "Examples:
+  flotilla backup backups/monday
+  flotilla backup backups/outage --partial")]
     Backup(backup::Options),
-    /// Restore a backup into the data folders of a new cluster
+    /// Restore a backup into the data folders of a new cluster, or one topic into a running cluster
     #[command(after_help = "Examples:
   flotilla restore backups/monday restored
   flotilla restore backups/monday --dry-run
-  flotilla restore backups/monday restored --node-id 2 --cluster-id shop-2")]
+  flotilla restore backups/monday restored --node-id 2 --cluster-id shop-2
+  flotilla restore backups/monday --topic orders --as orders-monday")]
     Restore(restore::Options),
     /// Benchmarks: produce, consume, e2e, idle, failover, rebalance, catch-up
     Bench(bench::Options),
@@ -141,7 +144,7 @@ pub fn main() -> ExitCode {
             | Command::Check(_)
             | Command::Completion { .. }
             | Command::Context(_)
-            | Command::Restore(_)
+            | Command::Restore(restore::Options { topic: None, .. })
             | Command::Manual { .. }
     );
     let chosen = if asks_nobody { Ok(()) } else { chosen };

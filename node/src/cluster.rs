@@ -13,10 +13,12 @@ mod fleet;
 mod health_log;
 mod keep;
 mod leadership;
+mod leaving;
 mod node_state;
 mod operations;
 pub(crate) mod outcome;
 mod questions;
+mod readiness;
 mod replicas;
 mod topics;
 mod two_replicas;
@@ -25,7 +27,6 @@ mod view;
 
 use std::ops::Deref;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU32;
 
 use crate::base::Base;
 use crate::throttle::Throttle;
@@ -39,8 +40,9 @@ pub use connections::{Connected, Registered};
 pub use digests::Difference;
 pub use features::{FeatureChange, FeatureReport};
 pub use leadership::Unmoved;
+pub use leaving::Taken;
 pub use operations::NotBegun;
-pub use two_replicas::{RAISE_REPLICAS, two_replicas_warning};
+pub use two_replicas::{RAISE_REPLICAS, some_topics, two_replicas_warning};
 pub use types::*;
 
 /// This node's handle on the cluster; cheap to clone.
@@ -53,8 +55,7 @@ struct Inner {
     pending_topics: auto_create::PendingTopics,
     connections: connections::Connections,
     differences: digests::Differences,
-    /// The group at which the last readiness check failed. The next check starts there.
-    lagged: AtomicU32,
+    progress: readiness::Progress,
     /// Throttles the log lines about refused messages.
     nacks: Throttle,
 }
@@ -69,7 +70,7 @@ impl Cluster {
             pending_topics,
             connections,
             differences: digests::Differences::default(),
-            lagged: AtomicU32::default(),
+            progress: readiness::Progress::default(),
             nacks: Throttle::default(),
         }))
     }

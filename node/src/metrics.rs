@@ -2,6 +2,7 @@
 //! Owns names, units and label bounds: a topic label takes at most `TOPICS_LABELLED_MAX` values, then `other`.
 //! Never global, never read for a decision.
 mod compaction;
+mod health;
 mod queues;
 
 use std::borrow::Cow;
@@ -20,6 +21,7 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
 
 pub use self::compaction::Compaction;
+pub use self::health::{FindingLabel, Health, NodeLabel};
 pub use self::queues::{QueueRow, Queues};
 
 /// Topics that get a label of their own; a scrape stays small whatever clients create.
@@ -135,6 +137,7 @@ pub struct Metrics {
     pub lags: Lags,
     /// Queues that are led here.
     pub queues: Queues,
+    pub health: Health,
 }
 
 /// Bytes and records through the node, by topic.
@@ -322,6 +325,7 @@ impl Metrics {
             compaction: Compaction::default(),
             lags: Lags::default(),
             queues: Queues::default(),
+            health: Health::default(),
         };
         metrics.register_requests();
         metrics.register_traffic();
@@ -329,6 +333,7 @@ impl Metrics {
         metrics.compaction.register(&mut metrics.registry);
         metrics.lags.register(&mut metrics.registry);
         metrics.queues.register(&mut metrics.registry);
+        metrics.health.register(&mut metrics.registry);
         metrics.register_storage();
         metrics.register_raft();
         metrics

@@ -1,9 +1,12 @@
 //! What operators watch: the history of rates and backlogs, and findings about what is wrong now.
 //! Works from any node and only reads: it never moves a cursor and never wakes a partition.
 
-mod findings;
+mod finding;
+mod health;
 mod history;
+mod lag;
 mod sampler;
+mod survey;
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -18,7 +21,9 @@ use crate::queues::Queues;
 use crate::seams::formats::NODE_STATE;
 
 pub use crate::peer::tools::{Point, Span, Subject};
-pub use findings::{Finding, Lag, Survey, lags_by_member};
+pub use finding::{Backlog, Finding, Kind, Severity};
+pub use lag::{Lag, lags_by_member};
+pub use survey::Survey;
 
 /// Cheap to clone.
 #[derive(Clone)]

@@ -150,6 +150,14 @@ impl Router {
         self.controller.read().clone()
     }
 
+    /// The running replica of a partition or of the controller.
+    pub fn raft(&self, group: GroupId) -> Option<raft::Group> {
+        match group {
+            GroupId::CONTROLLER => self.controller(),
+            _ => self.local(group).map(|local| local.raft().clone()),
+        }
+    }
+
     /// Sets the controller's replica when it starts, and clears it when it stops.
     pub fn set_controller(&self, group: Option<raft::Group>) {
         *self.controller.write() = group;

@@ -63,13 +63,14 @@ impl Services for NodeServices {
     }
 
     fn heartbeat(&self, from: NodeId, heartbeat: Heartbeat, outlook: Option<Outlook>) {
-        let Heartbeat { boot, hears, image_version: _, synced: _, disk_ok, stopping, leads, wall_ms } = heartbeat;
+        let Heartbeat { boot, hears, image_version, synced: _, disk_ok, stopping, leads, wall_ms } = heartbeat;
         let leads = leads.map(|leads| leads.into_iter().collect());
         if let Some(wall_ms) = wall_ms {
             self.clock.heard(from, wall_ms);
         }
+        let slack = std::time::Duration::from_millis(outlook.as_ref().map_or(0, |outlook| outlook.slack_ms.into()));
         self.router.hears_of(from, outlook.map(|outlook| outlook.hears));
-        let reported = PeerState { boot, hears_us: hears == Some(self.boot), disk_ok, stopping };
+        let reported = PeerState { boot, hears_us: hears == Some(self.boot), disk_ok, stopping, image_version, slack };
         if self.router.heard(from, reported, leads) {
             tracing::info!(node = from.0, "a node has restarted");
         }

@@ -104,7 +104,7 @@ pub(crate) enum Refusal {
     Stopped,
     #[error("the frame is malformed: {0}")]
     Malformed(String),
-    #[error("the replica sleeps, and its leader lives")]
+    #[error("the leader lives, though it sleeps or is slow")]
     Asleep,
 }
 

@@ -40,6 +40,7 @@ pub mod queue_unconfirmed;
 pub mod queues_drain;
 pub mod read_stays;
 pub mod ready;
+pub mod ready_serves;
 pub mod replicas_as_wanted;
 pub mod replicas_identical;
 #[cfg(test)]

@@ -19,6 +19,7 @@ use node::config::{Amqp, AutoCreate, Config, Limits, Listener, Listeners, Raft, 
 use node::rooms::Rooms;
 use node::seams::Seams;
 use node::seams::formats::Formats;
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 const PEER_PORT: u16 = 9740;
@@ -51,6 +52,21 @@ pub struct View {
     pub rooms: Option<Rooms>,
     /// The highest level of `storage.version` that its build reads.
     pub reads: i16,
+    /// The runtime of its process.
+    pub runtime: Option<Handle>,
+}
+
+impl View {
+    /// Reads something that depends on the node's clock. None until the node has started.
+    pub fn on_its_clock<T>(&self, read: impl FnOnce(&Rooms) -> T) -> Option<T> {
+        let _entered = self.runtime.as_ref()?.enter();
+        self.rooms.as_ref().map(read)
+    }
+
+    /// Whether `/readyz` would answer 200.
+    pub fn is_ready(&self) -> bool {
+        self.on_its_clock(|rooms| rooms.cluster.readiness().ready).unwrap_or(false)
+    }
 }
 
 pub struct Machine {
@@ -110,7 +126,8 @@ impl Machine {
 
     pub fn view(&self) -> View {
         let rooms = self.process.as_ref().and_then(Process::rooms);
-        View { node: self.node, state: self.state(), rooms, reads: self.seams.formats.storage }
+        let runtime = self.process.as_ref().map(Process::runtime);
+        View { node: self.node, state: self.state(), rooms, reads: self.seams.formats.storage, runtime }
     }
 
     /// Installs another build for the next start. Returns whether the build changed.

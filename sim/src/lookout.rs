@@ -142,7 +142,7 @@ impl Lookout {
     /// Counts a node that joined while faults went on.
     fn look_joined(&mut self, at: Duration, view: &View, history: &mut History) {
         let joins = view.node > NODES && at < HEAL && !self.joined;
-        if joins && view.rooms.as_ref().is_some_and(|rooms| rooms.cluster.readiness().ready) {
+        if joins && view.is_ready() {
             self.joined = true;
             history.tell(at, format!("node {} has joined", view.node));
             history.count("node joined amid faults");
@@ -248,10 +248,9 @@ impl Lookout {
         let mut replicas: BTreeMap<GroupId, Vec<Mark>> = BTreeMap::new();
         let mut learner = false;
         let mut joint = false;
-        let mut unready = false;
+        let unready = views.iter().any(|view| view.rooms.is_some() && !view.is_ready());
         let mut kept: BTreeMap<GroupId, (u64, u64)> = BTreeMap::new();
         for rooms in views.iter().filter_map(|view| view.rooms.as_ref()) {
-            unready |= !rooms.cluster.readiness().ready;
             for group in rooms.cluster.rafts() {
                 let metrics = group.metrics();
                 learner |= !metrics.status.learners.is_empty();

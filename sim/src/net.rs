@@ -95,6 +95,11 @@ impl Network {
         self.change(|state| std::mem::replace(&mut state.link(from, to).cut, cut) != cut)
     }
 
+    /// Whether bytes from one end to the other wait.
+    pub fn is_cut(&self, from: End, to: End) -> bool {
+        self.state.lock().links.get(&(from, to)).is_some_and(|link| link.cut)
+    }
+
     /// Sets the delay, with up to as much jitter, and the percentage of retransmitted chunks.
     /// Returns whether they changed.
     pub fn slow(&self, from: End, to: End, delay: Duration, loss: u8) -> bool {

@@ -26,7 +26,9 @@ pub fn work(
             async move { rooms.cluster.move_partition(&topic, index, to).await.map(drop) }.boxed()
         }
         Fault::Drain { node } => async move { rooms.cluster.drain(NodeId(node), false).await.map(drop) }.boxed(),
-        Fault::Decommission { node } => async move { rooms.cluster.decommission(NodeId(node)).await.map(drop) }.boxed(),
+        Fault::Decommission { node } => {
+            async move { rooms.cluster.decommission(NodeId(node), false).await.map(drop) }.boxed()
+        }
         Fault::Recommission { node } => async move { rooms.cluster.restore(NodeId(node)).await }.boxed(),
         Fault::Halt => steer_all(rooms, OperationState::Paused).boxed(),
         Fault::GoOn => steer_all(rooms, OperationState::Running).boxed(),

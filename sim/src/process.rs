@@ -11,7 +11,7 @@ use node::config::Config;
 use node::rooms::Rooms;
 use node::seams::Seams;
 use parking_lot::Mutex;
-use tokio::runtime::Runtime;
+use tokio::runtime::{Handle, Runtime};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -78,6 +78,11 @@ impl Process {
     /// The node's rooms, once it has started. The simulation only reads them.
     pub fn rooms(&self) -> Option<Rooms> {
         self.rooms.lock().clone()
+    }
+
+    /// The runtime, whose clock is the process's.
+    pub fn runtime(&self) -> Handle {
+        self.runtime.handle().clone()
     }
 
     /// How the process ended, if it did.

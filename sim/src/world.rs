@@ -11,6 +11,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use crate::checker::backup_covers::BackupCovers;
 use crate::checker::ready::EveryNodeReady;
+use crate::checker::ready_serves::ReadyServes;
 use crate::checker::stored_read::StoredIsRead;
 use crate::clock::EPOCH_MS;
 use crate::cluster::{Machine, State, View};
@@ -126,6 +127,7 @@ impl World {
         let mut lookout = Lookout::new(EveryNodeReady::new(schedule, NODES, END));
         let mut stored = StoredIsRead::default();
         let mut backups = BackupCovers::default();
+        let mut ready_serves = ReadyServes::default();
         loop {
             while let Some((_, fault)) = faults.next_if(|(at, _)| *at <= self.now()) {
                 let states = lookout.states(&self.views());
@@ -134,6 +136,7 @@ impl World {
                 if effect {
                     self.excuses.note(self.now(), &fault);
                     lookout.note(&fault);
+                    ready_serves.note(&fault);
                     probe.note(self.now(), &fault);
                 }
             }
@@ -142,6 +145,7 @@ impl World {
             let views = self.views();
             probe.look(self.now(), &views, &self.disks, &mut self.history.borrow_mut());
             lookout.look(self.now(), &views, &mut self.history.borrow_mut());
+            ready_serves.look(self.now(), &views, &self.network, &mut self.history.borrow_mut());
             stored.look(self.now(), &views, &mut self.history.borrow_mut());
             backups.look(self.now(), &views, &mut self.history.borrow_mut());
             match stepped {

@@ -78,11 +78,12 @@ fn two_replicas_are_warned_of_until_one_command_raises_them() {
         assert!(created.status.success() && warns == (replicas == "2"), "{created:?}");
     }
     let warned = health();
-    assert!(warned["warnings"][0].as_str().is_some_and(|text| text.starts_with("topics a, b have two")), "{warned}");
+    assert!(warned["warnings"].to_string().contains("topics a, b have two"), "{warned}");
 
     assert_eq!(ok(&["topic", "raise-replicas", "--wait", "-b", &bootstrap], ""), "raised a, b\n");
     let listed = json(&ok(&["topic", "ls", "-o", "json", "-b", &bootstrap], ""));
     assert_eq!([0, 1, 2].map(|row| listed[row]["replication"].as_u64()), [3, 3, 1].map(Some));
-    assert_eq!(health()["warnings"], json("[]"));
+    let warned = health()["warnings"].to_string();
+    assert!(!warned.contains("two replicas") && warned.contains("only replica of topic single"), "{warned}");
     cluster.stop();
 }

@@ -11,6 +11,8 @@ mod operating;
 mod reconnects;
 mod retention;
 mod rolling;
+mod signals;
+mod sizes;
 mod upgrade;
 
 use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};

@@ -14,6 +14,8 @@ pub struct Risk {
     pub left: usize,
     /// The size of a majority.
     pub needed: usize,
+    /// Whether waiting cannot help: the partition has one or two replicas, and needs them all.
+    pub is_unavoidable: bool,
 }
 
 /// The partitions of `node` that would have no majority of replicas, alive and in sync, without it.
@@ -21,8 +23,8 @@ pub fn quorum_lost(fleet: &Fleet, node: NodeId) -> Vec<Risk> {
     let risk = |piece: &Piece| {
         let needed = piece.replicas.len() / 2 + 1;
         let left = piece.well.iter().filter(|well| **well != node).count();
-        let (topic, index) = (piece.topic.clone(), piece.index);
-        (left < needed).then_some(Risk { topic, index, left, needed })
+        let is_unavoidable = needed == piece.replicas.len();
+        (left < needed).then(|| Risk { topic: piece.topic.clone(), index: piece.index, left, needed, is_unavoidable })
     };
     fleet.pieces.iter().filter(|piece| piece.replicas.contains(&node)).filter_map(risk).collect()
 }

@@ -72,7 +72,25 @@ fn a_node_that_leaves_is_emptied_into_its_rack_or_stays_where_no_place_is() {
     fleet.nodes.get_mut(&NodeId(4)).unwrap().takes = false;
     let stuck = plan(&fleet);
     let why: Vec<Why> = stuck.stays.iter().map(|stay| stay.why).collect();
-    assert_eq!(why, [Why::NoPlace(NodeId(1)); 2]);
+    assert_eq!(why, [Why::NoNode(NodeId(1)); 2]);
+}
+
+#[test]
+fn a_departure_takes_a_loss_only_where_it_is_accepted_and_a_majority_stays() {
+    let whys = |departure: Departure| Vec::from_iter(departure.stays.iter().map(|stay| stay.why));
+    let losses = |departure: Departure| Vec::from_iter(departure.losses.into_iter().map(|(one, loss)| (one.to, loss)));
+    let leave = |fleet: &Fleet, force: bool| plan_departure(fleet.clone(), NodeId(1), |_, _| force);
+
+    let racked = fleet(&[Some("a"), Some("b"), Some("c"), Some("c")], &[(MIB, &[1, 2, 3])]);
+    assert_eq!(whys(leave(&racked, false)), [Why::NoPlace(NodeId(1))]);
+    assert_eq!(losses(leave(&racked, true)), [([4, 2, 3].map(NodeId).to_vec(), Loss::Rack)]);
+
+    let mut three = fleet(&[None; 3], &[(MIB, &[1, 2, 3])]);
+    assert_eq!(whys(leave(&three, false)), [Why::NoNode(NodeId(1))]);
+    assert_eq!(losses(leave(&three, true)), [([2, 3].map(NodeId).to_vec(), Loss::Replica)]);
+    three.pieces[0].well.remove(&NodeId(3));
+    assert_eq!(whys(leave(&three, true)), [Why::NoNode(NodeId(1))], "of two replicas, one would be out of sync");
+    assert_eq!(whys(leave(&fleet(&[None], &[(MIB, &[1])]), true)), [Why::NoNode(NodeId(1))], "the last replica");
 }
 
 #[test]
@@ -138,7 +156,7 @@ fn a_node_can_stop_while_majorities_stay() {
     assert_eq!(lost(&fleet, 1), [0, 2], "a lagging replica does not count");
     assert_eq!(
         quorum_lost(&fleet, NodeId(2))[0],
-        Risk { topic: "t0".into(), index: PartitionIndex(0), left: 1, needed: 2 }
+        Risk { topic: "t0".into(), index: PartitionIndex(0), left: 1, needed: 2, is_unavoidable: false }
     );
 }
 

@@ -108,7 +108,8 @@ impl Image {
                     + moves_growth(&progress.more)
             }
             Command::Operate(Operate::Steer { note, .. }) => stored(note),
-            Command::Operate(Operate::Restore(_)) => NAME_BYTES_MAX,
+            Command::Operate(Operate::Drain(_)) => FRAME_BYTES,
+            Command::Operate(Operate::Restore(_) | Operate::ForgetFounders) => NAME_BYTES_MAX,
             Command::Found { cluster_id, .. } => cluster_id.len(),
             // The cluster cannot work without these commands, and limits on counts bound their size.
             Command::RegisterNode(_)

@@ -64,6 +64,11 @@ impl Image {
         thin.filter_map(widen).collect()
     }
 
+    /// The replicas that the operator wants a shard to have.
+    pub fn shard_replication(&self) -> usize {
+        self.replication_wanted(REPLICATION)
+    }
+
     /// Replicas of a topic made without a number.
     pub(super) fn default_replication_of(&self, name: &str) -> usize {
         match is_internal(name) {

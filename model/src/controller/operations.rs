@@ -9,9 +9,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::balance::Move;
 use crate::check;
-use crate::controller::{Code, Error, Image, Partition};
-use crate::ids::NodeId;
+use crate::controller::{Code, Error, Image, Partition, Topic};
+use crate::ids::{NodeId, PartitionIndex};
 use crate::limits;
+use crate::named::Named;
 
 mod move_state;
 
@@ -113,6 +114,28 @@ pub enum Operate {
     Progress(Progress),
     /// Clears a node's duty and cancels its open drain or decommission.
     Restore(NodeId),
+    /// Starts a drain although some partitions can be led by no other node. Those stay where they are.
+    Drain(Named<Drain>),
+    /// Stops counting removed founders into the default number of replicas.
+    ForgetFounders,
+}
+
+/// The fields of [`Operate::Start`] that a drain uses.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Drain {
+    pub token: u64,
+    pub node: NodeId,
+    pub total: u32,
+}
+
+/// An operation to start.
+struct Start {
+    token: u64,
+    kind: OperationKind,
+    moves: Vec<Move>,
+    total: u32,
+    /// Whether a drain may leave the node leaderships that no other node can take.
+    may_strand: bool,
 }
 
 /// What the controller's leader did for an operation.
@@ -178,7 +201,17 @@ impl Image {
 
     pub(super) fn operate(&mut self, operate: Operate, now_ms: i64) -> Result<u64, Error> {
         match operate {
-            Operate::Start { token, kind, moves, total } => self.start_operation(token, kind, moves, total, now_ms),
+            Operate::Start { token, kind, moves, total } => {
+                self.start_operation(Start { token, kind, moves, total, may_strand: false }, now_ms)
+            }
+            Operate::Drain(Named(Drain { token, node, total })) => {
+                let kind = OperationKind::Drain(node);
+                self.start_operation(Start { token, kind, moves: Vec::new(), total, may_strand: true }, now_ms)
+            }
+            Operate::ForgetFounders => {
+                self.founders = self.founders.min(self.nodes.len() as u32);
+                Ok(0)
+            }
             Operate::Steer { id, to, note } => self.change_operation(id, now_ms, |operation| {
                 operation.note = note;
                 if to.is_end() { operation.end(to) } else { operation.state = to }
@@ -190,14 +223,8 @@ impl Image {
         }
     }
 
-    fn start_operation(
-        &mut self,
-        token: u64,
-        kind: OperationKind,
-        moves: Vec<Move>,
-        total: u32,
-        started_ms: i64,
-    ) -> Result<u64, Error> {
+    fn start_operation(&mut self, start: Start, started_ms: i64) -> Result<u64, Error> {
+        let Start { token, kind, moves, total, may_strand } = start;
         if let Some(known) = self.operations.values().find(|known| known.token == token) {
             return Ok(known.id);
         }
@@ -219,7 +246,11 @@ impl Image {
             if duty == Duty::Drained && self.duty(node) == Some(Duty::Leaving) {
                 return refuse(format!("node {node} is being decommissioned, which includes what a drain does"));
             }
-            if let Some(partition) = self.left_without_leader(node).filter(|_| duty == Duty::Drained) {
+            if duty == Duty::Drained
+                && !may_strand
+                && let Some((topic, index)) = self.stranded_on(node).next()
+            {
+                let partition = format!("{}-{index}", topic.name);
                 return refuse(format!("all other nodes of {partition} are drained: nobody would be left to lead it"));
             }
             self.duties.insert(node, duty);
@@ -247,12 +278,12 @@ impl Image {
         Ok(id)
     }
 
-    /// A partition that no other node may lead, so that a drain of `node` would never end.
-    fn left_without_leader(&self, node: NodeId) -> Option<String> {
-        let leads = |other: NodeId| other != node && self.duty(other).is_none();
-        let led = |partition: &Partition| partition.wanted().map(|replica| replica.node()).any(leads);
-        let mut left = self.groups_of_node(node).filter(|(_, _, partition)| !led(partition));
-        left.next().map(|(topic, index, _)| format!("{}-{index}", topic.name))
+    /// The partitions of `node` that no other node may lead: they have no other replica, or only drained ones.
+    pub fn stranded_on(&self, node: NodeId) -> impl Iterator<Item = (&Arc<Topic>, PartitionIndex)> {
+        let leads = move |other: NodeId| other != node && self.duty(other).is_none();
+        let led = move |partition: &Partition| partition.wanted().map(|replica| replica.node()).any(leads);
+        let stranded = self.groups_of_node(node).filter(move |(_, _, partition)| !led(partition));
+        stranded.map(|(topic, index, _)| (topic, index))
     }
 
     /// Drops the oldest ended operations. The newest always stays, so that no id is reused.

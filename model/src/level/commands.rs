@@ -89,6 +89,7 @@ impl Operate {
         match self {
             Self::Start { kind, .. } => kind.level(),
             Self::Steer { .. } | Self::Progress(_) | Self::Restore(_) => V1,
+            Self::Drain(_) | Self::ForgetFounders => V4,
         }
     }
 }

@@ -11,7 +11,7 @@ use crate::rooms::Rooms;
 /// The cluster in one object
 #[utoipa::path(get, path = "/v1/cluster", tag = "cluster", responses((status = 200, description = "The cluster as this node sees it", body = views::Cluster)))]
 pub async fn cluster(State(rooms): State<Rooms>) -> Json<views::Cluster> {
-    Json(views::cluster(&rooms).await)
+    Json(views::cluster(&rooms))
 }
 
 /// The nodes, with version, uptime, disk and memory

@@ -1,13 +1,13 @@
-//! The seam's listener as axum wants it. A connection holds a permit; further ones wait in the system's queue.
-//! Invariant: a client has `CLIENT_TIME` to take a response and send its next request, however slowly it trickles, so
-//! that idle or hostile connections cannot keep health checks out. The time in which the node works on a request does
-//! not count.
+//! The seam's listener as axum wants it. A connection holds a permit. A client has `CLIENT_TIME` to take a response and
+//! send its next request, however slowly it trickles; the time in which the node works on a request does not count.
+//! Invariant: probes get in. Without a free permit, the connection that has waited longest for its client is cut, and
+//! the node never works on the requests of all connections at once.
 
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -18,11 +18,12 @@ use axum::http::{HeaderValue, header};
 use axum::middleware::Next;
 use axum::response::Response;
 use axum::serve::IncomingStream;
+use futures::task::AtomicWaker;
 use http_body_util::BodyExt;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
-use tokio::time::{Instant, Sleep, sleep};
+use tokio::time::{Instant, Sleep, sleep, timeout};
 
 use crate::metrics::{ListenerLabel, Metrics};
 use crate::seams::files::Files;
@@ -31,6 +32,10 @@ use crate::seams::{Listener, Stream};
 const CLIENT_TIME: Duration = Duration::from_secs(30);
 /// An older connection ends with its next response, so that waiting ones get their turn.
 const CONNECTION_LIFE: Duration = Duration::from_secs(30);
+/// What is left of `CLIENT_TIME` while other connections wait for a permit.
+const CROWDED_TIME: Duration = Duration::from_millis(200);
+/// The routes that are answered at once, and may use every permit.
+const PROBES: [&str; 2] = ["/livez", "/readyz"];
 /// How long open connections may finish after a stop.
 pub const GRACE: Duration = Duration::from_millis(500);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
@@ -39,13 +44,40 @@ const LABEL: ListenerLabel = ListenerLabel { listener: "admin" };
 pub struct Connections {
     listener: Box<dyn Listener>,
     room: Arc<Semaphore>,
+    /// The requests that the node may work on, probes aside.
+    working: Arc<Semaphore>,
+    open: Vec<Weak<Deadline>>,
     metrics: Arc<Metrics>,
 }
 
 impl Connections {
     pub fn new(listener: Box<dyn Listener>, metrics: Arc<Metrics>) -> Self {
-        let room = Arc::new(Semaphore::new(Files::allowed().for_http() as usize));
-        Self { listener, room, metrics }
+        let permits = Files::allowed().for_http() as usize;
+        let room = Arc::new(Semaphore::new(permits));
+        let working = Arc::new(Semaphore::new(permits - permits / 8));
+        Self { listener, room, working, open: Vec::new(), metrics }
+    }
+
+    async fn make_room(&mut self) -> OwnedSemaphorePermit {
+        loop {
+            self.open.retain(|deadline| deadline.strong_count() > 0);
+            if self.room.available_permits() == 0 {
+                self.cut_idlest();
+            }
+            if let Ok(Ok(permit)) = timeout(ACCEPT_PAUSE, self.room.clone().acquire_owned()).await {
+                return permit;
+            }
+        }
+    }
+
+    fn cut_idlest(&self) {
+        let now = Instant::now();
+        let running = self.open.iter().filter_map(Weak::upgrade).filter_map(|one| Some((one.get()?, one)));
+        let idle = running.filter(|(at, _)| now < *at && *at + CROWDED_TIME <= now + CLIENT_TIME);
+        if let Some((_, idlest)) = idle.min_by_key(|(at, _)| *at) {
+            idlest.set(Some(now));
+            idlest.connection.wake();
+        }
     }
 }
 
@@ -54,27 +86,25 @@ impl axum::serve::Listener for Connections {
     type Addr = SocketAddr;
 
     async fn accept(&mut self) -> (Connection, SocketAddr) {
-        loop {
-            let permit = match self.room.clone().acquire_owned().await {
-                Ok(permit) => permit,
-                Err(_never_closed) => std::future::pending().await,
-            };
+        let stream = loop {
             match self.listener.accept().await {
-                Ok(stream) => {
-                    let address = stream.peer_addr();
-                    self.metrics.connections.get_or_create(&LABEL).inc();
-                    let metrics = self.metrics.clone();
-                    let timer = Box::pin(sleep(CLIENT_TIME));
-                    let deadline = Arc::new(Mutex::new(Some(timer.deadline())));
-                    let peer = Peer { address, accepted: Instant::now(), deadline };
-                    return (Connection { stream, peer, timer, metrics, _permit: permit }, address);
-                }
+                Ok(stream) => break stream,
                 Err(error) => {
                     tracing::debug!(%error, "a connection could not be accepted");
                     sleep(ACCEPT_PAUSE).await;
                 }
             }
-        }
+        };
+        let permit = self.make_room().await;
+
+        let timer = Box::pin(sleep(CLIENT_TIME));
+        let deadline = Arc::new(Deadline { at: Mutex::new(Some(timer.deadline())), connection: AtomicWaker::new() });
+        self.open.push(Arc::downgrade(&deadline));
+        self.metrics.connections.get_or_create(&LABEL).inc();
+
+        let address = stream.peer_addr();
+        let peer = Peer { address, accepted: Instant::now(), deadline, working: self.working.clone() };
+        (Connection { stream, peer, timer, metrics: self.metrics.clone(), _permit: permit }, address)
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
@@ -87,17 +117,36 @@ impl axum::serve::Listener for Connections {
 pub struct Peer {
     pub address: SocketAddr,
     accepted: Instant,
-    /// When the connection is cut; none while the node works.
-    deadline: Arc<Mutex<Option<Instant>>>,
+    deadline: Arc<Deadline>,
+    working: Arc<Semaphore>,
+}
+
+/// When a connection is cut.
+#[derive(Debug)]
+struct Deadline {
+    /// None while the node works.
+    at: Mutex<Option<Instant>>,
+    connection: AtomicWaker,
+}
+
+impl Deadline {
+    fn get(&self) -> Option<Instant> {
+        *self.at.lock()
+    }
+
+    /// Returns the deadline that it replaces.
+    fn set(&self, at: Option<Instant>) -> Option<Instant> {
+        std::mem::replace(&mut self.at.lock(), at)
+    }
 }
 
 impl Peer {
     /// Stops the client's time while the node makes its request wait.
     pub async fn without_deadline<T>(&self, wait: impl Future<Output = T>) -> T {
         let began = Instant::now();
-        let deadline = self.deadline.lock().take();
+        let deadline = self.deadline.set(None);
         let result = wait.await;
-        *self.deadline.lock() = deadline.map(|deadline| deadline + began.elapsed());
+        self.deadline.set(deadline.map(|deadline| deadline + began.elapsed()));
         result
     }
 }
@@ -110,6 +159,9 @@ impl Connected<IncomingStream<'_, Connections>> for Peer {
 
 /// Lifts the connection's deadline from the moment the handler is done with the request's body until it has a response.
 pub async fn pause_deadline(ConnectInfo(peer): ConnectInfo<Peer>, request: Request, next: Next) -> Response {
+    let is_probe = PROBES.contains(&request.uri().path());
+    let _turn = if is_probe { None } else { peer.working.acquire().await.ok() };
+
     let (with_body, body_dropped) = oneshot::channel::<()>();
     let request = request.map(|body| {
         Body::new(body.map_frame(move |frame| {
@@ -122,11 +174,11 @@ pub async fn pause_deadline(ConnectInfo(peer): ConnectInfo<Peer>, request: Reque
         biased;
         response = &mut work => response,
         _ = body_dropped => {
-            *peer.deadline.lock() = None;
+            peer.deadline.set(None);
             work.await
         }
     };
-    *peer.deadline.lock() = Some(Instant::now() + CLIENT_TIME);
+    peer.deadline.set(Some(Instant::now() + CLIENT_TIME));
     if peer.accepted.elapsed() >= CONNECTION_LIFE {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
@@ -150,7 +202,8 @@ impl Drop for Connection {
 
 impl Connection {
     fn is_over(&mut self, cx: &mut Context<'_>) -> bool {
-        let Some(deadline) = *self.peer.deadline.lock() else { return false };
+        self.peer.deadline.connection.register(cx.waker());
+        let Some(deadline) = self.peer.deadline.get() else { return false };
         if self.timer.deadline() != deadline {
             self.timer.as_mut().reset(deadline);
         }

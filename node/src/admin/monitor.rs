@@ -6,8 +6,9 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
 use super::problem::{InQuery, Problem};
+use super::views::{FindingView, Health};
 use super::{groups, queues, topics};
-use crate::monitor::{Finding, Point, Span, Subject};
+use crate::monitor::{Backlog, Finding, Point, Severity, Span, Subject};
 use crate::rooms::Rooms;
 
 /// Whose history to report: that of one topic, group or queue, or else that of the cluster.
@@ -28,6 +29,14 @@ pub struct WhichHistory {
     span: Span,
 }
 
+/// Something that needs an operator's attention.
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(untagged)]
+pub enum Attention {
+    Finding(Finding),
+    Backlog(Backlog),
+}
+
 /// Rates and backlogs over time.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct HistoryReport {
@@ -41,10 +50,19 @@ pub struct HistoryReport {
     partial: bool,
 }
 
+/// Whether the cluster is healthy, with what to do if not
+#[utoipa::path(get, path = "/v1/health", tag = "health", responses((status = 200, description = "The findings about nodes and partitions", body = Health)))]
+pub async fn health(State(rooms): State<Rooms>) -> Json<Health> {
+    let findings: Vec<FindingView> = rooms.monitor.health().await.iter().map(FindingView::from).collect();
+    Json(Health { healthy: findings.iter().all(|finding| finding.severity != Severity::Problem), findings })
+}
+
 /// What needs attention in the cluster now
-#[utoipa::path(get, path = "/v1/findings", tag = "health", responses((status = 200, description = "The findings, the gravest first; empty if all is well", body = Vec<Finding>)))]
-pub async fn findings(State(rooms): State<Rooms>) -> Json<Vec<Finding>> {
-    Json(rooms.monitor.survey().await.findings)
+#[utoipa::path(get, path = "/v1/findings", tag = "health", responses((status = 200, description = "The findings, the gravest first; empty if all is well", body = Vec<Attention>)))]
+pub async fn findings(State(rooms): State<Rooms>) -> Json<Vec<Attention>> {
+    let survey = rooms.monitor.survey().await;
+    let backlogs = survey.backlogs.into_iter().map(Attention::Backlog);
+    Json(survey.findings.into_iter().map(Attention::Finding).chain(backlogs).collect())
 }
 
 /// The rates and the backlog of the cluster, or of one topic, group or queue

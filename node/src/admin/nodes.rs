@@ -8,7 +8,7 @@ use utoipa::ToSchema;
 
 use super::operations::Nothing;
 use super::problem::{InBody, InPath, Problem};
-use super::views::{Begun, CanStop, Leaving, MoveView, RiskView};
+use super::views::{CanStop, Leaving, RiskView};
 use crate::rooms::Rooms;
 
 /// The options of a change.
@@ -18,6 +18,16 @@ pub struct Trial {
     /// Only say what would be done.
     #[serde(default)]
     pub dry_run: bool,
+}
+
+/// The options of a drain or a decommission.
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct Taking {
+    /// Only say what would be done.
+    dry_run: bool,
+    /// Go on although partitions would stop, or lose a replica or a rack. The answer names these costs.
+    force: bool,
 }
 
 /// Whether a node can stop without a partition losing its majority
@@ -32,34 +42,38 @@ pub async fn can_stop(State(rooms): State<Rooms>, InPath(node): InPath<u32>) -> 
 
 /// Takes all leaderships from a node, before it is stopped
 #[utoipa::path(post, path = "/v1/nodes/{node}/drain", tag = "nodes", params(("node" = u32, Path, description = "The node's id")),
-    request_body = Trial,
-    responses((status = 200, description = "The drain has begun, or the dry run has passed", body = Begun),
+    request_body = Taking,
+    responses((status = 200, description = "The drain has begun, or the dry run has passed", body = Leaving),
         (status = "default", description = "Partitions would lose their majority", body = Problem, content_type = "application/problem+json")))]
 pub async fn drain(
     State(rooms): State<Rooms>,
     InPath(node): InPath<u32>,
-    InBody(trial): InBody<Trial>,
-) -> Result<Json<Begun>, Problem> {
+    InBody(Taking { dry_run, force }): InBody<Taking>,
+) -> Result<Json<Leaving>, Problem> {
     let node = known(&rooms, node)?;
-    Ok(Json(Begun { operation: rooms.cluster.drain(node, trial.dry_run).await? }))
+    let taken = match dry_run {
+        true => rooms.cluster.plan_drain(node, force).await?,
+        false => rooms.cluster.drain(node, force).await?,
+    };
+    Ok(Json(taken.into()))
 }
 
 /// Takes all replicas from a node, before it is removed
 #[utoipa::path(post, path = "/v1/nodes/{node}/decommission", tag = "nodes", params(("node" = u32, Path, description = "The node's id")),
-    request_body = Trial,
+    request_body = Taking,
     responses((status = 200, description = "The decommission has begun, or the dry run has passed", body = Leaving),
         (status = "default", description = "No other node can take the node's replicas", body = Problem, content_type = "application/problem+json")))]
 pub async fn decommission(
     State(rooms): State<Rooms>,
     InPath(node): InPath<u32>,
-    InBody(trial): InBody<Trial>,
+    InBody(Taking { dry_run, force }): InBody<Taking>,
 ) -> Result<Json<Leaving>, Problem> {
     let node = known(&rooms, node)?;
-    if !trial.dry_run {
-        return Ok(Json(Leaving { operation: Some(rooms.cluster.decommission(node).await?), moves: Vec::new() }));
-    }
-    let moves = rooms.cluster.plan_leaving(node).await?.iter().map(MoveView::planned).collect();
-    Ok(Json(Leaving { operation: None, moves }))
+    let taken = match dry_run {
+        true => rooms.cluster.plan_leaving(node, force).await?,
+        false => rooms.cluster.decommission(node, force).await?,
+    };
+    Ok(Json(taken.into()))
 }
 
 /// Removes a decommissioned, stopped node from the cluster; its data folder cannot be used again

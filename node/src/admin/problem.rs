@@ -124,14 +124,14 @@ impl From<NotBegun> for Problem {
                 stays.iter().map(|stay| format!("{}-{}: {}", stay.topic, stay.index, stay.why)).collect()
             }
             NotBegun::InUse(_, against) => against,
-            NotBegun::Refused(_) => Vec::new(),
+            NotBegun::Refused(_) | NotBegun::Stranded(_) => Vec::new(),
         };
         Self { causes, ..Self::conflict(detail) }
     }
 }
 
 fn cause(risk: &Risk) -> String {
-    let Risk { topic, index, left, needed } = risk;
+    let Risk { topic, index, left, needed, .. } = risk;
     format!("{topic}-{index}: {left} replica(s) in sync would be left, {needed} are needed")
 }
 

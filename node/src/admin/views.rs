@@ -3,12 +3,14 @@
 
 use model::NodeId;
 use model::balance::{Load, Move, Plan, Risk, Stay};
+use model::controller::Topic;
 use model::controller::operations::MoveState;
-use model::controller::{Retirements, Topic};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::cluster::{Difference, NodeReport};
+use crate::cluster::{Difference, NodeReport, Taken};
+pub use crate::monitor::Severity;
+use crate::monitor::{Finding, Kind};
 use crate::rooms::Rooms;
 
 /// A summary of the cluster.
@@ -27,13 +29,57 @@ pub struct Cluster {
     /// Pairs of replicas of the controller or of a coordinator shard that were found to differ.
     #[serde(default)]
     pub differences: Vec<Difference>,
-    /// What an operator should change, in words: topics with two replicas, and disks that are nearly full.
-    #[serde(default)]
-    pub warnings: Vec<String>,
     /// A sentence for each node whose data folder contradicts this node's, because one of the two is an old copy.
     #[serde(default)]
     pub forks: Vec<String>,
     pub nodes: Vec<NodeReport>,
+}
+
+impl Cluster {
+    /// What the summary alone shows, for a node of a build without `/v1/health`.
+    pub fn findings(&self) -> Vec<FindingView> {
+        let mut findings = Vec::new();
+        if self.controller.is_none() || self.nodes.is_empty() {
+            findings.push(Finding::NoController);
+        }
+        if self.leaderless > 0 {
+            findings.push(Finding::Leaderless { partitions: self.leaderless as u64 });
+        }
+        if self.founders_missing > 0 {
+            findings.push(Finding::FoundersMissing { nodes: self.founders_missing as u64 });
+        }
+        findings.iter().map(FindingView::from).collect()
+    }
+}
+
+/// The cluster's health, as one node judges it.
+#[derive(Deserialize, Serialize, ToSchema)]
+pub struct Health {
+    /// Whether no finding is a problem.
+    pub healthy: bool,
+    /// The gravest first.
+    pub findings: Vec<FindingView>,
+}
+
+/// A finding in words.
+#[derive(Deserialize, Serialize, ToSchema)]
+pub struct FindingView {
+    /// As in `/v1/findings` and the metric `flotilla_findings`.
+    pub kind: String,
+    pub severity: Severity,
+    /// The node that it is about, if it is about one.
+    pub node: Option<u32>,
+    /// What is so.
+    pub what: String,
+    /// What to do.
+    pub advice: String,
+}
+
+impl From<&Finding> for FindingView {
+    fn from(finding: &Finding) -> Self {
+        let Kind { name, severity } = finding.kind();
+        Self { kind: name.to_owned(), severity, node: finding.node(), what: finding.what(), advice: finding.advice() }
+    }
 }
 
 /// A topic with its partitions.
@@ -54,12 +100,9 @@ struct PartitionView {
 }
 
 /// The cluster in one object.
-pub async fn cluster(rooms: &Rooms) -> Cluster {
-    let warnings = rooms.monitor.warnings().await;
+pub fn cluster(rooms: &Rooms) -> Cluster {
     let topics = topics(rooms);
     let partitions = || topics.iter().flat_map(|topic| &topic.partitions);
-    let image = rooms.image();
-    let has_shrunk = *image.retired != Retirements::default();
     Cluster {
         cluster_id: rooms.cluster_id(),
         node_id: rooms.node_id().0,
@@ -67,9 +110,8 @@ pub async fn cluster(rooms: &Rooms) -> Cluster {
         topics: topics.len(),
         partitions: partitions().count(),
         leaderless: partitions().filter(|partition| partition.leader.is_none()).count(),
-        founders_missing: if has_shrunk { 0 } else { (image.founders as usize).saturating_sub(image.nodes.len()) },
+        founders_missing: rooms.monitor.founders_missing(),
         differences: rooms.cluster.differences(),
-        warnings,
         forks: rooms.cluster.forks(),
         nodes: rooms.cluster.nodes(),
     }
@@ -155,6 +197,9 @@ pub struct RiskView {
     pub left: usize,
     /// Replicas that it needs.
     pub needed: usize,
+    /// Whether waiting cannot help: it has one or two replicas, and needs them all.
+    #[serde(default)]
+    pub unavoidable: bool,
 }
 
 /// A long-running operation and its progress.
@@ -202,15 +247,24 @@ pub struct CanStop {
     pub risks: Vec<RiskView>,
 }
 
-/// The result of a decommission request.
+/// The result of a request to drain or decommission.
 #[derive(Debug, Deserialize, Serialize, ToSchema)]
 pub struct Leaving {
     /// The id of the operation; null in a dry run.
     pub operation: Option<u64>,
-    /// The planned moves; only in a dry run.
+    /// The planned moves; only in the dry run of a decommission.
     #[serde(default)]
     #[schema(required = true)]
     pub moves: Vec<MoveView>,
+    /// What partitions lose by it, in words.
+    #[serde(default)]
+    pub costs: Vec<String>,
+}
+
+impl From<Taken> for Leaving {
+    fn from(Taken { operation, moves, costs }: Taken) -> Self {
+        Self { operation, moves: moves.iter().map(MoveView::planned).collect(), costs }
+    }
 }
 
 /// The result of a leadership transfer.
@@ -223,8 +277,8 @@ pub struct LedBy {
 
 impl From<Risk> for RiskView {
     fn from(risk: Risk) -> Self {
-        let Risk { topic, index, left, needed } = risk;
-        Self { topic, partition: index.0, left, needed }
+        let Risk { topic, index, left, needed, is_unavoidable } = risk;
+        Self { topic, partition: index.0, left, needed, unavoidable: is_unavoidable }
     }
 }
 

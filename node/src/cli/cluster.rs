@@ -1,5 +1,6 @@
 //! `flotilla cluster info|health|can-stop|config|features`: one answer about all nodes.
 
+mod can_stop;
 mod config;
 mod features;
 mod health;
@@ -9,9 +10,9 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
-use super::output::{Format, list, pairs, print, table};
+use super::output::{Format, list, pairs, print};
 use super::{Admin, Output, get};
-use crate::admin::views::{CanStop, Cluster, RiskView};
+use crate::admin::views::Cluster;
 use crate::config::units::parse_duration;
 
 #[derive(Debug, Args)]
@@ -30,12 +31,9 @@ enum Verb {
     #[command(after_help = "Examples:\n  flotilla cluster info")]
     Info,
     /// Check that every partition keeps an in-sync majority without a node; if not, list them and exit with code 1
-    #[command(after_help = "Examples:\n  flotilla cluster can-stop 2")]
-    CanStop {
-        /// Node id
-        node: u32,
-    },
-    /// Check that every node is ready, every partition has a leader and no replicas differ; exit code 1 if not
+    #[command(after_help = "Examples:\n  flotilla cluster can-stop 2 --wait --timeout 10m")]
+    CanStop(can_stop::Options),
+    /// Check majority, leaders, disks, links and nodes, and say what to do; exit code 1 if there is a problem
     #[command(alias = "status")]
     #[command(after_help = "Examples:\n  flotilla cluster health --wait --timeout 2m")]
     Health {
@@ -65,27 +63,11 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
         Verb::Info => info(address, format).await,
         Verb::Config { verb } => config::run(address, verb, format).await,
         Verb::Features { verb } => features::run(address, verb, format).await,
-        Verb::CanStop { node } => can_stop(address, node, format).await,
+        Verb::CanStop(options) => can_stop::run(address, &options, format).await,
         Verb::Health { wait, timeout } => {
             health::run(address, if wait { timeout } else { Duration::ZERO }, format).await
         }
     }
-}
-
-async fn can_stop(address: &str, node: u32, format: Format) -> anyhow::Result<ExitCode> {
-    let answer: CanStop = get(address, &format!("/v1/nodes/{node}/can-stop")).await?.json()?;
-    print(format, &answer, |answer| {
-        if answer.safe {
-            return format!("safe: node {node} can stop\n");
-        }
-        let row = |risk: &RiskView| {
-            [format!("{}-{}", risk.topic, risk.partition), risk.left.to_string(), risk.needed.to_string()]
-        };
-        let rows: Vec<_> = answer.risks.iter().map(row).collect();
-        format!("unsafe: without node {node} these have no majority in sync\n")
-            + &table(["PARTITION", "LEFT", "NEEDED"], &rows)
-    })?;
-    Ok(if answer.safe { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 async fn info(address: &str, format: Format) -> anyhow::Result<ExitCode> {

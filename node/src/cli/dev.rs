@@ -17,20 +17,24 @@ use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use clap::Args;
 
+use super::output;
 use crate::config::units::LogFormat;
 use crate::telemetry;
 
 pub use fleet::{Event, Fleet, Member, Order};
 pub use ports::owner as port_owner;
 
+const NODES_DEFAULT: u16 = 3;
+const NODES_MAX: u16 = 5;
+
 #[derive(Clone, Debug, Args)]
 pub struct Options {
-    /// Number of nodes, each in its own process
-    #[arg(long, short = 'n', default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=5))]
-    pub nodes: u16,
+    /// Number of nodes, each in its own process [default: as many as the data folder has, else 3]
+    #[arg(long, short = 'n', value_parser = clap::value_parser!(u16).range(1..=i64::from(NODES_MAX)))]
+    pub nodes: Option<u16>,
     /// Folder for the data, kept from run to run
     #[arg(long, default_value = "flotilla-dev", conflicts_with = "ephemeral")]
     pub data: PathBuf,
@@ -57,12 +61,21 @@ pub struct Options {
     pub set: Vec<String>,
 }
 
+impl Options {
+    fn nodes(&self) -> u16 {
+        self.nodes.unwrap_or(NODES_DEFAULT)
+    }
+}
+
 /// Starts the cluster, then follows commands until it is stopped.
-pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
+pub async fn run(mut options: Options) -> anyhow::Result<ExitCode> {
     if std::env::var_os("RUST_LOG").is_some() {
         telemetry::start(LogFormat::Human, "info");
     }
     let plain = options.plain || !std::io::stdout().is_terminal();
+    if !options.ephemeral {
+        options.nodes = nodes_to_start(&options)?;
+    }
     if let Err(busy) = ports::check(&options) {
         bail!("{busy}");
     }
@@ -72,6 +85,32 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     stop(fleet).await;
     drop(home);
     result.map(|()| ExitCode::SUCCESS)
+}
+
+/// As many nodes as the user asks for, else as an earlier run or a restore has left in the data folder.
+fn nodes_to_start(options: &Options) -> anyhow::Result<Option<u16>> {
+    let data = options.data.display();
+    let mut found = None;
+    for entry in std::fs::read_dir(&options.data).into_iter().flatten().flatten() {
+        let name = entry.file_name().to_string_lossy().into_owned();
+        let Some(rest) = name.strip_prefix("node-") else { continue };
+        let is_unfinished = rest.ends_with(".partial") || entry.path().join("restore.partial").exists();
+        ensure!(!is_unfinished, "{data}/{name} is left from an interrupted restore: delete {data} and restore again");
+
+        // A node whose folder was deleted still has its log.
+        found = found.max(rest.trim_end_matches(".log").parse::<u16>().ok().filter(|id| *id > 0));
+    }
+
+    match (options.nodes, found) {
+        (None, Some(found)) if found > NODES_MAX => {
+            bail!("{data} has {found} nodes, and dev runs at most {NODES_MAX}: restore with --nodes {NODES_MAX}")
+        }
+        (Some(asked), Some(found)) if asked < found => {
+            output::warn(format!("{data} has {found} nodes, and --nodes starts only {asked}"));
+        }
+        _ => {}
+    }
+    Ok(options.nodes.or(found))
 }
 
 /// Stops every node and waits for their end.

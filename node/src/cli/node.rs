@@ -72,6 +72,9 @@ struct Taking {
     /// Only check, and show what would be done
     #[arg(long)]
     dry_run: bool,
+    /// Go on although partitions would stop, or lose a replica or a rack, and list them
+    #[arg(long)]
+    force: bool,
     /// Show progress until the operation ends
     #[arg(long, short)]
     watch: bool,
@@ -108,10 +111,16 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
 }
 
 async fn take(address: &str, verb: &str, taking: &Taking, format: Format) -> anyhow::Result<ExitCode> {
-    let Taking { node, dry_run, watch } = taking;
-    let answer = post(address, &format!("/v1/nodes/{node}/{verb}"), &json!({ "dry_run": dry_run })).await?;
-    // The answer to a drain has no moves.
-    let taken: Leaving = answer.json()?;
+    let Taking { node, dry_run, force, watch } = taking;
+    let mut options = json!({ "dry_run": dry_run });
+    // An older build refuses the field.
+    if *force {
+        options["force"] = true.into();
+    }
+    let taken: Leaving = post(address, &format!("/v1/nodes/{node}/{verb}"), &options).await?.json()?;
+    for cost in &taken.costs {
+        eprintln!("warning: {cost}");
+    }
     if !dry_run {
         return operation::begun(address, &Begun { operation: taken.operation }, *watch, format).await;
     }

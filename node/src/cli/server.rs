@@ -19,7 +19,7 @@ use crate::seams::{Rocks, Seams, Stop};
 use crate::{Error, telemetry};
 
 /// The exit code when no restart can help (EX_CONFIG of sysexits.h); the systemd unit names it.
-const FOLDER_REFUSED: u8 = 78;
+pub(super) const FOLDER_REFUSED: u8 = 78;
 
 /// Flags of the server; every setting can also be given by file, by `FLOTILLA__SECTION__KEY` and by `--set`.
 #[derive(Debug, Default, Args)]

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::balance::{self, Carrier, Fleet, Move, Piece, Plan, Risk};
-use model::controller::Duty;
+use model::controller::{Duty, Image};
 use model::{GroupId, NodeId, PartitionIndex};
 
 use super::Cluster;
@@ -11,6 +11,12 @@ use crate::peer::requests::Sizes;
 
 /// Kafka's name for the controller's log, used in the list of partitions at risk.
 const CONTROLLER: &str = "__cluster_metadata";
+
+/// Whether the topic is that of an exclusive queue.
+pub(super) fn is_exclusive(image: &Image, topic: &str) -> bool {
+    let queue = image.topic(topic).and_then(|topic| image.queue_of_topic(topic.id));
+    queue.is_some_and(|queue| queue.spec.exclusive.is_some())
+}
 
 impl Cluster {
     /// The current state of the cluster, for the planner.
@@ -57,7 +63,7 @@ impl Cluster {
 
     /// A plan that balances replicas and leaders, or only leaders.
     pub async fn plan_rebalance(&self, leaders_only: bool) -> Plan {
-        let fleet = self.fleet().await;
+        let fleet = self.lasting_fleet().await;
         let mut plan = if leaders_only { balance::plan_leaders(&fleet) } else { balance::plan(&fleet) };
         // The planner knows preferred leaders only. After a restart or a drain the real ones differ.
         let handovers = self.handovers(&plan.moves);
@@ -106,18 +112,27 @@ impl Cluster {
         fleet.pieces.iter().filter(is_other).filter_map(as_move).collect()
     }
 
-    /// The partitions that would have no majority any more if `node` stopped now, the controller's among them.
+    /// The partitions that would have no majority any more if `node` stopped now, the controller's among them. A node
+    /// that stops, is not ready or does not answer counts as absent.
     pub async fn stop_risks(&self, node: NodeId) -> Vec<Risk> {
-        let mut fleet = self.fleet().await;
-        // Exclusive queues are no risk: they end with their connection when the node stops.
-        let image = self.image();
-        let ends = |topic: &str| {
-            let queue = image.topic(topic).and_then(|topic| image.queue_of_topic(topic.id));
-            queue.is_some_and(|queue| queue.spec.exclusive.is_some())
-        };
-        fleet.pieces.retain(|piece| !ends(&piece.topic));
-        fleet.pieces.extend(self.controller_piece().await);
+        let (mut fleet, controller, nodes) =
+            tokio::join!(self.lasting_fleet(), self.controller_piece(), self.nodes_with_state());
+        fleet.pieces.extend(controller);
+
+        let ready = nodes.iter().filter(|node| node.state.as_ref().is_some_and(|state| state.not_ready.is_none()));
+        let ready: BTreeSet<NodeId> = ready.map(|node| node.id).collect();
+        for piece in &mut fleet.pieces {
+            piece.well.retain(|node| ready.contains(node));
+        }
         balance::quorum_lost(&fleet, node)
+    }
+
+    /// The fleet without exclusive queues, which belong on the node of their connection and end with it.
+    async fn lasting_fleet(&self) -> Fleet {
+        let mut fleet = self.fleet().await;
+        let image = self.image();
+        fleet.pieces.retain(|piece| !is_exclusive(&image, &piece.topic));
+        fleet
     }
 
     /// The controller's group as a partition. Without a leader, no replica counts as in sync.

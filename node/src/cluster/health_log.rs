@@ -30,6 +30,7 @@ impl Cluster {
             }
             // Readiness looks at every replica, which an idle node should not pay for each second.
             was_ready = was_ready || self.log_readiness(&waits);
+            let _noted = self.controller_fault();
             self.log_nodes(&mut down);
             self.log_majority(&down, &mut minority);
             if images.has_changed().unwrap_or(false) {
@@ -41,7 +42,7 @@ impl Cluster {
 
     /// Warns of the topics with two replicas that are not `known`, and returns all such topics.
     fn log_two_replicas(&self, known: BTreeSet<String>) -> BTreeSet<String> {
-        let all = self.topics_with_two_replicas();
+        let all = self.topics_with_replicas(2);
         let new: Vec<String> = all.iter().filter(|topic| !known.contains(*topic)).cloned().collect();
         if !new.is_empty() {
             tracing::warn!("{}. {RAISE_REPLICAS}", two_replicas_warning(&new));
@@ -86,13 +87,11 @@ impl Cluster {
         }
     }
 
-    /// `minority` is set while this node reaches no majority of the controller's voters.
+    /// `minority` is set while this node reaches no majority of the controller's voters, and one of them is `down`.
     fn log_majority(&self, down: &BTreeSet<NodeId>, minority: &mut Option<Throttle>) {
-        let Some(controller) = self.router.controller() else { return };
-        let voters = controller.status_now().voters;
-        let missing: Vec<u32> =
-            voters.iter().filter(|voter| down.contains(&voter.node())).map(|voter| voter.node().0).collect();
-        if missing.is_empty() || missing.len() * 2 < voters.len() {
+        let missing = self.missing_majority().filter(|missing| missing.iter().any(|node| down.contains(node)));
+        let missing: Vec<u32> = missing.iter().flatten().map(|node| node.0).collect();
+        if missing.is_empty() {
             if minority.take().is_some() {
                 tracing::info!("this node reaches a majority again");
             }

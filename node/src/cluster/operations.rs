@@ -5,13 +5,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use model::balance::{self, Move, Risk, Stay, Why};
+use model::controller::internal::is_internal;
 use model::controller::operations::MoveState;
 use model::controller::{
     self, AlterReplicas, Code, Command, Image, Operate, Operation, OperationKind, OperationState, Placing, Progress,
     ReplicaChange, Terms, Wanted,
 };
 use model::planted::{self, Bug};
-use model::{GroupId, NodeId, PartitionIndex, limits};
+use model::{NodeId, PartitionIndex, limits};
 use tokio::time::{sleep, timeout};
 
 use super::{Cluster, outcome};
@@ -28,13 +29,19 @@ const MOVES_AT_ONCE: usize = 8;
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum NotBegun {
     /// Partitions would lose their majority.
-    #[error("{} partition(s) would have no majority of replicas in sync", .0.len())]
+    #[error("{} partition(s) would have no majority of replicas in sync. {}", .0.len(), past_risks(.0))]
     Quorum(Vec<Risk>),
+    /// Only drained nodes hold the other replicas of this partition.
+    #[error(
+        "all other nodes of {0} are drained, so none would lead it. `flotilla node undrain` one of them, or add \
+         `--force` to leave such leaderships where they are"
+    )]
+    Stranded(String),
     /// Replicas have no other place.
-    #[error("{} replica(s) have no other place", .0.len())]
+    #[error("{} replica(s) have no other place. {}", .0.len(), past_stays(.0))]
     NoPlace(Vec<Stay>),
     /// The node is still in use, in these ways.
-    #[error("node {0} cannot be removed")]
+    #[error("node {0} cannot be removed before `flotilla node decommission {0} --watch` has ended and it is stopped")]
     InUse(NodeId, Vec<String>),
     /// The controller's refusal.
     #[error(transparent)]
@@ -42,6 +49,38 @@ pub enum NotBegun {
     /// The controller could not be reached in time.
     #[error(transparent)]
     Controller(#[from] Error),
+}
+
+/// What to do about partitions that would lose their majority.
+fn past_risks(risks: &[Risk]) -> String {
+    let mut ways = Vec::new();
+    if risks.iter().any(|risk| !risk.is_unavoidable) {
+        ways.push("Start the nodes that `flotilla cluster health` names, and let them catch up.");
+    }
+    if risks.iter().any(|risk| risk.is_unavoidable) {
+        ways.push("One or two replicas can spare no node: `flotilla topic alter NAME --replication 3` adds some.");
+    }
+    ways.push("`--force` drains all the same; these partitions then stop while the node is away");
+    ways.join(" ")
+}
+
+/// What to do about replicas that cannot leave their node.
+fn past_stays(stays: &[Stay]) -> String {
+    let way = |stay: &Stay| match stay.why {
+        Why::NoNode(_) if is_internal(&stay.topic) => {
+            "`flotilla cluster config set offsets.topic.replication.factor=1` lets consumer groups do with fewer."
+        }
+        Why::NoNode(_) => {
+            "Start or add a node, or lower the replicas with `flotilla topic alter NAME --replication N`. `--force` \
+             drops this node's replica wherever a majority of the others is in sync."
+        }
+        Why::NoPlace(_) => "Add a node to the rack. `--force` moves the replicas to fewer racks.",
+        Why::NoMajority | Why::Down(_) => {
+            "Start the missing nodes, or give the topic up with `flotilla topic rm NAME`."
+        }
+        Why::Changing => "Wait for the moves that `flotilla operation ls` shows.",
+    };
+    Vec::from_iter(stays.iter().map(way).collect::<BTreeSet<_>>()).join(" ")
 }
 
 impl Cluster {
@@ -72,71 +111,6 @@ impl Cluster {
         self.check_targets(&to)?;
         let one = Move { topic: topic.to_owned(), index, from, to, bytes };
         self.begin(OperationKind::Move, vec![one], 0).await
-    }
-
-    /// Takes all leaderships from a node, and gives it none until it is restored. With `dry_run` only checks.
-    ///
-    /// # Errors
-    /// Stopping the node would cost a partition its majority, or the controller fails.
-    pub async fn drain(&self, node: NodeId, dry_run: bool) -> Result<Option<u64>, NotBegun> {
-        let risks = self.stop_risks(node).await;
-        if !risks.is_empty() {
-            return Err(NotBegun::Quorum(risks));
-        }
-        match dry_run {
-            true => Ok(None),
-            false => self.begin(OperationKind::Drain(node), Vec::new(), self.led_by(node)).await.map(Some),
-        }
-    }
-
-    /// The moves that decommission a node.
-    ///
-    /// # Errors
-    /// Some replicas have no other node to go to.
-    pub async fn plan_leaving(&self, node: NodeId) -> Result<Vec<Move>, NotBegun> {
-        let mut fleet = self.fleet().await;
-        if let Some(carrier) = fleet.nodes.get_mut(&node) {
-            (carrier.leaves, carrier.leads) = (true, false);
-        }
-        let plan = balance::plan_leaving(&fleet);
-        let of_node = |stay: &Stay| {
-            let piece = fleet.pieces.iter().find(|piece| (&piece.topic, piece.index) == (&stay.topic, stay.index));
-            piece.is_some_and(|piece| piece.replicas.contains(&node)) && !matches!(stay.why, Why::Down(_))
-        };
-        let stays: Vec<Stay> = plan.stays.into_iter().filter(of_node).collect();
-        if stays.is_empty() { Ok(plan.moves) } else { Err(NotBegun::NoPlace(stays)) }
-    }
-
-    /// Starts moving all replicas off a node.
-    ///
-    /// # Errors
-    /// See [`NotBegun`].
-    pub async fn decommission(&self, node: NodeId) -> Result<u64, NotBegun> {
-        let mut moves = self.plan_leaving(node).await?;
-        moves.truncate(limits::OPERATION_MOVES_MAX);
-        self.begin(OperationKind::Decommission(node), moves, 0).await
-    }
-
-    /// Unregisters a decommissioned node that is dead and is no voter. With `dry_run` only checks.
-    ///
-    /// # Errors
-    /// The node is still in use, or the controller cannot be reached.
-    pub async fn remove_node(&self, node: NodeId, dry_run: bool) -> Result<(), NotBegun> {
-        let quorum = self.quorum(GroupId::CONTROLLER).await.map_err(|error| Error::Unavailable(error.to_string()))?;
-        let mut against = self.image().stands_against_removal(node, self.router.is_given_up(node));
-        // A decommissioned node never becomes a voter, so this check still holds when the controller decides.
-        if quorum.members.iter().any(|member| member.node == node && member.votes) {
-            against.push("it votes in the controller's group".to_owned());
-        }
-        if !against.is_empty() {
-            return Err(NotBegun::InUse(node, against));
-        }
-        if dry_run {
-            return Ok(());
-        }
-        let remove = Command::Place { terms: Terms::default(), what: Placing::RemoveNode(node) };
-        outcome::node(self.control(remove).await?.outcome)??;
-        Ok(())
     }
 
     /// Returns a drained or decommissioned node to service, and gives its leaderships back.
@@ -189,11 +163,11 @@ impl Cluster {
         u8::try_from(held * 100 / quorum.committed.max(1)).ok()
     }
 
-    async fn begin(&self, kind: OperationKind, moves: Vec<Move>, total: u32) -> Result<u64, NotBegun> {
+    pub(super) async fn begin(&self, kind: OperationKind, moves: Vec<Move>, total: u32) -> Result<u64, NotBegun> {
         self.operate(Operate::Start { token: rand::random(), kind, moves, total }).await
     }
 
-    async fn operate(&self, operate: Operate) -> Result<u64, NotBegun> {
+    pub(super) async fn operate(&self, operate: Operate) -> Result<u64, NotBegun> {
         Ok(outcome::operation(self.control(Command::Operate(operate)).await?.outcome)??)
     }
 
@@ -236,17 +210,6 @@ impl Cluster {
         {
             tracing::info!(%error, "coordinator shards do not get more replicas yet");
         }
-    }
-
-    /// A node that is drained hands its leaderships over itself; here they are only counted.
-    async fn advance_drain(&self, operation: &Operation, node: NodeId) -> Result<(), NotBegun> {
-        let left = self.led_by(node);
-        if left == 0 || !self.is_alive(node) {
-            return self.finish(operation, "it leads nothing".to_owned()).await;
-        }
-        let handed_over = Some(operation.total.saturating_sub(left));
-        let note = format!("{left} leadership(s) left");
-        self.record(operation, Progress { handed_over, note, ..Progress::default() }).await
     }
 
     async fn advance(&self, image: &Image, operation: &Operation, free: &mut usize) -> Result<(), NotBegun> {
@@ -292,16 +255,20 @@ impl Cluster {
         self.conclude(operation, progress).await
     }
 
-    /// Finishes an operation whose moves are done. A decommission plans more moves if its node still has replicas.
+    /// Finishes an operation whose moves are done. A decommission goes on until its node may stop.
     async fn conclude(&self, operation: &Operation, mut progress: Progress) -> Result<(), NotBegun> {
-        if let OperationKind::Decommission(node) = operation.kind
-            && self.image().is_used(node)
-        {
-            match self.plan_leaving(node).await {
-                Ok(more) => progress.more = more,
-                Err(why) => progress.note = why.to_string(),
+        if let OperationKind::Decommission(node) = operation.kind {
+            if self.image().is_used(node) {
+                match self.plan_leaving(node, false).await {
+                    Ok(more) => progress.more = more.moves,
+                    Err(why) => progress.note = format!("to begin anew, cancel this operation: {why}"),
+                }
+                return self.record(operation, progress).await;
             }
-            return self.record(operation, progress).await;
+            if self.has_vote_to_pass(node) {
+                progress.note = "the node still votes in the controller's group".to_owned();
+                return self.record(operation, progress).await;
+            }
         }
         self.record(operation, progress).await?;
         self.finish(operation, String::new()).await
@@ -323,12 +290,7 @@ impl Cluster {
         one.to.iter().any(|node| !one.from.contains(node) && self.router.is_given_up(*node))
     }
 
-    fn led_by(&self, node: NodeId) -> u32 {
-        let led = self.nodes().into_iter().find(|report| report.id == node);
-        led.map_or(0, |report| u32::try_from(report.leads).unwrap_or(u32::MAX) + u32::from(report.controller))
-    }
-
-    async fn record(&self, operation: &Operation, progress: Progress) -> Result<(), NotBegun> {
+    pub(super) async fn record(&self, operation: &Operation, progress: Progress) -> Result<(), NotBegun> {
         let Progress { done, changed, more, handed_over, note, .. } = &progress;
         let counted = handed_over.is_some_and(|count| count != operation.finished);
         let is_news = !done.is_empty() || !changed.is_empty() || !more.is_empty() || counted || *note != operation.note;
@@ -338,7 +300,7 @@ impl Cluster {
         Ok(())
     }
 
-    async fn finish(&self, operation: &Operation, note: String) -> Result<(), NotBegun> {
+    pub(super) async fn finish(&self, operation: &Operation, note: String) -> Result<(), NotBegun> {
         let id = operation.id;
         let to = OperationState::Finished;
         self.operate(Operate::Steer { id, to, note }).await.map(drop)

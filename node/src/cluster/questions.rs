@@ -23,11 +23,7 @@ impl Cluster {
     }
 
     pub(super) fn raft(&self, group: GroupId) -> Result<raft::Group, Refusal> {
-        let raft = match group {
-            GroupId::CONTROLLER => self.router.controller(),
-            _ => self.router.local(group).map(|local| local.raft().clone()),
-        };
-        raft.ok_or_else(|| not_leader(group))
+        self.router.raft(group).ok_or_else(|| not_leader(group))
     }
 }
 

@@ -5,6 +5,7 @@ use model::controller::internal::is_internal;
 use model::controller::{ConfigResource, CreateTopics, Duty};
 
 use super::Cluster;
+use super::fleet::is_exclusive;
 
 /// What to do about topics with two replicas.
 pub const RAISE_REPLICAS: &str =
@@ -12,24 +13,31 @@ pub const RAISE_REPLICAS: &str =
 /// The topics that a warning names.
 const NAMED_MAX: usize = 3;
 
-/// Says what two replicas mean for these topics.
-pub fn two_replicas_warning(topics: &[String]) -> String {
+/// `topic a`, `topics a, b` or `topics a, b, c and 5 more`.
+pub fn some_topics(topics: &[String]) -> String {
     let (named, more) = topics.split_at(topics.len().min(NAMED_MAX));
     let named = named.join(", ");
-    let subject = match more.len() {
-        0 if topics.len() == 1 => format!("topic {named} has two replicas, and stops"),
-        0 => format!("topics {named} have two replicas, and stop"),
-        more => format!("topics {named} and {more} more have two replicas, and stop"),
-    };
-    format!("{subject} while either replica is away")
+    match more.len() {
+        0 if topics.len() == 1 => format!("topic {named}"),
+        0 => format!("topics {named}"),
+        more => format!("topics {named} and {more} more"),
+    }
+}
+
+/// Says what two replicas mean for these topics.
+pub fn two_replicas_warning(topics: &[String]) -> String {
+    let (have, stop) = if topics.len() == 1 { ("has", "stops") } else { ("have", "stop") };
+    format!("{} {have} two replicas, and {stop} while either replica is away", some_topics(topics))
 }
 
 impl Cluster {
-    /// The topics that have a partition with two replicas, by name.
-    pub fn topics_with_two_replicas(&self) -> Vec<String> {
+    /// The topics that have a partition with this many replicas, by name. Exclusive queues are left out.
+    pub fn topics_with_replicas(&self, replicas: usize) -> Vec<String> {
+        let image = self.image();
         let mut names = Vec::new();
-        for topic in self.image().topics.values() {
-            if topic.partitions.iter().any(|partition| partition.wanted().count() == 2) {
+        for topic in image.topics.values() {
+            let has_so_many = topic.partitions.iter().any(|partition| partition.wanted().count() == replicas);
+            if has_so_many && !is_exclusive(&image, &topic.name) {
                 names.push(topic.name.clone());
             }
         }

@@ -161,7 +161,7 @@ pub enum AutoCreation {
 /// Whether the node serves.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
 pub struct Readiness {
-    /// Caught up on every assigned Raft group.
+    /// Whether the node can serve.
     pub ready: bool,
     /// Why the node is not ready.
     pub reason: String,

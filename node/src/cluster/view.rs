@@ -1,19 +1,13 @@
-//! Reports about the cluster and this node: nodes, addresses, Raft groups, directories, readiness. Only reads.
+//! Reports about the cluster and this node: nodes, addresses, Raft groups, directories. Only reads.
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use model::controller::{Duty, Partition, Topic};
 use model::{GroupId, NodeId, PartitionIndex, ReplicaId};
 
-use super::{Cluster, DirEntry, GroupReport, ListenerKind, LogDir, NodeReport, PartitionReport, Readiness};
-use crate::base::Membership;
+use super::{Cluster, DirEntry, GroupReport, ListenerKind, LogDir, NodeReport, PartitionReport};
 use crate::router::Led;
-
-/// What an operator does about a quarantined replica.
-const RECOVERY: &str =
-    "it is replaced by a new one from its peers once all of those are alive and in sync, so keep them running";
 
 impl ListenerKind {
     /// The listener's name in a node's registration.
@@ -169,64 +163,6 @@ impl Cluster {
         vec![LogDir { path: self.config.data.display().to_string(), total_bytes, usable_bytes, replicas }]
     }
 
-    /// Whether this node serves: a member, and caught up on every assigned Raft group.
-    pub fn readiness(&self) -> Readiness {
-        let reason = match &*self.membership.borrow() {
-            _ if self.is_stopping() => Some("this node is stopping".to_owned()),
-            _ if let Some(failure) = self.tasks.failure() => Some(failure.to_owned()),
-            Membership::Member => self.lagging(),
-            Membership::Seeking(reason) | Membership::Refused(reason) => Some(reason.clone()),
-        };
-        let Some(reason) = reason else { return Readiness { ready: true, reason: String::new() } };
-
-        // A fork is the likely cause. It does not make a node unready, since the larger side goes on serving.
-        let reasons: Vec<String> = [reason].into_iter().chain(self.forks()).collect();
-        Readiness { ready: false, reason: reasons.join("; ") }
-    }
-
-    /// Says for each node whose data folder contradicts this node's which of the two is an old copy.
-    pub fn forks(&self) -> Vec<String> {
-        self.peers.directory().forks()
-    }
-
-    fn lagging(&self) -> Option<String> {
-        let image = self.image();
-        if !image.nodes.contains_key(&self.node_id()) {
-            return Some("this node is not registered yet".to_owned());
-        }
-        let Some(controller) = self.router.controller() else {
-            return Some("the controller's replica does not run".to_owned());
-        };
-        if let Some(what) = unready(&controller) {
-            return Some(format!("controller: {what}"));
-        }
-        // Replicas open in the order of their groups, so the search starts where the last one found an unready replica.
-        let me = self.node_id();
-        let last = GroupId(self.0.lagged.load(Ordering::Relaxed));
-        let before = image.groups_of_node(me).take_while(|(_, _, partition)| partition.group < last);
-        image.groups_of_node_from(me, last).chain(before).find_map(|(topic, index, partition)| {
-            let what = self.lags(topic, index, partition.group)?;
-            self.0.lagged.store(partition.group.0, Ordering::Relaxed);
-            Some(what)
-        })
-    }
-
-    /// Why a replica of this node does not serve, if it does not.
-    fn lags(&self, topic: &Topic, index: PartitionIndex, group: GroupId) -> Option<String> {
-        let name = || format!("{}-{index}", topic.name);
-        if let Some(reason) = self.router.quarantined(group) {
-            return Some(format!("{}: quarantined: {reason}; {RECOVERY}", name()));
-        }
-        let Some(local) = self.router.local(group) else {
-            let why = self.router.unopened(group).map_or_else(String::new, |why| format!(": {why}"));
-            return Some(format!("{}: does not run yet{why}", name()));
-        };
-        if let Some(reason) = local.raft().unknown_entry() {
-            return Some(format!("{}: stopped: {reason}", name()));
-        }
-        unready(local.raft()).map(|what| format!("{}: {what}", name()))
-    }
-
     /// Counts the quarantined replicas that the image places on this node.
     pub fn count_quarantined(&self) -> i64 {
         let image = self.image();
@@ -274,15 +210,6 @@ fn is_local(host: &str) -> bool {
     host.is_empty()
         || host == "localhost"
         || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback() || ip.is_unspecified())
-}
-
-fn unready(group: &raft::Group) -> Option<&'static str> {
-    match group.mark() {
-        mark if mark.stopped => Some("stopped"),
-        mark if mark.leader.is_none() => Some("no leader"),
-        mark if mark.applied < mark.committed => Some("catching up"),
-        _ => None,
-    }
 }
 
 fn report(group: &raft::Group, name: String) -> GroupReport {

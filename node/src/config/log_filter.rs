@@ -5,7 +5,9 @@ use tracing_subscriber::filter::LevelFilter;
 
 /// The defaults under the user's filter. openraft logs every step of every group at `info`. `raft_inner` and the
 /// heartbeat worker log an error whenever they meet a stopping group, as at the deletion of a queue.
-const BASE: &str = "warn,openraft=error,openraft::raft::raft_inner=off,openraft::core::heartbeat::worker=off";
+/// `management` logs one for a change of members that meets a new leader; the caller gets that error and tries again.
+const BASE: &str = "warn,openraft=error,openraft::raft::raft_inner=off,openraft::core::heartbeat::worker=off,\
+                    openraft::raft::api::management=off";
 /// The crates that log.
 const TARGETS: [&str; 8] = ["flotilla", "model", "node", "openraft", "ractor", "raft", "storage", "wire"];
 
@@ -34,6 +36,7 @@ mod tests {
         tracing::subscriber::with_default(subscriber, || {
             assert!(tracing::enabled!(target: "openraft::core::raft_core", tracing::Level::ERROR));
             assert!(!tracing::enabled!(target: "openraft::core::heartbeat::worker", tracing::Level::ERROR));
+            assert!(!tracing::enabled!(target: "openraft::raft::api::management", tracing::Level::ERROR));
         });
     }
 

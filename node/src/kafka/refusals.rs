@@ -104,13 +104,14 @@ impl Refusals {
             self.note(key, failure, Some(Instant::now()));
             return outcome;
         }
-        let Some(refused) = self.0.get_mut(&key).filter(|refused| refused.answered.is_some()) else { return outcome };
+        let Some(refused) = self.0.get_mut(&key) else { return outcome };
 
         let outcome = outcome.map_err(|failure| match failure.refusal.code {
             ErrorCode::OutOfOrderSequenceNumber => refused.failure.clone(),
             _ => failure,
         });
-        refused.behind -= 1;
+        // A refusal that is not answered yet belongs to a later batch.
+        refused.behind -= usize::from(refused.answered.is_some());
         if refused.behind == 0 {
             self.0.remove(&key);
         }

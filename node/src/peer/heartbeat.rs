@@ -11,7 +11,7 @@ use tokio::time::MissedTickBehavior;
 use super::Peers;
 use super::frame::{Frame, Kind, Service};
 use super::messages::{Heartbeat, Outlook};
-use crate::router::Leads;
+use crate::router::{Leads, Router};
 use crate::seams::formats::NAMED;
 
 /// The list is repeated after this many heartbeats, in case one was lost.
@@ -31,29 +31,25 @@ struct News<'a> {
     leads: &'a Leads,
 }
 
-/// Never returns. `now` builds the heartbeat without the list of led groups, `leads` builds that list, and `hears`
-/// gives the boot id of another node if its heartbeats arrive.
-pub async fn run(
-    peers: Arc<Peers>,
-    every: Duration,
-    hears: impl Fn(NodeId) -> Option<u64> + Send,
-    now: impl Fn() -> Heartbeat + Send,
-    leads: impl Fn() -> Leads + Send,
-) {
+/// Never returns. `now` builds the heartbeat without what the router knows.
+pub async fn run(peers: Arc<Peers>, router: Arc<Router>, every: Duration, now: impl Fn() -> Heartbeat + Send) {
     let mut ticks = tokio::time::interval(every);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     let mut last_sent: BTreeMap<NodeId, LastSent> = BTreeMap::new();
     for beat in 0_u64.. {
         ticks.tick().await;
-        let (mut heartbeat, leads) = (now(), leads());
+        router.tick();
+        router.check_links();
+        let mut heartbeat = now();
+        let leads = router.leads();
         let me = peers.directory().node();
         let others: Vec<NodeId> =
             peers.directory().members().iter().map(|member| member.node).filter(|node| *node != me).collect();
-        let outlook =
-            Outlook { hears: others.iter().copied().filter(|node| hears(*node).is_some()).collect() }.encode();
+        let hears = others.iter().copied().filter(|node| router.is_alive(*node)).collect();
+        let outlook = Outlook { hears, slack_ms: router.slack().as_millis() as u32 }.encode();
 
         for node in others {
-            heartbeat.hears = hears(node);
+            heartbeat.hears = router.hears(node);
             let news = News { heartbeat: &heartbeat, outlook: &outlook, leads: &leads };
             peers.beat(node, last_sent.entry(node).or_default(), news, beat % REPEAT_BEATS == 0);
         }

@@ -47,6 +47,9 @@ pub struct Heartbeat {
 pub struct Outlook {
     /// The nodes whose heartbeats reach the sender.
     pub hears: BTreeSet<NodeId>,
+    /// How much longer to wait for the sender, which keeps standing still.
+    #[serde(default, skip_serializing_if = "model::named::is_default")]
+    pub slack_ms: u32,
 }
 
 impl Outlook {

@@ -19,6 +19,8 @@ const GONE: Duration = Duration::from_secs(5);
 /// Paused                 -> Missing   silent for `GONE`
 /// Alive, Paused, Missing -> Ended     heard once, silent for half of `dead_after`, and it refused a connection
 /// ```
+///
+/// While either node keeps standing still, its slack is added to these times, except on the way to `Ended`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Liveness {
     /// Not heard yet, but this node has only just started.
@@ -43,6 +45,10 @@ pub struct PeerState {
     pub disk_ok: bool,
     /// The peer is stopping and accepts no leadership.
     pub stopping: bool,
+    /// The version of the peer's image.
+    pub image_version: u64,
+    /// The peer's [`Router::slack`].
+    pub slack: Duration,
 }
 
 /// A node that has sent a heartbeat.
@@ -52,16 +58,25 @@ pub(super) struct Peer {
     /// The terms of `leads`, which change less often.
     terms: Arc<BTreeMap<GroupId, u64>>,
     seen: Instant,
+    /// The larger slack of the two nodes, at the last heartbeat.
+    slack: Duration,
     ended: bool,
 }
 
 impl Peer {
     fn new(state: PeerState) -> Self {
-        Self { state, leads: BTreeMap::new(), terms: Arc::default(), seen: Instant::now(), ended: false }
+        Self {
+            state,
+            leads: BTreeMap::new(),
+            terms: Arc::default(),
+            seen: Instant::now(),
+            slack: state.slack,
+            ended: false,
+        }
     }
 
     pub(super) fn lives_at(&self, then: Instant, dead_after: Duration) -> bool {
-        !self.ended && then < self.seen + dead_after
+        !self.ended && then < self.seen + dead_after + self.slack
     }
 
     pub(super) fn lives(&self, dead_after: Duration) -> bool {
@@ -72,6 +87,7 @@ impl Peer {
 impl Router {
     /// Records a heartbeat; `leads` is `None` if the led groups are unchanged. Returns whether the node has restarted.
     pub fn heard(&self, from: NodeId, state: PeerState, leads: Option<BTreeMap<GroupId, Led>>) -> bool {
+        let slack = self.slack().max(state.slack);
         let mut peers = self.peers.write();
         let peer = peers.entry(from).or_insert_with(|| Peer::new(state));
         let restarted = peer.state.boot != state.boot;
@@ -81,6 +97,7 @@ impl Router {
 
         peer.state = state;
         peer.seen = Instant::now();
+        peer.slack = slack;
         peer.ended = false;
 
         if let Some(leads) = leads {
@@ -110,13 +127,28 @@ impl Router {
             None if self.uptime() < GONE => Liveness::Awaited,
             Some(peer) if peer.ended => Liveness::Ended,
             Some(peer) if peer.lives(self.dead_after) => Liveness::Alive,
-            Some(peer) if peer.seen.elapsed() < GONE => Liveness::Paused,
+            Some(peer) if peer.seen.elapsed() < GONE + peer.slack => Liveness::Paused,
             None | Some(_) => Liveness::Missing,
         }
     }
 
     pub fn is_alive(&self, node: NodeId) -> bool {
         self.liveness(node) == Liveness::Alive
+    }
+
+    /// Whether heartbeats pass between this node and `node` in both directions.
+    pub fn reaches(&self, node: NodeId) -> bool {
+        self.is_alive(node) && self.peer(node).is_none_or(|peer| peer.hears_us)
+    }
+
+    /// Whether `node` is down: not merely paused, nor cut off from this node alone.
+    pub fn is_down(&self, node: NodeId) -> bool {
+        let is_silent = match self.liveness(node) {
+            Liveness::Awaited | Liveness::Alive | Liveness::Paused => false,
+            Liveness::Missing => !self.has_just_paused(),
+            Liveness::Ended => true,
+        };
+        is_silent && self.witnessed_ago(node).is_none_or(|ago| ago >= self.dead_after)
     }
 
     /// Whether to avoid `node` for new replicas: its heartbeats have stopped, or never began.
@@ -127,7 +159,8 @@ impl Router {
     /// Whether `node` has been silent long enough that its node id and its exclusive queues may be released, and not
     /// only towards this node. Only the silence counts, even if the node has [`Liveness::Ended`].
     pub fn is_gone(&self, node: NodeId) -> bool {
-        let silent = self.peers.read().get(&node).map_or(self.uptime(), |peer| peer.seen.elapsed());
+        let silent_beyond_slack = |peer: &Peer| peer.seen.elapsed().saturating_sub(peer.slack);
+        let silent = self.peers.read().get(&node).map_or(self.uptime(), silent_beyond_slack);
         let silent = self.witnessed_ago(node).map_or(silent, |ago| ago.min(silent));
         node != self.node && silent >= GONE.max(self.dead_after)
     }
@@ -175,6 +208,7 @@ impl Router {
             if peer.ended {
                 view.ended.insert(*node);
             } else if peer.lives(self.dead_after) {
+                view.is_patient |= !peer.slack.is_zero();
                 let PeerState { boot, hears_us, .. } = peer.state;
                 view.living.insert(*node, raft::Neighbour { boot, hears_us, leads: peer.terms.clone() });
             }

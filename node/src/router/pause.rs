@@ -1,6 +1,7 @@
 //! Detects that this process was paused (SIGSTOP, a stalled machine). After a pause it has not read the other nodes'
-//! heartbeats yet, so their silence proves nothing.
-//! Only responses to clients and log lines depend on this; elections and leases never do.
+//! heartbeats yet, so their silence proves nothing. A node that keeps pausing gets slack: others wait longer for it.
+//! Only the timing of elections depends on this, never their outcome.
+use std::collections::VecDeque;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -11,11 +12,17 @@ use super::Router;
 
 /// Shorter pauses get no line in the log.
 const LOGGED_FROM: Duration = Duration::from_secs(1);
+/// This many pauses within `CALM` mean a busy machine, and not a single hiccup.
+const PAUSES_MIN: usize = 3;
+const CALM: Duration = Duration::from_secs(20);
+/// The most that slack adds to `raft.node_dead_after`, and so to the failover from a node that falls silent.
+const SLACK_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(super) struct Pauses {
     ticked: Option<Instant>,
-    last: Option<Range<Instant>>,
+    /// The pauses that ended within `CALM` of the last tick, oldest first.
+    recent: VecDeque<Range<Instant>>,
 }
 
 impl Router {
@@ -26,17 +33,33 @@ impl Router {
         let now = Instant::now();
         let before = pauses.ticked.replace(now)?;
         let gap = now - before;
+        pauses.recent.retain(|pause| now - pause.end < CALM);
         // Heartbeats are at most a third of `dead_after` apart.
         if gap > self.dead_after / 2 {
-            pauses.last = Some(before..now);
+            pauses.recent.push_back(before..now);
             if gap >= LOGGED_FROM {
                 tracing::warn!(
-                    "this node stood still for {:.1} s: it was suspended, or got no processor time",
+                    "this node stood still for {:.1} s: it was suspended, or got no processor time. If that is usual \
+                     here, raise raft.node_dead_after on all nodes",
                     gap.as_secs_f64()
                 );
             }
         }
-        pauses.last.as_ref().filter(|pause| now - pause.end < self.dead_after).map(|pause| pause.start)
+        pauses.recent.back().filter(|pause| now - pause.end < self.dead_after).map(|pause| pause.start)
+    }
+
+    /// How much longer than `raft.node_dead_after` a silence may last, because this node keeps standing still.
+    pub fn slack(&self) -> Duration {
+        let pauses = self.pauses.lock();
+        let longest = pauses.recent.iter().map(|pause| pause.end - pause.start).max();
+        longest.filter(|_| pauses.recent.len() >= PAUSES_MIN).map_or(Duration::ZERO, |pause| SLACK_MAX.min(2 * pause))
+    }
+
+    /// Whether this process has just stood still, and so has not read the latest heartbeats.
+    pub(super) fn has_just_paused(&self) -> bool {
+        let pauses = self.pauses.lock();
+        pauses.ticked.is_some_and(|ticked| ticked.elapsed() > self.dead_after / 2)
+            || pauses.recent.back().is_some_and(|pause| pause.end.elapsed() < self.dead_after)
     }
 
     /// Whether `node` is alive, or was when this process began a pause that has just ended.
@@ -71,5 +94,27 @@ mod tests {
         assert!(!router.is_presumed_alive(NodeId(3)), "node 3 was dead before the pause");
         run_a_second().await;
         assert!(!router.is_presumed_alive(NodeId(2)), "node 2 stays silent after the pause");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_that_keeps_standing_still_waits_longer_until_it_is_calm() {
+        const PAUSE: Duration = Duration::from_secs(1);
+        let router = Router::new(NodeId(1), Duration::from_millis(500));
+        let outlives_a_pause = async || {
+            router.tick();
+            router.heard(NodeId(2), PeerState::default(), None);
+            advance(PAUSE).await;
+            router.is_alive(NodeId(2))
+        };
+        for _ in 0..PAUSES_MIN {
+            assert!(!outlives_a_pause().await);
+        }
+        assert!(outlives_a_pause().await && router.cluster_view().is_patient);
+
+        for _ in 0..=CALM.as_millis() / 100 {
+            router.tick();
+            advance(Duration::from_millis(100)).await;
+        }
+        assert!(!outlives_a_pause().await && !router.cluster_view().is_patient);
     }
 }

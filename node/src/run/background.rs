@@ -86,7 +86,6 @@ fn send_heartbeats(parts: &Parts) -> impl Future<Output = ()> + Send + use<> {
 
     async move {
         let directory = rooms.peers.directory();
-        let hears = |node| rooms.router.hears(node);
         let now = || Heartbeat {
             boot: directory.boot(),
             hears: None,
@@ -97,12 +96,7 @@ fn send_heartbeats(parts: &Parts) -> impl Future<Output = ()> + Send + use<> {
             leads: None,
             wall_ms: Some(clock.own_ms()),
         };
-        let leads = || {
-            rooms.router.tick();
-            rooms.router.check_links();
-            rooms.router.leads()
-        };
-        heartbeat::run(rooms.peers.clone(), rooms.config().raft.node_heartbeat, hears, now, leads).await;
+        heartbeat::run(rooms.peers.clone(), rooms.router.clone(), rooms.config().raft.node_heartbeat, now).await;
     }
 }
 

@@ -125,6 +125,9 @@ pub fn check(document: &Value, schema: &Value, value: &Value, at: &str) -> Resul
         let fits = choices.iter().any(|choice| check(document, choice, value, at).is_ok());
         return if fits { Ok(()) } else { wrong("fits none") };
     }
+    if let Some(parts) = schema["allOf"].as_array() {
+        return check(document, &merged(document, parts), value, at);
+    }
     let kind = match value {
         Value::Null => "null",
         Value::Bool(_) => "boolean",
@@ -155,6 +158,18 @@ pub fn check(document: &Value, schema: &Value, value: &Value, at: &str) -> Resul
         }
     }
     Ok(())
+}
+
+/// One schema with the fields of all `parts`, which describe objects.
+fn merged(document: &Value, parts: &[Value]) -> Value {
+    let mut properties = serde_json::Map::new();
+    let mut required = Vec::new();
+    for part in parts {
+        let part = part["$ref"].as_str().and_then(|name| document.pointer(&name[1..])).unwrap_or(part);
+        properties.extend(part["properties"].as_object().cloned().unwrap_or_default());
+        required.extend(part["required"].as_array().cloned().unwrap_or_default());
+    }
+    serde_json::json!({ "type": "object", "properties": properties, "required": required })
 }
 
 /// Makes a consumer group that has read one partition of `t`.

@@ -73,7 +73,7 @@ async fn logs_and_findings_show_a_lost_leader_as_unknown() {
     let all = v1.get("/v1/logs").await;
     assert_eq!(column(&all, "/topic"), json!([null, "t", "t"]));
     assert_eq!(all[0]["state"]["replicas"].as_array().unwrap().len(), 3, "{all}");
-    v1.until("/v1/findings", |findings| *findings == json!([])).await;
+    v1.until("/v1/findings", |findings| *findings == json!([{ "kind": "one_replica", "topics": ["t"] }])).await;
 
     let leader = logs[0]["leader"].as_u64().unwrap();
     nodes.remove(leader as usize - 1).stop().await;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::world::{World, append, eventually, read_all, ready, topic};
+use model::controller::topology::{DEFAULT_VHOST, QueueSpec};
 use model::controller::{Duty, OperationKind, OperationState};
 use model::{GroupId, NodeId, PartitionIndex};
 use node::Node;
@@ -50,7 +51,7 @@ async fn cluster(world: &World, count: u32) -> Vec<Node> {
 async fn drained(rooms: &Rooms, node: u32) -> u64 {
     loop {
         match rooms.cluster.drain(NodeId(node), false).await {
-            Ok(id) => return id.unwrap(),
+            Ok(taken) => return taken.operation.unwrap(),
             Err(NotBegun::Quorum(_)) => tokio::time::sleep(Duration::from_millis(100)).await,
             Err(other) => panic!("{other}"),
         }
@@ -119,7 +120,7 @@ async fn a_drained_node_leads_nothing_until_it_is_restored() {
     nodes.pop().unwrap().kill().await;
     let rooms = nodes[0].rooms();
     eventually("node 3 is dead", || !rooms.is_alive(NodeId(3))).await;
-    let refused = rooms.cluster.drain(NodeId(2), true).await;
+    let refused = rooms.cluster.plan_drain(NodeId(2), false).await;
     let Err(NotBegun::Quorum(risks)) = refused else { panic!("{refused:?}") };
     let at_risk: BTreeSet<&str> = risks.iter().map(|risk| risk.topic.as_str()).collect();
     assert_eq!((risks.len(), at_risk.into_iter().collect::<Vec<_>>()), (10, vec!["__cluster_metadata", "t"]));
@@ -135,7 +136,7 @@ async fn a_node_is_emptied_if_its_replicas_have_another_place() {
         append(&brokers, *partition, "kept").await;
     }
     let rooms = brokers[0];
-    let id = rooms.cluster.decommission(NodeId(2)).await.unwrap();
+    let id = rooms.cluster.decommission(NodeId(2), false).await.unwrap().operation.unwrap();
     finished(rooms, id).await;
     assert_eq!((replicas(rooms, 2), rooms.image().duty(NodeId(2))), (0, Some(Duty::Leaving)));
     eventually("another votes in its place", || {
@@ -146,7 +147,7 @@ async fn a_node_is_emptied_if_its_replicas_have_another_place() {
     for partition in &partitions {
         assert_eq!(read_all(&brokers, *partition).await.len(), 1);
     }
-    let refused = rooms.cluster.decommission(NodeId(1)).await;
+    let refused = rooms.cluster.decommission(NodeId(1), false).await;
     assert!(matches!(&refused, Err(NotBegun::NoPlace(stays)) if !stays.is_empty()), "{refused:?}");
 }
 
@@ -229,7 +230,7 @@ async fn a_decommissioned_node_is_removed_when_it_is_dead_and_only_an_empty_fold
     for reason in ["it is alive", "it is not decommissioned", "replica(s)", "it votes"] {
         assert!(used.contains(reason), "{used}");
     }
-    let id = rooms.cluster.decommission(NodeId(4)).await.unwrap();
+    let id = rooms.cluster.decommission(NodeId(4), false).await.unwrap().operation.unwrap();
     finished(&rooms, id).await;
     assert_eq!(against(4).await, "it is alive, or was until a moment ago");
     nodes.pop().unwrap().kill().await;
@@ -291,4 +292,65 @@ async fn a_rebalance_counts_real_leaders_and_gives_leaderships_back() {
         .await
         .expect("the preferred leader leads again");
     assert_eq!(nodes_of(rooms, "t", 0), placed);
+}
+
+/// Declares an exclusive queue on the node of `rooms`, and returns the name of its topic.
+async fn reply_queue(rooms: &Rooms) -> String {
+    let spec = QueueSpec { exclusive: Some(rooms.queues.owner(1)), ..QueueSpec::default() };
+    let queue = rooms.queues.declare_queue(DEFAULT_VHOST, "reply", spec).await.unwrap();
+    rooms.image().topic_by_id(queue.topic).unwrap().name.clone()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_exclusive_queue_stays_with_its_connection_through_a_drain_and_a_rebalance() {
+    let world = World::new(3, 3);
+    let nodes = cluster(&world, 3).await;
+    let brokers: Vec<&Rooms> = nodes.iter().map(Node::rooms).collect();
+    topic(&brokers, "t", 3, 3).await;
+    let reply = reply_queue(brokers[1]).await;
+    let rooms = brokers[0];
+    assert!(rooms.cluster.plan_rebalance(false).await.moves.iter().all(|one| one.topic != reply));
+
+    finished(rooms, drained(rooms, 2).await).await;
+    assert_eq!((rooms.image().duty(NodeId(2)), nodes_of(rooms, &reply, 0)), (Some(Duty::Drained), vec![2]));
+    assert!(rooms.monitor.health().await.iter().all(|finding| finding.kind().name != "one_replica"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn three_founders_shrink_to_one_node_past_a_dead_node_and_an_exclusive_queue() {
+    let world = World::new(3, 3);
+    let mut nodes = cluster(&world, 3).await;
+    let brokers: Vec<&Rooms> = nodes.iter().map(Node::rooms).collect();
+    let partition = topic(&brokers, "t", 1, 3).await[0];
+    append(&brokers, partition, "kept").await;
+    reply_queue(brokers[1]).await;
+    let rooms = nodes[0].rooms().clone();
+
+    nodes.pop().unwrap().kill().await;
+    let refused = rooms.cluster.decommission(NodeId(3), false).await.unwrap_err().to_string();
+    assert!(refused.contains("--force") && !refused.contains("rack"), "{refused}");
+    for (node, cost) in [(3, "t-0 keeps 2 of 3 replicas"), (2, "t-0 keeps 1 of 2 replicas")] {
+        let taken = until_ok(async || rooms.cluster.decommission(NodeId(node), true).await).await;
+        assert_eq!(taken.costs, [cost]);
+        finished(&rooms, taken.operation.unwrap()).await;
+        if node == 2 {
+            nodes.pop().unwrap().kill().await;
+        }
+        until_ok(async || rooms.cluster.remove_node(NodeId(node), false).await).await;
+    }
+
+    assert_eq!(read_all(&[&rooms], partition).await.len(), 1);
+    let new = topic(&[&rooms], "new", 1, -1).await[0];
+    append(&[&rooms], new, "taken").await;
+}
+
+async fn until_ok<T>(attempt: impl AsyncFn() -> Result<T, NotBegun>) -> T {
+    let until = tokio::time::Instant::now() + crate::world::PATIENCE;
+    loop {
+        match attempt().await {
+            Ok(value) => return value,
+            Err(why) => assert!(tokio::time::Instant::now() < until, "{why}"),
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
 }

@@ -121,8 +121,10 @@ pub async fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
 
 pub async fn ready(rooms: &Rooms) {
     let until = Instant::now() + PATIENCE;
-    while !rooms.cluster.readiness().ready {
-        assert!(Instant::now() < until, "node {} is not ready: {}", rooms.node_id(), rooms.cluster.readiness().reason);
+    let lagging = || rooms.cluster.first_lagging(model::GroupId::CONTROLLER);
+    while !rooms.cluster.readiness().ready || lagging().is_some() {
+        let why = (rooms.cluster.readiness().reason, lagging());
+        assert!(Instant::now() < until, "node {} is not ready: {why:?}", rooms.node_id());
         sleep(Duration::from_millis(20)).await;
     }
 }

@@ -546,3 +546,32 @@ async fn a_group_outlives_its_coordinator() {
     let found = nodes[0].client().await.call(4, &find).await;
     assert_eq!(found.coordinators[0].error_code, ErrorCode::CoordinatorNotAvailable.code());
 }
+
+#[tokio::test]
+async fn a_new_member_that_hangs_up_in_its_join_does_not_hold_up_the_group() {
+    const VERSION: i16 = 3;
+    // The subscription to `t`, with an empty list of owned partitions.
+    let metadata = Bytes::from([SUBSCRIPTION, &[0; 4]].concat());
+    let patient = |member: &Str| {
+        let mut request =
+            JoinGroupRequest { session_timeout_ms: 300_000, rebalance_timeout_ms: 300_000, ..join(member) };
+        request.protocols[0].metadata = metadata.clone();
+        request
+    };
+    let (node, _) = ready().await;
+    let members = async || node.rooms().groups.consumer_groups().await[0].members.len();
+    let mut client = node.client().await;
+    let first = joined(&mut client, VERSION, &patient(&Str::default())).await;
+
+    let connections = async || node.rooms().cluster.connections().await.len();
+    let mut leaver = node.client().await;
+    let request = patient(&Str::default());
+    let joining = tokio::spawn(async move { leaver.call(VERSION, &request).await });
+    until("the second member", || async { (members().await == 2).then_some(()) }).await;
+    let open = connections().await;
+    joining.abort();
+    until("the end of its connection", || async { (connections().await < open).then_some(()) }).await;
+
+    assert_eq!(joined(&mut client, VERSION, &patient(&first.member_id)).await.error_code, 0);
+    until("the group without it", || async { (members().await == 1).then_some(()) }).await;
+}

@@ -96,7 +96,8 @@ async fn the_alarm_names_the_setting_and_the_largest_topic_while_history_stays()
     leave_free(&node, 5);
     sleep(A_LOOK).await;
 
-    let warnings = until("the alarm", || async { node.rooms().monitor.warnings().await.pop() }).await;
+    let warnings =
+        until("the alarm", || async { node.rooms().monitor.health().await.first().map(|one| one.advice()) }).await;
     assert!(
         warnings.contains("topics are jobs (") && warnings.contains(&format!("{RECLAIM_HISTORY}=true")),
         "{warnings}"

@@ -173,6 +173,8 @@ fn long_work() {
             Steer: Operate::Steer { id: 3, to: OperationState::Cancelled, note };
             Progress: Operate::Progress(progress), Operate::Progress(Progress::default());
             Restore: Operate::Restore(NodeId(2));
+            Drain: Operate::Drain(Named(model::controller::operations::Drain { token: 7, node: NodeId(2), total: 12 }));
+            ForgetFounders: Operate::ForgetFounders;
         });
         variants!(golden, OperationKind {
             Rebalance: OperationKind::Rebalance;

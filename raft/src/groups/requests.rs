@@ -11,7 +11,7 @@ use tokio::task::unconstrained;
 use super::Groups;
 use crate::types::{Ballot, LogId, Snapshot, snapshot_meta};
 use crate::wire::{Answer, Call, Candidacy, Refusal, Request};
-use crate::{Error, Frame};
+use crate::{Error, Frame, Group};
 
 impl Groups {
     /// Answers a peer's request. The request is queued for its group during the call, before the future is polled, so
@@ -63,6 +63,7 @@ impl Groups {
             Call::Vote(candidacy) => {
                 started(async move { answer(raft.vote(VoteRequest::from(candidacy)).await.map(Answer::from)) })
             }
+            Call::PreVote(_) if self.shields_leader(&open, from) => refuse(Refusal::Asleep),
             Call::PreVote(candidacy) => {
                 let view = self.view();
                 started(async move {
@@ -88,6 +89,14 @@ impl Groups {
             Call::Sleep(agreement) => answered(self.accept_sleep(&open, request.from, agreement)),
             Call::Wake => answered(Answer::Awake(String::new())),
         }
+    }
+
+    /// Whether the leader is only slow (ADR 003). Among nodes that stand still, a successor would be no faster.
+    fn shields_leader(&self, group: &Group, candidate: NodeId) -> bool {
+        let view = self.view();
+        let status = group.status_now();
+        let Some(leader) = status.leader.filter(|leader| view.is_patient && *leader != candidate) else { return false };
+        status.is_leader || (view.boot(leader, true).is_some() && view.leads(leader, group.id()) == Some(status.term))
     }
 }
 

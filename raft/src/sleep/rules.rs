@@ -34,6 +34,8 @@ pub struct ClusterView {
     pub living: BTreeMap<NodeId, Neighbour>,
     /// The nodes whose process is known to have ended. Their followers need not wait for a lease to expire.
     pub ended: BTreeSet<NodeId>,
+    /// Whether nodes keep standing still. A leader then stays for as long as its node counts as alive.
+    pub is_patient: bool,
 }
 
 impl ClusterView {

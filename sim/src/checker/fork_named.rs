@@ -38,7 +38,7 @@ impl NewerLogs {
             if rooms.cluster.forks().is_empty() {
                 violations.push(format!("ForkNamed: node {node} knows of no fork"));
             }
-            if node == newer && rooms.cluster.readiness().ready {
+            if node == newer && view.is_ready() {
                 violations.push(format!("ForkNamed: the newer node {node} is ready"));
             }
         }

@@ -1,8 +1,10 @@
-//! L1 EveryNodeReady: after ten seconds without a fault, every node is ready in the sense of `/readyz`: a member of the
-//! cluster, and caught up on all its replicas. A node with a damaged disk is excused; a node with an empty disk is not,
-//! because it gets new replicas.
+//! L1 EveryNodeReady: after ten seconds without a fault, every node is ready in the sense of `/readyz`, and caught up
+//! on all its replicas. A node with a damaged disk is excused; a node with an empty disk is not, because it gets new
+//! replicas.
 
 use std::time::Duration;
+
+use model::GroupId;
 
 use crate::cluster::View;
 use crate::history::History;
@@ -64,9 +66,10 @@ impl EveryNodeReady {
             _ if self.damaged == Some(view.node) => None,
             None if view.node > self.founders => None,
             None => Some("it does not run".to_owned()),
-            Some(rooms) => {
-                Some(rooms.cluster.readiness()).filter(|readiness| !readiness.ready).map(|readiness| readiness.reason)
-            }
+            Some(_) => view.on_its_clock(|rooms| match rooms.cluster.readiness() {
+                readiness if readiness.ready => rooms.cluster.first_lagging(GroupId::CONTROLLER).map(|(_, why)| why),
+                readiness => Some(readiness.reason),
+            })?,
         }
     }
 }
@@ -79,7 +82,7 @@ mod tests {
     use crate::schedule::Act;
 
     fn down(node: u32) -> View {
-        View { node, state: State::Down, rooms: None, reads: 0 }
+        View { node, state: State::Down, rooms: None, reads: 0, runtime: None }
     }
 
     fn schedule(faults: &[(u64, Fault)]) -> Schedule {

@@ -82,9 +82,8 @@ impl World {
         for node in nodes {
             self.machine(*node).start();
         }
-        let is_ready = |view: View| view.rooms.is_some_and(|rooms| rooms.cluster.readiness().ready);
         self.wait_until("the nodes are ready", |world| {
-            world.views().into_iter().filter(|view| nodes.contains(&view.node)).all(is_ready)
+            world.views().iter().filter(|view| nodes.contains(&view.node)).all(View::is_ready)
         })?;
 
         let writer = self.machine(nodes[0]);

@@ -123,6 +123,7 @@ fn draining_the_last_node_that_can_lead_a_partition_is_refused() {
     assert_eq!(world.0.image().duty(placed[1]), None);
     world.operate(Operate::Restore(placed[0])).unwrap();
     assert_eq!(world.start(3, OperationKind::Drain(placed[1])), Ok(2));
+    assert_eq!(world.operate(Operate::Drain(Named(Drain { token: 4, node: placed[0], total: 0 }))), Ok(3));
 }
 
 #[test]

@@ -1,14 +1,15 @@
-//! `flotilla cluster health`: asks one node for the list of nodes, then every node whether it serves.
-//! Invariant: the state of an unreachable node is reported as unknown, never as absent.
+//! `flotilla cluster health`: prints one node's judgement, and adds what only a client sees: who answers at the address
+//! of each node. Invariant: the state of an unreachable node is reported as unknown, never as absent.
 
 use std::process::ExitCode;
 use std::time::Duration;
 
+use anyhow::{Context, ensure};
 use futures::future::join_all;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
-use crate::admin::views::Cluster;
+use crate::admin::views::{self, Cluster, FindingView, Severity};
 use crate::cli::output::{Format, list, pairs, print};
 use crate::cli::{context, get, http, terminal};
 
@@ -19,6 +20,7 @@ struct Health {
     healthy: bool,
     /// Whether any node answered; if none did, `controller` and `nodes_ready` say nothing.
     reached: bool,
+    /// The gravest first.
     problems: Vec<String>,
     /// What an operator should change. It leaves `healthy` and the exit code as they are.
     warnings: Vec<String>,
@@ -36,7 +38,7 @@ pub async fn run(address: &str, patience: Duration, format: Format) -> anyhow::R
     let health = loop {
         let unreached =
             |error| Health { problems: vec![format!("cannot ask the cluster: {error:#}")], ..Health::default() };
-        let health = check_nodes(address).await.unwrap_or_else(unreached);
+        let health = check(address).await.unwrap_or_else(unreached);
         let Some(problem) = health.problems.first().filter(|_| started.elapsed() < patience) else { break health };
         if *problem != awaited && format == Format::Table {
             eprintln!("waiting: {problem}");
@@ -49,50 +51,52 @@ pub async fn run(address: &str, patience: Duration, format: Format) -> anyhow::R
     Ok(if health.healthy { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-async fn check_nodes(list: &str) -> anyhow::Result<Health> {
+async fn check(list: &str) -> anyhow::Result<Health> {
     let address = http::choose(list).await?;
     let cluster: Cluster = get(&address, "/v1/cluster").await?.json()?;
+    let findings = match get(&address, "/v1/health").await? {
+        answer if answer.status == 404 => cluster.findings(),
+        answer => answer.json::<views::Health>()?.findings,
+    };
+
     let mut health = Health { reached: true, controller: cluster.controller, ..Health::default() };
-    // A node that has found no cluster is not in its own list, and knows the reason.
+    for FindingView { severity, what, advice, .. } in &findings {
+        let lines = match severity {
+            Severity::Problem => &mut health.problems,
+            Severity::Warning => &mut health.warnings,
+            Severity::Note => &mut health.notes,
+        };
+        lines.push(if advice.is_empty() { what.clone() } else { format!("{what}. {advice}") });
+    }
+
+    // A node that has found no cluster is not in its own list.
     let others = cluster.nodes.iter().filter(|node| node.id.0 != cluster.node_id).map(|node| (node.id.0, &node.admin));
     let mut nodes: Vec<_> = others.chain([(cluster.node_id, &address)]).collect();
     nodes.sort_unstable();
-    for (id, answer) in join_all(nodes.into_iter().map(async |(id, admin)| (id, get(admin, "/readyz").await))).await {
-        match answer {
-            Ok(answer) if answer.status == 200 => health.nodes_ready.push(id),
-            Ok(answer) => health.problems.push(format!("node {id} is not ready: {}", answer.body.trim())),
-            Err(error) => health.problems.push(format!("node {id}: {error:#}")),
-        }
-    }
-    if cluster.controller.is_none() || cluster.nodes.is_empty() {
-        health.problems.push("the controller has no leader".to_owned());
-    }
-    if cluster.founders_missing > 0 {
-        health.problems.push(format!("{} of the founding nodes did not register yet", cluster.founders_missing));
-    }
-    health.problems.extend(cluster.differences.iter().map(ToString::to_string));
-    health.problems.extend(cluster.forks);
-    if cluster.leaderless > 0 {
-        health.problems.push(format!("{} of {} partitions have no leader", cluster.leaderless, cluster.partitions));
-    }
-    health.warnings.clone_from(&cluster.warnings);
-    for node in &cluster.nodes {
-        let id = node.id;
-        for other in node.cut_from.iter().filter(|other| **other > id) {
-            health.problems.push(format!(
-                "nodes {id} and {other} cannot reach each other: check the network between their peer ports"
-            ));
-        }
-        match node.duty.as_str() {
-            "drained" => {
-                health.notes.push(format!("node {id} is drained: `flotilla node undrain {id}` lets it lead again"))
-            }
-            "leaving" => health.notes.push(format!("node {id} is decommissioned, and not removed yet")),
-            _ => {}
+    let probed = nodes.into_iter().map(async |(id, admin)| (id, probe(&cluster.cluster_id, id, admin).await));
+    for (id, probed) in join_all(probed).await {
+        let explains = |one: &FindingView| one.node == Some(id) && ["node_down", "node_unready"].contains(&&*one.kind);
+        match probed {
+            Ok(()) => health.nodes_ready.push(id),
+            Err(_) if findings.iter().any(explains) => {}
+            Err(error) => health.problems.push(format!("{error:#}")),
         }
     }
     health.healthy = health.problems.is_empty();
     Ok(health)
+}
+
+/// Checks that node `id` of this cluster is who answers at `admin`, and that it is ready.
+async fn probe(cluster_id: &str, id: u32, admin: &str) -> anyhow::Result<()> {
+    let identify = async { get(admin, "/v1/cluster").await?.json::<Cluster>() };
+    let found = identify.await.with_context(|| format!("node {id}"))?;
+    let advice = "correct its `advertise.admin`";
+    ensure!(found.node_id == id, "node {} answers at {admin}, the address of node {id}: {advice}", found.node_id);
+
+    let answer = get(admin, "/readyz").await.with_context(|| format!("node {id}"))?;
+    ensure!(answer.status == 200, "node {id} is not ready: {}", answer.body.trim());
+    ensure!(found.cluster_id == cluster_id, "another cluster answers at {admin}, the address of node {id}: {advice}");
+    Ok(())
 }
 
 fn show(health: &Health) -> String {

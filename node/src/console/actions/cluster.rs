@@ -90,10 +90,10 @@ async fn rebalance(request: &Request) -> Result<Step> {
 
 async fn drain(request: &Request) -> Result<Step> {
     let NodeReport { id, leads, .. } = node(request)?;
-    let operation = request.cluster.drain(id, !request.is_confirmed()).await?;
     if request.is_confirmed() {
-        return Ok(begun(operation));
+        return Ok(begun(request.cluster.drain(id, false).await?.operation));
     }
+    request.cluster.plan_drain(id, false).await?;
     let leads = counted(leads as u64, "leadership");
     Ok(Step::Plan(paragraph(format!("Node {id} hands over {leads} and keeps its data. It can then be stopped."))))
 }

@@ -1,12 +1,12 @@
 //! Answers held JoinGroup and SyncGroup requests once the replicated machine has their responses.
 use std::collections::BTreeMap;
 
-use model::coordinator::{self, CoordinatorMachine, Group, Who};
+use model::coordinator::{self, Command, CoordinatorMachine, Group, Who};
 use tokio::time::Instant;
 
-use super::Coordinator;
 use super::timers::PhaseSummary;
 use super::volatile::Waiting;
+use super::{After, Coordinator};
 use crate::router::shard::{Denied, Joined, Synced};
 
 impl Coordinator {
@@ -52,9 +52,23 @@ impl Coordinator {
                 continue;
             };
             self.touch(&waiting.who);
-            let _gone = waiting.reply_to.send(answer.map_err(Denied::from));
+            if waiting.reply_to.send(answer.map_err(Denied::from)).is_err() {
+                self.expire_if_idle(waiting.who);
+            }
         }
         rest
+    }
+
+    /// Removes a consumer that hung up while it waited, if it reads no partition. Otherwise the group would wait a
+    /// session for it, in which the next member may give up as well.
+    fn expire_if_idle(&mut self, who: Who) {
+        let is_idle = self.read(|machine| {
+            let member = machine.group(&who.group)?.classic()?.members.get(&who.member)?;
+            Some(member.instance.is_none() && member.owns.as_ref()?.is_empty())
+        });
+        if is_idle.flatten() == Some(true) {
+            self.queue.push_back((Command::Expire(Who { generation: -1, ..who }), After::Nothing));
+        }
     }
 }
 

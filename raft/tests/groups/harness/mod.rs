@@ -249,7 +249,7 @@ impl Cluster {
             (*other, Neighbour { boot: *boot, hears_us: hears(*other, NodeId(node)), leads })
         };
         let ended = self.disks.keys().map(|node| NodeId(*node)).filter(|node| !wires.homes.contains_key(node));
-        ClusterView { living: others.map(neighbour).collect(), ended: ended.collect() }
+        ClusterView { living: others.map(neighbour).collect(), ended: ended.collect(), is_patient: false }
     }
 
     /// Lets time pass while every node checks its idle partitions, as a real node does.

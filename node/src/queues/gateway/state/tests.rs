@@ -106,9 +106,7 @@ fn a_new_leader_learns_of_a_departed_consumer_until_its_settlements_are_committe
     state.leave(number);
     let settling = state.take_settlements();
     state.attach(NodeId(2), 2, None);
-    let [ConsumerState { consumer, credit: 0, gets: true, holds, .. }] = &state.all_consumers()[..] else {
-        panic!()
-    };
+    let [ConsumerState { consumer, credit: 0, gets: true, holds, .. }] = &state.all_consumers()[..] else { panic!() };
     assert_eq!((*consumer, &holds[..]), (number, &[Hold { first: 7, end: 8, failures: 0 }][..]));
     assert!(state.is_needed());
     state.settled(&settling);

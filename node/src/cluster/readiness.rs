@@ -1,0 +1,154 @@
+//! Whether this node can serve, as `/readyz` says it: it is a member, reaches a majority, and has no broken replica.
+//! Replicas have to catch up once, after the start. An election or a backlog later on is a moment, and not a state.
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use model::planted::{self, Bug};
+use model::{GroupId, NodeId};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::{Cluster, Readiness};
+use crate::base::Membership;
+
+/// What an operator does about a quarantined replica.
+const RECOVERY: &str =
+    "it is replaced by a new one from its peers once all of those are alive and in sync, so keep them running";
+/// How long the controller may be without a leader while its majority is there.
+const ELECTION: Duration = Duration::from_secs(3);
+/// The value of [`Progress::next`] once all replicas have caught up.
+const CAUGHT_UP: u32 = u32::MAX;
+
+/// What earlier checks have seen.
+#[derive(Default)]
+pub(super) struct Progress {
+    /// The first Raft group that has not caught up since the start.
+    next: AtomicU32,
+    /// When the controller last had a leader.
+    led: Mutex<Option<Instant>>,
+}
+
+impl Cluster {
+    /// Whether this node can serve, and why not.
+    pub fn readiness(&self) -> Readiness {
+        let reason = match &*self.membership.borrow() {
+            _ if self.is_stopping() => Some("this node is stopping".to_owned()),
+            _ if let Some(failure) = self.tasks.failure() => Some(failure.to_owned()),
+            Membership::Member => self.controller_fault().or_else(|| self.broken_replica()).or_else(|| self.starting()),
+            Membership::Seeking(reason) | Membership::Refused(reason) => Some(reason.clone()),
+        };
+        let Some(reason) = reason else { return Readiness { ready: true, reason: String::new() } };
+
+        // A fork is the likely cause. It does not make a node unready, since the larger side goes on serving.
+        let reasons: Vec<String> = [reason].into_iter().chain(self.forks()).collect();
+        Readiness { ready: false, reason: reasons.join("; ") }
+    }
+
+    /// Says for each node whose data folder contradicts this node's which of the two is an old copy.
+    pub fn forks(&self) -> Vec<String> {
+        self.peers.directory().forks()
+    }
+
+    /// Whether `node` runs and keeps standing still.
+    pub fn stalls(&self, node: NodeId) -> bool {
+        let slack = self.router.peer(node).map_or_else(|| self.router.slack(), |peer| peer.slack);
+        self.is_alive(node) && !slack.is_zero()
+    }
+
+    /// The voters of the controller that this node does not reach, if the rest is no majority.
+    pub fn missing_majority(&self) -> Option<Vec<NodeId>> {
+        let voters = self.router.controller()?.status_now().voters;
+        let nodes = voters.iter().map(|voter| voter.node());
+        let missing: Vec<NodeId> = nodes.filter(|node| !self.router.reaches(*node)).collect();
+        (!missing.is_empty() && missing.len() * 2 >= voters.len()).then_some(missing)
+    }
+
+    /// Why the controller does not serve this node. Call it once a second, so that it knows how long an election takes.
+    pub(super) fn controller_fault(&self) -> Option<String> {
+        let Some(controller) = self.router.controller() else {
+            return Some("the controller's replica does not run".to_owned());
+        };
+        let status = controller.status_now();
+        if status.stopped.is_some() {
+            return Some("controller: stopped".to_owned());
+        }
+        if planted::is(Bug::ReadyByMemory) && status.leader.is_some() {
+            return None;
+        }
+        if let Some(missing) = self.missing_majority() {
+            return Some(no_majority(&missing));
+        }
+
+        let mut led = self.0.progress.led.lock();
+        if self.controller().is_some() && (status.leads() || !status.is_leader) {
+            *led = Some(Instant::now());
+        }
+        led.is_none_or(|led| led.elapsed() >= ELECTION).then(|| "controller: no leader".to_owned())
+    }
+
+    /// A replica of this node that does not work, and why.
+    fn broken_replica(&self) -> Option<String> {
+        self.image().groups_of_node(self.node_id()).find_map(|(topic, index, partition)| {
+            let group = partition.group;
+            let why = match (self.router.quarantined(group), self.router.local(group)) {
+                (Some(reason), _) => format!("quarantined: {reason}; {RECOVERY}"),
+                (None, Some(local)) => {
+                    let raft = local.raft();
+                    format!("stopped: {}", raft.unknown_entry().or_else(|| raft.status().borrow().stopped.clone())?)
+                }
+                (None, None) => format!("does not run yet: {}", self.router.unopened(group)?),
+            };
+            Some(format!("{}-{index}: {why}", topic.name))
+        })
+    }
+
+    /// What this node still waits for after its start. Replicas open in the order of their groups.
+    fn starting(&self) -> Option<String> {
+        let next = &self.0.progress.next;
+        let from = next.load(Ordering::Relaxed);
+        if from == CAUGHT_UP {
+            return None;
+        }
+
+        let lagging = self.first_lagging(GroupId(from));
+        next.fetch_max(lagging.as_ref().map_or(CAUGHT_UP, |(group, _)| group.0), Ordering::Relaxed);
+        lagging.map(|(_, why)| why)
+    }
+
+    /// The first replica of this node from group `from` on that has not caught up at this moment, and why.
+    pub fn first_lagging(&self, from: GroupId) -> Option<(GroupId, String)> {
+        let image = self.image();
+        let me = self.node_id();
+        if !image.nodes.contains_key(&me) {
+            return Some((GroupId::CONTROLLER, "this node is not registered yet".to_owned()));
+        }
+
+        // An old image lacks replicas that this node has to wait for.
+        let leader = self.controller().and_then(|node| self.router.peer(node));
+        let is_old = leader.is_some_and(|leader| image.version < leader.image_version);
+        if let Some(what) = self.lag_of(GroupId::CONTROLLER).or(is_old.then_some("catching up")) {
+            return Some((GroupId::CONTROLLER, format!("controller: {what}")));
+        }
+
+        image.groups_of_node_from(me, from).find_map(|(topic, index, partition)| {
+            Some((partition.group, format!("{}-{index}: {}", topic.name, self.lag_of(partition.group)?)))
+        })
+    }
+
+    /// A replica whose majority is down has nothing to catch up with, and keeps no node from serving the others.
+    fn lag_of(&self, group: GroupId) -> Option<&'static str> {
+        match self.router.raft(group).map(|raft| raft.mark()) {
+            None => Some("does not run yet"),
+            Some(mark) if mark.stopped => Some("stopped"),
+            Some(mark) if mark.leader.is_none() && !self.is_majority_down(group) => Some("no leader"),
+            Some(mark) if mark.applied < mark.committed => Some("catching up"),
+            Some(_) => None,
+        }
+    }
+}
+
+/// Says that a majority is missing, as the reason of a node that is not ready.
+fn no_majority(missing: &[NodeId]) -> String {
+    let missing: Vec<String> = missing.iter().map(|node| format!("node {node}")).collect();
+    format!("it reaches no majority of the controller, for want of {}", missing.join(" and "))
+}

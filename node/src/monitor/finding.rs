@@ -1,0 +1,216 @@
+//! Everything that can need an operator's attention: how grave it is, and the words for it. The command line, `/v1`,
+//! the console and the metrics all show these, and have no words or judgement of their own.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::lag::Lag;
+use crate::cluster::{Difference, RAISE_REPLICAS, some_topics, two_replicas_warning};
+
+/// How grave a finding is, the gravest first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Severity {
+    /// The cluster is not healthy.
+    Problem,
+    /// The cluster serves, and something should change.
+    Warning,
+    /// Worth knowing.
+    Note,
+}
+
+/// Something that is so among nodes and partitions. The variants are in the order of their gravity.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+pub enum Finding {
+    /// Two data folders contradict each other, because one is an old copy.
+    Fork { reason: String },
+    /// Two replicas of the controller or of a coordinator shard differ.
+    ReplicasDiffer { difference: Difference },
+    /// The answering node reaches no majority of the controller's voters, for want of these.
+    NoMajority { missing: Vec<u32> },
+    /// The controller has no leader.
+    NoController,
+    /// This many partitions have no leader.
+    Leaderless { partitions: u64 },
+    /// The disk of a node is nearly full. `advice` names its largest topics, and how to free space.
+    DiskLow { node: u32, advice: String },
+    /// A node sends no heartbeats.
+    NodeDown { node: u32 },
+    /// Two running nodes do not hear each other.
+    LinkCut { nodes: [u32; 2] },
+    /// Two nodes tell clients the same address.
+    SharedAddress { nodes: [u32; 2], address: String },
+    /// A node runs and does not serve.
+    NodeUnready { node: u32, reason: String },
+    /// This many of the nodes that founded the cluster have not registered.
+    FoundersMissing { nodes: u64 },
+    /// This many partitions have a replica that is down or out of sync.
+    UnderReplicated { partitions: u64 },
+    /// A node keeps standing still, so that failovers wait longer.
+    NodeStalls { node: u32 },
+    /// These topics have two replicas, and stop while either is away.
+    TwoReplicas { topics: Vec<String> },
+    /// These topics have one replica, although there are more nodes.
+    OneReplica { topics: Vec<String> },
+    /// A node is drained.
+    Drained { node: u32 },
+    /// A node is decommissioned, and not removed.
+    Leaving { node: u32 },
+}
+
+/// What findings of one variant share.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Kind {
+    /// The variant's name in JSON.
+    pub name: &'static str,
+    pub severity: Severity,
+}
+
+/// The kinds that have a metric, which is 0 without such a finding.
+pub(super) const MEASURED: [Kind; 15] = [
+    problem("fork"),
+    problem("replicas_differ"),
+    problem("no_majority"),
+    problem("no_controller"),
+    problem("leaderless"),
+    problem("disk_low"),
+    problem("node_down"),
+    problem("link_cut"),
+    problem("shared_address"),
+    problem("node_unready"),
+    problem("founders_missing"),
+    warning("under_replicated"),
+    warning("node_stalls"),
+    warning("two_replicas"),
+    warning("one_replica"),
+];
+
+const fn problem(name: &'static str) -> Kind {
+    Kind { name, severity: Severity::Problem }
+}
+
+const fn warning(name: &'static str) -> Kind {
+    Kind { name, severity: Severity::Warning }
+}
+
+impl Finding {
+    pub fn kind(&self) -> Kind {
+        match self {
+            Self::Fork { .. } => problem("fork"),
+            Self::ReplicasDiffer { .. } => problem("replicas_differ"),
+            Self::NoMajority { .. } => problem("no_majority"),
+            Self::NoController => problem("no_controller"),
+            Self::Leaderless { .. } => problem("leaderless"),
+            Self::DiskLow { .. } => problem("disk_low"),
+            Self::NodeDown { .. } => problem("node_down"),
+            Self::LinkCut { .. } => problem("link_cut"),
+            Self::SharedAddress { .. } => problem("shared_address"),
+            Self::NodeUnready { .. } => problem("node_unready"),
+            Self::FoundersMissing { .. } => problem("founders_missing"),
+            Self::UnderReplicated { .. } => warning("under_replicated"),
+            Self::NodeStalls { .. } => warning("node_stalls"),
+            Self::TwoReplicas { .. } => warning("two_replicas"),
+            Self::OneReplica { .. } => warning("one_replica"),
+            Self::Drained { .. } => Kind { name: "drained", severity: Severity::Note },
+            Self::Leaving { .. } => Kind { name: "leaving", severity: Severity::Note },
+        }
+    }
+
+    /// How many nodes, links, partitions or topics have this finding.
+    pub(super) fn count(&self) -> u64 {
+        match self {
+            Self::Leaderless { partitions } | Self::UnderReplicated { partitions } => *partitions,
+            Self::FoundersMissing { nodes } => *nodes,
+            Self::TwoReplicas { topics } | Self::OneReplica { topics } => topics.len() as u64,
+            _ => 1,
+        }
+    }
+
+    /// The node that the finding is about, if it is about one.
+    pub fn node(&self) -> Option<u32> {
+        match self {
+            Self::DiskLow { node, .. }
+            | Self::NodeDown { node }
+            | Self::NodeUnready { node, .. }
+            | Self::NodeStalls { node }
+            | Self::Drained { node }
+            | Self::Leaving { node } => Some(*node),
+            _ => None,
+        }
+    }
+
+    /// What is so, without a capital or a full stop.
+    pub fn what(&self) -> String {
+        let partitions =
+            |count: u64| if count == 1 { "1 partition has".to_owned() } else { format!("{count} partitions have") };
+        match self {
+            Self::Fork { reason } => reason.clone(),
+            Self::ReplicasDiffer { difference } => difference.to_string(),
+            Self::NoMajority { missing } => {
+                let missing: Vec<String> = missing.iter().map(|node| format!("node {node}")).collect();
+                format!("the majority is gone: {} cannot be reached", missing.join(" and "))
+            }
+            Self::NoController => "the controller has no leader".to_owned(),
+            Self::Leaderless { partitions: count } => format!("{} no leader", partitions(*count)),
+            Self::DiskLow { node, .. } => format!("the disk of node {node} is nearly full"),
+            Self::NodeDown { node } => format!("node {node} is down"),
+            Self::LinkCut { nodes: [one, other] } => format!("nodes {one} and {other} cannot reach each other"),
+            Self::SharedAddress { nodes: [one, other], address } => {
+                format!("nodes {one} and {other} both tell clients the address {address}")
+            }
+            Self::NodeUnready { node, reason } => format!("node {node} is not ready: {reason}"),
+            Self::FoundersMissing { nodes } => format!("{nodes} of the founding nodes did not register yet"),
+            Self::UnderReplicated { partitions: count } => format!("{} a replica missing", partitions(*count)),
+            Self::NodeStalls { node } => format!("node {node} keeps standing still, so failovers wait longer"),
+            Self::TwoReplicas { topics } => two_replicas_warning(topics),
+            Self::OneReplica { topics } => format!("one node holds the only replica of {}", some_topics(topics)),
+            Self::Drained { node } => format!("node {node} is drained"),
+            Self::Leaving { node } => format!("node {node} is decommissioned, and not removed yet"),
+        }
+    }
+
+    /// What to do, in sentences. Empty where [`Self::what`] says it.
+    pub fn advice(&self) -> String {
+        let advice = match self {
+            Self::Fork { .. } | Self::ReplicasDiffer { .. } | Self::NodeUnready { .. } => "",
+            Self::NoMajority { .. } => "Start the missing nodes, or mend the network. Until then most writes fail.",
+            Self::NoController => "Nothing can be created or deleted until a majority of the nodes has elected one.",
+            Self::Leaderless { .. } => {
+                "Their clients wait, and their lags and lengths are unknown. Start the nodes that \
+                 `flotilla topic describe` lists for them."
+            }
+            Self::DiskLow { advice, .. } => advice,
+            Self::NodeDown { .. } => "Start it again, or check the network. It catches up by itself.",
+            Self::LinkCut { .. } => "Check the network between their peer ports.",
+            Self::SharedAddress { .. } => "Give each node an address of its own under `advertise`.",
+            Self::FoundersMissing { .. } => "Start every node that `seeds` names.",
+            Self::UnderReplicated { .. } => "Stop no further node until these replicas are in sync.",
+            Self::NodeStalls { .. } => "Give it processor time, or raise `raft.node_dead_after` on all nodes.",
+            Self::TwoReplicas { .. } => RAISE_REPLICAS,
+            Self::OneReplica { .. } => {
+                "Such a topic stops while that node is away. `flotilla topic alter NAME --replication 3` adds replicas."
+            }
+            Self::Drained { node } => return format!("`flotilla node undrain {node}` lets it lead again."),
+            Self::Leaving { node } => {
+                return format!("Once its operation has ended, stop it and run `flotilla node rm {node}`.");
+            }
+        };
+        advice.to_owned()
+    }
+}
+
+/// Something that is so among consumers. It never counts against the cluster's health.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+pub enum Backlog {
+    /// A record has waited a minute for a group. `slowest` is the client id of the member that is furthest behind, if a
+    /// member owns such a partition.
+    GroupBehind { group: String, lag: Lag, slowest: Option<String> },
+    /// A queue without consumers has taken dead letters, and holds this many messages.
+    DeadLetters { vhost: String, queue: String, messages: u64 },
+    /// A consumer has held a message for a minute or more.
+    Unacknowledged { vhost: String, queue: String, held_ms: u64 },
+    /// A queue has this many ready messages and no consumer.
+    Unconsumed { vhost: String, queue: String, messages: u64 },
+}

@@ -1,0 +1,162 @@
+//! The one judgement of the cluster's health, from what this node knows now. Only reads.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::future::join_all;
+use model::GroupId;
+use model::controller::{Duty, Partition, Retirements};
+use tokio::time::{Instant, sleep};
+
+use super::Monitor;
+use super::finding::{Finding, MEASURED, Severity};
+use crate::cluster::NodeReport;
+use crate::metrics::{FindingLabel, NodeLabel};
+use crate::peer::requests::Sizes;
+
+/// How long a Raft group whose majority runs may take to get a leader, as after its creation, before that is a finding.
+const ELECTION: Duration = Duration::from_millis(1_500);
+const POLL: Duration = Duration::from_millis(50);
+
+impl Monitor {
+    /// The findings about nodes and partitions, the gravest first. Asks every node for its readiness.
+    pub async fn health(&self) -> Vec<Finding> {
+        self.health_of(&self.cluster.nodes_with_state().await).await
+    }
+
+    pub(super) async fn health_of(&self, nodes: &[NodeReport]) -> Vec<Finding> {
+        let mut leaderless = self.leaderless();
+        let until = Instant::now() + if nodes.is_empty() { Duration::ZERO } else { ELECTION };
+        while Instant::now() < until && leaderless.iter().any(|group| !self.is_majority_down(*group)) {
+            sleep(POLL).await;
+            let exists = |group: GroupId| !group.is_partition() || self.image().placed(group).is_some();
+            leaderless.retain(|group| exists(*group) && self.leader(*group).node.is_none());
+        }
+
+        let advised = self.judge(nodes, &leaderless).into_iter().map(async |mut finding| {
+            if let Finding::DiskLow { node, advice } = &mut finding {
+                let node = model::NodeId(*node);
+                *advice = self.disk_advice(node, self.ask(node, Sizes {}).await.unwrap_or_default());
+            }
+            finding
+        });
+        join_all(advised).await
+    }
+
+    /// Updates the metrics of health. Waits for nothing and asks no node, so it knows only this node's readiness.
+    pub fn show_health(&self) {
+        let health = &self.metrics().health;
+        health.info.clear();
+        health.info.get_or_create(&NodeLabel { cluster_id: self.cluster_id(), node_id: self.node_id().0 }).set(1);
+        health.ready.set(self.cluster.readiness().ready.into());
+
+        let findings = self.judge(&self.cluster.nodes(), &self.leaderless());
+        for kind in MEASURED {
+            let count: u64 = findings.iter().filter(|finding| finding.kind() == kind).map(Finding::count).sum();
+            let severity = if kind.severity == Severity::Problem { "problem" } else { "warning" };
+            health.findings.get_or_create(&FindingLabel { kind: kind.name, severity }).set(count.cast_signed());
+        }
+    }
+
+    /// Whether a replica is on a dead node or out of sync.
+    pub fn is_under_replicated(&self, partition: &Partition) -> bool {
+        partition.nodes().iter().any(|node| !self.is_alive(*node)) || !self.cluster.behind(partition.group).is_empty()
+    }
+
+    /// How many of the nodes that founded the cluster have not registered yet.
+    pub fn founders_missing(&self) -> usize {
+        let image = self.image();
+        let has_shrunk = *image.retired != Retirements::default();
+        if has_shrunk { 0 } else { (image.founders as usize).saturating_sub(image.nodes.len()) }
+    }
+
+    /// The Raft groups without a leader, the controller's among them.
+    fn leaderless(&self) -> Vec<GroupId> {
+        let image = self.image();
+        let groups = image.topics.values().flat_map(|topic| &topic.partitions).map(|partition| partition.group);
+        groups.chain([GroupId::CONTROLLER]).filter(|group| self.leader(*group).node.is_none()).collect()
+    }
+
+    fn judge(&self, nodes: &[NodeReport], leaderless: &[GroupId]) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        findings.extend(self.cluster.forks().into_iter().map(|reason| Finding::Fork { reason }));
+        findings
+            .extend(self.cluster.differences().into_iter().map(|difference| Finding::ReplicasDiffer { difference }));
+        if let Some(missing) = self.cluster.missing_majority() {
+            findings.push(Finding::NoMajority { missing: missing.iter().map(|node| node.0).collect() });
+        }
+        if leaderless.contains(&GroupId::CONTROLLER) {
+            findings.push(Finding::NoController);
+        }
+        if let count @ 1.. = leaderless.iter().filter(|group| group.is_partition()).count() {
+            findings.push(Finding::Leaderless { partitions: count as u64 });
+        }
+        findings.extend(self.disk_alarms().iter().map(|node| Finding::DiskLow { node: node.0, advice: String::new() }));
+
+        self.judge_nodes(nodes, &mut findings);
+        self.judge_replicas(nodes.len(), &mut findings);
+        findings.sort_by_key(|finding| MEASURED.iter().position(|kind| *kind == finding.kind()).unwrap_or(usize::MAX));
+        findings
+    }
+
+    fn judge_nodes(&self, nodes: &[NodeReport], findings: &mut Vec<Finding>) {
+        let readiness = self.cluster.readiness();
+        if !readiness.ready {
+            findings.push(Finding::NodeUnready { node: self.node_id().0, reason: readiness.reason });
+        }
+        if let missing @ 1.. = self.founders_missing() {
+            findings.push(Finding::FoundersMissing { nodes: missing as u64 });
+        }
+
+        let image = self.image();
+        let mut addresses = BTreeMap::new();
+        for report in nodes {
+            let node = report.id.0;
+            let not_ready = report.state.as_ref().and_then(|state| state.not_ready.clone());
+            if !report.alive && report.cut_from.is_empty() {
+                findings.push(Finding::NodeDown { node });
+            } else if let Some(reason) = not_ready.filter(|_| report.id != self.node_id()) {
+                findings.push(Finding::NodeUnready { node, reason });
+            }
+            for other in report.cut_from.iter().filter(|other| other.0 > node) {
+                findings.push(Finding::LinkCut { nodes: [node, other.0] });
+            }
+            if self.cluster.stalls(report.id) {
+                findings.push(Finding::NodeStalls { node });
+            }
+            match image.duty(report.id) {
+                Some(Duty::Drained) => findings.push(Finding::Drained { node }),
+                Some(Duty::Leaving) => findings.push(Finding::Leaving { node }),
+                None => {}
+            }
+
+            // Nodes on different machines may all listen on loopback, where no client of another node meets them.
+            let is_loopback =
+                report.kafka.parse().is_ok_and(|address: std::net::SocketAddr| address.ip().is_loopback());
+            if report.alive
+                && !is_loopback
+                && let Some(other) = addresses.insert(&report.kafka, node)
+            {
+                findings.push(Finding::SharedAddress { nodes: [other, node], address: report.kafka.clone() });
+            }
+        }
+    }
+
+    fn judge_replicas(&self, nodes: usize, findings: &mut Vec<Finding>) {
+        let image = self.image();
+        let partitions = image.topics.values().flat_map(|topic| &topic.partitions);
+        let led = partitions.filter(|partition| self.leader(partition.group).node.is_some());
+        if let count @ 1.. = led.filter(|partition| self.is_under_replicated(partition)).count() {
+            findings.push(Finding::UnderReplicated { partitions: count as u64 });
+        }
+
+        let topics = self.cluster.topics_with_replicas(2);
+        if !topics.is_empty() {
+            findings.push(Finding::TwoReplicas { topics });
+        }
+        let topics = self.cluster.topics_with_replicas(1);
+        if !topics.is_empty() && nodes > 1 {
+            findings.push(Finding::OneReplica { topics });
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! S17 ReadyServes: a node that cannot exchange bytes with a running majority of the controller's voters says within
+//! two seconds that it is not ready. Pauses and slow links add up to five seconds to that.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use model::GroupId;
+
+use super::majority;
+use crate::cluster::{State, View};
+use crate::fault::Fault;
+use crate::history::History;
+use crate::net::Network;
+
+const NOTICED_WITHIN: Duration = Duration::from_secs(2);
+const SLACK: Duration = Duration::from_secs(5);
+const LOOK: Duration = Duration::from_millis(100);
+
+#[derive(Default)]
+pub struct ReadyServes {
+    next_look: Duration,
+    /// Whether a fault has delayed heartbeats.
+    has_slack: bool,
+    /// Since when each node has been ready and unable to serve.
+    lying: BTreeMap<u32, Duration>,
+}
+
+impl ReadyServes {
+    pub fn note(&mut self, fault: &Fault) {
+        self.has_slack |= matches!(fault, Fault::Pause { .. } | Fault::Slow { .. });
+    }
+
+    pub fn look(&mut self, at: Duration, views: &[View], network: &Network, history: &mut History) {
+        if at < self.next_look {
+            return;
+        }
+        self.next_look = at + LOOK;
+
+        let bound = if self.has_slack { NOTICED_WITHIN + SLACK } else { NOTICED_WITHIN };
+        for view in views {
+            let node = view.node;
+            if view.state != State::Up || can_serve(view, views, network) || !view.is_ready() {
+                self.lying.remove(&node);
+            } else if at - *self.lying.entry(node).or_insert(at) > bound {
+                self.lying.remove(&node);
+                history
+                    .violate(at, format!("S17 ReadyServes: node {node} is ready after {bound:?} without a majority"));
+            }
+        }
+    }
+}
+
+fn can_serve(view: &View, views: &[View], network: &Network) -> bool {
+    let rafts = view.rooms.iter().flat_map(|rooms| rooms.cluster.rafts());
+    let Some(controller) = rafts.into_iter().find(|raft| raft.id() == GroupId::CONTROLLER) else { return false };
+    majority(&controller.status_now().voters, |voter| {
+        let other = voter.node().0;
+        let runs = views.iter().any(|view| view.node == other && view.state == State::Up);
+        other == view.node || (runs && !network.is_cut(view.node, other) && !network.is_cut(other, view.node))
+    })
+}
