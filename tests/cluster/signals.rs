@@ -125,7 +125,7 @@ fn check(servers: &Servers, state: &State, last_scrapes: &mut [String]) -> Resul
     let first = lines.filter_map(Value::as_str).find(|line| !line.contains("standing still")).unwrap_or_default();
     expect(first, &(first.contains(state.words) && first.is_empty() == state.words.is_empty()), &true)?;
 
-    let page = http::ask(admin, "/console/").1;
+    let page = http::ask(admin, "/").1;
     let shown = if state.words.is_empty() { !page.contains("<li class=\"bad\"") } else { page.contains(state.words) };
     expect(&page, &shown, &true)?;
 
@@ -182,7 +182,7 @@ fn alerts_are(servers: &Servers, scrapes: &[Option<String>], last: &mut [String]
 
 #[test]
 #[ignore = "test-all: slow"]
-fn a_cluster_under_load_is_healthy_and_ready_a_thousand_times() {
+fn a_cluster_under_load_is_healthy_and_ready_every_time() {
     let _room = alone();
     // A node that a starved test machine does not run is rightly called down.
     let mut servers = Servers::new(3, &["raft.node_dead_after=10s"]);
@@ -191,7 +191,7 @@ fn a_cluster_under_load_is_healthy_and_ready_a_thousand_times() {
     let load = Load::start(&servers.bootstrap(), Duration::from_millis(20));
     run(&servers, "cluster health");
 
-    for node in servers.nodes.iter().cycle().take(1_000) {
+    for node in servers.nodes.iter().cycle().take(harness::count(150, 1_000)) {
         assert_eq!(http::ask(node.admin(), "/readyz"), (200, "ready\n".to_owned()));
         let (_, health) = http::ask(node.admin(), "/v1/health");
         assert!(health.starts_with("{\"healthy\":true"), "{health}");
