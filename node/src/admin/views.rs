@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::cluster::{Difference, NodeReport, Taken};
-pub use crate::monitor::Severity;
-use crate::monitor::{Finding, Kind};
+use crate::monitor::Kind;
+pub use crate::monitor::{Finding, Severity};
 use crate::rooms::Rooms;
 
 /// A summary of the cluster.
@@ -33,23 +33,6 @@ pub struct Cluster {
     #[serde(default)]
     pub forks: Vec<String>,
     pub nodes: Vec<NodeReport>,
-}
-
-impl Cluster {
-    /// What the summary alone shows, for a node of a build without `/v1/health`.
-    pub fn findings(&self) -> Vec<FindingView> {
-        let mut findings = Vec::new();
-        if self.controller.is_none() || self.nodes.is_empty() {
-            findings.push(Finding::NoController);
-        }
-        if self.leaderless > 0 {
-            findings.push(Finding::Leaderless { partitions: self.leaderless as u64 });
-        }
-        if self.founders_missing > 0 {
-            findings.push(Finding::FoundersMissing { nodes: self.founders_missing as u64 });
-        }
-        findings.iter().map(FindingView::from).collect()
-    }
 }
 
 /// The cluster's health, as one node judges it.

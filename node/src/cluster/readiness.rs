@@ -49,6 +49,11 @@ impl Cluster {
         self.peers.directory().forks()
     }
 
+    /// Whether `node` is silent, and not only towards this node.
+    pub fn is_absent(&self, node: NodeId) -> bool {
+        !self.is_alive(node) && self.router.cut_from(node).is_empty()
+    }
+
     /// Whether `node` runs and keeps standing still.
     pub fn stalls(&self, node: NodeId) -> bool {
         let slack = self.router.peer(node).map_or_else(|| self.router.slack(), |peer| peer.slack);

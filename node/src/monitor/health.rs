@@ -60,7 +60,8 @@ impl Monitor {
 
     /// Whether a replica is on a dead node or out of sync.
     pub fn is_under_replicated(&self, partition: &Partition) -> bool {
-        partition.nodes().iter().any(|node| !self.is_alive(*node)) || !self.cluster.behind(partition.group).is_empty()
+        partition.nodes().iter().any(|node| self.cluster.is_absent(*node))
+            || !self.cluster.behind(partition.group).is_empty()
     }
 
     /// How many of the nodes that founded the cluster have not registered yet.
@@ -113,7 +114,7 @@ impl Monitor {
         for report in nodes {
             let node = report.id.0;
             let not_ready = report.state.as_ref().and_then(|state| state.not_ready.clone());
-            if !report.alive && report.cut_from.is_empty() {
+            if self.cluster.is_absent(report.id) {
                 findings.push(Finding::NodeDown { node });
             } else if let Some(reason) = not_ready.filter(|_| report.id != self.node_id()) {
                 findings.push(Finding::NodeUnready { node, reason });

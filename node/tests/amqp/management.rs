@@ -88,7 +88,8 @@ async fn queues_report_the_fields_that_autoscalers_read() {
     let page = get(&node, keda).await;
     assert_eq!((names(&page["items"]), &page["page_count"]), (vec!["jobs"], &1.into()));
     let overview = get(&node, "/api/overview").await;
-    assert_eq!(overview["queue_totals"], json!({ "messages": 3, "messages_ready": 2, "messages_unacknowledged": 1 }));
+    let messages = json!({ "messages": 3, "messages_ready": 2, "messages_unacknowledged": 1, "queues_down": 0 });
+    assert_eq!(overview["queue_totals"], messages);
     let totals = &overview["object_totals"];
     assert_eq!((&totals["queues"], &totals["connections"], &totals["consumers"]), (&2.into(), &1.into(), &1.into()));
     for page in ["/api/queues/%2F/none", "/api/queues/none", "/api/nodes/none", "/api/connections/none"] {

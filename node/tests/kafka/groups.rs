@@ -6,6 +6,7 @@ use crate::client::Client;
 use crate::node::{Node, ask_for, batch, produce, produced, set_cluster_config, start, start_three, until};
 use bytes::Bytes;
 use node::groups::{GroupState, NotRebalanced, Rebalanced};
+use node::metrics::ListenerLabel;
 use wire::kafka::messages::join_group::JoinGroupRequestProtocol;
 use wire::kafka::messages::leave_group::MemberIdentity;
 use wire::kafka::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
@@ -563,14 +564,13 @@ async fn a_new_member_that_hangs_up_in_its_join_does_not_hold_up_the_group() {
     let mut client = node.client().await;
     let first = joined(&mut client, VERSION, &patient(&Str::default())).await;
 
-    let connections = async || node.rooms().cluster.connections().await.len();
     let mut leaver = node.client().await;
     let request = patient(&Str::default());
     let joining = tokio::spawn(async move { leaver.call(VERSION, &request).await });
     until("the second member", || async { (members().await == 2).then_some(()) }).await;
-    let open = connections().await;
     joining.abort();
-    until("the end of its connection", || async { (connections().await < open).then_some(()) }).await;
+    let open = || node.rooms().metrics().connections.get_or_create(&ListenerLabel { listener: "kafka" }).get();
+    until("the end of its connection", || async { (open() == 1).then_some(()) }).await;
 
     assert_eq!(joined(&mut client, VERSION, &patient(&first.member_id)).await.error_code, 0);
     until("the group without it", || async { (members().await == 1).then_some(()) }).await;

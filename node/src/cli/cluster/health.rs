@@ -9,7 +9,7 @@ use futures::future::join_all;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
-use crate::admin::views::{self, Cluster, FindingView, Severity};
+use crate::admin::views::{self, Cluster, Finding, FindingView, Severity};
 use crate::cli::output::{Format, list, pairs, print};
 use crate::cli::{context, get, http, terminal};
 
@@ -55,7 +55,7 @@ async fn check(list: &str) -> anyhow::Result<Health> {
     let address = http::choose(list).await?;
     let cluster: Cluster = get(&address, "/v1/cluster").await?.json()?;
     let findings = match get(&address, "/v1/health").await? {
-        answer if answer.status == 404 => cluster.findings(),
+        answer if answer.status == 404 => findings_of_older_build(&cluster),
         answer => answer.json::<views::Health>()?.findings,
     };
 
@@ -97,6 +97,21 @@ async fn probe(cluster_id: &str, id: u32, admin: &str) -> anyhow::Result<()> {
     ensure!(answer.status == 200, "node {id} is not ready: {}", answer.body.trim());
     ensure!(found.cluster_id == cluster_id, "another cluster answers at {admin}, the address of node {id}: {advice}");
     Ok(())
+}
+
+/// What the summary alone shows, for a node without `/v1/health`, as during an upgrade.
+fn findings_of_older_build(cluster: &Cluster) -> Vec<FindingView> {
+    let mut findings = Vec::new();
+    if cluster.controller.is_none() || cluster.nodes.is_empty() {
+        findings.push(Finding::NoController);
+    }
+    if cluster.leaderless > 0 {
+        findings.push(Finding::Leaderless { partitions: cluster.leaderless as u64 });
+    }
+    if cluster.founders_missing > 0 {
+        findings.push(Finding::FoundersMissing { nodes: cluster.founders_missing as u64 });
+    }
+    findings.iter().map(FindingView::from).collect()
 }
 
 fn show(health: &Health) -> String {
