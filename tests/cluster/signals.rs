@@ -41,7 +41,7 @@ const STATES: [State; 10] = [
     State { name: "a link is cut", enter: |servers| servers.proxy.set(&[(2, 3), (3, 2)], CUT),
         is_ready: true, exit: 1, words: "2 and 3 cannot reach each other", findings: "link_cut", alerts: "LinkCut" },
     State { name: "node 1 is cut off", enter: cut_off,
-        is_ready: false, exit: 1, words: "majority is gone", findings: "leaderless no_controller no_majority node_down node_unready", alerts: "NodeDown UnderReplicated" },
+        is_ready: false, exit: 1, words: "majority is gone", findings: "leaderless no_controller no_majority node_down node_unready", alerts: "NodeDown NodeUnready UnderReplicated" },
     State { name: "a node is drained", enter: drain,
         is_ready: true, exit: 0, words: "3 is drained", findings: "", alerts: "" },
     State { name: "a node is dead", enter: |servers| servers.node(3).kill(),
