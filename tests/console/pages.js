@@ -216,7 +216,7 @@ run({
     await sees("Node 3 does not answer");
     await click("Open node 1");
     await sees("Node 3 is missing");
-    await sees("a node's share is missing");
+    await sees("a node or a leader did not answer");
     await click("Show partitions");
     await sees("node 3: down");
   },

@@ -51,8 +51,8 @@ impl ReadyServes {
 }
 
 fn can_serve(view: &View, views: &[View], network: &Network) -> bool {
-    let rafts = view.rooms.iter().flat_map(|rooms| rooms.cluster.rafts());
-    let Some(controller) = rafts.into_iter().find(|raft| raft.id() == GroupId::CONTROLLER) else { return false };
+    let mut rafts = view.rooms.iter().flat_map(|rooms| rooms.cluster.rafts());
+    let Some(controller) = rafts.find(|raft| raft.id() == GroupId::CONTROLLER) else { return false };
     majority(&controller.status_now().voters, |voter| {
         let other = voter.node().0;
         let runs = views.iter().any(|view| view.node == other && view.state == State::Up);
