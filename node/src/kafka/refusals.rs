@@ -157,6 +157,16 @@ mod tests {
         assert_eq!(code(refusals.unless_behind(KEY, || Ok(()))), ErrorCode::None);
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn a_sequence_error_between_two_refusals_repeats_them() {
+        let mut refusals = Refusals::default();
+        assert_eq!(code(refusals.answer(KEY, failed(NotLeaderOrFollower))), NotLeaderOrFollower);
+        tokio::time::advance(ON_ITS_WAY).await;
+        let third = refusals.unless_behind(KEY, || failed(NotLeaderOrFollower));
+        assert_eq!(code(refusals.answer(KEY, failed(OutOfOrderSequenceNumber))), NotLeaderOrFollower);
+        assert_eq!(code(refusals.answer(KEY, third)), NotLeaderOrFollower);
+    }
+
     #[test]
     fn a_sequence_error_behind_a_refusal_repeats_it_for_one_window_of_batches() {
         let mut refusals = Refusals::default();
