@@ -33,6 +33,7 @@ fn nodes_of_two_releases_serve_together_until_the_upgrade_is_final() {
                 assert!(finalize(&servers, &new).is_err(), "a node runs the old release");
             }
             exchange(&mut servers, id, release);
+            assert_eq!(clients.ask("go on"), "served", "after the exchange of node {id}");
         }
     }
     within(PATIENCE, || finalize(&servers, &new));

@@ -2,6 +2,7 @@
 
 A producer and a group's consumer of confluent-kafka, which find their way by themselves, and a publisher and a consumer of pika, which
 connect anew as its users write it. All go on until standard input ends. Then everything that was acknowledged must have been read.
+A line on standard input is answered with `served` once both writers have got further.
 """
 
 import itertools
@@ -9,6 +10,7 @@ import os
 import sys
 import threading
 import time
+from collections.abc import Iterable
 from urllib.parse import urlparse
 
 import pika
@@ -20,6 +22,7 @@ NODES = [urlparse(address) for address in os.environ["FLOTILLA_AMQP"].split(",")
 NAME = f"upgrade-{os.getpid()}"
 QUEUE = f"{NAME}-queue"
 PERIOD_S = 0.01
+STEP = 12
 PATIENCE_S = 60
 
 ended = threading.Event()
@@ -129,6 +132,17 @@ def guarded(work, *arguments) -> threading.Thread:
     return thread
 
 
+def are_served(clients: Iterable[Kafka | Amqp]) -> bool:
+    """Waits until each client has `STEP` more acknowledgements."""
+    goals = [(client, len(client.acknowledged) + STEP) for client in clients]
+    deadline = time.monotonic() + PATIENCE_S
+    while any(len(client.acknowledged) < goal for client, goal in goals):
+        if time.monotonic() > deadline:
+            return False
+        time.sleep(0.05)
+    return True
+
+
 def main() -> int:
     clients = {"kafka": Kafka(), "amqp": Amqp()}
     done = threading.Event()
@@ -138,7 +152,8 @@ def main() -> int:
     while not all(client.read for client in clients.values()) and time.monotonic() < deadline:
         time.sleep(0.05)
     print("begun", flush=True)
-    sys.stdin.read()
+    for _ in sys.stdin:
+        print("served" if are_served(clients.values()) else "stuck", flush=True)
     ended.set()
     for writer in writers:
         writer.join(PATIENCE_S)
