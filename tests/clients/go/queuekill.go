@@ -79,6 +79,7 @@ type killRun struct {
 	stories    []*story
 	open       int // confirmed and not settled
 	inFlight   int
+	filling    bool // the consumers settle nothing, so that slow publishers fill them too
 	confirmed  int
 	repeated   int
 	returned   int
@@ -294,7 +295,7 @@ func (r *killRun) consumeOn(l *link) (again bool) {
 			held = append(held, delivery)
 			r.arrive(l, delivery)
 		case <-settle.C:
-			for count := 0; len(held) > 0 && (count == 0 || r.isEnding()); count++ {
+			for count := 0; len(held) > 0 && !r.isFilling() && (count == 0 || r.isEnding()); count++ {
 				delivery := held[0]
 				held = held[1:]
 				r.settle(l, delivery)
@@ -308,6 +309,12 @@ func (r *killRun) consumeOn(l *link) (again bool) {
 			return false
 		}
 	}
+}
+
+func (r *killRun) isFilling() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.filling
 }
 
 func (r *killRun) isEnding() bool {
@@ -394,7 +401,8 @@ func (r *killRun) settle(l *link, delivery amqp.Delivery) {
 func (r *killRun) fill() int {
 	for {
 		r.mu.Lock()
-		if r.inFlight >= killConsumers*(killPrefetch-2) {
+		r.filling = r.inFlight < killConsumers*(killPrefetch-2)
+		if !r.filling {
 			defer r.mu.Unlock()
 			r.silence, r.lastArrive = 0, time.Now()
 			r.confirmed, r.repeated, r.returned = 0, 0, 0
