@@ -43,8 +43,9 @@ manifests:
 # The formatter, the linters and the laws of tests/tidy. Changes nothing.
 check: bootstrap
 	@deploy/bootstrap check
-	shellcheck $$(grep -rlE '^#!.*sh$$' deploy .ci)
-	pyflakes3 tests/deploy tests/baseline/client
+	shellcheck $$(grep -rlE '^#!.*sh$$' deploy .ci tests/manual)
+	pyflakes3 tests/deploy tests/manual tests/baseline/client
+	tests/manual/vet
 	cargo fmt --all --check
 	@cargo clippy --locked $(PRODUCT) --all-targets -- -D warnings
 	cargo clippy --locked -p sim --all-targets -- -D warnings

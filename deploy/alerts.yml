@@ -1,4 +1,5 @@
 # Alerts for Prometheus (rule_files). Each says what it means and what to do, and has the label cluster_id. The job may have any name.
+# `runbook` names a section of the manual, which the package has in /usr/share/doc/flotilla.
 # tests/deploy/alerts.yml has a firing and a quiet case for each. Keep the rules in one group: the alerts read the three records.
 groups:
   - name: flotilla
@@ -32,60 +33,70 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ if $labels.instance }}Node {{ $labels.instance }} does not answer{{ else }}The cluster misses {{ $value }} of its nodes; `flotilla cluster health` names them{{ end }}. Start the node again, or replace it before a second one goes."
+          runbook: docs/runbook.md#a-node-is-down
       - alert: NoMajority
         expr: flotilla:findings{kind="no_majority"} > 0
         for: 30s
         labels: { severity: page }
         annotations:
           summary: "No node reaches a majority of the cluster, so nothing can be written. Start the nodes that `flotilla cluster health` names, or mend the network between them."
+          runbook: docs/runbook.md#the-majority-is-gone
       - alert: NoController
         expr: flotilla:findings{kind="no_controller"} > 0
         for: 30s
         labels: { severity: page }
         annotations:
           summary: "Nobody leads the controller: topics and nodes cannot change. Look at /readyz of each node: a majority has to be up and reach each other."
+          runbook: docs/runbook.md#the-majority-is-gone
       - alert: OfflinePartition
         expr: flotilla:findings{kind="leaderless"} > 0
         for: 1m
         labels: { severity: page }
         annotations:
           summary: "{{ $value }} partitions have no leader: a majority of their replicas is down. `flotilla topic describe` says which nodes hold them."
+          runbook: docs/runbook.md#partitions-have-no-leader
       - alert: NodeUnready
         expr: flotilla:node_findings{kind="node_unready"} > 0 unless on (cluster_id) flotilla:findings{kind="no_majority"} > 0
         for: 10m
         labels: { severity: ticket }
         annotations:
           summary: "Node {{ $labels.instance }} runs and does not serve. Its /readyz says why."
+          runbook: docs/runbook.md#a-node-is-not-ready
       - alert: FoundersMissing
         expr: flotilla:findings{kind="founders_missing"} > 0
         for: 5m
         labels: { severity: ticket }
         annotations:
           summary: "{{ $value }} of the nodes that founded the cluster have not registered. Start every node that `seeds` names."
+          runbook: docs/runbook.md#the-cluster-does-not-form
       - alert: LinkCut
         expr: flotilla:findings{kind="link_cut"} > 0
         for: 5m
         labels: { severity: ticket }
         annotations:
           summary: "{{ $value }} links between nodes are cut. `flotilla cluster health` names them: look at the network and the firewalls."
+          runbook: docs/runbook.md#two-nodes-cannot-reach-each-other
       - alert: SharedAddress
         expr: flotilla:findings{kind="shared_address"} > 0
         for: 5m
         labels: { severity: page }
         annotations:
           summary: "Two nodes tell clients the same address, so clients miss one of them. `flotilla cluster health` names them: give each its own under `advertise`."
+          runbook: docs/runbook.md#clients-cannot-connect
       - alert: FolderForked
         expr: flotilla:findings{kind="fork"} > 0
         for: 0m
         labels: { severity: page }
         annotations:
           summary: "The data folders of two nodes have different histories, and refuse each other. Nothing is replaced by itself; `flotilla cluster health` says what to do."
+          runbook: docs/runbook.md#data-folders-have-forked
       - alert: UnderReplicated
         expr: flotilla:findings{kind="under_replicated"} > 0
         for: 5m
         labels: { severity: ticket }
         annotations:
           summary: "{{ $value }} partitions have fewer replicas alive and in sync than they should. One more failure may stop them."
+          runbook: docs/runbook.md#replicas-are-missing
       - alert: FewReplicas
         expr: |
           sum by (cluster_id) (flotilla:findings{kind=~"one_replica|two_replicas"}) > 0
@@ -94,42 +105,49 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $value }} topics have one or two replicas, and stop when one node dies. `flotilla cluster health` names them; `flotilla topic alter NAME --replication 3` mends each."
+          runbook: docs/runbook.md#topics-have-too-few-replicas
       - alert: NodeStalls
         expr: flotilla:findings{kind="node_stalls"} > 0
         for: 5m
         labels: { severity: ticket }
         annotations:
           summary: "{{ $value }} nodes keep standing still, so failovers wait longer. `flotilla cluster health` names them: give them processor time, or raise raft.node_dead_after on all nodes."
+          runbook: docs/runbook.md#leaders-keep-changing
       - alert: QuarantinedReplica
         expr: sum by (cluster_id) (flotilla_quarantined_replicas * on (job, instance) group_left (cluster_id) flotilla:node) > 0
         for: 0m
         labels: { severity: ticket }
         annotations:
           summary: "A replica takes no part because its disk contradicts its leader's log or itself. /readyz of its node says which, why and what to do."
+          runbook: docs/runbook.md#a-replica-is-quarantined
       - alert: ReplicasDiffer
         expr: max by (cluster_id, group, nodes) (flotilla_replicas_differ_at_index * on (job, instance) group_left (cluster_id) flotilla:node)
         for: 0m
         labels: { severity: page }
         annotations:
           summary: "Nodes {{ $labels.nodes }} hold different metadata or consumer groups in Raft group {{ $labels.group }}, at index {{ $value }}. Nothing is replaced by itself; `flotilla cluster health` says what to do."
+          runbook: docs/runbook.md#replicas-differ
       - alert: OutgrownReplica
         expr: sum by (cluster_id) (flotilla_outgrown_replicas * on (job, instance) group_left (cluster_id) flotilla:node) > 0
         for: 0m
         labels: { severity: ticket }
         annotations:
           summary: "The metadata or a coordinator of groups is too large for a snapshot, so that its log only grows. The node's log says which: delete groups, or topics, queues and bindings."
+          runbook: docs/runbook.md#the-metadata-is-too-large
       - alert: BrokenInvariant
         expr: flotilla_broken_invariants * on (job, instance) group_left (cluster_id) flotilla:node > 0
         for: 0m
         labels: { severity: ticket }
         annotations:
           summary: "{{ $value }} internal checks have failed on {{ $labels.instance }}. That is a bug: report it with the errors in the node's log. A restart resets the count."
+          runbook: docs/runbook.md#a-node-reports-a-bug
       - alert: GroupLagSeconds
         expr: max by (cluster_id, group, topic) (flotilla_consumer_group_lag_seconds * on (job, instance) group_left (cluster_id) flotilla:node) > 300
         for: 5m
         labels: { severity: ticket }
         annotations:
           summary: "Group {{ $labels.group }} has left records of {{ $labels.topic }} unread for {{ $value }} s. `flotilla group describe {{ $labels.group }}` says which member reads them."
+          runbook: docs/runbook.md#a-group-falls-behind
       - alert: GroupLagGrowing
         expr: |
           sum by (cluster_id, group) (deriv(flotilla_consumer_group_lag_records[10m]) * on (job, instance) group_left (cluster_id) flotilla:node) > 0
@@ -138,6 +156,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "The lag of group {{ $labels.group }} grows by {{ $value }} records a second: it reads more slowly than is written."
+          runbook: docs/runbook.md#a-group-falls-behind
       - alert: GroupWithoutMembers
         expr: |
           max by (cluster_id, group) (flotilla_consumer_group_members * on (job, instance) group_left (cluster_id) flotilla:node) == 0
@@ -146,6 +165,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "Group {{ $labels.group }} has records to read and no member to read them."
+          runbook: docs/runbook.md#a-group-falls-behind
       - alert: QueueBacklog
         expr: |
           sum by (cluster_id, vhost, queue) (flotilla_queue_messages_ready * on (job, instance) group_left (cluster_id) flotilla:node) > 10000
@@ -154,42 +174,49 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "Queue {{ $labels.queue }} has {{ $value }} messages to be delivered and grows: its consumers are too few or too slow. `flotilla queue describe --vhost {{ $labels.vhost }} {{ $labels.queue }}` says how many there are."
+          runbook: docs/runbook.md#a-queue-grows
       - alert: QueueOldestUnacked
         expr: max by (cluster_id, vhost, queue) (flotilla_queue_oldest_unacked_seconds * on (job, instance) group_left (cluster_id) flotilla:node) > 600
         for: 5m
         labels: { severity: ticket }
         annotations:
           summary: "A consumer of queue {{ $labels.queue }} has had a message for {{ $value }} s without acknowledging it: look whether it hangs. After x-consumer-timeout the message is given to another."
+          runbook: docs/runbook.md#a-consumer-holds-a-message
       - alert: QueueDeadLetters
         expr: sum by (cluster_id, vhost, queue, reason) (rate(flotilla_queue_dead_total[5m]) * on (job, instance) group_left (cluster_id) flotilla:node) > 1
         for: 10m
         labels: { severity: ticket }
         annotations:
           summary: "{{ $value }} messages a second die in queue {{ $labels.queue }} ({{ $labels.reason }}). `flotilla queue peek` of where its dead letters go shows them; `flotilla queue redrive` sends them back once the cause is gone."
+          runbook: docs/runbook.md#messages-die
       - alert: MessagesUnroutable
         expr: sum by (cluster_id, instance) (rate(flotilla_unroutable_total[5m]) * on (job, instance) group_left (cluster_id) flotilla:node) > 0
         for: 10m
         labels: { severity: ticket }
         annotations:
           summary: "Clients of {{ $labels.instance }} publish messages that no queue gets: a binding is missing, or a routing key is wrong."
+          runbook: docs/runbook.md#messages-reach-no-queue
       - alert: DiskFullSoon
         expr: predict_linear(flotilla_disk_free_bytes[6h], 24 * 3600) * on (job, instance) group_left (cluster_id) flotilla:node < 0
         for: 30m
         labels: { severity: ticket }
         annotations:
           summary: "The disk of {{ $labels.instance }} is full within a day at this rate. `flotilla partition describe` says what holds the bytes; retention.ms and retention.bytes free them."
+          runbook: docs/runbook.md#a-disk-is-full
       - alert: DiskLow
         expr: flotilla_disk_free_bytes * on (job, instance) group_left (cluster_id) flotilla:node < 2 * 1024 * 1024 * 1024
         for: 5m
         labels: { severity: page }
         annotations:
           summary: "Less than 2 GiB are left on the disk of {{ $labels.instance }}. Below storage.disk_free_bytes_min it refuses appends."
+          runbook: docs/runbook.md#a-disk-is-full
       - alert: DiskFull
         expr: flotilla:findings{kind="disk_low"} > 0
         for: 30s
         labels: { severity: page }
         annotations:
           summary: "The disks of {{ $value }} nodes are below storage.disk_free_bytes_min, and writes are refused. `flotilla cluster health` names the nodes and their largest topics."
+          runbook: docs/runbook.md#a-disk-is-full
       - alert: FsyncSlow
         expr: |
           histogram_quantile(0.99, sum by (cluster_id, instance, le) (
@@ -199,6 +226,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "One in a hundred fsyncs of {{ $labels.instance }} takes more than 100 ms. Every confirm waits for them."
+          runbook: docs/runbook.md#writes-are-slow
       - alert: CommitSlow
         expr: |
           histogram_quantile(0.99, sum by (cluster_id, instance, le) (
@@ -208,21 +236,25 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "One in a hundred commits through {{ $labels.instance }} takes more than a second."
+          runbook: docs/runbook.md#writes-are-slow
       - alert: ElectionChurn
         expr: sum by (cluster_id, instance) (rate(flotilla_raft_elections_total[10m]) * on (job, instance) group_left (cluster_id) flotilla:node) > 1
         for: 10m
         labels: { severity: ticket }
         annotations:
           summary: "Leaders of partitions change all the time on {{ $labels.instance }}: look for pauses, slow disks and lost packets between the nodes."
+          runbook: docs/runbook.md#leaders-keep-changing
       - alert: ConnectionsRefused
         expr: sum by (cluster_id, instance) (rate(flotilla_connections_refused_total[5m]) * on (job, instance) group_left (cluster_id) flotilla:node) > 0
         for: 5m
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.instance }} closes connections over its bound: limits.connections_max, too few open files, or clients that reconnect in a loop."
+          runbook: docs/runbook.md#clients-cannot-connect
       - alert: ActorsRestart
         expr: increase(flotilla_actor_restarts_total[10m]) * on (job, instance) group_left (cluster_id) flotilla:node > 5
         for: 0m
         labels: { severity: ticket }
         annotations:
           summary: "Partition actors of {{ $labels.instance }} fail again and again; its log says why."
+          runbook: docs/runbook.md#a-node-reports-a-bug

@@ -3,6 +3,7 @@
 import argparse
 import os
 import re
+import textwrap
 
 from systems import ROOT
 
@@ -71,8 +72,9 @@ def markdown(results: Results, missing: dict[str, str], versions: dict[str, str]
     measured = ", ".join(f"{name} {version}" for name, version in versions.items()
                          if version and any(system.startswith(name) for system in systems))
     rounds = "" if options.rounds == 1 else f" (median of {options.rounds} rounds)"
-    notes = "".join(f"\nNot measured: {system}: {why}.\n" for system, why in missing.items())
-    return f"{table}\nEach load ran for {options.seconds} s{rounds} on {machine(folder)}, with {measured}.\n{notes}"
+    notes = [f"Each load ran for {options.seconds} s{rounds} on {machine(folder)}, with {measured}."]
+    notes += [f"Not measured: {system}: {why}." for system, why in missing.items()]
+    return table + "".join(f"\n{textwrap.fill(note, 120, break_on_hyphens=False)}\n" for note in notes)
 
 
 def replace(table, text):

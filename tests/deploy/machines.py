@@ -1,4 +1,4 @@
-"""Installs Flotilla as docs/install.md says, on fresh Debian machines: root folders of debootstrap, booted by systemd-nspawn."""
+"""Installs Flotilla as the manual says, on fresh Debian machines: root folders of debootstrap, booted by systemd-nspawn."""
 
 import atexit
 import os
@@ -13,12 +13,12 @@ from packages import pack
 
 CACHE = Path(os.environ.get("FLOTILLA_CACHE") or Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "flotilla"))
 SYSTEM_PATH = "/usr/local/bin:/usr/sbin:/usr/bin"
-PAGE = (REPOSITORY / "docs/install.md").read_text()
+PAGES = (REPOSITORY / "docs/install.md").read_text() + (REPOSITORY / "docs/cluster.md").read_text()
 
 
 def documented(heading: str) -> str:
-    """The commands under a heading of the page."""
-    section = PAGE.split(f"## {heading}\n")[1].split("\n#")[0]
+    """The commands under a heading of the pages."""
+    section = PAGES.split(f"## {heading}\n")[1].split("\n#")[0]
     return "\n".join(re.findall(r"^\$ (.*)", section.replace("\\\n", ""), re.M))
 
 

@@ -1,0 +1,31 @@
+"""Follows a page on the cluster of `flotilla dev` whose `ready` event is in FLOTILLA_READY."""
+
+import json
+import os
+import sys
+from contextlib import AbstractContextManager
+
+from common import REPOSITORY
+from session import Session, terminal
+
+FIRST_PORTS = {"kafka": 9092, "amqp": 5672, "admin": 9640, "peer": 9740}
+
+
+def dev_terminal() -> AbstractContextManager[Session]:
+    """A terminal in which the default addresses stand for those of the cluster."""
+    nodes = json.loads(os.environ["FLOTILLA_READY"])["nodes"]
+    addresses = {
+        f"127.0.0.1:{port + node['id'] - 1}": node[listener].removeprefix("http://")
+        for node in nodes
+        for listener, port in FIRST_PORTS.items()
+    }
+    variables = {
+        "FLOTILLA_BOOTSTRAP": ",".join(node["kafka"] for node in nodes),
+        "FLOTILLA_ADMIN": ",".join(node["admin"] for node in nodes),
+    }
+    return terminal(variables, addresses)
+
+
+if __name__ == "__main__":
+    with dev_terminal() as session:
+        session.follow(REPOSITORY / sys.argv[1])

@@ -1,0 +1,67 @@
+"""Every link of a Markdown file, and every page of docs/ that another file names, must lead to a file and a heading."""
+
+import os
+import re
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+from common import REPOSITORY
+
+NOT_OURS = {".git", "target", "node_modules", "flotilla-dev", "__pycache__", "vendor"}
+COLUMNS_MAX = 120
+
+
+def files() -> Iterator[Path]:
+    for folder, folders, names in os.walk(REPOSITORY):
+        folders[:] = set(folders) - NOT_OURS
+        yield from (Path(folder, name) for name in names)
+
+
+def pages() -> list[Path]:
+    """The pages of the manual."""
+    return [REPOSITORY / "README.md", REPOSITORY / "ARCHITECTURE.md", *sorted(REPOSITORY.glob("docs/*.md"))]
+
+
+def prose(page: Path) -> str:
+    return re.sub(r"^ *```.*?^ *```$", "", page.read_text(), flags=re.M | re.S)
+
+
+def anchor(heading: str) -> str:
+    return re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-")
+
+
+def anchors(page: Path) -> set[str]:
+    return {anchor(heading) for heading in re.findall(r"^#+ (.*)", prose(page), re.M)}
+
+
+def links(file: Path) -> Iterator[tuple[Path, str]]:
+    """The path and the anchor of each link within the repository."""
+    if file.suffix == ".md":
+        text = re.sub(r"`[^`]*`", "", prose(file))
+        for path, fragment in re.findall(r"\]\((?!https?:)([^)#]*)#?([^)]*)\)", text):
+            yield (file.parent / path).resolve() if path else file, fragment
+    for path, fragment in re.findall(r"(?<![\w/])(docs/[\w/-]+\.md)#?([\w-]*)", file.read_text(errors="ignore")):
+        yield REPOSITORY / path, fragment
+
+
+def mistakes() -> Iterator[str]:
+    for file in files():
+        for target, fragment in links(file):
+            if not target.exists():
+                yield f"{file}: there is no {target}"
+            elif fragment and fragment not in anchors(target):
+                yield f"{file}: {target} has no heading #{fragment}"
+
+    readme, *others = pages()
+    listed = {target for target, _ in links(readme)}
+    yield from (f"{readme}: no link leads to {page}" for page in others if page not in listed)
+
+    for page in pages():
+        for line in prose(page).splitlines():
+            if len(line) > COLUMNS_MAX and not line.startswith(("|", "![", "<!--")):
+                yield f"{page}: wrap at {COLUMNS_MAX} columns: {line[:60]}"
+
+
+if __name__ == "__main__":
+    sys.exit("\n".join(mistakes()) or None)

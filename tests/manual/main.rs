@@ -1,0 +1,63 @@
+//! Keeps the manual true: its links lead somewhere, its reference pages are what the binary says of itself, and its
+//! commands print what the pages show. `REWRITE=1` writes the reference pages and the commands' output.
+
+use std::fs;
+use std::process::Command;
+
+use harness::{Cluster, Options, binary, repository};
+
+const WORKER: &str = "docs/worker.md";
+/// These pages share one cluster on separate machines, in this order.
+const ON_MACHINES: [&str; 4] = ["docs/cluster.md", "docs/operations.md", "docs/runbook.md", "docs/backup.md"];
+/// `tests/deploy` follows this page on booted systems.
+const INSTALL: &str = "docs/install.md";
+
+/// Runs a script of this folder behind `wrapper`. The script may import the modules of `tests/deploy`.
+fn passes(wrapper: &mut Command, script: &str, pages: &[&str]) {
+    let tests = repository().join("tests");
+    let work = tempfile::tempdir().expect("a temporary folder");
+    wrapper.env("PYTHONPATH", tests.join("deploy")).env("FLOTILLA_BIN", binary()).env("FLOTILLA_WORK", work.path());
+    wrapper.arg(tests.join("clients/run")).arg("--python").arg(tests.join("manual").join(script)).args(pages);
+    assert!(wrapper.status().expect("a process").success(), "{script} {pages:?} failed");
+}
+
+fn passes_on_a_new_cluster(script: &str, pages: &[&str]) {
+    let cluster = Cluster::start(Options::default());
+    passes(Command::new("env").env("FLOTILLA_READY", cluster.ready.to_string()), script, pages);
+    cluster.stop();
+}
+
+#[test]
+fn the_manual_has_no_broken_link() {
+    passes(&mut Command::new("env"), "links.py", &[]);
+}
+
+#[test]
+fn the_manual_has_a_current_reference() {
+    passes_on_a_new_cluster("reference.py", &[]);
+}
+
+#[test]
+fn the_manual_runs_on_a_dev_cluster() {
+    let files = fs::read_dir(repository().join("docs")).expect("the manual's folder");
+    let names = files.map(|file| format!("docs/{}", file.expect("a file").file_name().to_string_lossy()));
+    for page in names.filter(|name| name.ends_with(".md")).chain(["README.md".to_owned()]) {
+        let runs_elsewhere = page == WORKER || page == INSTALL || ON_MACHINES.contains(&page.as_str());
+        let text = fs::read_to_string(repository().join(&page)).expect("a page is text");
+        if text.contains("```console") && !runs_elsewhere {
+            passes_on_a_new_cluster("dev.py", &[&page]);
+        }
+    }
+}
+
+#[test]
+#[ignore = "test-all: needs go"]
+fn the_manual_runs_its_worker() {
+    passes_on_a_new_cluster("dev.py", &[WORKER]);
+}
+
+#[test]
+#[ignore = "test-all: needs openssl and root"]
+fn the_manual_runs_on_four_machines() {
+    passes(Command::new("unshare").args(["--mount-proc", "--pid", "--kill-child"]), "network.py", &ON_MACHINES);
+}

@@ -1,0 +1,44 @@
+"""Follows pages from a desk that reaches four machines, each a network and a mount namespace with a small disk."""
+
+import shlex
+import subprocess
+import sys
+from dataclasses import replace
+from pathlib import Path
+
+from common import REPOSITORY, WORK, add_host, isolate, until
+from session import Session, Step, terminal
+
+MACHINE = Path(__file__).with_name("machine")
+
+
+class Desk(Session):
+    def perform(self, step: Step) -> tuple[int, str]:
+        """Runs the commands under the heading "On each machine" on nodes 1 to 3, and all others at the desk."""
+        if step.heading != "On each machine":
+            return super().perform(step)
+        commands = [f"ssh node{n} {shlex.quote(step.command.replace('node1', f'node{n}'))}" for n in (1, 2, 3)]
+        return super().perform(replace(step, command=" && ".join(commands)))
+
+
+def boot(number: int) -> None:
+    home = WORK / f"node{number}"
+    home.mkdir()
+    subprocess.Popen(["ip", "netns", "exec", add_host(number), MACHINE], cwd=home)
+    until((home / "booted").exists, f"node {number} has booted", period=0.05)
+
+
+if __name__ == "__main__":
+    isolate()
+    for number in (1, 2, 3, 4):
+        boot(number)
+    with terminal({"MACHINES": str(WORK)}, {}) as session:
+        for program in ("ssh", "scp"):
+            (WORK / "bin" / program).symlink_to(MACHINE)
+        desk = Desk(session.shell, session.addresses)
+        try:
+            for page in sys.argv[1:]:
+                desk.follow(REPOSITORY / page)
+        except AssertionError:
+            subprocess.run(["tail", "--lines=20", *WORK.glob("node?/journal")])
+            raise
