@@ -3,6 +3,7 @@
 pub(crate) mod coordinator;
 mod lag;
 mod reset;
+mod trend;
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -128,7 +129,7 @@ impl Groups {
         }
     }
 
-    pub(super) fn shard(&self, group: &str) -> Option<GroupId> {
+    pub(crate) fn shard(&self, group: &str) -> Option<GroupId> {
         let image = self.image.borrow();
         let (topic, index) = image.shard_of(group)?;
         Some(image.topic_by_id(topic)?.partition(index)?.group)

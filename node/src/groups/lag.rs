@@ -2,7 +2,6 @@
 //! The coordinator asks each partition's leader for the end and for the timestamp at the committed offset.
 //! Never guesses: if a leader does not answer, the lag is unknown.
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use futures::future::join_all;
 use model::assign::Spot;
@@ -15,6 +14,7 @@ use tokio::time::Instant;
 use utoipa::ToSchema;
 use wire::kafka::subscription;
 
+use super::trend::Trend;
 use super::{ConsumerGroup, Denied, GroupMember, Groups, NotReported, PartitionLag};
 use crate::base::Gathered;
 use crate::log::bounds;
@@ -23,8 +23,6 @@ use crate::peer::requests::{self, Places};
 
 /// Offsets in one question, far below what a frame may hold.
 const PLACES_MAX: usize = 2_000;
-/// The shortest interval over which the growth of a lag is measured.
-const GROWTH: Duration = Duration::from_secs(5);
 
 /// The last sample of each lag.
 pub(super) type Lags = Mutex<Samples>;
@@ -33,8 +31,7 @@ type Samples = BTreeMap<(String, Spot), Sample>;
 #[derive(Clone, Copy)]
 pub(super) struct Sample {
     at: Instant,
-    lag: i64,
-    growth: Option<f64>,
+    trend: Trend,
 }
 
 /// A partition that is assigned or has a committed offset, and the member that owns it.
@@ -279,16 +276,13 @@ fn grow(groups: &mut [Report], before: &Samples) -> Samples {
         for (row, (spot, _)) in group.partitions.iter_mut().zip(rows) {
             let Some(lag) = row.lag else { continue };
             let key = (group.group.clone(), *spot);
-            let sample = match before.get(&key) {
-                None => Sample { at: now, lag, growth: None },
-                Some(sample) if now - sample.at < GROWTH => *sample,
-                Some(sample) => {
-                    let growth = (lag - sample.lag) as f64 / (now - sample.at).as_secs_f64();
-                    Sample { at: now, lag, growth: Some(growth) }
-                }
-            };
-            row.growth_per_second = sample.growth;
-            lags.insert(key, sample);
+            let mut trend = Trend::new(lag);
+            if let Some(sample) = before.get(&key) {
+                trend = sample.trend;
+                trend.add(now - sample.at, lag);
+            }
+            row.growth_per_second = trend.growth();
+            lags.insert(key, Sample { at: now, trend });
         }
     }
     lags

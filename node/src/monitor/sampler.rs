@@ -141,6 +141,12 @@ impl Monitor {
         }
     }
 
+    /// After a pause, a replica may take itself for the leader although heartbeats name its successor, which samples
+    /// the same backlog.
+    fn leads(&self, log: GroupId) -> bool {
+        self.leader(log).node == Some(self.node_id())
+    }
+
     fn sample_logs(&self, sample: &mut Sample) {
         let image = self.image();
         sample.now.next_log = Some(image.next_group);
@@ -157,6 +163,9 @@ impl Monitor {
 
         for (queue, stats) in self.queues.queues_led_here(None) {
             let log = queue.partition_group;
+            if !self.leads(log) {
+                continue;
+            }
             sample.now.delivered.insert(log, stats.traffic.delivered);
             let consumed = sample.growth(&sample.before.delivered, log, stats.traffic.delivered);
             let waiting = stats.counts.ready + stats.counts.unacked + stats.counts.delayed;
@@ -168,6 +177,9 @@ impl Monitor {
     async fn sample_groups(&self, sample: &mut Sample) {
         let image = self.image();
         for group in self.groups.record_lags_here().await {
+            if !self.groups.shard(&group.group).is_some_and(|shard| self.leads(shard)) {
+                continue;
+            }
             for rows in group.partitions.chunk_by(|one, other| one.topic == other.topic) {
                 let Some(topic) = image.topic(&rows[0].topic) else { continue };
                 let key = (group.group.clone(), topic.name.clone());
