@@ -18,7 +18,6 @@ mod monitor;
 mod nodes;
 mod operations;
 mod problem;
-mod properties;
 mod queues;
 mod records;
 mod send;

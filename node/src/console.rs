@@ -4,12 +4,15 @@
 
 mod actions;
 mod assets;
+mod body;
 mod failure;
 mod frame;
+mod listing;
 mod pages;
 mod pictures;
 mod records;
 mod request;
+mod settings;
 mod tail;
 mod text;
 mod widgets;
@@ -60,5 +63,8 @@ async fn respond(request: Request) -> Response {
         (_, Some(action)) => action.page(&request).await,
         (_, None) => pages::render(&request).await.unwrap_or_else(|failure| Page::failed(&failure)),
     };
+    if let Some(file) = page.file {
+        return file;
+    }
     (page.status, Html(page.render(&request).0)).into_response()
 }

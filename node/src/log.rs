@@ -3,6 +3,7 @@
 //! Never names a protocol.
 mod admission;
 mod append;
+mod browse;
 mod compact;
 pub(crate) mod entries;
 pub(crate) mod linger;
@@ -19,6 +20,7 @@ mod states;
 mod tail;
 mod trim;
 mod types;
+mod value;
 mod wake;
 
 use std::ops::Deref;
@@ -28,6 +30,7 @@ use crate::base::Base;
 
 pub use crate::peer::tools::{Filter, LastDeath, LogState, RecordView, ReplicaState};
 pub use admission::{Admission, InvalidBatch};
+pub use browse::{Browsed, Towards};
 pub use produce::{AdmittedRecord, NewRecord, ProduceError, ProduceRequest};
 pub use read::bytes_of;
 pub(crate) use read::{bounds, placed};

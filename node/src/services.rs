@@ -132,6 +132,9 @@ async fn answer_tools(rooms: &Rooms, request: Request) -> Result<Response, Refus
     Ok(match request {
         Request::Logs(logs, position) => Response::Logs(log.states_here(logs, position).await),
         Request::Scan(scan) => Response::Scanned(log.scan_here(scan).await?),
+        Request::Value { log: group, offset, from, count } => {
+            Response::Value(log.value_here(group, offset, from, count).await?)
+        }
         Request::Append(group, batch) => {
             Response::Appended(log.append_here(group, batch).await.map_err(Refusal::failed)?)
         }

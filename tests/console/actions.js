@@ -1,8 +1,9 @@
 // Every action: its plan changes nothing, and its confirmation does what the plan said, as clients see it.
 const assert = require("node:assert/strict");
+const amqp = require("amqplib");
 const { ConfigResourceTypes } = require("kafkajs");
 const { address, run } = require("./browser");
-const { v1, eventually, becomes, range, withDeadLetters } = require("./clients");
+const { nodes, v1, eventually, becomes, range, withDeadLetters } = require("./clients");
 
 const ready = (channel, queue) => async () => (await channel.checkQueue(queue)).messageCount;
 const exists = (kind, name) => async () => (await v1(kind)).some((one) => (one.name ?? one.group) === name);
@@ -33,7 +34,7 @@ run({
       await page.waitForLoadState();
       const isThere = (text) => [document.activeElement.innerText, document.activeElement.name].includes(text);
       for (let presses = 0; !(await page.evaluate(isThere, text)); presses++) {
-        assert(presses < 40, `no way to ${text}`);
+        assert(presses < 60, `no way to ${text}`);
         await page.keyboard.press("Tab");
       }
     };
@@ -45,7 +46,7 @@ run({
     await open("");
     await enter("Skip to the content", "Overview");
     await enter("Create topic", "Review");
-    for (const [name, text] of Object.entries({ name: "audit", partitions: "3", configs: "retention.ms=123456789" })) {
+    for (const [name, text] of Object.entries({ name: "audit", partitions: "3", "configs.retention.ms": "36h" })) {
       await tabTo(name);
       await page.keyboard.type(text);
     }
@@ -53,7 +54,7 @@ run({
     assert(!(await exists("topics", "audit")()));
     await enter("Create topic", "Created topic audit");
     await enter("Continue", "Live tail");
-    await sees("123456789", card("Configs"));
+    await sees("36h", card("Configs"));
     await becomes(async () => (await rows("Partitions")).map((row) => row[4]), ["0", "0", "0"]);
   },
 
@@ -61,8 +62,44 @@ run({
     const resources = [{ type: ConfigResourceTypes.TOPIC, name: "audit", configNames: ["retention.bytes", "retention.ms"] }];
     const values = async () =>
       (await t.admin.describeConfigs({ resources })).resources[0].configEntries.map((entry) => entry.configValue);
-    const fields = { configs: "retention.bytes=5000000\nretention.ms=" };
-    await act(t, "Configure", fields, "123456789.the default", values, ["-1", "123456789"], ["5000000", "604800000"]);
+    const fields = { "configs.retention.bytes": "5 MiB", "configs.retention.ms": "" };
+    await act(t, "Configure", fields, "36h.the default", values, ["-1", "129600000"], ["5242880", "604800000"]);
+    await t.click("Configure");
+    assert.equal(await t.page.inputValue('[name="configs.retention.bytes"]'), "5 MiB");
+    assert.equal(await t.page.getAttribute('[name="configs.retention.ms"]', "placeholder"), "7d");
+    await t.click("Review");
+    await t.sees("Nothing changes");
+  },
+
+  async "change a config of the cluster, and of one node"(t) {
+    const key = "log.retention.ms";
+    const values = async () => (await v1("configs")).filter((it) => it.key === key).flatMap((it) => [it.value, it.nodes]);
+    await t.open(`configs?q=${key}`);
+    await act(t, "Change", { [`configs.${key}`]: "8d" }, "the default.8d", values, ["604800000", {}], ["691200000", {}]);
+    await t.open(`configs?q=${key}&node=2`);
+    await act(t, "Change", { [`configs.${key}`]: "9d" }, "9d", values, ["691200000", {}], ["691200000", { 2: "777600000" }]);
+  },
+
+  async "a virtual host with a policy and a connection"(t) {
+    const definitions = async () => (await v1("policies")).map((policy) => policy.definition);
+    await t.open("vhosts");
+    await act(t, "Create virtual host", { name: "shop" }, "virtual host “shop”", exists("vhosts", "shop"), false, true);
+    await t.click("Policies");
+    const policy = { name: "p", vhost: "shop", "arguments.message-ttl": "1h", "arguments.dead-letter-exchange": '""' };
+    const kept = { "dead-letter-exchange": "", "ha-mode": "all" };
+    const first = [{ ...kept, "message-ttl": 3_600_000 }];
+    await act(t, "Create policy", { ...policy, arguments: "ha-mode=all" }, "Creates the policy p", definitions, [], first);
+    await act(t, "Change", { "arguments.message-ttl": "" }, "Replaces the policy p", definitions, first, [kept]);
+    await act(t, "Delete", null, "Deletes the policy", definitions, [kept], []);
+
+    let closed = "";
+    const client = await amqp.connect(`amqp://${nodes[1].amqp}/shop`, { clientProperties: { connection_name: "till" } });
+    client.on("error", () => {}).on("close", (error) => (closed = error.message));
+    await t.click("Connections");
+    await t.click("till");
+    await act(t, "Close", null, "Closes the connection", () => closed.includes("by an operator"), false, true);
+    await t.click("Virtual hosts");
+    await act(t, "Delete", null, "Deletes 0 queues", exists("vhosts", "shop"), true, false);
   },
 
   async "produce"(t) {
@@ -102,19 +139,26 @@ run({
     const bindings = async () => (await v1("bindings")).length;
     const binding = { destination: "jobs", key: "new" };
     await t.open("queues");
-    const queue = { name: "jobs", arguments: "x-max-length=77" };
+    const queue = { name: "jobs", "arguments.x-max-length": "77" };
     await act(t, "Create queue", queue, "durable queue jobs", exists("queues", "jobs"), false, true);
     assert.deepEqual((await v1("queues"))[0].arguments, { "x-max-length": 77 });
     await t.click("Exchanges");
     await act(t, "Create exchange", { name: "work" }, "direct exchange work", exists("exchanges", "work"), false, true);
     await act(t, "Bind", binding, "Adds this binding", bindings, 0, 1);
-    await act(t, "Publish", { key: "new", headers: "a=b", body: "job" }, "into 1 queue", jobs, 0, 1);
+    const message = { key: "new", headers: "a=b", body: "job", "properties.priority": "3", "properties.expiration": "1h" };
+    await act(t, "Publish", message, "into 1 queue", jobs, 0, 1);
     await act(t, "Purge", null, "Drops 1 message", jobs, 1, 0);
     await act(t, "Seek", { position: "earliest" }, "to offset 0", jobs, 0, 1);
     const { content, properties } = await t.channel.get("jobs", { noAck: true });
-    assert.deepEqual([content.toString(), properties.headers.a], ["job", "b"]);
+    const { headers, priority, expiration, deliveryMode } = properties;
+    assert.deepEqual([`${content}`, headers.a, priority, expiration, deliveryMode], ["job", "b", 3, "3600000", 2]);
     await t.click("work");
-    await act(t, "Unbind", binding, "Removes this binding", bindings, 1, 0);
+    await act(t, "Unbind", null, "Removes this binding", bindings, 1, 0);
+    // These two bindings look alike, and each link removes its own.
+    for (const id of [5, "5"]) await t.channel.bindQueue("jobs", "work", "", { id });
+    const ids = async () => (await v1("bindings")).map((binding) => binding.arguments.id);
+    await becomes(() => t.page.locator(".unbind").count(), 2);
+    await act(t, "Unbind", null, "id=5", ids, [5, "5"], ["5"]);
     await act(t, "Delete", null, "Deletes the exchange", exists("exchanges", "work"), true, false);
     await t.open("queue?queue=jobs");
     await act(t, "Delete", null, "Deletes the queue", exists("queues", "jobs"), true, false);
@@ -135,16 +179,24 @@ run({
     await becomes(ready(channel, "parked"), 6);
   },
 
-  async "three clicks tell why messages died and send them back"({ open, click, sees, rows, reloading, channel }) {
+  async "three clicks tell why messages died, and either queue redrives them"({ open, click, sees, rows, reloading, channel }) {
     await open("");
     await sees("emails.dead holds 3 dead letters");
     await click("See why");
     await sees("rejected by a consumer in emails");
-    await click("Send back");
+    await click("Redrive");
+    await reloading(async () => assert.deepEqual(await rows(), [["emails", "3"]]));
+    await open("queue?queue=emails");
+    await click("Redrive");
     await reloading(async () => assert.deepEqual(await rows(), [["emails", "3"]]));
     await click("Redrive");
     await becomes(ready(channel, "emails"), 3);
     await becomes(ready(channel, "emails.dead"), 0);
+  },
+
+  async "move messages to another queue"(t) {
+    await t.open("queue?queue=parked");
+    await act(t, "Move", { to: "emails", count: "2" }, "Moves 2 messages", ready(t.channel, "parked"), 6, 4);
   },
 
   async "drain, undrain and rebalance"(t) {

@@ -16,7 +16,7 @@ function kafka(clientId = "test") {
 async function connect() {
   const admin = kafka().admin();
   const producer = kafka().producer({ idempotent: true, retry: { retries: 40, maxRetryTime: 2_000 } });
-  const connection = await amqp.connect(`amqp://${nodes[0].amqp}?heartbeat=0`);
+  const connection = await amqp.connect(`amqp://${nodes[0].amqp}?heartbeat=0`, { clientProperties: { connection_name: "shop" } });
   await Promise.all([admin.connect(), producer.connect()]);
   return { admin, producer, connection, channel: await connection.createConfirmChannel() };
 }

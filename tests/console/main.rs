@@ -40,5 +40,5 @@ fn console_actions_ask_once_and_then_act() {
 #[test]
 #[ignore = "test-all: needs chromium and node"]
 fn console_pages_stay_small_at_any_size() {
-    passes("sizes.js", 1, &["limits.partitions_max=20000", "raft.quiesce_after=2s"]);
+    passes("sizes.js", 1, &["limits.partitions_max=20000", "raft.quiesce_after=2s", "storage.retention_check=1s"]);
 }

@@ -1,13 +1,16 @@
 // What the pages show of a cluster of three nodes with a slow consumer and dead letters. Each check builds on those before it.
 const assert = require("node:assert/strict");
 const { execFileSync, fork } = require("node:child_process");
+const { readFileSync } = require("node:fs");
+const amqp = require("amqplib");
 const { address, run } = require("./browser");
 const { nodes, v1, eventually, becomes, range, withDeadLetters } = require("./clients");
 
 const MARKUP = `"'></textarea></title><img class=injected src=x>&lt;/../?#`;
 const PAGES = `topics topic?topic=orders records?topic=orders tail?topic=orders record?topic=emails.dead groups
   group?group=billing queues queue?queue=emails queue?queue=emails.dead exchanges exchange?exchange=shop rafts operations
-  connect produce?topic=orders redrive?queue=emails.dead&step=plan`.split(/\s+/);
+  connect produce?topic=orders redrive?queue=emails.dead&step=plan record?topic=blobs&offset=1 node?node=2 connections
+  channels policies vhosts configs configure-topic?topic=orders create-queue set-policy publish`.split(/\s+/);
 let members;
 
 // One record for each partition, ten minutes old.
@@ -60,6 +63,7 @@ run({
     const strip = () => page.locator(".strip rect").evaluateAll((all) => all.map((it) => it.classList[0][0]).join(""));
     await becomes(strip, `sssuuuuu${"r".repeat(32)}dddd`);
     await sees("Dead letters went to emails.dead");
+    await sees("3 messages in the dead-letter queue emails.dead");
     await sees("order.*", card("Bindings"));
     await page.locator(".strip a").last().click();
     await becomes(async () => (await rows("Messages")).map((row) => row.slice(0, 2)), [["43", "delayed"]]);
@@ -71,7 +75,7 @@ run({
     await open("");
     await sees("The slowest consumer is billing-2");
     await click("Show consumers");
-    const lags = async () => (await rows("Members")).map(([client, , , lag]) => `${client} ${lag}`);
+    const lags = async () => (await rows("Members")).map(([client, lag]) => `${client} ${lag}`);
     await becomes(lags, ["billing-1 0", "billing-2 slowest 20", "billing-3 0"]);
   },
 
@@ -107,6 +111,74 @@ run({
     await sees("header kafka.key", card("As AMQP sees it"));
   },
 
+  async "a body is JSON, text or hex, and is copied and downloaded as it is"(t) {
+    const json = String.raw`{"z":12345678901234567890,"a":["\\",{},"\"{,"]}`;
+    const indented = `{\n  "z": 12345678901234567890,\n  "a": [\n    "\\\\",\n    {},\n    "\\"{,"\n  ]\n}`;
+    const bodies = [Buffer.from(json), Buffer.from([0, 255, 65]), Buffer.from(`<script>alert(1)</script>\\x00`)];
+    await t.channel.assertQueue("blobs");
+    bodies.forEach((body) => t.channel.sendToQueue("blobs", body, { contentType: "text/html" }));
+    await t.channel.waitForConfirms();
+    const shown = () => t.page.textContent("pre");
+    for (const node of range(3)) {
+      await t.open("record?topic=blobs", node);
+      await t.reloading(async () => assert.equal(await shown(), indented));
+    }
+    await t.click("Copy");
+    assert.equal(await t.page.evaluate(() => navigator.clipboard.readText()), indented);
+    await t.click("Text");
+    await becomes(shown, json);
+    await t.click("Newer");
+    await becomes(shown, `0000  00 ff 41${" ".repeat(41)}..A\n`);
+    await t.click("Newer");
+    await becomes(shown, `${bodies[2]}`);
+    await t.click("Older");
+    await t.sees("blobs-0, offset 1");
+
+    const [file] = await Promise.all([t.page.waitForEvent("download"), t.click("Download")]);
+    assert.deepEqual([file.suggestedFilename(), readFileSync(await file.path())], ["blobs-0-1.bin", bodies[1]]);
+    const response = await fetch(address("download?topic=blobs&offset=2"));
+    const headers = ["content-type", "content-disposition", "x-content-type-options"].map((it) => response.headers.get(it));
+    assert.deepEqual(headers, ["application/octet-stream", 'attachment; filename="blobs-0-2.bin"', "nosniff"]);
+    assert.equal(await response.text(), `${bodies[2]}`);
+  },
+
+  async "a dead letter tells its deaths, and its queue has a red cell"({ page, open, rows, reloading }) {
+    await open("record?topic=emails.dead");
+    const deaths = async () => (await rows("Deaths")).map((row) => row.toSpliced(3, 1));
+    const death = ["emails", "rejected by a consumer", "1", "default", "emails"];
+    await reloading(async () => assert.deepEqual(await deaths(), [death]));
+    await open("queues");
+    await becomes(() => page.locator("tr:has(.dead) :is(.name, .dead)").allInnerTexts(), ["emails", "3"]);
+  },
+
+  async "findings of one kind share a row, and idle groups come after dead letters"({ page, open, sees }) {
+    for (const number of range(3)) {
+      await eventually(() => v1(`groups/idle-${number}/reset`, { topic: "orders", position: "0" }));
+    }
+    await open("");
+    const order = /emails.dead holds 3 dead letters.*3 groups are behind and have no consumer/s;
+    await eventually(async () => assert.match(await page.innerText(".findings"), order));
+    await page.locator(".plain summary", { hasText: "3 groups are behind and have no consumer" }).click();
+    await page.waitForResponse(address(""));
+    await sees("Group idle-2 is");
+  },
+
+  async "a queue's consumer leads to its connection, and that to its node"({ open, click, rows, sees, card }) {
+    await open("queue?queue=emails", 1);
+    await card("Consumers").locator("tbody a").click();
+    await becomes(() => rows("Channels"), [["shop amqplib", "1", "5", "5", "1", "0", "confirms"]]);
+    await becomes(async () => (await rows("Consumers")).map((row) => row.slice(0, 2)), [["mailer", "emails"]]);
+    await click("Connections");
+    await click("node 1");
+    await sees(nodes[0].amqp, card("In the cluster"));
+    await sees("open files", card("Machine"));
+    await open("connections?node=2");
+    await sees("No AMQP connections found");
+    await v1("policies", { name: "short", pattern: "^blobs$", definition: { "message-ttl": 86_400_000 } });
+    await open("policies");
+    await becomes(async () => (await rows())[0].slice(0, 6), ["short", "^blobs$", "message-ttl=1d", "all", "0", "1"]);
+  },
+
   async "every page fits a wide and a narrow window, light and dark"({ page, open }) {
     for (const path of ["", ...PAGES]) {
       await becomes(async () => (await open(path)).status(), 200);
@@ -125,15 +197,23 @@ run({
     }
   },
 
+  async "a narrow window shows the lag of a group"({ page, open }) {
+    await page.setViewportSize({ width: 390, height: 800 });
+    await open("groups");
+    const { x, width } = await page.locator("th", { hasText: "Behind" }).boundingBox();
+    assert(x + width <= 390);
+    await page.setViewportSize({ width: 1280, height: 800 });
+  },
+
   async "one page follows offsets, lag, shares and owners while a member is killed"({ page, open, rows, click }) {
     await open("group?group=billing", 1);
     const course = async () => JSON.parse(`[${await page.getAttribute(".line2", "data-values")}]`);
-    const owned = async () => (await rows("Members")).map((row) => row[2].split(" ").length);
+    const owned = async () => (await rows("Members")).map((row) => row[3].split(" ").length);
     await becomes(owned, [4, 4, 4]);
     await eventually(async () => assert((await course()).at(-1) >= 20));
     members[1].kill("SIGKILL");
     await becomes(owned, [6, 6]);
-    const isRead = ([, owner, committed, end]) => /^billing-[13]$/.test(owner) && committed === end && end >= 5;
+    const isRead = ([, , , owner, committed, end]) => /^billing-[13]$/.test(owner) && committed === end && end >= 5;
     await becomes(async () => (await rows("Partitions")).filter(isRead).length, 12);
     await becomes(async () => (await course()).at(-1), 0);
     assert.equal(await page.locator("canvas").count(), 2);
@@ -161,7 +241,20 @@ run({
     const messages = [{ partition: 1, key: MARKUP, value: MARKUP, headers: { [MARKUP]: MARKUP } }];
     await producer.send({ topic: "orders", messages });
     const member = fork("member.js", [MARKUP, MARKUP]);
+    await v1("vhosts", { name: MARKUP });
+    await v1("policies", { name: MARKUP, pattern: MARKUP, definition: { "dead-letter-exchange": MARKUP } });
+    const named = await amqp.connect(`amqp://${nodes[0].amqp}`, { clientProperties: { connection_name: MARKUP } });
+    await named.createChannel();
+    const { name } = (await v1("connections")).find(({ client }) => client.connection_name === MARKUP);
+    const [deadTopic] = await v1(`queues?queue=${encodeURIComponent(`${MARKUP}.dead`)}`);
     const times = {
+      [`record?topic=${deadTopic.topic}`]: 4,
+      [`connection?connection=${encodeURIComponent(name)}`]: 3,
+      "connections": 1,
+      "channels": 1,
+      "vhosts": 1,
+      "policies": 3,
+      "queues?in=$": 1,
       "queue?queue=$": 10,
       "queue?queue=$.dead": 3,
       "queues?q=$": 2,
@@ -183,6 +276,7 @@ run({
       assert.equal(await page.locator(".injected").count(), 0);
     }
     member.kill();
+    await named.close();
   },
 
   async "bad parameters get words"() {
@@ -203,6 +297,16 @@ run({
       "configure-topic?topic=orders&configs=colour=red&step=plan": "Unknown topic config name: colour",
       "configure-topic?topic=orders&configs=retention.hours=1&step=plan": "use retention.ms=3600000",
       "publish?key=nowhere&step=plan": "No queue would get",
+      "node?node=9": "There is no node",
+      "connection?connection=none": "There is no connection",
+      "download?topic=orders&offset=999": "There is no record",
+      "record?topic=orders&older=0": "There is no further record",
+      "records?topic=orders&older=x": "cannot be resumed",
+      "records?topic=orders&older=-9223372036854775808,9223372036854775807": "the newest first",
+      "queues?sort=nothing": "emails",
+      "configure-cluster?config=colour&step=plan": "colour",
+      "set-policy?name=p&pattern=(&step=plan": "no regular expression",
+      "publish?key=emails&properties.priority=300&step=plan": "Property priority",
       "drain?node=9": "There is no node",
     };
     for (const [path, text] of Object.entries(words)) {

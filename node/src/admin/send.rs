@@ -14,7 +14,7 @@ use serde_json::Value;
 use utoipa::ToSchema;
 
 use super::problem::{InBody, InPath, Problem};
-use super::properties;
+use crate::base::message::properties;
 use crate::log::{NewRecord, ProduceError};
 use crate::queues::publication::{NotConfirmed, PublishRequest, Published, Unpublishable};
 use crate::rooms::Rooms;

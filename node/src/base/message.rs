@@ -3,6 +3,7 @@
 
 mod deaths;
 pub mod fields;
+pub mod properties;
 pub(crate) mod unpacker;
 pub(crate) mod view;
 

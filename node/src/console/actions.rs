@@ -2,10 +2,13 @@
 //! Invariant: an action changes nothing unless [`Request::is_confirmed`].
 
 mod cluster;
+mod configs;
 mod groups;
+mod keys;
 mod messages;
 mod queues;
 mod topology;
+mod vhosts;
 
 use axum::http::StatusCode;
 use futures::future::BoxFuture;
@@ -14,6 +17,7 @@ use maud::{Markup, html};
 use super::failure::Result;
 use super::frame::Page;
 use super::request::Request;
+use super::settings::Offer;
 use super::widgets::{button, problem};
 
 pub struct Action {
@@ -29,6 +33,10 @@ enum Field {
     Line(&'static str, &'static str, &'static str),
     Lines(&'static str, &'static str, &'static str),
     Choice(&'static str, &'static str, &'static [&'static str]),
+    /// Settings by key: see [`keys`].
+    Keys(&'static str, &'static str, fn(&Request) -> Vec<Offer>),
+    /// Only the inputs of the keys that are offered.
+    Key(&'static str, fn(&Request) -> Vec<Offer>),
 }
 
 enum Step {
@@ -43,7 +51,15 @@ enum Step {
 }
 
 pub fn find(name: &str) -> Option<&'static Action> {
-    let all = [cluster::ACTIONS, groups::ACTIONS, messages::ACTIONS, queues::ACTIONS, topology::ACTIONS];
+    let all = [
+        cluster::ACTIONS,
+        configs::ACTIONS,
+        groups::ACTIONS,
+        messages::ACTIONS,
+        queues::ACTIONS,
+        topology::ACTIONS,
+        vhosts::ACTIONS,
+    ];
     all.into_iter().flatten().find(|action| action.name == name)
 }
 
@@ -71,9 +87,13 @@ impl Action {
                 hx-select=".action" hx-swap="outerHTML" { (content) }
         };
 
-        let subject =
-            ["vhost", "queue", "group", "topic", "exchange"].into_iter().filter_map(|name| request.query.get(name));
-        let title = subject.fold(self.title.to_owned(), |title, name| format!("{title} · {name}"));
+        let subject = ["vhost", "queue", "group", "topic", "exchange", "policy", "connection"]
+            .into_iter()
+            .filter_map(|name| request.query.get(name));
+        let mut title = subject.fold(self.title.to_owned(), |title, name| format!("{title} · {name}"));
+        if let Some(node) = request.query.get("node") {
+            title += &format!(" · node {node}");
+        }
         Page { status, ..Page::still(self.section, &title, html! {}, body) }
     }
 
@@ -92,6 +112,11 @@ impl Action {
                         label { (label) select name=(name) {
                             @for choice in *choices { option selected[*choice == request.text(name)] { (choice) } }
                         } }
+                    }
+                    Field::Keys(name, label, offers) => { (keys::inputs(request, name, label, &offers(request))) }
+                    Field::Key(name, offers) => {
+                        @for offer in offers(request) { (keys::input(request, name, &offer)) }
+                        small { "If empty, it follows the default." }
                     }
                 }
             }
@@ -113,10 +138,18 @@ impl Action {
     }
 
     fn filled(&self, request: &Request) -> Markup {
-        let name = |field: &Field| match *field {
-            Field::Line(name, ..) | Field::Lines(name, ..) | Field::Choice(name, ..) => name,
-        };
-        html! { @for name in self.fields.iter().map(name) { (hidden(name, request.text(name))) } }
+        html! {
+            @for field in self.fields {
+                @match field {
+                    Field::Line(name, ..) | Field::Lines(name, ..) | Field::Choice(name, ..) => {
+                        (hidden(name, request.text(name)))
+                    }
+                    Field::Keys(name, _, offers) | Field::Key(name, offers) => {
+                        (keys::filled(request, name, &offers(request)))
+                    }
+                }
+            }
+        }
     }
 }
 

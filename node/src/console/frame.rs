@@ -1,6 +1,7 @@
 //! What surrounds every page: navigation, the state of the nodes, and the requests that keep a page current.
 
 use axum::http::StatusCode;
+use axum::response::Response;
 use maud::{DOCTYPE, Markup, html};
 
 use super::assets;
@@ -14,14 +15,18 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 const HTMX_CONFIG: &str = r#"{"history":false,"includeIndicatorCSS":false,"morphIgnore":["data-htmx-powered","open"]}"#;
 
 /// Page, label, and the path of the icon.
-const SECTIONS: [(&str, &str, &str); 8] = [
+const SECTIONS: [(&str, &str, &str); 12] = [
     ("", "Overview", "M1 9h3l2-6 4 10 2-4h3"),
     ("topics", "Topics", "M2 3.5h12M2 8h8M2 12.5h10"),
     ("groups", "Groups", "M2 2h4v4H2zM10 2h4v4h-4zM2 10h4v4H2zM10 10h4v4h-4z"),
     ("queues", "Queues", "M2 4v8M5 4v8M8 4v8M12 5l3 3-3 3"),
     ("exchanges", "Exchanges", "M1 8h14M4 8c5 0 4-5 11-5M4 8c5 0 4 5 11 5"),
+    ("connections", "Connections", "M6 1v4M10 1v4M4 5h8v3a4 4 0 0 1-8 0zM8 12v3"),
+    ("policies", "Policies", "M8 1.5l5.5 2V8c0 3-2.5 5.5-5.5 6.5C5 13.5 2.5 11 2.5 8V3.5z"),
+    ("vhosts", "Virtual hosts", "M8 2l6 3-6 3-6-3zM2 8l6 3 6-3M2 11l6 3 6-3"),
     ("rafts", "Rafts", "M8 2l6 11H2z"),
     ("operations", "Operations", "M2 5h12l-3-3M14 11H2l3 3"),
+    ("configs", "Configs", "M2 4.5h12M2 11.5h12M6 2.5v4M10 9.5v4"),
     ("connect", "Connect", "M2 4l4 4-4 4M8 13h6"),
 ];
 
@@ -35,15 +40,21 @@ pub struct Page {
     pub body: Markup,
     /// Whether the page renews itself.
     pub is_live: bool,
+    /// A download, which is sent in place of the page.
+    pub file: Option<Response>,
 }
 
 impl Page {
     pub fn live(section: &'static str, title: &str, controls: Markup, body: Markup) -> Self {
-        Self { status: StatusCode::OK, section, title: title.to_owned(), controls, body, is_live: true }
+        Self { status: StatusCode::OK, section, title: title.to_owned(), controls, body, is_live: true, file: None }
     }
 
     pub fn still(section: &'static str, title: &str, controls: Markup, body: Markup) -> Self {
         Self { is_live: false, ..Self::live(section, title, controls, body) }
+    }
+
+    pub fn file(file: Response) -> Self {
+        Self { file: Some(file), ..Self::still("", "", html! {}, html! {}) }
     }
 
     /// Live, so that the page appears once it can.

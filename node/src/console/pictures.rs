@@ -2,6 +2,7 @@
 
 use maud::{Markup, html};
 use model::exchange::{Binding, Destination};
+use sha2::{Digest, Sha256};
 
 use super::request::Request;
 use super::text::{at_least, count, known, rate, url};
@@ -86,8 +87,8 @@ fn column(counts: StateCounts) -> Markup {
     }
 }
 
-/// A tree for each source exchange: its keys lead to queues and exchanges.
-pub fn bindings(vhost: &str, bindings: &[&Binding]) -> Markup {
+/// A tree for each source exchange: its keys lead to queues and exchanges. A plan shows no links to unbind.
+pub fn bindings(vhost: &str, bindings: &[&Binding], can_unbind: bool) -> Markup {
     let node = |kind: &str, name: &str| {
         html! { a class={ "vertex " (kind) } href=(url(kind, &[("vhost", vhost), (kind, name)])) { (name) } }
     };
@@ -105,9 +106,25 @@ pub fn bindings(vhost: &str, bindings: &[&Binding]) -> Markup {
                             Destination::Queue(name) => { (node("queue", name)) }
                             Destination::Exchange(name) => { (node("exchange", name)) }
                         }
+                        @if can_unbind { a.unbind href=(unbind_url(vhost, binding)) { "Unbind" } }
                     }
                 } }
             }
         }
     }
+}
+
+fn unbind_url(vhost: &str, binding: &Binding) -> String {
+    let kind = if matches!(binding.destination, Destination::Exchange(_)) { "exchange" } else { "" };
+    let ends = [("exchange", &*binding.source), ("kind", kind), ("destination", binding.destination.name())];
+    let rest = [("vhost", vhost), ("key", &binding.key), ("digest", &arguments_digest(binding))];
+    url("unbind", &[ends, rest].concat())
+}
+
+/// Names a binding's arguments in a link, where they would lose their types and might not fit. Empty without arguments.
+pub fn arguments_digest(binding: &Binding) -> String {
+    if binding.arguments.is_empty() {
+        return String::new();
+    }
+    Sha256::digest(format!("{:?}", binding.arguments)).iter().take(16).map(|byte| format!("{byte:02x}")).collect()
 }

@@ -15,7 +15,7 @@ use model::controller::topology::{DEFAULT_VHOST, Queue};
 
 use super::failure::{Failure, Result};
 use super::text::url;
-use crate::cluster::ListenerKind;
+use crate::cluster::{ConnectionReport, ListenerKind, NodeReport};
 use crate::config::units::Whence;
 use crate::groups::ConsumerGroup;
 use crate::log::Tail;
@@ -139,6 +139,23 @@ impl Request {
 
     pub fn vhost(&self) -> &str {
         self.given("vhost").unwrap_or(DEFAULT_VHOST)
+    }
+
+    /// Whether a list shows this virtual host: the parameter `in` narrows it to one.
+    pub fn shows_vhost(&self, vhost: &str) -> bool {
+        self.given("in").is_none_or(|only| only == vhost)
+    }
+
+    pub fn node(&self) -> Result<NodeReport> {
+        let id = self.number("node")?.map(NodeId);
+        let found = self.cluster.nodes().into_iter().find(|node| Some(node.id) == id);
+        found.ok_or_else(|| Failure::missing("node", self.text("node")))
+    }
+
+    pub async fn connection(&self) -> Result<ConnectionReport> {
+        let name = self.text("connection");
+        let found = self.cluster.connections().await.into_iter().find(|connection| connection.name == name);
+        found.ok_or_else(|| Failure::missing("connection", name))
     }
 
     pub fn topic(&self) -> Result<Arc<Topic>> {

@@ -1,5 +1,7 @@
 //! Numbers, times and addresses as the console writes them.
 
+use std::fmt::Display;
+
 use model::NodeId;
 use model::controller::topology::{DEFAULT_VHOST, Queue};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
@@ -26,6 +28,10 @@ pub fn url(page: &str, query: &[(&str, &str)]) -> String {
 
 pub fn queue_url(page: &str, queue: &Queue) -> String {
     url(page, &[("vhost", &queue.vhost), ("queue", &queue.name)])
+}
+
+pub fn node_url(page: &str, node: impl Display) -> String {
+    format!("{page}?node={node}")
 }
 
 pub fn record_url(topic: &str, partition: i32, offset: i64) -> String {

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use maud::{Markup, html};
+use maud::{Markup, Render, html};
 use model::NodeId;
 use model::balance::Move;
 use model::controller::topology::{DEFAULT_VHOST, Queue};
@@ -23,7 +23,7 @@ pub fn figures(figures: &[(&str, String)]) -> Markup {
     html! { dl.figures { @for (label, value) in figures { div { dt { (label) } dd { (value) } } } } }
 }
 
-pub fn fields(fields: &[(String, String)]) -> Markup {
+pub fn fields(fields: &[(impl Render, String)]) -> Markup {
     html! { dl.fields { @for (name, value) in fields { dt { (name) } dd { (value) } } } }
 }
 
@@ -91,6 +91,15 @@ pub fn problem(message: &str) -> Markup {
 /// Says what the page's list lacks, if anything.
 pub fn incomplete(lacks: Option<&str>) -> Markup {
     html! { @if let Some(lacks) = lacks { p.notice.warn { (sentence(lacks)) } } }
+}
+
+/// Says that the parameter `name` narrows the page, if it does.
+pub fn narrowed(request: &Request, name: &str, words: &str) -> Markup {
+    html! {
+        @if let Some(value) = request.given(name) {
+            p.notice.plain { (words) " " b { (value) } ". " a href=(request.with(&[(name, "")])) { "Show all" } }
+        }
+    }
 }
 
 /// A link to the topic or group of this name.

@@ -33,6 +33,7 @@ fn requests() {
             ResetGroup: Request::ResetGroup("readers".into(), vec![(spot, offset)]);
             DeleteGroup: Request::DeleteGroup("readers".into());
             History: Request::History(Subject::Cluster, Span::Hour), Request::History(Subject::Cluster, Span::Day);
+            Value: Request::Value { log: LOG, offset: 5, from: 3, count: 20 };
         });
         variants!(golden, Subject {
             Cluster: Subject::Cluster;
@@ -88,6 +89,7 @@ fn responses() {
             DeadLetterRoutes: Response::DeadLetterRoutes(vec![DeadLetterRoute { source: LOG, target: GroupId(1025) }]);
             Done: Response::Done;
             History: Response::History(Series { first: 300, points: vec![point], is_partial: true });
+            Value: Response::Value(Some(vec![1, 255]));
         });
     });
 }

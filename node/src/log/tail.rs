@@ -20,9 +20,9 @@ pub const FOLLOWED_MAX: usize = 64;
 /// The scans for the newest records of one partition.
 const SCANS_MAX: usize = 4;
 /// The partitions that are scanned at a time.
-const LOGS_AT_ONCE: usize = 8;
+pub(super) const LOGS_AT_ONCE: usize = 8;
 /// No scan begins after this time, since each may decompress a batch of 64 MiB.
-const READ_TIME: Duration = Duration::from_secs(2);
+pub(super) const READ_TIME: Duration = Duration::from_secs(2);
 
 /// A reader's place at the end of a topic.
 pub struct Tail {

@@ -214,3 +214,16 @@ pub enum Backlog {
     /// A queue has this many ready messages and no consumer.
     Unconsumed { vhost: String, queue: String, messages: u64 },
 }
+
+impl Backlog {
+    /// A group or a queue without consumers is only a note: it may be idle by design.
+    pub fn kind(&self) -> Kind {
+        match self {
+            Self::DeadLetters { .. } => warning("dead_letters"),
+            Self::GroupBehind { slowest: Some(_), .. } => warning("group_behind"),
+            Self::Unacknowledged { .. } => warning("unacknowledged"),
+            Self::GroupBehind { slowest: None, .. } => Kind { name: "group_behind", severity: Severity::Note },
+            Self::Unconsumed { .. } => Kind { name: "unconsumed", severity: Severity::Note },
+        }
+    }
+}

@@ -51,7 +51,6 @@ impl Monitor {
         let mut backlogs: Vec<Backlog> = groups.rows.iter().filter_map(group_backlog).collect();
 
         let targets: BTreeSet<_> = routes.iter().map(|route| route.target).collect();
-        let mut lesser = Vec::new();
         for (queue, counts) in &queues {
             let vhost = queue.vhost.clone();
             let name = queue.name.clone();
@@ -61,10 +60,10 @@ impl Monitor {
             } else if let Some(held_ms @ SLOW_MS..) = counts.oldest_unacked_ms {
                 backlogs.push(Backlog::Unacknowledged { vhost, queue: name, held_ms });
             } else if is_unconsumed {
-                lesser.push(Backlog::Unconsumed { vhost, queue: name, messages: counts.ready });
+                backlogs.push(Backlog::Unconsumed { vhost, queue: name, messages: counts.ready });
             }
         }
-        backlogs.extend(lesser);
+        backlogs.sort_by_key(|backlog| (backlog.kind().severity, backlog.kind().name));
 
         let lacks = (unknown > 0).then(|| format!("no leader answers for {unknown} of the queues"));
         Survey { nodes, groups, queues: Gathered { rows: queues, lacks }, findings, backlogs }

@@ -321,6 +321,7 @@ impl Question {
                 | tools::Request::ResetGroup(..)
                 | tools::Request::DeleteGroup(_)
                 | tools::Request::History(..) => NODE_STATE,
+                tools::Request::Value { .. } => NAMED,
             },
         }
     }

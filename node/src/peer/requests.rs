@@ -124,6 +124,10 @@ requests! {
         Question::Tools(tools::Request::Scan(scan));
         Answered::Tools(Response::Scanned(scanned)) => scanned
     }
+    Value { log: GroupId, offset: i64, from: usize, count: usize } -> Option<Vec<u8>>, Reads within 3_000 ms {
+        Question::Tools(tools::Request::Value { log, offset, from, count });
+        Answered::Tools(Response::Value(part)) => part
+    }
     Append { log: GroupId, batch: Vec<u8> } -> i64, Changes within 15_000 ms {
         Question::Tools(tools::Request::Append(log, batch));
         Answered::Tools(Response::Appended(offset)) => offset

@@ -30,6 +30,13 @@ pub enum Request {
     DeleteGroup(String),
     /// The receiver's share of a history.
     History(Subject, Span),
+    /// Up to `count` bytes of a record's value, from byte `from` on. Peer format 17.
+    Value {
+        log: GroupId,
+        offset: i64,
+        from: usize,
+        count: usize,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -42,6 +49,8 @@ pub enum Response {
     DeadLetterRoutes(Vec<DeadLetterRoute>),
     Done,
     History(Series),
+    /// `None` if there is no such record.
+    Value(Option<Vec<u8>>),
 }
 
 /// A log and its Raft group, as the leader sees them.

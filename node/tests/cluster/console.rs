@@ -1,11 +1,12 @@
 //! The console without a browser: the status of each kind of failure, and forms that read like the command line.
+use node::seams::formats::Formats;
 use serde_json::json;
 
 use crate::admin::fetch;
 use crate::inspecting::with_records;
 use crate::sending::confirm;
 use crate::v1::{V1, column};
-use crate::world::World;
+use crate::world::{World, append, topic};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_page_fails_with_the_status_of_its_cause() {
@@ -64,4 +65,44 @@ async fn forms_take_units_and_find_a_binding_by_its_text() {
     let unbind = "unbind?exchange=amq.headers&destination=q&arguments=id=5%0Aprice=1.5";
     assert_eq!(confirm(admin, unbind).await.0, 200);
     assert_eq!(confirm(admin, unbind).await.0, 404);
+}
+
+/// A key that a form offers and its room does not know would be refused, or would get a warning.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_rooms_know_every_key_that_a_form_offers() {
+    let world = World::new(1, 1);
+    let nodes = world.found().await;
+    let admin = nodes[0].addresses().admin;
+    V1::of(&nodes[0]).await.expect(200, "POST /v1/queues", &json!({ "name": "q" })).await;
+
+    for form in ["create-queue?name=r", "set-policy?name=p", "create-exchange?name=e&type=direct", "publish?key=q"] {
+        let html = fetch(admin, &format!("/console/{form}")).await.2;
+        let inputs = html.split("<input name=\"").skip(1).filter_map(|rest| rest.split('"').next());
+        let keys: Vec<_> = inputs.filter(|name| name.contains('.')).collect();
+        assert!(keys.len() >= 4, "{form}: {html}");
+
+        for key in keys {
+            let plan = fetch(admin, &format!("/console/{form}&{key}=1&step=plan")).await.2;
+            let is_unknown = ["no effect", "is not known", "cannot be set", "no property"].map(|it| plan.contains(it));
+            assert_eq!(is_unknown, [false; 4], "{key}: {plan}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_record_on_a_node_of_the_previous_release_is_shown_as_text() {
+    let mut world = World::new(3, 3);
+    world.formats.insert(3, Formats::PREVIOUS);
+    let nodes = world.found().await;
+    let rooms: Vec<_> = nodes.iter().map(|node| node.rooms()).collect();
+
+    let mut pages = String::new();
+    for partition in topic(&rooms, "t", 3, 1).await {
+        append(&rooms, partition, "the body").await;
+        let number = partition.index.0;
+        V1::of(&nodes[0]).await.get(&format!("/v1/topics/t/partitions/{number}/records/0")).await;
+        pages += &fetch(nodes[0].addresses().admin, &format!("/console/record?topic=t&partition={number}")).await.2;
+    }
+    let counts = ["<code>the body<", ">Download<", "as text only: node 3"].map(|text| pages.matches(text).count());
+    assert_eq!(counts, [3, 2, 1], "{pages}");
 }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::{ByteSize, duration_in_words, parse_duration, rounded_bytes};
+use super::{ByteSize, duration_in_words, parse_duration, rounded_bytes, show_duration};
 
 /// What a setting counts.
 #[derive(Clone, Copy, Debug)]
@@ -13,6 +13,24 @@ pub enum Unit {
 }
 
 impl Unit {
+    /// What one of Kafka's settings counts, by the last word of its key.
+    pub fn of_kafka(key: &str) -> Option<Self> {
+        match key.rsplit('.').next() {
+            Some("ms") => Some(Self::Millis),
+            Some("bytes") => Some(Self::Bytes),
+            _ => None,
+        }
+    }
+
+    /// A stored value with its unit, in a form that [`Self::read`] turns into the same number.
+    pub fn show(self, value: &str) -> String {
+        match (value.parse::<i64>(), self) {
+            (Err(_) | Ok(..=0 | i64::MAX), _) => value.to_owned(),
+            (Ok(number), Self::Millis) => show_duration(Duration::from_millis(number.unsigned_abs())),
+            (Ok(number), Self::Bytes) => ByteSize(number.unsigned_abs()).to_string(),
+        }
+    }
+
     /// The number that `text` stands for in the setting `key`.
     pub fn read(self, key: &str, text: &str, mut note: impl FnMut(String)) -> Result<i64, String> {
         let number = match (text.parse::<i64>(), self) {
@@ -34,12 +52,8 @@ impl Unit {
     }
 }
 
-/// The value of one of Kafka's settings with its unit resolved. The last word of the key says what the setting counts.
+/// The value of one of Kafka's settings with its unit resolved.
 pub fn kafka_setting(key: &str, text: &str, note: impl FnMut(String)) -> Result<String, String> {
-    let unit = match key.rsplit('.').next() {
-        Some("ms") => Unit::Millis,
-        Some("bytes") => Unit::Bytes,
-        _ => return Ok(text.to_owned()),
-    };
+    let Some(unit) = Unit::of_kafka(key) else { return Ok(text.to_owned()) };
     Ok(unit.read(key, text, note)?.to_string())
 }

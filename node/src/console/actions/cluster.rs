@@ -1,7 +1,6 @@
 //! Rebalances the cluster, drains nodes and steers operations.
 
 use maud::html;
-use model::NodeId;
 use model::controller::OperationState;
 
 use super::Field::Choice;
@@ -89,7 +88,7 @@ async fn rebalance(request: &Request) -> Result<Step> {
 }
 
 async fn drain(request: &Request) -> Result<Step> {
-    let NodeReport { id, leads, .. } = node(request)?;
+    let NodeReport { id, leads, .. } = request.node()?;
     if request.is_confirmed() {
         return Ok(begun(request.cluster.drain(id, false).await?.operation));
     }
@@ -99,7 +98,7 @@ async fn drain(request: &Request) -> Result<Step> {
 }
 
 async fn undrain(request: &Request) -> Result<Step> {
-    let id = node(request)?.id;
+    let id = request.node()?.id;
     let message = format!("Node {id} may lead partitions again.");
     if !request.is_confirmed() {
         return Ok(Step::Plan(paragraph(message)));
@@ -117,12 +116,6 @@ async fn steer(request: &Request, to: OperationState, effect: &str) -> Result<St
     }
     request.cluster.steer(id, to).await?;
     Ok(Step::Done(message, url("operations", &[])))
-}
-
-fn node(request: &Request) -> Result<NodeReport> {
-    let id = request.number("node")?.map(NodeId);
-    let found = request.cluster.nodes().into_iter().find(|node| Some(node.id) == id);
-    found.ok_or_else(|| Failure::missing("node", request.text("node")))
 }
 
 fn begun(operation: Option<u64>) -> Step {

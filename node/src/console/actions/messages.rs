@@ -1,13 +1,19 @@
 //! Produces and publishes test messages.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use maud::html;
-use wire::amqp::{Properties, TableBuilder, Value};
+use serde_json::json;
+use wire::amqp::Properties;
 
-use super::Field::{self, Line, Lines};
-use super::{Action, Step};
+use super::Field::{self, Keys, Line, Lines};
+use super::{Action, Step, keys};
+use crate::base::message::properties;
+use crate::config::units::Unit;
 use crate::console::failure::{Failure, Result};
 use crate::console::request::Request;
+use crate::console::settings;
 use crate::console::text::{counted, queue_url, record_url};
 use crate::console::widgets::{ROWS, queue_link};
 use crate::log::NewRecord;
@@ -40,6 +46,7 @@ pub(super) const ACTIONS: &[Action] = &[
             Line("key", "Routing key", ""),
             HEADERS,
             BODY,
+            Keys("properties", "Properties", |_| settings::properties()),
         ],
         run: |request| Box::pin(publish(request)),
     },
@@ -89,14 +96,19 @@ async fn publish(request: &Request) -> Result<Step> {
     Ok(Step::Done(format!("Published to {queues}."), queue_url("queue", &first)))
 }
 
-/// The properties of a persistent message with the form's headers.
+/// The form's properties and headers. The message is persistent unless the form says otherwise.
 fn properties(request: &Request) -> Result<Properties> {
-    let mut headers = TableBuilder::default();
-    for (name, value) in request.pairs("headers")? {
-        headers = headers.put(name, &Value::text(value));
+    let mut given = json!({ "delivery_mode": PERSISTENT });
+    for (name, text) in keys::changed(request, "properties", &settings::properties())? {
+        given[&name] = match name.as_str() {
+            "expiration" => Unit::Millis.read(&name, &text, drop).map_err(Failure::invalid)?.to_string().into(),
+            _ => text.into(),
+        };
     }
-    let headers = headers.build().map_err(Failure::invalid)?;
 
-    let headers = if headers.is_empty() { None } else { Some(headers) };
-    Ok(Properties { headers, delivery_mode: Some(PERSISTENT), ..Properties::default() })
+    let headers = BTreeMap::from_iter(request.pairs("headers")?);
+    if !headers.is_empty() {
+        given["headers"] = json!(headers);
+    }
+    properties::read(&given).map_err(Failure::invalid)
 }

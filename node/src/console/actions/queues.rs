@@ -1,11 +1,11 @@
-//! Redrive, seek and purge.
+//! Redrive, move, seek and purge.
 
 use std::num::NonZeroU32;
 
 use maud::{Markup, html};
 use model::controller::topology::Queue;
 
-use super::Field::Line;
+use super::Field::{self, Line};
 use super::{Action, Step, hidden, paragraph};
 use crate::console::failure::{Failure, Result};
 use crate::console::request::{POSITIONS, Request};
@@ -17,16 +17,22 @@ const RATE_DEFAULT: u32 = 100;
 /// The work of one request. Between two, a redrive shows its progress and can be stopped.
 const ROUND_SECONDS: u64 = 2;
 
+const COUNT: Field = Line("count", "How many", "empty for all that are ready");
+const RATE: Field = Line("rate", "Messages per second", "empty for 100");
+
 pub(super) const ACTIONS: &[Action] = &[
     Action {
         name: "redrive",
         title: "Redrive",
         section: "queues",
-        fields: &[
-            Line("count", "How many", "empty for all that are ready"),
-            Line("to", "Where to", "a queue; empty for the queue that each message died in"),
-            Line("rate", "Messages per second", "empty for 100"),
-        ],
+        fields: &[COUNT, Line("to", "Where to", "a queue; empty for the queue that each message died in"), RATE],
+        run: |request| Box::pin(redrive(request)),
+    },
+    Action {
+        name: "move",
+        title: "Move messages",
+        section: "queues",
+        fields: &[Line("to", "Where to", "a queue"), COUNT, RATE],
         run: |request| Box::pin(redrive(request)),
     },
     Action {

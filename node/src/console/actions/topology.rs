@@ -1,31 +1,28 @@
-//! Creates and deletes topics, queues, exchanges and bindings, and changes the configs of topics.
+//! Creates and deletes topics, queues, exchanges and bindings.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 
-use maud::html;
-use model::controller::{ConfigResource, NewTopic};
+use maud::{Markup, html};
+use model::controller::NewTopic;
 use model::exchange::Binding;
 
-use super::Field::{self, Choice, Line, Lines};
-use super::{Action, Step, paragraph};
+use super::Field::{self, Choice, Keys, Line, Lines};
+use super::{Action, Step, keys, paragraph};
 use crate::cluster::{RAISE_REPLICAS, random_topic_id};
 use crate::config::units::{SeekTo, Whence, kafka_setting};
 use crate::console::failure::{Failure, Result};
-use crate::console::pictures::bindings;
+use crate::console::pictures::{arguments_digest, bindings};
 use crate::console::request::Request;
+use crate::console::settings;
 use crate::console::text::{counted, queue_url, url};
-use crate::console::widgets::{queue_link, table};
+use crate::console::widgets::queue_link;
 use crate::queues::{ArgumentsOf, BindingReport, DestinationKind, ExchangeDeclaration, QueueDeclaration, Values};
 
-const NAME: Field = Line("name", "Name", "");
-const VHOST: Field = Line("vhost", "Virtual host", "empty for /");
-const ARGUMENTS: Field = Lines("arguments", "Arguments", "one name=value on each line");
-const BINDING: &[Field] = &[
-    Choice("kind", "Kind", &["queue", "exchange"]),
-    Line("destination", "Destination", ""),
-    Line("key", "Binding key", ""),
-    ARGUMENTS,
-];
+pub(super) const NAME: Field = Line("name", "Name", "");
+pub(super) const VHOST: Field = Line("vhost", "Virtual host", "empty for /");
+const EXCHANGE_TYPES: &[&str] =
+    &["direct", "topic", "fanout", "headers", "x-consistent-hash", "x-modulus-hash", "x-delayed-message"];
 
 pub(super) const ACTIONS: &[Action] = &[
     Action {
@@ -36,16 +33,9 @@ pub(super) const ACTIONS: &[Action] = &[
             NAME,
             Line("partitions", "Partitions", "empty for the default"),
             Line("replicas", "Replicas", "empty for the default"),
-            Lines("configs", "Configs", "one on each line, such as retention.ms=7d"),
+            Keys("configs", "Configs", |request| settings::topic_configs(request, None)),
         ],
         run: |request| Box::pin(create_topic(request)),
-    },
-    Action {
-        name: "configure-topic",
-        title: "Configure topic",
-        section: "topics",
-        fields: &[Lines("configs", "Configs", "one name=value on each line; an empty value restores the default")],
-        run: |request| Box::pin(configure_topic(request)),
     },
     Action {
         name: "delete-topic",
@@ -58,7 +48,7 @@ pub(super) const ACTIONS: &[Action] = &[
         name: "create-queue",
         title: "Create queue",
         section: "queues",
-        fields: &[NAME, VHOST, ARGUMENTS],
+        fields: &[NAME, VHOST, Keys("arguments", "Arguments", |_| settings::arguments(ArgumentsOf::Queue))],
         run: |request| Box::pin(create_queue(request)),
     },
     Action {
@@ -72,7 +62,12 @@ pub(super) const ACTIONS: &[Action] = &[
         name: "create-exchange",
         title: "Create exchange",
         section: "exchanges",
-        fields: &[NAME, VHOST, Choice("type", "Type", &["direct", "topic", "fanout", "headers"]), ARGUMENTS],
+        fields: &[
+            NAME,
+            VHOST,
+            Choice("type", "Type", EXCHANGE_TYPES),
+            Keys("arguments", "Arguments", |_| settings::arguments(ArgumentsOf::Exchange)),
+        ],
         run: |request| Box::pin(create_exchange(request)),
     },
     Action {
@@ -86,14 +81,19 @@ pub(super) const ACTIONS: &[Action] = &[
         name: "bind",
         title: "Bind",
         section: "exchanges",
-        fields: BINDING,
+        fields: &[
+            Choice("kind", "Kind", &["queue", "exchange"]),
+            Line("destination", "Destination", ""),
+            Line("key", "Binding key", ""),
+            Lines("arguments", "Arguments", "one name=value on each line"),
+        ],
         run: |request| Box::pin(bind(request)),
     },
     Action {
         name: "unbind",
         title: "Unbind",
         section: "exchanges",
-        fields: BINDING,
+        fields: &[],
         run: |request| Box::pin(unbind(request)),
     },
 ];
@@ -103,10 +103,11 @@ async fn create_topic(request: &Request) -> Result<Step> {
     topic.partitions = request.number("partitions")?.unwrap_or(topic.partitions);
     topic.replication = request.number("replicas")?.unwrap_or(topic.replication);
     let mut notes = Vec::new();
-    for (key, text) in request.pairs("configs")? {
-        let value = kafka_setting(key, text, |note| notes.push(note)).map_err(Failure::invalid)?;
-        topic.configs.insert(key.to_owned(), value);
+    for (key, text) in keys::changed(request, "configs", &settings::topic_configs(request, None))? {
+        let value = kafka_setting(&key, &text, |note| notes.push(note)).map_err(Failure::invalid)?;
+        topic.configs.insert(key, value);
     }
+    let configs = topic.configs.clone();
 
     let topic = request.cluster.create_topic(topic, !request.is_confirmed()).await?;
     if topic.replication == 2 {
@@ -115,42 +116,9 @@ async fn create_topic(request: &Request) -> Result<Step> {
     let partitions = counted(topic.partitions as u64, "partition");
     let what = format!("topic {} with {partitions} of {}", topic.name, counted(topic.replication as u64, "replica"));
     if !request.is_confirmed() {
-        return Ok(creation(&what, request.text("configs"), &notes));
+        return Ok(creation(&what, &configs, &notes));
     }
     Ok(Step::Done(format!("Created {what}."), url("topic", &[("topic", &topic.name)])))
-}
-
-async fn configure_topic(request: &Request) -> Result<Step> {
-    let topic = request.topic()?;
-    let mut set = BTreeMap::new();
-    let mut unset = Vec::new();
-    // Of two lines with one name, the later counts.
-    for (key, text) in BTreeMap::from_iter(request.pairs("configs")?) {
-        if text.is_empty() {
-            unset.push(key.to_owned());
-        } else {
-            set.insert(key.to_owned(), kafka_setting(key, text, drop).map_err(Failure::invalid)?);
-        }
-    }
-
-    let resource = ConfigResource::Topic(topic.name.clone());
-    let changes = request.cluster.change_configs(resource, set, unset, !request.is_confirmed()).await?;
-    if request.is_confirmed() {
-        let message = format!("Changed {}.", counted(changes.len() as u64, "config"));
-        return Ok(Step::Done(message, url("topic", &[("topic", &topic.name)])));
-    }
-    let rows = html! {
-        @for change in &changes {
-            tr {
-                td { (change.key) }
-                @for value in [&change.before, &change.after] { td { (value.as_deref().unwrap_or("the default")) } }
-            }
-        }
-    };
-    Ok(Step::Warning(html! {
-        (table(&["Config", "Now", "Afterwards"], "Nothing changes.", rows))
-        p { "Less retention or another cleanup policy can delete records, for good." }
-    }))
 }
 
 async fn delete_topic(request: &Request) -> Result<Step> {
@@ -185,7 +153,7 @@ async fn create_queue(request: &Request) -> Result<Step> {
 
     let what = format!("the durable queue {} in virtual host “{}”", wanted.name, wanted.vhost);
     if !request.is_confirmed() {
-        return Ok(creation(&what, request.text("arguments"), &notes));
+        return Ok(creation(&what, &wanted.arguments, &notes));
     }
     let queue = request.queues.declare_queue_of(wanted).await?;
     Ok(Step::Done(format!("Created {what}."), queue_url("queue", &queue)))
@@ -222,7 +190,7 @@ async fn create_exchange(request: &Request) -> Result<Step> {
     let spec = wanted.spec()?;
     let what = format!("the {} exchange {name} in virtual host “{}”", wanted.kind, wanted.vhost);
     if !request.is_confirmed() {
-        return Ok(creation(&what, request.text("arguments"), &notes));
+        return Ok(creation(&what, &wanted.arguments, &notes));
     }
     request.queues.declare_exchange(request.vhost(), name, spec).await?;
     Ok(Step::Done(format!("Created {what}."), exchange_url(request, name)))
@@ -242,7 +210,7 @@ async fn delete_exchange(request: &Request) -> Result<Step> {
 async fn bind(request: &Request) -> Result<Step> {
     let binding = binding(request)?;
     if !request.is_confirmed() {
-        return Ok(Step::Plan(html! { p { "Adds this binding:" } (bindings(request.vhost(), &[&binding])) }));
+        return Ok(Step::Plan(html! { p { "Adds this binding:" } (bindings(request.vhost(), &[&binding], false)) }));
     }
     request.queues.bind(request.vhost(), binding).await?;
     Ok(Step::Done("Added the binding.".to_owned(), exchange_url(request, request.text("exchange"))))
@@ -253,13 +221,20 @@ async fn unbind(request: &Request) -> Result<Step> {
     let source = request.queues.exchange(request.vhost(), &typed.source);
     let source = source.ok_or_else(|| Failure::missing("exchange", &typed.source))?;
 
-    // A form has no types, so the number 5 also finds a binding with the text "5".
-    let alike = source.bindings.bindings().find(|binding| looks_alike(binding, &typed));
-    let found = if source.bindings.has(&typed) { Some(&typed) } else { alike };
+    let mut candidates =
+        source.bindings.bindings().filter(|it| it.destination == typed.destination && it.key == typed.key);
+    let found = match request.given("digest") {
+        Some(digest) => candidates.find(|binding| arguments_digest(binding) == digest),
+        None if source.bindings.has(&typed) => Some(&typed),
+        // An address has no types, so the number 5 also finds a binding with the text "5".
+        None => candidates.find(|binding| looks_alike(binding, &typed)),
+    };
     let binding = found.cloned().ok_or_else(|| Failure::missing("binding with these arguments and key", &typed.key))?;
 
     if !request.is_confirmed() {
-        return Ok(Step::Warning(html! { p { "Removes this binding:" } (bindings(request.vhost(), &[&binding])) }));
+        return Ok(Step::Warning(
+            html! { p { "Removes this binding:" } (bindings(request.vhost(), &[&binding], false)) },
+        ));
     }
     request.queues.unbind(request.vhost(), binding).await?;
     Ok(Step::Done("Removed the binding.".to_owned(), exchange_url(request, request.text("exchange"))))
@@ -269,7 +244,7 @@ fn looks_alike(one: &Binding, other: &Binding) -> bool {
     let shown = |binding: &Binding| -> Vec<String> {
         binding.arguments.iter().map(|(name, value)| format!("{name}={value}")).collect()
     };
-    one.destination == other.destination && one.key == other.key && shown(one) == shown(other)
+    shown(one) == shown(other)
 }
 
 fn binding(request: &Request) -> Result<Binding> {
@@ -284,18 +259,21 @@ fn binding(request: &Request) -> Result<Binding> {
     }))
 }
 
-fn arguments(request: &Request, owner: ArgumentsOf, note: impl FnMut(String)) -> Result<Values> {
-    let typed = request.pairs("arguments")?.into_iter().map(|(name, text)| (name.to_owned(), text.to_owned()));
-    owner.read(typed.collect(), note).map_err(Failure::invalid)
+pub(super) fn arguments(request: &Request, owner: ArgumentsOf, note: impl FnMut(String)) -> Result<Values> {
+    let typed = keys::changed(request, "arguments", &settings::arguments(owner))?;
+    owner.read(typed, note).map_err(Failure::invalid)
 }
 
-/// `notes` say how the settings were understood.
-fn creation(what: &str, settings: &str, notes: &[String]) -> Step {
-    Step::Plan(html! {
-        p { "Creates " (what) "." }
-        @if !settings.is_empty() { pre { (settings) } }
-        @for note in notes { p.note { (note) } }
-    })
+/// The settings as the cluster gets them. `notes` say how they were understood.
+pub(super) fn understood(settings: &BTreeMap<String, impl Display>, notes: &[String]) -> Markup {
+    html! {
+        @if !settings.is_empty() { pre { @for (name, value) in settings { (name) "=" (value.to_string()) "\n" } } }
+        @for note in notes { p.faint { (note) } }
+    }
+}
+
+fn creation(what: &str, settings: &BTreeMap<String, impl Display>, notes: &[String]) -> Step {
+    Step::Plan(html! { p { "Creates " (what) "." } (understood(settings, notes)) })
 }
 
 fn exchange_url(request: &Request, name: &str) -> String {

@@ -91,7 +91,7 @@ function showFailure(form, message) {
 // The clipboard API needs HTTPS or localhost, and the admin port may be neither.
 document.addEventListener("click", ({ target }) => {
   if (!target.matches(".copy")) return;
-  getSelection().selectAllChildren(target.nextElementSibling);
+  getSelection().selectAllChildren(target.closest(".example, section").querySelector("pre"));
   if (!document.execCommand("copy")) return;
   getSelection().removeAllRanges();
   target.textContent = "Copied";

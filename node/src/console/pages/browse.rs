@@ -1,5 +1,4 @@
-//! The records of a topic: the newest, a search with its progress, the live tail, and one record as each protocol sees
-//! it.
+//! The records of a topic: page by page, as a search with its progress, and as a live tail.
 
 use std::sync::Arc;
 
@@ -10,11 +9,11 @@ use model::controller::Topic;
 use crate::config::units::{SeekTo, Whence};
 use crate::console::failure::Result;
 use crate::console::frame::Page;
-use crate::console::records::{HEADS, death, nullable, rows};
+use crate::console::records::{HEADS, rows};
 use crate::console::request::{POSITIONS, Request};
-use crate::console::text::{bytes, counted, queue_url, time, url};
-use crate::console::widgets::{ROWS, button, card, fields, problem, table};
-use crate::log::{FOLLOWED_MAX, Filter, Search};
+use crate::console::text::{counted, url};
+use crate::console::widgets::{ROWS, button, incomplete, problem, table};
+use crate::log::{FOLLOWED_MAX, Filter, Search, Towards};
 
 /// Parameter, label and placeholder.
 const FIELDS: [[&str; 3]; 5] = [
@@ -28,7 +27,7 @@ const FIELDS: [[&str; 3]; 5] = [
 pub async fn search(request: &Request) -> Result<Page> {
     let topic = request.topic()?;
     let is_search = FIELDS[1..].iter().any(|[name, ..]| request.given(name).is_some());
-    let found = if is_search { step(request, &topic).await } else { newest(request, &topic).await };
+    let found = if is_search { step(request, &topic).await } else { browse(request, &topic).await };
     let (status, found) = match found {
         Ok(found) => (StatusCode::OK, found),
         Err(failure) => (failure.status, last_row(problem(&failure.message))),
@@ -49,13 +48,29 @@ pub async fn search(request: &Request) -> Result<Page> {
     Ok(Page { status, ..Page::still("topics", &title, controls(request, "tail", "Live tail"), body) })
 }
 
-async fn newest(request: &Request, topic: &Topic) -> Result<Markup> {
-    let found = request.log.newest(&mut request.tail("")?).await;
+/// The newest records, or those beside a place.
+async fn browse(request: &Request, topic: &Topic) -> Result<Markup> {
+    let (towards, place) = turn(request).unwrap_or((Towards::Older, ""));
+    let page = request.log.browse(topic, request.number("partition")?, place, towards, ROWS).await?;
     let end = html! {
-        span { "The newest " (counted(found.len() as u64, "record")) (scope(request, topic)) "." }
-        (button(&request.with(&[("from", "earliest")]), "Read from the start"))
+        span { (counted(page.records.len() as u64, "record")) (scope(request, topic)) ", the newest first." }
+        @if let Some(place) = &page.newer { (button(&request.with(&[("newer", place), ("older", "")]), "Newer")) }
+        @if let Some(place) = &page.older { (button(&request.with(&[("older", place), ("newer", "")]), "Older")) }
+        (button(&request.with(&[("from", "earliest"), ("older", ""), ("newer", "")]), "Read from the start"))
     };
-    Ok(html! { (rows(&topic.name, &found)) (last_row(end)) })
+    Ok(html! {
+        @if let Some(failure) = page.failure {
+            (last_row(incomplete(Some(&format!("records are missing: {failure}")))))
+        }
+        (rows(&topic.name, &page.records))
+        (last_row(end))
+    })
+}
+
+/// The side and the place that a link named Older or Newer asks for.
+pub fn turn(request: &Request) -> Option<(Towards, &str)> {
+    let older = request.given("older").map(|place| (Towards::Older, place));
+    older.or(request.given("newer").map(|place| (Towards::Newer, place)))
 }
 
 /// One step of a search. Its last row fetches the next step: at once, or on a click when a page of records is full.
@@ -94,30 +109,6 @@ pub fn tail(request: &Request) -> Result<Page> {
     Ok(Page::still("topics", &format!("Live tail of {}", topic.name), controls, body))
 }
 
-pub async fn record(request: &Request) -> Result<Page> {
-    let topic = request.topic()?;
-    let offset = request.number("offset")?.unwrap_or(0);
-    let record = request.log.record(&topic, request.number("partition")?.unwrap_or(0), offset).await?;
-
-    let mut kafka = vec![
-        ("timestamp".to_owned(), format!("{} ({})", time(record.timestamp_ms), record.timestamp_ms)),
-        ("key".to_owned(), record.key.unwrap_or_else(|| "null".to_owned())),
-    ];
-    kafka.extend(record.headers.into_iter().map(|header| (format!("header {}", header.name), header.value)));
-    let amqp: Vec<_> = record.amqp.into_iter().map(|field| (field.name, field.value)).collect();
-
-    let body = html! {
-        @if let Some(last) = &record.death { p.notice.warn { b { "This message has died: " } (death(last)) "." } }
-        (card(&format!("Body, {}", bytes(record.value_bytes)), html! { pre { (nullable(record.value.as_deref())) } }))
-        div.pair { (card("As Kafka sees it", fields(&kafka))) (card("As AMQP sees it", fields(&amqp))) }
-    };
-    let controls = html! {
-        (controls(request, "records", "Browse"))
-        @if let Some(queue) = request.image().queue_of_topic(topic.id) { (button(&queue_url("queue", queue), "Queue")) }
-    };
-    Ok(Page::still("topics", &format!("{}-{}, offset {offset}", topic.name, record.partition), controls, body))
-}
-
 fn scope(request: &Request, topic: &Topic) -> Markup {
     let is_cut = request.given("partition").is_none() && topic.partitions.len() > FOLLOWED_MAX;
     html! { @if is_cut { " of the first " (FOLLOWED_MAX) " partitions" } }
@@ -132,6 +123,6 @@ fn beside(request: &Request, page: &str) -> String {
     url(page, &[("topic", request.text("topic")), ("partition", request.text("partition"))])
 }
 
-fn controls(request: &Request, page: &str, label: &str) -> Markup {
+pub fn controls(request: &Request, page: &str, label: &str) -> Markup {
     html! { (button(&beside(request, page), label)) (button(&url("topic", &[("topic", request.text("topic"))]), "Topic")) }
 }

@@ -1,15 +1,16 @@
 //! Raft groups as their leaders see them, and operations with their progress.
 
 use maud::{Markup, html};
-use model::GroupId;
 use model::controller::{Operation, OperationKind, OperationState};
+use model::{GroupId, NodeId};
 
 use crate::config::units::{SeekTo, Whence};
 use crate::console::failure::Result;
 use crate::console::frame::Page;
+use crate::console::listing::{Key, Listing};
 use crate::console::request::Request;
 use crate::console::text::{bytes, count, sentence, time};
-use crate::console::widgets::{badge, button, card, filter, leader, link, moves, numbers, paged, table};
+use crate::console::widgets::{badge, button, card, filter, leader, link, moves, narrowed, numbers};
 use crate::log::LogState;
 
 pub async fn rafts(request: &Request) -> Result<Page> {
@@ -17,12 +18,13 @@ pub async fn rafts(request: &Request) -> Result<Page> {
     let matches = request.filter();
     let only_unwell = request.text("only") == "unwell";
     let mut logs = Vec::new();
-    if matches("controller") && !only_unwell {
+    let node = request.number("node")?.map(NodeId);
+    if matches("controller") && !only_unwell && node.is_none() {
         logs.push(GroupId::CONTROLLER);
     }
     let (internal, others): (Vec<_>, Vec<_>) = image.topics.values().partition(|topic| topic.is_internal());
     for topic in others.iter().chain(&internal).filter(|topic| matches(&topic.name)) {
-        for placed in &topic.partitions {
+        for placed in topic.partitions.iter().filter(|placed| node.is_none_or(|node| placed.nodes().contains(&node))) {
             if !only_unwell
                 || request.leader(placed.group).node.is_none()
                 || request.monitor.is_under_replicated(placed)
@@ -31,11 +33,33 @@ pub async fn rafts(request: &Request) -> Result<Page> {
             }
         }
     }
-    let (shown, pager) = paged(request, "page", logs.len());
-    let logs = &logs[shown];
-    let states = request.log.states(logs.to_vec(), Whence::At(SeekTo::End)).await;
+
+    let heads = ["Raft group", "Leader", "State", "=Replicas and their lag in entries", "#Term", "#Committed"];
+    let mut listing = Listing::new(request, "page", heads);
+    let keys = |log: &GroupId, state: Option<&LogState>| {
+        let name = image.partition_of_group(*log).map(|(topic, index)| format!("{} {:010}", topic.name, index.0));
+        [
+            Key::Text(name.unwrap_or_default()),
+            Key::known(request.leader(*log).node.map(|node| node.0)),
+            Key::known(state.map(|state| u8::from(state.asleep))),
+            Key::Unknown,
+            Key::known(state.map(|state| state.term)),
+            Key::known(state.map(|state| state.committed)),
+        ]
+    };
+
+    // The leaders are asked about all groups only if their figures decide the order.
+    let needs_all = matches!(listing.sorted_by(), "State" | "Term" | "Committed");
+    if !needs_all {
+        logs = listing.page(logs, |log| keys(log, None));
+    }
+    let states = request.log.states(logs.clone(), Whence::At(SeekTo::End)).await;
+    if needs_all {
+        logs = listing.page(logs, |log| keys(log, states.get(log)));
+    }
+
     let rows = html! {
-        @for log in logs {
+        @for log in &logs {
             tr {
                 td {
                     @if let Some((topic, index)) = image.partition_of_group(*log) {
@@ -48,10 +72,12 @@ pub async fn rafts(request: &Request) -> Result<Page> {
             }
         }
     };
-    let heads = ["Raft group", "Leader", "State", "Replicas and their lag in entries", "#Term", "#Committed"];
     let (only, label) = if only_unwell { ("", "Show all") } else { ("unwell", "Only with problems") };
     let controls = html! { (filter(request)) (button(&request.with(&[("only", only), ("page", "")]), label)) };
-    let body = html! { div.card { (table(&heads, "No Raft groups found.", rows)) (pager) } };
+    let body = html! {
+        (narrowed(request, "node", "Only the partitions with a replica on node"))
+        div.card { (listing.table("No Raft groups found.", rows)) }
+    };
     Ok(Page::live("rafts", "Rafts", controls, body))
 }
 

@@ -6,23 +6,28 @@ use model::exchange::Binding;
 
 use crate::console::failure::{Failure, Result};
 use crate::console::frame::Page;
+use crate::console::listing::{Key, Listing};
 use crate::console::pictures::bindings;
 use crate::console::request::Request;
 use crate::console::text::{count, optional, url};
-use crate::console::widgets::{badge, button, card, figures, filter, numbers, paged, table};
+use crate::console::widgets::{badge, button, card, figures, filter, narrowed, numbers, paged};
 
 pub fn list(request: &Request) -> Page {
     let image = request.image();
     let mut exchanges = Vec::new();
-    for (name, vhost) in &image.topology.vhosts {
+    for (name, vhost) in image.topology.vhosts.iter().filter(|(name, _)| request.shows_vhost(name)) {
         exchanges.extend(vhost.exchanges.values().map(|exchange| (&**name, &**exchange)));
     }
     let picture = picture(request, &exchanges);
     let matches = request.filter();
     exchanges.retain(|(_, exchange)| matches(&exchange.name));
-    let (shown, pager) = paged(request, "exchanges", exchanges.len());
+
+    let mut listing = Listing::new(request, "exchanges", ["Exchange", "Virtual host", "Type", "#Bindings"]);
+    let exchanges = listing.page(exchanges, |(vhost, it)| {
+        [Key::text(&it.name), Key::text(vhost), Key::text(it.spec.type_name()), Key::number(it.bindings.len())]
+    });
     let rows = html! {
-        @for (vhost, exchange) in &exchanges[shown] {
+        @for (vhost, exchange) in &exchanges {
             tr {
                 td { a.name href=(url("exchange", &[("vhost", vhost), ("exchange", &exchange.name)])) { (exchange.name) } }
                 td { (vhost) }
@@ -31,9 +36,13 @@ pub fn list(request: &Request) -> Page {
             }
         }
     };
-    let table = table(&["Exchange", "Virtual host", "Type", "#Bindings"], "No exchanges found.", rows);
+    let body = html! {
+        (narrowed(request, "in", "Only the virtual host"))
+        (picture)
+        (card("Exchanges", listing.table("No exchanges found.", rows)))
+    };
     let controls = html! { (filter(request)) (button("create-exchange", "Create exchange")) };
-    Page::live("exchanges", "Exchanges", controls, html! { (picture) (card("Exchanges", html! { (table) (pager) })) })
+    Page::live("exchanges", "Exchanges", controls, body)
 }
 
 pub fn one(request: &Request) -> Result<Page> {
@@ -47,7 +56,7 @@ pub fn one(request: &Request) -> Result<Page> {
         ]))
         (picture(request, &[(request.vhost(), &*exchange)]))
     };
-    let actions = [("publish", "Publish"), ("bind", "Bind"), ("unbind", "Unbind"), ("delete-exchange", "Delete")];
+    let actions = [("publish", "Publish"), ("bind", "Bind"), ("delete-exchange", "Delete")];
     let controls = html! {
         (filter(request))
         @for (page, label) in actions { (button(&url(page, &[("vhost", request.vhost()), ("exchange", name)]), label)) }
@@ -70,7 +79,7 @@ fn picture(request: &Request, exchanges: &[(&str, &Exchange)]) -> Markup {
         @for of_vhost in all[shown].chunk_by(|one, other| one.0 == other.0) {
             @let vhost = of_vhost[0].0;
             @if vhost != DEFAULT_VHOST { p.note { "Virtual host " (vhost) } }
-            (bindings(vhost, &of_vhost.iter().map(|(_, binding)| *binding).collect::<Vec<_>>()))
+            (bindings(vhost, &of_vhost.iter().map(|(_, binding)| *binding).collect::<Vec<_>>(), true))
         }
         (pager)
     };

@@ -5,12 +5,11 @@ use maud::{Markup, html};
 use crate::base::Gathered;
 use crate::console::failure::Result;
 use crate::console::frame::Page;
+use crate::console::listing::{Key, Listing};
 use crate::console::pictures::history;
 use crate::console::request::Request;
 use crate::console::text::{count, known, lag_records, lag_time, optional, rate, record_url, url};
-use crate::console::widgets::{
-    ROWS, badge, button, card, figures, filter, incomplete, lag_cells, link, numbers, paged, table,
-};
+use crate::console::widgets::{ROWS, badge, button, card, figures, filter, incomplete, lag_cells, link, numbers};
 use crate::groups::{ConsumerGroup, PartitionLag};
 use crate::monitor::{Lag, Subject, lags_by_member};
 
@@ -21,22 +20,31 @@ pub async fn list(request: &Request) -> Result<Page> {
     let Gathered { rows: mut groups, lacks } = request.groups.gather_groups().await;
     let matches = request.filter();
     groups.retain(|group| matches(&group.group));
-    let (shown, pager) = paged(request, "page", groups.len());
+
+    // The lag stands beside the name, where a narrow window shows it.
+    let heads = ["Group", "#Lag", "#Behind", "#Trend", "State", "#Members", "#Partitions"];
+    let mut listing = Listing::new(request, "page", heads);
+    let groups = listing.page(&groups, |group| {
+        let [records, age] = Key::lag(Lag::of(&group.partitions));
+        let [members, partitions] = [group.members.len(), group.partitions.len()].map(Key::number);
+        let growth = Key::rate(growth(&group.partitions));
+        [Key::text(&group.group), records, age, growth, Key::text(&group.state), members, partitions]
+    });
+
     let rows = html! {
-        @for group in &groups[shown] {
+        @for group in groups {
             tr {
                 td { (link("group", &group.group)) }
-                td { (badge(if group.state == "Stable" { "good" } else { "plain" }, &group.state)) }
-                (numbers(&[group.members.len(), group.partitions.len()].map(count)))
                 (lag_cells(Lag::of(&group.partitions)))
                 (numbers(&[trend(&group.partitions)]))
+                td { (badge(if group.state == "Stable" { "good" } else { "plain" }, &group.state)) }
+                (numbers(&[group.members.len(), group.partitions.len()].map(count)))
             }
         }
     };
-    let heads = ["Group", "State", "#Members", "#Partitions", "#Lag", "#Behind", "#Trend"];
     let body = html! {
         (incomplete(lacks.as_deref()))
-        div.card { (table(&heads, "No consumer groups found.", rows)) (pager) }
+        div.card { (listing.table("No consumer groups found.", rows)) }
     };
     Ok(Page::live("groups", "Consumer groups", filter(request), body))
 }
@@ -65,37 +73,49 @@ pub async fn one(request: &Request) -> Result<Page> {
 fn members(request: &Request, group: &ConsumerGroup) -> Markup {
     let lags = lags_by_member(group);
     let worst = lags.iter().map(|(_, lag)| *lag).max().filter(|lag| lag.is_slow());
-    let (shown, pager) = paged(request, "members", lags.len());
+    let mut listing = Listing::new(request, "members", ["Client", "#Lag", "#Behind", "Partitions", "Host"]);
+    let lags = listing.page(lags.into_iter().enumerate(), |(_, (member, lag))| {
+        let [records, age] = Key::lag(*lag);
+        [Key::text(&member.client_id), records, age, Key::number(member.partitions), Key::text(&member.host)]
+    });
+
     let rows = html! {
-        @for (index, (member, lag)) in shown.clone().zip(&lags[shown]) {
+        @for (index, (member, lag)) in lags {
             tr {
-                td { (owner(group, index)) @if worst == Some(*lag) { " " (badge("warn", "slowest")) } }
-                td { (member.host.trim_start_matches('/')) }
+                td { (owner(group, index)) @if worst == Some(lag) { " " (badge("warn", "slowest")) } }
+                (lag_cells(lag))
                 td { span.badges {
                     @for row in group.partitions.iter().filter(|row| row.owner.as_ref() == Some(&member.id)).take(ROWS) {
                         span class={ "badge colour" (index % COLOURS) } title=(row.topic) { (row.partition) }
                     }
                     @if member.partitions > ROWS { "and " (member.partitions - ROWS) " more" }
                 } }
-                (lag_cells(*lag))
+                td { (member.host.trim_start_matches('/')) }
             }
         }
     };
-    let heads = ["Client", "Host", "Partitions", "#Lag", "#Behind"];
-    card("Members", html! { (table(&heads, "The group has no members.", rows)) (pager) })
+    card("Members", listing.table("The group has no members.", rows))
 }
 
 fn partitions(request: &Request, group: &ConsumerGroup) -> Markup {
     let largest = group.partitions.iter().filter_map(|row| row.lag).max().unwrap_or(0).max(1);
-    let (shown, pager) = paged(request, "page", group.partitions.len());
+    let member = |row: &PartitionLag| group.members.iter().position(|member| row.owner.as_ref() == Some(&member.id));
+    let mut listing =
+        Listing::new(request, "page", ["Partition", "#Lag", "#Behind", "Owner", "#Committed", "#End", "", ""]);
+    let partitions = listing.page(&group.partitions, |row| {
+        let name = Key::text(&format!("{} {:010}", row.topic, row.partition));
+        let [records, age] = Key::lag(Lag::of(std::slice::from_ref(*row)));
+        let owner = member(row).map_or(Key::Unknown, |index| Key::text(&group.members[index].client_id));
+        [name, records, age, owner, Key::known(row.committed), Key::known(row.end), Key::Unknown, Key::Unknown]
+    });
+
     let rows = html! {
-        @for row in &group.partitions[shown] {
-            @let member = group.members.iter().position(|member| row.owner.as_ref() == Some(&member.id));
+        @for row in partitions {
             tr {
                 td { (link("topic", &row.topic)) "-" (row.partition) }
-                td { @if let Some(index) = member { (owner(group, index)) } @else { span.faint { "nobody" } } }
-                (numbers(&[optional(row.committed.map(count)), known(row.end.map(count))]))
                 (lag_cells(Lag::of(std::slice::from_ref(row))))
+                td { @if let Some(index) = member(row) { (owner(group, index)) } @else { span.faint { "nobody" } } }
+                (numbers(&[optional(row.committed.map(count)), known(row.end.map(count))]))
                 @if let (Some(lag), Some(end)) = (row.lag, row.end) {
                     td { progress aria-label="Lag beside the largest" value=(lag) max=(largest) {} }
                     td.number {
@@ -105,8 +125,7 @@ fn partitions(request: &Request, group: &ConsumerGroup) -> Markup {
             }
         }
     };
-    let heads = ["Partition", "Owner", "#Committed", "#End", "#Lag", "#Behind", "", ""];
-    card("Partitions", html! { (table(&heads, "The group reads no partitions.", rows)) (pager) })
+    card("Partitions", listing.table("The group reads no partitions.", rows))
 }
 
 fn owner(group: &ConsumerGroup, index: usize) -> Markup {
@@ -114,8 +133,12 @@ fn owner(group: &ConsumerGroup, index: usize) -> Markup {
     html! { span class={ "member colour" (index % COLOURS) } title=(member.id) { (member.client_id) } }
 }
 
+fn growth(rows: &[PartitionLag]) -> Option<f64> {
+    rows.iter().map(|row| row.growth_per_second).sum()
+}
+
 fn trend(rows: &[PartitionLag]) -> String {
-    known(rows.iter().map(|row| row.growth_per_second).sum::<Option<f64>>().map(|growth| match growth {
+    known(growth(rows).map(|growth| match growth {
         0.05.. => format!("↑ {}/s", rate(growth)),
         ..-0.05 => format!("↓ {}/s", rate(-growth)),
         _ => "steady".to_owned(),

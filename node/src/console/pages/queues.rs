@@ -1,47 +1,74 @@
 //! Queues: counts by state, the cursor over the log, single messages, consumers and dead letters.
 
+use std::sync::Arc;
+
+use futures::future::join_all;
 use maud::{Markup, html};
 use model::controller::topology::Queue;
 use model::exchange::Destination;
 
 use crate::console::failure::Result;
 use crate::console::frame::Page;
+use crate::console::listing::{Key, Listing};
 use crate::console::pictures::{STATES, bindings, history, strip};
 use crate::console::records::{death, nullable};
 use crate::console::request::Request;
-use crate::console::text::{count, known, optional, queue_url, rate, reason, record_url, time, url};
+use crate::console::settings::argument;
+use crate::console::text::{count, counted, known, optional, queue_url, rate, reason, record_url, time, url};
 use crate::console::widgets::{
-    badge, button, card, fields, figures, filter, numbers, paged, problem, queue_link, table,
+    ROWS, badge, button, card, fields, figures, filter, narrowed, numbers, paged, problem, queue_link, table,
 };
 use crate::monitor::Subject;
-use crate::queues::{CursorView, MessageView, PeekState, QueueConsumer, QueueReport, QueueStats};
+use crate::queues::{ArgumentsOf, CursorView, MessageView, PeekState, QueueConsumer, QueueReport, QueueStats};
 
 /// The messages of one page.
 const MESSAGES: usize = 15;
+const DEAD: &str = "Dead";
 
 pub async fn list(request: &Request) -> Result<Page> {
     let all_stats = request.queues.all_queue_stats().await;
+    let stats = |queue: &Queue| all_stats.get(&queue.partition_group);
     let image = request.image();
     let matches = request.filter();
     let queues = image.topology.vhosts.values().flat_map(|vhost| vhost.queues.values());
-    let queues: Vec<_> = queues.filter(|queue| matches(&queue.name) || matches(&queue.vhost)).collect();
-    let (shown, pager) = paged(request, "page", queues.len());
+    let queues = queues.filter(|it| (matches(&it.name) || matches(&it.vhost)) && request.shows_vhost(&it.vhost));
+
+    let heads = ["Queue", "#Ready", "#Unacknowledged", "#Delayed", "#Dead", "#Consumers", "#In/s", "#Out/s"];
+    let mut listing = Listing::new(request, "page", heads);
+    let queues = listing.page(queues, |queue| {
+        let [ready, unacked, delayed, dead, consumers] = counts(stats(queue)).map(|(_, count)| Key::known(count));
+        let [published, delivered] = rates(stats(queue)).map(Key::rate);
+        [Key::text(&queue.name), ready, unacked, delayed, dead, consumers, published, delivered]
+    });
+
+    let has_deaths = queues.iter().any(|queue| stats(queue).is_some_and(|stats| stats.dead.all() > 0));
+    let mut routes = if has_deaths { request.queues.dead_letter_routes().await } else { Vec::new() };
+    routes.retain(|route| all_stats.get(&route.target).is_some_and(|stats| stats.counts.ready > 0));
+
     let rows = html! {
-        @for queue in &queues[shown] {
-            @let stats = all_stats.get(&queue.partition_group);
+        @for queue in queues {
+            @let has_dead_letters = routes.iter().any(|route| route.source == queue.partition_group);
             tr {
-                td { (queue_link(queue)) @if stats.is_none() { " " (badge("bad", "the leader does not answer")) } }
-                (numbers(&counts(stats).map(|(_, count)| count)))
-                (numbers(&[
-                    known(stats.map(|stats| rate(stats.traffic.publish_rate))),
-                    known(stats.map(|stats| rate(stats.traffic.deliver_rate))),
-                ]))
+                td {
+                    (queue_link(queue))
+                    @if stats(queue).is_none() { " " (badge("bad", "the leader does not answer")) }
+                }
+                @for (label, number) in counts(stats(queue)) {
+                    @let number = known(number.map(count));
+                    @if label == DEAD && has_dead_letters {
+                        td.number { a.badge.dead href=(queue_url("queue", queue)) title="Dead letters" { (number) } }
+                    } @else { (numbers(&[number])) }
+                }
+                (numbers(&rates(stats(queue)).map(|figure| known(figure.map(rate)))))
             }
         }
     };
-    let heads = ["Queue", "#Ready", "#Unacknowledged", "#Delayed", "#Dead", "#Consumers", "#In/s", "#Out/s"];
-    let body = html! { div.card { (table(&heads, "No queues found.", rows)) (pager) } };
-    Ok(Page::live("queues", "Queues", html! { (filter(request)) (button("create-queue", "Create queue")) }, body))
+    let body = html! {
+        (narrowed(request, "in", "Only the virtual host"))
+        div.card { (listing.table("No queues found.", rows)) }
+    };
+    let create = button(&url("create-queue", &[("vhost", request.text("in"))]), "Create queue");
+    Ok(Page::live("queues", "Queues", html! { (filter(request)) (create) }, body))
 }
 
 pub async fn one(request: &Request) -> Result<Page> {
@@ -53,10 +80,17 @@ pub async fn one(request: &Request) -> Result<Page> {
         request.queues.consumers(&queue),
         history(request, Subject::Queue(queue.partition_group), "Backlog"),
     );
-    let deaths = deaths(request, &queue, &report).await;
+    let mut targets = Vec::new();
+    if report.stats.is_some_and(|stats| stats.dead.all() > 0) {
+        targets = request.queues.dead_letter_targets(&queue).await;
+        targets.truncate(ROWS);
+    }
+    let dead_letters = dead_letters(request, &targets).await;
+    let deaths = deaths(request, &queue, &report, &targets);
 
     let body = html! {
-        (figures(&counts(report.stats.as_ref())))
+        (dead_letters)
+        (figures(&counts(report.stats.as_ref()).map(|(label, number)| (label, known(number.map(count))))))
         @match &cursor {
             Ok(cursor) => {
                 (card("Cursor", strip(request, cursor)))
@@ -71,26 +105,48 @@ pub async fn one(request: &Request) -> Result<Page> {
     let mut records = cursor.iter().flat_map(|cursor| &cursor.messages).flat_map(|message| &message.record);
     let controls = html! {
         @if records.any(|record| record.death.as_ref().is_some_and(|death| death.queue != queue.name)) {
-            a.button.primary href={ (queue_url("redrive", &queue)) "&step=plan" } { "Send back" }
-        } @else { (button(&queue_url("redrive", &queue), "Redrive")) }
+            (redrive(&queue))
+        }
         (button(&url("publish", &[("vhost", &queue.vhost), ("key", &queue.name)]), "Publish"))
         (button(&url("records", &[("topic", &report.topic)]), "Browse"))
-        @for (page, label) in [("seek", "Seek"), ("purge", "Purge"), ("delete-queue", "Delete")] {
+        @for (page, label) in [("move", "Move"), ("seek", "Seek"), ("purge", "Purge"), ("delete-queue", "Delete")] {
             (button(&queue_url(page, &queue), label))
         }
     };
     Ok(Page::live("queues", &queue.name, controls, body))
 }
 
-fn counts(stats: Option<&QueueStats>) -> [(&'static str, String); 5] {
-    let figure = |of: fn(&QueueStats) -> u64| known(stats.map(of).map(count));
+fn counts(stats: Option<&QueueStats>) -> [(&'static str, Option<u64>); 5] {
     [
-        ("Ready", figure(|stats| stats.counts.ready)),
-        ("Unacknowledged", figure(|stats| stats.counts.unacked)),
-        ("Delayed", figure(|stats| stats.counts.delayed)),
-        ("Dead", figure(|stats| stats.dead.all())),
-        ("Consumers", figure(|stats| stats.counts.consumers)),
+        ("Ready", stats.map(|stats| stats.counts.ready)),
+        ("Unacknowledged", stats.map(|stats| stats.counts.unacked)),
+        ("Delayed", stats.map(|stats| stats.counts.delayed)),
+        (DEAD, stats.map(|stats| stats.dead.all())),
+        ("Consumers", stats.map(|stats| stats.counts.consumers)),
     ]
+}
+
+fn rates(stats: Option<&QueueStats>) -> [Option<f64>; 2] {
+    [stats.map(|stats| stats.traffic.publish_rate), stats.map(|stats| stats.traffic.deliver_rate)]
+}
+
+/// A notice for each of the dead-letter queues in which messages are ready.
+async fn dead_letters(request: &Request, targets: &[Arc<Queue>]) -> Markup {
+    let stats = join_all(targets.iter().map(|target| request.queues.queue_stats(target))).await;
+    html! {
+        @for (target, stats) in targets.iter().zip(stats) {
+            @if let Some(ready @ 1..) = stats.map(|stats| stats.counts.ready) {
+                div.notice.bad.letters {
+                    p { b { (counted(ready, "message")) } " in the dead-letter queue " (queue_link(target)) }
+                    div.controls { (button(&queue_url("queue", target), "See why")) (redrive(target)) }
+                }
+            }
+        }
+    }
+}
+
+fn redrive(queue: &Queue) -> Markup {
+    html! { a.button.primary href={ (queue_url("redrive", queue)) "&step=plan" } { "Redrive" } }
 }
 
 fn messages(request: &Request, topic: &str, cursor: &CursorView, consumers: &[QueueConsumer]) -> Markup {
@@ -127,23 +183,23 @@ fn messages(request: &Request, topic: &str, cursor: &CursorView, consumers: &[Qu
 }
 
 fn consumer_table(request: &Request, cursor: Option<&CursorView>, consumers: &[QueueConsumer]) -> Markup {
-    let held = |key| cursor?.held_by(key).map(count);
-    let (shown, pager) = paged(request, "consumers", consumers.len());
+    let held = |key| cursor?.held_by(key);
+    let mut listing = Listing::new(request, "consumers", ["Tag", "Client", "#Holds"]);
+    let consumers = listing.page(consumers, |it| [Key::text(&it.tag), Key::text(&it.client), Key::known(held(it.key))]);
     let rows = html! {
-        @for QueueConsumer { key, tag, client, .. } in &consumers[shown] {
+        @for QueueConsumer { key, tag, client, connection } in consumers {
             tr {
                 td.name { (tag) }
-                td { (client) }
-                (numbers(&[known(held(*key))]))
+                td { a href=(url("connection", &[("connection", connection)])) { (client) } }
+                (numbers(&[known(held(*key).map(count))]))
             }
         }
     };
-    card("Consumers", html! { (table(&["Tag", "Client", "#Holds"], "No consumers found.", rows)) (pager) })
+    card("Consumers", listing.table("No consumers found.", rows))
 }
 
-async fn deaths(request: &Request, queue: &Queue, report: &QueueReport) -> Markup {
+fn deaths(request: &Request, queue: &Queue, report: &QueueReport, targets: &[Arc<Queue>]) -> Markup {
     let dead = report.stats.unwrap_or_default().dead;
-    let targets = if dead.all() > 0 { request.queues.dead_letter_targets(queue).await } else { Vec::new() };
     let rows = html! {
         @for (word, number) in dead.by_reason() {
             @if number > 0 { tr { td { (reason(word)) } (numbers(&[count(number)])) } }
@@ -151,7 +207,7 @@ async fn deaths(request: &Request, queue: &Queue, report: &QueueReport) -> Marku
     };
     let body = html! {
         (table(&["Reason", "#Messages"], "No deaths are known.", rows))
-        @for target in &targets { p.note { "Dead letters went to " (queue_link(target)) "." } }
+        @for target in targets { p.note { "Dead letters went to " (queue_link(target)) "." } }
         @if request.queues.rules(queue).arguments.dead_letter_exchange.is_none() {
             p.note { "The queue has no dead-letter exchange, so dead messages are dropped." }
         }
@@ -167,7 +223,7 @@ fn sources(request: &Request, queue: &Queue) -> Markup {
     let (shown, pager) = paged(request, "bindings", all.len());
     let body = html! {
         @if all.is_empty() { p.empty { "Only the default exchange leads here." } }
-        (bindings(&queue.vhost, &all[shown]))
+        (bindings(&queue.vhost, &all[shown], true))
         (pager)
     };
     card("Bindings", body)
@@ -180,8 +236,8 @@ fn settings(report: &QueueReport) -> Markup {
         ("leader".to_owned(), optional(report.leader.map(|node| format!("node {node}")))),
         ("policy".to_owned(), optional(report.policy.clone())),
     ];
-    for (name, value) in report.policy_definition.iter().chain(&report.arguments) {
-        all.push((name.clone(), value.to_string()));
+    for (owner, values) in [(ArgumentsOf::Policy, &report.policy_definition), (ArgumentsOf::Queue, &report.arguments)] {
+        all.extend(values.iter().map(|(name, value)| (name.clone(), argument(owner, name, value))));
     }
     card("Settings", fields(&all))
 }

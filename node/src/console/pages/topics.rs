@@ -1,16 +1,21 @@
 //! Topics with their partitions, readers and configs.
 
+use std::collections::BTreeMap;
+
 use maud::{Markup, html};
+use model::GroupId;
 use model::controller::{Partition, Source, Topic};
 
 use crate::config::units::{SeekTo, Whence};
 use crate::console::failure::Result;
 use crate::console::frame::Page;
+use crate::console::listing::{Key, Listing};
 use crate::console::pictures::history;
 use crate::console::request::Request;
+use crate::console::settings;
 use crate::console::text::{ABSENT, bytes, count, known, lag_records, optional, url};
 use crate::console::widgets::{
-    badge, button, card, fields, filter, incomplete, lag_cells, leader, link, numbers, paged, queue_link, table,
+    badge, button, card, fields, filter, incomplete, lag_cells, leader, link, numbers, queue_link,
 };
 use crate::groups::ConsumerGroup;
 use crate::log::LogState;
@@ -19,18 +24,28 @@ use crate::monitor::{Lag, Subject};
 /// The groups named beside a topic in the list.
 const READERS_MAX: usize = 3;
 
+type States = BTreeMap<GroupId, LogState>;
+
 pub async fn list(request: &Request) -> Result<Page> {
     let image = request.image();
     let matches = request.filter();
-    let topics: Vec<_> = image.topics.values().filter(|topic| !topic.is_internal() && matches(&topic.name)).collect();
-    let (shown, pager) = paged(request, "page", topics.len());
-    let topics = &topics[shown];
+    let mut topics: Vec<&Topic> =
+        image.topics.values().map(|topic| &**topic).filter(|it| !it.is_internal() && matches(&it.name)).collect();
+    let heads = ["Topic", "=Read by", "#Partitions", "#Replicas", "#Offsets", "#Size"];
+    let mut listing = Listing::new(request, "page", heads);
+
+    // The leaders are asked about all topics only if their figures decide the order.
+    let needs_all = matches!(listing.sorted_by(), "Offsets" | "Size");
+    if !needs_all {
+        topics = listing.page(topics, |topic| keys(topic, &States::new()));
+    }
     let logs = topics.iter().flat_map(|topic| &topic.partitions).map(|placed| placed.group).collect();
     let (states, groups) =
         tokio::join!(request.log.states(logs, Whence::At(SeekTo::End)), request.groups.gather_groups());
-    let sum = |topic: &Topic, figure: fn(&LogState) -> u64| -> Option<u64> {
-        topic.partitions.iter().map(|placed| states.get(&placed.group).map(figure)).sum()
-    };
+    if needs_all {
+        topics = listing.page(topics, |topic| keys(topic, &states));
+    }
+
     let rows = html! {
         @for topic in topics {
             @let readers = readers(&groups.rows, topic);
@@ -45,19 +60,42 @@ pub async fn list(request: &Request) -> Result<Page> {
                 }
                 (numbers(&[
                     count(topic.partitions.len()),
-                    known(topic.partitions.first().map(|placed| count(placed.wanted().count()))),
-                    known(sum(topic, |state| state.end.abs_diff(state.start)).map(count)),
-                    known(sum(topic, |state| state.bytes).map(bytes)),
+                    known(replication(topic).map(count)),
+                    known(sum(topic, &states, offsets).map(count)),
+                    known(sum(topic, &states, |state| state.bytes).map(bytes)),
                 ]))
             }
         }
     };
-    let heads = ["Topic", "Read by", "#Partitions", "#Replicas", "#Offsets", "#Size"];
     let body = html! {
         (incomplete(groups.lacks.as_deref()))
-        div.card { (table(&heads, "No topics found.", rows)) (pager) }
+        div.card { (listing.table("No topics found.", rows)) }
     };
     Ok(Page::live("topics", "Topics", html! { (filter(request)) (button("create-topic", "Create topic")) }, body))
+}
+
+fn keys(topic: &Topic, states: &States) -> [Key; 6] {
+    [
+        Key::text(&topic.name),
+        Key::Unknown,
+        Key::number(topic.partitions.len()),
+        Key::known(replication(topic)),
+        Key::known(sum(topic, states, offsets)),
+        Key::known(sum(topic, states, |state| state.bytes)),
+    ]
+}
+
+fn replication(topic: &Topic) -> Option<usize> {
+    topic.partitions.first().map(|placed| placed.wanted().count())
+}
+
+fn offsets(state: &LogState) -> u64 {
+    state.end.abs_diff(state.start)
+}
+
+/// `None` unless all leaders have answered.
+fn sum(topic: &Topic, states: &States, figure: fn(&LogState) -> u64) -> Option<u64> {
+    topic.partitions.iter().map(|placed| states.get(&placed.group).map(figure)).sum()
 }
 
 pub async fn one(request: &Request) -> Result<Page> {
@@ -70,21 +108,23 @@ pub async fn one(request: &Request) -> Result<Page> {
         request.groups.gather_groups(),
         async { request.queues.queue_stats(queue?).await },
     );
-    let readers = readers(&groups.rows, &topic);
-    let (shown, pager) = paged(request, "readers", readers.len());
+    let mut listing = Listing::new(request, "readers", ["Cursor", "#Lag", "#Behind"]);
+    let readers = listing.page(readers(&groups.rows, &topic), |(group, lag)| {
+        let [records, age] = Key::lag(*lag);
+        [Key::text(group), records, age]
+    });
     let cursors = html! {
         @if let Some(queue) = queue {
             @let waiting = stats.map(|it| count(it.counts.ready + it.counts.unacked + it.counts.delayed));
             tr { td { "queue " (queue_link(queue)) } (numbers(&[known(waiting), ABSENT.to_owned()])) }
         }
-        @for (group, lag) in &readers[shown] { tr { td { "group " (link("group", group)) } (lag_cells(*lag)) } }
+        @for (group, lag) in &readers { tr { td { "group " (link("group", group)) } (lag_cells(*lag)) } }
     };
     let empty = if groups.lacks.is_some() { "No reader is known." } else { "No group or queue reads this topic." };
-    let cursors = table(&["Cursor", "#Lag", "#Behind"], empty, cursors);
     let body = html! {
         (incomplete(groups.lacks.as_deref()))
         (charts)
-        div.pair { (card("Read by", html! { (cursors) (pager) })) (configs(request, &topic)) }
+        div.pair { (card("Read by", listing.table(empty, cursors))) (configs(request, &topic)) }
         (partitions)
     };
     let pages = [
@@ -107,12 +147,23 @@ fn readers<'a>(groups: &'a [ConsumerGroup], topic: &Topic) -> Vec<(&'a str, Lag)
 }
 
 async fn partitions(request: &Request, topic: &Topic) -> Markup {
-    let (shown, pager) = paged(request, "page", topic.partitions.len());
-    let partitions = &topic.partitions[shown.clone()];
-    let logs = partitions.iter().map(|placed| placed.group).collect();
+    let logs = topic.partitions.iter().map(|placed| placed.group).collect();
     let states = request.log.states(logs, Whence::At(SeekTo::End)).await;
+    let mut listing = Listing::new(request, "page", ["Partition", "Leader", "=Replicas", "#Start", "#End", "#Size"]);
+    let partitions = listing.page(topic.partitions.iter().enumerate(), |(index, placed)| {
+        let state = states.get(&placed.group);
+        [
+            Key::number(*index),
+            Key::known(request.leader(placed.group).node.map(|node| node.0)),
+            Key::Unknown,
+            Key::known(state.map(|state| state.start)),
+            Key::known(state.map(|state| state.end)),
+            Key::known(state.map(|state| state.bytes)),
+        ]
+    });
+
     let rows = html! {
-        @for (index, placed) in shown.zip(partitions) {
+        @for (index, placed) in partitions {
             @let state = states.get(&placed.group);
             tr {
                 td { a href=(url("records", &[("topic", &topic.name), ("partition", &index.to_string())])) { (index) } }
@@ -126,8 +177,7 @@ async fn partitions(request: &Request, topic: &Topic) -> Markup {
             }
         }
     };
-    let heads = ["Partition", "Leader", "Replicas", "#Start", "#End", "#Size"];
-    card("Partitions", html! { (table(&heads, "", rows)) (pager) })
+    card("Partitions", listing.table("", rows))
 }
 
 fn replicas(request: &Request, placed: &Partition) -> Markup {
@@ -147,7 +197,7 @@ fn configs(request: &Request, topic: &Topic) -> Markup {
     for config in request.image().describe_topic(topic, Some(request.node_id()), &Default::default()) {
         let is_main = config.source == Source::Topic || ["cleanup.policy", "retention.ms"].contains(&config.name);
         let list = if is_main { &mut main } else { &mut others };
-        list.push((config.name.to_owned(), optional(config.value)));
+        list.push((config.name.to_owned(), optional(config.value.map(|value| settings::config(config.name, &value)))));
     }
     card("Configs", html! { (fields(&main)) details { summary { "Other defaults" } (fields(&others)) } })
 }

@@ -63,6 +63,14 @@ impl ArgumentsOf {
         }
     }
 
+    /// What the argument `name` counts, if it is a time or a size.
+    pub fn unit(self, name: &str) -> Option<Unit> {
+        match self.known().into_iter().find(|(known, _)| *known == name) {
+            Some((_, Kind::Quantity(unit))) => Some(unit),
+            _ => None,
+        }
+    }
+
     /// The values for a declaration. `note` gets what a number with a unit means, and warnings.
     pub fn read(self, typed: Vec<(String, String)>, mut note: impl FnMut(String)) -> Result<Values, String> {
         let known = self.known();

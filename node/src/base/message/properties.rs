@@ -1,9 +1,9 @@
-//! Reads the properties of a message from JSON, by RabbitMQ's names. `/v1` and `/api` take the same form.
+//! Reads the properties of a message from JSON, by RabbitMQ's names. `/v1`, `/api` and the console take this form.
 
 use serde_json::{Value, json};
 use wire::amqp::{Properties, ShortStr};
 
-use crate::base::message::fields::table_from_json;
+use super::fields::table_from_json;
 
 #[derive(Debug, thiserror::Error)]
 pub enum InvalidProperties {

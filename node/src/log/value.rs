@@ -1,0 +1,48 @@
+//! The exact bytes of a record's value, from any node. A large value travels in parts, so that no node holds all of it
+//! while a slow client reads.
+
+use model::GroupId;
+
+use super::read::{bounds, placed};
+use super::{Log, SearchError, Step};
+use crate::base::message::record;
+use crate::peer::refusal::Refusal;
+use crate::peer::requests;
+
+/// The bytes of one part, at most.
+const PART_BYTES: usize = 1 << 20;
+
+impl Log {
+    /// The part of the value at `offset` that begins at byte `from`; at most `count` bytes. A null value has no bytes.
+    pub async fn value(&self, log: GroupId, offset: i64, from: usize, count: usize) -> Result<Vec<u8>, SearchError> {
+        let part = self.ask_leader(log, requests::Value { log, offset, from, count }).await?;
+        part.ok_or(SearchError::NoRecord(offset))
+    }
+
+    /// `None` if the log has no record at `offset`.
+    pub(crate) async fn value_here(
+        &self,
+        log: GroupId,
+        offset: i64,
+        from: usize,
+        count: usize,
+    ) -> Result<Option<Vec<u8>>, Refusal> {
+        let local = self.current_leader(log)?;
+        let bounds = bounds(&local).map_err(Refusal::failed)?;
+        if !(bounds.log_start..bounds.high_watermark).contains(&offset) {
+            return Ok(None);
+        }
+
+        let mut first = None;
+        let keep = |batch| {
+            first = Some(batch);
+            Step::Stop
+        };
+        self.scan_kept(&local, offset, bounds.applied, 0, keep).await.map_err(Refusal::failed)?;
+
+        let Some(found) = first.and_then(|batch| record(&placed(&batch), offset)) else { return Ok(None) };
+        let value = found.value.unwrap_or_default();
+        let rest = value.get(from..).unwrap_or_default();
+        Ok(Some(rest[..rest.len().min(count).min(PART_BYTES)].to_vec()))
+    }
+}
