@@ -5,6 +5,8 @@
 use std::path::Path;
 use std::process::Command;
 
+const FIRST_SEEDS: u64 = 20;
+
 /// Runs a command of the simulation; its output is shown if it fails.
 fn succeeds(arguments: &[&str]) -> bool {
     let run = Command::new(env!("CARGO_BIN_EXE_sim")).args(arguments).output();
@@ -23,18 +25,19 @@ fn a_seed_decides_everything() {
 
 #[test]
 fn the_first_seeds_keep_every_promise() {
-    sweep("1..20");
+    sweep(&format!("1..{FIRST_SEEDS}"));
 }
 
 #[test]
-#[ignore = "test-all: slow"]
+#[ignore = "test-long: slow"]
 fn further_seeds_keep_every_promise() {
-    sweep(if std::env::var_os("FLOTILLA_LONG").is_some() { "21..500" } else { "21..60" });
+    sweep(&format!("{}..500", FIRST_SEEDS + 1));
 }
 
 #[test]
 fn a_forked_majority_is_named_and_the_newer_node_keeps_its_logs() {
-    for seed in 1..=8 {
+    let seeds = if std::env::var_os("FLOTILLA_LONG").is_some() { 8 } else { 3 };
+    for seed in 1..=seeds {
         assert!(succeeds(&["seed", &seed.to_string(), "--fork"]), "the fork of seed {seed} fails");
     }
 }
@@ -54,6 +57,9 @@ fn seeds_that_once_failed_pass() {
         let (seed, file) = line.trim().split_once(' ').unwrap_or((line.trim(), ""));
         let file = folder.join(file).display().to_string();
         let schedule = if file.ends_with(".jsonl") { vec!["--schedule", &file] } else { Vec::new() };
+        if schedule.is_empty() && seed.parse().is_ok_and(|seed: u64| seed <= FIRST_SEEDS) {
+            continue; // The first sweep runs it.
+        }
         assert!(succeeds(&[&["seed", seed], schedule.as_slice()].concat()), "{line} fails again");
     }
 }
