@@ -10,7 +10,7 @@ mod topic;
 
 pub use broker::BROKER_KEYS;
 pub use group::{CLIENT_METRICS_KEYS, GROUP_KEYS};
-pub use hints::{BROKER_HINTS, HOURS_KEYS, UNKNOWN_BROKER_KEY};
+pub use hints::{BROKER_HINTS, HOURS_KEYS, REAUTH_KEY, UNKNOWN_BROKER_KEY};
 pub use own::{OWN_KEYS, RECLAIM_HISTORY, THREE_FOR_TWO};
 pub use topic::TOPIC_KEYS;
 

@@ -19,6 +19,7 @@ pub mod producer_ids;
 pub mod replicas;
 pub mod retired;
 pub mod sections;
+pub mod security;
 pub mod topics;
 pub mod topology;
 mod transplant;
@@ -46,6 +47,7 @@ pub use placement::{Placing, Terms};
 pub use producer_ids::{AllocateProducerIds, ProducerIdBlock};
 pub use replicas::{AlterReplicas, Partition, ReplicaChange, ReportReplicas, Wanted};
 pub use retired::Retirements;
+use security::SecurityChange;
 pub use topics::{CreateTopics, CreatedTopic, DeleteTopics, DeletedTopic, NewTopic, TopicRef};
 pub use topology::{TopologyCommand, TopologyError};
 
@@ -90,6 +92,8 @@ pub enum Command {
     Upgrade(UpdateFeatures),
     /// Proposed by the founders of a new cluster, in place of its first upgrade.
     Begin(Named<FirstLevel>),
+    /// Users, the CA and the switches.
+    Secure(Named<Vec<SecurityChange>>),
 }
 
 /// The reply to the proposer of a command.
@@ -114,7 +118,7 @@ pub enum Outcome {
     /// Of DeleteTopics.
     Deleted(Vec<Result<DeletedTopic, Error>>),
     /// Of CreatePartitions, AlterConfigs, IncrementalAlterConfigs, AlterReplicas, ReportReplicas, UpdateFeatures,
-    /// Upgrade and Begin.
+    /// Upgrade, Begin and Secure.
     Each(Vec<Result<(), Error>>),
     /// Of AllocateProducerIds.
     ProducerIds(Result<ProducerIdBlock, Error>),
@@ -134,7 +138,7 @@ pub struct Error {
 }
 
 impl Error {
-    pub(crate) fn new(code: Code, message: impl Into<String>) -> Self {
+    pub fn new(code: Code, message: impl Into<String>) -> Self {
         Error { code, message: message.into() }
     }
 }
@@ -161,6 +165,9 @@ pub enum Code {
     /// DUPLICATE_BROKER_REGISTRATION: the node id belongs to another data folder.
     DuplicateRegistration = 101,
     NodeNotRegistered = 102,
+    ResourceNotFound = 91,
+    DuplicateResource = 92,
+    UnacceptableCredential = 93,
 }
 
 impl Code {
@@ -280,6 +287,7 @@ impl Image {
             }
             Command::Upgrade(update) => any_ok(self.update_features(update, &FEATURES), Outcome::Each),
             Command::Begin(Named(first)) => (self.begin(first), Outcome::Each(vec![Ok(())])),
+            Command::Secure(Named(changes)) => any_ok(self.secure(changes), Outcome::Each),
             Command::ReportReplicas(report) => (self.report_replicas(&report), Outcome::Each(vec![Ok(())])),
             Command::Operate(operate) => {
                 let result = self.operate(operate, now_ms);

@@ -55,6 +55,10 @@ pub const IMAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Bytes of metadata above which reassignments, operations and changes of retention are refused too. The margin over
 /// [`IMAGE_BYTES_MAX`] leaves room to repair a full cluster.
 pub const IMAGE_BYTES_LAST: usize = 96 * 1024 * 1024;
+/// Users of a cluster, and the bytes of one. They come on top of [`IMAGE_BYTES_LAST`], so that a full cluster can still
+/// change who may connect.
+pub const USERS_MAX: usize = 1_000;
+pub const USER_BYTES_MAX: usize = 2_048;
 /// Nodes of one cluster.
 pub const NODES_MAX: usize = 1_000;
 /// Removed nodes whose data folders are remembered and refused. A change of the image copies only a pointer to them.
@@ -185,6 +189,7 @@ const _: () = assert!(
 );
 const _: () = assert!(COMMAND_BYTES_MAX < ENTRY_BYTES_MAX);
 const _: () = assert!(SHARD_BYTES_MAX < SHARD_BYTES_LAST && IMAGE_BYTES_MAX < IMAGE_BYTES_LAST);
+const _: () = assert!(IMAGE_BYTES_LAST + 2 * USERS_MAX * USER_BYTES_MAX < SNAPSHOT_BYTES_MAX);
 const _: () = assert!(SHARD_BYTES_LAST < SNAPSHOT_BYTES_MAX);
 // A group with the largest allowed metadata and assignments leaves room for other groups.
 const _: () = assert!(2 * GROUP_METADATA_BYTES_MAX < SHARD_BYTES_MAX);

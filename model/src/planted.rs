@@ -98,6 +98,8 @@ bugs! {
     LostWakeUp = "readers that wait are not told of new records (liveness)",
     ReadyByMemory = "a node stays ready while it remembers a leader of the controller, though it reaches no majority",
     ForkUnnoticed = "an old copy of a data folder passes once it has synced as much as the original (a counter cannot tell later from forked)",
+    ProofUnchecked = "a node takes a caller's proof of the cluster's secret without checking it (NATS 2026-16)",
+    StartingNodeAdmits = "a node that starts serves clients by its old image, in which the cluster is still open",
 }
 
 impl Bug {

@@ -1,6 +1,5 @@
 //! The AMQP 0-9-1 listener: translates RabbitMQ's protocol into calls on [`Rooms`]. Owns connections and channels, one
 //! task each. Never names another protocol, never reaches below its rooms.
-use std::net::SocketAddr;
 use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,6 +8,7 @@ use std::time::Duration;
 use model::controller::topology::Queue;
 use tokio::sync::{Semaphore, mpsc, watch};
 
+use crate::access::Access;
 use crate::base::Base;
 use crate::cluster::Cluster;
 use crate::listening::{Budget, Listening};
@@ -41,6 +41,7 @@ const ORPHANS_PART: usize = 8;
 /// The rooms that AMQP clients may use.
 #[derive(Clone)]
 pub struct Rooms {
+    pub access: Access,
     pub queues: Queues,
     pub cluster: Cluster,
 }
@@ -111,8 +112,4 @@ impl Shared {
     fn next_connection(&self) -> u64 {
         self.connections.fetch_add(1, Ordering::Relaxed)
     }
-}
-
-fn is_local(peer: SocketAddr) -> bool {
-    peer.ip().to_canonical().is_loopback()
 }

@@ -3,6 +3,7 @@
 mod advice;
 mod ask;
 mod context;
+mod current;
 mod error;
 pub mod message;
 pub mod trace;
@@ -70,6 +71,8 @@ pub(crate) struct Conditions {
     /// The disk of another live node is nearly full.
     others_low: AtomicBool,
     stopping: AtomicBool,
+    /// When [`Base::check_image`] last had to ask, and its result.
+    image_checked: tokio::sync::Mutex<Option<(tokio::time::Instant, bool)>>,
 }
 
 impl Base {

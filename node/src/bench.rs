@@ -29,6 +29,7 @@ use std::process::ExitCode;
 use anyhow::Context;
 use clap::{Args, Subcommand};
 
+use crate::cli::client_of;
 use crate::cli::{Bootstrap, Output, output};
 use crate::client::{Backoff, Client, Error, PATIENCE};
 use cluster::Target;
@@ -96,7 +97,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
 }
 
 async fn measure(verb: &Verb, load: &Load, target: &mut Target) -> anyhow::Result<Report> {
-    let client = Client::new(&target.bootstrap);
+    let client = client_of(&target.bootstrap);
     if matches!(verb, Verb::Idle(_)) {
         return idle::run(load, target, &client).await;
     }

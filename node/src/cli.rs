@@ -20,8 +20,10 @@ pub mod queue;
 pub mod raft;
 pub mod rebalance;
 mod restore;
+mod security;
 pub mod server;
 pub mod topic;
+mod user;
 mod vhost;
 mod whence;
 
@@ -30,10 +32,11 @@ use std::future::Future;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
+pub use common::credentials::client_of;
 pub use common::output;
-use common::{discover, grammar, http, quantity, terminal};
+use common::{credentials, discover, grammar, http, quantity, terminal};
 pub use context::Bootstrap;
 pub use http::{Response, delete, get, post, segment};
 pub use output::Output;
@@ -89,6 +92,12 @@ enum Command {
     Operation(operation::Options),
     /// Raft groups of one node: ls, quorum, transfer
     Raft(raft::Options),
+    /// Users: ls, add, passwd, role, adopt, rm
+    User(user::Options),
+    /// Encryption for clients: status, init, ca, rotate, require
+    Tls(security::TlsOptions),
+    /// Whether clients must log in: status, require
+    Login(security::LoginOptions),
     /// Back up a running cluster into a folder
     #[command(after_help = "Examples:
   flotilla backup backups/monday
@@ -133,9 +142,10 @@ pub fn main() -> ExitCode {
     let chosen = context::choose();
     let words: Vec<OsString> = std::env::args_os().collect();
     if words.get(1).is_some_and(|word| word == completion::HOOK) {
+        let _or_anonymous = context::log_in(credentials::Login::default(), None);
         return on_one_thread(completion::candidates(definition(), words[1..].to_vec())).unwrap_or(ExitCode::FAILURE);
     }
-    let cli = parse(words).unwrap_or_else(|error| grammar::exit(&error));
+    let (cli, matches) = parse(words).unwrap_or_else(|error| grammar::exit(&error));
     // Commands that contact no cluster run even if the contexts file is broken.
     let asks_nobody = matches!(
         cli.command,
@@ -147,7 +157,7 @@ pub fn main() -> ExitCode {
             | Command::Restore(restore::Options { topic: None, .. })
             | Command::Manual { .. }
     );
-    let chosen = if asks_nobody { Ok(()) } else { chosen };
+    let chosen = if asks_nobody { Ok(()) } else { chosen.and_then(|()| log_in(&matches)) };
     match chosen.and_then(|()| run(cli.command)) {
         Ok(code) => code,
         Err(error) => {
@@ -158,11 +168,31 @@ pub fn main() -> ExitCode {
 }
 
 fn definition() -> clap::Command {
-    grammar::extend(Cli::command())
+    let reaches_cluster = |noun: &clap::Command| {
+        let mut flags = noun.get_arguments().filter(|flag| flag.is_global_set());
+        flags.any(|flag| flag.get_id() == "admin" || flag.get_id() == "bootstrap") || noun.get_name() == "bench"
+    };
+    let with_login = |noun: clap::Command| {
+        let flags = credentials::Login::augment_args(clap::Command::new("login"));
+        if reaches_cluster(&noun) { noun.args(flags.get_arguments()) } else { noun }
+    };
+    grammar::extend(Cli::command().mut_subcommands(with_login))
 }
 
-fn parse(words: Vec<OsString>) -> Result<Cli, clap::Error> {
-    Cli::from_arg_matches(&grammar::parse(definition(), words)?)
+fn parse(words: Vec<OsString>) -> Result<(Cli, ArgMatches), clap::Error> {
+    let matches = grammar::parse(definition(), words)?;
+    Ok((Cli::from_arg_matches(&matches)?, matches))
+}
+
+/// Sets the login of the process. A benchmark that starts its own cluster has none.
+fn log_in(root: &ArgMatches) -> anyhow::Result<()> {
+    let levels: Vec<_> = std::iter::successors(Some(root), |level| Some(level.subcommand()?.1)).collect();
+    let [_, .., verb] = levels[..] else { return Ok(()) };
+    if matches!(verb.try_get_one("dev"), Ok(Some(true))) {
+        return Ok(());
+    }
+    let admin = verb.try_get_one::<String>("admin").ok().flatten();
+    context::log_in(credentials::Login::from_arg_matches(verb)?, admin.map(String::as_str))
 }
 
 fn run(command: Command) -> anyhow::Result<ExitCode> {
@@ -183,6 +213,9 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Rebalance(options) => on_runtime(rebalance::run(options)),
         Command::Operation(options) => on_runtime(operation::run(options)),
         Command::Raft(options) => on_runtime(raft::run(options)),
+        Command::User(options) => on_runtime(user::run(options)),
+        Command::Tls(options) => on_runtime(security::tls(options)),
+        Command::Login(options) => on_runtime(security::login(options)),
         Command::Backup(options) => on_runtime(backup::run(options)),
         Command::Restore(options) => on_runtime(restore::run(options)),
         Command::Bench(options) => on_one_thread(bench::run(options)),

@@ -7,6 +7,7 @@ mod connection;
 mod consumer;
 mod error;
 mod group;
+mod login;
 mod member;
 mod producer;
 
@@ -21,10 +22,11 @@ use wire::kafka::messages::{MetadataRequest, MetadataResponse, RequestBody, meta
 use wire::kafka::{ErrorCode, Str};
 
 pub use admin::{ConfigChange, ConfigEntry};
-pub use connection::{Connection, Versions};
+pub use connection::{Connection, Versions, common_version};
 pub use consumer::{Fetched, Position, UNPACKED_BYTES_MAX};
-pub use error::Error;
+pub use error::{Error, connect_hint};
 pub use group::Offsets;
+pub use login::{Credentials, Opened};
 pub use member::Member;
 pub use producer::Producer;
 
@@ -39,6 +41,7 @@ pub struct Client(Arc<Inner>);
 
 struct Inner {
     seeds: Vec<String>,
+    credentials: Credentials,
     links: Mutex<BTreeMap<String, Arc<Link>>>,
     view: Mutex<View>,
 }
@@ -81,8 +84,26 @@ impl Client {
     /// A client that finds the cluster through `bootstrap`, a list such as `127.0.0.1:9092,127.0.0.1:9093`.
     /// Connects when first needed.
     pub fn new(bootstrap: &str) -> Self {
+        Self::with(bootstrap, Credentials::default())
+    }
+
+    /// Like [`Self::new`], with TLS or a login.
+    pub fn with(bootstrap: &str, credentials: Credentials) -> Self {
         let seeds = bootstrap.split(',').map(str::trim).filter(|seed| !seed.is_empty()).map(str::to_owned).collect();
-        Self(Arc::new(Inner { seeds, links: Default::default(), view: Default::default() }))
+        Self(Arc::new(Inner { seeds, credentials, links: Default::default(), view: Default::default() }))
+    }
+
+    /// A new connection of its own, logged in.
+    pub async fn open(&self, address: &str) -> Result<Opened, Error> {
+        let opening = Box::pin(async {
+            let mut opened = Opened::new(address, &self.0.credentials).await?;
+            let is_first = self.0.view.lock().brokers.is_empty();
+            if is_first && self.0.credentials.user.is_none() {
+                opened.check_welcome().await?;
+            }
+            Ok(opened)
+        });
+        tokio::time::timeout(CONNECT_DEADLINE, opening).await.map_err(|_| Error::Timeout)?
     }
 
     async fn link(&self, address: &str) -> Result<Arc<Connection>, Error> {
@@ -94,9 +115,7 @@ impl Client {
         if let Some(connection) = link.as_ref().filter(|connection| connection.is_open()) {
             return Ok(connection.clone());
         }
-        let connecting = Connection::connect(address);
-        let connection = tokio::time::timeout(CONNECT_DEADLINE, connecting).await.map_err(|_| Error::Timeout)??;
-        let connection = Arc::new(connection);
+        let connection = Arc::new(Connection::new(self.open(address).await?));
         *link = Some(connection.clone());
         Ok(connection)
     }

@@ -20,6 +20,7 @@ pub(crate) mod outcome;
 mod questions;
 mod readiness;
 mod replicas;
+mod security;
 mod topics;
 mod two_replicas;
 mod types;
@@ -28,6 +29,7 @@ mod view;
 use std::ops::Deref;
 use std::sync::Arc;
 
+use crate::access::Access;
 use crate::base::Base;
 use crate::throttle::Throttle;
 
@@ -42,6 +44,7 @@ pub use features::{FeatureChange, FeatureReport};
 pub use leadership::Unmoved;
 pub use leaving::Taken;
 pub use operations::NotBegun;
+pub use security::{NotSecured, Secured, Switch, Throw};
 pub use two_replicas::{RAISE_REPLICAS, some_topics, two_replicas_warning};
 pub use types::*;
 
@@ -51,6 +54,7 @@ pub struct Cluster(Arc<Inner>);
 
 struct Inner {
     base: Arc<Base>,
+    access: Access,
     control: control::Control,
     pending_topics: auto_create::PendingTopics,
     connections: connections::Connections,
@@ -61,11 +65,12 @@ struct Inner {
 }
 
 impl Cluster {
-    pub(crate) fn new(base: Arc<Base>) -> Self {
+    pub(crate) fn new(base: Arc<Base>, access: Access) -> Self {
         let pending_topics = auto_create::PendingTopics::new();
         let connections = connections::Connections::new(base.config.limits.connections_max);
         Self(Arc::new(Inner {
             base,
+            access,
             control: control::Control::default(),
             pending_topics,
             connections,
@@ -73,6 +78,10 @@ impl Cluster {
             progress: readiness::Progress::default(),
             nacks: Throttle::default(),
         }))
+    }
+
+    pub fn access(&self) -> &Access {
+        &self.0.access
     }
 }
 

@@ -6,12 +6,14 @@ pub mod keys;
 pub mod load;
 pub mod log_filter;
 mod secret;
+mod security;
 pub mod settings;
 pub mod text;
 pub mod units;
 pub mod users;
 
 pub use secret::Secret;
+pub use security::{Security, UserFrom};
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -135,8 +137,10 @@ pub struct Storage {
 /// (docs/adr/003), since all nodes must agree on them.
 #[derive(Clone, Debug)]
 pub struct Raft {
-    /// Authenticates connections to the peer port, unless empty.
+    /// Authenticates and encrypts connections to the peer port, unless empty.
     pub secret: Secret,
+    /// A second secret that other nodes may prove, unless empty. [`Secret::NONE`] accepts nodes without a secret.
+    pub secret_accepted: Secret,
     /// The value of the cluster's setting `three.replicas.for.two.enable` while no command has set it.
     pub three_replicas_for_two: bool,
     /// Node-to-node heartbeat.
@@ -159,6 +163,22 @@ pub struct Raft {
 pub struct AutoCreate {
     /// Whether a client's metadata request may create topics at all.
     pub enabled: bool,
+}
+
+impl Raft {
+    /// The secrets that another node may prove, this node's own first. The empty one stands for having none.
+    pub fn secrets(&self) -> Vec<Secret> {
+        match self.secret_accepted.bytes() {
+            b"" => vec![self.secret.clone()],
+            word if word == Secret::NONE.as_bytes() => vec![self.secret.clone(), Secret::default()],
+            _ => vec![self.secret.clone(), self.secret_accepted.clone()],
+        }
+    }
+
+    /// Whether the peer port takes only callers that know a secret.
+    pub fn is_locked(&self) -> bool {
+        !self.secrets().iter().any(Secret::is_empty)
+    }
 }
 
 impl Default for Limits {
@@ -199,6 +219,7 @@ impl Default for Raft {
     fn default() -> Self {
         Self {
             secret: Secret::default(),
+            secret_accepted: Secret::default(),
             three_replicas_for_two: false,
             node_heartbeat: Duration::from_millis(100),
             node_dead_after: Duration::from_millis(500),

@@ -23,7 +23,9 @@ use axum::http::{HeaderName, HeaderValue, header};
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::get;
 
+use crate::access::{Need, Refusal};
 use crate::rooms::Rooms;
+use failure::Failure;
 use frame::Page;
 use request::Request;
 
@@ -43,7 +45,7 @@ pub fn routes() -> Router<Rooms> {
 }
 
 async fn serve(State(rooms): State<Rooms>, http: extract::Request) -> Response {
-    let mut response = match Request::read(rooms, http).await {
+    let mut response = match Request::read(rooms, http, need_of).await {
         Ok(request) => respond(request).await,
         Err(failure) => failure.into_response(),
     };
@@ -53,7 +55,29 @@ async fn serve(State(rooms): State<Rooms>, http: extract::Request) -> Response {
     response
 }
 
+/// What a request for `page` needs; nothing for an asset.
+fn need_of(page: &str) -> Option<Need> {
+    match (page, pages::find(page)) {
+        _ if assets::find(page).is_some() => None,
+        ("status", _) => Some(Need::VIEW),
+        ("events", _) => Some(Need::READ_MESSAGES),
+        (_, Some(listed)) => Some(listed.need),
+        // A plan shows data too, so an action needs its role from its first step.
+        _ if actions::find(page).is_some() => Some(Need::OPERATE),
+        _ => Some(Need::VIEW),
+    }
+}
+
+async fn show(request: &Request) -> failure::Result<Page> {
+    let listed = pages::find(&request.page).ok_or_else(|| Failure::missing("page", &request.page))?;
+    (listed.render)(request).await
+}
+
 async fn respond(request: Request) -> Response {
+    // A browser asks for name and password only when it is refused.
+    if request.query.contains_key("login") && request.caller.principal.lacks_login() {
+        return Failure::from(Refusal::LoginRequired).into_response();
+    }
     if let Some(asset) = assets::find(&request.page) {
         return asset;
     }
@@ -61,7 +85,7 @@ async fn respond(request: Request) -> Response {
         ("status", _) => return Html(frame::status(&request).0).into_response(),
         ("events", _) => return tail::events(request),
         (_, Some(action)) => action.page(&request).await,
-        (_, None) => pages::render(&request).await.unwrap_or_else(|failure| Page::failed(&failure)),
+        (_, None) => show(&request).await.unwrap_or_else(|failure| Page::failed(&failure)),
     };
     if let Some(file) = page.file {
         return file;

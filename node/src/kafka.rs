@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::ops::Deref;
 use std::sync::Arc;
 
+use crate::access::{Access, Caller};
 use crate::base::Base;
 use crate::cluster::{Cluster, ListenerKind, TokenBucket};
 use crate::config::Limits;
@@ -21,6 +22,7 @@ mod answer;
 mod api;
 mod connection;
 mod errors;
+mod login;
 mod refusals;
 mod response;
 mod sessions;
@@ -33,6 +35,7 @@ const LISTENER: ListenerLabel = ListenerLabel { listener: "kafka" };
 /// The rooms that Kafka clients may use.
 #[derive(Clone)]
 pub struct Rooms {
+    pub access: Access,
     pub log: Log,
     pub groups: Groups,
     pub cluster: Cluster,
@@ -83,10 +86,12 @@ struct Client {
     peer: SocketAddr,
     /// Limits how many topics this connection may auto-create.
     topics: TokenBucket,
-    /// Set by the first response other than ApiVersions. Until then the connection ends with a reset: franz-go takes an
-    /// orderly close without a response for a failed login, and drops its records.
+    /// Set by the first response that is no part of a login. Until then the connection ends with a reset: franz-go
+    /// takes an orderly close without a response for a failed login, and drops its records.
     answered: Arc<SetOnce<()>>,
     refusals: parking_lot::Mutex<refusals::Refusals>,
+    /// Who is being served; `None` until a request has passed the login.
+    served: parking_lot::Mutex<Option<Arc<Caller>>>,
 }
 
 impl Client {
@@ -99,6 +104,7 @@ impl Client {
             topics: rooms.cluster.token_bucket(),
             answered: stream.reset_until(),
             refusals: Default::default(),
+            served: Default::default(),
         }
     }
 }
@@ -108,6 +114,7 @@ impl Client {
 struct Call {
     shared: Arc<Shared>,
     client: Arc<Client>,
+    caller: Arc<Caller>,
     version: i16,
     correlation_id: i32,
     /// What the client calls itself.

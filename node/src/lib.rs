@@ -3,6 +3,7 @@
 //! Never a static, never a global: many nodes live in one process in the simulation.
 #![forbid(unsafe_code)]
 
+pub mod access;
 pub mod actors;
 pub mod admin;
 pub mod amqp;

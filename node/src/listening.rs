@@ -9,7 +9,6 @@ use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinSet;
 
-use crate::base::Membership;
 use crate::cluster::Cluster;
 use crate::metrics::ListenerLabel;
 use crate::seams::{Listener, Stop, Stream};
@@ -21,8 +20,6 @@ use refusals::Refusals;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// How long connections may take to answer what they have read when the node stops.
 const STOP_GRACE: Duration = Duration::from_secs(5);
-/// How long a connection waits for a starting node to join its cluster; then the client tries another node.
-const JOIN_GRACE: Duration = Duration::from_secs(5);
 
 /// One bound listener of a node.
 pub struct Listening {
@@ -88,20 +85,20 @@ impl Listening {
         }
     }
 
-    /// Serves a connection once the node is a member. Until then the node knows no topic, and a producer that
-    /// repeatedly gets "unknown topic" drops its records.
+    /// Serves a connection once the node is a member. Until then the node may take a closed cluster for open. It also
+    /// knows no topic, and a producer that repeatedly gets "unknown topic" drops its records.
     fn admit<F: Future<Output = ()>>(
         &self,
         stop: &Stop,
         place: OwnedSemaphorePermit,
         connection: F,
     ) -> impl Future<Output = ()> + use<F> {
-        let (mut membership, stop) = (self.cluster.membership(), stop.clone());
+        let access = self.cluster.access().clone();
+        let stop = stop.clone();
         async move {
             let _place = place;
-            let is_member = membership.wait_for(|membership| matches!(membership, Membership::Member));
             let joined = tokio::select! {
-                joined = tokio::time::timeout(JOIN_GRACE, is_member) => matches!(joined, Ok(Ok(_))),
+                joined = access.await_membership() => joined.is_ok(),
                 () = stop.stopped() => false,
             };
             if joined {

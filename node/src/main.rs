@@ -1,7 +1,7 @@
 //! The binary `flotilla`: the command line of the library `node`.
 #![forbid(unsafe_code)]
 
-/// RocksDB's allocations, too. Figures: docs/performance.md.
+/// RocksDB's allocations, too.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 

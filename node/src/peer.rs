@@ -19,6 +19,7 @@ pub mod questions;
 pub mod queues;
 pub mod refusal;
 pub mod requests;
+pub mod security;
 pub mod tools;
 
 use std::collections::BTreeMap;

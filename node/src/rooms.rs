@@ -2,6 +2,7 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
+use crate::access::Access;
 use crate::backup::Backups;
 use crate::base::Base;
 use crate::cluster::Cluster;
@@ -13,6 +14,7 @@ use crate::queues::Queues;
 /// Cheap to clone.
 #[derive(Clone)]
 pub struct Rooms {
+    pub access: Access,
     pub log: Log,
     pub groups: Groups,
     pub queues: Queues,
@@ -22,15 +24,14 @@ pub struct Rooms {
 }
 
 impl Rooms {
-    pub(crate) fn new(base: Base) -> Self {
-        let base = Arc::new(base);
+    pub(crate) fn new(base: Arc<Base>, access: Access) -> Self {
         let log = Log::new(base.clone());
-        let cluster = Cluster::new(base);
+        let cluster = Cluster::new(base, access.clone());
         let groups = Groups::new(log.clone(), cluster.clone());
         let queues = Queues::new(log.clone(), cluster.clone());
         let backups = Backups::new(cluster.clone());
         let monitor = Monitor::new(cluster.clone(), groups.clone(), queues.clone());
-        Self { log, groups, queues, cluster, backups, monitor }
+        Self { access, log, groups, queues, cluster, backups, monitor }
     }
 }
 

@@ -18,7 +18,7 @@ use tokio::time::sleep;
 
 use crate::actors::Tree;
 use crate::cluster::bootstrap::Ports;
-use crate::config::Config;
+use crate::config::{Config, Security};
 use crate::peer::memory;
 use crate::rooms::Rooms;
 use crate::seams::{Seams, Stop, Stopper};
@@ -45,6 +45,8 @@ pub enum Error {
     /// A background task has panicked or ended, or found that the node cannot go on. The text names it.
     #[error("{0}")]
     Internal(String),
+    #[error("tls.certificate, tls.key or tls.client_ca: {0}")]
+    Certificate(#[from] crate::seams::tls::Error),
 }
 
 /// Where a running node listens.
@@ -95,19 +97,7 @@ pub struct Node {
 /// # Errors
 /// It cannot start, or its store or one of its background tasks failed.
 pub async fn run(config: Config, seams: Seams, stop: impl Future<Output = ()>) -> Result<(), Error> {
-    let mut node = Node::start(config, seams).await?;
-    let ended = tokio::select! {
-        biased;
-        error = node.failed() => Err(error),
-        () = stop => Ok(()),
-    };
-
-    match &ended {
-        Ok(()) => node.stop().await,
-        // A clean shutdown would wait for the store or the task that has failed.
-        Err(_) => node.kill().await,
-    }
-    ended
+    Node::start(config, seams).await?.run_until(stop).await
 }
 
 impl Node {
@@ -116,6 +106,14 @@ impl Node {
     /// # Errors
     /// The data folder or a listener cannot be used.
     pub async fn start(config: Config, seams: Seams) -> Result<Self, Error> {
+        Self::start_with(config, Security::default(), seams).await
+    }
+
+    /// Like [`Self::start`], with certificate files or a fixed token.
+    ///
+    /// # Errors
+    /// The data folder, a listener or a certificate cannot be used.
+    pub async fn start_with(config: Config, security: Security, seams: Seams) -> Result<Self, Error> {
         let doors::Listeners { doors, peer, addresses } = doors::bind(&config, seams.net.as_ref()).await?;
         addresses.log_start(&config);
         let tasks = Tasks::default();
@@ -124,7 +122,7 @@ impl Node {
 
         let store = parts::open_store(&config, &seams)?;
         let peers = parts::connect_peers(&config, &seams, &store, &tasks, &peers_stop)?;
-        let parts = parts::build_rooms(config, &seams, store, peers, &tasks, addresses)?;
+        let parts = parts::build_rooms(config, security, &seams, store, peers, &tasks, addresses)?;
         let background = background::spawn_tasks(&parts, peer, &stop, &peers_stop);
         let serving = doors::serve_doors(&parts.rooms, doors, &stop);
 
@@ -147,6 +145,25 @@ impl Node {
             engine,
             tree,
         })
+    }
+
+    /// Runs until `stop` ends, then stops cleanly.
+    ///
+    /// # Errors
+    /// The store or one of the background tasks failed.
+    pub async fn run_until(mut self, stop: impl Future<Output = ()>) -> Result<(), Error> {
+        let ended = tokio::select! {
+            biased;
+            error = self.failed() => Err(error),
+            () = stop => Ok(()),
+        };
+
+        match &ended {
+            Ok(()) => self.stop().await,
+            // A clean shutdown would wait for the store or the task that has failed.
+            Err(_) => self.kill().await,
+        }
+        ended
     }
 
     pub fn rooms(&self) -> &Rooms {

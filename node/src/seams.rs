@@ -4,6 +4,7 @@
 pub mod files;
 pub mod formats;
 pub mod process;
+pub mod tls;
 
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
@@ -13,6 +14,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::{SetOnce, watch};
@@ -59,6 +61,11 @@ pub trait Io: AsyncRead + AsyncWrite + Send + Unpin {
 
     /// Like `notice_death`, but takes minutes and tolerates a live peer that does not read. Does nothing without TCP.
     fn keep_alive(&self) {}
+
+    /// Set by a simulated connection, which is never encrypted: the name that its two ends share.
+    fn simulated_binding(&self) -> Option<tls::Binding> {
+        None
+    }
 }
 
 impl<R: AsyncRead + Send + Unpin, W: AsyncWrite + Send + Unpin> Io for tokio::io::Join<R, W> {}
@@ -115,12 +122,45 @@ pub struct Stream {
     peer: SocketAddr,
     /// Set once the connection may close normally instead of by a reset.
     good: Option<Arc<SetOnce<()>>>,
+    /// Bytes that are read again before the next ones.
+    put_back: Bytes,
 }
 
 impl Stream {
     /// Wraps `io`, a connection from `local` (this side) to `peer`.
     pub fn new(io: impl Io + 'static, local: SocketAddr, peer: SocketAddr) -> Self {
-        Self { io: Box::new(io), local, peer, good: None }
+        Self { io: Box::new(io), local, peer, good: None, put_back: Bytes::new() }
+    }
+
+    /// Makes the next read begin with `bytes`.
+    pub fn put_back(&mut self, bytes: &[u8]) {
+        self.put_back = [bytes, &self.put_back].concat().into();
+    }
+
+    /// Goes on in TLS with another node, which must do the same. After an error the stream is at its end.
+    ///
+    /// # Errors
+    /// The connection or the handshake fails.
+    pub async fn encrypt(&mut self, side: tls::Side) -> io::Result<tls::Binding> {
+        if let Some(binding) = self.io.simulated_binding() {
+            return Ok(binding);
+        }
+        let ended = Self::new(tokio::io::join(tokio::io::empty(), tokio::io::sink()), self.local, self.peer);
+        let (encrypted, binding) = tls::between_nodes(std::mem::replace(self, ended), side).await?;
+        *self = encrypted;
+        Ok(binding)
+    }
+
+    /// Two ends of a connection in memory.
+    #[cfg(test)]
+    pub(crate) fn pair() -> (Self, Self) {
+        let address = SocketAddr::from(([127, 0, 0, 1], 1));
+        let end = |end| {
+            let (reader, writer) = tokio::io::split(end);
+            Self::new(tokio::io::join(reader, writer), address, address)
+        };
+        let (near, far) = tokio::io::duplex(4096);
+        (end(near), end(far))
     }
 
     /// Until the returned flag is set, closing sends a TCP reset, which no client mistakes for a response.
@@ -171,7 +211,12 @@ impl Drop for Stream {
 
 impl AsyncRead for Stream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.io).poll_read(cx, buf)
+        if self.put_back.is_empty() {
+            return Pin::new(&mut self.io).poll_read(cx, buf);
+        }
+        let count = self.put_back.len().min(buf.remaining());
+        buf.put_slice(&self.put_back.split_to(count));
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -357,6 +402,7 @@ impl Rocks {
 #[cfg(feature = "rocks")]
 impl EngineFactory for Rocks {
     fn open(&self, data: &Path, options: &config::Storage) -> Result<Arc<dyn storage::Engine>, storage::Error> {
+        use std::os::unix::fs::PermissionsExt;
         use storage::engine::rocks::{RocksEngine, RocksOptions};
         let defaults = RocksOptions::default();
         // All nodes take in the same bytes. With equal limits they would all flush, and stall writers, at the same
@@ -364,7 +410,7 @@ impl EngineFactory for Rocks {
         let share = |bytes: usize| bytes / 100 * rand::random_range(75..=100);
         let (memtable_bytes, wal_bytes_max) =
             (share(options.memtable_bytes), share(defaults.wal_bytes_max as usize) as u64);
-        Ok(RocksEngine::open(
+        let engine = RocksEngine::open(
             &data.join(FOLDER),
             RocksOptions {
                 memtable_bytes,
@@ -375,7 +421,12 @@ impl EngineFactory for Rocks {
                     .unwrap_or(defaults.open_tables_max),
                 ..defaults
             },
-        )?)
+        )?;
+        // The store holds the keys of passwords and of the CA.
+        if let Err(error) = std::fs::set_permissions(data.join(FOLDER), std::fs::Permissions::from_mode(0o700)) {
+            tracing::warn!(%error, "the store cannot be closed to the other users of this machine");
+        }
+        Ok(engine)
     }
 }
 

@@ -104,6 +104,7 @@ async fn answer(rooms: &Rooms, question: Question) -> Result<Answered, Refusal> 
         Question::LastIndex(group) => Answered::LastIndex(cluster.last_index_here(group).await?),
         Question::Connections => Answered::Connections(cluster.connections_here()),
         Question::Publishers => Answered::Publishers(cluster.publishers_here()),
+        Question::Security => Answered::Security(Report(rooms.access.report_here())),
         Question::CloseConnection { name, why } => Answered::Closed(cluster.close_connection_here(&name, &why)),
 
         Question::Places(offsets) => Answered::Places(groups.places(&offsets).await),

@@ -12,6 +12,9 @@ use tracing_subscriber::prelude::*;
 use crate::config::log_filter;
 use crate::config::units::LogFormat;
 
+/// The log target of refused clients and of administrative changes.
+pub const AUDIT: &str = "flotilla::audit";
+
 /// Starts logging. `level` is a filter such as `info`; the variable RUST_LOG wins. A second call is ignored.
 pub fn start(format: LogFormat, level: &str) {
     let variable = std::env::var(EnvFilter::DEFAULT_ENV).ok().filter(|text| !text.is_empty());

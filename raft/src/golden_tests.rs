@@ -6,6 +6,7 @@ mod coordinator;
 mod cursors;
 mod replica;
 mod rows;
+mod security;
 mod snapshots;
 mod topology;
 mod wire;

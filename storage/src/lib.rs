@@ -20,6 +20,7 @@ pub mod roster;
 pub mod runs;
 mod size;
 pub mod stats;
+pub mod switches;
 mod tail;
 mod writer;
 

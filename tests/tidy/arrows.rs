@@ -29,23 +29,24 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("router", &[]),
     ("peer", &["router"]),
     ("base", &["router", "peer"]),
+    ("access", &["peer", "base"]),
     ("log", &["router", "peer", "base"]),
-    ("cluster", &["router", "peer", "base"]),
+    ("cluster", &["router", "peer", "base", "access"]),
     ("groups", &["router", "peer", "base", "log", "cluster"]),
     ("queues", &["router", "peer", "base", "log", "cluster"]),
-    ("backup", &["peer", "cluster"]),
+    ("backup", &["peer", "access", "cluster"]),
     ("actors", &["router", "base", "log", "cluster", "groups"]),
     ("monitor", &["peer", "base", "cluster", "groups", "queues"]),
-    ("rooms", &["backup", "base", "log", "cluster", "groups", "queues", "monitor"]),
+    ("rooms", &["backup", "base", "access", "log", "cluster", "groups", "queues", "monitor"]),
     ("listening", &["base", "cluster"]),
-    ("kafka", &["listening", "base", "log", "cluster", "groups"]),
-    ("amqp", &["listening", "base", "cluster", "queues"]),
-    ("admin", &["backup", "base", "log", "cluster", "groups", "queues", "monitor", "rooms"]),
-    ("console", &["base", "log", "cluster", "groups", "queues", "monitor", "rooms"]),
+    ("kafka", &["listening", "base", "access", "log", "cluster", "groups"]),
+    ("amqp", &["listening", "base", "access", "cluster", "queues"]),
+    ("admin", &["backup", "base", "access", "log", "cluster", "groups", "queues", "monitor", "rooms"]),
+    ("console", &["base", "access", "log", "cluster", "groups", "queues", "monitor", "rooms"]),
     ("client", &[]),
     ("bench", &["client", "cli", "cluster", "admin"]),
     // The commands read `/v1` with the types that wrote it.
-    ("cli", &["client", "bench", "backup", "base", "cluster", "groups", "queues", "admin"]),
+    ("cli", &["client", "bench", "backup", "base", "access", "cluster", "groups", "queues", "admin"]),
 ];
 
 /// A dependency, and the only places that may name it.
@@ -55,6 +56,8 @@ const OWNERS: &[(&str, &[&str])] = &[
     ("rocksdb", &["storage/"]),
     ("bincode", &["storage/"]),
     ("ractor", &["node/src/actors", "node/src/lib.rs"]),
+    ("rustls", &["node/src/seams/tls/"]),
+    ("rcgen", &["node/src/seams/tls/"]),
     ("turmoil", &["sim/"]),
     ("kacrab_protocol", &["wire/"]),
 ];
@@ -117,7 +120,9 @@ pub fn owners(tree: &Tree) -> Vec<String> {
 
 pub fn linked(tree: &Tree) -> Vec<String> {
     let mut violations = Vec::new();
-    for (package, banned) in [("sim", "librocksdb-sys"), ("flotilla", "turmoil"), ("flotilla", "amq-protocol")] {
+    for (package, banned) in
+        [("sim", "librocksdb-sys"), ("sim", "ring"), ("flotilla", "turmoil"), ("flotilla", "amq-protocol")]
+    {
         let listed = Command::new(env!("CARGO"))
             .args(["tree", "--locked", "--offline", "--edges", "normal", "--prefix", "none", "-p", package])
             .current_dir(&tree.root)

@@ -6,6 +6,7 @@ use wire::amqp;
 use wire::compression::Compression;
 use wire::kafka::messages::{AnyRequest, AnyResponse};
 use wire::kafka::{ApiKey, batch, frame, produce_legacy};
+use wire::sasl::{Hash, Keys, Plain, scram};
 
 /// Cap of every decompression here.
 pub const DECOMPRESSED_BYTES_MAX: usize = 1 << 20;
@@ -93,6 +94,34 @@ pub fn decompress(bytes: &[u8]) {
         assert!(plain.len() <= DECOMPRESSED_BYTES_MAX);
         let again = codec.compress(&plain).expect("compressible");
         assert_eq!(codec.decompress(&again, plain.len()).expect("our own bytes"), plain);
+    }
+}
+
+/// One SASL message, as each step of each mechanism would read it. No input logs in.
+pub fn sasl(bytes: &[u8]) {
+    if let Ok(plain) = Plain::read(bytes) {
+        assert_eq!(plain.write(), bytes);
+    }
+    if let Ok(greeting) = scram::Greeting::read(bytes) {
+        let again = scram::Greeting::read(scram::Client::new(&greeting.name, "nonce").message.as_bytes());
+        assert_eq!(again.expect("our own greeting").name, greeting.name);
+    }
+
+    let client = scram::Client::new("user", "rOprNGfwEbeRWgbNEkqO");
+    let _ = client.answer(Hash::Sha256, b"pencil", bytes);
+    let greeting = scram::Greeting::read(client.message.as_bytes()).expect("our own greeting");
+    let challenge = greeting.challenge("%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0", b"salt", 4_096);
+    assert!(challenge.check(Hash::Sha256, &Keys::of(Hash::Sha256, b"unknown"), bytes).is_err());
+}
+
+/// The first bytes of a connection, and a client's certificate.
+pub fn tls(bytes: &[u8]) {
+    if bytes.starts_with(&wire::tls::HANDSHAKE) {
+        let is_kafka = frame::next_request(&mut BytesMut::from(bytes), frame::MAX_FRAME_BYTES);
+        assert!(!matches!(is_kafka, Ok(Some(_))), "no plain client is taken for one that speaks TLS");
+    }
+    if let Some(certificate) = wire::tls::Certificate::read(bytes) {
+        let _ = (certificate.common_name(), certificate.subject(), certificate.dns_name());
     }
 }
 

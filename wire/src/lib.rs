@@ -47,7 +47,9 @@ mod codes;
 pub mod compression;
 mod error;
 pub mod kafka;
+pub mod sasl;
 #[cfg(test)]
 mod testing;
+pub mod tls;
 
 pub use error::{Error, Result};

@@ -153,6 +153,16 @@ fn decompression() {
     run("decompress", targets::decompress, 1, None, 4 * targets::DECOMPRESSED_BYTES_MAX + (9 << 20));
 }
 
+#[test]
+fn sasl() {
+    run("sasl", targets::sasl, 0, None, 0);
+}
+
+#[test]
+fn tls() {
+    run("tls", targets::tls, 0, None, 0);
+}
+
 /// Kind, channel, size, class and method stay: 70 seeds, 200 rounds each.
 #[test]
 fn amqp() {

@@ -14,7 +14,7 @@ const CLEANER: &str =
 const CONNECTIONS: &str = "limits.connections_max in a node's config file limits connections.";
 const ONE_FOLDER: &str = "a node has one log folder.";
 const PLUGINS: &str = "Java plugins are not loaded.";
-const SECURITY: &str = "no listener speaks SASL or TLS.";
+const SECURITY: &str = "`flotilla tls`, `flotilla user` and the settings tls.* of a node set up TLS and SASL.";
 const THREADS: &str = "a node has no such pool of threads or buffers.";
 const TIERED: &str = "there is no tiered storage.";
 const TRANSACTIONS: &str = "there are no transactions.";
@@ -36,6 +36,13 @@ const fn in_hours(name: &'static str, broker_name: &'static str) -> Key {
     let doc = "The key of the same name in ms, rounded up to hours.";
     Key { name, kind: Int, default: None, rule: Any, support: ReadOnly, broker_name, doc }
 }
+
+/// Only described, with the value of the node's setting `login.lifetime`.
+pub const REAUTH_KEY: Key = Key {
+    support: ReadOnly,
+    doc: "How long a login lasts until the client must repeat it; 0 is for ever.",
+    ..hint("connections.max.reauth.ms", Long, Any, SECURITY)
+};
 
 /// Stands for each broker key that no table has.
 /// Kafka takes any name, for its plugins, and treats the value as a secret.

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 
 use crate::compaction;
 use crate::config::{
-    self, BROKER_HINTS, BROKER_KEYS, CLIENT_METRICS_KEYS, GROUP_KEYS, HOURS_KEYS, Key, OWN_KEYS, RECLAIM_HISTORY,
-    TOPIC_KEYS, UNKNOWN_BROKER_KEY,
+    self, BROKER_HINTS, BROKER_KEYS, CLIENT_METRICS_KEYS, GROUP_KEYS, HOURS_KEYS, Key, OWN_KEYS, REAUTH_KEY,
+    RECLAIM_HISTORY, TOPIC_KEYS, UNKNOWN_BROKER_KEY,
 };
 use crate::controller::image::Configs;
 use crate::controller::{ConfigResource, Image, Topic};
@@ -121,6 +121,13 @@ impl Image {
             described(key.name, key, vec![Synonym { name: key.name, value: Some(hours.to_string()), source }])
         };
         HOURS_KEYS.iter().map(describe).collect()
+    }
+
+    /// `connections.max.reauth.ms` of a node whose logins last for `lifetime_ms`.
+    pub fn describe_reauth(lifetime_ms: u128) -> Described<'static> {
+        let source = if lifetime_ms == 0 { Source::Default } else { Source::Static };
+        let synonym = Synonym { name: REAUTH_KEY.name, value: Some(lifetime_ms.to_string()), source };
+        described(REAUTH_KEY.name, &REAUTH_KEY, vec![synonym])
     }
 
     fn describe_broker_key<'a>(&self, name: &'a str, node: Option<NodeId>, statics: &Configs) -> Described<'a> {

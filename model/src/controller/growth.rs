@@ -119,7 +119,8 @@ impl Image {
             | Command::ReportReplicas(_)
             | Command::UpdateFeatures(_)
             | Command::Upgrade(_)
-            | Command::Begin(_) => 0,
+            | Command::Begin(_)
+            | Command::Secure(_) => 0,
         }
     }
 
@@ -296,6 +297,7 @@ impl Command {
             Command::AlterConfigs(alter) => each(alter.changes.len()),
             Command::IncrementalAlterConfigs(alter) => each(alter.changes.len()),
             Command::ReportReplicas(_) | Command::Begin(_) => each(1),
+            Command::Secure(Named(changes)) => each(changes.len()),
             Command::UpdateFeatures(update) | Command::Upgrade(update) => each(update.updates.len()),
             Command::DeleteTopics(delete) => Outcome::Deleted(delete.topics.iter().map(|_| Err(error())).collect()),
             Command::Operate(_) => Outcome::Operation(Err(error())),

@@ -2,9 +2,11 @@
 //! Invariant: only commands of storage level 4 or above change it, so the snapshots of lower levels lose nothing.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::security::Security;
 use crate::named::is_default;
 
 /// One field for each subject. Snapshots, backups, digests and the size of the image include every field.
@@ -16,4 +18,6 @@ pub struct Sections {
     /// The policies whose delivery limit spares classic queues, as virtual host and name.
     #[serde(default, skip_serializing_if = "is_default")]
     pub policies_sparing_classic: BTreeSet<(String, String)>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub security: Arc<Security>,
 }

@@ -48,6 +48,7 @@ impl controller::Command {
             Self::Upgrade(_) => V1,
             // The founders' data folders are at the level already, so they refuse the nodes of older builds.
             Self::Begin(_) => V1,
+            Self::Secure(_) => V4,
             Self::AlterConfigs(alter) => highest(alter.changes.iter().map(|(resource, _)| resource.level())),
             Self::IncrementalAlterConfigs(alter) => highest(alter.changes.iter().map(|change| change.resource.level())),
             Self::Place { what, .. } => what.level(),

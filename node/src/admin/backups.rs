@@ -1,19 +1,21 @@
 //! The steps that `flotilla backup` takes on each node.
 
-use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
+use axum::{Extension, Json};
 use model::GroupId;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
 use super::problem::{InBody, InPath, Problem};
+use crate::access::Caller;
 use crate::backup::{Indexes, NodeCut, Refusal};
 use crate::rooms::Rooms;
 
 impl From<Refusal> for Problem {
     fn from(refusal: Refusal) -> Self {
         let status = match refusal {
+            Refusal::Access(refusal) => refusal.status(),
             Refusal::Unknown => StatusCode::NOT_FOUND,
             Refusal::TooMany => StatusCode::TOO_MANY_REQUESTS,
             Refusal::Deleted => StatusCode::GONE,
@@ -31,10 +33,11 @@ impl From<Refusal> for Problem {
         (status = "default", description = "No backup began", body = Problem, content_type = "application/problem+json")))]
 pub async fn pause(
     State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
     InPath(id): InPath<u64>,
     _: InBody<IgnoredAny>,
 ) -> Result<Json<Value>, Problem> {
-    rooms.backups.pause(id).await?;
+    rooms.backups.pause(&caller, id).await?;
     Ok(Json(json!({})))
 }
 
@@ -73,9 +76,10 @@ pub async fn stand_in(
         (status = "default", description = "The replica cannot be read", body = Problem, content_type = "application/problem+json")))]
 pub async fn read(
     State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
     InPath((id, group, index)): InPath<(u64, u32, u64)>,
 ) -> Result<Vec<u8>, Problem> {
-    Ok(rooms.backups.read(id, GroupId(group), index).await?)
+    Ok(rooms.backups.read(&caller, id, GroupId(group), index).await?)
 }
 
 /// Ends a backup, so that retention frees disk space again

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use axum::body::{Body, to_bytes};
-use axum::extract::{ConnectInfo, MatchedPath, Request, State};
+use axum::extract::{MatchedPath, Request};
 use axum::http::{Method, header};
 use axum::middleware::Next;
 use axum::response::Response;
@@ -53,12 +53,7 @@ impl Budget {
     }
 }
 
-pub async fn take_turn(
-    State(budget): State<Arc<Budget>>,
-    ConnectInfo(peer): ConnectInfo<Peer>,
-    request: Request,
-    next: Next,
-) -> Response {
+pub async fn take_turn(budget: &Budget, peer: &Peer, request: Request, next: Next) -> Response {
     let mut turn = None;
     if let Some(turns) = budget.turns_of(&request) {
         turn = peer.without_deadline(turns.acquire_owned()).await.ok();

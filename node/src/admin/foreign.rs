@@ -1,5 +1,5 @@
 //! Refuses cross-site requests and DNS rebinding, by `Host`, `Origin` and `Sec-Fetch-Site`. Programs send neither of
-//! the last two headers. Authentication is the job of `management/auth`.
+//! the last two headers. Authentication is the job of `guard`.
 use std::net::IpAddr;
 
 use axum::extract::{Request, State};

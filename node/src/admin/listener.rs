@@ -7,8 +7,8 @@ use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
-use std::sync::{Arc, Weak};
-use std::task::{Context, Poll};
+use std::sync::{Arc, OnceLock, Weak};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -18,6 +18,7 @@ use axum::http::{HeaderValue, header};
 use axum::middleware::Next;
 use axum::response::Response;
 use axum::serve::IncomingStream;
+use futures::future::BoxFuture;
 use futures::task::AtomicWaker;
 use http_body_util::BodyExt;
 use parking_lot::Mutex;
@@ -25,6 +26,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::{Instant, Sleep, sleep, timeout};
 
+use crate::access::Caller;
 use crate::metrics::{ListenerLabel, Metrics};
 use crate::seams::files::Files;
 use crate::seams::{Listener, Stream};
@@ -39,10 +41,14 @@ const PROBES: [&str; 2] = ["/livez", "/readyz"];
 /// How long open connections may finish after a stop.
 pub const GRACE: Duration = Duration::from_millis(500);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
-const LABEL: ListenerLabel = ListenerLabel { listener: "admin" };
+pub const LABEL: ListenerLabel = ListenerLabel { listener: "admin" };
+
+/// A connection whose TLS handshake, if it has one, is not over.
+pub type Opening = BoxFuture<'static, io::Result<(Stream, Caller)>>;
 
 pub struct Connections {
     listener: Box<dyn Listener>,
+    opener: Box<dyn Fn(Stream) -> Opening + Send>,
     room: Arc<Semaphore>,
     /// The requests that the node may work on, probes aside.
     working: Arc<Semaphore>,
@@ -51,11 +57,15 @@ pub struct Connections {
 }
 
 impl Connections {
-    pub fn new(listener: Box<dyn Listener>, metrics: Arc<Metrics>) -> Self {
+    pub fn new(
+        listener: Box<dyn Listener>,
+        opener: impl Fn(Stream) -> Opening + Send + 'static,
+        metrics: Arc<Metrics>,
+    ) -> Self {
         let permits = Files::allowed().for_http() as usize;
         let room = Arc::new(Semaphore::new(permits));
         let working = Arc::new(Semaphore::new(permits - permits / 8));
-        Self { listener, room, working, open: Vec::new(), metrics }
+        Self { listener, opener: Box::new(opener), room, working, open: Vec::new(), metrics }
     }
 
     async fn make_room(&mut self) -> OwnedSemaphorePermit {
@@ -103,8 +113,9 @@ impl axum::serve::Listener for Connections {
         self.metrics.connections.get_or_create(&LABEL).inc();
 
         let address = stream.peer_addr();
-        let peer = Peer { address, accepted: Instant::now(), deadline, working: self.working.clone() };
-        (Connection { stream, peer, timer, metrics: self.metrics.clone(), _permit: permit }, address)
+        let peer = Peer { caller: Arc::default(), accepted: Instant::now(), deadline, working: self.working.clone() };
+        let state = State::Opening((self.opener)(stream));
+        (Connection { state, peer, timer, metrics: self.metrics.clone(), _permit: permit }, address)
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
@@ -115,7 +126,7 @@ impl axum::serve::Listener for Connections {
 /// What a request knows of its connection.
 #[derive(Clone, Debug)]
 pub struct Peer {
-    pub address: SocketAddr,
+    caller: Arc<OnceLock<Caller>>,
     accepted: Instant,
     deadline: Arc<Deadline>,
     working: Arc<Semaphore>,
@@ -141,6 +152,11 @@ impl Deadline {
 }
 
 impl Peer {
+    /// The client, without a login. Known before the first byte of a request is read.
+    pub fn caller(&self) -> Option<&Caller> {
+        self.caller.get()
+    }
+
     /// Stops the client's time while the node makes its request wait.
     pub async fn without_deadline<T>(&self, wait: impl Future<Output = T>) -> T {
         let began = Instant::now();
@@ -187,11 +203,18 @@ pub async fn pause_deadline(ConnectInfo(peer): ConnectInfo<Peer>, request: Reque
 
 /// A connection with its permit and its deadline.
 pub struct Connection {
-    stream: Stream,
+    state: State,
     peer: Peer,
     timer: Pin<Box<Sleep>>,
     metrics: Arc<Metrics>,
     _permit: OwnedSemaphorePermit,
+}
+
+/// The handshake runs in the connection's task, under its deadline, so that accepting never waits for a client.
+enum State {
+    Opening(Opening),
+    Open(Stream),
+    Failed,
 }
 
 impl Drop for Connection {
@@ -201,6 +224,24 @@ impl Drop for Connection {
 }
 
 impl Connection {
+    /// The stream, once it is open and until its deadline.
+    fn poll_stream(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Pin<&mut Stream>>> {
+        if self.is_over(cx) {
+            return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
+        }
+        if let State::Opening(opening) = &mut self.state {
+            let opened = ready!(opening.as_mut().poll(cx));
+            self.state = State::Failed;
+            let (stream, caller) = opened?;
+            self.peer.caller.get_or_init(|| caller);
+            self.state = State::Open(stream);
+        }
+        match &mut self.state {
+            State::Open(stream) => Poll::Ready(Ok(Pin::new(stream))),
+            State::Opening(_) | State::Failed => Poll::Ready(Err(io::ErrorKind::NotConnected.into())),
+        }
+    }
+
     fn is_over(&mut self, cx: &mut Context<'_>) -> bool {
         self.peer.deadline.connection.register(cx.waker());
         let Some(deadline) = self.peer.deadline.get() else { return false };
@@ -213,25 +254,19 @@ impl Connection {
 
 impl AsyncRead for Connection {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        if self.is_over(cx) {
-            return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
-        }
-        Pin::new(&mut self.stream).poll_read(cx, buf)
+        ready!(self.poll_stream(cx))?.poll_read(cx, buf)
     }
 }
 
 impl AsyncWrite for Connection {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        if self.is_over(cx) {
-            return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
-        }
-        Pin::new(&mut self.stream).poll_write(cx, buf)
+        ready!(self.poll_stream(cx))?.poll_write(cx, buf)
     }
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
+        ready!(self.poll_stream(cx))?.poll_flush(cx)
     }
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
+        ready!(self.poll_stream(cx))?.poll_shutdown(cx)
     }
 }
 
@@ -239,8 +274,8 @@ impl AsyncWrite for Connection {
 mod tests {
     use axum::Router;
     use axum::middleware::from_fn;
-    use futures::future::{BoxFuture, FutureExt, pending};
-    use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex, join, split};
+    use futures::future::{FutureExt, pending};
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
 
@@ -259,13 +294,11 @@ mod tests {
     /// Posts `body` as the start of a three-digit number: the seconds that the handler works. Returns the response, and
     /// the seconds until the connection ends.
     async fn exchange(body: &str) -> (String, u64) {
-        let (mut client, server) = duplex(4096);
-        let (reader, writer) = split(server);
-        let address = SocketAddr::from(([127, 0, 0, 1], 1));
-        let listener = Once(Some(Stream::new(join(reader, writer), address, address)));
+        let (mut client, server) = Stream::pair();
+        let opener = |stream| async { Ok((stream, Caller::owner())) }.boxed();
         let work = async |seconds: String| sleep(Duration::from_secs(seconds.parse().unwrap())).await;
         let pages = Router::new().fallback(work).layer(from_fn(pause_deadline));
-        let connections = Connections::new(Box::new(listener), Arc::new(Metrics::new()));
+        let connections = Connections::new(Box::new(Once(Some(server))), opener, Arc::new(Metrics::new()));
         tokio::spawn(axum::serve(connections, pages.into_make_service_with_connect_info::<Peer>()).into_future());
         let started = Instant::now();
         client.write_all(format!("POST / HTTP/1.1\r\nContent-Length: 3\r\n\r\n{body}").as_bytes()).await.unwrap();

@@ -1,7 +1,6 @@
 //! `/api`: the part of RabbitMQ's management API that scalers, health checks and rabbitmqadmin use. Fields without a
-//! meaning in Flotilla are left out. Every page requires an AMQP user's name and password.
+//! meaning in Flotilla are left out. Every page requires a login, and stands in the group of what it needs.
 mod absent;
-mod auth;
 mod bindings;
 mod channels;
 mod connections;
@@ -18,6 +17,7 @@ mod policies;
 mod queues;
 mod refusal;
 mod request;
+mod users;
 mod vhosts;
 
 use std::sync::Arc;
@@ -27,7 +27,10 @@ use axum::middleware::{from_fn, from_fn_with_state, map_request, map_response};
 use axum::routing::{any, delete, get, post, put};
 use axum::{Extension, Router};
 use model::NodeId;
+use model::controller::security::Role;
 
+use super::guard::{self, Guard};
+use crate::access::{Act, Need};
 use crate::rooms::Rooms;
 
 pub use refusal::Refusal;
@@ -36,48 +39,91 @@ pub use refusal::Refusal;
 const BODY_BYTES_MAX: usize = 32 << 20;
 
 /// Every page under `/api`.
-pub fn routes(rooms: Rooms) -> Router<Rooms> {
-    topology_routes()
-        .merge(monitoring_routes())
-        .route("/api/{*other}", any(absent::page))
-        .method_not_allowed_fallback(absent::method)
-        .route_layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
-        .route_layer(from_fn(listing::shape))
-        .route_layer(map_response(refusal::from_rejection))
-        .route_layer(from_fn_with_state(rooms, auth::check))
+pub fn routes(guard: &Guard) -> Router<Rooms> {
+    let imports = Extension(Arc::new(import::Imports::default()));
+    let groups = [
+        (Need::new(Role::Management, Act::Look), topology_routes().merge(monitoring_routes())),
+        (Need::new(Role::Management, Act::Use), message_routes()),
+        (Need::new(Role::Management, Act::Change), declaring_routes()),
+        (Need::new(Role::Policymaker, Act::Change), policy_routes()),
+        (Need::new(Role::Operator, Act::Look), export_routes().route_layer(imports.clone())),
+        (Need::OPERATE, operating_routes().route_layer(imports)),
+        (
+            Need::SEE_SECURITY,
+            Router::new().route("/api/users", get(users::list)).route("/api/users/{name}", get(users::one)),
+        ),
+        (Need::ADMINISTER, Router::new().route("/api/users/{name}", put(users::set).delete(users::delete))),
+    ];
+
+    let mut all = Router::new();
+    for (need, group) in groups {
+        let group = group
+            .route_layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
+            .route_layer(from_fn(listing::shape))
+            .route_layer(map_response(refusal::from_rejection));
+        all = all.merge(group.route_layer(from_fn_with_state(guard.needing(need), guard::pass)));
+    }
+    all.method_not_allowed_fallback(absent::method)
 }
 
 fn topology_routes() -> Router<Rooms> {
     Router::new()
-        .route("/api/definitions", get(definitions::export).post(import::post))
-        .route("/api/definitions/{vhost}", get(definitions::export).post(import::post))
-        .route("/api/import-status", get(import::status))
-        .route_layer(Extension(Arc::new(import::Imports::default())))
+        .route("/api/{*other}", any(absent::page))
         .route("/api/vhosts", get(vhosts::list))
-        .route("/api/vhosts/{name}", get(vhosts::one).put(vhosts::declare).delete(vhosts::delete))
+        .route("/api/vhosts/{name}", get(vhosts::one))
         .route("/api/queues", get(queues::list))
         .route("/api/queues/detailed", get(queues::detailed))
         .route("/api/queues/{vhost}", get(queues::list))
-        .route("/api/queues/{vhost}/{name}", get(queues::one).put(queues::declare).delete(queues::delete))
-        .route("/api/queues/{vhost}/{name}/contents", delete(messages::purge))
-        .route("/api/queues/{vhost}/{name}/get", post(messages::get))
+        .route("/api/queues/{vhost}/{name}", get(queues::one))
         .route("/api/queues/{vhost}/{name}/bindings", get(bindings::to_queue))
         .route("/api/exchanges", get(exchanges::list))
         .route("/api/exchanges/{vhost}", get(exchanges::list))
-        .route("/api/exchanges/{vhost}/{name}", get(exchanges::one).put(exchanges::declare).delete(exchanges::delete))
-        .route("/api/exchanges/{vhost}/{name}/publish", post(messages::publish))
+        .route("/api/exchanges/{vhost}/{name}", get(exchanges::one))
         .route("/api/exchanges/{vhost}/{name}/bindings/source", get(bindings::from_exchange))
         .route("/api/exchanges/{vhost}/{name}/bindings/destination", get(bindings::to_exchange))
         .route("/api/bindings", get(bindings::list))
         .route("/api/bindings/{vhost}", get(bindings::list))
-        .route("/api/bindings/{vhost}/e/{source}/{kind}/{destination}", get(bindings::between).post(bindings::bind))
-        .route(
-            "/api/bindings/{vhost}/e/{source}/{kind}/{destination}/{key}",
-            get(bindings::one).delete(bindings::unbind),
-        )
+        .route("/api/bindings/{vhost}/e/{source}/{kind}/{destination}", get(bindings::between))
+        .route("/api/bindings/{vhost}/e/{source}/{kind}/{destination}/{key}", get(bindings::one))
         .route("/api/policies", get(policies::list))
         .route("/api/policies/{vhost}", get(policies::list))
-        .route("/api/policies/{vhost}/{name}", get(policies::one).put(policies::set).delete(policies::delete))
+        .route("/api/policies/{vhost}/{name}", get(policies::one))
+}
+
+fn message_routes() -> Router<Rooms> {
+    Router::new()
+        .route("/api/queues/{vhost}/{name}/get", post(messages::get))
+        .route("/api/exchanges/{vhost}/{name}/publish", post(messages::publish))
+}
+
+fn declaring_routes() -> Router<Rooms> {
+    Router::new()
+        .route("/api/queues/{vhost}/{name}", put(queues::declare).delete(queues::delete))
+        .route("/api/queues/{vhost}/{name}/contents", delete(messages::purge))
+        .route("/api/exchanges/{vhost}/{name}", put(exchanges::declare).delete(exchanges::delete))
+        .route("/api/bindings/{vhost}/e/{source}/{kind}/{destination}", post(bindings::bind))
+        .route("/api/bindings/{vhost}/e/{source}/{kind}/{destination}/{key}", delete(bindings::unbind))
+}
+
+fn policy_routes() -> Router<Rooms> {
+    Router::new().route("/api/policies/{vhost}/{name}", put(policies::set).delete(policies::delete))
+}
+
+fn export_routes() -> Router<Rooms> {
+    Router::new()
+        .route("/api/definitions", get(definitions::export))
+        .route("/api/definitions/{vhost}", get(definitions::export))
+        .route("/api/import-status", get(import::status))
+}
+
+fn operating_routes() -> Router<Rooms> {
+    Router::new()
+        .route("/api/definitions", post(import::post))
+        .route("/api/definitions/{vhost}", post(import::post))
+        .route("/api/vhosts/{name}", put(vhosts::declare).delete(vhosts::delete))
+        .route("/api/feature-flags/{name}/enable", put(overview::enable_feature_flag))
+        .route("/api/connections/{name}", delete(connections::close))
+        .route("/api/connections/username/{user}", delete(connections::close_of_user))
 }
 
 fn monitoring_routes() -> Router<Rooms> {
@@ -87,14 +133,13 @@ fn monitoring_routes() -> Router<Rooms> {
         .route("/api/version", get(overview::version))
         .route("/api/cluster-name", get(overview::cluster_name))
         .route("/api/feature-flags", get(overview::feature_flags))
-        .route("/api/feature-flags/{name}/enable", put(overview::enable_feature_flag))
         .route("/api/nodes", get(nodes::list))
         .route("/api/nodes/{name}", get(nodes::one))
         .route("/api/nodes/{name}/memory", get(nodes::memory))
         .route("/api/connections", get(connections::list))
-        .route("/api/connections/{name}", get(connections::one).delete(connections::close))
+        .route("/api/connections/{name}", get(connections::one))
         .route("/api/connections/{name}/channels", get(channels::of_connection))
-        .route("/api/connections/username/{user}", get(connections::of_user).delete(connections::close_of_user))
+        .route("/api/connections/username/{user}", get(connections::of_user))
         .route("/api/vhosts/{vhost}/connections", get(connections::list))
         .route("/api/vhosts/{vhost}/channels", get(channels::list))
         .route("/api/channels", get(channels::list))

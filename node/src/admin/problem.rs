@@ -10,14 +10,15 @@ use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use model::balance::Risk;
-use model::controller::{Code, TopologyError};
+use model::controller::{self, Code, TopologyError};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::json;
+use crate::access;
 use crate::base::{self, AskError};
-use crate::cluster::{NotBegun, NotSet, Unmoved};
+use crate::cluster::{NotBegun, NotSecured, NotSet, Unmoved};
 use crate::groups::NotRebalanced;
 use crate::queues::TopologyFailure;
 
@@ -156,11 +157,37 @@ impl From<NotSet> for Problem {
     fn from(why: NotSet) -> Self {
         match why {
             NotSet::Controller(error) => error.into(),
-            NotSet::Refused(refused) => match refused.code {
-                Code::NodeNotRegistered | Code::UnknownTopic | Code::UnknownTopicId => Self::not_found(refused.message),
-                Code::TopicAlreadyExists => Self::conflict(refused.message),
-                _ => Self::unprocessable(refused.message),
-            },
+            NotSet::Refused(refused) => refused.into(),
+        }
+    }
+}
+
+impl From<controller::Error> for Problem {
+    fn from(refused: controller::Error) -> Self {
+        match refused.code {
+            Code::NodeNotRegistered | Code::UnknownTopic | Code::UnknownTopicId | Code::ResourceNotFound => {
+                Self::not_found(refused.message)
+            }
+            Code::TopicAlreadyExists | Code::DuplicateResource => Self::conflict(refused.message),
+            _ => Self::unprocessable(refused.message),
+        }
+    }
+}
+
+impl From<access::Refusal> for Problem {
+    fn from(refusal: access::Refusal) -> Self {
+        Self::new(refusal.status(), refusal.to_string())
+    }
+}
+
+impl From<NotSecured> for Problem {
+    fn from(why: NotSecured) -> Self {
+        let detail = why.to_string();
+        match why {
+            NotSecured::Access(refusal) => refusal.into(),
+            NotSecured::Refused(refused) => refused.into(),
+            NotSecured::WouldRefuse(causes) => Self { causes, ..Self::conflict(detail) },
+            NotSecured::Controller(_) | NotSecured::Tls(_) => Self::unavailable(detail),
         }
     }
 }

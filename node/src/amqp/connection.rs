@@ -28,6 +28,7 @@ use super::input::{self, Input};
 use super::outbox::Outbox;
 use super::session::Session;
 use super::{LISTENER, Shared};
+use crate::access::Caller;
 use crate::cluster::{Connected, Registered};
 use crate::seams::{Stop, Stream};
 
@@ -43,12 +44,17 @@ pub async fn serve(stream: Stream, shared: Arc<Shared>, stop: Stop, has_place: b
     let peer = stream.peer_addr();
     let local = stream.local_addr();
     stream.keep_alive();
+    let (stream, caller) = match Box::pin(open(stream, &shared)).await {
+        Ok(opened) => opened,
+        Err(why) => return note_failure(&shared, peer, &why),
+    };
+
     let (reader, mut writer) = tokio::io::split(stream);
     let mut input = Input::new(reader, HANDSHAKE);
     let outbox = Arc::new(Outbox::default());
     let (end, has_heard) = {
         let mut write = Box::pin(outbox.write_all(&mut writer));
-        let live = Box::pin(live(&mut input, &outbox, &shared, peer, local, &stop, has_place));
+        let live = Box::pin(live(&mut input, &outbox, &shared, &caller, local, &stop, has_place));
         tokio::select! {
             biased;
             end = live => {
@@ -76,6 +82,19 @@ pub async fn serve(stream: Stream, shared: Arc<Shared>, stop: Stop, has_place: b
         End::Failed(failure) => failure.to_string(),
         End::Dropped(why) | End::Lost(why) => why,
     };
+    note_failure(&shared, peer, &why);
+}
+
+/// Runs the TLS handshake, if there is one. A client without the TLS that is required never gets to send its password.
+async fn open(stream: Stream, shared: &Shared) -> Result<(Stream, Caller), String> {
+    let access = &shared.rooms.access;
+    let opened = timeout(HANDSHAKE, access.open(stream, LISTENER)).await.unwrap_or_else(|late| Err(late.into()));
+    let (stream, caller) = opened.map_err(|error| error.to_string())?;
+    access.admits_transport(&caller).map_err(|refusal| access.refuse(&caller, refusal).to_string())?;
+    Ok((stream, caller))
+}
+
+fn note_failure(shared: &Shared, peer: SocketAddr, why: &str) {
     shared.metrics.connections_failed.get_or_create(&LISTENER).inc();
     tracing::debug!(%peer, why, "amqp connection closed");
 }
@@ -84,12 +103,12 @@ async fn live(
     input: &mut Input<ReadHalf<Stream>>,
     outbox: &Arc<Outbox>,
     shared: &Arc<Shared>,
-    peer: SocketAddr,
+    caller: &Caller,
     local: SocketAddr,
     stop: &Stop,
     has_place: bool,
 ) -> End {
-    let handshake = Handshake { input, outbox, shared, peer, has_place };
+    let handshake = Handshake { input, outbox, shared, caller, has_place };
     let agreed = match timeout(HANDSHAKE, handshake.run()).await {
         Ok(Ok(agreed)) => agreed,
         Ok(Err(end)) => {
@@ -98,8 +117,11 @@ async fn live(
         }
         Err(_elapsed) => return End::Dropped("the handshake takes too long".to_owned()),
     };
-    let Agreed { user, vhost, channel_max, cancels_notified, blocks_notified, client } = agreed;
-    let connected = Connected { peer, local, user: user.clone(), vhost: vhost.clone(), client };
+    let Agreed { caller, vhost, channel_max, cancels_notified, blocks_notified, client } = agreed;
+    let access = &shared.rooms.access;
+    let _visit = access.visit(&caller);
+    let user = caller.principal.name().to_owned();
+    let connected = Connected { peer: caller.address, local, user: user.clone(), vhost: vhost.clone(), client };
     let connection = Connection {
         session: Arc::new(Session::new(shared.clone(), outbox.clone(), user, vhost, cancels_notified)),
         registered: shared.rooms.cluster.register_connection(connected),
@@ -112,7 +134,7 @@ async fn live(
 
     let alarm = Alarm::new(outbox, &shared.disks_low, blocks_notified);
     let end = tokio::select! {
-        end = connection.run(&alarm, stop) => end,
+        end = connection.run(&alarm, stop, &caller) => end,
         never = alarm.follow() => match never {},
     };
     close_handshake(&end, input, outbox).await;
@@ -138,12 +160,14 @@ struct Connection<'a> {
 
 impl Connection<'_> {
     /// Serves until the connection ends, and lets its channels finish.
-    async fn run(mut self, alarm: &Alarm<'_>, stop: &Stop) -> End {
+    async fn run(mut self, alarm: &Alarm<'_>, stop: &Stop, caller: &Caller) -> End {
         let closed = self.registered.closed();
+        let access = self.session.rooms().access.clone();
         let mut forced = std::pin::pin!(async {
             tokio::select! {
                 () = stop.stopped() => End::from(failure!(ConnectionForced, "the server is shutting down")),
                 why = closed => End::from(failure!(ConnectionForced, "{why}")),
+                why = access.revoked(|| access.admits(caller)) => End::from(failure!(ConnectionForced, "{why}")),
             }
         });
         let mut end = tokio::select! {

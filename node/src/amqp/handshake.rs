@@ -2,7 +2,6 @@
 //! Invariant: nothing of the cluster is touched before the client has logged in.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use tokio::io::AsyncRead;
@@ -13,7 +12,8 @@ use super::end::End;
 use super::failure::{Failure, failure};
 use super::input::Input;
 use super::outbox::Outbox;
-use super::{Shared, is_local, login};
+use super::{Shared, login};
+use crate::access::{Caller, Refusal};
 use crate::queues::RABBITMQ_VERSION;
 
 /// Channels of a connection.
@@ -26,8 +26,6 @@ const HEARTBEAT: u16 = 60;
 const DESCRIPTION_MAX: usize = 128;
 /// Class and method of connection.open.
 const OPEN: (u16, u16) = (connection::CLASS, 40);
-/// The delay of a failed login, against password guessing.
-const REFUSED_AFTER: Duration = Duration::from_millis(500);
 /// What this server can do beside the standard.
 const CAPABILITIES: [&str; 9] = [
     "publisher_confirms",
@@ -42,7 +40,7 @@ const CAPABILITIES: [&str; 9] = [
 ];
 
 pub struct Agreed {
-    pub user: String,
+    pub caller: Caller,
     pub vhost: String,
     pub channel_max: u16,
     /// The client has the capability `consumer_cancel_notify`.
@@ -57,7 +55,7 @@ pub struct Handshake<'a, R> {
     pub input: &'a mut Input<R>,
     pub outbox: &'a Outbox,
     pub shared: &'a Shared,
-    pub peer: SocketAddr,
+    pub caller: &'a Caller,
     /// False above the connection limit: the client is refused after login.
     pub has_place: bool,
 }
@@ -71,9 +69,9 @@ impl<R: AsyncRead + Unpin> Handshake<'_, R> {
             }
             return Err(End::Dropped(error.to_string()));
         }
-        self.outbox.put_method(0, start());
+        self.outbox.put_method(0, start(login::mechanisms(&self.shared.rooms.access, self.caller)));
         let connection::Method::StartOk(start_ok) = self.method().await? else { return Err(out_of_order("start-ok")) };
-        let user = log_in(self.shared, self.peer, &start_ok).await?;
+        let caller = log_in(self.shared, self.caller, &start_ok).await?;
         let capable = |name| is_capable(&start_ok.client_properties, name);
         let cancels_notified = capable("consumer_cancel_notify");
         let blocks_notified = capable("connection.blocked");
@@ -93,8 +91,11 @@ impl<R: AsyncRead + Unpin> Handshake<'_, R> {
             return Err(failure!(NotAllowed, "vhost {vhost} not found").of(OPEN).into());
         }
         self.outbox.put_method(0, connection::OpenOk {});
-        let client = self_description(&start_ok.client_properties);
-        Ok(Agreed { user, vhost, channel_max, cancels_notified, blocks_notified, client })
+        let mut client = self_description(&start_ok.client_properties);
+        if caller.is_encrypted() {
+            client.insert("tls".to_owned(), "yes".to_owned());
+        }
+        Ok(Agreed { caller, vhost, channel_max, cancels_notified, blocks_notified, client })
     }
 
     /// The next method of class connection.
@@ -136,32 +137,30 @@ impl<R: AsyncRead + Unpin> Handshake<'_, R> {
     }
 }
 
-/// Returns the user's name. A refusal is delayed by `REFUSED_AFTER`.
-async fn log_in(shared: &Shared, peer: SocketAddr, start_ok: &connection::StartOk) -> Result<String, End> {
-    let users = &shared.rooms.config().listeners.amqp.users;
-    let login = login::read(&start_ok.mechanism, &start_ok.response);
-    let admitted = login.filter(|login| users.admits(&login.name, &login.password, is_local(peer)));
-    if let Some(login) = admitted {
-        return Ok(String::from_utf8_lossy(&login.name).into_owned());
-    }
-    tokio::time::sleep(REFUSED_AFTER).await;
+async fn log_in(shared: &Shared, caller: &Caller, start_ok: &connection::StartOk) -> Result<Caller, End> {
     let mechanism = start_ok.mechanism.escape_ascii().to_string();
-    if is_capable(&start_ok.client_properties, "authentication_failure_close") {
-        return Err(failure!(AccessRefused, "Login was refused using authentication mechanism {mechanism}.").into());
+    match Box::pin(login::log_in(&shared.rooms.access, caller, start_ok)).await {
+        Ok(principal) => Ok(caller.as_principal(principal)),
+        // Clients retry after this code. They take a refusal, or a silent close at this point, for final.
+        Err(unsure @ Refusal::Unsure) => Err(failure!(ConnectionForced, "{unsure}").into()),
+        Err(_) if is_capable(&start_ok.client_properties, "authentication_failure_close") => {
+            let hint = if mechanism == "EXTERNAL" { " No certificate was shown, or it names no user." } else { "" };
+            Err(failure!(AccessRefused, "Login was refused using authentication mechanism {mechanism}.{hint}").into())
+        }
+        Err(_) => Err(End::Dropped(format!("login refused, mechanism {mechanism}"))),
     }
-    Err(End::Dropped(format!("login refused, mechanism {mechanism}")))
 }
 
 fn out_of_order(expected: &str) -> End {
     failure!(CommandInvalid, "connection.{expected} is expected").into()
 }
 
-fn start() -> connection::Start {
+fn start(mechanisms: &'static str) -> connection::Start {
     connection::Start {
         version_major: 0,
         version_minor: 9,
         server_properties: server_properties(),
-        mechanisms: login::MECHANISMS.into(),
+        mechanisms: mechanisms.into(),
         locales: "en_US".into(),
     }
 }

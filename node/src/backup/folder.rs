@@ -62,6 +62,9 @@ pub struct Manifest {
     /// What a partial backup could not get.
     #[serde(default)]
     pub left_out: BTreeMap<GroupId, LeftOut>,
+    /// The cluster had users, a CA or switches, and the backup was made without an administrator's login.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_security: bool,
 }
 
 /// A Raft group that a partial backup lacks.

@@ -27,6 +27,8 @@ pub struct Shape {
     pub nodes: Option<u32>,
     /// Records and committed offsets are kept whatever their age.
     pub keeps_expired: bool,
+    /// Neither TLS nor a login is required, whatever the copied cluster required.
+    pub is_open: bool,
 }
 
 pub struct NewCluster {
@@ -38,7 +40,7 @@ pub struct NewCluster {
 
 impl NewCluster {
     pub fn plan(folder: Folder, manifest: Manifest, shape: Shape) -> Result<Self, Error> {
-        let Shape { cluster_id, nodes, keeps_expired } = shape;
+        let Shape { cluster_id, nodes, keeps_expired, is_open } = shape;
         let (frame, mut copied) = folder.controller()?;
         let nodes = nodes.unwrap_or(copied.nodes.len() as u32);
         let mut seed = Sha256::new_with_prefix(format!("{cluster_id} {nodes}"));
@@ -46,6 +48,10 @@ impl NewCluster {
         if keeps_expired {
             seed.update("keeps expired");
             copied.keep_expired();
+        }
+        if is_open {
+            seed.update("open");
+            copied.security_mut().switches = Default::default();
         }
 
         let store = |node: u32| StoreId((&seed.clone().chain_update(node.to_be_bytes()).finalize()[..]).get_u64());

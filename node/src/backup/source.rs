@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep_until, timeout_at};
 use utoipa::ToSchema;
 
+use crate::access::{self, Caller, Need};
 use crate::cluster::Cluster;
 
 /// Clients get no acknowledgement during a pause.
@@ -38,6 +39,8 @@ pub enum Refusal {
     #[error("this node has no replica that holds these entries")]
     NotHeld,
     #[error(transparent)]
+    Access(#[from] access::Refusal),
+    #[error(transparent)]
     Unreadable(#[from] std::io::Error),
 }
 
@@ -56,6 +59,9 @@ pub struct NodeCut {
     #[serde(default)]
     #[schema(value_type = Vec<u32>)]
     pub exclusive: BTreeSet<GroupId>,
+    /// The users, the CA and the switches are left out of the metadata, because no administrator asked.
+    #[serde(default)]
+    pub lacks_security: bool,
 }
 
 /// A range of a Raft log.
@@ -83,6 +89,8 @@ pub struct ReplicaCut {
 struct Backup {
     cuts: BTreeMap<GroupId, Arc<Cut>>,
     paused: Option<Paused>,
+    /// The cut of the controller holds users and keys.
+    has_secrets: bool,
     expires: Instant,
 }
 
@@ -109,14 +117,20 @@ impl Backups {
     ///
     /// # Errors
     /// `TooMany`, or `TooSlow` behind the pause of another backup.
-    pub async fn pause(&self, id: u64) -> Result<(), Refusal> {
+    pub async fn pause(&self, caller: &Caller, id: u64) -> Result<(), Refusal> {
+        let has_secrets = self.cluster.access().allows(caller, Need::SEE_SECURITY).is_ok();
         let expires = Instant::now() + PAUSE_MAX;
         let mut paused = Paused::default();
         let mut cuts = BTreeMap::new();
         for group in self.cluster.rafts() {
-            let (cut, pause) = timeout_at(expires, Cut::take(&group)).await.map_err(|_| Refusal::TooSlow)?;
+            let (mut cut, pause) = timeout_at(expires, Cut::take(&group)).await.map_err(|_| Refusal::TooSlow)?;
             paused.pauses.push(pause);
             paused.image = group.image().unwrap_or(paused.image);
+            if group.id() == GroupId::CONTROLLER && !has_secrets && paused.image.security().changes > 0 {
+                cut.replace_image(&paused.image.without_security());
+                paused.report.lacks_security = true;
+            }
+
             // A pause does not hold back a snapshot from the leader, which outdates the cut.
             let Some(progress) = Progress::of(&group).filter(|now| now.applied == *cut.indexes().end()) else {
                 continue;
@@ -127,7 +141,7 @@ impl Backups {
                 .insert(group.id(), ReplicaCut { progress, indexes: cut.indexes(), bytes: cut.bytes() });
             cuts.insert(group.id(), Arc::new(cut));
         }
-        self.begin(id, Backup { cuts, paused: Some(paused), expires })
+        self.begin(id, Backup { cuts, paused: Some(paused), has_secrets, expires })
     }
 
     fn begin(&self, id: u64, backup: Backup) -> Result<(), Refusal> {
@@ -175,7 +189,8 @@ impl Backups {
         let replica = self.cluster.rafts().into_iter().find(|replica| replica.id() == group).ok_or(Refusal::NotHeld)?;
         let cut = Cut::of_past(&replica, &(wanted.first..=wanted.last));
         if cut.is_some() && !self.running.lock().contains_key(&id) {
-            self.begin(id, Backup { cuts: BTreeMap::new(), paused: None, expires: Instant::now() + IDLE_MAX })?;
+            let expires = Instant::now() + IDLE_MAX;
+            self.begin(id, Backup { cuts: BTreeMap::new(), paused: None, has_secrets: false, expires })?;
         }
 
         let mut running = self.running.lock();
@@ -191,13 +206,18 @@ impl Backups {
     /// Some frames of a group's cut, from index `from` on. Every call keeps the backup for another `IDLE_MAX`.
     ///
     /// # Errors
-    /// `Unknown`, `Deleted` or `Unreadable`.
-    pub async fn read(&self, id: u64, group: GroupId, from: u64) -> Result<Vec<u8>, Refusal> {
+    /// `Unknown`, `Deleted`, `Unreadable`, or `Access`: the id of a backup is no secret.
+    pub async fn read(&self, caller: &Caller, id: u64, group: GroupId, from: u64) -> Result<Vec<u8>, Refusal> {
         let cut = self.running.lock().get_mut(&id).filter(|backup| backup.paused.is_none()).and_then(|backup| {
             backup.expires = Instant::now() + IDLE_MAX;
-            backup.cuts.get(&group).cloned()
+            Some((backup.cuts.get(&group)?.clone(), backup.has_secrets))
         });
-        match cut.ok_or(Refusal::Unknown)?.read(from, READ_BYTES).await {
+        let (cut, has_secrets) = cut.ok_or(Refusal::Unknown)?;
+        if has_secrets {
+            self.cluster.access().require(caller, Need::SEE_SECURITY).await?;
+        }
+
+        match cut.read(from, READ_BYTES).await {
             Err(_) if self.cluster.image().placed(group).is_none() => Err(Refusal::Deleted),
             read => Ok(read?),
         }

@@ -14,9 +14,9 @@ use tokio::time::{Instant, sleep_until};
 use super::load::Site;
 use super::meter::{Counts, Interval, Meter};
 use super::sample::{self, Memory, Node, Sample};
+use crate::cli::client_of;
 use crate::cli::dev::{Fleet, Options as DevOptions, port_owner, stop as stop_fleet};
 use crate::cli::get;
-use crate::client::Client;
 
 /// The length of one reported interval.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -67,7 +67,7 @@ impl Target {
     async fn find(site: &Site, bootstrap: &str) -> anyhow::Result<Self> {
         let mut nodes: Vec<Node> = site.pid.iter().map(|pid| Node { admin: None, pid: Some(*pid) }).collect();
         if nodes.is_empty() {
-            for broker in Client::new(bootstrap).metadata(Some(&[]), false).await?.brokers {
+            for broker in client_of(bootstrap).metadata(Some(&[]), false).await?.brokers {
                 let pid = u16::try_from(broker.port).ok().and_then(port_owner).map(|(pid, _)| pid);
                 nodes.push(Node { admin: admin_of(broker.node_id, pid).await, pid });
             }

@@ -13,6 +13,7 @@ use super::load::Load;
 use super::meter::Meter;
 use super::report::Report;
 use super::{Topic, produce};
+use crate::cli::client_of;
 use crate::client::{Backoff, Client, Error, Fetched, PATIENCE, Position};
 use crate::config::units::SeekTo;
 
@@ -48,7 +49,7 @@ pub async fn fill(
         error = flow.failure() => return Err(error),
     }
     flow.stop().await;
-    Ok(ends(&Client::new(&target.bootstrap), topics).await?)
+    Ok(ends(&client_of(&target.bootstrap), topics).await?)
 }
 
 /// Every consumer of the load reads all up to `ends`.
@@ -61,7 +62,7 @@ pub async fn drain_all(
 ) -> anyhow::Result<()> {
     let mut readers = JoinSet::new();
     for _ in 0..load.pace.consumers {
-        let client = Client::new(bootstrap);
+        let client = client_of(bootstrap);
         for group in groups(&client, topics).await? {
             readers.spawn(drain(client.clone(), group, ends.clone(), load.shape.record_size.0, meter.clone()));
         }

@@ -16,6 +16,7 @@ use super::load::Load;
 use super::meter::Meter;
 use super::payload::{Payload, stamp};
 use super::report::Report;
+use crate::cli::client_of;
 use crate::client::{Client, Error, Position};
 use crate::config::units::ByteSize;
 
@@ -32,7 +33,7 @@ pub async fn run(load: &Load, target: &Target, topics: &[Topic]) -> anyhow::Resu
     let received = Arc::new(Received { zero, meter: Meter::default(), bytes: bytes as u64, count: AtomicU64::new(0) });
     let mut readers = JoinSet::new();
     for _ in 0..load.pace.consumers {
-        let client = Client::new(&target.bootstrap);
+        let client = client_of(&target.bootstrap);
         for mut group in groups(&client, topics).await? {
             for position in &mut group {
                 position.offset = end(&client, &position.topic, position.partition).await?;

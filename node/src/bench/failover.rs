@@ -18,6 +18,7 @@ use super::load::Load;
 use super::meter::Meter;
 use super::report::{Report, Special, round};
 use super::{Topic, produce};
+use crate::cli::client_of;
 use crate::cli::dev::{Event, Fleet, Order};
 use crate::client::Client;
 
@@ -60,7 +61,7 @@ pub async fn run(options: &Options, target: &mut Target, topics: &[Topic]) -> an
     let meter = Arc::new(Meter::default());
     let mut flow = produce::start(&load, Some(load.pace.rate.unwrap_or(2_000)), target, topics, &meter)?;
     sleep(Duration::from_secs(load.pace.warm_up)).await;
-    let client = Client::new(&target.bootstrap);
+    let client = client_of(&target.bootstrap);
     let fleet = target.fleet().context("failover kills nodes: only with --dev")?;
     let mut partitions = Histogram::default();
     let mut slowest = Histogram::default();

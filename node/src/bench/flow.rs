@@ -15,6 +15,7 @@ use super::load::Load;
 use super::meter::Meter;
 use super::payload::Payload;
 use super::ticker::Ticker;
+use crate::cli::client_of;
 use crate::client::{Client, Error};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
@@ -62,7 +63,7 @@ impl Flow {
             let turn = form.places.len() * number as usize / pace.clients as usize;
             let lanes = vec![None; form.places.len()];
             let sender =
-                Sender { client: Client::new(bootstrap), form: form.clone(), sink, lanes, open: Vec::new(), turn };
+                Sender { client: client_of(bootstrap), form: form.clone(), sink, lanes, open: Vec::new(), turn };
             let first = begin + period.unwrap_or_default() * number / pace.clients;
             flow.clients.spawn(sender.run(Schedule { ticker: Ticker::new()?, next: first, period }, to_redo));
         }
@@ -163,7 +164,8 @@ impl Sender {
         if let Some((_, lane)) = self.open.iter().find(|(open, _)| *open == address) {
             return Ok(lane.clone());
         }
-        let lane = Arc::new(Lane::open(&address, self.form.clone(), self.sink.clone()).await?);
+        let opened = self.client.open(&address).await?;
+        let lane = Arc::new(Lane::new(opened, self.form.clone(), self.sink.clone())?);
         self.open.push((address, lane.clone()));
         Ok(lane)
     }

@@ -7,19 +7,18 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 use wire::kafka::messages::produce::{PartitionProduceData, TopicProduceData};
 use wire::kafka::messages::{self, ProduceRequest, ProduceResponse};
-use wire::kafka::{Str, frame};
+use wire::kafka::{ApiKey, Str, frame};
 
 use super::meter::Meter;
 use super::payload::Payload;
-use crate::client::{Connection, Error};
+use crate::client::{Error, Opened, common_version};
+use crate::seams::Stream;
 
 /// Counts of retries, by reason.
 pub type Retries = BTreeMap<String, u64>;
@@ -118,13 +117,9 @@ impl Drop for Lane {
 }
 
 impl Lane {
-    /// Connects, after a look at the versions that the broker offers.
-    pub async fn open(address: &str, form: Arc<Form>, sink: Arc<Sink>) -> Result<Self, Error> {
-        let version = Connection::connect(address).await?.version::<ProduceRequest>()?;
-        let failed = |cause| Error::Connect { address: address.to_owned(), cause };
-        let stream = TcpStream::connect(address).await.map_err(failed)?;
-        stream.set_nodelay(true).map_err(failed)?;
-        let (read_half, write_half) = stream.into_split();
+    pub fn new(opened: Opened, form: Arc<Form>, sink: Arc<Sink>) -> Result<Self, Error> {
+        let version = common_version(&opened.versions, ApiKey::Produce)?;
+        let (read_half, write_half) = tokio::io::split(opened.stream);
         let pipeline = Arc::new(Pipeline { state: Default::default(), wake: Notify::new() });
         let frames = Frames { form, version, made: BTreeMap::new() };
         let writer = tokio::spawn(write(pipeline.clone(), write_half, frames, sink.clone())).abort_handle();
@@ -185,7 +180,7 @@ fn outcome(answer: ProduceResponse) -> Result<(), Error> {
     Error::check_with(partition.error_code, partition.error_message.as_ref().map(|message| message.as_str()))
 }
 
-async fn write(pipeline: Arc<Pipeline>, mut socket: OwnedWriteHalf, mut frames: Frames, sink: Arc<Sink>) {
+async fn write(pipeline: Arc<Pipeline>, mut socket: WriteHalf<Stream>, mut frames: Frames, sink: Arc<Sink>) {
     let mut buffer = BytesMut::new();
     loop {
         pipeline.wake.notified().await;
@@ -195,14 +190,14 @@ async fn write(pipeline: Arc<Pipeline>, mut socket: OwnedWriteHalf, mut frames: 
                 Ok(false) => break,
                 Err(error) => return sink.fail(error),
             }
-            if socket.write_all(&buffer).await.is_err() {
+            if socket.write_all(&buffer).await.is_err() || socket.flush().await.is_err() {
                 return pipeline.close(&sink);
             }
         }
     }
 }
 
-async fn read(pipeline: Arc<Pipeline>, mut socket: OwnedReadHalf, version: i16, sink: Arc<Sink>) {
+async fn read(pipeline: Arc<Pipeline>, mut socket: ReadHalf<Stream>, version: i16, sink: Arc<Sink>) {
     let mut buffer = BytesMut::new();
     while pipeline.settle(&mut buffer, version, &sink).is_ok() {
         buffer.reserve(frame::read_hint(&buffer));

@@ -65,6 +65,9 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
         lines.extend(manifest.left_out.values().map(|part| ("left out", part.to_string())));
         output::pairs(&lines)
     })?;
+    if manifest.lacks_security {
+        output::warn("the backup lacks the users, the CA and the switches: an administrator's --user includes them");
+    }
     Ok(if is_whole { ExitCode::SUCCESS } else { ExitCode::from(PARTIAL) })
 }
 

@@ -1,5 +1,6 @@
 //! What the commands share: reaching nodes, reading the command line, and printing. Never knows a command.
 
+pub mod credentials;
 pub mod discover;
 pub mod grammar;
 pub mod http;

@@ -1,9 +1,10 @@
 //! `flotilla context`: named clusters, kept in a file of the user. The current context supplies the defaults of
-//! `--bootstrap` and `--admin`; the command line, FLOTILLA_BOOTSTRAP and FLOTILLA_ADMIN take precedence.
+//! `--bootstrap`, `--admin` and the login; the command line and its variables take precedence.
 //! A second file remembers the other nodes of each cluster, so that a context works while the node that it names is
 //! down.
 
 use std::collections::BTreeMap;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::OnceLock;
@@ -11,9 +12,12 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use clap::{Args, Subcommand};
+use model::named::is_default;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use tempfile::NamedTempFile;
 
+use super::credentials::{self, Login};
 use super::output::{Format, print, table};
 use super::{Output, check, http};
 use crate::config::load::pasted_hint;
@@ -41,9 +45,9 @@ enum Verb {
     /// List contexts; a star marks the current one
     #[command(after_help = "Examples:\n  flotilla context ls")]
     Ls,
-    /// Add a context, or replace its addresses
+    /// Add a context, or replace it; it keeps the options of the login, and FLOTILLA_PASSWORD
     #[command(
-        after_help = "Examples:\n  flotilla context add prod --bootstrap node1:9092,node2:9092 --admin node1:9640"
+        after_help = "Examples:\n  flotilla context add prod --bootstrap node1:9092,node2:9092 --admin node1:9640\n  flotilla context add prod --bootstrap node1:9092 --admin node1:9640 --ca ca.pem --user ann"
     )]
     Add {
         /// Context name
@@ -54,6 +58,8 @@ enum Verb {
         /// Admin (HTTP) addresses, comma-separated; the other nodes are discovered through them
         #[arg(long)]
         admin: String,
+        #[command(flatten)]
+        login: Login,
     },
     /// Switch to a context
     #[command(after_help = "Examples:\n  flotilla context use prod")]
@@ -74,6 +80,8 @@ enum Verb {
 struct Addresses {
     bootstrap: String,
     admin: String,
+    #[serde(default, skip_serializing_if = "is_default")]
+    login: Login,
 }
 
 /// The contents of the contexts file.
@@ -90,8 +98,10 @@ struct Contexts {
 struct Row<'a> {
     name: &'a str,
     in_use: bool,
-    #[serde(flatten)]
-    addresses: &'a Addresses,
+    bootstrap: &'a str,
+    admin: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    user: Option<&'a str>,
 }
 
 /// How to reach a cluster by the Kafka protocol.
@@ -110,6 +120,14 @@ pub fn bootstrap() -> String {
 /// The default of `--admin`.
 pub fn admin() -> String {
     IN_USE.get().map_or_else(|| DEV.1.to_owned(), |addresses| with_other_nodes(&addresses.admin))
+}
+
+/// Makes `given`, completed by the context, the login of the process. `admin` is the command's `--admin`, if it has one.
+pub fn log_in(given: Login, admin: Option<&str>) -> anyhow::Result<()> {
+    let Some(context) = IN_USE.get() else {
+        return given.completed()?.take_effect(admin.is_some_and(credentials::is_https));
+    };
+    given.completed()?.or(&context.login).take_effect(credentials::is_https(admin.unwrap_or(&context.admin)))
 }
 
 /// The remembered nodes, by the admin addresses of their context. Each carries its cluster's id, since an address may
@@ -166,12 +184,16 @@ pub async fn run(options: &Options) -> anyhow::Result<ExitCode> {
             }
             return Ok(ExitCode::SUCCESS);
         }
-        Verb::Add { name, bootstrap, admin } => {
+        Verb::Add { name, bootstrap, admin, login } => {
             http::parse(admin)?;
+            let login = login.clone().completed()?;
+            login.take_effect(credentials::is_https(admin))?;
             if remember_nodes(admin).await.is_err() {
                 eprintln!("no cluster answers at {admin} yet; `flotilla cluster health` finds its other nodes later");
             }
-            contexts.contexts.insert(name.clone(), Addresses { bootstrap: bootstrap.clone(), admin: admin.clone() });
+            contexts
+                .contexts
+                .insert(name.clone(), Addresses { bootstrap: bootstrap.clone(), admin: admin.clone(), login });
         }
         Verb::Use { name } => {
             contexts.named(name)?;
@@ -190,12 +212,14 @@ pub async fn run(options: &Options) -> anyhow::Result<ExitCode> {
 fn ls(format: Format, contexts: &Contexts) -> anyhow::Result<()> {
     let mut rows = Vec::new();
     for (name, addresses) in &contexts.contexts {
-        rows.push(Row { name, in_use: contexts.in_use.as_ref() == Some(name), addresses });
+        let Addresses { bootstrap, admin, login } = addresses;
+        let in_use = contexts.in_use.as_ref() == Some(name);
+        rows.push(Row { name, in_use, bootstrap, admin, user: login.user.as_deref() });
     }
     print(format, &rows, |rows| {
         let line = |row: &Row| {
             let star = if row.in_use { "*" } else { "" };
-            [star.to_owned(), row.name.to_owned(), row.addresses.bootstrap.clone(), row.addresses.admin.clone()]
+            [star, row.name, row.bootstrap, row.admin].map(str::to_owned)
         };
         table(["", "NAME", "BOOTSTRAP", "ADMIN"], &rows.iter().map(line).collect::<Vec<_>>())
     })
@@ -215,14 +239,14 @@ fn load<T: Default + DeserializeOwned>(path: &Option<PathBuf>) -> anyhow::Result
         .map_err(|error| anyhow::anyhow!("{name}: {}{}", error.to_string().trim_end(), pasted_hint(&text, &error)))
 }
 
-/// Writes a temporary file and renames it, so that the file is never incomplete.
+/// Writes a temporary file and renames it, so that the file is never incomplete. Only its owner may read it.
 fn save(value: &impl Serialize, path: &Option<PathBuf>) -> anyhow::Result<()> {
     let path = path.as_deref().context("there is no home folder: name a file by FLOTILLA_CONTEXTS")?;
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
     std::fs::create_dir_all(folder).with_context(|| folder.display().to_string())?;
-    let beside = path.with_extension(format!("toml.{}", std::process::id()));
-    std::fs::write(&beside, toml::to_string(value)?).with_context(|| beside.display().to_string())?;
-    std::fs::rename(&beside, path).with_context(|| path.display().to_string())
+    let mut beside = NamedTempFile::new_in(folder).with_context(|| folder.display().to_string())?;
+    beside.write_all(toml::to_string(value)?.as_bytes()).with_context(|| folder.display().to_string())?;
+    beside.persist(path).map(drop).with_context(|| path.display().to_string())
 }
 
 impl Contexts {

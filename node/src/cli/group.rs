@@ -10,6 +10,7 @@ use clap::{Args, Subcommand};
 use super::output::{Format, UNKNOWN, counted, known, note, print, table, warn};
 use super::whence::{offsets, understood, whence};
 use super::{Admin, Bootstrap, Output, get, post, segment};
+use crate::cli::client_of;
 use crate::client::Client;
 use crate::config::units::{SeekTo, Whence};
 use crate::groups::{ConsumerGroup, GroupState, OffsetMove, PartitionLag, Rebalanced, ShownGroup, ensure_no_members};
@@ -100,7 +101,7 @@ struct Rebalance {
 }
 
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
-    let client = Client::new(&options.bootstrap.bootstrap);
+    let client = client_of(&options.bootstrap.bootstrap);
     let format = options.output.output;
     let admin = &options.admin.admin;
     match options.verb {

@@ -52,6 +52,9 @@ pub struct Options {
     /// Turn off retention by age, which would delete the records and committed offsets that have aged
     #[arg(long)]
     keep_expired: bool,
+    /// Let the new cluster require neither TLS nor logins, as `flotilla dev` needs it
+    #[arg(long)]
+    open: bool,
     /// Only verify the backup, and say what retention would delete
     #[arg(long)]
     dry_run: bool,
@@ -142,6 +145,22 @@ fn warnings(cluster: &NewCluster, expired: &[Expired], soon_ms: i64) -> Vec<Stri
     if !cluster.manifest.left_out.is_empty() {
         warnings.push(PARTIAL_WARNING.to_owned());
     }
+    warnings.extend(security_warnings(cluster).into_iter().map(str::to_owned));
+    warnings
+}
+
+fn security_warnings(cluster: &NewCluster) -> Vec<&'static str> {
+    let security = cluster.image.security();
+    let mut warnings = Vec::new();
+    if cluster.manifest.lacks_security {
+        warnings.push("the backup was made without an administrator's login: the new cluster has no users and no CA");
+    }
+    if !security.users.is_empty() {
+        warnings.push("users and passwords return as they were at the backup, also those removed or changed since");
+    }
+    if security.switches.login_required {
+        warnings.push("the new cluster requires logins, so its nodes need cluster.secret; --open requires nothing");
+    }
     warnings
 }
 
@@ -156,7 +175,7 @@ fn plan(options: &Options) -> anyhow::Result<NewCluster> {
     );
     ensure!(cluster_id != manifest.cluster_id, "{cluster_id} is the id of the copied cluster: choose a new one");
     verify(&folder, &manifest, |_| true)?;
-    let shape = Shape { cluster_id, nodes: options.nodes, keeps_expired: options.keep_expired };
+    let shape = Shape { cluster_id, nodes: options.nodes, keeps_expired: options.keep_expired, is_open: options.open };
     Ok(NewCluster::plan(folder, manifest, shape)?)
 }
 

@@ -8,15 +8,15 @@ use clap::Args;
 use tokio::io::AsyncReadExt;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::{check, output};
-use crate::config::Limits;
+use super::{check, credentials, output};
 use crate::config::keys::PREFIX;
 use crate::config::load::{Loaded, Sources, load};
 use crate::config::settings::Settings;
 use crate::config::units::Raw;
+use crate::config::{Config, Limits, Security};
 use crate::seams::files::Files;
 use crate::seams::{Rocks, Seams, Stop};
-use crate::{Error, telemetry};
+use crate::{Error, Node, telemetry};
 
 /// The exit code when no restart can help (EX_CONFIG of sysexits.h); the systemd unit names it.
 pub(super) const FOLDER_REFUSED: u8 = 78;
@@ -112,14 +112,15 @@ pub fn run(options: Options) -> anyhow::Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     let warnings = loaded.warnings();
-    let Settings { mut node, log_format, log_level, workers } = loaded.settings;
+    let mut settings = loaded.settings;
+    settings.read_secret_files()?;
+    let Settings { mut node, security, log_format, log_level, workers, .. } = settings;
     telemetry::start(log_format, &log_level);
     for warning in warnings {
         tracing::warn!("{warning}");
     }
     leave_files_to_the_store(&mut node.limits);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(workers as usize).enable_all().build()?;
-    let seams = Seams::real();
     let data = node.data.clone();
     let result = runtime.block_on(async {
         let (stopper, stop) = Stop::channel();
@@ -128,7 +129,7 @@ pub fn run(options: Options) -> anyhow::Result<ExitCode> {
             tracing::info!(reason, "stopping");
             stopper.stop();
         });
-        let result = Box::pin(crate::run(node, seams, async move { stop.stopped().await })).await;
+        let result = Box::pin(serve(node, security, &stop)).await;
         watch.abort();
         result
     });
@@ -144,6 +145,16 @@ pub fn run(options: Options) -> anyhow::Result<ExitCode> {
     }
     result?;
     Ok(ExitCode::SUCCESS)
+}
+
+async fn serve(config: Config, security: Security, stop: &Stop) -> Result<(), Error> {
+    let data = config.data.clone();
+    let node = Node::start_with(config, security, Seams::real()).await?;
+    // The node holds the folder's lock, so the file is no other process's.
+    if let Err(error) = credentials::write_token(&data, node.addresses().admin, node.rooms().access.node_token()) {
+        tracing::warn!(%error, "admin.token cannot be written, so this node's token is not known to any command");
+    }
+    node.run_until(stop.stopped()).await
 }
 
 /// Lowers the connection limit so that the store keeps enough file descriptors.

@@ -107,7 +107,7 @@ fn understood(line: &str) -> Result<String, clap::Error> {
     let word = regex::Regex::new(r#"('[^']*'|"[^"]*"|\S)+"#).unwrap();
     let words = word.find_iter(line).map(|word| word.as_str()).skip_while(|word| *word != "flotilla");
     let words = words.take_while(|word| !["|", ">", "<", "#"].contains(word));
-    parse(words.map(|word| word.replace(['\'', '"'], "").into()).collect()).map(|cli| format!("{cli:?}"))
+    parse(words.map(|word| word.replace(['\'', '"'], "").into()).collect()).map(|(cli, _)| format!("{cli:?}"))
 }
 
 #[test]

@@ -18,6 +18,7 @@ use wire::kafka::messages::metadata::MetadataResponseTopic;
 use super::Bootstrap;
 use super::output::{Format, counted, list, note, print, table, warn};
 use super::quantity::kafka_settings;
+use crate::cli::client_of;
 use crate::client::{Client, ConfigChange, ConfigEntry, Error};
 use crate::config::units::SeekTo;
 
@@ -120,7 +121,7 @@ fn key_value(text: &str) -> Result<(String, String), String> {
 }
 
 pub async fn run(mut options: Options) -> anyhow::Result<ExitCode> {
-    let client = Client::new(&options.bootstrap.bootstrap);
+    let client = client_of(&options.bootstrap.bootstrap);
     let mut format = Format::Table;
     for value in options.output {
         match (value, &mut options.verb) {

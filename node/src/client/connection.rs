@@ -8,18 +8,16 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::{Mutex as AsyncMutex, Semaphore, oneshot};
 use tokio::task::AbortHandle;
-use wire::kafka::messages::{self, ApiVersionsRequest, RequestBody, ResponseBody};
+use wire::kafka::messages::{self, RequestBody, ResponseBody};
 use wire::kafka::{ApiKey, frame};
 
-use super::Error;
+use super::{Error, Opened};
+use crate::seams::Stream;
 
-const CLIENT_ID: &str = "flotilla";
-const NOT_KAFKA: &str = "no Kafka answer came. The Kafka port is 9092 by default";
+pub(super) const CLIENT_ID: &str = "flotilla";
 const ANSWER_DEADLINE: Duration = Duration::from_secs(30);
 const INFLIGHT_MAX: usize = 256;
 const FRAME_BYTES_MAX: usize = 256 << 20;
@@ -33,7 +31,7 @@ type Pipeline = Mutex<Option<VecDeque<(i32, oneshot::Sender<Bytes>)>>>;
 /// A connection; share it as `Arc`.
 pub struct Connection {
     address: String,
-    writer: AsyncMutex<OwnedWriteHalf>,
+    writer: AsyncMutex<WriteHalf<Stream>>,
     pipeline: Arc<Pipeline>,
     room: Semaphore,
     next: AtomicI32,
@@ -55,32 +53,24 @@ fn newest(api: ApiKey) -> i16 {
     }
 }
 
+/// The newest version of an API that both sides speak.
+pub fn common_version(offered: &Versions, key: ApiKey) -> Result<i16, Error> {
+    let api = key.api();
+    offered
+        .get(&(key as i16))
+        .map(|(low, high)| (*low.max(&api.min), *high.min(&newest(key))))
+        .and_then(|(low, high)| (low <= high).then_some(high))
+        .ok_or(Error::Unsupported(api.name))
+}
+
 impl Connection {
-    /// Connects and asks which versions are offered.
-    pub async fn connect(address: &str) -> Result<Self, Error> {
-        let failed = |cause| Error::Connect { address: address.to_owned(), cause };
-        let stream = TcpStream::connect(address).await.map_err(failed)?;
-        stream.set_nodelay(true).map_err(failed)?;
-        let (read, write) = stream.into_split();
+    pub fn new(opened: Opened) -> Self {
+        let Opened { stream, versions, address } = opened;
+        let (read, write) = tokio::io::split(stream);
         let pipeline: Arc<Pipeline> = Arc::new(Mutex::new(Some(VecDeque::new())));
         let reader = tokio::spawn(read_answers(read, pipeline.clone())).abort_handle();
-        let mut connection = Self {
-            address: address.to_owned(),
-            writer: AsyncMutex::new(write),
-            pipeline,
-            room: Semaphore::new(INFLIGHT_MAX),
-            next: AtomicI32::new(1),
-            versions: Versions::new(),
-            reader,
-        };
-        let offered = connection.send(0, &ApiVersionsRequest::default()).await.map_err(|error| match error {
-            Error::Disconnected { .. } => failed(std::io::Error::other(NOT_KAFKA)),
-            other => other,
-        })?;
-        Error::check(offered.error_code)?;
-        connection.versions =
-            offered.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version))).collect();
-        Ok(connection)
+        let room = Semaphore::new(INFLIGHT_MAX);
+        Self { address, writer: AsyncMutex::new(write), pipeline, room, next: AtomicI32::new(1), versions, reader }
     }
 
     /// Whether requests can still be sent.
@@ -95,12 +85,7 @@ impl Connection {
 
     /// The newest version of a request that both sides speak.
     pub fn version<R: RequestBody>(&self) -> Result<i16, Error> {
-        let api = R::API.api();
-        self.versions
-            .get(&(R::API as i16))
-            .map(|(low, high)| (*low.max(&api.min), *high.min(&newest(R::API))))
-            .and_then(|(low, high)| (low <= high).then_some(high))
-            .ok_or(Error::Unsupported(api.name))
+        common_version(&self.versions, R::API)
     }
 
     /// Sends a request in the newest version both sides speak, and waits for its answer.
@@ -120,7 +105,7 @@ impl Connection {
                 Some(pipeline) => pipeline.push_back((correlation, sender)),
                 None => return Err(gone()),
             }
-            if writer.write_all(&bytes).await.is_err() {
+            if writer.write_all(&bytes).await.is_err() || writer.flush().await.is_err() {
                 return Err(gone());
             }
         }
@@ -132,7 +117,7 @@ impl Connection {
 }
 
 /// Reads responses until the connection ends, then fails all requests in flight.
-async fn read_answers(mut read: OwnedReadHalf, pipeline: Arc<Pipeline>) {
+async fn read_answers(mut read: ReadHalf<Stream>, pipeline: Arc<Pipeline>) {
     let mut buffer = BytesMut::new();
     let take = || pipeline.lock().as_mut().and_then(VecDeque::pop_front);
     'connection: loop {

@@ -1,13 +1,15 @@
 //! The client's errors, and which of them are retriable.
 
+use std::io;
+
 use wire::kafka::ErrorCode;
 
 /// One failed request.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The connection was refused, or the name does not resolve.
-    #[error("cannot connect to {address}: {cause} (is a node running?)")]
-    Connect { address: String, cause: std::io::Error },
+    /// The connection or its TLS was refused, or the name does not resolve.
+    #[error("cannot connect to {address}: {cause}{}", connect_hint(.cause))]
+    Connect { address: String, cause: io::Error },
     /// The connection ended before the answer came.
     #[error("{address} closed the connection")]
     Disconnected { address: String },
@@ -40,6 +42,16 @@ pub enum Error {
     Batch(#[from] wire::kafka::BatchError),
 }
 
+/// Whether a node has answered, and one side has refused the other.
+fn is_final(cause: &io::Error) -> bool {
+    matches!(cause.kind(), io::ErrorKind::InvalidData | io::ErrorKind::PermissionDenied)
+}
+
+/// What to say after the cause of a failed connection.
+pub fn connect_hint(cause: &io::Error) -> &'static str {
+    if is_final(cause) { "" } else { " (is a node running?)" }
+}
+
 impl Error {
     /// The error of a response's code, `None` for success.
     pub fn from_code(code: ErrorCode) -> Option<Self> {
@@ -60,7 +72,8 @@ impl Error {
     /// Whether the same request may succeed later.
     pub fn is_retriable(&self) -> bool {
         match self {
-            Self::Connect { .. } | Self::Disconnected { .. } | Self::Timeout | Self::NoLeader => true,
+            Self::Connect { cause, .. } => !is_final(cause),
+            Self::Disconnected { .. } | Self::Timeout | Self::NoLeader => true,
             Self::Code { code, .. } => matches!(
                 code,
                 ErrorCode::UnknownTopicOrPartition

@@ -9,26 +9,22 @@ use model::command::{Payload, Tag};
 use model::controller::topology::TopologyChange;
 use model::controller::{self, AllocateProducerIds, Command, Image, Outcome, Placing, Terms};
 use model::machine::Reply;
-use model::planted::{self, Bug};
 use model::tally::Tally;
 use model::{GroupId, limits};
 use parking_lot::Mutex;
 use raft::ProposeError;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{Cluster, outcome};
 use crate::base::Error;
 use crate::peer::link::Failure;
 use crate::peer::refusal::Refusal;
-use crate::peer::requests::{AwaitImage, LastIndex, Request};
+use crate::peer::requests::AwaitImage;
 
 /// How long a command may take, election of a controller included.
 const DEADLINE: Duration = Duration::from_secs(10);
 /// Between two attempts to find the controller's leader.
 const RETRY: Duration = Duration::from_millis(50);
-/// How long a check of the image may take, election of a controller included, and how long its result holds.
-const CHECK_WITHIN: Duration = Duration::from_secs(3);
-const CHECK_HOLDS: Duration = Duration::from_millis(100);
 /// An encoded reply, at most.
 const REPLY_BYTES_MAX: usize = 64 << 20;
 
@@ -38,8 +34,6 @@ pub(super) struct Control {
     /// Ids that are left of this node's block.
     producer_ids: tokio::sync::Mutex<Range<i64>>,
     image_size: Arc<Mutex<ImageSize>>,
-    /// When [`Cluster::check_image`] last had to ask, and its result.
-    image_checked: tokio::sync::Mutex<Option<(Instant, bool)>>,
 }
 
 /// The size of the image, as the controller's leader counts it during one term.
@@ -187,45 +181,6 @@ impl Cluster {
         let _known = self.ask_all(AwaitImage { version }).await;
     }
 
-    /// The image as of everything that the controller had committed when this was called, if its leader confirms that.
-    pub async fn confirmed_image(&self) -> Option<Arc<Image>> {
-        let index = self.ask_leader(GroupId::CONTROLLER, LastIndex { group: GroupId::CONTROLLER }).await.ok()?;
-        let controller = self.router.controller()?;
-        let mut applied = controller.applied();
-        timeout(LastIndex::WITHIN, applied.wait_for(|applied| *applied >= index)).await.ok()?.ok()?;
-        controller.image()
-    }
-
-    /// Brings this node's image up to date, unless that was just tried. False if no controller's leader confirms it.
-    pub async fn check_image(&self) -> bool {
-        let mut checked = self.0.control.image_checked.lock().await;
-        if let Some((at, is_current)) = *checked
-            && at.elapsed() < CHECK_HOLDS
-        {
-            return is_current;
-        }
-
-        let deadline = Instant::now() + CHECK_WITHIN;
-        let caught_up = async {
-            loop {
-                match self.confirmed_image().await {
-                    Some(image) => return self.catch_up(image.version, deadline).await,
-                    None => sleep(RETRY).await,
-                }
-            }
-        };
-        let is_current = matches!(timeout_at(deadline, caught_up).await, Ok(Ok(())));
-        *checked = Some((Instant::now(), is_current));
-        is_current
-    }
-
-    pub(super) async fn catch_up(&self, version: u64, deadline: Instant) -> Result<(), Error> {
-        let mut image = self.image_watch();
-        let reached = image.wait_for(|image| image.version >= version || planted::is(Bug::ImageNotAwaited));
-        timeout_at(deadline, reached).await.map_err(|_| Error::Timeout)?.map_err(|_| stopping())?;
-        Ok(())
-    }
-
     /// A fresh producer id with epoch 0.
     ///
     /// # Errors
@@ -267,10 +222,7 @@ fn may_repeat(command: &Command) -> bool {
         Command::DeleteTopics(_)
         | Command::CreatePartitions(_)
         | Command::IncrementalAlterConfigs(_)
+        | Command::Secure(_)
         | Command::Place { .. } => false,
     }
-}
-
-fn stopping() -> Error {
-    Error::Unavailable("the node is stopping".to_owned())
 }

@@ -41,11 +41,12 @@ fn broken_rules(one: &Config, other: &Config) -> impl Iterator<Item = &'static s
     let both_name_cluster = one.cluster_id.is_some() && other.cluster_id.is_some();
     let both_speak_amqp = one.listeners.amqp.bind.is_some() && other.listeners.amqp.bind.is_some();
     let kafka = &one.listeners.kafka.advertise;
+    let accepts = |node: &Config, of: &Config| node.raft.secrets().contains(&of.raft.secret);
     let rules = [
         (one.node_id == other.node_id, "node_id must differ"),
         (peer_address(one) == peer_address(other), "the peer address must differ"),
         (kafka.is_some() && *kafka == other.listeners.kafka.advertise, "advertise.kafka must differ"),
-        (one.raft.secret != other.raft.secret, "cluster.secret must be the same"),
+        (!accepts(one, other) || !accepts(other, one), "cluster.secret must be the same"),
         (both_name_cluster && one.cluster_id != other.cluster_id, "cluster_id must be the same"),
         (both_found && one.bootstrap_expect != other.bootstrap_expect, "bootstrap_expect must be the same"),
         (one.seeds.is_empty() && other.seeds.is_empty(), "without seeds each founds a cluster of its own"),

@@ -41,7 +41,9 @@ macro_rules! keys {
 keys! {
     "node_id" node.node_id: "this node's id, 1 or more; never shared with another node of the cluster";
     "cluster_id" node.cluster_id: "if set, the node refuses to join a cluster with another id";
-    "cluster.secret" node.raft.secret: "shared secret that authenticates the nodes to each other; never printed";
+    "cluster.secret" node.raft.secret: "shared secret that authenticates the nodes to each other and encrypts their connections; never printed";
+    "cluster.secret_file" secret_file: "file that holds cluster.secret";
+    "cluster.secret_accepted" node.raft.secret_accepted: "a second secret that other nodes may have while the secret changes; none = nodes without one; never printed";
     "cluster.three_replicas_for_two" node.raft.three_replicas_for_two: "a topic that is created with two replicas gets three; the cluster's setting three.replicas.for.two.enable wins where it is set";
     "data" node.data: "folder for all of this node's data";
     "rack" node.rack: "rack or zone of this node; replicas are spread across racks";
@@ -57,7 +59,15 @@ keys! {
     "advertise.amqp" node.listeners.amqp.advertise: "AMQP host:port shown to operators; empty = listeners.amqp";
     "advertise.admin" node.listeners.admin.advertise: "HTTP host:port shown to operators; empty = listeners.admin";
     "admin.hosts" node.admin_hosts: "names by which proxies and browsers reach the HTTP listener; empty = localhost if it is on loopback, else any";
-    "amqp.users" node.listeners.amqp.users: "users of AMQP and /api, each name:password; empty = guest:guest from this machine; never printed";
+    "admin.token" security.token: "a fixed token with all rights on the HTTP listener, for automation; never printed";
+    "admin.token_file" token_file: "file that holds admin.token";
+    "tls.certificate" security.certificate: "PEM file with this node's certificate and its issuers, read again every 10 s; empty = the cluster's CA signs one";
+    "tls.key" security.key: "PEM file with the private key of tls.certificate";
+    "tls.names" security.names: "more host names and addresses for a certificate that the cluster's CA signs";
+    "tls.client_ca" security.client_ca: "PEM file with the CA whose certificates log clients in; empty = none do";
+    "tls.user_from" security.user_from: "the part of a client's certificate that names its user: cn, san or subject";
+    "login.lifetime" security.login_lifetime: "a Kafka client must log in again after this; 0s = never";
+    "amqp.users" node.listeners.amqp.users: "users of AMQP and /api until logins are required, each name:password; empty = guest:guest from this machine; never printed";
     "auto_create.enabled" node.auto_create.enabled: "create an unknown topic when a client asks for it";
     "limits.connections_max" node.limits.connections_max: "client connections at once, all protocols together; fewer where the process may not open so many files";
     "limits.partitions_max" node.limits.partitions_max: "partition replicas on one node, at most 20,000; the value on the controller's leader applies to all nodes";

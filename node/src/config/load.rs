@@ -10,12 +10,13 @@ use std::fmt;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
+use super::Secret;
 use super::keys::{self, KEYS, PREFIX};
 use super::settings::Settings;
 use super::units::Raw;
 
 /// Settings whose values are not repeated in a message.
-const SECRETS: [&str; 2] = ["cluster.secret", "amqp.users"];
+const SECRETS: [&str; 4] = ["cluster.secret_accepted", "cluster.secret", "admin.token", "amqp.users"];
 
 /// Where a value was read.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -104,6 +105,13 @@ impl Loaded {
         self.origin.get(key).cloned().unwrap_or(Source::Default)
     }
 
+    /// Whether the peer port will take only callers that know a secret.
+    fn has_secret(&self) -> bool {
+        let raft = &self.settings.node.raft;
+        let accepts_none = raft.secret_accepted.bytes() == Secret::NONE.as_bytes();
+        !accepts_none && (!raft.secret.is_empty() || self.settings.secret_file.is_some())
+    }
+
     /// What is allowed, and most likely a mistake.
     pub fn warnings(&self) -> Vec<Problem> {
         let mut warnings = Vec::new();
@@ -114,7 +122,7 @@ impl Loaded {
 
         let config = &self.settings.node;
         let peer = config.listeners.peer.bind;
-        if !peer.ip().is_loopback() && config.raft.secret.is_empty() {
+        if !peer.ip().is_loopback() && !self.has_secret() {
             let text = format!(
                 "listeners.peer: {peer} is reachable from other machines without cluster.secret, so any of them can \
                  join as a node; set the same secret on all nodes, in the file or as {PREFIX}CLUSTER__SECRET"

@@ -5,13 +5,22 @@ use std::sync::Arc;
 
 use super::units::{Raw, Setting};
 
-/// What the nodes of one cluster share; empty when there is none.
+/// A password, a token, or what the nodes of one cluster share; empty when there is none.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Secret(Arc<str>);
 
 impl Secret {
+    /// The value of `cluster.secret_accepted` that accepts nodes without a secret.
+    pub const NONE: &str = "none";
+    /// A shorter secret can be guessed from one recorded handshake.
+    pub const BYTES_MIN: usize = 16;
+
     pub fn new(text: &str) -> Self {
         Self(text.into())
+    }
+
+    pub fn text(&self) -> &str {
+        &self.0
     }
 
     pub fn bytes(&self) -> &[u8] {

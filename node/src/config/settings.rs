@@ -4,13 +4,18 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
+use super::text;
 use super::units::LogFormat;
-use super::{Amqp, AutoCreate, Config, Limits, Listener, Listeners, Raft, Storage};
+use super::{Amqp, AutoCreate, Config, Limits, Listener, Listeners, Raft, Secret, Security, Storage};
 
 /// Everything that can be set.
 #[derive(Clone, Debug)]
 pub struct Settings {
     pub node: Config,
+    pub security: Security,
+    /// Files that hold `cluster.secret` and `admin.token`.
+    pub secret_file: Option<PathBuf>,
+    pub token_file: Option<PathBuf>,
     /// How log lines look.
     pub log_format: LogFormat,
     /// The log filter, such as `info` or `info,raft=debug`; the variable RUST_LOG wins.
@@ -41,7 +46,46 @@ impl Default for Settings {
             auto_create: AutoCreate::default(),
             admin_hosts: Vec::new(),
         };
-        Self { node, log_format: LogFormat::Human, log_level: "info,openraft=error".to_owned(), workers: 2 }
+        Self {
+            node,
+            security: Security::default(),
+            secret_file: None,
+            token_file: None,
+            log_format: LogFormat::Human,
+            log_level: "info,openraft=error".to_owned(),
+            workers: 2,
+        }
+    }
+}
+
+/// Why the file of a secret cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error("{key}: {}: {why}", path.display())]
+pub struct SecretFileError {
+    key: &'static str,
+    path: PathBuf,
+    why: String,
+}
+
+impl Settings {
+    /// Fills in the secrets that stand in files. Loading does not, since a configuration may be checked on any machine.
+    ///
+    /// # Errors
+    /// A file cannot be read, or its secret is too short.
+    pub fn read_secret_files(&mut self) -> Result<(), SecretFileError> {
+        for (key, path, secret) in [
+            ("cluster.secret_file", &self.secret_file, &mut self.node.raft.secret),
+            ("admin.token_file", &self.token_file, &mut self.security.token),
+        ] {
+            let Some(path) = path else { continue };
+            let failed = |why: String| SecretFileError { key, path: path.clone(), why };
+            let bytes = std::fs::read(path).map_err(|error| failed(error.to_string()))?;
+            *secret = Secret::new(text::decode(&bytes).map_err(|error| failed(error.to_string()))?.trim());
+            if secret.bytes().len() < Secret::BYTES_MIN {
+                return Err(failed(format!("the secret must have {} bytes or more", Secret::BYTES_MIN)));
+            }
+        }
+        Ok(())
     }
 }
 

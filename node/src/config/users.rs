@@ -27,6 +27,11 @@ impl Users {
         self.0.is_empty()
     }
 
+    /// The names and passwords that are configured.
+    pub fn named(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.iter().map(|user| (user.name.as_str(), user.password.text()))
+    }
+
     /// Whether both have the same users with the same passwords, in any order.
     pub fn is_same(&self, other: &Self) -> bool {
         self.0.len() == other.0.len()

@@ -7,6 +7,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use model::controller::{self, Code, TopologyError};
 
+use crate::access::Refusal;
 use crate::base::{self, AskError};
 use crate::cluster::{NotBegun, NotSet};
 use crate::groups::{NotChanged, NotRebalanced, NotReported};
@@ -47,6 +48,12 @@ impl Failure {
 impl IntoResponse for Failure {
     fn into_response(self) -> Response {
         (self.status, self.message).into_response()
+    }
+}
+
+impl From<Refusal> for Failure {
+    fn from(refusal: Refusal) -> Self {
+        Self::new(refusal.status(), refusal)
     }
 }
 

@@ -96,7 +96,7 @@ impl Page {
                         (self.body)
                     }
                     footer {
-                        span { "There is no login: whoever reaches this port may see and do the same as you." }
+                        span { (who(request)) }
                         span {
                             "Times are UTC · " a href="../v1/openapi.json" { "API" }
                             " · " a href="../metrics" { "Metrics" }
@@ -122,15 +122,28 @@ impl Page {
     }
 }
 
+fn who(request: &Request) -> Markup {
+    let principal = &request.caller.principal;
+    html! {
+        @if principal.lacks_login() {
+            "No login is required: whoever reaches this port may see and do the same as you."
+            @if !request.image().security().users.is_empty() { " " a href="../?login" { "Log in" } }
+        } @else {
+            "You are " b { (principal.name()) } ". Closing the browser logs you out."
+        }
+    }
+}
+
 /// Names the nodes that are missing. The notice about this node is sent ahead, and the browser shows it when requests
 /// fail.
 pub fn status(request: &Request) -> Markup {
     let image = request.image();
     let me = request.node_id();
+    let scheme = if request.caller.is_encrypted() { "https" } else { "http" };
     let others = html! {
         @for node in image.nodes.keys().filter(|node| **node != me && request.is_alive(**node)) {
             @if let Some(address) = request.address(*node, ListenerKind::Admin) {
-                " " a href={ "http://" (address) "/" } { "Open node " (node) }
+                " " a href={ (scheme) "://" (address) "/" } { "Open node " (node) }
             }
         }
     };

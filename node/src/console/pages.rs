@@ -1,4 +1,4 @@
-//! The pages that only show, by name.
+//! The pages that only show, by name, each with what it needs.
 
 mod browse;
 mod cluster;
@@ -15,38 +15,54 @@ mod record;
 mod topics;
 mod vhosts;
 
-use futures::FutureExt;
+use std::future::ready;
 
-use super::failure::{Failure, Result};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+
+use super::failure::Result;
 use super::frame::Page;
 use super::request::Request;
+use crate::access::Need;
 
-pub async fn render(request: &Request) -> Result<Page> {
-    let page = match request.page.as_str() {
-        "" => overview::page(request).boxed(),
-        "topics" => topics::list(request).boxed(),
-        "topic" => topics::one(request).boxed(),
-        "records" => browse::search(request).boxed(),
-        "record" => record::page(request).boxed(),
-        "download" => record::download(request).boxed(),
-        "groups" => groups::list(request).boxed(),
-        "group" => groups::one(request).boxed(),
-        "queues" => queues::list(request).boxed(),
-        "queue" => queues::one(request).boxed(),
-        "rafts" => cluster::rafts(request).boxed(),
-        "node" => nodes::one(request).boxed(),
-        "connections" => connections::list(request).boxed(),
-        "connection" => connections::one(request).boxed(),
-        "channels" => connections::channels(request).boxed(),
-        "configs" => return configs::page(request),
-        "policies" => return Ok(vhosts::policies(request)),
-        "vhosts" => return Ok(vhosts::list(request)),
-        "tail" => return browse::tail(request),
-        "exchange" => return exchanges::one(request),
-        "exchanges" => return Ok(exchanges::list(request)),
-        "operations" => return Ok(cluster::operations(request)),
-        "connect" => return Ok(connect::page(request)),
-        other => return Err(Failure::missing("page", other)),
-    };
-    page.await
+type Render = for<'a> fn(&'a Request) -> BoxFuture<'a, Result<Page>>;
+
+pub struct Listed {
+    name: &'static str,
+    pub need: Need,
+    pub render: Render,
+}
+
+const fn page(name: &'static str, need: Need, render: Render) -> Listed {
+    Listed { name, need, render }
+}
+
+const ALL: &[Listed] = &[
+    page("", Need::VIEW, |request| overview::page(request).boxed()),
+    page("topics", Need::VIEW, |request| topics::list(request).boxed()),
+    page("topic", Need::VIEW, |request| topics::one(request).boxed()),
+    page("records", Need::READ_MESSAGES, |request| browse::search(request).boxed()),
+    page("record", Need::READ_MESSAGES, |request| record::page(request).boxed()),
+    page("download", Need::READ_MESSAGES, |request| record::download(request).boxed()),
+    page("groups", Need::VIEW, |request| groups::list(request).boxed()),
+    page("group", Need::VIEW, |request| groups::one(request).boxed()),
+    page("queues", Need::VIEW, |request| queues::list(request).boxed()),
+    page("queue", Need::READ_MESSAGES, |request| queues::one(request).boxed()),
+    page("rafts", Need::VIEW, |request| cluster::rafts(request).boxed()),
+    page("node", Need::VIEW, |request| nodes::one(request).boxed()),
+    page("connections", Need::VIEW, |request| connections::list(request).boxed()),
+    page("connection", Need::VIEW, |request| connections::one(request).boxed()),
+    page("channels", Need::VIEW, |request| connections::channels(request).boxed()),
+    page("configs", Need::VIEW, |request| ready(configs::page(request)).boxed()),
+    page("policies", Need::VIEW, |request| ready(Ok(vhosts::policies(request))).boxed()),
+    page("vhosts", Need::VIEW, |request| ready(Ok(vhosts::list(request))).boxed()),
+    page("tail", Need::READ_MESSAGES, |request| ready(browse::tail(request)).boxed()),
+    page("exchange", Need::VIEW, |request| ready(exchanges::one(request)).boxed()),
+    page("exchanges", Need::VIEW, |request| ready(Ok(exchanges::list(request))).boxed()),
+    page("operations", Need::VIEW, |request| ready(Ok(cluster::operations(request))).boxed()),
+    page("connect", Need::VIEW, |request| ready(Ok(connect::page(request))).boxed()),
+];
+
+pub fn find(name: &str) -> Option<&'static Listed> {
+    ALL.iter().find(|page| page.name == name)
 }

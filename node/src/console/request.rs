@@ -15,6 +15,7 @@ use model::controller::topology::{DEFAULT_VHOST, Queue};
 
 use super::failure::{Failure, Result};
 use super::text::url;
+use crate::access::{Caller, Need, Refusal};
 use crate::cluster::{ConnectionReport, ListenerKind, NodeReport};
 use crate::config::units::Whence;
 use crate::groups::ConsumerGroup;
@@ -28,6 +29,7 @@ type Parameters = BTreeMap<String, String>;
 
 pub struct Request {
     rooms: Rooms,
+    pub caller: Caller,
     /// The last segment of the path; empty for the overview.
     pub page: String,
     pub query: Parameters,
@@ -45,9 +47,8 @@ impl Deref for Request {
 }
 
 impl Request {
-    /// Every request passes here, so this is where a user's role decides.
-    /// Without users, every client may do everything.
-    pub async fn read(rooms: Rooms, http: extract::Request) -> Result<Self> {
+    /// Every request passes here. A caller that lacks the page's role is refused before its body is read.
+    pub async fn read(rooms: Rooms, http: extract::Request, need_of: fn(&str) -> Option<Need>) -> Result<Self> {
         let page = http.uri().path().rsplit('/').next().unwrap_or_default().to_owned();
         // The name begins this page's relative links, where `js:` or a backslash would make another kind of address.
         if !page.chars().all(|letter| letter.is_ascii_alphanumeric() || matches!(letter, '-' | '.')) {
@@ -55,7 +56,11 @@ impl Request {
         }
 
         let Query(query) = Query::try_from_uri(http.uri()).map_err(Failure::invalid)?;
-        let mut request = Self { rooms, page, query, form: Parameters::new(), headers: http.headers().clone() };
+        let caller = http.extensions().get::<Caller>().cloned().ok_or(Refusal::Unsure)?;
+        if let Some(need) = need_of(&page) {
+            rooms.access.require(&caller, need).await?;
+        }
+        let mut request = Self { rooms, caller, page, query, form: Parameters::new(), headers: http.headers().clone() };
         if http.method() == Method::POST {
             // Another site's page cannot make a browser send this header.
             if request.header("hx-request").is_empty() {

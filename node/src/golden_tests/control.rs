@@ -51,6 +51,9 @@ fn refusals() {
             UnknownTopicId: Code::UnknownTopicId;
             DuplicateRegistration: Code::DuplicateRegistration;
             NodeNotRegistered: Code::NodeNotRegistered;
+            ResourceNotFound: Code::ResourceNotFound;
+            DuplicateResource: Code::DuplicateResource;
+            UnacceptableCredential: Code::UnacceptableCredential;
         });
         let (name, vhost) = ("orders".to_owned(), "/".to_owned());
         let kind = EntityKind::Queue;

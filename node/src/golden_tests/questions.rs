@@ -14,6 +14,7 @@ use crate::peer::questions::{
     Answered, Channels, ConnectionReport, ConsumerGroup, GroupMember, GroupState, Member, NodeState, OffsetLookup,
     PartitionLag, Question, Quorum, Rebalanced,
 };
+use crate::peer::security::{NodeSecurity, Visitor};
 use crate::peer::tools;
 
 const GROUP: GroupId = GroupId(1024);
@@ -42,6 +43,7 @@ fn questions() {
             HistoryBytes: Question::HistoryBytes(GROUP);
             Trim: Question::Trim(GROUP, 300);
             Publishers: Question::Publishers;
+            Security: Question::Security;
         });
     });
 }
@@ -72,6 +74,7 @@ fn answers() {
             HistoryBytes: Answered::HistoryBytes(1 << 40);
             Trimmed: Answered::Trimmed(300);
             Publishers: Answered::Publishers(vec!["a:1 -> b:2".to_owned()]);
+            Security: Answered::Security(Report(security()));
         });
     });
 }
@@ -195,4 +198,10 @@ fn connection() -> ConnectionReport {
         client: BTreeMap::from([("product".to_owned(), "pika".to_owned())]),
         channels: 3,
     }
+}
+
+fn security() -> NodeSecurity {
+    let (address, door, name) = ("10.0.0.1".to_owned(), "kafka".to_owned(), "ANONYMOUS".to_owned());
+    let visitors = vec![Visitor { address, door, name, lacks_tls: true, lacks_login: true }];
+    NodeSecurity { is_peer_port_locked: true, is_peer_port_public: false, has_certificate: true, visitors }
 }

@@ -2,6 +2,7 @@
 use futures::future::BoxFuture;
 
 use super::response::Response;
+use crate::access::Refusal;
 
 /// Why a connection is closed.
 #[derive(Debug, thiserror::Error)]
@@ -18,6 +19,20 @@ pub enum Error {
     /// The protocol has no response that could carry this error.
     #[error("{0}")]
     Refused(&'static str),
+    /// The client may not be served.
+    #[error(transparent)]
+    Access(#[from] Refusal),
+}
+
+impl Error {
+    /// Whether the client would fare no better on a new connection.
+    pub fn is_final(&self) -> bool {
+        match self {
+            Self::Wire(_) | Self::Refused(_) => true,
+            Self::Access(refusal) => *refusal != Refusal::Unsure,
+            Self::Io(_) | Self::Slow { .. } => false,
+        }
+    }
 }
 
 /// A pending response; `None` for acks=0.

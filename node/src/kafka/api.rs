@@ -3,6 +3,7 @@
 //! Never: one API calling another.
 use std::collections::BTreeSet;
 
+use model::controller::security::Algorithm;
 use model::controller::{Image, Topic};
 use model::{NodeId, PartitionIndex, TopicId};
 use wire::kafka::{ErrorCode, Str, Uuid};
@@ -13,6 +14,7 @@ use crate::base::PartitionRef;
 
 pub(super) mod alter_configs;
 pub(super) mod alter_partition_reassignments;
+pub(super) mod alter_user_scram_credentials;
 pub(super) mod api_versions;
 mod configs;
 pub(super) mod consumer_group_describe;
@@ -30,6 +32,7 @@ pub(super) mod describe_log_dirs;
 pub(super) mod describe_producers;
 pub(super) mod describe_quorum;
 pub(super) mod describe_topic_partitions;
+pub(super) mod describe_user_scram_credentials;
 pub(super) mod elect_leaders;
 pub(super) mod fetch;
 pub(super) mod find_coordinator;
@@ -98,6 +101,14 @@ fn nodes(ids: &[i32]) -> Result<Vec<NodeId>, Refusal> {
         Err(_) => Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, format!("{id} is no broker id"))),
     };
     ids.iter().map(node).collect()
+}
+
+/// A SCRAM mechanism as the wire wants it.
+fn scram_mechanism(algorithm: Algorithm) -> i8 {
+    match algorithm {
+        Algorithm::Sha256 => 1,
+        Algorithm::Sha512 => 2,
+    }
 }
 
 /// The client's leader epoch, if it sent one (KIP-320).

@@ -14,8 +14,9 @@ use wire::kafka::ApiKey;
 use wire::kafka::frame::{self, FRAME_HEAD_BYTES, LENGTH_BYTES};
 
 use super::answer::{Answer, Error};
+use super::login::{self, Login};
 use super::response::Response;
-use super::table::{self, Request};
+use super::table::Request;
 use super::{Client, LISTENER, Shared};
 use crate::listening::{Allowance, Held};
 use crate::metrics::ApiLabel;
@@ -42,14 +43,16 @@ const DRAIN: Duration = Duration::from_secs(5);
 const FIRST_REQUEST: Duration = Duration::from_secs(1);
 /// Holds the length, the header and small bodies; larger bodies are read straight into their own memory.
 const READ_BUFFER_BYTES: usize = 8 << 10;
+/// The largest frame of a client that has yet to log in.
+const LOGIN_FRAME_BYTES_MAX: usize = 4 << 10;
 
 /// A request that was read and is not answered.
 struct Job {
     api: ApiKey,
     read_at: Instant,
     stage: Stage,
-    /// The request's share of the budget, until it is answered.
-    _held: Held,
+    /// The request's share of the budget, until it is answered. A login takes none, or strangers could use it up.
+    _held: Option<Held>,
 }
 
 enum Stage {
@@ -97,31 +100,52 @@ impl Pipeline {
 
 /// Serves one connection until either side ends it.
 pub async fn serve(stream: Stream, shared: Arc<Shared>, client: Arc<Client>, stop: Stop) {
+    let Err(error) = converse(stream, &shared, &client, &stop).await else { return };
+    shared.metrics.connections_failed.get_or_create(&LISTENER).inc();
+    tracing::debug!(peer = %client.peer, %error, "kafka connection closed");
+}
+
+async fn converse(stream: Stream, shared: &Arc<Shared>, client: &Arc<Client>, stop: &Stop) -> Result<(), Error> {
+    let access = &shared.rooms.access;
+    let mut stopped = std::pin::pin!(async {
+        stop.stopped().await;
+        timeout(FIRST_REQUEST, client.answered.wait()).await
+    });
+    let patience = if access.switches().login_required { login::WITHIN } else { IDLE };
+    let (stream, mut caller) = tokio::select! {
+        biased;
+        opened = timeout(patience, Box::pin(access.open(stream, LISTENER))) => match opened {
+            Ok(opened) => opened?,
+            Err(_idle) => return Ok(()),
+        },
+        _ = &mut stopped => return Ok(()),
+    };
+    if let Some(user) = Box::pin(access.certified(&caller)).await {
+        caller = caller.as_principal(user);
+    }
+
     let (reader, writer) = tokio::io::split(stream);
     let (jobs, queue) = mpsc::channel(READ_AHEAD);
     let reader = BufReader::with_capacity(READ_BUFFER_BYTES, reader);
-    let mut read = Box::pin(read_requests(reader, jobs, shared.clone(), client.clone()));
+    let login = Login::new(shared.clone(), client.clone(), caller);
+    let mut read = Box::pin(read_requests(reader, jobs, shared.clone(), login));
     let mut write = Box::pin(write_responses(writer, queue, shared.clone(), client.clone()));
-    let stopped = async {
-        stop.stopped().await;
-        timeout(FIRST_REQUEST, client.answered.wait()).await
-    };
-    let outcome = tokio::select! {
-        biased;
-        written = &mut write => written,
-        no_more = &mut read => drain(write, no_more).await,
-        _ = stopped => {
-            drop(read);
-            drain(write, Ok(())).await
+    let revoked = access.revoked(|| client.served.lock().as_ref().map_or(Ok(()), |caller| access.admits(caller)));
+    // A refusal closes without a reset, so that the client sees it as one.
+    let show_refusal = |error: &Error| {
+        if error.is_final() {
+            let _if_not_yet = client.answered.set(());
         }
     };
-    if matches!(outcome, Err(Error::Wire(_) | Error::Refused(_))) {
-        // Close without a reset, so that the client sees a refusal.
-        drop(client.answered.set(()));
-    }
-    if let Err(error) = outcome {
-        shared.metrics.connections_failed.get_or_create(&LISTENER).inc();
-        tracing::debug!(peer = %client.peer, %error, "kafka connection closed");
+    tokio::select! {
+        biased;
+        refusal = revoked => Err(refusal.into()),
+        written = &mut write => written.inspect_err(show_refusal),
+        no_more = &mut read => drain(&mut write, no_more.inspect_err(show_refusal)).await,
+        _ = stopped => {
+            drop(read);
+            drain(&mut write, Ok(())).await
+        }
     }
 }
 
@@ -137,18 +161,41 @@ async fn read_requests(
     mut reader: BufReader<ReadHalf<Stream>>,
     jobs: mpsc::Sender<Job>,
     shared: Arc<Shared>,
-    client: Arc<Client>,
+    mut login: Login,
 ) -> Result<(), Error> {
     let allowance = shared.budget.connection();
-    while let Some((frame, held)) = read_frame(&mut reader, &shared, &allowance).await? {
+    loop {
+        let read = match login.deadline()? {
+            Some(deadline) => {
+                let read = timeout_at(deadline, read_login_frame(&mut reader, &login)).await;
+                read.map_err(|_| Error::Slow { bytes: 0 })??.map(|frame| (frame, None))
+            }
+            None => read_frame(&mut reader, &shared, &allowance).await?.map(|(frame, held)| (frame, Some(held))),
+        };
+        let Some((frame, held)) = read else { return Ok(()) };
+
         let read_at = Instant::now();
-        let request = table::read(&shared, &client, frame)?;
+        let request = login.take(frame).await?;
         let job = Job { api: request.api(), read_at, stage: Stage::Waiting(Some(request)), _held: held };
         if jobs.send(job).await.is_err() {
-            break;
+            return Ok(());
         }
     }
-    Ok(())
+}
+
+/// The next frame of a login, without its length; `None` at the end of the stream.
+async fn read_login_frame(reader: &mut BufReader<ReadHalf<Stream>>, login: &Login) -> Result<Option<Bytes>, Error> {
+    if reader.fill_buf().await?.is_empty() {
+        return Ok(None);
+    }
+    let bytes = reader.read_u32().await? as usize;
+    if bytes > LOGIN_FRAME_BYTES_MAX {
+        login.admit()?;
+        return Err(Error::Refused("the frame is too large for a login"));
+    }
+    let mut frame = vec![0; bytes];
+    reader.read_exact(&mut frame).await?;
+    Ok(Some(frame.into()))
 }
 
 /// The next frame without its length, and its share of the budget; `None` at the end of the stream.
@@ -213,7 +260,7 @@ async fn write_responses(
             biased;
             Some(job) = queue.recv(), if has_room => pipeline.jobs.push_back(job),
             Some(first) = pipeline.answered(), if !is_empty => {
-                let only_greeted = first.0.api == ApiKey::ApiVersions;
+                let only_greeted = login::is_greeting(first.0.api);
                 write(&mut writer, first, &mut pipeline, &shared).await?;
                 if !only_greeted {
                     // Only the first response sets the flag.
@@ -284,14 +331,12 @@ fn time_for(bytes: usize) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::listening::Budget;
 
-    async fn pipeline(apis: &[ApiKey]) -> Pipeline {
-        let allowance = Budget::new(1 << 20).connection();
+    fn pipeline(apis: &[ApiKey]) -> Pipeline {
         let mut pipeline = Pipeline::default();
         for api in apis {
-            let stage = Stage::Waiting(Some(Request::Refused(*api, Bytes::new())));
-            pipeline.jobs.push_back(Job { api: *api, read_at: Instant::now(), stage, _held: allowance.frame(1).await });
+            let stage = Stage::Waiting(Some(Request::Answered(*api, Bytes::new())));
+            pipeline.jobs.push_back(Job { api: *api, read_at: Instant::now(), stage, _held: None });
         }
         pipeline
     }
@@ -305,7 +350,7 @@ mod tests {
     #[tokio::test]
     async fn produces_begin_together_once_what_was_in_front_is_answered() {
         use ApiKey::{Metadata, Produce};
-        let mut pipeline = pipeline(&[Produce, Produce, Metadata, Produce, Produce, Produce]).await;
+        let mut pipeline = pipeline(&[Produce, Produce, Metadata, Produce, Produce, Produce]);
         for expected in [2, 1, 1, 3, 2, 1] {
             assert_eq!(begun(&mut pipeline), expected);
             let (_, answered) = pipeline.answered().await.expect("a request waits");
@@ -317,7 +362,7 @@ mod tests {
     #[tokio::test]
     async fn nothing_else_overtakes_or_is_overtaken() {
         use ApiKey::{CreateTopics, Fetch, Produce};
-        let mut pipeline = pipeline(&[CreateTopics, Fetch, Fetch, Produce]).await;
+        let mut pipeline = pipeline(&[CreateTopics, Fetch, Fetch, Produce]);
         for _ in 0..4 {
             assert_eq!(begun(&mut pipeline), 1);
             pipeline.answered().await.expect("a request waits").1.expect("an answer");

@@ -11,26 +11,32 @@ use wire::kafka::{ApiKey, frame, produce_legacy};
 use super::answer::{Answer, Error};
 use super::api;
 use super::{Call, Client, Shared};
+use crate::access::Caller;
 
 /// A request whose header was read.
 pub(super) enum Request {
     Served(ApiKey, Call, Bytes),
-    /// An unsupported version, with its encoded error response.
-    Refused(ApiKey, Bytes),
+    /// A step of a login, or an unsupported version, with its encoded response.
+    Answered(ApiKey, Bytes),
 }
 
 impl Request {
     pub(super) fn api(&self) -> ApiKey {
         match self {
-            Request::Served(api, ..) | Request::Refused(api, _) => *api,
+            Request::Served(api, ..) | Request::Answered(api, _) => *api,
         }
     }
 
     /// A produce is handed to its logs before this returns; any other request starts when its response is polled.
     pub(super) fn begin(self) -> Answer {
         match self {
-            Request::Served(api, call, body) => answer(api, call, body),
-            Request::Refused(_, refusal) => Box::pin(ready(Ok(Some(refusal.into())))),
+            Request::Served(api, call, body) => {
+                if changes_cluster(api) {
+                    call.rooms().access.note_change(&call.caller, api.name());
+                }
+                answer(api, call, body)
+            }
+            Request::Answered(_, response) => Box::pin(ready(Ok(Some(response.into())))),
         }
     }
 }
@@ -39,7 +45,12 @@ impl Request {
 ///
 /// # Errors
 /// The frame is no request that is served: the connection is to be closed.
-pub(super) fn read(shared: &Arc<Shared>, client: &Arc<Client>, frame: Bytes) -> Result<Request, Error> {
+pub(super) fn read(
+    shared: &Arc<Shared>,
+    client: &Arc<Client>,
+    caller: &Arc<Caller>,
+    frame: Bytes,
+) -> Result<Request, Error> {
     let request = match frame::parse_request(frame.clone()) {
         Ok(request) => request,
         Err(refused) => return refuse(refused, frame),
@@ -47,6 +58,7 @@ pub(super) fn read(shared: &Arc<Shared>, client: &Arc<Client>, frame: Bytes) -> 
     let call = Call {
         shared: shared.clone(),
         client: client.clone(),
+        caller: caller.clone(),
         version: request.version,
         correlation_id: request.correlation_id,
         client_id: request.client_id.unwrap_or_default(),
@@ -65,7 +77,7 @@ fn refuse(error: wire::Error, frame: Bytes) -> Result<Request, Error> {
         },
         _ => return Err(error.into()),
     };
-    Ok(Request::Refused(api, refusal))
+    Ok(Request::Answered(api, refusal))
 }
 
 fn answer(api: ApiKey, call: Call, body: Bytes) -> Answer {
@@ -107,7 +119,20 @@ fn answer(api: ApiKey, call: Call, body: Bytes) -> Answer {
         ApiKey::DescribeCluster => typed(call, body, api::describe_cluster::answer),
         ApiKey::DescribeTopicPartitions => typed(call, body, api::describe_topic_partitions::answer),
         ApiKey::DescribeLogDirs => typed(call, body, api::describe_log_dirs::answer),
+        ApiKey::DescribeUserScramCredentials => typed(call, body, api::describe_user_scram_credentials::answer),
+        ApiKey::AlterUserScramCredentials => typed(call, body, api::alter_user_scram_credentials::answer),
+        ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => {
+            Box::pin(ready(Err(Error::Refused("`login` answers this"))))
+        }
     }
+}
+
+/// The requests that the audit log records. Changes of security are recorded where they are made.
+fn changes_cluster(api: ApiKey) -> bool {
+    use ApiKey::*;
+    matches!(api, CreateTopics | DeleteTopics | CreatePartitions | DeleteRecords | DeleteGroups | OffsetDelete)
+        || matches!(api, AlterConfigs | IncrementalAlterConfigs | UpdateFeatures)
+        || matches!(api, ElectLeaders | AlterPartitionReassignments)
 }
 
 /// Decodes the request, calls the handler and encodes the response, all only once the future is polled.

@@ -4,6 +4,7 @@
 //! writes.
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use model::controller::Retirements;
 use model::planted::{self, Bug};
@@ -15,7 +16,7 @@ use storage::runs::{Run, Runs, Start};
 use tokio::sync::{Notify, watch};
 
 use super::opening::{Hello, Lane};
-use crate::config::Secret;
+use crate::config::{self, Secret};
 use crate::seams::formats::{BASELINE, Formats};
 
 /// Why a node's connection is refused. Operators of both nodes read the text.
@@ -53,7 +54,10 @@ pub struct Directory {
     starts: Vec<Start>,
     /// Notified when another node is seen in a new run.
     new_run: Notify,
-    secret: Secret,
+    /// The secrets that other nodes may prove. This node proves the first.
+    secrets: Vec<Secret>,
+    /// The cluster requires logins, so a proof of the empty secret does not count.
+    needs_secret: AtomicBool,
     known: RwLock<Known>,
     /// Why this node's folder must not be used, once a peer has said so.
     condemned: watch::Sender<Option<String>>,
@@ -97,12 +101,18 @@ impl Entry {
 impl Directory {
     /// Knows only this node.
     pub fn new(node: NodeId, store: StoreId, boot: u64) -> Self {
-        let secret = Secret::default();
-        let known = RwLock::default();
-        let condemned = watch::Sender::new(None);
-        let (formats, storage) = (Formats::OURS, watch::Sender::new(Formats::BASELINE.storage));
-        let me = (node, store, boot);
-        Self { me, formats, disk: None, starts: Vec::new(), new_run: Notify::new(), secret, known, condemned, storage }
+        Self {
+            me: (node, store, boot),
+            formats: Formats::OURS,
+            disk: None,
+            starts: Vec::new(),
+            new_run: Notify::new(),
+            secrets: vec![Secret::default()],
+            needs_secret: AtomicBool::new(false),
+            known: RwLock::default(),
+            condemned: watch::Sender::new(None),
+            storage: watch::Sender::new(Formats::BASELINE.storage),
+        }
     }
 
     /// Announces these formats instead of this build's.
@@ -123,10 +133,21 @@ impl Directory {
         Self { starts, ..self }
     }
 
-    /// Accepts only nodes that know `secret`.
+    /// Proves `secret`, and accepts only nodes that know it.
     #[must_use]
     pub fn with_secret(self, secret: Secret) -> Self {
-        Self { secret, ..self }
+        Self { secrets: vec![secret], ..self }
+    }
+
+    /// Proves and accepts the secrets of the configuration.
+    #[must_use]
+    pub fn with_secrets_of(self, config: &config::Raft) -> Self {
+        Self { secrets: config.secrets(), ..self }
+    }
+
+    /// Sets whether nodes without a secret are refused. Whoever passes the peer port may run any command.
+    pub fn require_secret(&self, is_required: bool) {
+        self.needs_secret.store(is_required, Ordering::Relaxed);
     }
 
     pub fn node(&self) -> NodeId {
@@ -187,7 +208,15 @@ impl Directory {
     }
 
     pub(super) fn secret(&self) -> &Secret {
-        &self.secret
+        &self.secrets[0]
+    }
+
+    pub(super) fn accepted_secrets(&self) -> &[Secret] {
+        &self.secrets
+    }
+
+    pub(super) fn needs_secret(&self) -> bool {
+        self.needs_secret.load(Ordering::Relaxed)
     }
 
     pub(super) fn starts(&self) -> &[Start] {

@@ -1,11 +1,13 @@
 //! The handshake between nodes: the caller's opening, the called node's opening and proof, the caller's proof, the
-//! verdict. From peer format 17 the starts on each side's folder follow the caller's proof and a good verdict.
-//! A refusal carries its reason. Invariant: a node without the cluster's secret learns nothing but a hello.
+//! verdict. From peer format 17, TLS begins before the caller's proof if the called node has a secret, and the starts
+//! on each side's folder follow that proof and a good verdict. A refusal carries its reason.
+//! Invariant: a node without the cluster's secret learns nothing but a hello.
 use std::io;
 use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
 use model::NodeId;
+use model::planted::{self, Bug};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use storage::runs::Start;
@@ -15,8 +17,11 @@ use tokio::time::timeout;
 use super::directory::{Directory, Refusal};
 use super::messages::format14::Opening14;
 use super::opening::Opening;
-use super::proof::{Proof, Side, transcript};
+use super::proof::{Proof, transcript};
+use crate::config::Secret;
+use crate::seams::Stream;
 use crate::seams::formats::{BASELINE, HELLO, NAMED};
+use crate::seams::tls::Side;
 
 pub use super::opening::{Hello, Lane};
 
@@ -52,6 +57,8 @@ type Verdict = Result<(), Refusal>;
 
 /// What both sides say when a proof is wrong.
 const OTHER_SECRET: &str = "the two nodes have different secrets: cluster.secret must be the same on all nodes";
+const RELAYED: &str = "the proof does not fit the encrypted connection: something between the nodes opens their TLS";
+const NO_SECRET: &str = "the cluster requires logins, so all its nodes need cluster.secret";
 
 /// The other side says hello in another peer format.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
@@ -72,16 +79,16 @@ impl OtherFormat {
 ///
 /// # Errors
 /// The connection fails, [`OtherFormat`], or either side refuses.
-pub async fn call<S: AsyncRead + AsyncWrite + Unpin>(
-    io: &mut S,
+pub async fn call(
+    io: &mut Stream,
     directory: &Directory,
     lane: Lane,
     expected: Option<NodeId>,
     format: u16,
 ) -> io::Result<Hello> {
     let (other, starts) = match format {
-        BASELINE => in_time(introduce::<Opening14, _>(io, directory, lane)).await?,
-        _ => in_time(introduce::<Opening, _>(io, directory, lane)).await?,
+        BASELINE => in_time(introduce::<Opening14>(io, directory, lane)).await?,
+        _ => in_time(introduce::<Opening>(io, directory, lane)).await?,
     };
     if expected.is_some_and(|expected| expected != other.node) {
         return Err(refused(&format!(
@@ -95,21 +102,25 @@ pub async fn call<S: AsyncRead + AsyncWrite + Unpin>(
     Ok(other)
 }
 
-async fn introduce<O: OpeningFormat, S: AsyncRead + AsyncWrite + Unpin>(
-    io: &mut S,
+async fn introduce<O: OpeningFormat>(
+    io: &mut Stream,
     directory: &Directory,
     lane: Lane,
 ) -> io::Result<(Hello, Vec<Start>)> {
     let mine = O::of(directory, lane);
     write(io, O::FORMAT, &mine).await?;
     let (theirs, proof) = read::<Answer<O>>(io, O::FORMAT).await?.map_err(|reason| refused(&reason))?;
-    let openings = transcript(&mine, &theirs);
-    if !proof.holds(directory.secret(), Side::Called, &openings) {
-        return Err(refused(OTHER_SECRET));
-    }
+    let mut covered = transcript(&mine, &theirs);
+    let their_secret = proven(directory, &proof, Side::Called, &covered).map_err(refused)?;
 
     let hello = Into::<Opening>::into(theirs).hello;
-    write(io, O::FORMAT, &Proof::of(directory.secret(), Side::Caller, &openings)).await?;
+    if is_encrypted(directory, &hello, their_secret) {
+        covered.extend(io.encrypt(Side::Caller).await?);
+        if !read::<Proof>(io, O::FORMAT).await?.holds(their_secret, Side::Called, &covered) {
+            return Err(refused(RELAYED));
+        }
+    }
+    write(io, O::FORMAT, &Proof::of(directory.secret(), Side::Caller, &covered)).await?;
     write_starts(io, directory, &hello).await?;
 
     if let Err(refusal) = read::<Verdict>(io, O::FORMAT).await? {
@@ -122,6 +133,23 @@ async fn introduce<O: OpeningFormat, S: AsyncRead + AsyncWrite + Unpin>(
     }
     let starts = read_starts(io, directory, &hello).await?;
     Ok((hello, starts))
+}
+
+/// The secret that the other node has proven, or why it is refused.
+fn proven<'a>(directory: &'a Directory, proof: &Proof, side: Side, covered: &[u8]) -> Result<&'a Secret, &'static str> {
+    let holds = |secret: &&Secret| {
+        proof.holds(secret, side, covered) || (side == Side::Caller && planted::is(Bug::ProofUnchecked))
+    };
+    match directory.accepted_secrets().iter().find(holds) {
+        Some(secret) if secret.is_empty() && directory.needs_secret() => Err(NO_SECRET),
+        Some(secret) => Ok(secret),
+        None => Err(OTHER_SECRET),
+    }
+}
+
+/// The first proof covers the formats, so nobody between the nodes can make them go without TLS.
+fn is_encrypted(directory: &Directory, other: &Hello, secret_of_called: &Secret) -> bool {
+    directory.format_with(other) >= NAMED && !secret_of_called.is_empty()
 }
 
 async fn write_starts(io: &mut (impl AsyncWrite + Unpin), directory: &Directory, other: &Hello) -> io::Result<()> {
@@ -140,13 +168,13 @@ async fn read_starts(
 ///
 /// # Errors
 /// The connection fails, the bytes are no hello, or this node refuses the caller.
-pub async fn answer<S: AsyncRead + AsyncWrite + Unpin>(io: &mut S, directory: &Directory) -> io::Result<Hello> {
+pub async fn answer(io: &mut Stream, directory: &Directory) -> io::Result<Hello> {
     in_time(async {
         let (format, body) = read_any(io).await?;
         let newest = directory.formats().newest.min(HELLO);
         match format {
-            BASELINE => receive::<Opening14, _>(io, directory, &body).await,
-            HELLO if newest == HELLO => receive::<Opening, _>(io, directory, &body).await,
+            BASELINE => receive::<Opening14>(io, directory, &body).await,
+            HELLO if newest == HELLO => receive::<Opening>(io, directory, &body).await,
             theirs => {
                 let other = OtherFormat { theirs, ours: newest };
                 write(io, newest, &Answer::<Opening>::Err(other.to_string())).await?;
@@ -157,27 +185,29 @@ pub async fn answer<S: AsyncRead + AsyncWrite + Unpin>(io: &mut S, directory: &D
     .await
 }
 
-async fn receive<O: OpeningFormat, S: AsyncRead + AsyncWrite + Unpin>(
-    io: &mut S,
-    directory: &Directory,
-    opening: &[u8],
-) -> io::Result<Hello> {
+async fn receive<O: OpeningFormat>(io: &mut Stream, directory: &Directory, opening: &[u8]) -> io::Result<Hello> {
     let theirs: O = decode(opening)?;
     let hello = Into::<Opening>::into(theirs.clone()).hello;
     let mine = O::of(directory, hello.lane);
-    let openings = transcript(&theirs, &mine);
-    let proof = Proof::of(directory.secret(), Side::Called, &openings);
-    write(io, O::FORMAT, &Answer::Ok((mine, proof))).await?;
-    let proof = read::<Proof>(io, O::FORMAT).await.map_err(|error| match error.kind() {
-        // The caller checks this node's proof first, and hangs up without a word if the proof is wrong.
+    let mut covered = transcript(&theirs, &mine);
+    let prove = |covered: &[u8]| Proof::of(directory.secret(), Side::Called, covered);
+    write(io, O::FORMAT, &Answer::Ok((mine, prove(&covered)))).await?;
+
+    // The caller checks this node's proof first, and hangs up without a word if the proof is wrong.
+    let hung_up = |error: io::Error| match error.kind() {
         io::ErrorKind::UnexpectedEof => {
             refused(&format!("node {} hung up in the handshake; if that repeats, {OTHER_SECRET}", hello.node))
         }
         _ => error,
-    })?;
-    let verdict = match proof.holds(directory.secret(), Side::Caller, &openings) {
-        true => directory.admit(&hello, &read_starts(io, directory, &hello).await?),
-        false => Err(Refusal::Stranger(OTHER_SECRET.to_owned())),
+    };
+    if is_encrypted(directory, &hello, directory.secret()) {
+        covered.extend(io.encrypt(Side::Called).await.map_err(hung_up)?);
+        write(io, O::FORMAT, &prove(&covered)).await?;
+    }
+    let proof = read::<Proof>(io, O::FORMAT).await.map_err(hung_up)?;
+    let verdict = match proven(directory, &proof, Side::Caller, &covered) {
+        Ok(_) => directory.admit(&hello, &read_starts(io, directory, &hello).await?),
+        Err(reason) => Err(Refusal::Stranger(reason.to_owned())),
     };
     write::<Verdict>(io, O::FORMAT, &verdict).await?;
     verdict.map_err(|refusal| refused(&refusal.to_string()))?;
@@ -242,177 +272,4 @@ fn decode<T: DeserializeOwned>(body: &[u8]) -> io::Result<T> {
 mod golden_tests;
 
 #[cfg(test)]
-mod tests {
-    use bytes::Bytes;
-    use model::StoreId;
-    use storage::engine::sim::SimDisk;
-    use storage::{Engine, Op, Table};
-
-    use super::super::directory::Member;
-    use super::*;
-    use crate::config::Secret;
-    use crate::seams::formats::Formats;
-
-    fn directory(node: u32, store: u64, cluster: Option<&str>) -> Directory {
-        let directory = Directory::new(NodeId(node), StoreId(store), 1);
-        if let Some(cluster) = cluster {
-            directory.set_cluster(cluster.to_owned());
-        }
-        directory.learn((1..=3).map(|id| Member {
-            node: NodeId(id),
-            store: StoreId(u64::from(id) * 10),
-            address: format!("n{id}:1"),
-        }));
-        directory
-    }
-
-    fn directory_of(node: u32) -> Directory {
-        directory(node, u64::from(node) * 10, Some("c"))
-    }
-
-    async fn meet(caller: Directory, called: Directory, lane: Lane) -> (io::Result<Hello>, io::Result<Hello>) {
-        let (mut near, mut far) = tokio::io::duplex(4096);
-        let expected = Some(called.node());
-        tokio::join!(call(&mut near, &caller, lane, expected, HELLO), answer(&mut far, &called))
-    }
-
-    #[tokio::test]
-    async fn members_meet() {
-        let (near, far) = meet(directory(1, 10, Some("c")), directory(2, 20, Some("c")), Lane::Append).await;
-        assert_eq!(near.unwrap().node, NodeId(2));
-        assert_eq!(far.unwrap().lane, Lane::Append);
-    }
-
-    #[tokio::test]
-    async fn strangers_are_refused_in_words() {
-        let cases = [
-            (directory(1, 10, Some("other")), Lane::Control, "belongs to cluster other"),
-            (directory(1, 11, Some("c")), Lane::Append, "wiped or exchanged"),
-            (directory(9, 90, Some("c")), Lane::Append, "not registered"),
-            (directory(2, 77, Some("c")), Lane::Bootstrap, "this node's own"),
-        ];
-        for (caller, lane, reason) in cases {
-            let (near, far) = meet(caller, directory(2, 20, Some("c")), lane).await;
-            assert!(far.unwrap_err().to_string().contains(reason));
-            assert!(near.unwrap_err().to_string().contains(reason), "{reason}");
-        }
-        let (near, far) = meet(directory(9, 90, None), directory(2, 20, Some("c")), Lane::Bootstrap).await;
-        assert!(near.is_ok() && far.is_ok());
-    }
-
-    /// The whole cluster moved; the registrations know it only once their leader can be reached at its new address.
-    #[tokio::test]
-    async fn a_member_that_moved_is_called_where_it_says_it_is() {
-        let (moved, leader) = (directory(1, 10, Some("c")), directory(2, 20, Some("c")));
-        moved.set_address("elsewhere:7".to_owned());
-        let old = leader.members();
-        let (mut near, mut far) = tokio::io::duplex(4096);
-        let (called, answered) =
-            tokio::join!(call(&mut near, &moved, Lane::Bootstrap, None, HELLO), answer(&mut far, &leader));
-        assert!(called.is_ok() && answered.is_ok());
-        assert_eq!(leader.address(NodeId(1)).as_deref(), Some("elsewhere:7"));
-        leader.learn(old);
-        assert_eq!(leader.address(NodeId(1)).as_deref(), Some("elsewhere:7"), "an old registration came later");
-        assert_eq!(moved.address(NodeId(2)).as_deref(), Some("n2:1"), "a node that names no address keeps its own");
-        leader.hear(NodeId(1), StoreId(11), "thief:1".to_owned());
-        assert_eq!(leader.address(NodeId(1)).as_deref(), Some("elsewhere:7"));
-    }
-
-    #[tokio::test]
-    async fn an_old_copy_of_a_disk_is_refused_with_the_reason() {
-        let disk = SimDisk::new(1);
-        let write = |count| {
-            let op = |_| Op::Put { table: Table::Meta, key: Bytes::from_static(b"key"), parts: Vec::new() };
-            (0..count).for_each(|at| disk.open().write(&[op(at)], true).unwrap());
-        };
-        let start = |boot| {
-            let directory = Directory::new(NodeId(1), StoreId(10), boot).with_disk(disk.open());
-            directory.set_cluster("c".to_owned());
-            directory.learn(directory_of(2).members());
-            directory
-        };
-        let called = directory_of(2);
-        let meet = async |caller: &Directory| {
-            let (mut near, mut far) = tokio::io::duplex(4096);
-            tokio::join!(call(&mut near, caller, Lane::Append, Some(NodeId(2)), HELLO), answer(&mut far, &called)).0
-        };
-        write(3);
-        disk.backup();
-        assert!(meet(&start(1)).await.is_ok());
-        write(2);
-        called.record_synced(NodeId(1), StoreId(10), disk.open().synced());
-        assert!(meet(&start(2)).await.is_ok(), "a restart has all that was synced");
-        assert!(disk.restore());
-        let old = start(3);
-        assert!(meet(&old).await.unwrap_err().to_string().contains("old copy"));
-        assert!(old.condemned().await.contains("up to write 5"));
-        write(2);
-        assert!(meet(&start(4)).await.is_ok(), "the right disk is back");
-    }
-
-    #[tokio::test]
-    async fn only_nodes_that_share_the_secret_can_connect() {
-        let with = |node, text| directory(node, u64::from(node) * 10, Some("c")).with_secret(Secret::new(text));
-        let (near, far) = meet(with(1, "a shared secret"), with(2, "a shared secret"), Lane::Append).await;
-        assert_eq!((near.unwrap().node, far.unwrap().node), (NodeId(2), NodeId(1)));
-        for (caller, called) in [("another one", "a shared secret"), ("", "a shared secret"), ("a shared secret", "")] {
-            for lane in [Lane::Append, Lane::Control, Lane::Bootstrap] {
-                let (near, far) = meet(with(1, caller), with(2, called), lane).await;
-                assert!(near.unwrap_err().to_string().contains("cluster.secret"));
-                assert!(far.is_err(), "{caller:?} spoke to {called:?}");
-            }
-        }
-    }
-
-    #[tokio::test]
-    async fn a_caller_without_a_proof_of_its_own_is_refused() {
-        let called = directory(2, 20, Some("c")).with_secret(Secret::new("a shared secret"));
-        let caller = directory(1, 10, Some("c"));
-        let (mut near, mut far) = tokio::io::duplex(4096);
-        let forging = async {
-            let mine = Opening::of(&caller, Lane::Append);
-            write(&mut near, HELLO, &mine).await.unwrap();
-            let (theirs, proof) = read::<Answer<Opening>>(&mut near, HELLO).await.unwrap().unwrap();
-            assert_eq!(theirs.hello.node, NodeId(2));
-            write(&mut near, HELLO, &proof).await.unwrap();
-            read::<Verdict>(&mut near, HELLO).await.unwrap()
-        };
-        let (verdict, heard) = tokio::join!(forging, answer(&mut far, &called));
-        assert_eq!(verdict, Err(Refusal::Stranger(OTHER_SECRET.to_owned())), "its own proof sent back");
-        assert!(heard.is_err());
-    }
-
-    #[tokio::test]
-    async fn noise_and_newer_formats_end_the_connection() {
-        let (mut near, mut far) = tokio::io::duplex(4096);
-        near.write_all(b"GET / HTTP/1.1\r\n").await.unwrap();
-        assert_eq!(answer(&mut far, &directory(2, 20, None)).await.unwrap_err().kind(), io::ErrorKind::InvalidData);
-        let (mut near, mut far) = tokio::io::duplex(4096);
-        let newer = HELLO + 1;
-        near.write_all(&[&MAGIC[..], &newer.to_le_bytes(), &[0, 0]].concat()).await.unwrap();
-        let error = answer(&mut far, &directory(2, 20, None)).await.unwrap_err();
-        assert!(error.to_string().contains(&format!("peer format {newer}")));
-    }
-
-    #[tokio::test]
-    async fn builds_of_two_releases_meet_until_the_cluster_stores_what_the_older_does_not_know() {
-        let first = || directory_of(1).with_formats(Formats::BASELINE);
-        let second = directory_of(2);
-        let meet = async |caller: &Directory, called: &Directory, format| {
-            let (mut near, mut far) = tokio::io::duplex(4096);
-            tokio::join!(call(&mut near, caller, Lane::Append, None, format), answer(&mut far, called)).0
-        };
-        let refused = meet(&second, &first(), HELLO).await.unwrap_err();
-        assert_eq!(OtherFormat::of(&refused), Some(BASELINE), "{refused}");
-        assert_eq!(meet(&second, &first(), BASELINE).await.unwrap().formats, Formats::BASELINE);
-        assert_eq!(second.storage_known_by(NodeId(1), StoreId(10)), Some(1));
-        assert_eq!(meet(&first(), &second, BASELINE).await.unwrap().node, NodeId(2));
-        second.set_storage(2);
-        for refused in [meet(&first(), &second, BASELINE).await, meet(&second, &first(), BASELINE).await] {
-            let reason = refused.unwrap_err().to_string();
-            assert!(reason.contains("build of node 1 knows levels up to 1: start a newer build there"), "{reason}");
-        }
-        meet(&directory_of(1), &second, HELLO).await.expect("the node has been upgraded");
-        assert_eq!(second.storage_known_by(NodeId(1), StoreId(10)), Some(Formats::OURS.storage));
-    }
-}
+mod tests;

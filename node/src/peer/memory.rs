@@ -66,7 +66,7 @@ mod tests {
     }
 
     async fn meet(caller: &Directory, called: &Directory) -> std::io::Result<()> {
-        let (mut near, mut far) = tokio::io::duplex(4096);
+        let (mut near, mut far) = crate::seams::Stream::pair();
         let call = hello::call(&mut near, caller, Lane::Append, Some(called.node()), HELLO);
         tokio::join!(call, hello::answer(&mut far, called)).0.map(drop)
     }

@@ -1,19 +1,12 @@
 //! Proves knowledge of the cluster's secret without revealing it: HMAC-SHA256 over both openings and their nonces, so a
 //! proof is valid for one connection and one direction.
-//! It authenticates the nodes. It neither encrypts later traffic nor protects it from tampering.
+//! On an encrypted connection the proofs also cover its binding, which a relay between the two nodes cannot match.
 use hmac::{Hmac, Mac};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use crate::config::Secret;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Side {
-    /// The node that connected.
-    Caller,
-    /// The node that accepted.
-    Called,
-}
+use crate::seams::tls::Side;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Proof([u8; 32]);

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::channels::{ChannelReport, ConsumerKey};
 use super::digests::NodeDigests;
 use super::queues::QueueStats;
+use super::security::NodeSecurity;
 use super::tools;
 use crate::seams::formats::{BASELINE, NAMED, NODE_STATE};
 
@@ -75,6 +76,8 @@ pub enum Question {
     Trim(GroupId, i64),
     /// The names of the receiver's AMQP connections that have published.
     Publishers,
+    /// What closing the cluster further needs to know of the receiver.
+    Security,
 }
 
 /// The answer to the [`Question`] of the same name.
@@ -110,6 +113,7 @@ pub enum Answered {
     /// By how many offsets the log start has moved.
     Trimmed(u64),
     Publishers(Vec<String>),
+    Security(Report<NodeSecurity>),
 }
 
 /// The version of a node and what it uses of its machine. A figure that the system does not give is null.
@@ -159,7 +163,7 @@ pub struct ConnectionReport {
     pub port: u16,
     /// When the client connected, in milliseconds since 1970.
     pub connected_ms: i64,
-    /// The client's properties, such as product, version, platform and connection name.
+    /// The client's properties, such as product, version, platform and connection name; `tls` if it is encrypted.
     pub client: BTreeMap<String, String>,
     /// The number of open channels.
     pub channels: usize,
@@ -311,7 +315,7 @@ impl Question {
             | Self::Image(_) => BASELINE,
             Self::State | Self::Channels(_) | Self::ConsumerGroup(_) => NODE_STATE,
             Self::CommittedTopics(_) | Self::HistoryBytes(_) | Self::Trim(..) => NAMED,
-            Self::Digests | Self::LastIndex(_) | Self::Publishers => NAMED,
+            Self::Digests | Self::LastIndex(_) | Self::Publishers | Self::Security => NAMED,
             Self::Tools(request) => match request {
                 tools::Request::Logs(..)
                 | tools::Request::Scan(_)

@@ -10,6 +10,7 @@ use model::{GroupId, NodeId, TopicId};
 use super::digests::NodeDigests;
 use super::questions::{self, Answered, ConnectionReport, NodeState, OffsetLookup, Question, Rebalanced};
 use super::queues::{QueueStats, SeekTo};
+use super::security::NodeSecurity;
 use super::tools::{self, CursorView, DeadLetterRoute, LogState, Response, Scanned, Series, Span, Subject};
 
 pub trait Request: Debug + Send {
@@ -99,6 +100,10 @@ requests! {
     Publishers {} -> Vec<String>, Reads within 2_000 ms {
         Question::Publishers;
         Answered::Publishers(names) => names
+    }
+    Security {} -> NodeSecurity, Reads within 2_000 ms {
+        Question::Security;
+        Answered::Security(report) => report.0
     }
     CloseConnection { name: String, why: String } -> bool, Changes within 2_000 ms {
         Question::CloseConnection { name, why };

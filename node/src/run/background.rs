@@ -51,6 +51,8 @@ pub(super) fn spawn_tasks(parts: &Parts, peer: Box<dyn Listener>, stop: &Stop, p
     running.spawn(tasks.endless("operations", cluster.clone().run_operations()));
     running.spawn(tasks.endless("queue keeper", queues.clone().keep_queues()));
     running.spawn(tasks.endless("queue history", queues.clone().reclaim_history()));
+    running.spawn(tasks.endless("switches", rooms.access.clone().follow(engine.clone())));
+    running.spawn(tasks.endless("certificate", rooms.access.clone().keep_certificate()));
     running
 }
 

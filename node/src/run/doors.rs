@@ -62,12 +62,12 @@ pub(super) fn serve_doors(rooms: &Rooms, doors: Doors, stop: &Stop) -> JoinSet<(
         }
     }));
 
-    let for_kafka =
-        kafka::Rooms { log: rooms.log.clone(), groups: rooms.groups.clone(), cluster: rooms.cluster.clone() };
+    let Rooms { access, log, groups, queues, cluster, .. } = rooms.clone();
+    let for_kafka = kafka::Rooms { access: access.clone(), log, groups, cluster: cluster.clone() };
     serving.spawn(tasks.endless("kafka listener", kafka::serve(for_kafka, budget(), doors.kafka, stop.clone())));
 
     if let Some(listener) = doors.amqp {
-        let for_amqp = amqp::Rooms { queues: rooms.queues.clone(), cluster: rooms.cluster.clone() };
+        let for_amqp = amqp::Rooms { access, queues, cluster };
         serving.spawn(tasks.endless("amqp listener", amqp::serve(for_amqp, budget(), listener, stop.clone())));
     }
     serving

@@ -8,10 +8,11 @@ use model::{NodeId, StoreId};
 use tokio::sync::{Semaphore, watch};
 
 use super::{Addresses, Error};
+use crate::access::Access;
 use crate::actors::OPENINGS;
 use crate::base::{Base, Context, Membership};
 use crate::cluster::bootstrap::Bootstrap;
-use crate::config::Config;
+use crate::config::{Config, Security};
 use crate::metrics::Metrics;
 use crate::peer::Peers;
 use crate::peer::clock::SharedClock;
@@ -72,7 +73,7 @@ pub(super) fn connect_peers(
         .with_formats(seams.formats)
         .with_disk(store.engine.clone())
         .with_starts(storage::runs::start(engine, boot)?)
-        .with_secret(config.raft.secret.clone());
+        .with_secrets_of(&config.raft);
     directory.recall(storage::peers::read(engine)?, storage::runs::read(engine)?);
     if let Some(cluster) = &store.identity.cluster {
         directory.set_cluster(cluster.clone());
@@ -83,6 +84,7 @@ pub(super) fn connect_peers(
 
 pub(super) fn build_rooms(
     config: Config,
+    security: Security,
     seams: &Seams,
     store: Store,
     peers: Arc<Peers>,
@@ -116,7 +118,7 @@ pub(super) fn build_rooms(
     });
 
     let membership = watch::Sender::new(Membership::Seeking("starting".to_owned()));
-    let rooms = Rooms::new(Base {
+    let base = Arc::new(Base {
         config: config.clone(),
         metrics: context.metrics.clone(),
         clock: clock.clone(),
@@ -129,6 +131,8 @@ pub(super) fn build_rooms(
         conditions: Default::default(),
         tasks: tasks.clone(),
     });
+    let access = Access::new(base.clone(), security, storage::switches::read(engine.as_ref())?)?;
+    let rooms = Rooms::new(base, access);
 
     let bootstrap = Arc::new(Bootstrap::new(config, addresses.ports(), peers, engine.clone(), membership.clone())?);
     bootstrap.attach(rooms.cluster.clone());

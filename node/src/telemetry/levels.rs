@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use super::AUDIT;
 use parking_lot::Mutex;
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::{EnvFilter, Registry, reload};
@@ -62,6 +63,8 @@ pub fn set(logger: &'static str, level: Option<LevelFilter>) {
     for (logger, level) in &levels.changed {
         directives += &if *logger == ROOT { format!(",{level}") } else { format!(",{}={level}", module(logger)) };
     }
+    // No client may silence the record of what clients do.
+    directives += &format!(",{AUDIT}={}", level_of(AUDIT, &levels.configured));
     tracing::info!(filter = directives, "a client changes the log levels");
     if let Err(error) = levels.filter.reload(EnvFilter::new(directives)) {
         tracing::warn!(%error, "the log levels stay as they were");

@@ -2,6 +2,7 @@
 use std::time::Duration;
 
 use model::controller::{Command, DeleteTopics, TopicRef};
+use node::access::Caller;
 use node::backup::{Indexes, Refusal};
 
 use crate::world::{World, append, ready, topic};
@@ -15,17 +16,17 @@ async fn a_pause_ends_by_itself_and_a_deleted_topic_is_named_as_such() {
     let partition = topic(&[rooms], "t", 1, 1).await[0];
     let group = rooms.image().topic("t").unwrap().partitions[0].group;
 
-    rooms.backups.pause(1).await.unwrap();
+    rooms.backups.pause(&Caller::owner(), 1).await.unwrap();
     append(&[rooms], partition, "waits for the pause").await;
     assert!(matches!(rooms.backups.resume(1), Err(Refusal::TooSlow)));
 
-    rooms.backups.pause(2).await.unwrap();
+    rooms.backups.pause(&Caller::owner(), 2).await.unwrap();
     assert_eq!(rooms.backups.resume(2).unwrap().names[&group], "t-0");
-    assert!(!rooms.backups.read(2, group, 0).await.unwrap().is_empty());
+    assert!(!rooms.backups.read(&Caller::owner(), 2, group, 0).await.unwrap().is_empty());
     let delete = DeleteTopics { topics: vec![TopicRef::Id(partition.topic)] };
     rooms.cluster.control(Command::DeleteTopics(delete)).await.unwrap();
     let deadline = tokio::time::Instant::now() + Duration::from_secs(30);
-    while !matches!(rooms.backups.read(2, group, 0).await, Err(Refusal::Deleted)) {
+    while !matches!(rooms.backups.read(&Caller::owner(), 2, group, 0).await, Err(Refusal::Deleted)) {
         assert!(tokio::time::Instant::now() < deadline, "the deletion is not reported");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
@@ -42,15 +43,15 @@ async fn a_stand_in_gives_the_entries_of_the_pause_and_no_later_ones() {
     let group = rooms.image().topic("t").unwrap().partitions[0].group;
     append(&[rooms], partition, "before").await;
 
-    rooms.backups.pause(1).await.unwrap();
+    rooms.backups.pause(&Caller::owner(), 1).await.unwrap();
     let wanted = Indexes::from(&rooms.backups.resume(1).unwrap().replicas[&group].indexes);
-    let paused = rooms.backups.read(1, group, wanted.first).await.unwrap();
+    let paused = rooms.backups.read(&Caller::owner(), 1, group, wanted.first).await.unwrap();
     rooms.backups.end(1);
     append(&[rooms], partition, "after").await;
 
     let unapplied = Indexes { last: wanted.last + 100, ..wanted };
     assert!(matches!(rooms.backups.stand_in(1, group, unapplied), Err(Refusal::NotHeld)));
     let held = rooms.backups.stand_in(1, group, wanted).unwrap();
-    assert_eq!(rooms.backups.read(1, group, held.first).await.unwrap(), paused);
+    assert_eq!(rooms.backups.read(&Caller::owner(), 1, group, held.first).await.unwrap(), paused);
     node.stop().await;
 }

@@ -294,7 +294,9 @@ async fn every_version_of_every_api_answers_without_error() {
     let id = node.topic(TOPIC, 2).await;
     let mut client = node.client().await;
     let mut made = 0;
-    for api in versions::APIS.iter().filter(|api| !GROUP_APIS.contains(&api.key)) {
+    for api in
+        versions::APIS.iter().filter(|api| !GROUP_APIS.contains(&api.key) && !crate::login::APIS.contains(&api.key))
+    {
         for version in api.min..=api.max {
             let request = request(api, version, id, &mut made);
             let response = client.call_any(api.key, version, &request).await;

@@ -9,6 +9,7 @@ mod every_version;
 mod fetch;
 mod groups;
 mod history;
+mod login;
 mod metadata;
 mod migration;
 mod node;

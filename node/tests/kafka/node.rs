@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::client::Client;
 use bytes::Bytes;
-use node::config::{self, Amqp, AutoCreate, Config, Limits, Listener, Listeners, Raft, Storage};
+use node::config::{self, Amqp, AutoCreate, Config, Limits, Listener, Listeners, Raft, Security, Storage};
 use node::seams::formats::Formats;
 use node::seams::{EngineFactory, Seams, SystemClock, TcpNet};
 use storage::engine::sim::SimDisk;
@@ -70,11 +70,20 @@ pub async fn start_with(change: impl FnOnce(&mut Config)) -> Node {
 pub async fn start_on(disk: SimDisk, change: impl FnOnce(&mut Config)) -> Node {
     let mut config = config();
     change(&mut config);
+    launch(disk, config, Security::default()).await
+}
+
+/// A node with its own settings of security.
+pub async fn start_secured(security: Security) -> Node {
+    launch(SimDisk::new(7), config(), security).await
+}
+
+async fn launch(disk: SimDisk, config: Config, security: Security) -> Node {
     let id = i32::try_from(config.node_id).expect("a small number");
     let engine = Arc::new(OneDisk(disk.clone()));
     let (net, clock) = (Arc::new(TcpNet), Arc::new(SystemClock::new()));
     let seams = Seams { net, clock, engine, formats: Formats::OURS };
-    let running = node::Node::start(config, seams).await.expect("a node that starts");
+    let running = node::Node::start_with(config, security, seams).await.expect("a node that starts");
     until("a member", || async { running.rooms().cluster.readiness().ready.then_some(()) }).await;
     Node { id, kafka: running.addresses().kafka, running, disk }
 }

@@ -6,13 +6,14 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use model::controller::Snapshot;
 use tokio::sync::OwnedMutexGuard;
 
 use super::frame::Frame;
 use crate::Group;
 use crate::log_store::{failed, settled};
 use crate::machine::Machine;
-use crate::snapshot::checkpoint;
+use crate::snapshot::{checkpoint, image_codec};
 use crate::types::Position;
 
 /// Keeps a replica from applying, and so from acknowledging, until it is dropped. Replication goes on.
@@ -46,6 +47,13 @@ impl Cut {
             None => Content::Log { base: state.checkpoints.base(), _pin: state.checkpoints.pin() },
         };
         (Self { group: group.clone(), last: last.index, content }, pause)
+    }
+
+    /// Replaces the state in a cut of the controller.
+    pub fn replace_image(&mut self, image: &Snapshot) {
+        if let Content::State { data, .. } = &mut self.content {
+            *data = image_codec::encode(image);
+        }
     }
 
     /// Cuts a partition's log at an entry of the past, which needs no pause: applied entries are the same on every

@@ -114,6 +114,7 @@ fn commands() {
             Upgrade: Command::Upgrade(UpdateFeatures { updates: vec![upgrade], validate_only: false });
             Topology: Command::Topology(topology());
             Begin: Command::Begin(Named(FirstLevel { level: 4 }));
+            Secure: Command::Secure(Named(super::security::changes()));
         });
     });
 }

@@ -195,6 +195,12 @@ fn policies_that_spare_classic_queues() {
 }
 
 #[test]
+fn security() {
+    let sections = Sections { security: super::security::section().into(), ..Sections::default() };
+    check("4/security", |golden| golden.value("Snapshot", &at_level4(sections), encode, decode));
+}
+
+#[test]
 fn a_snapshot_with_an_unknown_section_is_refused() {
     let image = at_level4(Sections::default()).snapshot();
     let newer = (&image, image.annotations.as_ref().unwrap(), Named(BTreeMap::from([("later", 1)])));

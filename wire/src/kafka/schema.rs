@@ -4,6 +4,7 @@
 mod groups;
 mod request;
 mod response;
+mod security;
 
 pub(crate) use request::of as request;
 pub(crate) use response::of as response;

@@ -124,6 +124,7 @@ apis! {
     SyncGroup               = 14, 0..=5,  flexible 4,  advertised 0, false;
     DescribeGroups          = 15, 0..=6,  flexible 5,  advertised 0, false;
     ListGroups              = 16, 0..=5,  flexible 3,  advertised 0, false;
+    SaslHandshake           = 17, 0..=1,  flexible 2,  advertised 0, false;
     ApiVersions             = 18, 0..=4,  flexible 3,  advertised 0, false;
     CreateTopics            = 19, 2..=7,  flexible 5,  advertised 2, false;
     DeleteTopics            = 20, 1..=6,  flexible 4,  advertised 1, false;
@@ -133,6 +134,7 @@ apis! {
     DescribeConfigs         = 32, 1..=4,  flexible 4,  advertised 1, false;
     AlterConfigs            = 33, 0..=2,  flexible 2,  advertised 0, false;
     DescribeLogDirs         = 35, 1..=5,  flexible 2,  advertised 1, false;
+    SaslAuthenticate        = 36, 0..=2,  flexible 2,  advertised 0, false;
     CreatePartitions        = 37, 0..=3,  flexible 2,  advertised 0, false;
     DeleteGroups            = 42, 0..=2,  flexible 2,  advertised 0, false;
     ElectLeaders            = 43, 0..=2,  flexible 2,  advertised 0, false;
@@ -140,6 +142,8 @@ apis! {
     AlterPartitionReassignments = 45, 0..=1, flexible 0, advertised 0, false;
     ListPartitionReassignments  = 46, 0..=0, flexible 0, advertised 0, false;
     OffsetDelete            = 47, 0..=0,  flexible 1,  advertised 0, false;
+    DescribeUserScramCredentials = 50, 0..=0, flexible 0, advertised 0, false;
+    AlterUserScramCredentials    = 51, 0..=0, flexible 0, advertised 0, false;
     DescribeQuorum          = 55, 0..=2,  flexible 0,  advertised 0, false;
     UpdateFeatures          = 57, 0..=2,  flexible 0,  advertised 0, false;
     DescribeCluster         = 60, 0..=2,  flexible 0,  advertised 0, false;

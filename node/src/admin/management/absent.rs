@@ -1,5 +1,5 @@
 //! Pages of RabbitMQ for what Flotilla does not have. A list is empty where that is the truth, since monitors and
-//! Terraform read such lists unasked. Never pretends that a change was made, and never lists users or permissions.
+//! Terraform read such lists unasked. Never pretends that a change was made, and never lists permissions.
 
 use axum::Json;
 use axum::http::{Method, StatusCode, Uri};
@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::Refusal;
 
-pub const USERS: &str = "users are set in the configuration (amqp.users), and every user may do everything";
+pub const PERMISSIONS: &str = "there are no permissions or limits of users: every user may use every queue";
 pub const PARAMETERS: &str = "there are no parameters: Flotilla has no shovels, federation or other plugins";
 pub const LIMITS: &str = "a virtual host has no limits of its own: set limits.connections_max or limits.partitions_max";
 pub const OPERATOR_POLICIES: &str = "there are no operator policies: set the same keys in an ordinary policy";
@@ -20,7 +20,7 @@ pub async fn page(method: Method, uri: Uri) -> Result<Json<Value>, Refusal> {
         | ["vhosts", _, "permissions" | "topic-permissions"] => {
             // Clients take a 404 to DELETE for success, and would believe that a user is locked out.
             let status = if method.is_safe() { StatusCode::NOT_FOUND } else { StatusCode::BAD_REQUEST };
-            return Err(Refusal::new(status, USERS));
+            return Err(Refusal::new(status, PERMISSIONS));
         }
         ["vhost-limits", rest @ ..] => (rest.len() <= 1, LIMITS),
         ["operator-policies", rest @ ..] => (rest.len() <= 1, OPERATOR_POLICIES),

@@ -76,6 +76,6 @@ fn view(connection: &ConnectionReport, blocked: Option<&BTreeSet<String>>) -> Va
         "name": name, "node": node_name(*node), "user": user, "vhost": vhost, "peer_host": peer_host, "peer_port": peer_port,
         "host": host, "port": port, "connected_at": connected_ms, "client_properties": client, "channels": channels,
         "user_provided_name": client.get("connection_name"), "protocol": "AMQP 0-9-1", "type": "network",
-        "state": state, "ssl": false,
+        "state": state, "ssl": client.contains_key("tls"),
     })
 }

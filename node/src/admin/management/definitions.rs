@@ -1,18 +1,22 @@
-//! What is declared, as one document: what `import` takes in, RabbitMQ's too. Users are configured, and not in it.
+//! What is declared, as one document: what `import` takes in, RabbitMQ's too.
+//! Only an administrator gets the users, and nobody their hashes.
 
 use std::collections::BTreeSet;
 
-use axum::Json;
 use axum::extract::State;
+use axum::{Extension, Json};
 use serde_json::{Value, json};
 
 use super::request::Scope;
-use super::{bindings, exchanges, policies, vhosts};
+use super::{bindings, exchanges, policies, users, vhosts};
+use crate::access::{Caller, Need};
 use crate::queues::{DestinationKind, RABBITMQ_VERSION};
 use crate::rooms::Rooms;
 
 /// Exclusive queues and their bindings are left out: they end with their connection.
-pub async fn export(State(rooms): State<Rooms>, scope: Scope) -> Json<Value> {
+pub async fn export(State(rooms): State<Rooms>, Extension(caller): Extension<Caller>, scope: Scope) -> Json<Value> {
+    let has_users = scope.vhost.is_none() && rooms.access.allows(&caller, Need::SEE_SECURITY).is_ok();
+    let users = if has_users { users::views(&rooms) } else { json!([]) };
     let mut queues = rooms.queues.queue_declarations();
     queues.retain(|queue| scope.has(&queue.vhost));
     let exported: BTreeSet<_> = queues.iter().map(|queue| (&queue.vhost, &queue.name)).collect();
@@ -28,7 +32,7 @@ pub async fn export(State(rooms): State<Rooms>, scope: Scope) -> Json<Value> {
     Json(json!({
         "product_name": "Flotilla", "product_version": env!("CARGO_PKG_VERSION"),
         "rabbit_version": RABBITMQ_VERSION, "rabbitmq_version": RABBITMQ_VERSION,
-        "users": [], "permissions": [], "topic_permissions": [], "parameters": [], "global_parameters": [],
+        "users": users, "permissions": [], "topic_permissions": [], "parameters": [], "global_parameters": [],
         "vhosts": vhosts.map(|(name, vhost)| vhosts::definition(name, vhost)).collect::<Value>(),
         "policies": policies::within(&rooms, &scope),
         "queues": queues,

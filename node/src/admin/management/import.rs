@@ -15,15 +15,19 @@ use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use futures::stream::{self, StreamExt};
 use model::controller::TopologyCommand;
+use model::controller::security::SecurityChange;
+use model::limits::USERS_MAX;
 use serde::Deserialize;
 use tokio::sync::{Mutex, watch};
 use tokio::task::{JoinSet, coop};
 use tokio::time::Instant;
 
-use self::document::{Document, Row};
+use self::document::{Document, Row, Wanted};
 use self::report::{Kind, Label, Report, Stage};
-use super::Refusal;
 use super::request::{Scope, switch};
+use super::{Refusal, users};
+use crate::access::{Caller, Need};
+use crate::cluster::NotSecured;
 use crate::queues::TopologyFailure;
 use crate::rooms::Rooms;
 
@@ -57,20 +61,31 @@ struct Step {
     command: TopologyCommand,
 }
 
+/// The rows that have to be proposed, and a report of all others.
+struct Plan {
+    steps: Vec<Step>,
+    users: Vec<(Label, SecurityChange)>,
+    report: Report,
+}
+
 pub async fn post(
     State(rooms): State<Rooms>,
     Extension(imports): Extension<Arc<Imports>>,
+    Extension(caller): Extension<Caller>,
     scope: Scope,
     Query(options): Query<Options>,
     body: Bytes,
 ) -> Result<Response, Refusal> {
     let mut running = imports.running.lock().await;
     running.join_next().await;
-    let (steps, mut report) = plan(&rooms, Document::read(&body, scope.vhost)?).await?;
+    let Plan { steps, users, mut report } = plan(&rooms, &caller, Document::read(&body, scope.vhost)?).await?;
     if options.dry_run {
         steps.iter().for_each(|step| report.count_made(step.label.kind));
+        users.iter().for_each(|_| report.count_made(Kind::User));
         return Ok(Report { state: Stage::DryRun, ..report }.into_response());
     }
+
+    put_users(&rooms, &caller, users, &mut report).await?;
     imports.report.send_replace(Report { state: Stage::Running, remaining: steps.len(), ..report });
     running.spawn(run(rooms, steps, imports.report.clone()));
     running.join_next().await;
@@ -81,11 +96,11 @@ pub async fn status(Extension(imports): Extension<Arc<Imports>>) -> Json<Report>
     Json(imports.report.borrow().clone())
 }
 
-/// Gives the rows that have to be proposed, and a report of all others.
-async fn plan(rooms: &Rooms, document: Document) -> Result<(Vec<Step>, Report), Refusal> {
+async fn plan(rooms: &Rooms, caller: &Caller, document: Document) -> Result<Plan, Refusal> {
     let mut draft = rooms.queues.draft_topology().await?;
     let Document { rows, mut report, .. } = document;
     let mut steps = Vec::new();
+    let mut users = Vec::new();
     let until = Instant::now() + PATTERNS_TIME;
     for Row { label, wanted } in rows {
         // Policies are the first rows but for the virtual hosts.
@@ -95,9 +110,13 @@ async fn plan(rooms: &Rooms, document: Document) -> Result<(Vec<Step>, Report), 
             }
             tokio::task::yield_now().await;
         }
-        match wanted.and_then(|wanted| draft.declare(wanted)) {
-            Ok(Some(command)) => steps.push(Step { label, command }),
-            Ok(None) => report.count_taken(label.kind),
+        match wanted {
+            Ok(Wanted::Declaration(wanted)) => match draft.declare(wanted) {
+                Ok(Some(command)) => steps.push(Step { label, command }),
+                Ok(None) => report.count_taken(label.kind),
+                Err(error) => report.leave_out(label, error),
+            },
+            Ok(Wanted::User(wanted)) => users.push((label, wanted)),
             Err(error) => report.leave_out(label, error),
         }
         coop::consume_budget().await;
@@ -106,7 +125,57 @@ async fn plan(rooms: &Rooms, document: Document) -> Result<(Vec<Step>, Report), 
     for queue in draft.newly_limited(&rooms.image()) {
         report.note_limited(Label { kind: Kind::Queue, name: queue.name.clone(), vhost: queue.vhost.clone() });
     }
-    Ok((steps, report))
+    let users = plan_users(rooms, caller, users, &mut report).await;
+    Ok(Plan { steps, users, report })
+}
+
+/// Tries each user on a copy of the cluster's.
+async fn plan_users(
+    rooms: &Rooms,
+    caller: &Caller,
+    rows: Vec<(Label, users::Wanted)>,
+    report: &mut Report,
+) -> Vec<(Label, SecurityChange)> {
+    let is_admin = rooms.access.allows(caller, Need::ADMINISTER).is_ok();
+    let mut draft = (**rooms.image().security()).clone();
+    let mut changes = Vec::new();
+    for (number, (label, wanted)) in rows.into_iter().enumerate() {
+        if !is_admin {
+            report.leave_out(label, "only an administrator's import takes users: log in as a user with the role admin");
+        } else if number >= USERS_MAX {
+            report.leave_out(label, format!("a cluster may have {USERS_MAX} users"));
+        } else {
+            match wanted.change().await.and_then(|change| draft.apply(change.clone()).map(|()| change)) {
+                Ok(change) => changes.push((label, change)),
+                Err(error) => report.leave_out(label, error),
+            }
+        }
+    }
+    changes
+}
+
+async fn put_users(
+    rooms: &Rooms,
+    caller: &Caller,
+    users: Vec<(Label, SecurityChange)>,
+    report: &mut Report,
+) -> Result<(), Refusal> {
+    let (labels, changes): (Vec<_>, Vec<_>) = users.into_iter().unzip();
+    if changes.is_empty() {
+        return Ok(());
+    }
+    let results = match rooms.cluster.secure(caller, changes).await {
+        Ok(secured) => secured.results,
+        Err(NotSecured::Refused(all)) => vec![Err(all); labels.len()],
+        Err(other) => return Err(other.into()),
+    };
+    for (label, result) in labels.into_iter().zip(results) {
+        match result {
+            Ok(()) => report.count_made(Kind::User),
+            Err(error) => report.leave_out(label, error),
+        }
+    }
+    Ok(())
 }
 
 async fn run(rooms: Rooms, steps: Vec<Step>, report: watch::Sender<Report>) {

@@ -16,9 +16,9 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 use wire::amqp::ReplyCode;
 
-use super::auth::User;
 use super::request::{Named, read};
 use super::{Refusal, exchanges};
+use crate::access::Caller;
 use crate::base::message::fields::properties_view;
 use crate::base::message::properties;
 use crate::base::message::unpacker::Unpacker;
@@ -82,7 +82,7 @@ impl AckMode {
 /// Publishes a message. The response says whether any queue received it.
 pub async fn publish(
     State(rooms): State<Rooms>,
-    Extension(User(user)): Extension<User>,
+    Extension(caller): Extension<Caller>,
     Path(Named { vhost, name }): Path<Named>,
     bytes: Bytes,
 ) -> Result<Json<Value>, Refusal> {
@@ -93,7 +93,7 @@ pub async fn publish(
     };
     let properties = properties::read(&properties).map_err(|error| Refusal::bad_request(error.to_string()))?;
     let mut request = PublishRequest::new(&vhost, exchanges::real_name(&name), &routing_key, &properties, body.into())?;
-    request.user = Some(&user);
+    request.user = Some(caller.principal.name());
 
     let published = rooms.queues.admit(request)?.route().await?.send().await?;
     Ok(Json(json!({ "routed": matches!(published, Published::Routed) })))

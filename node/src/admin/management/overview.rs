@@ -6,9 +6,9 @@ use axum::{Extension, Json};
 use model::exchange::ExchangeKind;
 use serde_json::{Value, json};
 
-use super::auth::User;
 use super::queues::Totals;
 use super::{Refusal, node_name};
+use crate::access::Caller;
 use crate::queues::RABBITMQ_VERSION;
 use crate::rooms::Rooms;
 
@@ -105,7 +105,8 @@ pub async fn enable_feature_flag(Path(name): Path<String>) -> Result<StatusCode,
     Err(Refusal::bad_request(format!("Flotilla has no feature flag '{name}'.")))
 }
 
-/// The authenticated user. Every user has all permissions.
-pub async fn whoami(Extension(User(name)): Extension<User>) -> Json<Value> {
-    Json(json!({ "name": name, "tags": ["administrator"] }))
+/// The user that has logged in. One of `amqp.users` is shown as an administrator, since tools look for that tag.
+pub async fn whoami(State(rooms): State<Rooms>, Extension(caller): Extension<Caller>) -> Json<Value> {
+    let tags = rooms.access.user(&caller).map_or_else(|| json!(["administrator"]), |user| json!(user.tags));
+    Json(json!({ "name": caller.principal.name(), "tags": tags }))
 }

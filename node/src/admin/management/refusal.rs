@@ -5,9 +5,11 @@ use axum::Json;
 use axum::body::to_bytes;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use model::controller::TopologyError;
+use model::controller::{self, Code, TopologyError};
 use serde_json::json;
 
+use crate::access;
+use crate::cluster::NotSecured;
 use crate::queues::TopologyFailure;
 
 /// Bytes of a rejection's text that are repeated.
@@ -46,6 +48,7 @@ impl IntoResponse for Refusal {
     fn into_response(self) -> Response {
         let error = match self.status {
             StatusCode::NOT_FOUND => "Object Not Found",
+            StatusCode::UNAUTHORIZED => "not_authorized",
             StatusCode::FORBIDDEN => "forbidden",
             StatusCode::METHOD_NOT_ALLOWED => "method_not_allowed",
             StatusCode::SERVICE_UNAVAILABLE => "unavailable",
@@ -60,6 +63,32 @@ impl From<TopologyError> for Refusal {
         match error {
             TopologyError::NotFound { .. } => Self::new(StatusCode::NOT_FOUND, error.to_string()),
             _ => Self::bad_request(error.to_string()),
+        }
+    }
+}
+
+impl From<access::Refusal> for Refusal {
+    fn from(refusal: access::Refusal) -> Self {
+        match refusal {
+            access::Refusal::LoginRequired | access::Refusal::WrongLogin => Self::new(refusal.status(), "Login failed"),
+            access::Refusal::Role(_) => Self::new(StatusCode::UNAUTHORIZED, refusal.to_string()),
+            _ => Self::new(refusal.status(), refusal.to_string()),
+        }
+    }
+}
+
+impl From<controller::Error> for Refusal {
+    fn from(refused: controller::Error) -> Self {
+        if refused.code == Code::ResourceNotFound { Self::not_found() } else { Self::bad_request(refused.message) }
+    }
+}
+
+impl From<NotSecured> for Refusal {
+    fn from(why: NotSecured) -> Self {
+        match why {
+            NotSecured::Access(refusal) => refusal.into(),
+            NotSecured::Refused(refused) => refused.into(),
+            other => Self::unavailable(other.to_string()),
         }
     }
 }

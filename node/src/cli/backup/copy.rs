@@ -58,6 +58,7 @@ pub async fn all(session: &Session, plan: &Plan, folder: &Folder, on_loss: OnLos
     let outcomes = try_join_all(shares).await?;
 
     let mut manifest = Manifest {
+        lacks_security: plan.lacks_security,
         format: Manifest::FORMAT,
         version: env!("CARGO_PKG_VERSION").to_owned(),
         cluster_id: session.nodes.cluster_id.clone(),

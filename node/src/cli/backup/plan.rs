@@ -13,6 +13,7 @@ use crate::backup::{Indexes, LeftOut, NodeCut, ReplicaCut};
 /// The moment of a backup, and where to find it.
 pub struct Plan {
     pub wall_ms: i64,
+    pub lacks_security: bool,
     pub sources: Vec<Source>,
     pub left_out: BTreeMap<GroupId, LeftOut>,
 }
@@ -53,7 +54,8 @@ impl Plan {
             required.get_or_insert_with(groups);
         }
 
-        let mut plan = Self { wall_ms: metadata.wall_ms, sources: Vec::new(), left_out: BTreeMap::new() };
+        let NodeCut { wall_ms, lacks_security, .. } = *metadata;
+        let mut plan = Self { wall_ms, lacks_security, sources: Vec::new(), left_out: BTreeMap::new() };
         for (&group, name) in metadata.names.iter().filter(|(group, _)| !metadata.exclusive.contains(group)) {
             let choice = choose(cuts, group);
             if choice.as_ref().is_none_or(|choice| !choice.is_whole) {

@@ -14,13 +14,18 @@ const VERBS: [&[&str]; 4] =
     [&["ls", "list"], &["rm", "delete"], &["describe", "status", "show", "info"], &["create", "add", "declare"]];
 const WAIT: [&str; 2] = ["wait", "watch"];
 /// The options that may stand before the noun, with their ids. Each takes a value.
-const SHARED: [(&str, &str); 6] = [
+const SHARED: [(&str, &str); 11] = [
     ("--admin", "admin"),
     ("--bootstrap", "bootstrap"),
     ("-b", "bootstrap"),
     ("--output", "output"),
     ("-o", "output"),
     ("--vhost", "vhost"),
+    ("--user", "user"),
+    ("--password-file", "password_file"),
+    ("--ca", "ca"),
+    ("--cert", "cert"),
+    ("--token-file", "token_file"),
 ];
 /// The help of a noun shows an example of each of its first verbs.
 const EXAMPLES_SHOWN: usize = 4;

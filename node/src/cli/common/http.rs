@@ -1,4 +1,4 @@
-//! HTTP requests to the admin port, of the first node in a list that serves. Bodies are bounded; no TLS, no redirects.
+//! HTTP requests to the admin port, of the first node in a list that serves. Bodies are bounded; no redirects.
 //! Invariant: a request is sent to one node only, so a change is never made twice.
 
 use std::time::Duration;
@@ -6,16 +6,18 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, bail, ensure};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Limited};
-use hyper::header::{CONNECTION, CONTENT_TYPE, HOST};
+use hyper::header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE, HOST};
 use hyper::{Method, Request};
 use hyper_util::rt::TokioIo;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use tokio::net::TcpStream;
 
+use super::credentials;
 use crate::admin::{INCOMPLETE, Problem};
+use crate::client::connect_hint;
 
+const LOGIN_HINT: &str = "log in with --user, or with --token-file and the admin.token in a node's data folder";
 const DEFAULT_PORT: u16 = 9640;
 const DEADLINE: Duration = Duration::from_secs(5);
 /// A change may wait for an election.
@@ -42,6 +44,7 @@ impl Response {
 
 fn failure(status: u16, body: &str) -> String {
     match serde_json::from_str::<Problem>(body) {
+        Ok(problem) if status == 401 => format!("{problem}\n{LOGIN_HINT}"),
         Ok(problem) => problem.to_string(),
         Err(_) => format!("HTTP status {status}: {}", body.trim()),
     }
@@ -53,7 +56,7 @@ pub fn segment(text: &str) -> String {
     utf8_percent_encode(text, ESCAPED).to_string()
 }
 
-/// Gets `path` from `address`: one `host:port` or several with commas, with or without `http://`.
+/// Gets `path` from `address`: one `host:port` or several with commas, with or without a scheme.
 pub async fn get(address: &str, path: &str) -> anyhow::Result<Response> {
     send(&choose(address).await?, Method::GET, path, None).await
 }
@@ -80,7 +83,7 @@ pub async fn delete(address: &str, path: &str, body: &Value) -> anyhow::Result<R
 
 /// The `host:port` of the first node in the list that is ready, or else of the first that answers.
 pub async fn choose(list: &str) -> anyhow::Result<String> {
-    let addresses = parse(list)?;
+    let addresses = parse(credentials::token_address().unwrap_or(list))?;
     if let [Address { host_port, cluster: None }] = &addresses[..] {
         return Ok(host_port.clone());
     }
@@ -116,8 +119,7 @@ impl Address {
         let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
         let host = rest.trim_end_matches('/');
         match scheme.to_ascii_lowercase().as_str() {
-            "http" => {}
-            "https" => bail!("the admin port has no TLS: use http://{host}"),
+            "http" | "https" => {}
             _ => bail!("the admin port speaks http, not {scheme}; its number is {DEFAULT_PORT} by default"),
         }
         ensure!(
@@ -136,10 +138,14 @@ impl Address {
         let host = &self.host_port;
         if let Some(id) = &self.cluster {
             let cluster: Value = send(host, Method::GET, "/v1/cluster", None).await?.json()?;
-            ensure!(cluster["cluster_id"] == *id, "http://{host} belongs to another cluster");
+            ensure!(cluster["cluster_id"] == *id, "{} belongs to another cluster", url(host));
         }
         Ok(send(host, Method::GET, "/readyz", None).await?.status == 200)
     }
+}
+
+fn url(host: &str) -> String {
+    format!("{}://{host}", if credentials::in_use().tls.is_some() { "https" } else { "http" })
 }
 
 async fn send(host: &str, method: Method, path: &str, body: Option<&Value>) -> anyhow::Result<Response> {
@@ -158,19 +164,23 @@ async fn request(
     within: Duration,
 ) -> anyhow::Result<hyper::Response<Bytes>> {
     let request = Request::builder().method(method).uri(path).header(HOST, host).header(CONNECTION, "close");
+    let request = credentials::authorization(host)
+        .into_iter()
+        .fold(request, |request, login| request.header(AUTHORIZATION, login));
     let request = match body {
         Some(body) => request.header(CONTENT_TYPE, "application/json").body(body.to_string()),
         None => request.body(String::new()),
     };
-    let request = request.with_context(|| format!("http://{host}{path} is no valid URL"))?;
+    let request = request.with_context(|| format!("{}{path} is no valid URL", url(host)))?;
     let response = tokio::time::timeout(within, Box::pin(exchange(host, request))).await;
-    response.map_err(|_| anyhow!("http://{host}{path}: no answer within {within:?}"))?
+    response.map_err(|_| anyhow!("{}{path}: no answer within {within:?}", url(host)))?
 }
 
 async fn exchange(host: &str, request: Request<String>) -> anyhow::Result<hyper::Response<Bytes>> {
-    let stream = TcpStream::connect(host)
-        .await
-        .with_context(|| format!("cannot connect to http://{host} (is a node running?)"))?;
+    let stream = credentials::in_use().dial(host).await.map_err(|cause| {
+        let hint = connect_hint(&cause);
+        anyhow!(cause).context(format!("cannot connect to {}{hint}", url(host)))
+    })?;
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
     // The task ends when the response is read or dropped.
     tokio::spawn(connection);
@@ -179,7 +189,7 @@ async fn exchange(host: &str, request: Request<String>) -> anyhow::Result<hyper:
     })?;
     let (head, body) = response.into_parts();
     let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await;
-    let body = body.map_err(|error| anyhow!("the answer of http://{host} was cut off: {error}"))?;
+    let body = body.map_err(|error| anyhow!("the answer of {} was cut off: {error}", url(host)))?;
     Ok(hyper::Response::from_parts(head, body.to_bytes()))
 }
 

@@ -9,8 +9,9 @@ use wire::compression::Compression;
 use wire::kafka::ErrorCode;
 use wire::kafka::batch::BatchBuilder;
 
+use crate::admin::SecurityReport;
 use crate::admin::views::Cluster;
-use crate::cli::get;
+use crate::cli::{get, output};
 use crate::client::{Backoff, Client, Error, Position, Producer};
 use crate::config::units::SeekTo;
 use crate::seams::{Clock, SystemClock};
@@ -36,11 +37,22 @@ pub async fn cluster(client: &Client, admins: &[String]) -> anyhow::Result<()> {
     if !are_ready {
         bail!("not every node was ready within {} s{}", PATIENCE.as_secs(), reasons(admins).await);
     }
+    if is_closed(&admins.join(",")).await {
+        output::note("this cluster requires TLS or logins: its nodes are ready, and no probe or load is sent");
+        return Ok(());
+    }
+
     let nodes_ms = started.elapsed().as_millis() as u64;
     probe(client, admins.len()).await.context("the produce-consume probe failed")?;
     let probe_ms = started.elapsed().as_millis() as u64 - nodes_ms;
     tracing::info!(nodes_ms, probe_ms, "nodes and probe");
     Ok(())
+}
+
+async fn is_closed(admins: &str) -> bool {
+    let Ok(answer) = get(admins, "/v1/security").await else { return false };
+    let report = answer.json::<SecurityReport>();
+    matches!(answer.status, 401 | 403) || report.is_ok_and(|report| report.tls_required || report.login_required)
 }
 
 /// Fails if the cluster has a member that was not started: the partitions on it would not serve.

@@ -17,6 +17,7 @@ use wire::kafka::batch::{Batch, BatchBuilder, HEADER_BYTES, Record};
 
 use super::{Options, SOON_MS, verify};
 use crate::backup::{Expired, Folder, LeftOut, Manifest};
+use crate::cli::client_of;
 use crate::cli::{output, terminal};
 use crate::client::{Backoff, Client, ConfigChange, Error, PATIENCE, Producer, UNPACKED_BYTES_MAX};
 use crate::seams::{Clock, SystemClock};
@@ -152,7 +153,7 @@ impl Target {
         let Saved { image, topic, .. } = saved;
         let replicas = topic.partitions.iter().map(|partition| partition.wanted().count()).max().unwrap_or(1);
         let mut target = Self {
-            client: Client::new(&options.bootstrap.bootstrap),
+            client: client_of(&options.bootstrap.bootstrap),
             name: options.new_name.clone().unwrap_or_else(|| topic.name.clone()),
             partitions: topic.partitions.len().try_into()?,
             replication: replicas.try_into()?,

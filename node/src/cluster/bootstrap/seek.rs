@@ -48,6 +48,8 @@ impl Bootstrap {
                     self.membership.send_replace(Membership::Refused(reason));
                     REFUSED_ROUND
                 }
+                // The node has a cluster, and is a member once its image is current.
+                Membership::Member => continue,
                 other => {
                     self.membership.send_replace(other);
                     ROUND

@@ -5,11 +5,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::{Loaded, Problem};
-use crate::config::Listeners;
 use crate::config::units::{ByteSize, HostPort, show_duration};
-
-/// A shorter secret can be guessed from one recorded handshake.
-const SECRET_BYTES_MIN: usize = 16;
+use crate::config::{Listeners, Secret};
 
 const REFUSED_HINT: &str = "bind 127.0.0.1, or set insecure = true (--insecure) on a trusted network";
 
@@ -17,6 +14,7 @@ const REFUSED_HINT: &str = "bind 127.0.0.1, or set insecure = true (--insecure) 
 pub fn check(loaded: &Loaded) -> Vec<Problem> {
     let mut findings = Findings { loaded, found: Vec::new() };
     findings.identity();
+    findings.security();
     findings.listeners();
     findings.sizes();
     findings.timings();
@@ -39,10 +37,6 @@ impl Findings<'_> {
         let settings = &self.loaded.settings;
         let config = &settings.node;
         self.expect(config.node_id >= 1, "node_id", || "must be 1 or more".to_owned());
-        let secret = &config.raft.secret;
-        self.expect(secret.is_empty() || secret.bytes().len() >= SECRET_BYTES_MIN, "cluster.secret", || {
-            format!("must have {SECRET_BYTES_MIN} bytes or more, for example from `openssl rand -hex 32`")
-        });
         let expect = config.bootstrap_expect as usize;
         let seeds = config.seeds.len();
         self.expect((1..=5).contains(&expect), "bootstrap_expect", || "must be between 1 and 5".to_owned());
@@ -62,6 +56,35 @@ impl Findings<'_> {
         });
     }
 
+    fn security(&mut self) {
+        let settings = &self.loaded.settings;
+        let raft = &settings.node.raft;
+        let security = &settings.security;
+        for (key, secret, file) in [
+            ("cluster.secret", &raft.secret, &settings.secret_file),
+            ("cluster.secret_accepted", &raft.secret_accepted, &None),
+            ("admin.token", &security.token, &settings.token_file),
+        ] {
+            let is_none = secret.is_empty() || (key.ends_with("accepted") && secret.bytes() == Secret::NONE.as_bytes());
+            self.expect(is_none || secret.bytes().len() >= Secret::BYTES_MIN, key, || {
+                format!("must have {} bytes or more, for example from `openssl rand -hex 32`", Secret::BYTES_MIN)
+            });
+            self.expect(secret.is_empty() || file.is_none(), key, || format!("set this or {key}_file, not both"));
+        }
+
+        let has_certificate = security.certificate.is_some();
+        let has_key = security.key.is_some();
+        self.expect(has_key || !has_certificate, "tls.certificate", || "tls.key must name its key".to_owned());
+        self.expect(has_certificate || !has_key, "tls.key", || "tls.certificate must name its certificate".to_owned());
+        for name in &security.names {
+            self.expect(is_host(name) && name.is_ascii(), "tls.names", || no_host(name));
+        }
+        let lifetime = security.login_lifetime;
+        self.expect(lifetime.is_zero() || lifetime >= Duration::from_secs(1), "login.lifetime", || {
+            "must be 1s or more, or 0s for never".to_owned()
+        });
+    }
+
     fn listeners(&mut self) {
         let config = &self.loaded.settings.node;
         let Listeners { kafka, peer, admin, amqp } = &config.listeners;
@@ -73,7 +96,7 @@ impl Findings<'_> {
         all.extend(amqp.bind.map(|bind| ("listeners.amqp", "advertise.amqp", bind, &amqp.advertise)));
         for (i, &(key, advertise_key, address, advertise)) in all.iter().enumerate() {
             let known = match key {
-                "listeners.peer" => !config.raft.secret.is_empty(),
+                "listeners.peer" => self.loaded.has_secret(),
                 "listeners.amqp" => !amqp.users.is_empty(),
                 _ => false,
             };
@@ -81,7 +104,7 @@ impl Findings<'_> {
                 let (who, hint) = match key {
                     "listeners.peer" => ("nothing authenticates nodes", "set cluster.secret, "),
                     "listeners.amqp" => ("there is only guest", "set amqp.users, "),
-                    _ => ("nothing authenticates clients yet", ""),
+                    _ => ("clients need no login until the cluster requires one", ""),
                 };
                 format!("{address} is reachable from other machines and {who}; {hint}{REFUSED_HINT}")
             });
@@ -94,10 +117,7 @@ impl Findings<'_> {
             self.expect(bad.is_none(), advertise_key, || bad.clone().unwrap_or_default());
         }
         for host in &config.admin_hosts {
-            let is_name = !host.contains(['/', ':']) || host.parse::<IpAddr>().is_ok();
-            self.expect(is_name, "admin.hosts", || {
-                format!("\"{host}\" is no name of a host: leave out scheme and port")
-            });
+            self.expect(is_host(host), "admin.hosts", || no_host(host));
         }
         self.expect(!peer.bind.ip().is_unspecified() || peer.advertise.is_some(), "advertise.peer", || {
             format!("listeners.peer is {}, which other nodes cannot connect to; set this node's host:port", peer.bind)
@@ -145,4 +165,12 @@ impl Findings<'_> {
             "must be 2s or more: replicas are looked at once a second".to_owned()
         });
     }
+}
+
+fn is_host(name: &str) -> bool {
+    !name.contains(['/', ':']) || name.parse::<IpAddr>().is_ok()
+}
+
+fn no_host(name: &str) -> String {
+    format!("\"{name}\" is no name of a host: leave out scheme and port")
 }

@@ -3,14 +3,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use model::controller::security::SecurityChange;
 use model::controller::{self, Command, Outcome};
 use tokio::time::{Instant, sleep, timeout};
 use wire::kafka::ErrorCode;
 
-use crate::base;
+use crate::cluster::NotSecured;
 use crate::kafka::Call;
 use crate::kafka::errors::{Refusal, Verb};
 use crate::kafka::view;
+use crate::{access, base};
 
 /// The timeout of requests that carry none: Kafka's `request.timeout.ms`.
 pub(super) const PATIENCE: Duration = Duration::from_secs(30);
@@ -38,6 +40,31 @@ pub(super) async fn each<T, R>(
     command: impl FnOnce(Vec<T>) -> Command,
     results: Results<R>,
 ) -> Vec<Result<R, Refusal>> {
+    each_by(items, |proposed| propose(call, patience, command(proposed), results)).await
+}
+
+/// Like [`each`], for changes of security.
+pub(super) async fn secure_each(
+    call: &Call,
+    changes: Vec<Result<SecurityChange, Refusal>>,
+) -> Vec<Result<(), Refusal>> {
+    let secure = |changes| async move {
+        match call.rooms().cluster.secure(&call.caller, changes).await {
+            Ok(secured) => Ok(secured.results.into_iter().map(|result| result.map_err(refusal)).collect()),
+            Err(NotSecured::Refused(error)) => Err(refusal(error)),
+            Err(NotSecured::Access(why)) if why != access::Refusal::Unsure => {
+                Err(Refusal::new(ErrorCode::ClusterAuthorizationFailed, why.to_string()))
+            }
+            Err(other) => Err(Refusal::new(ErrorCode::RequestTimedOut, other.to_string())),
+        }
+    };
+    each_by(changes, secure).await
+}
+
+async fn each_by<T, R, F>(items: Vec<Result<T, Refusal>>, propose: impl FnOnce(Vec<T>) -> F) -> Vec<Result<R, Refusal>>
+where
+    F: Future<Output = Result<Vec<Result<R, Refusal>>, Refusal>>,
+{
     let mut refusals = Vec::with_capacity(items.len());
     let mut proposed = Vec::new();
     for item in items {
@@ -46,7 +73,7 @@ pub(super) async fn each<T, R>(
     let count = proposed.len();
     let answers = match count {
         0 => Ok(Vec::new()),
-        _ => propose(call, patience, command(proposed), results).await,
+        _ => propose(proposed).await,
     };
     let answers = match answers {
         Ok(answers) if answers.len() == count => answers,

@@ -51,7 +51,10 @@ fn find<'a>(
         }
         ConfigResource::Cluster => Ok(image.describe_broker(None, &Configs::new())),
         ConfigResource::Node(id) if id == this => {
-            Ok([image.describe_broker(Some(id), statics), image.describe_hours(id)].concat())
+            let reauth = Image::describe_reauth(rooms.access.settings().login_lifetime.as_millis());
+            let mut described = image.describe_broker(Some(id), statics);
+            described.retain(|key| key.name != reauth.name);
+            Ok([described, image.describe_hours(id), vec![reauth]].concat())
         }
         ConfigResource::Node(id) => {
             let words = format!("Unexpected broker id, expected {this} or empty string, but received {id}");

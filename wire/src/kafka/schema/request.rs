@@ -1,6 +1,7 @@
 //! The schemas of requests. Those of consumer groups are in `groups`.
 
 use super::groups::request as groups;
+use super::security::request as security;
 use super::{BOOL, I8, I16, I32, I32_ARRAY, I64, STR, STR_ARRAY, UUID, array_of};
 use crate::bound::{Field, Kind, field};
 use crate::kafka::ApiKey;
@@ -288,5 +289,9 @@ pub(crate) const fn of(api: ApiKey) -> &'static [Field] {
         ApiKey::ConsumerGroupDescribe => groups::CONSUMER_GROUP_DESCRIBE,
         ApiKey::ListConfigResources => LIST_CONFIG_RESOURCES,
         ApiKey::DescribeTopicPartitions => DESCRIBE_TOPIC_PARTITIONS,
+        ApiKey::SaslHandshake => security::SASL_HANDSHAKE,
+        ApiKey::SaslAuthenticate => security::SASL_AUTHENTICATE,
+        ApiKey::DescribeUserScramCredentials => security::DESCRIBE_CREDENTIALS,
+        ApiKey::AlterUserScramCredentials => security::ALTER_CREDENTIALS,
     }
 }

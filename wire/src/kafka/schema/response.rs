@@ -1,6 +1,7 @@
 //! The schemas of responses. Those of consumer groups are in `groups`.
 
 use super::groups::response as groups;
+use super::security::response as security;
 use super::{BOOL, I8, I16, I32, I32_ARRAY, I64, STR, UUID, array_of};
 use crate::bound::{Field, Kind, field};
 use crate::kafka::ApiKey;
@@ -473,5 +474,9 @@ pub(crate) const fn of(api: ApiKey) -> &'static [Field] {
         ApiKey::ConsumerGroupDescribe => groups::CONSUMER_GROUP_DESCRIBE,
         ApiKey::ListConfigResources => LIST_CONFIG_RESOURCES,
         ApiKey::DescribeTopicPartitions => DESCRIBE_TOPIC_PARTITIONS,
+        ApiKey::SaslHandshake => security::SASL_HANDSHAKE,
+        ApiKey::SaslAuthenticate => security::SASL_AUTHENTICATE,
+        ApiKey::DescribeUserScramCredentials => security::DESCRIBE_CREDENTIALS,
+        ApiKey::AlterUserScramCredentials => security::ALTER_CREDENTIALS,
     }
 }

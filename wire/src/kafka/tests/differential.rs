@@ -62,6 +62,10 @@ fn request_through_oracle(api: ApiKey, version: i16, body: Bytes) -> Option<Byte
         ApiKey::ConsumerGroupDescribe => through::<oracle::ConsumerGroupDescribeRequest>(version, body),
         ApiKey::ListConfigResources => through::<oracle::ListConfigResourcesRequest>(version, body),
         ApiKey::DescribeTopicPartitions => through::<oracle::DescribeTopicPartitionsRequest>(version, body),
+        ApiKey::SaslHandshake => through::<oracle::SaslHandshakeRequest>(version, body),
+        ApiKey::SaslAuthenticate => through::<oracle::SaslAuthenticateRequest>(version, body),
+        ApiKey::DescribeUserScramCredentials => through::<oracle::DescribeUserScramCredentialsRequest>(version, body),
+        ApiKey::AlterUserScramCredentials => through::<oracle::AlterUserScramCredentialsRequest>(version, body),
     }
 }
 
@@ -104,6 +108,10 @@ fn response_through_oracle(api: ApiKey, version: i16, body: Bytes) -> Option<Byt
         ApiKey::ConsumerGroupDescribe => through::<oracle::ConsumerGroupDescribeResponse>(version, body),
         ApiKey::ListConfigResources => through::<oracle::ListConfigResourcesResponse>(version, body),
         ApiKey::DescribeTopicPartitions => through::<oracle::DescribeTopicPartitionsResponse>(version, body),
+        ApiKey::SaslHandshake => through::<oracle::SaslHandshakeResponse>(version, body),
+        ApiKey::SaslAuthenticate => through::<oracle::SaslAuthenticateResponse>(version, body),
+        ApiKey::DescribeUserScramCredentials => through::<oracle::DescribeUserScramCredentialsResponse>(version, body),
+        ApiKey::AlterUserScramCredentials => through::<oracle::AlterUserScramCredentialsResponse>(version, body),
     }
 }
 

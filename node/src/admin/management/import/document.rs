@@ -17,7 +17,7 @@ use crate::admin::json;
 use crate::admin::management::definitions::is_predeclared;
 use crate::admin::management::fields::{Fields, QUEUE_TYPE, invalid};
 use crate::admin::management::request::read_within;
-use crate::admin::management::{Refusal, absent};
+use crate::admin::management::{Refusal, absent, users};
 use crate::queues::{Declaration, Scalar};
 
 /// The most rows and keys of a document. A cluster holds fewer.
@@ -57,7 +57,12 @@ const PROVENANCE: [&str; 11] = [
 
 pub struct Row {
     pub label: Label,
-    pub wanted: Result<Declaration, TopologyError>,
+    pub wanted: Result<Wanted, TopologyError>,
+}
+
+pub enum Wanted {
+    Declaration(Declaration),
+    User(users::Wanted),
 }
 
 #[derive(Default)]
@@ -93,7 +98,7 @@ impl Document {
         let mut document = Self { vhost: vhost.clone(), is_moved, ..Self::default() };
 
         // The export of one virtual host describes it at the top.
-        let wanted = document.vhost(vhost.clone(), &mut keys);
+        let wanted = document.vhost(vhost.clone(), &mut keys).map(Wanted::Declaration);
         if target.is_none() && origin.is_some() {
             document.rows.push(Row { label: Label { kind: Kind::Vhost, name: vhost, vhost: String::new() }, wanted });
         }
@@ -121,7 +126,10 @@ impl Document {
                 if !matches!(kind, Kind::Vhost | Kind::User | Kind::GlobalParameter) {
                     label.vhost = self.place(fields.text("vhost")?);
                 }
-                let wanted = self.declaration(kind, label.vhost.clone(), &mut fields)?;
+                let wanted = match kind {
+                    Kind::User => Wanted::User(user(&mut fields)?),
+                    _ => Wanted::Declaration(self.declaration(kind, label.vhost.clone(), &mut fields)?),
+                };
                 for field in fields.unread().filter(|field| !PROVENANCE.contains(&field.as_str())) {
                     *unknown.entry(field.clone()).or_default() += 1;
                 }
@@ -149,7 +157,7 @@ impl Document {
                 fields.exchange(vhost, name, kind).map(Declaration::Exchange)
             }
             Kind::Binding => fields.binding(vhost).map(Declaration::Binding),
-            Kind::User | Kind::Permission => Err(invalid(absent::USERS)),
+            Kind::Permission => Err(invalid(absent::PERMISSIONS)),
             _ => Err(invalid(match fields.text("component")?.or(fields.text("name")?).as_deref() {
                 Some("vhost-limits") => absent::LIMITS,
                 Some("operator_policy") => absent::OPERATOR_POLICIES,
@@ -204,6 +212,13 @@ fn is_implied(kind: Kind, row: &Value) -> bool {
         Kind::Binding => row["source"] == "",
         Kind::GlobalParameter => PROVENANCE.iter().any(|name| row["name"] == *name),
         _ => false,
+    }
+}
+
+fn user(fields: &mut Fields) -> Result<users::Wanted, TopologyError> {
+    match fields.required("name")? {
+        name if name == "guest" => Err(invalid("guest is never taken over: its password is known to everybody")),
+        name => users::Wanted::read(name, fields),
     }
 }
 

@@ -1,0 +1,85 @@
+//! Who may connect: the users, the cluster's certificate authority, and the switches that require TLS and logins.
+//! Invariants: a cluster without any of them is open, as before storage level 4; `changes` rises with every change.
+//! Never computes a hash or a key: the proposer does, so no password is ever in the log.
+
+mod change;
+#[cfg(test)]
+mod tests;
+mod user;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Image, Snapshot};
+use crate::named::is_default;
+pub use change::{Presence, SecurityChange, UserChange};
+pub use user::{Algorithm, Password, Role, SaltedHash, ScramKeys, User, check_user_name};
+
+/// The section of the image.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Security {
+    /// How many changes were made.
+    pub changes: u64,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub switches: Switches,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub users: BTreeMap<String, Arc<User>>,
+    /// Signs the certificates of the nodes.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub authority: Option<Authority>,
+    /// Takes the place of `authority` once the clients trust it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub next_authority: Option<Authority>,
+}
+
+/// What the cluster requires of its clients.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Switches {
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub tls_required: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub login_required: bool,
+}
+
+/// A certificate authority.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Authority {
+    /// The common name in its certificate.
+    pub name: String,
+    /// In PEM, like the key.
+    pub certificate: String,
+    pub key: Secret,
+}
+
+/// A key as text, which `Debug` never shows.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Secret(pub String);
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Secret(...)")
+    }
+}
+
+impl Image {
+    pub fn security(&self) -> &Arc<Security> {
+        &self.settings.sections.security
+    }
+
+    /// The same cluster, open and without a secret, for a backup that no administrator has asked for.
+    pub fn without_security(&self) -> Snapshot {
+        let mut snapshot = self.snapshot();
+        *snapshot.security_mut() = Security::default();
+        snapshot
+    }
+}
+
+impl Snapshot {
+    pub fn security_mut(&mut self) -> &mut Security {
+        Arc::make_mut(&mut Arc::make_mut(&mut self.settings.sections).security)
+    }
+}

@@ -1,0 +1,180 @@
+//! The changes of security. Each one of a command is made or refused by itself.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Algorithm, Authority, Password, ScramKeys, Security, User, check_user_name};
+use crate::controller::{Code, Error, Image};
+use crate::limits::{USER_BYTES_MAX, USERS_MAX};
+use crate::named::{Named, is_default};
+use crate::size::stored;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SecurityChange {
+    PutUser(UserChange),
+    RemoveUser(String),
+    /// Kafka's AlterUserScramCredentials: sets or deletes the keys of one mechanism, and creates the user if need be.
+    SetKeys {
+        name: String,
+        algorithm: Algorithm,
+        keys: Option<ScramKeys>,
+    },
+    FirstAuthority(Authority),
+    NextAuthority(Authority),
+    /// Puts the next authority, which has this name, in the place of the first.
+    SwitchAuthority(String),
+    RequireTls(bool),
+    RequireLogin(bool),
+}
+
+/// What is left out stays as it is.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UserChange {
+    pub name: String,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub expected: Presence,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub tags: Option<BTreeSet<String>>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub password: Option<Password>,
+}
+
+/// Whether a user exists before a change.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Presence {
+    #[default]
+    Either,
+    Absent,
+    Present,
+}
+
+/// For the audit log.
+impl fmt::Display for SecurityChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::PutUser(UserChange { name, tags, password, .. }) => {
+                write!(f, "put user '{name}'")?;
+                tags.iter().try_for_each(|tags| write!(f, ", tags {tags:?}"))?;
+                password.iter().try_for_each(|_| f.write_str(", a new password"))
+            }
+            Self::RemoveUser(name) => write!(f, "remove user '{name}'"),
+            Self::SetKeys { name, algorithm, keys } => {
+                write!(
+                    f,
+                    "{} {} of user '{name}'",
+                    if keys.is_some() { "set" } else { "delete" },
+                    algorithm.mechanism()
+                )
+            }
+            Self::FirstAuthority(ca) | Self::NextAuthority(ca) => write!(f, "add '{}'", ca.name),
+            Self::SwitchAuthority(name) => write!(f, "switch to '{name}'"),
+            Self::RequireTls(is_required) => write!(f, "set tls.required={is_required}"),
+            Self::RequireLogin(is_required) => write!(f, "set login.required={is_required}"),
+        }
+    }
+}
+
+impl Image {
+    pub(in crate::controller) fn secure(&mut self, changes: Vec<SecurityChange>) -> Vec<Result<(), Error>> {
+        let sections = Arc::make_mut(&mut Arc::make_mut(&mut self.settings).sections);
+        let security = Arc::make_mut(&mut sections.security);
+        changes.into_iter().map(|change| security.apply(change)).collect()
+    }
+}
+
+impl Security {
+    /// Makes one change.
+    ///
+    /// # Errors
+    /// The change is refused, and nothing has changed.
+    pub fn apply(&mut self, change: SecurityChange) -> Result<(), Error> {
+        match change {
+            SecurityChange::PutUser(change) => self.put_user(change)?,
+            SecurityChange::RemoveUser(name) => drop(self.users.remove(&name).ok_or_else(|| no_user(&name))?),
+            SecurityChange::SetKeys { name, algorithm, keys: Some(keys) } => self.set_keys(name, algorithm, keys)?,
+            SecurityChange::SetKeys { name, algorithm, keys: None } => self.delete_keys(name, algorithm)?,
+            SecurityChange::FirstAuthority(first) if self.authority.is_none() => self.authority = Some(first),
+            SecurityChange::FirstAuthority(_) => {
+                let why =
+                    "the cluster has a CA already: `flotilla tls ca` prints it, `flotilla tls rotate` replaces it";
+                return Err(Error::new(Code::DuplicateResource, why));
+            }
+            SecurityChange::NextAuthority(next) => self.add_authority(next)?,
+            SecurityChange::SwitchAuthority(name) => {
+                self.authority = Some(self.next_authority.take_if(|next| next.name == name).ok_or_else(overtaken)?);
+            }
+            SecurityChange::RequireTls(is_required) => self.switches.tls_required = is_required,
+            SecurityChange::RequireLogin(is_required) => self.switches.login_required = is_required,
+        }
+        self.changes += 1;
+        Ok(())
+    }
+
+    fn put_user(&mut self, change: UserChange) -> Result<(), Error> {
+        let UserChange { name, expected, tags, password } = change;
+        check_user_name(&name)?;
+        let mut user = match (self.users.get(&name), expected) {
+            (Some(_), Presence::Absent) => {
+                return Err(Error::new(Code::DuplicateResource, format!("the user '{name}' exists already")));
+            }
+            (Some(known), _) => User::clone(known),
+            (None, Presence::Present) => return Err(no_user(&name)),
+            (None, _) if self.users.len() >= USERS_MAX => {
+                return Err(Error::new(Code::PolicyViolation, format!("a cluster may have {USERS_MAX} users")));
+            }
+            (None, _) => User { id: self.changes + 1, ..User::default() },
+        };
+
+        user.tags = tags.unwrap_or(user.tags);
+        user.password = password.unwrap_or(user.password);
+        if stored(&Named((&name, &user))) > USER_BYTES_MAX {
+            let why = format!("the name, tags and salts of a user may have {USER_BYTES_MAX} bytes together");
+            return Err(Error::new(Code::UnacceptableCredential, why));
+        }
+        self.users.insert(name, Arc::new(user));
+        Ok(())
+    }
+
+    fn set_keys(&mut self, name: String, algorithm: Algorithm, keys: ScramKeys) -> Result<(), Error> {
+        let others = self.users.get(&name).map(|user| &user.password).filter(|password| !password.is_one);
+        let mut scram = others.map(|password| password.scram.clone()).unwrap_or_default();
+        scram.insert(algorithm, keys);
+        let password = Some(Password { scram, ..Password::default() });
+        self.put_user(UserChange { name, password, ..UserChange::default() })
+    }
+
+    /// As in Kafka, a user ends with its last keys. One that has tags stays, and may log in by certificate.
+    fn delete_keys(&mut self, name: String, algorithm: Algorithm) -> Result<(), Error> {
+        let user = self.users.get_mut(&name).filter(|user| user.password.scram.contains_key(&algorithm));
+        let absent = || format!("the user '{name}' has no credential for {}", algorithm.mechanism());
+        let user = Arc::make_mut(user.ok_or_else(|| Error::new(Code::ResourceNotFound, absent()))?);
+
+        user.password.scram.remove(&algorithm);
+        if user.password.scram.is_empty() && user.tags.is_empty() {
+            self.users.remove(&name);
+        }
+        Ok(())
+    }
+
+    fn add_authority(&mut self, next: Authority) -> Result<(), Error> {
+        if self.authority.is_none() {
+            return Err(Error::new(Code::ResourceNotFound, "the cluster has no CA: `flotilla tls init` makes one"));
+        }
+        if self.next_authority.is_some() {
+            return Err(overtaken());
+        }
+        self.next_authority = Some(next);
+        Ok(())
+    }
+}
+
+fn no_user(name: &str) -> Error {
+    Error::new(Code::ResourceNotFound, format!("there is no user '{name}'"))
+}
+
+fn overtaken() -> Error {
+    Error::new(Code::DuplicateResource, "another `flotilla tls rotate` ran at the same time")
+}

@@ -1,0 +1,103 @@
+//! The changes of users and of the CA.
+
+use super::*;
+use crate::controller::Code;
+use crate::limits::USERS_MAX;
+
+fn keys(salt: &str) -> ScramKeys {
+    ScramKeys { iterations: 4_096, salt: salt.to_owned(), stored: Secret("stored".into()), server: Secret::default() }
+}
+
+fn put(name: &str, expected: Presence) -> SecurityChange {
+    let scram = Algorithm::ALL.map(|algorithm| (algorithm, keys("old"))).into();
+    let password = Some(Password { scram, is_one: true, imported: None });
+    SecurityChange::PutUser(UserChange { name: name.to_owned(), expected, tags: None, password })
+}
+
+fn set_keys(algorithm: Algorithm, keys: Option<ScramKeys>) -> SecurityChange {
+    SecurityChange::SetKeys { name: "ann".to_owned(), algorithm, keys }
+}
+
+fn refusal(security: &mut Security, change: SecurityChange) -> Code {
+    let before = security.clone();
+    let code = security.apply(change).unwrap_err().code;
+    assert_eq!(*security, before);
+    code
+}
+
+#[test]
+fn a_user_who_is_added_again_is_another_one() {
+    let mut security = Security::default();
+    assert_eq!(refusal(&mut security, put("ann", Presence::Present)), Code::ResourceNotFound);
+    security.apply(put("ann", Presence::Absent)).unwrap();
+    assert_eq!(refusal(&mut security, put("ann", Presence::Absent)), Code::DuplicateResource);
+
+    let first = security.users["ann"].id;
+    security.apply(put("ann", Presence::Present)).unwrap();
+    assert_eq!(security.users["ann"].id, first);
+    security.apply(SecurityChange::RemoveUser("ann".to_owned())).unwrap();
+    security.apply(put("ann", Presence::Either)).unwrap();
+    assert_ne!(security.users["ann"].id, first);
+    assert!(!format!("{security:?}").contains("\"stored\""));
+}
+
+#[test]
+fn a_new_password_for_one_mechanism_ends_the_old_one_for_all() {
+    let mut security = Security::default();
+    let salts = |security: &Security| -> Vec<String> {
+        security.users["ann"].password.scram.values().map(|keys| keys.salt.clone()).collect()
+    };
+    security.apply(put("ann", Presence::Absent)).unwrap();
+    security.apply(set_keys(Algorithm::Sha512, Some(keys("new")))).unwrap();
+    assert_eq!(salts(&security), ["new"]);
+    security.apply(set_keys(Algorithm::Sha256, Some(keys("other")))).unwrap();
+    assert_eq!(salts(&security), ["other", "new"]);
+
+    security.apply(set_keys(Algorithm::Sha256, None)).unwrap();
+    assert_eq!(refusal(&mut security, set_keys(Algorithm::Sha256, None)), Code::ResourceNotFound);
+    security.apply(set_keys(Algorithm::Sha512, None)).unwrap();
+    assert!(security.users.is_empty());
+}
+
+#[test]
+fn names_sizes_and_numbers_of_users_are_bounded() {
+    let mut security = Security::default();
+    for name in ["", "*", "ANONYMOUS", "a:b", "a\nb", &"x".repeat(256)] {
+        assert_eq!(refusal(&mut security, put(name, Presence::Either)), Code::UnacceptableCredential, "{name}");
+    }
+    let salty = set_keys(Algorithm::Sha256, Some(keys(&"s".repeat(4_000))));
+    assert_eq!(refusal(&mut security, salty), Code::UnacceptableCredential);
+
+    for number in 0..USERS_MAX {
+        security.apply(put(&number.to_string(), Presence::Absent)).unwrap();
+    }
+    assert_eq!(refusal(&mut security, put("ann", Presence::Either)), Code::PolicyViolation);
+    security.apply(put("7", Presence::Either)).expect("a known user may change");
+}
+
+#[test]
+fn a_role_includes_the_weaker_ones_but_a_viewer_sets_no_policy() {
+    let roles = |tag: &str| {
+        let user = User { tags: [tag.to_owned()].into(), ..User::default() };
+        [Role::Management, Role::Policymaker, Role::Viewer, Role::Operator, Role::Admin].map(|role| user.has(role))
+    };
+    assert_eq!(roles("impersonator"), [false; 5]);
+    assert_eq!(roles("policymaker"), [true, true, false, false, false]);
+    assert_eq!(roles("monitoring"), [true, false, true, false, false]);
+    assert_eq!(roles("operator"), [true, true, true, true, false]);
+    assert_eq!(roles("administrator"), [true; 5]);
+}
+
+#[test]
+fn the_authority_changes_in_two_steps() {
+    let authority = |name: &str| Authority { name: name.into(), certificate: String::new(), key: Secret::default() };
+    let mut security = Security::default();
+    assert_eq!(refusal(&mut security, SecurityChange::NextAuthority(authority("b"))), Code::ResourceNotFound);
+    security.apply(SecurityChange::FirstAuthority(authority("a"))).unwrap();
+    assert_eq!(refusal(&mut security, SecurityChange::FirstAuthority(authority("b"))), Code::DuplicateResource);
+
+    security.apply(SecurityChange::NextAuthority(authority("b"))).unwrap();
+    assert_eq!(refusal(&mut security, SecurityChange::SwitchAuthority("c".into())), Code::DuplicateResource);
+    security.apply(SecurityChange::SwitchAuthority("b".into())).unwrap();
+    assert_eq!((security.authority, security.next_authority), (Some(authority("b")), None));
+}

@@ -1,0 +1,197 @@
+//! Who is at a door, and whether that caller may come in: TLS, logins, roles and the audit log.
+//! Invariant: every judgement reads the image anew, so a change holds at once on each node that has applied it.
+//! Never: changes security, which `cluster::security` does, or speaks a protocol.
+mod audit;
+mod caller;
+mod certificate;
+mod login;
+mod need;
+pub mod passwords;
+mod visitors;
+
+use std::ops::Deref;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::StatusCode;
+use model::controller::security::{Role, Switches};
+use model::planted::{self, Bug};
+use storage::switches::Recorded;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use crate::base::{Base, Membership};
+use crate::config::{self, Secret};
+use crate::peer::security::NodeSecurity;
+use crate::seams::tls;
+use crate::throttle::Throttle;
+
+pub use caller::{Caller, Principal};
+pub use login::{Known, Scram};
+pub use need::{Act, Need};
+pub use visitors::Visit;
+
+/// How long a client waits for a starting node to join its cluster; then it tries another node.
+const JOIN_GRACE: Duration = Duration::from_secs(5);
+
+/// Why a caller is turned away. The caller may read the text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    #[error("the cluster requires TLS: give the client the CA that `flotilla tls ca` prints")]
+    TlsRequired,
+    #[error("a login is required: give the client the name and password of a user from `flotilla user add`")]
+    LoginRequired,
+    #[error("the name or the password is wrong")]
+    WrongLogin,
+    #[error("the user was removed")]
+    UserRemoved,
+    #[error("this needs a user with the role {}", .0.name())]
+    Role(Role),
+    /// Never final: the client should try again, or try another node.
+    #[error("this node has not caught up with its cluster, and cannot tell yet who may do what")]
+    Unsure,
+}
+
+impl Refusal {
+    /// The status of every page of the admin port, the console's too.
+    pub fn status(self) -> StatusCode {
+        match self {
+            Self::LoginRequired | Self::WrongLogin | Self::UserRemoved => StatusCode::UNAUTHORIZED,
+            Self::TlsRequired | Self::Role(_) => StatusCode::FORBIDDEN,
+            Self::Unsure => StatusCode::SERVICE_UNAVAILABLE,
+        }
+    }
+}
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub struct Access(Arc<Inner>);
+
+struct Inner {
+    base: Arc<Base>,
+    config: config::Security,
+    /// The switches that the data folder held at the start.
+    recorded: Recorded,
+    /// The number of the last change of security, for the connections that wait for one.
+    changes: watch::Sender<u64>,
+    node_token: Secret,
+    certificate: certificate::Certificate,
+    checker: passwords::Checker,
+    visitors: Arc<visitors::Visitors>,
+    refusals: Throttle,
+}
+
+impl Deref for Access {
+    type Target = Base;
+
+    fn deref(&self) -> &Base {
+        &self.0.base
+    }
+}
+
+impl Access {
+    /// # Errors
+    /// A certificate file of `config` cannot be used.
+    pub(crate) fn new(base: Arc<Base>, config: config::Security, recorded: Recorded) -> Result<Self, tls::Error> {
+        base.peers.directory().require_secret(recorded.switches.login_required);
+        Ok(Self(Arc::new(Inner {
+            certificate: certificate::Certificate::new(&config)?,
+            base,
+            config,
+            recorded,
+            changes: watch::Sender::new(0),
+            node_token: Secret::new(&passwords::generate()),
+            checker: passwords::Checker::new(),
+            visitors: Arc::default(),
+            refusals: Throttle::default(),
+        })))
+    }
+
+    pub fn settings(&self) -> &config::Security {
+        &self.0.config
+    }
+
+    /// What the cluster requires. The image of a starting node is empty or old, and yields to its folder's record.
+    pub fn switches(&self) -> Switches {
+        let image = self.image.borrow();
+        let is_old = image.security().changes < self.0.recorded.changes && !planted::is(Bug::StartingNodeAdmits);
+        if is_old { self.0.recorded.switches } else { image.security().switches }
+    }
+
+    /// Whether `caller` may be served now. Logs nothing.
+    ///
+    /// # Errors
+    /// `TlsRequired`, `LoginRequired` or `UserRemoved`.
+    pub fn admits(&self, caller: &Caller) -> Result<(), Refusal> {
+        self.admits_transport(caller)?;
+        match &caller.principal {
+            Principal::Anonymous | Principal::Configured(_) if self.switches().login_required => {
+                Err(Refusal::LoginRequired)
+            }
+            Principal::User { .. } if self.user(caller).is_none() => Err(Refusal::UserRemoved),
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether a password may pass on the caller's connection.
+    ///
+    /// # Errors
+    /// `TlsRequired`.
+    pub fn admits_transport(&self, caller: &Caller) -> Result<(), Refusal> {
+        if caller.lacks_tls() && self.switches().tls_required { Err(Refusal::TlsRequired) } else { Ok(()) }
+    }
+
+    /// Waits until a change of security makes `judge` refuse, and returns that refusal.
+    pub async fn revoked(&self, judge: impl Fn() -> Result<(), Refusal>) -> Refusal {
+        let mut changes = self.0.changes.subscribe();
+        loop {
+            if let Err(refusal) = judge() {
+                return refusal;
+            }
+            let _the_sender_is_in_self = changes.changed().await;
+        }
+    }
+
+    /// Waits briefly for this node to be a member. Until then its image may lack topics, users and switches.
+    ///
+    /// # Errors
+    /// `Unsure`.
+    pub async fn await_membership(&self) -> Result<(), Refusal> {
+        let mut membership = self.membership();
+        let is_member = membership.wait_for(|now| *now == Membership::Member || planted::is(Bug::StartingNodeAdmits));
+        match timeout(JOIN_GRACE, is_member).await {
+            Ok(Ok(_)) => Ok(()),
+            _ => Err(Refusal::Unsure),
+        }
+    }
+
+    /// Follows the changes of security: records the switches on `disk`, and wakes the connections.
+    pub(crate) async fn follow(self, disk: Arc<dyn storage::Engine>) {
+        let mut images = self.image_watch();
+        let mut recorded = self.0.recorded;
+        loop {
+            let security = images.borrow_and_update().security().clone();
+            if security.changes > recorded.changes && security.switches != recorded.switches {
+                recorded = Recorded { changes: security.changes, switches: security.switches };
+                if let Err(error) = storage::switches::write(disk.as_ref(), recorded) {
+                    tracing::error!(%error, "the data folder does not say what the cluster requires of its clients");
+                }
+            }
+            self.peers.directory().require_secret(self.switches().login_required);
+            self.0.changes.send_if_modified(|last| std::mem::replace(last, security.changes) != security.changes);
+
+            if images.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    pub(crate) fn report_here(&self) -> NodeSecurity {
+        NodeSecurity {
+            is_peer_port_locked: self.config().raft.is_locked(),
+            is_peer_port_public: !self.config().listeners.peer.bind.ip().is_loopback(),
+            has_certificate: self.tls_server().is_some(),
+            visitors: self.0.visitors.list(),
+        }
+    }
+}

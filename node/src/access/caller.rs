@@ -1,0 +1,147 @@
+//! The other end of a client's connection, from its first bytes on: whether it speaks TLS, and who it is.
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fmt, io};
+
+use model::controller::security::User;
+use tokio::io::AsyncReadExt;
+use tokio::time::timeout;
+
+use super::Access;
+use crate::config::UserFrom;
+use crate::metrics::ListenerLabel;
+use crate::seams::Stream;
+
+/// The time limit of a TLS handshake.
+const HANDSHAKE: Duration = Duration::from_secs(5);
+const NO_CERTIFICATE: &str = "this node has no certificate: run `flotilla tls init`, or set tls.certificate";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Principal {
+    Anonymous,
+    /// A user of this node's `amqp.users`, or `guest`.
+    Configured(String),
+    /// A user of the cluster.
+    User {
+        name: String,
+        id: u64,
+    },
+    /// Whoever has the node token.
+    Owner,
+}
+
+impl Principal {
+    /// The name that clients see.
+    pub fn name(&self) -> &str {
+        match self {
+            Self::Anonymous => "ANONYMOUS",
+            Self::Configured(name) | Self::User { name, .. } => name,
+            Self::Owner => "the node token",
+        }
+    }
+
+    /// Whether requiring logins refuses this principal.
+    pub fn lacks_login(&self) -> bool {
+        matches!(self, Self::Anonymous | Self::Configured(_))
+    }
+}
+
+impl fmt::Display for Principal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Anonymous | Self::Owner => f.write_str(self.name()),
+            Self::Configured(name) => write!(f, "{name} of amqp.users"),
+            Self::User { name, .. } => write!(f, "User:{name}"),
+        }
+    }
+}
+
+/// A client at a door.
+#[derive(Clone, Debug)]
+pub struct Caller {
+    pub principal: Principal,
+    pub door: ListenerLabel,
+    pub address: SocketAddr,
+    /// The client runs on this node's machine, or a proxy there does.
+    is_local: bool,
+    is_encrypted: bool,
+    /// The name in a certificate that `tls.client_ca` has signed.
+    pub(super) certified: Option<String>,
+}
+
+impl Caller {
+    /// The program that runs this node.
+    pub fn owner() -> Self {
+        Self {
+            principal: Principal::Owner,
+            door: ListenerLabel { listener: "library" },
+            address: SocketAddr::from(([127, 0, 0, 1], 0)),
+            is_local: true,
+            is_encrypted: false,
+            certified: None,
+        }
+    }
+
+    #[must_use]
+    pub fn as_principal(&self, principal: Principal) -> Self {
+        Self { principal, ..self.clone() }
+    }
+
+    pub fn is_encrypted(&self) -> bool {
+        self.is_encrypted
+    }
+
+    /// Whether requiring TLS refuses this caller. The node token on its own machine ends every lock-out.
+    pub(super) fn lacks_tls(&self) -> bool {
+        !(self.is_encrypted || (self.principal == Principal::Owner && self.is_local))
+    }
+}
+
+impl Access {
+    /// Waits for the client's first bytes, and runs the TLS handshake if they begin one. The caller is anonymous.
+    ///
+    /// # Errors
+    /// The connection or the handshake fails.
+    pub async fn open(&self, mut stream: Stream, door: ListenerLabel) -> io::Result<(Stream, Caller)> {
+        let address = stream.peer_addr();
+        let is_local = address.ip().to_canonical().is_loopback() || address.ip() == stream.local_addr().ip();
+        let plain =
+            Caller { principal: Principal::Anonymous, door, address, is_local, is_encrypted: false, certified: None };
+        if !begins_tls(&mut stream).await? {
+            return Ok((stream, plain));
+        }
+
+        let handshake = async { self.tls_server().ok_or(io::Error::other(NO_CERTIFICATE))?.accept(stream).await };
+        let accepted = timeout(HANDSHAKE, handshake).await.unwrap_or_else(|late| Err(late.into()));
+        let (stream, certificate) = accepted.inspect_err(|error| self.note_refusal(&plain, format!("TLS: {error}")))?;
+        let certified = certificate.and_then(|der| self.name_in(&der));
+        Ok((stream, Caller { is_encrypted: true, certified, ..plain }))
+    }
+
+    fn name_in(&self, certificate: &[u8]) -> Option<String> {
+        let certificate = wire::tls::Certificate::read(certificate)?;
+        match self.settings().user_from {
+            UserFrom::CommonName => certificate.common_name().map(str::to_owned),
+            UserFrom::AlternativeName => certificate.dns_name().map(str::to_owned),
+            UserFrom::Subject => certificate.subject(),
+        }
+    }
+
+    /// The caller's user as the image has it now.
+    pub fn user(&self, caller: &Caller) -> Option<Arc<User>> {
+        let Principal::User { name, id } = &caller.principal else { return None };
+        self.image.borrow().security().users.get(name).filter(|user| user.id == *id).cloned()
+    }
+}
+
+/// Leaves the bytes in the stream.
+async fn begins_tls(stream: &mut Stream) -> io::Result<bool> {
+    let mut first = [0; 2];
+    let mut count = stream.read(&mut first).await?;
+    if count == 1 && first[0] == wire::tls::HANDSHAKE[0] {
+        count += timeout(HANDSHAKE, stream.read(&mut first[1..])).await??;
+    }
+    stream.put_back(&first[..count]);
+    Ok(first == wire::tls::HANDSHAKE)
+}

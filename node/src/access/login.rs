@@ -1,0 +1,189 @@
+//! The ways to become a principal: a password, SCRAM, a certificate, the node token.
+//! Invariants: every failed login takes `REFUSED_AFTER`, and no user is ever locked. A login is called wrong only by a
+//! node whose image is current, since clients take that for final.
+use std::time::Duration;
+
+use model::controller::security::{Algorithm, ScramKeys};
+use model::level::Level;
+use subtle::ConstantTimeEq;
+use tokio::time::{Instant, sleep_until};
+use wire::sasl::scram::{Challenge, Greeting, ITERATIONS};
+use wire::sasl::{Hash, Keys};
+
+use super::passwords::{self, SALT_BYTES, decode, hash_of};
+use super::{Access, Caller, Principal, Refusal};
+use crate::config::Secret;
+
+const REFUSED_AFTER: Duration = Duration::from_millis(500);
+
+/// Whose passwords a door knows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Known {
+    Users,
+    /// Also those of `amqp.users`, until logins are required.
+    AlsoConfigured,
+}
+
+/// A SCRAM login between the server's first message and the client's last.
+pub struct Scram {
+    algorithm: Algorithm,
+    challenge: Challenge,
+    /// The keys whose salt the client got; `None` for a name without any.
+    keys: Option<ScramKeys>,
+}
+
+impl Scram {
+    pub fn challenge(&self) -> &str {
+        &self.challenge.message
+    }
+}
+
+impl Access {
+    /// # Errors
+    /// `WrongLogin` or `Unsure`.
+    pub async fn log_in(
+        &self,
+        caller: &Caller,
+        name: &[u8],
+        password: &[u8],
+        known: Known,
+    ) -> Result<Principal, Refusal> {
+        let began = Instant::now();
+        let changes = self.image().security().changes;
+        if let Some(principal) = self.check(caller, name, password, known).await {
+            return Ok(principal);
+        }
+
+        self.catch_up_before_refusal(began).await?;
+        if self.image().security().changes != changes
+            && let Some(principal) = self.check(caller, name, password, known).await
+        {
+            return Ok(principal);
+        }
+        Err(self.wrong_login(caller, name))
+    }
+
+    async fn check(&self, caller: &Caller, name: &[u8], password: &[u8], known: Known) -> Option<Principal> {
+        let name = str::from_utf8(name).ok()?;
+        if let Some(user) = self.image().security().users.get(name) {
+            let fits = self.0.checker.fits(name, &user.password, password).await;
+            return fits.then(|| Principal::User { name: name.to_owned(), id: user.id });
+        }
+
+        let is_loopback = caller.address.ip().to_canonical().is_loopback();
+        let counts = known == Known::AlsoConfigured && !self.switches().login_required;
+        let fits = counts && self.config().listeners.amqp.users.admits(name.as_bytes(), password, is_loopback);
+        fits.then(|| Principal::Configured(name.to_owned()))
+    }
+
+    /// Answers the client's first message. An unknown name gets a salt too, so that nobody learns who exists.
+    pub fn begin_scram(&self, algorithm: Algorithm, greeting: Greeting) -> Scram {
+        let keys = self.scram_keys(&greeting.name, algorithm);
+        let (salt, iterations) = match &keys {
+            Some(keys) => (decode(&keys.salt), keys.iterations),
+            None => (self.decoy_salt(&greeting.name, algorithm), *ITERATIONS.start()),
+        };
+        Scram { algorithm, challenge: greeting.challenge(&passwords::generate(), &salt, iterations), keys }
+    }
+
+    /// Checks the client's last message. Also returns the server's last.
+    ///
+    /// # Errors
+    /// `WrongLogin`, or `Unsure` if the client got the salt of keys that are no longer the user's.
+    pub async fn end_scram(
+        &self,
+        caller: &Caller,
+        scram: Scram,
+        answer: &[u8],
+    ) -> Result<(Principal, String), Refusal> {
+        let began = Instant::now();
+        let Scram { algorithm, challenge, keys } = scram;
+        let name = &challenge.greeting.name;
+        let is_outdated = || self.scram_keys(name, algorithm) != keys;
+
+        if let Some(kept) = keys.as_ref().filter(|_| !is_outdated()) {
+            let kept = Keys { stored: decode(&kept.stored.0), server: decode(&kept.server.0) };
+            if let (Ok(last), Some(user)) = (challenge.check(hash_of(algorithm), &kept, answer), self.principal(name)) {
+                return Ok((user, last));
+            }
+        }
+        self.catch_up_before_refusal(began).await?;
+        Err(if is_outdated() { Refusal::Unsure } else { self.wrong_login(caller, name.as_bytes()) })
+    }
+
+    fn scram_keys(&self, name: &str, algorithm: Algorithm) -> Option<ScramKeys> {
+        self.image().security().users.get(name)?.password.scram.get(&algorithm).cloned()
+    }
+
+    /// The same on every node, and made of what a stranger does not know.
+    fn decoy_salt(&self, name: &str, algorithm: Algorithm) -> Vec<u8> {
+        let key = [self.config().raft.secret.bytes(), self.cluster_id().as_bytes()].concat();
+        let mut salt = Hash::Sha256.hmac(&key, format!("{} {name}", algorithm.mechanism()).as_bytes());
+        salt.truncate(SALT_BYTES);
+        salt
+    }
+
+    /// The user that the caller's certificate names, if both exist.
+    pub async fn certified(&self, caller: &Caller) -> Option<Principal> {
+        let name = caller.certified.as_ref()?;
+        if self.principal(name).is_none() {
+            self.is_current().await;
+        }
+        self.principal(name)
+    }
+
+    /// A login by nothing but the certificate.
+    ///
+    /// # Errors
+    /// `WrongLogin` or `Unsure`.
+    pub async fn log_in_by_certificate(&self, caller: &Caller) -> Result<Principal, Refusal> {
+        match self.certified(caller).await {
+            Some(user) => Ok(user),
+            None => {
+                self.catch_up_before_refusal(Instant::now()).await?;
+                self.certified(caller).await.ok_or_else(|| self.wrong_login(caller, b""))
+            }
+        }
+    }
+
+    /// Refuses a login whose message cannot be read, or whose token is wrong.
+    pub async fn refuse_login(&self, caller: &Caller) -> Refusal {
+        tokio::time::sleep(REFUSED_AFTER).await;
+        self.wrong_login(caller, b"")
+    }
+
+    /// The token that this process has made. It gives all rights on this node's admin port.
+    pub fn node_token(&self) -> &Secret {
+        &self.0.node_token
+    }
+
+    /// Whether `token` is the node token or `admin.token`.
+    pub fn is_token(&self, token: &[u8]) -> bool {
+        let tokens = [self.node_token(), &self.settings().token];
+        tokens.iter().any(|known| !known.is_empty() && bool::from(known.bytes().ct_eq(token)))
+    }
+
+    pub fn principal(&self, name: &str) -> Option<Principal> {
+        self.image().security().users.get(name).map(|user| Principal::User { name: name.to_owned(), id: user.id })
+    }
+
+    async fn catch_up_before_refusal(&self, began: Instant) -> Result<(), Refusal> {
+        sleep_until(began + REFUSED_AFTER).await;
+        if self.is_current().await { Ok(()) } else { Err(Refusal::Unsure) }
+    }
+
+    /// Whether this node has heard of every user. While a node of an older build belongs to the cluster, none exists.
+    async fn is_current(&self) -> bool {
+        let image = self.image();
+        let mut levels =
+            image.nodes.values().filter_map(|node| self.peers.directory().storage_known_by(node.id, node.store));
+        let has_older_build = !image.settings.has(Level::V4) && levels.any(|level| level < Level::V4.number());
+        has_older_build || self.check_image().await
+    }
+
+    /// Only the name of a user is logged: any other may be a password in the wrong field.
+    fn wrong_login(&self, caller: &Caller, name: &[u8]) -> Refusal {
+        let user = str::from_utf8(name).ok().and_then(|name| self.principal(name));
+        self.refuse(&caller.as_principal(user.unwrap_or(Principal::Anonymous)), Refusal::WrongLogin)
+    }
+}

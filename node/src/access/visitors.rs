@@ -1,0 +1,76 @@
+//! The clients that requiring TLS or logins would refuse: those that are connected, and those that lately were.
+//! Bounded by `VISITORS_MAX`; a longer list would tell an operator nothing more.
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::{Access, Caller};
+use crate::peer::security::Visitor;
+
+const VISITORS_MAX: usize = 1_000;
+/// Longer than the pause of a scraper or a health check.
+const REMEMBERED: Duration = Duration::from_secs(70);
+
+#[derive(Default)]
+pub(super) struct Visitors(Mutex<BTreeMap<Visitor, Seen>>);
+
+struct Seen {
+    open: usize,
+    left_at: Instant,
+}
+
+/// Keeps its client on the list.
+pub struct Visit(Option<(Arc<Visitors>, Visitor)>);
+
+impl Seen {
+    fn is_recent(&self) -> bool {
+        self.open > 0 || self.left_at.elapsed() < REMEMBERED
+    }
+}
+
+impl Visitors {
+    pub(super) fn list(&self) -> Vec<Visitor> {
+        self.0.lock().iter().filter(|(_, seen)| seen.is_recent()).map(|(visitor, _)| visitor.clone()).collect()
+    }
+
+    /// Tells whether the list has room for the visitor.
+    fn enter(&self, visitor: &Visitor) -> bool {
+        let mut all = self.0.lock();
+        if !all.contains_key(visitor) {
+            all.retain(|_, seen| seen.is_recent());
+            if all.len() >= VISITORS_MAX {
+                return false;
+            }
+        }
+        all.entry(visitor.clone()).or_insert(Seen { open: 0, left_at: Instant::now() }).open += 1;
+        true
+    }
+}
+
+impl Access {
+    /// Notes that `caller` is being served.
+    pub fn visit(&self, caller: &Caller) -> Visit {
+        let visitor = Visitor {
+            address: caller.address.ip().to_canonical().to_string(),
+            door: caller.door.listener.to_owned(),
+            name: caller.principal.to_string(),
+            lacks_tls: caller.lacks_tls(),
+            lacks_login: caller.principal.lacks_login(),
+        };
+        let is_listed = (visitor.lacks_tls || visitor.lacks_login) && self.0.visitors.enter(&visitor);
+        Visit(is_listed.then(|| (self.0.visitors.clone(), visitor)))
+    }
+}
+
+impl Drop for Visit {
+    fn drop(&mut self) {
+        if let Some((visitors, visitor)) = &self.0
+            && let Some(seen) = visitors.0.lock().get_mut(visitor)
+        {
+            *seen = Seen { open: seen.open - 1, left_at: Instant::now() };
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! Brings this node's image up to date, for the callers that must not act on an old one.
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::GroupId;
+use model::controller::Image;
+use model::planted::{self, Bug};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use super::{Base, Error};
+use crate::peer::requests::{LastIndex, Request};
+
+/// How long a check of the image may take, election of a controller included, and how long its result holds.
+const CHECK_WITHIN: Duration = Duration::from_secs(3);
+const CHECK_HOLDS: Duration = Duration::from_millis(100);
+/// Between two attempts to find the controller's leader.
+const RETRY: Duration = Duration::from_millis(50);
+
+impl Base {
+    /// The image as of everything that the controller had committed when this was called, if its leader confirms that.
+    pub async fn confirmed_image(&self) -> Option<Arc<Image>> {
+        let index = self.ask_leader(GroupId::CONTROLLER, LastIndex { group: GroupId::CONTROLLER }).await.ok()?;
+        let controller = self.router.controller()?;
+        let mut applied = controller.applied();
+        timeout(LastIndex::WITHIN, applied.wait_for(|applied| *applied >= index)).await.ok()?.ok()?;
+        controller.image()
+    }
+
+    /// Brings this node's image up to date, unless that was just tried. False if no controller's leader confirms it.
+    pub async fn check_image(&self) -> bool {
+        let mut checked = self.conditions.image_checked.lock().await;
+        if let Some((at, is_current)) = *checked
+            && at.elapsed() < CHECK_HOLDS
+        {
+            return is_current;
+        }
+
+        let deadline = Instant::now() + CHECK_WITHIN;
+        let caught_up = async {
+            loop {
+                match self.confirmed_image().await {
+                    Some(image) => return self.catch_up(image.version, deadline).await,
+                    None => sleep(RETRY).await,
+                }
+            }
+        };
+        let is_current = matches!(timeout_at(deadline, caught_up).await, Ok(Ok(())));
+        *checked = Some((Instant::now(), is_current));
+        is_current
+    }
+
+    pub(crate) async fn catch_up(&self, version: u64, deadline: Instant) -> Result<(), Error> {
+        let mut image = self.image_watch();
+        let reached = image.wait_for(|image| image.version >= version || planted::is(Bug::ImageNotAwaited));
+        timeout_at(deadline, reached).await.map_err(|_| Error::Timeout)?.map_err(|_| stopping())?;
+        Ok(())
+    }
+}
+
+fn stopping() -> Error {
+    Error::Unavailable("the node is stopping".to_owned())
+}

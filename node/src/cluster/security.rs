@@ -1,0 +1,240 @@
+//! The one entry for changes of users, of the CA and of the switches, whichever door they come through.
+//! Invariants: only an administrator changes security, even in an open cluster. No credential is stored while a
+//! stranger could join as a node and read it.
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use model::NodeId;
+use model::controller::security::{Presence, Role, SecurityChange, UserChange};
+use model::controller::{self, Code, Command};
+use model::level::Level;
+use model::named::Named;
+
+use super::{Cluster, outcome};
+use crate::access::{self, Caller, Need, passwords};
+use crate::base;
+use crate::peer::requests::{self, AwaitImage};
+use crate::peer::security::{NodeSecurity, Visitor};
+use crate::seams::tls;
+
+const SET_A_SECRET: &str = "set cluster.secret on every node first, without cluster.secret_accepted = \"none\"";
+
+/// Why security was not changed.
+#[derive(Debug, thiserror::Error)]
+pub enum NotSecured {
+    #[error(transparent)]
+    Access(#[from] access::Refusal),
+    #[error(transparent)]
+    Refused(#[from] controller::Error),
+    /// Each entry says who would be refused, or which node cannot tell.
+    #[error("this would refuse clients that were here within the last minute: move them first, or use --force")]
+    WouldRefuse(Vec<String>),
+    #[error("the controller does not answer: {0}")]
+    Controller(#[from] base::Error),
+    #[error(transparent)]
+    Tls(#[from] tls::Error),
+}
+
+/// What a cluster can require of its clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Switch {
+    Tls,
+    Login,
+}
+
+/// Where a switch is put.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Throw {
+    Off,
+    On,
+    /// On, whoever is refused by it.
+    Forced,
+    /// Stays as it is, and fails where `On` would.
+    Try,
+}
+
+/// The outcome of some changes.
+pub struct Secured {
+    /// One for each change, in their order.
+    pub results: Vec<Result<(), controller::Error>>,
+    /// The nodes that have not confirmed the changes, and may still act on what held before.
+    pub lagging: Vec<NodeId>,
+}
+
+impl Cluster {
+    /// Makes the changes, each by itself, and waits until the other nodes have them.
+    ///
+    /// # Errors
+    /// None of the changes is made, unless the controller's answer is lost.
+    pub async fn secure(&self, caller: &Caller, changes: Vec<SecurityChange>) -> Result<Secured, NotSecured> {
+        self.may_secure(caller).await?;
+        if changes.iter().any(stores_credential) {
+            self.check_peer_ports().await?;
+        }
+
+        let actions: Vec<String> = changes.iter().map(SecurityChange::to_string).collect();
+        let reply = self.control(Command::Secure(Named(changes))).await?;
+        let results = outcome::each(reply.outcome)?;
+        for (action, _) in actions.iter().zip(&results).filter(|(_, result)| result.is_ok()) {
+            self.access().note_change(caller, action);
+        }
+
+        let confirmed = self.ask_each(AwaitImage { version: reply.version }).await;
+        let lagging = self.image().nodes.keys().copied().filter(|node| !confirmed.contains_key(node)).collect();
+        Ok(Secured { results, lagging })
+    }
+
+    /// Makes one change. Returns the nodes that lag.
+    ///
+    /// # Errors
+    /// The change is refused, or the controller's answer is lost.
+    pub async fn secure_one(&self, caller: &Caller, change: SecurityChange) -> Result<Vec<NodeId>, NotSecured> {
+        let Secured { results, lagging } = self.secure(caller, vec![change]).await?;
+        outcome::only(results)??;
+        Ok(lagging)
+    }
+
+    /// Copies the users of this node's `amqp.users` that the cluster lacks into it, as operators. Returns their names.
+    ///
+    /// # Errors
+    /// As [`Self::secure`], or a user is refused.
+    pub async fn adopt_users(&self, caller: &Caller) -> Result<Vec<String>, NotSecured> {
+        self.may_secure(caller).await?;
+        let mut adopted = Vec::new();
+        for (name, password) in self.config().listeners.amqp.users.named() {
+            if name == "guest" || self.image().security().users.contains_key(name) {
+                continue;
+            }
+            let password = Some(passwords::keys_of(password).await?);
+            let tags = Some([Role::Operator.tag().to_owned()].into());
+            let user = UserChange { name: name.to_owned(), expected: Presence::Absent, tags, password };
+            self.secure_one(caller, SecurityChange::PutUser(user)).await?;
+            adopted.push(name.to_owned());
+        }
+        Ok(adopted)
+    }
+
+    /// Gives the cluster its CA.
+    ///
+    /// # Errors
+    /// As [`Self::secure_one`].
+    pub async fn make_authority(&self, caller: &Caller) -> Result<Vec<NodeId>, NotSecured> {
+        self.secure_one(caller, SecurityChange::FirstAuthority(self.access().new_authority()?)).await
+    }
+
+    /// Adds a second CA, or switches to it if there is one.
+    ///
+    /// # Errors
+    /// As [`Self::secure_one`].
+    pub async fn rotate_authority(&self, caller: &Caller) -> Result<Vec<NodeId>, NotSecured> {
+        let change = match &self.image().security().next_authority {
+            Some(next) => SecurityChange::SwitchAuthority(next.name.clone()),
+            None => SecurityChange::NextAuthority(self.access().new_authority()?),
+        };
+        self.secure_one(caller, change).await
+    }
+
+    /// Checks that the cluster can require TLS or logins. Returns who would be refused.
+    async fn would_refuse(&self, caller: &Caller, switch: Switch) -> Result<Vec<String>, NotSecured> {
+        self.may_secure(caller).await?;
+        let image = self.image();
+        let reports = self.ask_each(requests::Security {}).await;
+        match switch {
+            Switch::Tls => refuse_nodes(
+                &reports,
+                |node| !node.has_certificate,
+                |nodes| format!("there is no certificate on {nodes}: run `flotilla tls init`, or set tls.certificate"),
+            )?,
+            // A lone node without a secret refuses every caller at its peer port instead.
+            Switch::Login => refuse_nodes(
+                &reports,
+                |node| !node.is_peer_port_locked && image.nodes.len() > 1,
+                |nodes| format!("whoever reaches the peer port of {nodes} needs no login there: {SET_A_SECRET}"),
+            )?,
+        }
+
+        let mut refused = Vec::new();
+        for node in image.nodes.keys() {
+            let Some(report) = reports.get(node) else {
+                refused.push(format!("node {node} does not answer, so its clients are not known"));
+                continue;
+            };
+            let lacks = |one: &&Visitor| if switch == Switch::Tls { one.lacks_tls } else { one.lacks_login };
+            for Visitor { address, door, name, .. } in report.visitors.iter().filter(lacks) {
+                refused.push(format!("{name} from {address}, at the {door} port of node {node}"));
+            }
+        }
+        Ok(refused)
+    }
+
+    /// Throws a switch. `On` fails while clients would be refused.
+    ///
+    /// # Errors
+    /// As [`Self::secure_one`]; `WouldRefuse`; or a node has no certificate, or no secret.
+    pub async fn set_switch(&self, caller: &Caller, switch: Switch, to: Throw) -> Result<Vec<NodeId>, NotSecured> {
+        if to != Throw::Off {
+            let refused = self.would_refuse(caller, switch).await?;
+            if to != Throw::Forced && !refused.is_empty() {
+                return Err(NotSecured::WouldRefuse(refused));
+            }
+        }
+        if to == Throw::Try {
+            return Ok(Vec::new());
+        }
+
+        let change = match switch {
+            Switch::Tls => SecurityChange::RequireTls(to != Throw::Off),
+            Switch::Login => SecurityChange::RequireLogin(to != Throw::Off),
+        };
+        self.secure_one(caller, change).await
+    }
+
+    async fn may_secure(&self, caller: &Caller) -> Result<(), NotSecured> {
+        self.access().require(caller, Need::ADMINISTER).await?;
+        Ok(self.require(Level::V4).await.map_err(|too_low| policy(too_low.to_string()))?)
+    }
+
+    async fn check_peer_ports(&self) -> Result<(), controller::Error> {
+        let mut reports = self.ask_each(requests::Security {}).await;
+        // A node that is silent has a secret if this one has, or the two could never have met.
+        for node in self.image().nodes.values() {
+            let is_loopback = |host: &str| host.parse::<IpAddr>().map_or(host == "localhost", |ip| ip.is_loopback());
+            reports.entry(node.id).or_insert_with(|| NodeSecurity {
+                is_peer_port_locked: self.config().raft.is_locked(),
+                is_peer_port_public: node.listeners.get("peer").is_some_and(|peer| !is_loopback(&peer.host)),
+                ..NodeSecurity::default()
+            });
+        }
+        refuse_nodes(
+            &reports,
+            |node| node.is_peer_port_public && !node.is_peer_port_locked,
+            |nodes| {
+                format!("any machine can join at the peer port of {nodes}, and would get every key: {SET_A_SECRET}")
+            },
+        )
+    }
+}
+
+fn stores_credential(change: &SecurityChange) -> bool {
+    matches!(
+        change,
+        SecurityChange::PutUser(UserChange { password: Some(_), .. })
+            | SecurityChange::SetKeys { keys: Some(_), .. }
+            | SecurityChange::FirstAuthority(_)
+            | SecurityChange::NextAuthority(_)
+    )
+}
+
+/// Fails if a node is `unfit`. `why` gets their names.
+fn refuse_nodes(
+    reports: &BTreeMap<NodeId, NodeSecurity>,
+    unfit: impl Fn(&NodeSecurity) -> bool,
+    why: impl Fn(String) -> String,
+) -> Result<(), controller::Error> {
+    let nodes: Vec<_> = reports.iter().filter(|(_, node)| unfit(node)).map(|(id, _)| format!("node {id}")).collect();
+    if nodes.is_empty() { Ok(()) } else { Err(policy(why(nodes.join(", ")))) }
+}
+
+fn policy(why: String) -> controller::Error {
+    controller::Error::new(Code::PolicyViolation, why)
+}

@@ -1,0 +1,57 @@
+//! A node's own part of security. Users, the CA and the switches belong to the cluster, and are in the image.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use super::Secret;
+use super::units::{Raw, Setting};
+
+/// The default has no certificate files and no fixed token.
+#[derive(Clone, Debug, Default)]
+pub struct Security {
+    /// The operator's certificate and its key, in PEM. Without them the cluster's CA signs one.
+    pub certificate: Option<PathBuf>,
+    pub key: Option<PathBuf>,
+    /// More host names and addresses for a certificate that the cluster's CA signs.
+    pub names: Vec<String>,
+    /// The CA whose certificates log clients in.
+    pub client_ca: Option<PathBuf>,
+    pub user_from: UserFrom,
+    /// Counts like the node token, unless empty.
+    pub token: Secret,
+    /// How long the login of a Kafka client lasts; zero: for ever.
+    pub login_lifetime: Duration,
+}
+
+/// The part of a client's certificate that names its user.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum UserFrom {
+    #[default]
+    CommonName,
+    /// The first DNS name.
+    AlternativeName,
+    Subject,
+}
+
+impl UserFrom {
+    fn word(self) -> &'static str {
+        match self {
+            Self::CommonName => "cn",
+            Self::AlternativeName => "san",
+            Self::Subject => "subject",
+        }
+    }
+}
+
+impl Setting for UserFrom {
+    fn read(raw: &Raw) -> Result<Self, String> {
+        let word = String::read(raw)?;
+        let found =
+            [Self::CommonName, Self::AlternativeName, Self::Subject].into_iter().find(|part| part.word() == word);
+        found.ok_or_else(|| format!("cn, san or subject is expected, not \"{word}\""))
+    }
+
+    fn show(&self) -> String {
+        format!("\"{}\"", self.word())
+    }
+}

@@ -1,0 +1,218 @@
+//! Handshakes between two directories, over a connection in memory.
+use bytes::Bytes;
+use model::StoreId;
+use storage::engine::sim::SimDisk;
+use storage::{Engine, Op, Table};
+
+use super::super::directory::Member;
+use super::*;
+use crate::config;
+use crate::seams::formats::Formats;
+
+fn directory(node: u32, store: u64, cluster: Option<&str>) -> Directory {
+    let directory = Directory::new(NodeId(node), StoreId(store), 1);
+    if let Some(cluster) = cluster {
+        directory.set_cluster(cluster.to_owned());
+    }
+    directory.learn((1..=3).map(|id| Member {
+        node: NodeId(id),
+        store: StoreId(u64::from(id) * 10),
+        address: format!("n{id}:1"),
+    }));
+    directory
+}
+
+fn directory_of(node: u32) -> Directory {
+    directory(node, u64::from(node) * 10, Some("c"))
+}
+
+async fn meet(caller: Directory, called: Directory, lane: Lane) -> (io::Result<Hello>, io::Result<Hello>) {
+    let (mut near, mut far) = Stream::pair();
+    let expected = Some(called.node());
+    tokio::join!(call(&mut near, &caller, lane, expected, HELLO), answer(&mut far, &called))
+}
+
+#[tokio::test]
+async fn members_meet() {
+    let (near, far) = meet(directory(1, 10, Some("c")), directory(2, 20, Some("c")), Lane::Append).await;
+    assert_eq!(near.unwrap().node, NodeId(2));
+    assert_eq!(far.unwrap().lane, Lane::Append);
+}
+
+#[tokio::test]
+async fn strangers_are_refused_in_words() {
+    let cases = [
+        (directory(1, 10, Some("other")), Lane::Control, "belongs to cluster other"),
+        (directory(1, 11, Some("c")), Lane::Append, "wiped or exchanged"),
+        (directory(9, 90, Some("c")), Lane::Append, "not registered"),
+        (directory(2, 77, Some("c")), Lane::Bootstrap, "this node's own"),
+    ];
+    for (caller, lane, reason) in cases {
+        let (near, far) = meet(caller, directory(2, 20, Some("c")), lane).await;
+        assert!(far.unwrap_err().to_string().contains(reason));
+        assert!(near.unwrap_err().to_string().contains(reason), "{reason}");
+    }
+    let (near, far) = meet(directory(9, 90, None), directory(2, 20, Some("c")), Lane::Bootstrap).await;
+    assert!(near.is_ok() && far.is_ok());
+}
+
+/// The whole cluster moved; the registrations know it only once their leader can be reached at its new address.
+#[tokio::test]
+async fn a_member_that_moved_is_called_where_it_says_it_is() {
+    let (moved, leader) = (directory(1, 10, Some("c")), directory(2, 20, Some("c")));
+    moved.set_address("elsewhere:7".to_owned());
+    let old = leader.members();
+    let (mut near, mut far) = Stream::pair();
+    let (called, answered) =
+        tokio::join!(call(&mut near, &moved, Lane::Bootstrap, None, HELLO), answer(&mut far, &leader));
+    assert!(called.is_ok() && answered.is_ok());
+    assert_eq!(leader.address(NodeId(1)).as_deref(), Some("elsewhere:7"));
+    leader.learn(old);
+    assert_eq!(leader.address(NodeId(1)).as_deref(), Some("elsewhere:7"), "an old registration came later");
+    assert_eq!(moved.address(NodeId(2)).as_deref(), Some("n2:1"), "a node that names no address keeps its own");
+    leader.hear(NodeId(1), StoreId(11), "thief:1".to_owned());
+    assert_eq!(leader.address(NodeId(1)).as_deref(), Some("elsewhere:7"));
+}
+
+#[tokio::test]
+async fn an_old_copy_of_a_disk_is_refused_with_the_reason() {
+    let disk = SimDisk::new(1);
+    let write = |count| {
+        let op = |_| Op::Put { table: Table::Meta, key: Bytes::from_static(b"key"), parts: Vec::new() };
+        (0..count).for_each(|at| disk.open().write(&[op(at)], true).unwrap());
+    };
+    let start = |boot| {
+        let directory = Directory::new(NodeId(1), StoreId(10), boot).with_disk(disk.open());
+        directory.set_cluster("c".to_owned());
+        directory.learn(directory_of(2).members());
+        directory
+    };
+    let called = directory_of(2);
+    let meet = async |caller: &Directory| {
+        let (mut near, mut far) = Stream::pair();
+        tokio::join!(call(&mut near, caller, Lane::Append, Some(NodeId(2)), HELLO), answer(&mut far, &called)).0
+    };
+    write(3);
+    disk.backup();
+    assert!(meet(&start(1)).await.is_ok());
+    write(2);
+    called.record_synced(NodeId(1), StoreId(10), disk.open().synced());
+    assert!(meet(&start(2)).await.is_ok(), "a restart has all that was synced");
+    assert!(disk.restore());
+    let old = start(3);
+    assert!(meet(&old).await.unwrap_err().to_string().contains("old copy"));
+    assert!(old.condemned().await.contains("up to write 5"));
+    write(2);
+    assert!(meet(&start(4)).await.is_ok(), "the right disk is back");
+}
+
+#[tokio::test]
+async fn only_nodes_that_share_the_secret_can_connect() {
+    let with = |node, text| directory(node, u64::from(node) * 10, Some("c")).with_secret(Secret::new(text));
+    let (near, far) = meet(with(1, "a shared secret"), with(2, "a shared secret"), Lane::Append).await;
+    assert_eq!((near.unwrap().node, far.unwrap().node), (NodeId(2), NodeId(1)));
+    for (caller, called) in [("another one", "a shared secret"), ("", "a shared secret"), ("a shared secret", "")] {
+        for lane in [Lane::Append, Lane::Control, Lane::Bootstrap] {
+            let (near, far) = meet(with(1, caller), with(2, called), lane).await;
+            assert!(near.unwrap_err().to_string().contains("cluster.secret"));
+            assert!(far.is_err(), "{caller:?} spoke to {called:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_caller_without_a_proof_of_its_own_is_refused() {
+    let called = directory(2, 20, Some("c")).with_secret(Secret::new("a shared secret"));
+    let caller = directory(1, 10, Some("c"));
+    let (mut near, mut far) = Stream::pair();
+    let forging = async {
+        let mine = Opening::of(&caller, Lane::Append);
+        write(&mut near, HELLO, &mine).await.unwrap();
+        let (theirs, proof) = read::<Answer<Opening>>(&mut near, HELLO).await.unwrap().unwrap();
+        assert_eq!(theirs.hello.node, NodeId(2));
+        near.encrypt(Side::Caller).await.unwrap();
+        let bound: Proof = read(&mut near, HELLO).await.unwrap();
+        assert_ne!(bound, proof);
+        write(&mut near, HELLO, &bound).await.unwrap();
+        read::<Verdict>(&mut near, HELLO).await.unwrap()
+    };
+    let (verdict, heard) = tokio::join!(forging, answer(&mut far, &called));
+    assert_eq!(verdict, Err(Refusal::Stranger(OTHER_SECRET.to_owned())), "its own proof sent back");
+    assert!(heard.is_err());
+}
+
+/// The relay hands on the openings, and then speaks TLS with each node by itself.
+#[tokio::test]
+async fn a_relay_between_two_nodes_is_refused() {
+    let with_secret = |node| directory_of(node).with_secret(Secret::new("a shared secret"));
+    let (caller, called) = (with_secret(1), with_secret(2));
+    let ((mut near, mut to_caller), (mut to_called, mut far)) = (Stream::pair(), Stream::pair());
+    let relay = async {
+        let opening: Opening = read(&mut to_caller, HELLO).await.unwrap();
+        write(&mut to_called, HELLO, &opening).await.unwrap();
+        let answer: Answer<Opening> = read(&mut to_called, HELLO).await.unwrap();
+        write(&mut to_caller, HELLO, &answer).await.unwrap();
+        tokio::try_join!(to_caller.encrypt(Side::Called), to_called.encrypt(Side::Caller)).unwrap();
+        let proof: Proof = read(&mut to_called, HELLO).await.unwrap();
+        write(&mut to_caller, HELLO, &proof).await.unwrap();
+        drop(to_called);
+    };
+    let (calling, answering, ()) =
+        tokio::join!(call(&mut near, &caller, Lane::Append, None, HELLO), answer(&mut far, &called), relay);
+    assert_eq!(calling.unwrap_err().to_string(), RELAYED);
+    assert!(answering.is_err());
+}
+
+#[tokio::test]
+async fn neighbouring_steps_of_a_change_of_the_secret_meet_in_both_directions() {
+    let with = |node, secret: &str, accepted: &str| {
+        let (secret, secret_accepted) = (Secret::new(secret), Secret::new(accepted));
+        directory_of(node).with_secrets_of(&config::Raft { secret, secret_accepted, ..Default::default() })
+    };
+    let steps = [("", ""), ("", "a"), ("a", "none"), ("a", ""), ("a", "b"), ("b", "a"), ("b", "")];
+    for pair in steps.windows(2) {
+        for (one, other) in [(pair[0], pair[1]), (pair[1], pair[0])] {
+            let (near, far) = meet(with(1, one.0, one.1), with(2, other.0, other.1), Lane::Append).await;
+            assert!(near.is_ok() && far.is_ok(), "{one:?} calls {other:?}: {near:?}");
+        }
+    }
+    assert!(meet(with(1, "a", ""), with(2, "b", ""), Lane::Append).await.0.is_err());
+
+    let locked = with(2, "a", "none");
+    locked.require_secret(true);
+    assert_eq!(meet(with(1, "", "a"), locked, Lane::Bootstrap).await.1.unwrap_err().to_string(), NO_SECRET);
+}
+
+#[tokio::test]
+async fn noise_and_newer_formats_end_the_connection() {
+    let (mut near, mut far) = Stream::pair();
+    near.write_all(b"GET / HTTP/1.1\r\n").await.unwrap();
+    assert_eq!(answer(&mut far, &directory(2, 20, None)).await.unwrap_err().kind(), io::ErrorKind::InvalidData);
+    let (mut near, mut far) = Stream::pair();
+    let newer = HELLO + 1;
+    near.write_all(&[&MAGIC[..], &newer.to_le_bytes(), &[0, 0]].concat()).await.unwrap();
+    let error = answer(&mut far, &directory(2, 20, None)).await.unwrap_err();
+    assert!(error.to_string().contains(&format!("peer format {newer}")));
+}
+
+#[tokio::test]
+async fn builds_of_two_releases_meet_until_the_cluster_stores_what_the_older_does_not_know() {
+    let first = || directory_of(1).with_formats(Formats::BASELINE);
+    let second = directory_of(2);
+    let meet = async |caller: &Directory, called: &Directory, format| {
+        let (mut near, mut far) = Stream::pair();
+        tokio::join!(call(&mut near, caller, Lane::Append, None, format), answer(&mut far, called)).0
+    };
+    let refused = meet(&second, &first(), HELLO).await.unwrap_err();
+    assert_eq!(OtherFormat::of(&refused), Some(BASELINE), "{refused}");
+    assert_eq!(meet(&second, &first(), BASELINE).await.unwrap().formats, Formats::BASELINE);
+    assert_eq!(second.storage_known_by(NodeId(1), StoreId(10)), Some(1));
+    assert_eq!(meet(&first(), &second, BASELINE).await.unwrap().node, NodeId(2));
+    second.set_storage(2);
+    for refused in [meet(&first(), &second, BASELINE).await, meet(&second, &first(), BASELINE).await] {
+        let reason = refused.unwrap_err().to_string();
+        assert!(reason.contains("build of node 1 knows levels up to 1: start a newer build there"), "{reason}");
+    }
+    meet(&directory_of(1), &second, HELLO).await.expect("the node has been upgraded");
+    assert_eq!(second.storage_known_by(NodeId(1), StoreId(10)), Some(Formats::OURS.storage));
+}

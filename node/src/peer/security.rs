@@ -1,0 +1,24 @@
+//! What a node tells the others before the cluster is closed further. Plain data, with field names (ADR 019).
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeSecurity {
+    /// The peer port takes only callers that know `cluster.secret`.
+    pub is_peer_port_locked: bool,
+    /// Other machines reach the peer port.
+    pub is_peer_port_public: bool,
+    pub has_certificate: bool,
+    pub visitors: Vec<Visitor>,
+}
+
+/// Clients that are connected, or lately were, without TLS or without a user of the cluster.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Visitor {
+    pub address: String,
+    /// The listener.
+    pub door: String,
+    /// The principal, in words.
+    pub name: String,
+    pub lacks_tls: bool,
+    pub lacks_login: bool,
+}

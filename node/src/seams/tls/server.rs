@@ -1,0 +1,57 @@
+//! A node's side of TLS 1.2 and 1.3 with its clients.
+
+use std::io;
+use std::sync::Arc;
+
+use rustls::ServerConfig;
+use rustls::server::WebPkiClientVerifier;
+use tokio_rustls::TlsAcceptor;
+
+use super::encrypted::{certificates, key, provider, roots, stream, unusable};
+use super::{Error, Identity};
+use crate::seams::Stream;
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub struct Server(TlsAcceptor);
+
+impl Server {
+    /// With `client_ca`, in PEM, a client may show a certificate, which that CA must have signed.
+    ///
+    /// # Errors
+    /// A file is not what it should be, or the key does not fit the certificate.
+    pub fn new(identity: &Identity, client_ca: Option<&[u8]>) -> Result<Self, Error> {
+        let clients = match client_ca {
+            Some(ca) => {
+                let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots(ca)?), provider());
+                verifier.allow_unauthenticated().build().map_err(unusable)?
+            }
+            None => WebPkiClientVerifier::no_client_auth(),
+        };
+        let config = ServerConfig::builder_with_provider(provider())
+            .with_safe_default_protocol_versions()
+            .map_err(unusable)?
+            .with_client_cert_verifier(clients)
+            .with_single_cert(certificates(&identity.chain)?, key(identity)?)
+            .map_err(unusable)?;
+        Ok(Self(Arc::new(config).into()))
+    }
+
+    /// Runs the handshake. Also returns the client's verified certificate in DER, if it showed one.
+    ///
+    /// # Errors
+    /// The connection or the handshake fails.
+    pub async fn accept(&self, plain: Stream) -> io::Result<(Stream, Option<Vec<u8>>)> {
+        let tls = Box::pin(self.0.accept(plain)).await?;
+        let certificate = tls.get_ref().1.peer_certificates().and_then(<[_]>::first).map(|first| first.to_vec());
+        Ok((stream(tls), certificate))
+    }
+}
+
+/// The first certificate of a file.
+///
+/// # Errors
+/// `NoCertificate`.
+pub fn certificate_der(pem: &[u8]) -> Result<Vec<u8>, Error> {
+    Ok(certificates(pem)?[0].to_vec())
+}

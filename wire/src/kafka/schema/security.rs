@@ -1,0 +1,50 @@
+//! Logins and users: their requests, and their responses below.
+
+use super::{I8, I16, I32, I64, STR, STR_ARRAY, array_of};
+use crate::bound::{Field, Kind, field};
+
+const USER: Field = field("user", STR);
+const MECHANISM: Field = field("mechanism", I8);
+const ITERATIONS: Field = field("iterations", I32);
+const TOKEN: Field = field("auth bytes", Kind::Bytes);
+
+pub(super) mod request {
+    use super::*;
+
+    pub(in crate::kafka::schema) const SASL_HANDSHAKE: &[Field] = &[field("mechanism", STR)];
+
+    pub(in crate::kafka::schema) const SASL_AUTHENTICATE: &[Field] = &[TOKEN];
+
+    pub(in crate::kafka::schema) const DESCRIBE_CREDENTIALS: &[Field] = &[field("users", array_of![USER]).nullable(0)];
+
+    pub(in crate::kafka::schema) const ALTER_CREDENTIALS: &[Field] = &[
+        field("deletions", array_of![USER, MECHANISM]),
+        field(
+            "upsertions",
+            array_of![USER, MECHANISM, ITERATIONS, field("salt", Kind::Bytes), field("salted password", Kind::Bytes)],
+        ),
+    ];
+}
+
+pub(super) mod response {
+    use super::*;
+
+    const THROTTLE: Field = field("throttle time", I32);
+    const ERROR: Field = field("error code", I16);
+    const MESSAGE: Field = field("error message", STR).nullable(0);
+
+    pub(in crate::kafka::schema) const SASL_HANDSHAKE: &[Field] = &[ERROR, field("mechanisms", STR_ARRAY)];
+
+    pub(in crate::kafka::schema) const SASL_AUTHENTICATE: &[Field] =
+        &[ERROR, MESSAGE, TOKEN, field("session lifetime", I64).since(1)];
+
+    pub(in crate::kafka::schema) const DESCRIBE_CREDENTIALS: &[Field] = &[
+        THROTTLE,
+        ERROR,
+        MESSAGE,
+        field("results", array_of![USER, ERROR, MESSAGE, field("credentials", array_of![MECHANISM, ITERATIONS])]),
+    ];
+
+    pub(in crate::kafka::schema) const ALTER_CREDENTIALS: &[Field] =
+        &[THROTTLE, field("results", array_of![USER, ERROR, MESSAGE])];
+}
