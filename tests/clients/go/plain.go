@@ -22,6 +22,8 @@ func plainRequests() map[int16]plain {
 		37:             {plainCreatePartitions, createPartitionsCodes},
 		43:             {plainElectLeaders, electLeadersCodes},
 		44:             {plainIncrementalAlter, incrementalAlterCodes},
+		50:             {plainDescribeCredentials, describeCredentialsCodes},
+		51:             {plainAlterCredentials, alterCredentialsCodes},
 		55:             {plainDescribeQuorum, describeQuorumCodes},
 		60:             {plainDescribeCluster, describeClusterCodes},
 		61:             {plainDescribeProducers, describeProducersCodes},
@@ -188,6 +190,27 @@ func plainIncrementalAlter(w *wire, _ int16) kmsg.Request {
 
 func incrementalAlterCodes(response kmsg.Response) []int16 {
 	return []int16{response.(*kmsg.IncrementalAlterConfigsResponse).Resources[0].ErrorCode}
+}
+
+func plainDescribeCredentials(*wire, int16) kmsg.Request {
+	return kmsg.NewPtrDescribeUserSCRAMCredentialsRequest()
+}
+
+func describeCredentialsCodes(response kmsg.Response) []int16 {
+	return []int16{response.(*kmsg.DescribeUserSCRAMCredentialsResponse).ErrorCode}
+}
+
+// plainAlterCredentials changes nobody: a change needs an administrator's login.
+func plainAlterCredentials(*wire, int16) kmsg.Request {
+	return kmsg.NewPtrAlterUserSCRAMCredentialsRequest()
+}
+
+func alterCredentialsCodes(response kmsg.Response) []int16 {
+	var codes []int16
+	for _, result := range response.(*kmsg.AlterUserSCRAMCredentialsResponse).Results {
+		codes = append(codes, result.ErrorCode)
+	}
+	return codes
 }
 
 func plainDescribeCluster(*wire, int16) kmsg.Request { return kmsg.NewPtrDescribeClusterRequest() }
