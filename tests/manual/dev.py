@@ -1,11 +1,11 @@
-"""Follows a page on the cluster of `flotilla dev` whose `ready` event is in FLOTILLA_READY."""
+"""Follows a page on a cluster of `flotilla dev`: FLOTILLA_READY is its `ready` event, FLOTILLA_DEV_DATA its folder."""
 
 import json
 import os
 import sys
 from contextlib import AbstractContextManager
 
-from common import REPOSITORY
+from common import REPOSITORY, WORK
 from session import Session, terminal
 
 FIRST_PORTS = {"kafka": 9092, "amqp": 5672, "admin": 9640, "peer": 9740}
@@ -23,6 +23,9 @@ def dev_terminal() -> AbstractContextManager[Session]:
         "FLOTILLA_BOOTSTRAP": ",".join(node["kafka"] for node in nodes),
         "FLOTILLA_ADMIN": ",".join(node["admin"] for node in nodes),
     }
+    # Commands find the node tokens there, as in the folder of `make dev`.
+    (WORK / "desk").mkdir()
+    (WORK / "desk/flotilla-dev").symlink_to(os.environ["FLOTILLA_DEV_DATA"])
     return terminal(variables, addresses)
 
 

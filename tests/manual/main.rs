@@ -8,7 +8,10 @@ use harness::{Cluster, Options, binary, repository};
 
 const WORKER: &str = "docs/worker.md";
 /// These pages share one cluster on separate machines, in this order.
-const ON_MACHINES: [&str; 4] = ["docs/cluster.md", "docs/operations.md", "docs/runbook.md", "docs/backup.md"];
+const ON_MACHINES: [&str; 5] =
+    ["docs/cluster.md", "docs/operations.md", "docs/runbook.md", "docs/backup.md", "docs/security.md"];
+/// This section runs on a dev cluster, even in a page of `ON_MACHINES`.
+const ON_ONE_MACHINE: &str = "\n## On one machine\n";
 /// `tests/deploy` follows this page on booted systems.
 const INSTALL: &str = "docs/install.md";
 
@@ -22,8 +25,10 @@ fn passes(wrapper: &mut Command, script: &str, pages: &[&str]) {
 }
 
 fn passes_on_a_new_cluster(script: &str, pages: &[&str]) {
-    let cluster = Cluster::start(Options::default());
-    passes(Command::new("env").env("FLOTILLA_READY", cluster.ready.to_string()), script, pages);
+    let data = tempfile::tempdir().expect("a temporary folder");
+    let cluster = Cluster::start(Options { data: Some(data.path().to_owned()), ..Options::default() });
+    let ready = cluster.ready.to_string();
+    passes(Command::new("env").env("FLOTILLA_READY", ready).env("FLOTILLA_DEV_DATA", data.path()), script, pages);
     cluster.stop();
 }
 
@@ -44,7 +49,7 @@ fn the_manual_runs_on_a_dev_cluster() {
     for page in names.filter(|name| name.ends_with(".md")).chain(["README.md".to_owned()]) {
         let runs_elsewhere = page == WORKER || page == INSTALL || ON_MACHINES.contains(&page.as_str());
         let text = fs::read_to_string(repository().join(&page)).expect("a page is text");
-        if text.contains("```console") && !runs_elsewhere {
+        if (text.contains("```console") && !runs_elsewhere) || text.contains(ON_ONE_MACHINE) {
             passes_on_a_new_cluster("dev.py", &[&page]);
         }
     }
@@ -57,7 +62,7 @@ fn the_manual_runs_its_worker() {
 }
 
 #[test]
-#[ignore = "test-all: needs openssl and root"]
+#[ignore = "test-long: needs openssl and root"]
 fn the_manual_runs_on_four_machines() {
     passes(Command::new("unshare").args(["--mount-proc", "--pid", "--kill-child"]), "network.py", &ON_MACHINES);
 }

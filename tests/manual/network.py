@@ -7,12 +7,15 @@ from dataclasses import replace
 from pathlib import Path
 
 from common import REPOSITORY, WORK, add_host, isolate, until
-from session import Session, Step, terminal
+from session import ON_ONE_MACHINE, Session, Step, steps, terminal
 
 MACHINE = Path(__file__).with_name("machine")
 
 
 class Desk(Session):
+    def own_steps(self, page: str) -> list[Step]:
+        return [step for step in steps(page) if step.heading != ON_ONE_MACHINE]
+
     def perform(self, step: Step) -> tuple[int, str]:
         """Runs the commands under the heading "On each machine" on nodes 1 to 3, and all others at the desk."""
         if step.heading != "On each machine":

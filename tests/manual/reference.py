@@ -27,7 +27,8 @@ RARE_METRICS = {
 }
 # These commands cause the first event of all others.
 USE = """flotilla queue declare jobs && seq 2 | flotilla topic produce jobs &&
-    flotilla topic consume jobs -e && flotilla group reset readers --topic jobs --to earliest"""
+    flotilla topic consume jobs -e && flotilla group reset readers --topic jobs --to earliest &&
+    flotilla tls init && curl -s 127.0.0.1:9640/v1/users"""
 
 
 def table(headings: list[str], rows: Iterable[Iterable[str]]) -> str:
@@ -146,7 +147,9 @@ def unknown_words(line: str, all_helps: dict[str, str]) -> Iterator[str]:
             yield command
             return
     for option in re.findall(r" (--[a-z-]+)", line):
-        if not re.search(rf" {option}(?![\w-])", all_helps[command]):
+        # Only the long help has the options of the login.
+        is_named = re.compile(rf" {option}(?![\w-])").search
+        if not is_named(all_helps[command]) and not is_named(run(BINARY, *command.split()[1:], "--help", env={})):
             yield f"{command} {option}"
 
 

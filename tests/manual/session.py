@@ -23,6 +23,8 @@ REWRITE = "REWRITE" in os.environ
 COMMAND_SECONDS_MAX = 300
 # A command that only looks, or that gets a 503, is repeated for this long until it prints what the page shows.
 REPEAT_SECONDS = 10 if REWRITE else 90
+# Of a page with this heading, only that section runs on a dev cluster, and the rest on machines.
+ON_ONE_MACHINE = "On one machine"
 LOOKS = re.compile(r"flotilla \w+ (ls|describe|health|peek|plan)\b|^curl (?!.*(--json|--data))")
 
 PARTS = re.compile(
@@ -107,10 +109,13 @@ class Session:
                 return status, output
             time.sleep(0.3)
 
+    def own_steps(self, page: str) -> list[Step]:
+        return [step for step in steps(page) if step.heading == ON_ONE_MACHINE] or list(steps(page))
+
     def follow(self, path: Path) -> None:
         page = path.read_text()
         rewritten: list[tuple[Step, str]] = []
-        for step in steps(page):
+        for step in self.own_steps(page):
             started = time.monotonic()
             status, output = self.perform(step)
             print(f"{path.name}: {time.monotonic() - started:.1f} s: {step.command.splitlines()[0]}", flush=True)
