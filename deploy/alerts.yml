@@ -251,6 +251,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} closes connections over its bound: limits.connections_max, too few open files, or clients that reconnect in a loop."
           runbook: docs/runbook.md#clients-cannot-connect
+      # A node renews a certificate of the cluster's CA with 30 days left, and so do Let's Encrypt's clients and cert-manager.
+      - alert: CertificateEndsSoon
+        expr: flotilla_certificate_days_left * on (job, instance) group_left (cluster_id) flotilla:node < 21
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: "A certificate ({{ $labels.certificate }}) of {{ $labels.instance }} ends in {{ $value }} days, and clients then refuse the node. Renew the files of tls.certificate, or replace the CA with `flotilla tls rotate`."
+          runbook: docs/runbook.md#a-certificate-ends-soon
       - alert: ActorsRestart
         expr: increase(flotilla_actor_restarts_total[10m]) * on (job, instance) group_left (cluster_id) flotilla:node > 5
         for: 0m

@@ -1,6 +1,7 @@
 # Three nodes, Prometheus and Grafana on one machine, on the ports of `make dev`. `make image` builds the image.
 # Kafka's clients dial the address that a node advertises. All services share one network namespace, so that 127.0.0.1 is right
 # both on the host and in the containers. Give your own services `network_mode: service:network` too.
+# The cluster requires neither TLS nor logins, so its ports are published on 127.0.0.1 only.
 name: flotilla
 
 x-image: &image

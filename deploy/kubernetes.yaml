@@ -1,7 +1,7 @@
 # The Helm chart with its default values, written by `make manifests`.
 ---
 # Source: flotilla/templates/policies.yaml
-# The Kafka and admin ports authenticate nobody.
+# The Kafka and admin ports admit anybody until the cluster requires logins.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -125,6 +125,7 @@ spec:
             - --set=advertise.admin=$(POD).$(DOMAIN):9640
             - --set=advertise.peer=$(POD).$(DOMAIN):9740
             - "--set=admin.hosts=$(POD),flotilla,flotilla.$(NAMESPACE),flotilla.$(NAMESPACE).svc,flotilla.$(NAMESPACE).svc.cluster.local,flotilla-nodes,flotilla-nodes.$(NAMESPACE),flotilla-nodes.$(NAMESPACE).svc,flotilla-nodes.$(NAMESPACE).svc.cluster.local,$(POD).flotilla-nodes,$(POD).flotilla-nodes.$(NAMESPACE),$(POD).flotilla-nodes.$(NAMESPACE).svc,$(POD).flotilla-nodes.$(NAMESPACE).svc.cluster.local"
+            - "--set=tls.names=$(POD),flotilla,flotilla.$(NAMESPACE),flotilla.$(NAMESPACE).svc,flotilla.$(NAMESPACE).svc.cluster.local,flotilla-nodes,flotilla-nodes.$(NAMESPACE),flotilla-nodes.$(NAMESPACE).svc,flotilla-nodes.$(NAMESPACE).svc.cluster.local,$(POD).flotilla-nodes,$(POD).flotilla-nodes.$(NAMESPACE),$(POD).flotilla-nodes.$(NAMESPACE).svc,$(POD).flotilla-nodes.$(NAMESPACE).svc.cluster.local"
           env:
             - name: POD
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
@@ -134,6 +135,10 @@ spec:
               value: flotilla-nodes.$(NAMESPACE).svc.cluster.local
             - name: FLOTILLA__CLUSTER__SECRET
               valueFrom: { secretKeyRef: { name: flotilla, key: cluster.secret } }
+            - name: FLOTILLA__CLUSTER__SECRET_ACCEPTED
+              valueFrom: { secretKeyRef: { name: flotilla, key: cluster.secret_accepted, optional: true } }
+            - name: FLOTILLA__ADMIN__TOKEN
+              valueFrom: { secretKeyRef: { name: flotilla, key: admin.token, optional: true } }
             - name: FLOTILLA__AMQP__USERS
               valueFrom: { secretKeyRef: { name: flotilla, key: amqp.users, optional: true } }
           ports:
@@ -142,11 +147,12 @@ spec:
             - { name: admin, containerPort: 9640 }
             - { name: peer, containerPort: 9740 }
           # /livez answers once the store is open. /readyz needs a majority, so it must never restart a pod.
-          # A node that hangs is restarted without the long wait of preStop.
+          # Neither needs TLS or a login. A node that hangs is restarted without the long wait of preStop.
           startupProbe: { httpGet: { path: /livez, port: admin }, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 900, terminationGracePeriodSeconds: 30 }
           livenessProbe: { httpGet: { path: /livez, port: admin }, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6, terminationGracePeriodSeconds: 30 }
           readinessProbe: { httpGet: { path: /readyz, port: admin }, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 3 }
           # Waits until the cluster can spare this node. SIGTERM then drains it; unlike `node drain`, that ends with the process.
+          # `flotilla` finds the node token. wget needs none: a node that has never joined requires nothing.
           lifecycle:
             preStop:
               exec:

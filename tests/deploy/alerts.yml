@@ -468,6 +468,22 @@ tests:
         eval_time: 6m
         exp_samples: [{ labels: '{cluster_id="a", instance="a1"}', value: 1 }]
 
+  - name: a certificate and a CA end, and another certificate is renewed in time
+    interval: 1m
+    input_series:
+      - *a1
+      - *b1
+      - { series: 'flotilla_certificate_days_left{job="pods", instance="a1", certificate="node"}', values: 21x14 20x15 }
+      - { series: 'flotilla_certificate_days_left{job="pods", instance="a1", certificate="ca"}', values: 21x14 0x7 -1x7 }
+      - { series: 'flotilla_certificate_days_left{job="pods", instance="b1", certificate="node"}', values: 30x14 89x15 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="CertificateEndsSoon", alertstate="firing"}', eval_time: 24m, exp_samples: [] }
+      - expr: count by (cluster_id, instance, certificate) (ALERTS{alertname="CertificateEndsSoon", alertstate="firing"})
+        eval_time: 25m
+        exp_samples:
+          - { labels: '{cluster_id="a", instance="a1", certificate="node"}', value: 1 }
+          - { labels: '{cluster_id="a", instance="a1", certificate="ca"}', value: 1 }
+
   - name: actors fail again and again
     interval: 1m
     input_series:

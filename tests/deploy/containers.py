@@ -11,7 +11,7 @@ import time
 from pathlib import Path
 
 from common import BINARY, BRIDGE, DEPLOY, WORK, add_host, get, isolate, load, run, succeeds, until
-from manifests import NODES, SET, Pod
+from manifests import NODES, SECRET, SET, Pod
 
 RESOLVER = WORK / "resolv.conf"
 # How long a pod's name leads nowhere, or to its old address.
@@ -158,6 +158,17 @@ def hold(*pods: RunningPod) -> dict[RunningPod, subprocess.Popen]:
     return hooks
 
 
+def close(pod: RunningPod) -> None:
+    """Requires TLS and logins, with the node token that a command in a pod finds."""
+    for command in ("user add ann --role admin", "tls init", "tls require --force", "login require --force"):
+        run(*pod.enter, "flotilla", *command.split())
+
+    (WORK / "ca.pem").write_text(run(*pod.enter, "flotilla", "tls", "ca"))
+    service = ["--resolve", f"flotilla.trial.svc:9640:{pod.address}", "https://flotilla.trial.svc:9640/metrics"]
+    curl = ["curl", "--fail", "--noproxy", "*", "--cacert", WORK / "ca.pem", *service]
+    assert succeeds(*curl, "--oauth2-bearer", SECRET["admin.token"]) and not succeeds(*curl)
+
+
 def rolling() -> None:
     """Kubernetes' controller makes no pause between pods, and stops the next one while another is down."""
     build()
@@ -179,6 +190,10 @@ def rolling() -> None:
         for pod in (pods[1], pods[0]):
             replace(names, {pod: pod.run_hook()})
         replace(names, {pod: pod.run_hook() for pod in pods})  # kubectl delete pods --all
+
+    close(pods[0])
+    replace(names, {pods[1]: pods[1].run_hook()})
+    run(*pods[0].enter, "flotilla", "cluster", "health", "--wait")
     nodes = json.loads(run(*pods[0].enter, "flotilla", "node", "ls", "-o", "json"))
     assert [node["duty"] for node in nodes if node["alive"]] == ["serving"] * 3, nodes
 

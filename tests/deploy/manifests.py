@@ -11,7 +11,12 @@ from pathlib import Path
 import yaml
 from common import BINARY, DEPLOY, WORK, get, run, succeeds, until, version
 
-SECRET = {"cluster.secret": "sixteen bytes or more", "amqp.users": "guest:guest"}
+SECRET = {
+    "cluster.secret": "sixteen bytes or more",
+    "cluster.secret_accepted": "the secret of last year",
+    "admin.token": "the token of the tests",
+    "amqp.users": "guest:guest",
+}
 RENDER = ["helm", "template", "flotilla", DEPLOY / "helm/flotilla"]
 SERVICES = yaml.safe_load((DEPLOY / "compose.yaml").read_text())["services"]
 NODES = [SERVICES[f"node{number}"] for number in (1, 2, 3)]
@@ -93,7 +98,8 @@ def kubernetes_fits() -> None:
         assert node["data"] == pod.container["volumeMounts"][0]["mountPath"]
         for name, port in pod.ports.items():
             assert node[f"listeners.{name}"] == f"0.0.0.0:{port}" and node[f"advertise.{name}"] == f"{pod.host}:{port}"
-        assert {pod.host, "flotilla", "flotilla.trial.svc"} <= set(node["admin.hosts"])
+        assert {pod.host, "flotilla", "flotilla.trial.svc"} <= set(node["admin.hosts"]) & set(node["tls.names"])
+        assert all(node[key] for key in SECRET) and not any(value in " ".join(pod.command) for value in SECRET.values())
     grace = pod.spec["terminationGracePeriodSeconds"]
     assert pod.container["livenessProbe"]["terminationGracePeriodSeconds"] == grace - int(pod.pre_stop[1]) == 30
     assert pod.container["image"] == f"localhost/flotilla:{version()}"
@@ -135,6 +141,15 @@ def chart() -> None:
     assert "lifecycle" not in rendered("--set=stopWaitSeconds=0")["StatefulSet/flotilla"]["template"]["spec"]["containers"][0]
     for mistake in ("stopWaitSeconds=30m", "stopWaitSeconds=-1", r"settings.log.level=warn,settings.log\.level=info"):
         assert not succeeds(*RENDER, "--set", mistake), mistake
+
+    assert rendered("--set=tls=null") == PLAIN, "the values of an older release lack `tls`"
+    assert not succeeds(*RENDER, "--set", f"settings.admin.token={SECRET['admin.token']}")
+    pod = Pod(0, rendered(values={"tls": {"names": ["f"]}})["StatefulSet/flotilla"])
+    assert {"f", "flotilla"} <= set(settings(pod.command, pod.env)["tls.names"])
+    pod = Pod(0, rendered("--set=tls.secretName=own")["StatefulSet/flotilla"])
+    node, mount, [volume] = settings(pod.command, pod.env), pod.container["volumeMounts"][1], pod.spec["volumes"]
+    assert (volume["name"], volume["secret"]["secretName"]) == (mount["name"], "own")
+    assert [node["tls.certificate"], node["tls.key"]] == [f"{mount['mountPath']}/tls.{kind}" for kind in ("crt", "key")]
 
 
 def install() -> None:

@@ -9,10 +9,19 @@ image:
   # For example [{ name: registry }].
   pullSecrets: []
 
-# An existing Secret with the keys cluster.secret and, for RabbitMQ's clients, amqp.users (name:password,...). Empty: the release's name.
+# An existing Secret with the key cluster.secret. Empty: the release's name. Optional keys: amqp.users (name:password,...) for
+# RabbitMQ's clients, admin.token for automation, and cluster.secret_accepted while the secret changes.
 secret: ""
 
+# The cluster is open until you close it: see docs/security.md.
+tls:
+  # An existing Secret with tls.crt and tls.key, mounted at /etc/flotilla/tls. Empty: the cluster's CA signs the certificates.
+  secretName: ""
+  # Names in the certificates of the cluster's CA beside those of the Services and pods, for example that of a load balancer.
+  names: []
+
 # Further settings, nested or with dots, for example { runtime: { workers: 4 }, storage.block_cache_bytes: 1 GiB }.
+# They become arguments, which others can see: put secrets into the Secret.
 settings: {}
 
 # Names of the admin port beside those of the Services and pods, for example that of an Ingress.

@@ -27,16 +27,27 @@
 {{- define "flotilla.settings" -}}
 {{- $settings := dict }}
 {{- include "flotilla.flatten" (dict "from" .Values.settings "into" $settings "prefix" "") }}
-{{- $installed := include "flotilla.installed" . }}
-{{- $takesAny := and (fromJson $installed) (not (contains "--set=admin.hosts=" $installed)) }}
-{{- if and (not (hasKey $settings "admin.hosts")) (or .Values.adminHosts (not $takesAny)) }}
+{{- range list "admin.token" "cluster.secret_accepted" }}
+{{- if hasKey $settings . }}
+{{- fail (printf "The setting %s would show in the pods' arguments. Make it a key of the Secret instead." .) }}
+{{- end }}
+{{- end }}
 {{- $hosts := list "$(POD)" }}
 {{- range $name := list .Release.Name (print .Release.Name "-nodes") (print "$(POD)." .Release.Name "-nodes") }}
 {{- range list "" ".$(NAMESPACE)" ".$(NAMESPACE).svc" (print ".$(NAMESPACE).svc." $.Values.clusterDomain) }}
 {{- $hosts = append $hosts (print $name .) }}
 {{- end }}
 {{- end }}
+{{- $installed := include "flotilla.installed" . }}
+{{- $takesAny := and (fromJson $installed) (not (contains "--set=admin.hosts=" $installed)) }}
+{{- if and (not (hasKey $settings "admin.hosts")) (or .Values.adminHosts (not $takesAny)) }}
 {{- $_ := set $settings "admin.hosts" (concat $hosts (.Values.adminHosts | default list) | join ",") }}
+{{- end }}
+{{- $tls := .Values.tls | default dict }}
+{{- if $tls.secretName }}
+{{- $_ := merge $settings (dict "tls.certificate" "/etc/flotilla/tls/tls.crt" "tls.key" "/etc/flotilla/tls/tls.key") }}
+{{- else }}
+{{- $_ := merge $settings (dict "tls.names" (concat $hosts ($tls.names | default list) | join ",")) }}
 {{- end }}
 {{- toJson $settings }}
 {{- end }}

@@ -8,7 +8,7 @@ spec:
   selector:
     matchLabels: {{ include "flotilla.labels" . }}
 ---
-# The Kafka and admin ports authenticate nobody.
+# The Kafka and admin ports admit anybody until the cluster requires logins.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

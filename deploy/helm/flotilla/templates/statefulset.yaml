@@ -2,6 +2,7 @@
 {{- $secret := .Values.secret | default .Release.Name }}
 {{- $storage := include "flotilla.storage" . | fromJson }}
 {{- /* `helm upgrade --reuse-values` does not add the defaults of a newer chart. */}}
+{{- $certificate := (.Values.tls | default dict).secretName }}
 {{- $stopWait := dig "stopWaitSeconds" 1800 .Values.AsMap | toJson | trimAll "\"" }}
 {{- if not (regexMatch "^(0|[1-9][0-9]*)$" $stopWait) }}
 {{- fail (printf "stopWaitSeconds is %s. Give a whole number of seconds, such as 1800." $stopWait) }}
@@ -88,6 +89,10 @@ spec:
               value: {{ .Release.Name }}-nodes.$(NAMESPACE).svc.{{ .Values.clusterDomain }}
             - name: FLOTILLA__CLUSTER__SECRET
               valueFrom: { secretKeyRef: { name: {{ $secret }}, key: cluster.secret } }
+            - name: FLOTILLA__CLUSTER__SECRET_ACCEPTED
+              valueFrom: { secretKeyRef: { name: {{ $secret }}, key: cluster.secret_accepted, optional: true } }
+            - name: FLOTILLA__ADMIN__TOKEN
+              valueFrom: { secretKeyRef: { name: {{ $secret }}, key: admin.token, optional: true } }
             - name: FLOTILLA__AMQP__USERS
               valueFrom: { secretKeyRef: { name: {{ $secret }}, key: amqp.users, optional: true } }
           ports:
@@ -96,12 +101,13 @@ spec:
             - { name: admin, containerPort: 9640 }
             - { name: peer, containerPort: 9740 }
           # /livez answers once the store is open. /readyz needs a majority, so it must never restart a pod.
-          # A node that hangs is restarted without the long wait of preStop.
+          # Neither needs TLS or a login. A node that hangs is restarted without the long wait of preStop.
           startupProbe: { httpGet: { path: /livez, port: admin }, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 900, terminationGracePeriodSeconds: 30 }
           livenessProbe: { httpGet: { path: /livez, port: admin }, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6, terminationGracePeriodSeconds: 30 }
           readinessProbe: { httpGet: { path: /readyz, port: admin }, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 3 }
           {{- if and (eq $founders 3) (ne $stopWait "0") }}
           # Waits until the cluster can spare this node. SIGTERM then drains it; unlike `node drain`, that ends with the process.
+          # `flotilla` finds the node token. wget needs none: a node that has never joined requires nothing.
           lifecycle:
             preStop:
               exec:
@@ -131,6 +137,12 @@ spec:
           resources: {{ toJson .Values.resources }}
           volumeMounts:
             - { name: data, mountPath: /var/lib/flotilla }
+      {{- with $certificate }}
+            - { name: tls, mountPath: /etc/flotilla/tls, readOnly: true }
+      volumes:
+        # The mode is 0440: fsGroup lets the node read the key.
+        - { name: tls, secret: { secretName: {{ quote . }}, defaultMode: 288 } }
+      {{- end }}
   volumeClaimTemplates:
     - metadata: { name: data }
       spec:
