@@ -2,15 +2,18 @@
 
 A producer and a group's consumer of confluent-kafka, which find their way by themselves, and a publisher and a consumer of pika, which
 connect anew as its users write it. All go on until standard input ends. Then everything that was acknowledged must have been read.
-A line on standard input is answered with `served` once both writers have got further.
+A line on standard input is answered with `served` once both writers have got further. The line `log in USER PASSWORD CA_FILE`
+first makes all four connect anew, with TLS and that login.
 """
 
 import itertools
 import os
+import ssl
 import sys
 import threading
 import time
 from collections.abc import Iterable
+from dataclasses import dataclass
 from urllib.parse import urlparse
 
 import pika
@@ -25,8 +28,43 @@ PERIOD_S = 0.01
 STEP = 12
 PATIENCE_S = 60
 
+
+@dataclass
+class Login:
+    user: str
+    password: str
+    ca: str
+
+
+class Logins:
+    """The login that the clients should use, and the one that each client's thread has taken."""
+
+    def __init__(self) -> None:
+        self.wanted: Login | None = None
+        self.taken: dict[int, Login | None] = {}
+
+    def take(self) -> Login | None:
+        login = self.taken[threading.get_ident()] = self.wanted
+        return login
+
+    def is_outdated(self) -> bool:
+        return self.taken[threading.get_ident()] != self.wanted
+
+    def are_current(self) -> bool:
+        return all(login == self.wanted for login in list(self.taken.values()))
+
+
 ended = threading.Event()
 errors: list[str] = []
+logins = Logins()
+
+
+def kafka_settings() -> dict[str, str | int]:
+    settings: dict[str, str | int] = {"bootstrap.servers": BOOTSTRAP, "log_level": 2}
+    if login := logins.take():
+        settings |= {"security.protocol": "SASL_SSL", "ssl.ca.location": login.ca, "sasl.mechanism": "SCRAM-SHA-256"}
+        settings |= {"sasl.username": login.user, "sasl.password": login.password}
+    return settings
 
 
 class Kafka:
@@ -40,32 +78,33 @@ class Kafka:
         admin.create_topics([new], operation_timeout=15)[NAME].result(20)
 
     def produce(self) -> None:
-        producer = Producer({"bootstrap.servers": BOOTSTRAP, "enable.idempotence": True, "log_level": 2})
-
         def told(number: int):
             def tell(error, _message) -> None:
                 errors.append(f"kafka: record {number}: {error}") if error else self.acknowledged.add(number)
 
             return tell
 
-        for number in itertools.count():
-            if ended.is_set():
-                break
-            producer.produce(NAME, value=str(number).encode(), on_delivery=told(number))
-            producer.poll(PERIOD_S)
-        if producer.flush(PATIENCE_S):
-            errors.append("kafka: records without an answer")
+        numbers = itertools.count()
+        while not ended.is_set():
+            producer = Producer(kafka_settings() | {"enable.idempotence": True})
+            while not ended.is_set() and not logins.is_outdated():
+                number = next(numbers)
+                producer.produce(NAME, value=str(number).encode(), on_delivery=told(number))
+                producer.poll(PERIOD_S)
+            if producer.flush(PATIENCE_S):
+                errors.append("kafka: records without an answer")
 
     def consume(self, done: threading.Event) -> None:
-        consumer = Consumer({"bootstrap.servers": BOOTSTRAP, "group.id": NAME, "auto.offset.reset": "earliest", "log_level": 2})
-        consumer.subscribe([NAME])
         while not done.is_set():
-            for message in consumer.consume(100, timeout=0.1):
-                if message.error():
-                    errors.append(f"kafka: {KafkaException(message.error())}")
-                else:
-                    self.read.add(int(message.value()))
-        consumer.close()
+            consumer = Consumer(kafka_settings() | {"group.id": NAME, "auto.offset.reset": "earliest"})
+            consumer.subscribe([NAME])
+            while not done.is_set() and not logins.is_outdated():
+                for message in consumer.consume(100, timeout=0.1):
+                    if message.error():
+                        errors.append(f"kafka: {KafkaException(message.error())}")
+                    else:
+                        self.read.add(int(message.value()))
+            consumer.close()
 
 
 class Amqp:
@@ -78,9 +117,13 @@ class Amqp:
     def channel(self):
         """A channel to the first node that takes it, as long as it takes."""
         deadline = time.monotonic() + PATIENCE_S
+        login = logins.take()
         for node in itertools.cycle(NODES):
             try:
                 parameters = pika.ConnectionParameters(node.hostname, node.port, heartbeat=10, blocked_connection_timeout=20)
+                if login:
+                    parameters.credentials = pika.PlainCredentials(login.user, login.password)
+                    parameters.ssl_options = pika.SSLOptions(ssl.create_default_context(cafile=login.ca), node.hostname)
                 channel = pika.BlockingConnection(parameters).channel()
                 channel.queue_declare(QUEUE, durable=True)
                 return channel
@@ -100,6 +143,9 @@ class Amqp:
                         channel.confirm_delivery()
                     channel.basic_publish("", QUEUE, str(number).encode(), pika.BasicProperties(delivery_mode=2))
                     self.acknowledged.add(number)
+                    if logins.is_outdated():
+                        channel.connection.close()
+                        channel = None
                     break
                 except (pika.exceptions.AMQPError, OSError):
                     channel = None
@@ -116,6 +162,9 @@ class Amqp:
                         channel.basic_ack(method.delivery_tag)
                     if done.is_set():
                         return
+                    if logins.is_outdated():
+                        channel.connection.close()
+                        break
             except (pika.exceptions.AMQPError, OSError):
                 time.sleep(0.1)
 
@@ -133,10 +182,10 @@ def guarded(work, *arguments) -> threading.Thread:
 
 
 def are_served(clients: Iterable[Kafka | Amqp]) -> bool:
-    """Waits until each client has `STEP` more acknowledgements."""
+    """Waits until each client has the wanted login, and `STEP` more acknowledgements."""
     goals = [(client, len(client.acknowledged) + STEP) for client in clients]
     deadline = time.monotonic() + PATIENCE_S
-    while any(len(client.acknowledged) < goal for client, goal in goals):
+    while not logins.are_current() or any(len(client.acknowledged) < goal for client, goal in goals):
         if time.monotonic() > deadline:
             return False
         time.sleep(0.05)
@@ -152,7 +201,9 @@ def main() -> int:
     while not all(client.read for client in clients.values()) and time.monotonic() < deadline:
         time.sleep(0.05)
     print("begun", flush=True)
-    for _ in sys.stdin:
+    for line in sys.stdin:
+        if line.startswith("log in "):
+            logins.wanted = Login(*line.rstrip("\n").split(" ", 4)[2:])
         print("served" if are_served(clients.values()) else "stuck", flush=True)
     ended.set()
     for writer in writers:
