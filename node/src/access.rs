@@ -22,9 +22,9 @@ use tokio::time::timeout;
 
 use crate::base::{Base, Membership};
 use crate::config::{self, Secret};
+use crate::peer::hello::NO_SECRET;
 use crate::peer::security::NodeSecurity;
 use crate::seams::tls;
-use crate::throttle::Throttle;
 
 pub use caller::{Caller, Principal};
 pub use login::{Known, Scram};
@@ -43,6 +43,8 @@ pub enum Refusal {
     LoginRequired,
     #[error("the name or the password is wrong")]
     WrongLogin,
+    #[error("the token is wrong: a node makes a new one at each start")]
+    WrongToken,
     #[error("the user was removed")]
     UserRemoved,
     #[error("this needs a user with the role {}", .0.name())]
@@ -56,7 +58,7 @@ impl Refusal {
     /// The status of every page of the admin port, the console's too.
     pub fn status(self) -> StatusCode {
         match self {
-            Self::LoginRequired | Self::WrongLogin | Self::UserRemoved => StatusCode::UNAUTHORIZED,
+            Self::LoginRequired | Self::WrongLogin | Self::WrongToken | Self::UserRemoved => StatusCode::UNAUTHORIZED,
             Self::TlsRequired | Self::Role(_) => StatusCode::FORBIDDEN,
             Self::Unsure => StatusCode::SERVICE_UNAVAILABLE,
         }
@@ -78,7 +80,7 @@ struct Inner {
     certificate: certificate::Certificate,
     checker: passwords::Checker,
     visitors: Arc<visitors::Visitors>,
-    refusals: Throttle,
+    audit: audit::Audit,
 }
 
 impl Deref for Access {
@@ -103,7 +105,7 @@ impl Access {
             node_token: Secret::new(&passwords::generate()),
             checker: passwords::Checker::new(),
             visitors: Arc::default(),
-            refusals: Throttle::default(),
+            audit: audit::Audit::default(),
         })))
     }
 
@@ -184,6 +186,16 @@ impl Access {
                 return;
             }
         }
+    }
+
+    /// What this node lacks to serve under the cluster's switches.
+    pub(crate) fn lack(&self) -> Option<&'static str> {
+        let Switches { tls_required, login_required } = self.switches();
+        if login_required && self.config().raft.secret.is_empty() && self.peers.directory().members().len() > 1 {
+            return Some(NO_SECRET);
+        }
+        (tls_required && self.tls_server().is_none())
+            .then_some("the cluster requires TLS, and this node has no certificate")
     }
 
     pub(crate) fn report_here(&self) -> NodeSecurity {

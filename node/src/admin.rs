@@ -39,9 +39,9 @@ use crate::rooms::Rooms;
 use crate::seams::{Listener, Stop};
 pub(crate) use gathered::INCOMPLETE;
 use listener::Peer;
-pub(crate) use problem::Problem;
 #[cfg(feature = "rocks")]
 pub(crate) use {
+    problem::Problem,
     security::{Changed, SecurityReport},
     users::{UserChanged, UserReport},
 };

@@ -32,8 +32,10 @@ use std::future::Future;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
+use common::credentials::Login;
 pub use common::credentials::client_of;
 pub use common::output;
 use common::{credentials, discover, grammar, http, quantity, terminal};
@@ -142,7 +144,7 @@ pub fn main() -> ExitCode {
     let chosen = context::choose();
     let words: Vec<OsString> = std::env::args_os().collect();
     if words.get(1).is_some_and(|word| word == completion::HOOK) {
-        let _or_anonymous = context::log_in(credentials::Login::default(), None);
+        let _or_anonymous = context::log_in(Login::default(), credentials::Command::default(), false);
         return on_one_thread(completion::candidates(definition(), words[1..].to_vec())).unwrap_or(ExitCode::FAILURE);
     }
     let (cli, matches) = parse(words).unwrap_or_else(|error| grammar::exit(&error));
@@ -173,7 +175,7 @@ fn definition() -> clap::Command {
         flags.any(|flag| flag.get_id() == "admin" || flag.get_id() == "bootstrap") || noun.get_name() == "bench"
     };
     let with_login = |noun: clap::Command| {
-        let flags = credentials::Login::augment_args(clap::Command::new("login"));
+        let flags = Login::augment_args(clap::Command::new("login"));
         if reaches_cluster(&noun) { noun.args(flags.get_arguments()) } else { noun }
     };
     grammar::extend(Cli::command().mut_subcommands(with_login))
@@ -191,8 +193,15 @@ fn log_in(root: &ArgMatches) -> anyhow::Result<()> {
     if matches!(verb.try_get_one("dev"), Ok(Some(true))) {
         return Ok(());
     }
-    let admin = verb.try_get_one::<String>("admin").ok().flatten();
-    context::log_in(credentials::Login::from_arg_matches(verb)?, admin.map(String::as_str))
+
+    let value = |id| verb.try_get_one::<String>(id).ok().flatten();
+    let is_given = |id| value(id).is_some() && verb.value_source(id) != Some(ValueSource::DefaultValue);
+    let command = credentials::Command {
+        is_https: value("admin").is_some_and(|list| credentials::is_https(list)),
+        default_admin: value("admin").filter(|_| !is_given("admin")).cloned(),
+        asks_all_nodes: root.subcommand_name() == Some("backup"),
+    };
+    context::log_in(Login::from_arg_matches(verb)?, command, is_given("admin") || is_given("bootstrap"))
 }
 
 fn run(command: Command) -> anyhow::Result<ExitCode> {

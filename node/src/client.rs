@@ -22,11 +22,11 @@ use wire::kafka::messages::{MetadataRequest, MetadataResponse, RequestBody, meta
 use wire::kafka::{ErrorCode, Str};
 
 pub use admin::{ConfigChange, ConfigEntry};
-pub use connection::{Connection, Versions, common_version};
+pub use connection::{Connection, common_version};
 pub use consumer::{Fetched, Position, UNPACKED_BYTES_MAX};
 pub use error::{Error, connect_hint};
 pub use group::Offsets;
-pub use login::{Credentials, Opened};
+pub use login::{Credentials, Opened, Versions};
 pub use member::Member;
 pub use producer::Producer;
 

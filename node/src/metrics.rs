@@ -4,7 +4,6 @@
 mod compaction;
 mod health;
 mod queues;
-mod security;
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -22,9 +21,8 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
 
 pub use self::compaction::Compaction;
-pub use self::health::{FindingLabel, Health, NodeLabel};
+pub use self::health::{CertificateLabel, FindingLabel, Health, NodeLabel};
 pub use self::queues::{QueueRow, Queues};
-pub use self::security::{CertificateLabel, Security};
 
 /// Topics that get a label of their own; a scrape stays small whatever clients create.
 pub const TOPICS_LABELLED_MAX: usize = 200;
@@ -140,7 +138,6 @@ pub struct Metrics {
     /// Queues that are led here.
     pub queues: Queues,
     pub health: Health,
-    pub security: Security,
 }
 
 /// Bytes and records through the node, by topic.
@@ -329,7 +326,6 @@ impl Metrics {
             lags: Lags::default(),
             queues: Queues::default(),
             health: Health::default(),
-            security: Security::default(),
         };
         metrics.register_requests();
         metrics.register_traffic();
@@ -338,7 +334,6 @@ impl Metrics {
         metrics.lags.register(&mut metrics.registry);
         metrics.queues.register(&mut metrics.registry);
         metrics.health.register(&mut metrics.registry);
-        metrics.security.register(&mut metrics.registry);
         metrics.register_storage();
         metrics.register_raft();
         metrics

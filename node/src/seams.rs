@@ -124,17 +124,24 @@ pub struct Stream {
     good: Option<Arc<SetOnce<()>>>,
     /// Bytes that are read again before the next ones.
     put_back: Bytes,
+    /// How many more bytes may be read.
+    read_limit: Option<usize>,
 }
 
 impl Stream {
     /// Wraps `io`, a connection from `local` (this side) to `peer`.
     pub fn new(io: impl Io + 'static, local: SocketAddr, peer: SocketAddr) -> Self {
-        Self { io: Box::new(io), local, peer, good: None, put_back: Bytes::new() }
+        Self { io: Box::new(io), local, peer, good: None, put_back: Bytes::new(), read_limit: None }
     }
 
     /// Makes the next read begin with `bytes`.
     pub fn put_back(&mut self, bytes: &[u8]) {
         self.put_back = [bytes, &self.put_back].concat().into();
+    }
+
+    /// Makes reading fail after about so many more bytes.
+    pub fn limit_reads(&mut self, bytes: Option<usize>) {
+        self.read_limit = bytes;
     }
 
     /// Goes on in TLS with another node, which must do the same. After an error the stream is at its end.
@@ -211,12 +218,19 @@ impl Drop for Stream {
 
 impl AsyncRead for Stream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        if self.put_back.is_empty() {
-            return Pin::new(&mut self.io).poll_read(cx, buf);
+        if !self.put_back.is_empty() {
+            let count = self.put_back.len().min(buf.remaining());
+            buf.put_slice(&self.put_back.split_to(count));
+            return Poll::Ready(Ok(()));
         }
-        let count = self.put_back.len().min(buf.remaining());
-        buf.put_slice(&self.put_back.split_to(count));
-        Poll::Ready(Ok(()))
+        if self.read_limit == Some(0) {
+            return Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, "the other side sends too much")));
+        }
+
+        let before = buf.filled().len();
+        let read = Pin::new(&mut self.io).poll_read(cx, buf);
+        self.read_limit = self.read_limit.map(|limit| limit.saturating_sub(buf.filled().len() - before));
+        read
     }
 }
 

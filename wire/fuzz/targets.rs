@@ -36,7 +36,9 @@ pub fn response(bytes: &[u8]) {
     }
     if let Ok((id, body)) = AnyResponse::decode(api, version, Bytes::copy_from_slice(frame)) {
         let written = body.encode(version, id).expect("a decoded response encodes");
-        assert_eq!(AnyResponse::decode(api, version, written.slice(4..)).expect("our own bytes"), (id, body));
+        let (id, again) = AnyResponse::decode(api, version, written.slice(4..)).expect("our own bytes");
+        // Compared as bytes, since a quota that is not a number differs from itself.
+        assert_eq!(again.encode(version, id).expect("our own response"), written);
     }
 }
 

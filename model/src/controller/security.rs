@@ -3,6 +3,7 @@
 //! Never computes a hash or a key: the proposer does, so no password is ever in the log.
 
 mod change;
+mod section;
 #[cfg(test)]
 mod tests;
 mod user;
@@ -13,7 +14,6 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Image, Snapshot};
 use crate::named::is_default;
 pub use change::{Presence, SecurityChange, UserChange};
 pub use user::{Algorithm, Password, Role, SaltedHash, ScramKeys, User, check_user_name};
@@ -62,24 +62,5 @@ pub struct Secret(pub String);
 impl fmt::Debug for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Secret(...)")
-    }
-}
-
-impl Image {
-    pub fn security(&self) -> &Arc<Security> {
-        &self.settings.sections.security
-    }
-
-    /// The same cluster, open and without a secret, for a backup that no administrator has asked for.
-    pub fn without_security(&self) -> Snapshot {
-        let mut snapshot = self.snapshot();
-        *snapshot.security_mut() = Security::default();
-        snapshot
-    }
-}
-
-impl Snapshot {
-    pub fn security_mut(&mut self) -> &mut Security {
-        Arc::make_mut(&mut Arc::make_mut(&mut self.settings.sections).security)
     }
 }

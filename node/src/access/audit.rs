@@ -4,19 +4,29 @@ use std::fmt::Display;
 
 use super::{Access, Caller, Refusal};
 use crate::telemetry::AUDIT;
+use crate::throttle::Throttle;
+
+#[derive(Default)]
+pub(super) struct Audit {
+    of_strangers: Throttle,
+    of_users: Throttle,
+}
 
 impl Access {
     /// Records that `caller` is turned away, and returns `refusal`.
     pub fn refuse(&self, caller: &Caller, refusal: Refusal) -> Refusal {
-        self.note_refusal(caller, refusal);
+        self.note_refusal(caller, refusal, "");
         refusal
     }
 
-    pub(super) fn note_refusal(&self, caller: &Caller, reason: impl Display) {
+    /// Refusals that differ only in `detail`, which a client can choose, count as repeats. Strangers are counted apart,
+    /// so that many of them do not crowd out the lines about users.
+    pub(super) fn note_refusal(&self, caller: &Caller, reason: impl Display, detail: impl Display) {
         let Caller { principal, door, address, .. } = caller;
-        self.metrics().security.refused.get_or_create(door).inc();
-        if let Some(times) = self.0.refusals.count(&format!("{} {} {principal} {reason}", door.listener, address.ip()))
-        {
+        self.metrics().health.refused.get_or_create(door).inc();
+        let lines = if principal.lacks_login() { &self.0.audit.of_strangers } else { &self.0.audit.of_users };
+        if let Some(times) = lines.count(&format!("{} {} {principal} {reason}", door.listener, address.ip())) {
+            let reason = format!("{reason}{detail}");
             tracing::warn!(target: AUDIT, %principal, %address, door = door.listener, %reason, times, "refused");
         }
     }

@@ -114,7 +114,7 @@ impl Access {
 
         let handshake = async { self.tls_server().ok_or(io::Error::other(NO_CERTIFICATE))?.accept(stream).await };
         let accepted = timeout(HANDSHAKE, handshake).await.unwrap_or_else(|late| Err(late.into()));
-        let (stream, certificate) = accepted.inspect_err(|error| self.note_refusal(&plain, format!("TLS: {error}")))?;
+        let (stream, certificate) = accepted.inspect_err(|error| self.note_refusal(&plain, "TLS fails: ", error))?;
         let certified = certificate.and_then(|der| self.name_in(&der));
         Ok((stream, Caller { is_encrypted: true, certified, ..plain }))
     }

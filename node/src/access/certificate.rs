@@ -11,6 +11,7 @@ use crate::config::Security;
 use crate::config::units::HostPort;
 use crate::metrics::CertificateLabel;
 use crate::seams::tls::{self, Identity, Server};
+use crate::throttle::Throttle;
 
 /// The files are compared by content, since Kubernetes swaps links and keeps times.
 const READ_EVERY: Duration = Duration::from_secs(10);
@@ -20,7 +21,10 @@ const AUTHORITY_DAYS: i64 = 3_650;
 const ISSUED_DAYS: i64 = 90;
 const RENEWED_DAYS: i64 = 30;
 
-pub(super) struct Certificate(Mutex<State>);
+pub(super) struct Certificate {
+    state: Mutex<State>,
+    warnings: Throttle,
+}
 
 struct State {
     files: Files,
@@ -65,14 +69,14 @@ impl Shown {
 
 impl Certificate {
     pub(super) fn new(config: &Security) -> Result<Self, tls::Error> {
-        Ok(Self(Mutex::new(State::new(Files::read(config)?)?)))
+        Ok(Self { state: Mutex::new(State::new(Files::read(config)?)?), warnings: Throttle::default() })
     }
 }
 
 impl Access {
     /// Signs a new certificate first if the CA has changed, or if the last one grows old.
     pub(super) fn tls_server(&self) -> Option<Server> {
-        let mut state = self.0.certificate.0.lock();
+        let mut state = self.0.certificate.state.lock();
         if let (None, Some(authority)) = (&state.files.identity, &self.image().security().authority) {
             let is_good = |shown: &Shown| {
                 let days_left = self.days_until(shown.ends_ms);
@@ -109,7 +113,7 @@ impl Access {
 
     fn read_files(&self) -> Result<(), tls::Error> {
         let files = Files::read(self.settings())?;
-        let mut state = self.0.certificate.0.lock();
+        let mut state = self.0.certificate.state.lock();
         if files != state.files {
             *state = State::new(files)?;
             tracing::info!("the changed files of tls.certificate, tls.key or tls.client_ca are in use");
@@ -118,7 +122,7 @@ impl Access {
     }
 
     fn warn(&self, error: &tls::Error) {
-        if self.0.refusals.count("certificate").is_some() {
+        if self.0.certificate.warnings.count(&error.to_string()).is_some() {
             tracing::warn!(%error, "this node keeps its old certificate, if it has one");
         }
     }
@@ -126,12 +130,12 @@ impl Access {
     /// Sets the gauges, for a scrape.
     pub fn show_days_left(&self) {
         let _renewed = self.tls_server();
-        let node = self.0.certificate.0.lock().shown.as_ref().map(|shown| shown.ends_ms);
+        let node = self.0.certificate.state.lock().shown.as_ref().map(|shown| shown.ends_ms);
         let image = self.image();
         let ca = image.security().authority.as_ref().and_then(|ca| ends_ms(ca.certificate.as_bytes()).ok());
         for (certificate, ends_ms) in [("node", node), ("ca", ca)] {
             let Some(ends_ms) = ends_ms else { continue };
-            let gauge = self.metrics().security.days_left.get_or_create_owned(&CertificateLabel { certificate });
+            let gauge = self.metrics().health.days_left.get_or_create_owned(&CertificateLabel { certificate });
             gauge.set(self.days_until(ends_ms));
         }
     }

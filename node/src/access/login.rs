@@ -146,10 +146,15 @@ impl Access {
         }
     }
 
-    /// Refuses a login whose message cannot be read, or whose token is wrong.
+    /// Refuses a login whose message cannot be read.
     pub async fn refuse_login(&self, caller: &Caller) -> Refusal {
         tokio::time::sleep(REFUSED_AFTER).await;
         self.wrong_login(caller, b"")
+    }
+
+    pub async fn refuse_token(&self, caller: &Caller) -> Refusal {
+        tokio::time::sleep(REFUSED_AFTER).await;
+        self.refuse(caller, Refusal::WrongToken)
     }
 
     /// The token that this process has made. It gives all rights on this node's admin port.

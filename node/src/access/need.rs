@@ -58,6 +58,8 @@ impl Access {
         if need.act != Act::Look && caller.principal != Principal::Owner {
             self.await_membership().await?;
         }
-        self.allows(caller, need).map_err(|refusal| self.refuse(caller, refusal))
+        self.allows(caller, need).map_err(|refusal| self.refuse(caller, refusal))?;
+        drop(self.visit(caller));
+        Ok(())
     }
 }

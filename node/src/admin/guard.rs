@@ -1,4 +1,4 @@
-//! What stands before every route but the probes: finds out who calls, and whether that caller has what the route needs.
+//! What stands before every route but the probes: finds out who calls, and whether the caller has what it needs.
 //! The caller then goes into the request's extensions. Invariant: nothing of a refused request's body is read.
 use std::sync::Arc;
 
@@ -54,7 +54,7 @@ pub async fn pass(
         Err(refusal) => return with_challenge(Problem::from(refusal).into_response()),
     };
 
-    let action = format!("{} {}", request.method(), request.uri().path());
+    let action = format!("{} {}", request.method(), request.uri());
     request.extensions_mut().insert(caller.clone());
     let response = budget::take_turn(&guard.budget, &peer, request, next).await;
     // A change of security is recorded where it is made.
@@ -97,19 +97,18 @@ impl Guard {
                 let login = access.log_in(caller, name.as_bytes(), password.as_bytes(), known).await;
                 if needs_login { login } else { Ok(login.unwrap_or(Principal::Anonymous)) }
             }
-            Some(Credentials::Token(_)) if needs_login => Err(access.refuse_login(caller).await),
+            Some(Credentials::Token(_)) if needs_login => Err(access.refuse_token(caller).await),
             _ => Ok(access.certified(caller).await.unwrap_or(Principal::Anonymous)),
         }
     }
 
-    /// Notes the caller's visit, and ends a stream of events once the caller could not ask for it again.
+    /// Ends a stream of events once the caller could not ask for it again.
     fn until_revoked(self, caller: Caller, body: Body) -> Body {
-        let visit = self.access.visit(&caller);
         if body.size_hint().exact().is_some() {
             return body;
         }
         let revoked = async move {
-            let _visit = visit;
+            let _visit = self.access.visit(&caller);
             self.access.revoked(|| self.access.allows(&caller, self.need.unwrap_or(Need::VIEW))).await
         };
         Body::from_stream(body.into_data_stream().take_until(revoked))

@@ -23,13 +23,12 @@ mod vhosts;
 use std::sync::Arc;
 
 use axum::extract::{DefaultBodyLimit, Request};
-use axum::middleware::{from_fn, from_fn_with_state, map_request, map_response};
+use axum::middleware::{from_fn, map_request, map_response};
 use axum::routing::{any, delete, get, post, put};
 use axum::{Extension, Router};
 use model::NodeId;
 use model::controller::security::Role;
 
-use super::guard::{self, Guard};
 use crate::access::{Act, Need};
 use crate::rooms::Rooms;
 
@@ -39,7 +38,7 @@ pub use refusal::Refusal;
 const BODY_BYTES_MAX: usize = 32 << 20;
 
 /// Every page under `/api`.
-pub fn routes(guard: &Guard) -> Router<Rooms> {
+pub fn routes(guarded: impl Fn(Router<Rooms>, Need) -> Router<Rooms>) -> Router<Rooms> {
     let imports = Extension(Arc::new(import::Imports::default()));
     let groups = [
         (Need::new(Role::Management, Act::Look), topology_routes().merge(monitoring_routes())),
@@ -61,7 +60,7 @@ pub fn routes(guard: &Guard) -> Router<Rooms> {
             .route_layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
             .route_layer(from_fn(listing::shape))
             .route_layer(map_response(refusal::from_rejection));
-        all = all.merge(group.route_layer(from_fn_with_state(guard.needing(need), guard::pass)));
+        all = all.merge(guarded(group, need));
     }
     all.method_not_allowed_fallback(absent::method)
 }

@@ -44,7 +44,7 @@ pub fn all(rooms: Rooms, console: Router<Rooms>) -> Router {
     pages
         .merge(console.route_layer(for_anybody))
         .route("/v1/openapi.json", get(async move || Json(document)).route_layer(behind(Need::VIEW)))
-        .merge(management::routes(&guard))
+        .merge(management::routes(|group, need| group.route_layer(behind(need))))
         .fallback(async move || Problem::not_found(unknown))
         .method_not_allowed_fallback(async || {
             Problem::new(StatusCode::METHOD_NOT_ALLOWED, "the page answers to another method")

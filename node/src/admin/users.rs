@@ -43,7 +43,7 @@ pub struct UserFields {
 pub struct UserChanged {
     #[serde(flatten)]
     pub changed: Changed,
-    /// This node's `amqp.users` has the same name, which counts while the cluster has no such user and requires no login.
+    /// This node's `amqp.users` has the same name, which counts unless the cluster has it or requires logins.
     pub is_also_configured: bool,
 }
 

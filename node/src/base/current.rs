@@ -28,14 +28,16 @@ impl Base {
 
     /// Brings this node's image up to date, unless that was just tried. False if no controller's leader confirms it.
     pub async fn check_image(&self) -> bool {
+        let called = Instant::now();
         let mut checked = self.conditions.image_checked.lock().await;
         if let Some((at, is_current)) = *checked
-            && at.elapsed() < CHECK_HOLDS
+            && called < at + CHECK_HOLDS
         {
             return is_current;
         }
 
-        let deadline = Instant::now() + CHECK_WITHIN;
+        let began = Instant::now();
+        let deadline = began + CHECK_WITHIN;
         let caught_up = async {
             loop {
                 match self.confirmed_image().await {
@@ -45,7 +47,8 @@ impl Base {
             }
         };
         let is_current = matches!(timeout_at(deadline, caught_up).await, Ok(Ok(())));
-        *checked = Some((Instant::now(), is_current));
+        // A confirmation vouches for the moment at which it was asked, however long it took.
+        *checked = Some((if is_current { began } else { Instant::now() }, is_current));
         is_current
     }
 

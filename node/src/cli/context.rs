@@ -17,7 +17,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
 
-use super::credentials::{self, Login};
+use super::credentials::{self, Command, Login};
 use super::output::{Format, print, table};
 use super::{Output, check, http};
 use crate::config::load::pasted_hint;
@@ -47,7 +47,7 @@ enum Verb {
     Ls,
     /// Add a context, or replace it; it keeps the options of the login, and FLOTILLA_PASSWORD
     #[command(
-        after_help = "Examples:\n  flotilla context add prod --bootstrap node1:9092,node2:9092 --admin node1:9640\n  flotilla context add prod --bootstrap node1:9092 --admin node1:9640 --ca ca.pem --user ann"
+        after_help = "Examples:\n  flotilla context add prod --bootstrap node1:9092,node2:9092 --admin node1:9640\n  flotilla context add prod -b n1:9092 --admin n1:9640 --ca ca.pem --user ann"
     )]
     Add {
         /// Context name
@@ -122,12 +122,15 @@ pub fn admin() -> String {
     IN_USE.get().map_or_else(|| DEV.1.to_owned(), |addresses| with_other_nodes(&addresses.admin))
 }
 
-/// Makes `given`, completed by the context, the login of the process. `admin` is the command's `--admin`, if it has one.
-pub fn log_in(given: Login, admin: Option<&str>) -> anyhow::Result<()> {
-    let Some(context) = IN_USE.get() else {
-        return given.completed()?.take_effect(admin.is_some_and(credentials::is_https));
-    };
-    given.completed()?.or(&context.login).take_effect(credentials::is_https(admin.unwrap_or(&context.admin)))
+/// Makes `given`, completed by the context, the login of the process. If the command `is_elsewhere`, at addresses of
+/// its own, only a context with a CA lends its login: any other would send its password to a stranger.
+pub fn log_in(given: Login, mut command: Command, is_elsewhere: bool) -> anyhow::Result<()> {
+    let mut login = given.completed()?;
+    if let Some(context) = IN_USE.get().filter(|context| !is_elsewhere || context.login.has_own_ca()) {
+        login = login.or(&context.login);
+        command.is_https |= credentials::is_https(&context.admin);
+    }
+    login.take_effect(command)
 }
 
 /// The remembered nodes, by the admin addresses of their context. Each carries its cluster's id, since an address may
@@ -187,7 +190,7 @@ pub async fn run(options: &Options) -> anyhow::Result<ExitCode> {
         Verb::Add { name, bootstrap, admin, login } => {
             http::parse(admin)?;
             let login = login.clone().completed()?;
-            login.take_effect(credentials::is_https(admin))?;
+            login.take_effect(Command { is_https: credentials::is_https(admin), ..Command::default() })?;
             if remember_nodes(admin).await.is_err() {
                 eprintln!("no cluster answers at {admin} yet; `flotilla cluster health` finds its other nodes later");
             }

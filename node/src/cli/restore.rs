@@ -158,6 +158,9 @@ fn security_warnings(cluster: &NewCluster) -> Vec<&'static str> {
     if !security.users.is_empty() {
         warnings.push("users and passwords return as they were at the backup, also those removed or changed since");
     }
+    if security.switches.tls_required && security.authority.is_none() {
+        warnings.push("the new cluster requires TLS, so its nodes need tls.certificate; --open requires nothing");
+    }
     if security.switches.login_required {
         warnings.push("the new cluster requires logins, so its nodes need cluster.secret; --open requires nothing");
     }

@@ -1,7 +1,7 @@
 //! One pipelined connection to a broker, with at most `INFLIGHT_MAX` requests in flight. Invariant: responses arrive in
 //! request order.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::Duration;
@@ -14,16 +14,13 @@ use tokio::task::AbortHandle;
 use wire::kafka::messages::{self, RequestBody, ResponseBody};
 use wire::kafka::{ApiKey, frame};
 
-use super::{Error, Opened};
+use super::Error;
+use super::login::{CLIENT_ID, Opened, Versions};
 use crate::seams::Stream;
 
-pub(super) const CLIENT_ID: &str = "flotilla";
 const ANSWER_DEADLINE: Duration = Duration::from_secs(30);
 const INFLIGHT_MAX: usize = 256;
 const FRAME_BYTES_MAX: usize = 256 << 20;
-
-/// Offered versions by API key.
-pub type Versions = BTreeMap<i16, (i16, i16)>;
 
 /// The requests in flight; `None` once the connection is gone.
 type Pipeline = Mutex<Option<VecDeque<(i32, oneshot::Sender<Bytes>)>>>;

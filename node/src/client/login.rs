@@ -1,6 +1,7 @@
 //! Opens a connection to a broker: TLS, the versions that it offers, and the login.
 //! Invariant: a password leaves this process only under TLS; without TLS the login is SCRAM.
 
+use std::collections::BTreeMap;
 use std::io;
 
 use bytes::Bytes;
@@ -10,16 +11,19 @@ use wire::kafka::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use wire::kafka::{ErrorCode, Str};
 use wire::sasl::{Hash, Plain, scram};
 
-use super::connection::CLIENT_ID;
-use super::{Error, Versions};
+use super::Error;
 use crate::config::Secret;
 use crate::seams::{Net, Stream, TcpNet, tls};
 
+pub(super) const CLIENT_ID: &str = "flotilla";
 const NOT_KAFKA: &str =
     "no Kafka answer came. The Kafka port is 9092 by default; a cluster that requires TLS needs --ca";
 const NO_TLS: &str = "the port does not answer in TLS: has its node a certificate?";
 const NO_LOGIN: &str = "it serves no client without a login: give --user";
 const RESPONSE_BYTES_MAX: u32 = 1 << 20;
+
+/// Offered versions by API key.
+pub type Versions = BTreeMap<i16, (i16, i16)>;
 
 /// How a client shows who it is, and knows whom it has reached. The default is anonymous and plain.
 #[derive(Clone, Default)]

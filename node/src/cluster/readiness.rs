@@ -34,8 +34,12 @@ impl Cluster {
         let reason = match &*self.membership.borrow() {
             _ if self.is_stopping() => Some("this node is stopping".to_owned()),
             _ if let Some(failure) = self.tasks.failure() => Some(failure.to_owned()),
+            Membership::Member if let Some(lack) = self.access().lack() => Some(lack.to_owned()),
             Membership::Member => self.controller_fault().or_else(|| self.broken_replica()).or_else(|| self.starting()),
-            Membership::Seeking(reason) | Membership::Refused(reason) => Some(reason.clone()),
+            Membership::Seeking(reason) | Membership::Refused(reason) => match self.access().lack() {
+                Some(lack) => Some(format!("{reason}; {lack}")),
+                None => Some(reason.clone()),
+            },
         };
         let Some(reason) = reason else { return Readiness { ready: true, reason: String::new() } };
 

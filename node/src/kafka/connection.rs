@@ -41,6 +41,8 @@ const TRANSFER_BYTES_PER_SECOND: usize = 128 << 10;
 const DRAIN: Duration = Duration::from_secs(5);
 /// How long a stopping node waits to answer a new connection once: a client that is reset backs off.
 const FIRST_REQUEST: Duration = Duration::from_secs(1);
+/// How long a client has to read why its login has failed.
+const FAILURE_READ: Duration = Duration::from_secs(1);
 /// Holds the length, the header and small bodies; larger bodies are read straight into their own memory.
 const READ_BUFFER_BYTES: usize = 8 << 10;
 /// The largest frame of a client that has yet to log in.
@@ -165,6 +167,11 @@ async fn read_requests(
 ) -> Result<(), Error> {
     let allowance = shared.budget.connection();
     loop {
+        if let Some(failure) = login.failure() {
+            // kafka-python drops a response that arrives together with the end of the stream.
+            drop(timeout(FAILURE_READ, reader.fill_buf()).await);
+            return Err(failure);
+        }
         let read = match login.deadline()? {
             Some(deadline) => {
                 let read = timeout_at(deadline, read_login_frame(&mut reader, &login)).await;

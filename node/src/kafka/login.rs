@@ -62,7 +62,6 @@ pub(super) struct Login {
     /// When the connection, or its latest login, began, and its requests since then.
     began: Instant,
     requests: u32,
-    /// Why the connection ends after its last answer.
     failure: Option<&'static str>,
     /// Set from the first request that is no part of a login.
     visit: Option<Visit>,
@@ -79,14 +78,16 @@ impl Login {
         &self.shared.rooms.access
     }
 
+    /// Why the connection ends, once a login has failed.
+    pub(super) fn failure(&self) -> Option<Error> {
+        self.failure.map(Error::Refused)
+    }
+
     /// When the client must have logged in; `None` if it may send any request.
     ///
     /// # Errors
-    /// The login has failed, or takes too many requests.
+    /// The login takes too many requests.
     pub(super) fn deadline(&mut self) -> Result<Option<Instant>, Error> {
-        if let Some(failure) = self.failure {
-            return Err(Error::Refused(failure));
-        }
         if self.exchange.is_none() && (self.visit.is_some() || self.access().admits(&self.caller).is_ok()) {
             return Ok(None);
         }

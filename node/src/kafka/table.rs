@@ -119,6 +119,7 @@ fn answer(api: ApiKey, call: Call, body: Bytes) -> Answer {
         ApiKey::DescribeCluster => typed(call, body, api::describe_cluster::answer),
         ApiKey::DescribeTopicPartitions => typed(call, body, api::describe_topic_partitions::answer),
         ApiKey::DescribeLogDirs => typed(call, body, api::describe_log_dirs::answer),
+        ApiKey::DescribeClientQuotas => typed(call, body, api::describe_client_quotas::answer),
         ApiKey::DescribeUserScramCredentials => typed(call, body, api::describe_user_scram_credentials::answer),
         ApiKey::AlterUserScramCredentials => typed(call, body, api::alter_user_scram_credentials::answer),
         ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => {

@@ -1,9 +1,12 @@
-//! The metrics that say which node this is, whether it can serve, and what it finds wrong in the cluster.
+//! The metrics that say which node this is, whether it can serve, whom it refuses, and what it finds wrong.
 
 use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
+
+use super::ListenerLabel;
 
 /// Label: one node of one cluster.
 #[derive(Clone, Debug, Default, Hash, PartialEq, Eq, EncodeLabelSet)]
@@ -21,12 +24,20 @@ pub struct FindingLabel {
     pub severity: &'static str,
 }
 
-/// Set at each scrape.
+/// Label: `node` for the certificate that this node shows, `ca` for the one of the cluster's CA.
+#[derive(Clone, Debug, Default, Hash, PartialEq, Eq, EncodeLabelSet)]
+pub struct CertificateLabel {
+    pub certificate: &'static str,
+}
+
+/// The gauges are set at each scrape.
 #[derive(Default)]
 pub struct Health {
     pub info: Family<NodeLabel, Gauge>,
     pub ready: Gauge,
     pub findings: Family<FindingLabel, Gauge>,
+    pub days_left: Family<CertificateLabel, Gauge>,
+    pub refused: Family<ListenerLabel, Counter>,
 }
 
 impl Health {
@@ -35,5 +46,9 @@ impl Health {
         registry.register("ready", "1 while /readyz answers 200", self.ready.clone());
         let findings = "Nodes, links, partitions or topics with this finding, as this node sees the cluster";
         registry.register("findings", findings, self.findings.clone());
+        let days_left = "Whole days until a certificate ends; absent without a certificate";
+        registry.register("certificate_days_left", days_left, self.days_left.clone());
+        let refused = "Clients and requests refused for lack of TLS, a right login or a permission";
+        registry.register("access_refused", refused, self.refused.clone());
     }
 }

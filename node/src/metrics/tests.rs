@@ -62,6 +62,8 @@ fn alerts_and_dashboards_name_metrics_that_exist() {
     drop(raft.differences.get_or_create(&DifferenceLabel { group: 0, nodes: "1,2".to_owned() }));
     drop(metrics.connections_refused.get_or_create(&ListenerLabel { listener: "kafka" }));
     drop(metrics.health.info.get_or_create(&NodeLabel::default()));
+    drop(metrics.health.days_left.get_or_create(&CertificateLabel::default()));
+    drop(metrics.health.refused.get_or_create(&ListenerLabel { listener: "kafka" }));
     drop(metrics.health.findings.get_or_create(&FindingLabel::default()));
     let encoded = metrics.encode();
     let types = encoded.lines().filter_map(|line| line.strip_prefix("# TYPE "));

@@ -58,7 +58,7 @@ type Verdict = Result<(), Refusal>;
 /// What both sides say when a proof is wrong.
 const OTHER_SECRET: &str = "the two nodes have different secrets: cluster.secret must be the same on all nodes";
 const RELAYED: &str = "the proof does not fit the encrypted connection: something between the nodes opens their TLS";
-const NO_SECRET: &str = "the cluster requires logins, so all its nodes need cluster.secret";
+pub const NO_SECRET: &str = "the cluster requires logins, so all its nodes need cluster.secret";
 
 /// The other side says hello in another peer format.
 #[derive(Clone, Copy, Debug, thiserror::Error)]

@@ -189,6 +189,7 @@ fn describe_request(api: ApiKey, version: i16, id: Uuid) -> AnyRequest {
             let topics = vec![describe_quorum::request::TopicData { topic_name, partitions, ..Default::default() }];
             AnyRequest::DescribeQuorum(messages::DescribeQuorumRequest { topics, ..Default::default() })
         }
+        ApiKey::DescribeClientQuotas => AnyRequest::DescribeClientQuotas(Default::default()),
         ApiKey::DescribeProducers => {
             let topics = vec![TopicRequest { name: name(), partition_indexes: vec![0, 1], ..Default::default() }];
             AnyRequest::DescribeProducers(messages::DescribeProducersRequest { topics, ..Default::default() })
@@ -280,6 +281,7 @@ fn codes(response: &AnyResponse) -> Vec<i16> {
         AnyResponse::DescribeProducers(r) => {
             r.topics.iter().flat_map(|t| &t.partitions).map(|p| p.error_code).collect()
         }
+        AnyResponse::DescribeClientQuotas(r) => vec![r.error_code],
         AnyResponse::DescribeCluster(r) => vec![r.error_code],
         AnyResponse::DescribeTopicPartitions(r) => r.topics.iter().map(|t| t.error_code).collect(),
         AnyResponse::DescribeLogDirs(r) => r.results.iter().map(|d| d.error_code).chain([r.error_code]).collect(),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{Algorithm, Authority, Password, ScramKeys, Security, User, check_user_name};
-use crate::controller::{Code, Error, Image};
+use crate::controller::{Code, Error};
 use crate::limits::{USER_BYTES_MAX, USERS_MAX};
 use crate::named::{Named, is_default};
 use crate::size::stored;
@@ -74,14 +74,6 @@ impl fmt::Display for SecurityChange {
             Self::RequireTls(is_required) => write!(f, "set tls.required={is_required}"),
             Self::RequireLogin(is_required) => write!(f, "set login.required={is_required}"),
         }
-    }
-}
-
-impl Image {
-    pub(in crate::controller) fn secure(&mut self, changes: Vec<SecurityChange>) -> Vec<Result<(), Error>> {
-        let sections = Arc::make_mut(&mut Arc::make_mut(&mut self.settings).sections);
-        let security = Arc::make_mut(&mut sections.security);
-        changes.into_iter().map(|change| security.apply(change)).collect()
     }
 }
 

@@ -55,6 +55,8 @@ impl Plan {
         }
 
         let NodeCut { wall_ms, lacks_security, .. } = *metadata;
+        let is_one_caller = cuts.values().all(|cut| cut.lacks_security == lacks_security);
+        anyhow::ensure!(is_one_caller, "a node's token serves only that node: use --user, or the setting admin.token");
         let mut plan = Self { wall_ms, lacks_security, sources: Vec::new(), left_out: BTreeMap::new() };
         for (&group, name) in metadata.names.iter().filter(|(group, _)| !metadata.exclusive.contains(group)) {
             let choice = choose(cuts, group);

@@ -88,14 +88,19 @@ async fn check(list: &str) -> anyhow::Result<Health> {
 
 /// Checks that node `id` of this cluster is who answers at `admin`, and that it is ready.
 async fn probe(cluster_id: &str, id: u32, admin: &str) -> anyhow::Result<()> {
-    let identify = async { get(admin, "/v1/cluster").await?.json::<Cluster>() };
-    let found = identify.await.with_context(|| format!("node {id}"))?;
+    let asked = get(admin, "/v1/cluster").await.with_context(|| format!("node {id}"))?;
+    // One node's token opens no other node, whose probe must then suffice.
+    let is_closed = matches!(asked.status, 401 | 403);
+    let found = if is_closed { None } else { Some(asked.json::<Cluster>().with_context(|| format!("node {id}"))?) };
     let advice = "correct its `advertise.admin`";
-    ensure!(found.node_id == id, "node {} answers at {admin}, the address of node {id}: {advice}", found.node_id);
+    if let Some(Cluster { node_id, .. }) = found {
+        ensure!(node_id == id, "node {node_id} answers at {admin}, the address of node {id}: {advice}");
+    }
 
     let answer = get(admin, "/readyz").await.with_context(|| format!("node {id}"))?;
     ensure!(answer.status == 200, "node {id} is not ready: {}", answer.body.trim());
-    ensure!(found.cluster_id == cluster_id, "another cluster answers at {admin}, the address of node {id}: {advice}");
+    let is_ours = found.is_none_or(|found| found.cluster_id == cluster_id);
+    ensure!(is_ours, "another cluster answers at {admin}, the address of node {id}: {advice}");
     Ok(())
 }
 

@@ -1,6 +1,6 @@
 //! Who this process is to the cluster: the options that say so, and the node token.
-//! Invariants: with a CA or an `https://` address, every connection uses TLS, also those to discovered nodes. A node's
-//! token goes to the address in its file, and nowhere else.
+//! Invariants: with a CA or an `https://` address, a password travels only under TLS, also to discovered nodes.
+//! A node's token goes to the address in its file, and nowhere else.
 
 use std::fs::{self, OpenOptions, Permissions};
 use std::io::Write;
@@ -30,6 +30,18 @@ static IN_USE: OnceLock<InUse> = OnceLock::new();
 struct InUse {
     credentials: Credentials,
     token: Option<Token>,
+    command: Command,
+}
+
+/// What the login depends on, besides its options.
+#[derive(Default)]
+pub struct Command {
+    /// An admin address begins with `https://`.
+    pub is_https: bool,
+    /// The value of `--admin`, if the user gave none.
+    pub default_admin: Option<String>,
+    /// The command must be the same caller on every node, so it does not look for the token of one.
+    pub asks_all_nodes: bool,
 }
 
 /// The options of every command that reaches a cluster. A context keeps them too.
@@ -80,16 +92,18 @@ impl Login {
         Self { ca, ..context.clone() }
     }
 
-    /// Makes this the login of the process.
-    pub fn take_effect(&self, is_https: bool) -> anyhow::Result<()> {
-        let token = self.token_file.as_deref().map(Token::read).transpose()?;
-        // A node's own token ends a lock-out, which may be one of certificates.
-        let is_of_node = token.as_ref().is_some_and(|token| token.address.is_some());
-        let wants_tls = (is_https || self.ca.is_some() || self.cert.is_some()) && !is_of_node;
+    /// Whether TLS keeps the password from any server but the cluster's own.
+    pub fn has_own_ca(&self) -> bool {
+        self.ca.is_some()
+    }
 
+    /// Makes this the login of the process.
+    pub fn take_effect(&self, command: Command) -> anyhow::Result<()> {
+        let token = self.token_file.as_deref().map(Token::read).transpose()?;
+        let wants_tls = command.is_https || self.ca.is_some() || self.cert.is_some();
         let tls = if wants_tls { Some(self.tls()?) } else { None };
         let user = self.user.as_ref().map(|name| anyhow::Ok((name.clone(), self.password()?))).transpose()?;
-        let _first = IN_USE.set(InUse { credentials: Credentials { tls, user }, token });
+        let _first = IN_USE.set(InUse { credentials: Credentials { tls, user }, token, command });
         Ok(())
     }
 
@@ -125,29 +139,38 @@ fn read_text(path: &Path) -> anyhow::Result<String> {
     Ok(text::decode(&fs::read(path).with_context(unreadable)?).with_context(unreadable)?.into_owned())
 }
 
-pub fn in_use() -> &'static Credentials {
-    &IN_USE.get_or_init(InUse::default).credentials
+fn in_use() -> &'static InUse {
+    IN_USE.get_or_init(InUse::default)
 }
 
 /// A Kafka client with the login of the process.
 pub fn client_of(bootstrap: &str) -> Client {
-    Client::with(bootstrap, in_use().clone())
+    Client::with(bootstrap, in_use().credentials.clone())
 }
 
-/// The admin address that `--token-file` names. Every request then goes there.
-pub fn token_address() -> Option<&'static str> {
-    IN_USE.get()?.token.as_ref()?.address.as_deref()
+/// The address in the file of `--token-file` takes the place of the default of `--admin`.
+pub fn admin_list(list: &str) -> &str {
+    let InUse { token, command, .. } = in_use();
+    let of_token = token.as_ref().and_then(|token| token.address.as_deref());
+    of_token.filter(|_| command.default_admin.as_deref() == Some(list)).unwrap_or(list)
+}
+
+/// How to connect to the admin port at `address`. A node's own token needs no TLS there, and so ends every lock-out.
+pub fn for_admin(address: &str) -> Credentials {
+    let InUse { credentials, token, .. } = in_use();
+    if token.as_ref().is_some_and(|token| token.is_of(address)) { Credentials::default() } else { credentials.clone() }
 }
 
 /// The header Authorization for the admin port at `address`. Without a login, a node of this machine gets its token.
 pub fn authorization(address: &str) -> Option<String> {
-    let InUse { credentials, token } = IN_USE.get_or_init(InUse::default);
+    let InUse { credentials, token, command } = in_use();
     let bearer = |token: &Token| format!("Bearer {}", token.secret);
     match (token, &credentials.user) {
-        (Some(token), _) => Some(bearer(token)),
+        (Some(token), _) if token.address.is_none() || token.is_of(address) => Some(bearer(token)),
         (_, Some((name, password))) => {
             Some(format!("Basic {}", STANDARD.encode(format!("{name}:{}", password.text()))))
         }
+        _ if command.asks_all_nodes => None,
         _ => Token::of_usual_folders().find(|token| token.is_of(address)).as_ref().map(bearer),
     }
 }

@@ -83,7 +83,7 @@ pub async fn delete(address: &str, path: &str, body: &Value) -> anyhow::Result<R
 
 /// The `host:port` of the first node in the list that is ready, or else of the first that answers.
 pub async fn choose(list: &str) -> anyhow::Result<String> {
-    let addresses = parse(credentials::token_address().unwrap_or(list))?;
+    let addresses = parse(list)?;
     if let [Address { host_port, cluster: None }] = &addresses[..] {
         return Ok(host_port.clone());
     }
@@ -108,6 +108,7 @@ pub struct Address {
 
 /// Reads a list of admin addresses.
 pub fn parse(list: &str) -> anyhow::Result<Vec<Address>> {
+    let list = credentials::admin_list(list);
     let entries: Vec<&str> = list.split(',').map(str::trim).filter(|entry| !entry.is_empty()).collect();
     ensure!(!entries.is_empty(), "the admin address is empty: give one such as 127.0.0.1:{DEFAULT_PORT}");
     entries.into_iter().map(Address::parse).collect()
@@ -145,7 +146,7 @@ impl Address {
 }
 
 fn url(host: &str) -> String {
-    format!("{}://{host}", if credentials::in_use().tls.is_some() { "https" } else { "http" })
+    format!("{}://{host}", if credentials::for_admin(host).tls.is_some() { "https" } else { "http" })
 }
 
 async fn send(host: &str, method: Method, path: &str, body: Option<&Value>) -> anyhow::Result<Response> {
@@ -177,7 +178,7 @@ async fn request(
 }
 
 async fn exchange(host: &str, request: Request<String>) -> anyhow::Result<hyper::Response<Bytes>> {
-    let stream = credentials::in_use().dial(host).await.map_err(|cause| {
+    let stream = credentials::for_admin(host).dial(host).await.map_err(|cause| {
         let hint = connect_hint(&cause);
         anyhow!(cause).context(format!("cannot connect to {}{hint}", url(host)))
     })?;

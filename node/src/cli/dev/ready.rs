@@ -32,7 +32,10 @@ pub async fn node(admin: &str) {
 pub async fn cluster(client: &Client, admins: &[String]) -> anyhow::Result<()> {
     let started = Instant::now();
     let all = futures::future::join_all(admins.iter().map(|admin| node(admin)));
-    let are_ready = tokio::time::timeout(PATIENCE, all).await.is_ok();
+    let are_ready = tokio::select! {
+        waited = tokio::time::timeout(PATIENCE, all) => waited.is_ok(),
+        () = secret_is_missed(admins) => bail!("this cluster requires logins: give its nodes --set cluster.secret=..."),
+    };
     check_members(admins).await?;
     if !are_ready {
         bail!("not every node was ready within {} s{}", PATIENCE.as_secs(), reasons(admins).await);
@@ -47,6 +50,15 @@ pub async fn cluster(client: &Client, admins: &[String]) -> anyhow::Result<()> {
     let probe_ms = started.elapsed().as_millis() as u64 - nodes_ms;
     tracing::info!(nodes_ms, probe_ms, "nodes and probe");
     Ok(())
+}
+
+async fn secret_is_missed(admins: &[String]) {
+    loop {
+        sleep(Duration::from_secs(2)).await;
+        if reasons(admins).await.contains("need cluster.secret") {
+            return;
+        }
+    }
 }
 
 async fn is_closed(admins: &str) -> bool {

@@ -11,6 +11,9 @@ use super::encrypted::{certificates, key, provider, roots, stream, unusable};
 use super::{Error, Identity};
 use crate::seams::Stream;
 
+/// Enough for a long chain of certificates. rustls would keep four times as much for each stranger.
+const HANDSHAKE_BYTES_MAX: usize = 16 << 10;
+
 /// Cheap to clone.
 #[derive(Clone)]
 pub struct Server(TlsAcceptor);
@@ -41,8 +44,11 @@ impl Server {
     ///
     /// # Errors
     /// The connection or the handshake fails.
-    pub async fn accept(&self, plain: Stream) -> io::Result<(Stream, Option<Vec<u8>>)> {
-        let tls = Box::pin(self.0.accept(plain)).await?;
+    pub async fn accept(&self, mut plain: Stream) -> io::Result<(Stream, Option<Vec<u8>>)> {
+        plain.limit_reads(Some(HANDSHAKE_BYTES_MAX));
+        let mut tls = Box::pin(self.0.accept(plain)).await?;
+        tls.get_mut().0.limit_reads(None);
+
         let certificate = tls.get_ref().1.peer_certificates().and_then(<[_]>::first).map(|first| first.to_vec());
         Ok((stream(tls), certificate))
     }

@@ -289,6 +289,7 @@ pub(crate) const fn of(api: ApiKey) -> &'static [Field] {
         ApiKey::ConsumerGroupDescribe => groups::CONSUMER_GROUP_DESCRIBE,
         ApiKey::ListConfigResources => LIST_CONFIG_RESOURCES,
         ApiKey::DescribeTopicPartitions => DESCRIBE_TOPIC_PARTITIONS,
+        ApiKey::DescribeClientQuotas => security::DESCRIBE_QUOTAS,
         ApiKey::SaslHandshake => security::SASL_HANDSHAKE,
         ApiKey::SaslAuthenticate => security::SASL_AUTHENTICATE,
         ApiKey::DescribeUserScramCredentials => security::DESCRIBE_CREDENTIALS,

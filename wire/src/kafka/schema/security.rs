@@ -1,6 +1,6 @@
-//! Logins and users: their requests, and their responses below.
+//! Logins, users and quotas: their requests, and their responses below.
 
-use super::{I8, I16, I32, I64, STR, STR_ARRAY, array_of};
+use super::{BOOL, I8, I16, I32, I64, STR, STR_ARRAY, array_of};
 use crate::bound::{Field, Kind, field};
 
 const USER: Field = field("user", STR);
@@ -14,6 +14,14 @@ pub(super) mod request {
     pub(in crate::kafka::schema) const SASL_HANDSHAKE: &[Field] = &[field("mechanism", STR)];
 
     pub(in crate::kafka::schema) const SASL_AUTHENTICATE: &[Field] = &[TOKEN];
+
+    pub(in crate::kafka::schema) const DESCRIBE_QUOTAS: &[Field] = &[
+        field(
+            "components",
+            array_of![field("entity type", STR), field("match type", I8), field("match", STR).nullable(0)],
+        ),
+        field("strict", BOOL),
+    ];
 
     pub(in crate::kafka::schema) const DESCRIBE_CREDENTIALS: &[Field] = &[field("users", array_of![USER]).nullable(0)];
 
@@ -34,6 +42,12 @@ pub(super) mod response {
     const MESSAGE: Field = field("error message", STR).nullable(0);
 
     pub(in crate::kafka::schema) const SASL_HANDSHAKE: &[Field] = &[ERROR, field("mechanisms", STR_ARRAY)];
+
+    const ENTITY: Field = field("entity", array_of![field("type", STR), field("name", STR).nullable(0)]);
+    const QUOTAS: Field = field("values", array_of![field("key", STR), field("value", Kind::Fixed(8))]);
+
+    pub(in crate::kafka::schema) const DESCRIBE_QUOTAS: &[Field] =
+        &[THROTTLE, ERROR, MESSAGE, field("entries", array_of![ENTITY, QUOTAS]).nullable(0)];
 
     pub(in crate::kafka::schema) const SASL_AUTHENTICATE: &[Field] =
         &[ERROR, MESSAGE, TOKEN, field("session lifetime", I64).since(1)];

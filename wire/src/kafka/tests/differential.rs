@@ -62,6 +62,7 @@ fn request_through_oracle(api: ApiKey, version: i16, body: Bytes) -> Option<Byte
         ApiKey::ConsumerGroupDescribe => through::<oracle::ConsumerGroupDescribeRequest>(version, body),
         ApiKey::ListConfigResources => through::<oracle::ListConfigResourcesRequest>(version, body),
         ApiKey::DescribeTopicPartitions => through::<oracle::DescribeTopicPartitionsRequest>(version, body),
+        ApiKey::DescribeClientQuotas => through::<oracle::DescribeClientQuotasRequest>(version, body),
         ApiKey::SaslHandshake => through::<oracle::SaslHandshakeRequest>(version, body),
         ApiKey::SaslAuthenticate => through::<oracle::SaslAuthenticateRequest>(version, body),
         ApiKey::DescribeUserScramCredentials => through::<oracle::DescribeUserScramCredentialsRequest>(version, body),
@@ -108,6 +109,7 @@ fn response_through_oracle(api: ApiKey, version: i16, body: Bytes) -> Option<Byt
         ApiKey::ConsumerGroupDescribe => through::<oracle::ConsumerGroupDescribeResponse>(version, body),
         ApiKey::ListConfigResources => through::<oracle::ListConfigResourcesResponse>(version, body),
         ApiKey::DescribeTopicPartitions => through::<oracle::DescribeTopicPartitionsResponse>(version, body),
+        ApiKey::DescribeClientQuotas => through::<oracle::DescribeClientQuotasResponse>(version, body),
         ApiKey::SaslHandshake => through::<oracle::SaslHandshakeResponse>(version, body),
         ApiKey::SaslAuthenticate => through::<oracle::SaslAuthenticateResponse>(version, body),
         ApiKey::DescribeUserScramCredentials => through::<oracle::DescribeUserScramCredentialsResponse>(version, body),
@@ -166,7 +168,7 @@ fn responses_agree() {
         assert_eq!(id, 99);
         let written = response.encode(version, 99).expect(&context).slice(4..);
         let again = AnyResponse::decode(api.key, version, written.clone()).expect(&context);
-        assert_eq!(again, (99, response), "{context}");
+        assert_eq!(format!("{again:?}"), format!("{:?}", (99, response)), "{context}"); // A quota may be NaN.
         let mut body = written;
         let header = oracle::ResponseHeader::decode(&mut body, api.response_header_version(version)).unwrap();
         assert_eq!(header.correlation_id, 99);
