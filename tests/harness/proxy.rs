@@ -47,6 +47,8 @@ struct State {
     processes: BTreeMap<u32, u32>,
     open: BTreeMap<u64, (Way, [TcpStream; 2])>,
     accepted: u64,
+    /// The bytes of all connections, once [`Proxy::record`] is called.
+    recorded: Option<Vec<u8>>,
     over: bool,
 }
 
@@ -78,6 +80,12 @@ impl Proxy {
     pub fn heal(&self) {
         self.shared.lock().weather.clear();
         self.shared.changed.notify_all();
+    }
+
+    /// Keeps all traffic from now on, and returns what was kept since the last call. A recording proxy also carries
+    /// callers that are no node, as node 0.
+    pub fn record(&self) -> Vec<u8> {
+        self.shared.lock().recorded.replace(Vec::new()).unwrap_or_default()
     }
 
     /// Ends every connection between nodes at once.
@@ -165,7 +173,8 @@ fn accept(shared: &Arc<Shared>, listener: &TcpListener, node: u32, target: Socke
         }
         let shared = shared.clone();
         spawn(move || {
-            if let Some(from) = shared.caller(&stream) {
+            let client = shared.lock().recorded.is_some().then_some(0);
+            if let Some(from) = shared.caller(&stream).or(client) {
                 carry(&shared, stream, (from, node), target);
             }
         });
@@ -216,6 +225,9 @@ fn take_in(shared: &Shared, way: Way, mut from: TcpStream, chunks: &SyncSender<(
     let mut buffer = vec![0; CHUNK_BYTES];
     let mut dice = Dice::new(u64::from(way.0) << 32 | u64::from(way.1));
     while let Ok(count) = from.read(&mut buffer) {
+        if let Some(recorded) = &mut shared.lock().recorded {
+            recorded.extend(&buffer[..count]);
+        }
         let Weather { delay, jitter, .. } = shared.weather(way);
         let due = Instant::now() + delay + dice.between_ms(0, jitter.as_millis() as u64);
         if count == 0 || chunks.send((due, buffer[..count].to_vec())).is_err() {

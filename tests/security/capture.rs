@@ -1,0 +1,84 @@
+//! What an eavesdropper reads. Recording proxies stand before every port of a cluster of two nodes.
+
+use std::net::SocketAddr;
+use std::path::Path;
+
+use harness::{Proxy, Servers, free_ports};
+use serde_json::json;
+
+use crate::amqp::Amqp;
+use crate::curl::{Call, Who};
+use crate::site::{SECRET, Site};
+
+/// What the messages through each door consist of.
+const WORDS: [&str; 3] = ["sent-by-kafka", "sent-by-amqp", "sent-by-http"];
+const RECORDS: usize = 500;
+
+/// The proxy before the clients' ports: Kafka of both nodes, then AMQP and HTTP of node 1.
+struct Doors {
+    proxy: Proxy,
+    first_port: u16,
+}
+
+impl Doors {
+    fn before(site: &mut Site) -> Self {
+        let targets = [site.node().kafka(), site.servers.nodes[1].kafka(), site.node().amqp(), site.node().admin()];
+        let first_port = free_ports(4);
+        let pairs: Vec<(u16, u16)> = (first_port..).zip(targets.map(|target| target.port())).collect();
+        let doors = Self { proxy: Proxy::start(&pairs), first_port };
+        for (index, node) in (0..).zip(&mut site.servers.nodes) {
+            node.environment.insert("FLOTILLA__ADVERTISE__KAFKA", doors.address(index).to_string());
+        }
+        doors
+    }
+
+    fn address(&self, index: u16) -> SocketAddr {
+        SocketAddr::from(([127, 0, 0, 1], self.first_port + index))
+    }
+}
+
+#[test]
+fn a_capture_holds_the_messages_of_a_plain_cluster_and_none_once_it_is_encrypted() {
+    let mut site = Site { servers: Servers::new(2, &[]) };
+    let doors = Doors::before(&mut site);
+    site.restart();
+    site.ok("queue declare jobs");
+    for (way, capture) in capture_load(&site, &doors, "plain", None) {
+        assert_eq!(words_in(&capture), WORDS, "{way}");
+    }
+
+    site.set("FLOTILLA__CLUSTER__SECRET", SECRET);
+    site.restart();
+    let ca = site.init_tls();
+    for (way, capture) in capture_load(&site, &doors, "encrypted", Some(&ca)) {
+        assert!(capture.len() > RECORDS * WORDS[0].len(), "the load goes past the proxy {way}");
+        assert_eq!(words_in(&capture), [""; 0], "{way}");
+    }
+}
+
+/// Writes and reads through every door, and returns the traffic meanwhile.
+fn capture_load(site: &Site, doors: &Doors, topic: &str, ca: Option<&Path>) -> [(&'static str, Vec<u8>); 2] {
+    doors.proxy.record();
+    site.servers.proxy.record();
+    let [by_kafka, by_amqp, by_http] = WORDS.map(|word| word.repeat(4));
+
+    let options = format!("{topic} -b {} {}", doors.address(0), if ca.is_some() { "--ca ca.pem" } else { "" });
+    site.ok(&format!("topic create -p 2 -r 2 {options}"));
+    site.ok_with(&format!("topic produce {options}"), &format!("{by_kafka}\n").repeat(RECORDS));
+
+    let amqp = ca.map_or_else(|| Amqp::plain(doors.address(2)), |ca| Amqp::encrypted(doors.address(2), ca, None));
+    assert_eq!(amqp.log_in("guest", "guest").unwrap().round_trip("jobs", &by_amqp).unwrap(), by_amqp);
+
+    let who = ca.map_or_else(Who::default, |ca| Who::default().trusting(ca));
+    let record = json!({ "value": by_http }).to_string();
+    who.call(doors.address(3), Call::new("POST", &format!("/v1/topics/{topic}/records"), &record)).expect(200);
+
+    let read = site.ok(&format!("topic consume -e {options}"));
+    assert_eq!((read.matches(&by_kafka).count(), read.matches(&by_http).count()), (RECORDS, 1));
+    [("of clients", doors.proxy.record()), ("between nodes", site.servers.proxy.record())]
+}
+
+fn words_in(capture: &[u8]) -> Vec<&'static str> {
+    let text = String::from_utf8_lossy(capture);
+    WORDS.into_iter().filter(|word| text.contains(word)).collect()
+}

@@ -1,0 +1,33 @@
+//! TLS, logins and roles of real nodes, as the command line, curl, openssl and small raw clients see them.
+//! The steps of Kafka's SASL are in `node/tests/kafka/login.rs`, and the clients' own logins in `tests/clients`.
+
+mod amqp;
+mod capture;
+mod certificates;
+mod curl;
+mod flood;
+mod kafka;
+mod roles;
+mod secrets;
+mod site;
+mod starting;
+mod switches;
+mod users;
+
+use std::time::{Duration, Instant};
+
+/// The limit of every wait. It only catches hangs.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+fn until(what: &str, mut is_so: impl FnMut() -> bool) {
+    let started = Instant::now();
+    while !is_so() {
+        assert!(started.elapsed() < PATIENCE, "not within {PATIENCE:?}: {what}");
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}
+
+#[track_caller]
+fn assert_has(text: &str, part: &str) {
+    assert!(text.contains(part), "{part:?} is not in:\n{text}");
+}
