@@ -43,8 +43,8 @@ manifests:
 # The formatter, the linters and the laws of tests/tidy. Changes nothing.
 check: bootstrap
 	@deploy/bootstrap check
-	shellcheck $$(grep -rlE '^#!.*sh$$' deploy .ci tests/manual)
-	pyflakes3 tests/deploy tests/manual tests/baseline/client
+	shellcheck tests/clients/login.sh $$(grep -rlE '^#!.*sh$$' deploy .ci tests/manual)
+	pyflakes3 tests/deploy tests/manual tests/security tests/baseline/client tests/clients/python/login.py
 	tests/manual/vet
 	cargo fmt --all --check
 	@cargo clippy --locked $(PRODUCT) --all-targets -- -D warnings

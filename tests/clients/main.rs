@@ -1,6 +1,8 @@
 //! Runs the real Kafka and AMQP clients in `tests/clients/*` against three nodes.
 //! One cluster at a time: two cores serve one cluster and one client well.
 
+mod closed;
+
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -22,6 +22,7 @@ func plainRequests() map[int16]plain {
 		37:             {plainCreatePartitions, createPartitionsCodes},
 		43:             {plainElectLeaders, electLeadersCodes},
 		44:             {plainIncrementalAlter, incrementalAlterCodes},
+		48:             {plainDescribeQuotas, describeQuotasCodes},
 		50:             {plainDescribeCredentials, describeCredentialsCodes},
 		51:             {plainAlterCredentials, alterCredentialsCodes},
 		55:             {plainDescribeQuorum, describeQuorumCodes},
@@ -190,6 +191,12 @@ func plainIncrementalAlter(w *wire, _ int16) kmsg.Request {
 
 func incrementalAlterCodes(response kmsg.Response) []int16 {
 	return []int16{response.(*kmsg.IncrementalAlterConfigsResponse).Resources[0].ErrorCode}
+}
+
+func plainDescribeQuotas(*wire, int16) kmsg.Request { return kmsg.NewPtrDescribeClientQuotasRequest() }
+
+func describeQuotasCodes(response kmsg.Response) []int16 {
+	return []int16{response.(*kmsg.DescribeClientQuotasResponse).ErrorCode}
 }
 
 func plainDescribeCredentials(*wire, int16) kmsg.Request {

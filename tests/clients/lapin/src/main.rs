@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use futures_lite::{FutureExt, StreamExt};
 use lapin::message::Delivery;
 use lapin::options::*;
+use lapin::tcp::OwnedTLSConfig;
 use lapin::types::{AMQPValue, FieldTable, ShortString};
 use lapin::{BasicProperties, Channel, Confirmation, Connection, ConnectionProperties, Consumer, ExchangeKind};
 use tokio::time::{sleep, timeout};
@@ -308,8 +309,28 @@ async fn check<F: Future<Output = Checked>>(
     outcome.is_ok()
 }
 
+/// For `run --login`: sends one message with TLS and a login, and prints what it reads back.
+async fn login(queue: &str) -> Result<(), Failure> {
+    let ca = std::fs::read_to_string(std::env::var("FLOTILLA_CA")?)?;
+    let tls = OwnedTLSConfig { identity: None, cert_chain: Some(ca) };
+    let address = std::env::var("FLOTILLA_AMQP")?;
+    let runtime = lapin::runtime::default_runtime()?;
+    let connection = Connection::connect_with_config(&address, ConnectionProperties::default(), tls, runtime).await?;
+    let channel = connection.create_channel().await?;
+    let session = Session { connection, channel, queue: queue.to_owned() };
+
+    session.declare(queue, &FieldTable::default()).await?;
+    session.send("", queue, "hello", false, BasicProperties::default()).await?;
+    println!("{}", text(&next(&mut session.consume(queue, 1).await?).await?));
+    Ok(())
+}
+
 #[tokio::main]
 async fn main() {
+    if let Some(queue) = std::env::args().nth(1) {
+        return login(&queue).await.expect("a round trip");
+    }
+
     let is_peer = std::env::var("FLOTILLA_PEER").is_ok_and(|peer| peer == "1");
     let plain = FieldTable::default;
     let mut passed = check("work-queue", 0, plain(), work_queue).await;
