@@ -47,6 +47,8 @@ pub mod replicas_identical;
 pub mod sample;
 pub mod sleepers_agree;
 pub mod stored_read;
+pub mod strangers_refused;
+pub mod users_known;
 pub mod works_after_healing;
 
 use std::collections::BTreeSet;
@@ -83,6 +85,8 @@ pub const ALL: &[Checker] = &[
     ("S10 NotEarly", queue_times::check),
     ("S12 ProducedOnce", produced_once::check),
     ("S14 MetadataLinearizable", metadata_linearizable::check),
+    ("S19 StrangersRefused", strangers_refused::check),
+    ("S19 UsersKnown", users_known::check),
     ("L1 WorksAfterHealing", works_after_healing::fresh_writes),
     ("L2 OperationsEnd", operations_end::check),
     ("L5 GroupsSettle", groups_settle::check),

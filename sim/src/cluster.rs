@@ -11,18 +11,17 @@ use crate::clock::SimClock;
 use crate::disk::Disks;
 use crate::kernel::{self, Call, SimNet};
 use crate::net::Network;
-use crate::plan::{AMQP_PORT, AMQP_USER, KAFKA_PORT, NODES, host};
+use crate::plan::{AMQP_PORT, KAFKA_PORT, NODES, PEER_PORT, Password, host};
 use crate::process::{Order, Process};
 use node::config::units::{Raw, Setting};
 use node::config::users::Users;
-use node::config::{Amqp, AutoCreate, Config, Limits, Listener, Listeners, Raft, Storage};
+use node::config::{Amqp, AutoCreate, Config, Limits, Listener, Listeners, Raft, Secret, Storage};
 use node::rooms::Rooms;
 use node::seams::Seams;
 use node::seams::formats::Formats;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
-const PEER_PORT: u16 = 9740;
 const ADMIN_PORT: u16 = 9640;
 /// So short that partitions fall asleep between two batches, and wake for them.
 const QUIESCE_AFTER: Duration = Duration::from_millis(150);
@@ -74,6 +73,8 @@ pub struct Machine {
     seams: Seams,
     /// The peer and storage formats of the next process.
     formats: Formats,
+    /// The secret that the next process proves, and the other one that it accepts.
+    secrets: [&'static str; 2],
     clock: SimClock,
     process: Option<Process>,
     paused: bool,
@@ -102,6 +103,7 @@ impl Machine {
             node,
             seams,
             formats,
+            secrets: ["", ""],
             clock,
             process: None,
             paused: false,
@@ -135,13 +137,18 @@ impl Machine {
         std::mem::replace(&mut self.formats, formats) != formats
     }
 
+    /// Configures other secrets for the next start. Returns whether they changed.
+    pub fn rekey(&mut self, secrets: [&'static str; 2]) -> bool {
+        std::mem::replace(&mut self.secrets, secrets) != secrets
+    }
+
     /// Starts the process. False if there is one.
     pub fn start(&mut self) -> bool {
         let start = self.process.is_none();
         if start {
             self.seams.formats = self.formats;
             self.member = true;
-            self.process = Some(Process::start(config(self.node), self.seams.clone()));
+            self.process = Some(Process::start(config(self.node, self.secrets), self.seams.clone()));
         }
         start
     }
@@ -209,10 +216,12 @@ impl Machine {
 const RETENTION_CHECK: Duration = Duration::from_secs(1);
 
 fn users() -> Users {
-    Users::read(&Raw::Text(AMQP_USER.to_owned())).expect("a name and a password")
+    let login = format!("{}:{}", Password::WORKLOAD.name(), Password::WORKLOAD.text());
+    Users::read(&Raw::Text(login)).expect("a name and a password")
 }
 
-fn config(id: u32) -> Config {
+fn config(id: u32, secrets: [&str; 2]) -> Config {
+    let [secret, secret_accepted] = secrets.map(Secret::new);
     let listener = |port, advertise| Listener { bind: SocketAddr::from((Ipv4Addr::UNSPECIFIED, port)), advertise };
     Config {
         node_id: id,
@@ -237,8 +246,14 @@ fn config(id: u32) -> Config {
             compaction_bytes_per_second: COMPACTION_RATE,
             ..Storage::default()
         },
-        // So slow that faults meet replicas that catch up.
-        raft: Raft { quiesce_after: QUIESCE_AFTER, catch_up_bytes_per_second: 256 << 10, ..Raft::default() },
+        raft: Raft {
+            secret,
+            secret_accepted,
+            quiesce_after: QUIESCE_AFTER,
+            // So slow that faults meet replicas that catch up.
+            catch_up_bytes_per_second: 256 << 10,
+            ..Raft::default()
+        },
         insecure: true,
         auto_create: AutoCreate::default(),
         admin_hosts: Vec::new(),

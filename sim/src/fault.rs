@@ -88,6 +88,8 @@ pub enum Fault {
     GoOn,
     /// Installs the release that the run had `first`, or this build, on a node for its next start.
     Exchange { node: u32, first: bool },
+    /// Configures the secrets of a `round` of `plan::SECRETS` on a node for its next start.
+    Rekey { node: u32, round: usize },
     /// An operator asks for the newest level of `storage.version`.
     Finalize,
     /// An operator cancels all operations.

@@ -3,6 +3,7 @@
 //! The `Debug` text of events enters the hash, so renaming their types or fields changes the hash of a seed.
 
 pub mod groups;
+pub mod logins;
 pub mod operation;
 pub mod probes;
 pub mod queues;
@@ -21,6 +22,7 @@ use crate::coverage::Coverage;
 use crate::fault::Fault;
 use crate::plan::TOPICS;
 use groups::{Groups, Outcome};
+use logins::{Attempt, Credential, Logins};
 use operation::{Action, Kind, Operation};
 use queues::{Queues, Settled, Verdict};
 use table::Table;
@@ -125,6 +127,7 @@ struct Story {
     hash: u64,
     /// An optional file that gets one line for each event in the hash.
     events: Option<BufWriter<File>>,
+    coverage: Coverage,
 }
 
 /// The result of reading all partitions at the end of a run.
@@ -160,12 +163,11 @@ pub struct History {
     pub table: Table,
     pub groups: Groups,
     pub queues: Queues,
+    pub logins: Logins,
     /// Broken promises noticed on the way.
     pub violations: Vec<String>,
     /// Counts by name, for the summary.
     pub counts: BTreeMap<&'static str, u64>,
-    /// Which fault met which state of the cluster.
-    pub coverage: Coverage,
 }
 
 impl History {
@@ -191,7 +193,7 @@ impl History {
         if effect {
             self.tell(at, format!("FAULT {fault}"));
             self.queues.troubles.note(at, fault);
-            self.coverage.met(fault, states);
+            self.story.coverage.met(fault, states);
         } else {
             self.tell(at, format!("(no effect) {fault}"));
         }
@@ -272,6 +274,22 @@ impl History {
         }
     }
 
+    /// Records an attempt to be let in.
+    pub fn attempt(&mut self, attempt: Attempt) {
+        self.mix(attempt.until, &format!("{} {attempt:?}", attempt.until.as_nanos()));
+        let is_stranger = self.logins.is_stranger(&attempt);
+        match (attempt.credential, attempt.outcome) {
+            (Credential::Anonymous, logins::Outcome::Served) => self.count("client served without a login"),
+            (Credential::Password(_), logins::Outcome::Served) => self.count("user served"),
+            (Credential::OldSecret, logins::Outcome::Served) => self.count("node admitted with the old secret"),
+            (Credential::Password(_), logins::Outcome::Wrong) if is_stranger => self.count("former password refused"),
+            (Credential::Anonymous, _) if is_stranger => self.count("client turned away without a login"),
+            (Credential::OldSecret, _) if is_stranger => self.count("node turned away with the old secret"),
+            _ => {}
+        }
+        self.logins.attempts.push(attempt);
+    }
+
     /// Appends an event of a client's operation.
     pub fn record(&mut self, at: Duration, process: u32, kind: Kind, action: Action, error: Option<String>) {
         let time = u64::try_from(at.as_nanos()).unwrap_or(u64::MAX);
@@ -336,6 +354,11 @@ impl History {
     /// FNV-1a over all events so far, with their times.
     pub fn hash(&self) -> u64 {
         self.story.hash
+    }
+
+    /// Which fault met which state of the cluster.
+    pub fn coverage(&self) -> &Coverage {
+        &self.story.coverage
     }
 
     /// The story, with one line per event.

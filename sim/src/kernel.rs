@@ -13,12 +13,14 @@ use std::task::{Context, Poll, ready};
 
 use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
-use node::seams::{Listener, Net, Stream};
+use node::seams::tls::Binding;
+use node::seams::{Io, Listener, Net, Stream};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, ReadBuf, ReadHalf};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::Instant;
 use turmoil::net::{TcpListener, TcpStream};
+use wire::sasl::Hash;
 
 use crate::net::{End, Handle, Network};
 
@@ -48,6 +50,13 @@ pub struct Bound {
 struct Received {
     io: ReadHalf<DuplexStream>,
     reset: Arc<AtomicBool>,
+}
+
+/// A connection that sends clear bytes where the product would speak TLS.
+struct Clear<T> {
+    io: T,
+    /// Both addresses, in the same order at either end.
+    ends: [SocketAddr; 2],
 }
 
 impl SimNet {
@@ -91,6 +100,49 @@ impl AsyncRead for Received {
         let reset = ended && self.reset.load(Ordering::Relaxed);
         Poll::Ready(if reset { Err(io::ErrorKind::ConnectionReset.into()) } else { Ok(()) })
     }
+}
+
+impl<T: AsyncRead + Unpin> AsyncRead for Clear<T> {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.io).poll_read(cx, buf)
+    }
+}
+
+impl<T: AsyncWrite + Unpin> AsyncWrite for Clear<T> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.io).poll_write(cx, buf)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bufs: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.io).poll_write_vectored(cx, bufs)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.io.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.io).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.io).poll_shutdown(cx)
+    }
+}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for Clear<T> {
+    fn simulated_binding(&self) -> Option<Binding> {
+        Hash::Sha256.digest(format!("{:?}", self.ends).as_bytes()).try_into().ok()
+    }
+}
+
+/// The product's stream over a simulated connection from `local` to `peer`.
+pub fn stream(io: impl AsyncRead + AsyncWrite + Send + Unpin + 'static, local: SocketAddr, peer: SocketAddr) -> Stream {
+    Stream::new(Clear { io, ends: [local.min(peer), local.max(peer)] }, local, peer)
 }
 
 /// Serves the system calls of `node`'s processes in order, for the whole run.
@@ -164,7 +216,7 @@ fn carry(node: End, network: &Network, socket: TcpStream) -> Option<Stream> {
     let reset = Arc::new(AtomicBool::new(false));
     spawn_local(pump_both(handle, socket, inside, reset.clone()));
     let (read, write) = tokio::io::split(io);
-    Some(Stream::new(tokio::io::join(Received { io: read, reset }, write), local, peer))
+    Some(stream(tokio::io::join(Received { io: read, reset }, write), local, peer))
 }
 
 async fn pump_both(handle: Handle, socket: TcpStream, inside: DuplexStream, reset: Arc<AtomicBool>) {

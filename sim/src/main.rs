@@ -3,6 +3,7 @@
 //! The product's node runs unchanged; only its seams (network, clock, disk) are simulated.
 #![deny(unsafe_code)]
 
+mod administrator;
 mod checker;
 mod clock;
 mod cluster;

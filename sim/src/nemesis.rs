@@ -4,6 +4,7 @@
 
 mod law;
 mod operating;
+mod rekeying;
 mod scenarios;
 mod upgrading;
 
@@ -12,7 +13,7 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
 use crate::fault::Fault;
-use crate::plan::{BEGIN_MS, HEAL_MS, JOINER};
+use crate::plan::{BEGIN_MS, HEAL_MS, JOINER, is_closed};
 use crate::schedule::{Act, Schedule};
 
 use law::UNDISTURBED_MS;
@@ -40,6 +41,8 @@ const QUEUEING_SALT: u64 = 0x7175_6575;
 /// The share of runs without lasting damage that begin with the first release.
 const UPGRADING: f64 = 0.15;
 const UPGRADING_SALT: u64 = 0x7570_6772;
+
+const REKEYING_SALT: u64 = 0x7265_6b65;
 
 /// A way to break things.
 pub struct Scenario {
@@ -120,6 +123,7 @@ pub fn every() -> impl Iterator<Item = &'static Scenario> {
         &scenarios::OPERATING,
         &scenarios::QUEUES,
         &scenarios::UPGRADING,
+        &scenarios::REKEYING,
     ])
 }
 
@@ -141,7 +145,7 @@ pub fn schedule(seed: u64, nodes: u32) -> Schedule {
         for _ in 0..rng.random_range(1..=2) {
             lane(&enabled, nodes, &mut rng, &mut acts);
         }
-        if rng.random_bool(0.3) {
+        if rng.random_bool(0.3) && !is_closed(seed) {
             damage(nodes, &mut rng, &mut acts);
         }
     }
@@ -160,8 +164,13 @@ pub fn schedule(seed: u64, nodes: u32) -> Schedule {
         play(&scenarios::QUEUES, BEGIN_MS, HEAL_MS, nodes, &mut rng, &mut acts);
     }
     let mut rng = SmallRng::seed_from_u64(seed ^ SALT ^ UPGRADING_SALT);
-    if !damaged && rng.random_bool(UPGRADING) {
+    // An older release stores no users.
+    if !damaged && !is_closed(seed) && rng.random_bool(UPGRADING) {
         play(&scenarios::UPGRADING, BEGIN_MS, HEAL_MS, nodes, &mut rng, &mut acts);
+    }
+    let mut rng = SmallRng::seed_from_u64(seed ^ SALT ^ REKEYING_SALT);
+    if !damaged && is_closed(seed) {
+        play(&scenarios::REKEYING, BEGIN_MS, HEAL_MS, nodes, &mut rng, &mut acts);
     }
     let schedule = Schedule::new(acts);
     if let Err(broken) = law::check(&schedule) {

@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use wire::sasl::Plain;
+
 /// When the faults begin: the cluster has formed and the topics exist.
 pub const BEGIN_MS: u64 = 6_000;
 /// When the last fault is healed.
@@ -24,7 +26,50 @@ pub const JOINER: u32 = 4;
 pub const KAFKA_PORT: u16 = 9092;
 /// The AMQP port of every node.
 pub const AMQP_PORT: u16 = 5672;
-pub const AMQP_USER: &str = "sim:sim";
+/// The peer port of every node.
+pub const PEER_PORT: u16 = 9740;
+
+pub const OLD_SECRET: &str = "the secret of the founders";
+pub const NEW_SECRET: &str = "the secret after the change";
+/// `cluster.secret` and `cluster.secret_accepted` at first, and after each round of restarts that changes the secret.
+pub const SECRETS: [[&str; 2]; 4] =
+    [[OLD_SECRET, ""], [OLD_SECRET, NEW_SECRET], [NEW_SECRET, OLD_SECRET], [NEW_SECRET, ""]];
+
+/// Whether the nodes have a secret.
+pub fn has_secret(seed: u64) -> bool {
+    seed % 11 <= 8
+}
+
+/// Whether users change and logins become required.
+pub fn is_closed(seed: u64) -> bool {
+    seed % 11 == 8
+}
+
+/// One of the passwords that a user has in turn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Password {
+    pub user: u32,
+    pub number: u32,
+}
+
+impl Password {
+    /// The login of the workload. It is in `amqp.users`, and in a closed run also a user of the cluster.
+    pub const WORKLOAD: Self = Self { user: 0, number: 0 };
+
+    /// The user's name.
+    pub fn name(self) -> String {
+        format!("user{}", self.user)
+    }
+
+    pub fn text(self) -> String {
+        format!("password{}of{}", self.number, self.user)
+    }
+
+    /// The message of SASL's PLAIN.
+    pub fn plain(self) -> Vec<u8> {
+        Plain { identity: b"", name: self.name().as_bytes(), password: self.text().as_bytes() }.write()
+    }
+}
 
 /// Name of node `id` as a turmoil host.
 pub fn host(id: u32) -> String {

@@ -6,6 +6,7 @@
 pub mod admin;
 pub mod client;
 pub mod groups;
+pub mod logins;
 pub mod loose;
 pub mod monitor;
 pub mod probes;
@@ -24,7 +25,7 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
 use crate::history::History;
-use crate::plan::{JOBS, LEDGER, LEDGER_BYTES, TABLE, TOPICS, WORKLOAD_END};
+use crate::plan::{JOBS, LEDGER, LEDGER_BYTES, TABLE, TOPICS, WORKLOAD_END, is_closed};
 
 /// Pause between two requests of one client, and before a retry.
 pub const PAUSE: Duration = Duration::from_millis(40);
@@ -66,6 +67,9 @@ fn configs(topic: &str) -> Vec<(&'static str, String)> {
 
 /// All clients of a run, from the first topic to the last read.
 pub async fn run(seed: u64, nodes: u32, history: SharedHistory) -> turmoil::Result {
+    if is_closed(seed) {
+        logins::prepare(&history).await;
+    }
     let with_groups = groups::is_enabled(seed);
     if with_groups {
         groups::prepare(nodes).await;
@@ -115,6 +119,9 @@ pub async fn run(seed: u64, nodes: u32, history: SharedHistory) -> turmoil::Resu
     }
     if with_queues {
         queues::spawn(nodes, &history, &mut rng, &mut tasks);
+    }
+    if is_closed(seed) {
+        logins::spawn(&history, &mut rng, &mut tasks);
     }
     tasks.spawn_local(table::follow(nodes, history.clone(), FOLLOW_FROM, WORKLOAD_END));
     tasks.spawn_local(table::everything(nodes, history.clone(), WORKLOAD_END));

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::{Duration, UNIX_EPOCH};
 
+use crate::administrator::Administrator;
 use crate::checker::backup_covers::BackupCovers;
 use crate::checker::ready::EveryNodeReady;
 use crate::checker::ready_serves::ReadyServes;
@@ -19,9 +20,10 @@ use crate::disk::Disks;
 use crate::excuse::Excuses;
 use crate::fault::Fault;
 use crate::history::History;
+use crate::history::logins::Credential;
 use crate::lookout::Lookout;
 use crate::net::{CLIENTS, Network};
-use crate::plan::{HEAL, MACHINES, NODES};
+use crate::plan::{HEAL, MACHINES, NODES, SECRETS, has_secret, is_closed};
 use crate::probe::Probe;
 use crate::process::Order;
 use crate::schedule::Schedule;
@@ -72,10 +74,10 @@ pub fn run(seed: u64, schedule: &Schedule, history: History) -> History {
     panics::watch();
     let mut world = World::new(seed, schedule, history.clone());
     world.sim.client("clients", workload::run(seed, NODES, history.clone()));
-    world.go(schedule);
+    world.go(schedule, is_closed(seed).then(|| Administrator::new(seed)));
     drop(world);
     let mut history = history.take();
-    check(&mut history);
+    check(seed, &mut history);
     history
 }
 
@@ -101,6 +103,11 @@ impl World {
             next_order: HEAL,
             older,
         };
+        if has_secret(seed) {
+            for machine in &mut world.machines {
+                machine.rekey(SECRETS[0]);
+            }
+        }
         let upgraded = schedule.acts.iter().any(|act| matches!(act.fault, Fault::Exchange { .. }));
         for node in 1..=NODES {
             let machine = world.machine(node);
@@ -121,7 +128,7 @@ impl World {
     }
 
     /// Steps the world and injects the faults, until the clients are done or the time is up.
-    fn go(&mut self, schedule: &Schedule) {
+    fn go(&mut self, schedule: &Schedule, mut administrator: Option<Administrator>) {
         let mut faults = schedule.steps().into_iter().peekable();
         let mut probe = Probe::default();
         let mut lookout = Lookout::new(EveryNodeReady::new(schedule, NODES, END));
@@ -148,6 +155,9 @@ impl World {
             ready_serves.look(self.now(), &views, &self.network, &mut self.history.borrow_mut());
             stored.look(self.now(), &views, &mut self.history.borrow_mut());
             backups.look(self.now(), &views, &mut self.history.borrow_mut());
+            if let Some(administrator) = &mut administrator {
+                administrator.act(self.now(), &views, &mut self.history.borrow_mut());
+            }
             match stepped {
                 Ok(true) if lookout.waits(self.now()) => {}
                 Ok(true) => {
@@ -235,6 +245,7 @@ impl World {
                 let formats = if first { self.older } else { Formats::OURS };
                 self.machine(node).exchange(formats)
             }
+            Fault::Rekey { node, round } => self.machine(node).rekey(SECRETS[round]),
             Fault::ClockDrift { node, per_mille } => self.machine(node).clock().drift(per_mille),
             Fault::Panic { node, nth } => self.panic(node, nth),
             Fault::RaftEnds { node, nth } => self.end_raft(node, nth),
@@ -434,9 +445,12 @@ fn build(seed: u64, rng: &mut SmallRng) -> turmoil::Sim<'static> {
     builder.build()
 }
 
-fn check(history: &mut History) {
+fn check(seed: u64, history: &mut History) {
     if history.acknowledged.is_empty() {
         history.violate(END, "the workload acknowledged nothing: the run proves nothing".to_string());
+    }
+    if is_closed(seed) && history.logins.life(Credential::Anonymous).revoked.is_none() {
+        history.violate(END, "logins were never required: the run proves nothing".to_string());
     }
     if !history.violations.is_empty() {
         return;

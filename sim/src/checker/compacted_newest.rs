@@ -18,7 +18,7 @@ pub fn check(history: &History) -> Vec<String> {
         *offset = place.offset.max(*offset);
     }
     // A clock jump may expire tombstones early.
-    let jumps = history.coverage.faults.contains_key("ClockJump");
+    let jumps = history.coverage().faults.contains_key("ClockJump");
     let start = |partition: &Partition| history.deleted.get(partition).map_or(0, |deleted| deleted.asked);
     let mut violations = Vec::new();
     for (place, (entry, at)) in table.acknowledged.iter().filter(|(place, _)| place.offset >= start(&place.partition)) {

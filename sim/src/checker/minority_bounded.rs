@@ -131,7 +131,8 @@ fn effect(fault: &Fault) -> Option<Effect> {
         // The work of operators does not count as a disturbance.
         Fault::Move { .. } | Fault::Relocate { .. } | Fault::Rebalance => return None,
         Fault::Drain { .. } | Fault::Decommission { .. } | Fault::Recommission { .. } => return None,
-        Fault::Halt | Fault::GoOn | Fault::Cancel | Fault::Exchange { .. } | Fault::Finalize => return None,
+        Fault::Halt | Fault::GoOn | Fault::Cancel | Fault::Finalize => return None,
+        Fault::Exchange { .. } | Fault::Rekey { .. } => return None,
     })
 }
 

@@ -4,7 +4,7 @@
 use rand::Rng;
 use rand::seq::SliceRandom;
 
-use super::{MOVED, Scenario, Stage, operating, upgrading};
+use super::{MOVED, Scenario, Stage, operating, rekeying, upgrading};
 use crate::fault::Fault;
 use crate::plan::{BEGIN_MS, JOINER};
 
@@ -86,6 +86,9 @@ pub const OPERATING: Scenario =
 
 /// The nodes of a cluster of an older release are upgraded by turns, whatever else happens.
 pub const UPGRADING: Scenario = Scenario { name: "nodes are upgraded", cases: &[11], play: upgrading::play };
+
+/// The cluster's secret changes and a node joins, whatever else happens.
+pub const REKEYING: Scenario = Scenario { name: "the secret changes", cases: &[11, 30], play: rekeying::play };
 
 /// The leaders of queues change, and clients lose their nodes, whatever else happens.
 pub const QUEUES: Scenario = Scenario { name: "queues lose their leaders", cases: &[7, 16, 33], play: queues };

@@ -1,19 +1,21 @@
 //! A small Kafka client with one connection per node and a deadline per call. It learns leaders from Metadata and
 //! ignores those of stale epochs. Requests can be pipelined; responses come in order.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
 use bytes::BytesMut;
+use node::access::Refusal;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use turmoil::net::TcpStream;
-use wire::kafka::frame;
 use wire::kafka::messages::metadata::MetadataRequestTopic;
-use wire::kafka::messages::{self, MetadataRequest, RequestBody};
+use wire::kafka::messages::{self, MetadataRequest, RequestBody, SaslAuthenticateRequest, SaslHandshakeRequest};
+use wire::kafka::{ErrorCode, Str, frame};
 
 use crate::history::Partition;
-use crate::plan::{JOBS, KAFKA_PORT, TABLE, TOPICS, host};
+use crate::plan::{JOBS, KAFKA_PORT, Password, TABLE, TOPICS, host};
 
 /// Between the requests of one pipeline, so that a node's role can change in between.
 const REQUEST_GAP: Duration = Duration::from_millis(15);
@@ -23,6 +25,12 @@ const DEADLINE: Duration = Duration::from_secs(3);
 const IMPATIENT: Duration = Duration::from_millis(500);
 /// The version of Metadata that this client sends.
 pub const METADATA_VERSION: i16 = 12;
+const SASL_VERSION: i16 = 1;
+
+thread_local! {
+    /// The login of every [`Client`] on its new connections; the simulation has one thread.
+    pub static LOGIN: Cell<Option<Password>> = const { Cell::new(None) };
+}
 
 struct Connection {
     stream: TcpStream,
@@ -31,9 +39,28 @@ struct Connection {
 }
 
 impl Connection {
-    async fn open(node: u32) -> anyhow::Result<Self> {
+    async fn open(node: u32, login: Option<Password>) -> anyhow::Result<Self> {
         let stream = TcpStream::connect((host(node).as_str(), KAFKA_PORT)).await?;
-        Ok(Self { stream, received: BytesMut::new(), correlation: 0 })
+        let mut connection = Self { stream, received: BytesMut::new(), correlation: 0 };
+        if let Some(password) = login {
+            connection.log_in(password).await?;
+        }
+        Ok(connection)
+    }
+
+    async fn log_in(&mut self, password: Password) -> anyhow::Result<()> {
+        self.ask(SASL_VERSION, &SaslHandshakeRequest::default().with_mechanism(Str::from_static("PLAIN"))).await?;
+        let request = SaslAuthenticateRequest::default().with_auth_bytes(password.plain().into());
+        match self.ask(SASL_VERSION, &request).await?.error_code {
+            0 => Ok(()),
+            code if code == ErrorCode::SaslAuthenticationFailed as i16 => Err(Refusal::WrongLogin.into()),
+            code => bail!("the login ends with error {code}"),
+        }
+    }
+
+    async fn ask<T: RequestBody>(&mut self, version: i16, request: &T) -> anyhow::Result<T::Response> {
+        let correlation = self.send(version, request).await?;
+        self.receive::<T>(version, correlation).await
     }
 
     async fn send<T: RequestBody>(&mut self, version: i16, request: &T) -> anyhow::Result<i32> {
@@ -55,6 +82,15 @@ impl Connection {
             }
         }
     }
+}
+
+/// Asks `node` for the brokers on a new connection, without a deadline.
+///
+/// # Errors
+/// [`Refusal::WrongLogin`], or the node does not answer.
+pub async fn visit(node: u32, login: Option<Password>) -> anyhow::Result<()> {
+    let request = MetadataRequest::default().with_topics(Some(Vec::new()));
+    Connection::open(node, login).await?.ask(METADATA_VERSION, &request).await.map(drop)
 }
 
 /// The last known leader of a partition.
@@ -180,7 +216,7 @@ impl Client {
     ) -> anyhow::Result<()> {
         let mut connection = match self.connections.remove(&node) {
             Some(connection) => connection,
-            None => Connection::open(node).await?,
+            None => Connection::open(node, LOGIN.get()).await?,
         };
         let mut sent = Vec::with_capacity(requests.len());
         for request in requests {

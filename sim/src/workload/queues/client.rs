@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use bytes::{Bytes, BytesMut};
+use node::access::Refusal;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 use turmoil::net::TcpStream;
 use wire::amqp::method::{Method, basic, channel, connection, exchange};
-use wire::amqp::{ContentHeader, Kind, Properties, ShortStr, Table, frame};
+use wire::amqp::{ContentHeader, Kind, Properties, ShortStr, TableBuilder, Value, frame};
 
-use crate::plan::{AMQP_PORT, AMQP_USER, host};
+use crate::plan::{AMQP_PORT, Password, host};
 use crate::workload::now;
 
 /// An answer that takes longer is given up, and the connection with it.
@@ -25,6 +26,7 @@ pub const BEAT: Duration = Duration::from_millis(400);
 const SILENCE: Duration = Duration::from_millis(2_000);
 const FRAME_MAX: usize = 131_072;
 const CHANNEL: u16 = 1;
+const ACCESS_REFUSED: u16 = 403;
 
 /// A delivered message.
 pub struct Message {
@@ -59,10 +61,11 @@ pub fn short(text: &str) -> ShortStr {
 impl Connection {
     /// Connects to a node and opens a channel.
     pub async fn open(node: u32) -> anyhow::Result<Self> {
-        timeout(DEADLINE, Self::begin(node)).await.context("connecting takes too long")?
+        timeout(DEADLINE, Self::log_in(node, Password::WORKLOAD)).await.context("connecting takes too long")?
     }
 
-    async fn begin(node: u32) -> anyhow::Result<Self> {
+    /// Like [`Self::open`], as any user and without a deadline. A final refusal is [`Refusal::WrongLogin`].
+    pub async fn log_in(node: u32, password: Password) -> anyhow::Result<Self> {
         let stream = TcpStream::connect((host(node).as_str(), AMQP_PORT)).await?;
         let mut this = Self {
             stream,
@@ -74,11 +77,11 @@ impl Connection {
         };
         this.write(&frame::PROTOCOL_HEADER).await?;
         this.answer().await?;
-        let response = format!("\0{}", AMQP_USER.replace(':', "\0")).into();
+        let capabilities = TableBuilder::default().put("authentication_failure_close", &Value::Bool(true)).build()?;
         let start_ok = connection::StartOk {
-            client_properties: Table::default(),
+            client_properties: TableBuilder::default().put("capabilities", &Value::Table(capabilities)).build()?,
             mechanism: short("PLAIN"),
-            response,
+            response: password.plain().into(),
             locale: short("en_US"),
         };
         this.send(0, start_ok).await?;
@@ -205,6 +208,9 @@ impl Connection {
         match frame.kind {
             Kind::Heartbeat => return Ok(None),
             Kind::Method => match Method::decode(frame.payload)? {
+                Method::Connection(connection::Method::Close(close)) if close.reply_code == ACCESS_REFUSED => {
+                    return Err(Refusal::WrongLogin.into());
+                }
                 method @ (Method::Connection(connection::Method::Close(_))
                 | Method::Channel(channel::Method::Close(_))
                 | Method::Basic(basic::Method::Cancel(_))) => bail!("{method:?}"),

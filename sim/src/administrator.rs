@@ -1,0 +1,190 @@
+//! The administrator of a closed run: adds users, replaces their passwords, removes them, and requires logins, through
+//! any ready node and without waiting for earlier requests. Also notes since when each node must refuse a credential.
+//! Invariant: a request without a confirmation may take effect at any later time, so its user is never changed again.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use futures::FutureExt;
+use model::controller::security::{SecurityChange, UserChange};
+use node::access::{Caller, passwords};
+use node::cluster::{NotSecured, Switch, Throw};
+use node::config::Secret;
+use node::rooms::Rooms;
+use rand::rngs::SmallRng;
+use rand::seq::IteratorRandom;
+use rand::{Rng, SeedableRng};
+use tokio::task::JoinHandle;
+
+use crate::cluster::{State, View};
+use crate::history::History;
+use crate::history::logins::Credential;
+use crate::plan::{BEGIN_MS, GRACE, HEAL, MACHINES, OLD_SECRET, Password};
+
+/// Between two requests.
+const PAUSE_MS: std::ops::Range<u64> = 200..800;
+/// When logins are first required: amid the faults, so that some node misses the change.
+const CLOSE_MS: std::ops::Range<u64> = BEGIN_MS..BEGIN_MS + 10_000;
+/// The users that stay unchanged at a time.
+const RESTING: usize = 2;
+
+#[derive(Clone, Copy, Debug)]
+enum Change {
+    Add(Password),
+    /// Gives the user the next password after this one.
+    Replace(Password),
+    Remove(Password),
+    RequireLogin,
+}
+
+impl Change {
+    fn grants(self) -> Option<Password> {
+        match self {
+            Self::Add(password) => Some(password),
+            Self::Replace(old) => Some(Password { number: old.number + 1, ..old }),
+            Self::Remove(_) | Self::RequireLogin => None,
+        }
+    }
+
+    fn revokes(self) -> Option<Credential> {
+        match self {
+            Self::Add(_) => None,
+            Self::Replace(old) | Self::Remove(old) => Some(Credential::Password(old)),
+            Self::RequireLogin => Some(Credential::Anonymous),
+        }
+    }
+
+    /// Returns a version of the image that has the change.
+    async fn make(self, rooms: Rooms) -> Result<u64, NotSecured> {
+        let (cluster, owner) = (&rooms.cluster, Caller::owner());
+        if let Some(new) = self.grants() {
+            let password = Some(passwords::keys_of(&new.text()).await?);
+            let user = UserChange { name: new.name(), password, ..UserChange::default() };
+            cluster.secure_one(&owner, SecurityChange::PutUser(user)).await?;
+        } else if let Self::Remove(old) = self {
+            cluster.secure_one(&owner, SecurityChange::RemoveUser(old.name())).await?;
+        } else {
+            cluster.set_switch(&owner, Switch::Login, Throw::Forced).await?;
+        }
+        Ok(rooms.image().version)
+    }
+}
+
+/// A change in progress, which ends with the process of its node at the latest.
+struct Request {
+    change: Change,
+    task: JoinHandle<Result<u64, NotSecured>>,
+}
+
+pub struct Administrator {
+    rng: SmallRng,
+    next_request: Duration,
+    close_at: Duration,
+    requests: Vec<Request>,
+    /// The confirmed passwords of the users without a request, oldest first.
+    resting: VecDeque<Password>,
+    last_user: u32,
+}
+
+impl Administrator {
+    pub fn new(seed: u64) -> Self {
+        let mut rng = SmallRng::seed_from_u64(seed ^ 0xAD31);
+        Self {
+            close_at: Duration::from_millis(rng.random_range(CLOSE_MS)),
+            rng,
+            next_request: Duration::ZERO,
+            requests: Vec::new(),
+            resting: VecDeque::new(),
+            last_user: Password::WORKLOAD.user,
+        }
+    }
+
+    /// Acts after a step of the world.
+    pub fn act(&mut self, at: Duration, views: &[View], history: &mut History) {
+        let ended: Vec<Request> = self.requests.extract_if(.., |request| request.task.is_finished()).collect();
+        for Request { change, task } in ended {
+            match task.now_or_never() {
+                Some(Ok(Ok(version))) => self.confirm(at, change, version, history),
+                Some(Ok(Err(error))) => history.tell(at, format!("{change:?} is not confirmed: {error}")),
+                _ => history.tell(at, format!("{change:?} is not confirmed: its node is gone")),
+            }
+        }
+        note_void(at, views, history);
+
+        if (self.next_request..HEAL + GRACE).contains(&at) {
+            self.request(at, views, history);
+        }
+    }
+
+    fn request(&mut self, at: Duration, views: &[View], history: &mut History) {
+        let ready = views.iter().filter(|view| view.state == State::Up && view.is_ready());
+        let Some(View { node, rooms: Some(rooms), runtime: Some(runtime), .. }) = ready.choose(&mut self.rng) else {
+            return;
+        };
+        self.next_request = at + Duration::from_millis(self.rng.random_range(PAUSE_MS));
+
+        let change = self.choose(at, history);
+        history.tell(at, format!("{change:?} is requested of node {node}"));
+        if let Some(old) = change.revokes() {
+            history.logins.life(old).doubted.get_or_insert(at);
+        }
+        self.requests.push(Request { change, task: runtime.spawn(change.make(rooms.clone())) });
+    }
+
+    /// The first two changes are idempotent, and are repeated until one is confirmed.
+    fn choose(&mut self, at: Duration, history: &mut History) -> Change {
+        if history.logins.life(Credential::Password(Password::WORKLOAD)).granted.is_none() {
+            return Change::Add(Password::WORKLOAD);
+        }
+        if at >= self.close_at && history.logins.life(Credential::Anonymous).revoked.is_none() {
+            return Change::RequireLogin;
+        }
+        if self.resting.len() > RESTING
+            && let Some(oldest) = self.resting.pop_front()
+        {
+            return if self.rng.random_bool(0.6) { Change::Replace(oldest) } else { Change::Remove(oldest) };
+        }
+
+        self.last_user += 1;
+        Change::Add(Password { user: self.last_user, number: 0 })
+    }
+
+    fn confirm(&mut self, at: Duration, change: Change, version: u64, history: &mut History) {
+        history.tell(at, format!("{change:?} is confirmed"));
+        history.count(match change {
+            Change::Add(_) => "user added",
+            Change::Replace(_) => "password replaced",
+            Change::Remove(_) => "user removed",
+            Change::RequireLogin => "logins required",
+        });
+
+        if let Some(old) = change.revokes() {
+            history.logins.life(old).revoked.get_or_insert(version);
+        }
+        if let Some(new) = change.grants() {
+            history.logins.life(Credential::Password(new)).granted.get_or_insert(at);
+            if new != Password::WORKLOAD {
+                self.resting.push_back(new);
+            }
+        }
+    }
+}
+
+/// Notes the nodes that must refuse a credential from now on.
+fn note_void(at: Duration, views: &[View], history: &mut History) {
+    let old_secret = Secret::new(OLD_SECRET);
+    for node in 1..=MACHINES {
+        let rooms = views.iter().find(|view| view.node == node).and_then(|view| view.rooms.as_ref());
+        if rooms.is_some_and(|rooms| !rooms.config().raft.secrets().contains(&old_secret)) {
+            history.logins.life(Credential::OldSecret).void.entry(node).or_insert(at);
+        }
+
+        // A node that does not run must learn of every confirmed change before it serves again.
+        let applied = rooms.map_or(u64::MAX, |rooms| rooms.image().version);
+        for life in history.logins.lives.values_mut() {
+            if life.revoked.is_some_and(|revoked| revoked <= applied) {
+                life.void.entry(node).or_insert(at);
+            }
+        }
+    }
+}
