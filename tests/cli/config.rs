@@ -18,7 +18,7 @@ fn all_errors_of_a_file_are_reported_at_once() {
         "3 problems in the configuration
   {path}:1: unknown setting \"node_idd\"; did you mean \"node_id\"?
   {path}:5: raft.node_heartbeat: a duration such as \"5s\" or \"250ms\" is expected, not \"soon\"
-  {path}:3: listeners.kafka: 0.0.0.0:9092 is reachable from other machines and nothing authenticates clients yet; bind 127.0.0.1, or set insecure = true (--insecure) on a trusted network
+  {path}:3: listeners.kafka: 0.0.0.0:9092 is reachable from other machines and clients need no login until the cluster requires one; bind 127.0.0.1, or set insecure = true (--insecure) on a trusted network
 "
     );
     assert_eq!(String::from_utf8_lossy(&output.stderr), expected);
@@ -76,7 +76,8 @@ fn the_files_of_a_cluster_are_compared_also_when_windows_saved_one() {
     assert!(all.ends_with("the 4 files fit together\n"), "{all}");
 
     let text = std::fs::read_to_string(&files[1]).expect("read").replace("node_id = 2", "node_id = 1");
-    let text = text.replace("# cluster.secret", "cluster.secret").replace("0.1:9740", "0.1:9092").replace('\n', "\r\n");
+    let text =
+        text.replace("# cluster.secret =", "cluster.secret =").replace("0.1:9740", "0.1:9092").replace('\n', "\r\n");
     let file = tempfile::NamedTempFile::new().expect("a file");
     let utf16: Vec<u8> = format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
     std::fs::write(&file, utf16).expect("written");

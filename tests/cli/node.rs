@@ -109,7 +109,7 @@ fn wrong_addresses_and_a_folder_in_use_are_named() {
     for (address, words) in [
         (node.kafka().to_string(), "The admin port is 9640"),
         (node.amqp().to_string(), "The admin port is 9640"),
-        (format!("https://{}", node.admin()), "has no TLS: use http://127"),
+        (format!("https://{}", node.admin()), "has its node a certificate?"),
     ] {
         let text = said(&flotilla(&["node", "ls", "--admin", &address], ""));
         assert!(text.contains(words), "{text}");

@@ -49,7 +49,8 @@ pub struct UserChanged {
 
 /// The users of the cluster
 #[utoipa::path(get, path = "/v1/users", tag = "security", operation_id = "list_users",
-    responses((status = 200, description = "The users, sorted by name", body = Vec<UserReport>)))]
+    responses((status = 200, description = "The users, sorted by name", body = Vec<UserReport>),
+        (status = "default", description = "The caller is no administrator", body = Problem, content_type = "application/problem+json")))]
 pub async fn list(State(rooms): State<Rooms>) -> Json<Vec<UserReport>> {
     Json(rooms.image().security().users.iter().map(|(name, user)| report(name, user)).collect())
 }

@@ -40,8 +40,8 @@ async fn all_faults_are_named_at_once_and_a_dry_run_finds_the_same() {
         ("queue", "queues[4]", "shop", "`name`"),
         ("binding", "amq.topic -> bad (k)", "shop", "no queue 'bad'"),
         ("parameter", "limits", "shop", "no limits"),
-        ("user", "ann", "", "amqp.users"),
-        ("permission", "ann", "shop", "amqp.users"),
+        ("permission", "ann", "shop", "no permissions"),
+        ("user", "ann", "", "only an administrator"),
     ];
     assert_eq!(report["left_out_count"], faults.len(), "{report}");
     for (at, (kind, name, vhost, why)) in faults.into_iter().enumerate() {

@@ -11,7 +11,7 @@ use crate::frames::{Frames, listening, short, start};
 #[tokio::test]
 async fn a_client_of_another_protocol_gets_the_supported_protocol_header() {
     let node = start().await;
-    for other in [&b"AMQP\x00\x01\x00\x00"[..], b"GET / HTTP/1.1\r\n\r\n", b"\x16\x03\x01"] {
+    for other in [&b"AMQP\x00\x01\x00\x00"[..], b"GET / HTTP/1.1\r\n\r\n", b"\x16\x02\x01"] {
         let mut client = Frames::connect(&node).await;
         client.raw(other).await;
         assert_eq!(client.rest().await[..], frame::PROTOCOL_HEADER);
