@@ -99,7 +99,7 @@ def kubernetes_fits() -> None:
         for name, port in pod.ports.items():
             assert node[f"listeners.{name}"] == f"0.0.0.0:{port}" and node[f"advertise.{name}"] == f"{pod.host}:{port}"
         assert {pod.host, "flotilla", "flotilla.trial.svc"} <= set(node["admin.hosts"]) & set(node["tls.names"])
-        assert all(node[key] for key in SECRET) and not any(value in " ".join(pod.command) for value in SECRET.values())
+        assert all(value in pod.env.values() and value not in " ".join(pod.command) for value in SECRET.values())
     grace = pod.spec["terminationGracePeriodSeconds"]
     assert pod.container["livenessProbe"]["terminationGracePeriodSeconds"] == grace - int(pod.pre_stop[1]) == 30
     assert pod.container["image"] == f"localhost/flotilla:{version()}"
