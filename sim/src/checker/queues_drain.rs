@@ -1,10 +1,11 @@
 //! L7: after healing, every publish is confirmed, and consumers that only acknowledge empty every queue within seconds.
-//! The bound allows for the workload's retry delays of up to 0.8 s.
+//! The bound allows for the workload's retry delays of up to 0.8 s. Two nodes whose clocks differ go by the earlier one,
+//! so a retry that was delayed by the later one waits for the difference.
 
 use std::time::Duration;
 
 use crate::history::History;
-use crate::history::queues::Queues;
+use crate::history::queues::{Queues, Verdict};
 use crate::plan::{GRACE, HEAL, WORKLOAD_END};
 
 /// How long after the last publish the queues must be empty.
@@ -17,9 +18,16 @@ pub fn check(history: &History) -> Vec<String> {
         return Vec::new();
     }
     let mut violations: Vec<String> = unconfirmed(queues).collect();
-    if queues.drained.is_none_or(|at| at > WORKLOAD_END + DRAIN) {
+    let last = |number| queues.deliveries.iter().rev().find(|delivery| delivery.number == number);
+    let waits_for_clock = |number: usize| {
+        let Some(settled) = last(number).and_then(|delivery| delivery.settled) else { return false };
+        let is_delayed = queues.kind(queues.publications[number].queue).is_some_and(|kind| kind.retry_ms.is_some());
+        is_delayed && matches!(settled.verdict, Verdict::Failed) && queues.troubles.has_undecided_clocks()
+    };
+
+    let is_excused = queues.open().next().is_some() && queues.open().all(waits_for_clock);
+    if queues.drained.is_none_or(|at| at > WORKLOAD_END + DRAIN) && !is_excused {
         violations.push(format!("the queues were not empty by {:?}, but {:?}", WORKLOAD_END + DRAIN, queues.drained));
-        let last = |number| queues.deliveries.iter().rev().find(|delivery| delivery.number == number);
         violations.extend(queues.open().take(3).map(|number| match last(number) {
             Some(delivery) => format!("nobody is done with it: {}", queues.words(delivery)),
             None => format!("message {number} of {} was never delivered", queues.publications[number].queue),

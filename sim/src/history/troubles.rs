@@ -22,6 +22,8 @@ struct Trouble {
 #[derive(Default)]
 pub struct Troubles {
     all: Vec<Trouble>,
+    /// A node is damaged for good.
+    has_lost_node: bool,
 }
 
 impl Troubles {
@@ -30,6 +32,7 @@ impl Troubles {
         let over =
             self.all.iter_mut().filter(|trouble| trouble.until.is_none() && trouble.ending.as_ref() == Some(fault));
         over.for_each(|trouble| trouble.until = Some(at));
+        self.has_lost_node |= fault.damages().is_some();
         let ending = fault.ending();
         let until = ending.is_none().then_some(at);
         let is_jump = matches!(fault, Fault::ClockJump { .. });
@@ -50,6 +53,11 @@ impl Troubles {
     pub fn of(&self, node: u32, from: Duration, until: Duration) -> bool {
         let meets = |trouble: &Trouble| trouble.meets(from, until);
         self.all.iter().any(|trouble| trouble.nodes.is_some_and(|nodes| nodes.contains(&node)) && meets(trouble))
+    }
+
+    /// Whether a clock has jumped, and no third node is left to outvote it.
+    pub fn has_undecided_clocks(&self) -> bool {
+        self.has_lost_node && self.all.iter().any(|trouble| trouble.is_jump)
     }
 
     /// Whether a time may have been set by one leader and judged by the next, whose clock differs: a clock has jumped,
