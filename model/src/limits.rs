@@ -59,6 +59,11 @@ pub const IMAGE_BYTES_LAST: usize = 96 * 1024 * 1024;
 /// change who may connect.
 pub const USERS_MAX: usize = 1_000;
 pub const USER_BYTES_MAX: usize = 2_048;
+/// ACLs of a cluster, and likewise its grants; and the bytes of all together. They come on top too.
+pub const RULES_MAX: usize = 10_000;
+pub const RULES_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Bytes of a grant's regular expression: some dozens of names.
+pub const EXPRESSION_BYTES_MAX: usize = 1_024;
 /// Nodes of one cluster.
 pub const NODES_MAX: usize = 1_000;
 /// Removed nodes whose data folders are remembered and refused. A change of the image copies only a pointer to them.
@@ -189,7 +194,7 @@ const _: () = assert!(
 );
 const _: () = assert!(COMMAND_BYTES_MAX < ENTRY_BYTES_MAX);
 const _: () = assert!(SHARD_BYTES_MAX < SHARD_BYTES_LAST && IMAGE_BYTES_MAX < IMAGE_BYTES_LAST);
-const _: () = assert!(IMAGE_BYTES_LAST + 2 * USERS_MAX * USER_BYTES_MAX < SNAPSHOT_BYTES_MAX);
+const _: () = assert!(IMAGE_BYTES_LAST + 2 * USERS_MAX * USER_BYTES_MAX + RULES_BYTES_MAX < SNAPSHOT_BYTES_MAX);
 const _: () = assert!(SHARD_BYTES_LAST < SNAPSHOT_BYTES_MAX);
 // A group with the largest allowed metadata and assignments leaves room for other groups.
 const _: () = assert!(2 * GROUP_METADATA_BYTES_MAX < SHARD_BYTES_MAX);

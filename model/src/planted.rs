@@ -100,6 +100,8 @@ bugs! {
     ForkUnnoticed = "an old copy of a data folder passes once it has synced as much as the original (a counter cannot tell later from forked)",
     ProofUnchecked = "a node takes a caller's proof of the cluster's secret without checking it (NATS 2026-16)",
     StartingNodeAdmits = "a node that starts serves clients by its old image, in which the cluster is still open",
+    AllowedOnceIsAllowed = "a connection keeps what it was allowed when the rules change (EMQX 10192: revoked, and still served)",
+    RemovedDenyStays = "an ACL that denies is reported as removed, and stays (a client that may is refused for good)",
 }
 
 impl Bug {

@@ -1,20 +1,28 @@
-//! Who is at a door, and whether that caller may come in: TLS, logins, roles and the audit log.
+//! Who is at a door, and what that caller may do: TLS, logins, roles, rules and the audit log.
 //! Invariant: every judgement reads the image anew, so a change holds at once on each node that has applied it.
 //! Never: changes security, which `cluster::security` does, or speaks a protocol.
 mod audit;
+mod authorize;
 mod caller;
 mod certificate;
+mod expressions;
+mod lacks;
 mod login;
 mod need;
 pub mod passwords;
+mod permit;
+mod remedy;
+mod rights;
+mod verdict;
 mod visitors;
 
 use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::{Stream, stream};
 use hyper::StatusCode;
-use model::controller::security::{Role, Switches};
+use model::controller::security::{Authorization, Role, Switches};
 use model::planted::{self, Bug};
 use storage::switches::Recorded;
 use tokio::sync::watch;
@@ -26,9 +34,15 @@ use crate::peer::hello::NO_SECRET;
 use crate::peer::security::NodeSecurity;
 use crate::seams::tls;
 
+pub use authorize::Forbidden;
 pub use caller::{Caller, Principal};
+pub use expressions::check_expressions;
 pub use login::{Known, Scram};
 pub use need::{Act, Need};
+pub use permit::*;
+pub use remedy::remedy;
+pub use rights::{GroupId, has_topic_keys, on_topic_of};
+pub use verdict::Verdict;
 pub use visitors::Visit;
 
 /// How long a client waits for a starting node to join its cluster; then it tries another node.
@@ -80,6 +94,8 @@ struct Inner {
     certificate: certificate::Certificate,
     checker: passwords::Checker,
     visitors: Arc<visitors::Visitors>,
+    expressions: expressions::Expressions,
+    lacks: lacks::Lacks,
     audit: audit::Audit,
 }
 
@@ -95,7 +111,7 @@ impl Access {
     /// # Errors
     /// A certificate file of `config` cannot be used.
     pub(crate) fn new(base: Arc<Base>, config: config::Security, recorded: Recorded) -> Result<Self, tls::Error> {
-        base.peers.directory().require_secret(recorded.switches.login_required);
+        base.peers.directory().require_secret(config.is_secure || recorded.switches.requires_login());
         Ok(Self(Arc::new(Inner {
             certificate: certificate::Certificate::new(&config)?,
             base,
@@ -105,6 +121,8 @@ impl Access {
             node_token: Secret::new(&passwords::generate()),
             checker: passwords::Checker::new(),
             visitors: Arc::default(),
+            expressions: expressions::Expressions::default(),
+            lacks: lacks::Lacks::default(),
             audit: audit::Audit::default(),
         })))
     }
@@ -117,7 +135,28 @@ impl Access {
     pub fn switches(&self) -> Switches {
         let image = self.image.borrow();
         let is_old = image.security().changes < self.0.recorded.changes && !planted::is(Bug::StartingNodeAdmits);
-        if is_old { self.0.recorded.switches } else { image.security().switches }
+        let switches = if is_old { self.0.recorded.switches } else { image.security().switches };
+        if self.0.config.is_secure {
+            Switches { tls_required: true, login_required: true, ..switches }
+        } else {
+            switches
+        }
+    }
+
+    /// How many changes of security this node has applied.
+    pub fn changes(&self) -> u64 {
+        self.image.borrow().security().changes
+    }
+
+    /// An item whenever this node has applied further changes.
+    pub fn each_change(&self) -> impl Stream<Item = ()> + use<> {
+        stream::unfold(self.0.changes.subscribe(), async |mut changes| Some((changes.changed().await.ok()?, changes)))
+    }
+
+    /// Waits until this node has applied more than `changes`.
+    pub async fn changed_since(&self, changes: u64) {
+        let mut applied = self.0.changes.subscribe();
+        let _the_sender_is_in_self = applied.wait_for(|now| *now > changes).await;
     }
 
     /// Whether `caller` may be served now. Logs nothing.
@@ -127,7 +166,7 @@ impl Access {
     pub fn admits(&self, caller: &Caller) -> Result<(), Refusal> {
         self.admits_transport(caller)?;
         match &caller.principal {
-            Principal::Anonymous | Principal::Configured(_) if self.switches().login_required => {
+            Principal::Anonymous | Principal::Configured(_) if self.switches().requires_login() => {
                 Err(Refusal::LoginRequired)
             }
             Principal::User { .. } if self.user(caller).is_none() => Err(Refusal::UserRemoved),
@@ -144,7 +183,7 @@ impl Access {
     }
 
     /// Waits until a change of security makes `judge` refuse, and returns that refusal.
-    pub async fn revoked(&self, judge: impl Fn() -> Result<(), Refusal>) -> Refusal {
+    pub async fn revoked<E>(&self, judge: impl Fn() -> Result<(), E>) -> E {
         let mut changes = self.0.changes.subscribe();
         loop {
             if let Err(refusal) = judge() {
@@ -179,7 +218,10 @@ impl Access {
                     tracing::error!(%error, "the data folder does not say what the cluster requires of its clients");
                 }
             }
-            self.peers.directory().require_secret(self.switches().login_required);
+            if security.switches.authorization == Authorization::Open {
+                self.0.lacks.clear();
+            }
+            self.peers.directory().require_secret(self.switches().requires_login());
             self.0.changes.send_if_modified(|last| std::mem::replace(last, security.changes) != security.changes);
 
             if images.changed().await.is_err() {
@@ -190,12 +232,15 @@ impl Access {
 
     /// What this node lacks to serve under the cluster's switches.
     pub(crate) fn lack(&self) -> Option<&'static str> {
-        let Switches { tls_required, login_required } = self.switches();
-        if login_required && self.config().raft.secret.is_empty() && self.peers.directory().members().len() > 1 {
+        let switches = self.switches();
+        if switches.requires_login()
+            && self.config().raft.secret.is_empty()
+            && self.peers.directory().members().len() > 1
+        {
             return Some(NO_SECRET);
         }
-        (tls_required && self.tls_server().is_none())
-            .then_some("the cluster requires TLS, and this node has no certificate")
+        (switches.tls_required && self.tls_server().is_none())
+            .then_some("the cluster requires TLS, and this node has no certificate: run `flotilla tls init` on it")
     }
 
     pub(crate) fn report_here(&self) -> NodeSecurity {
@@ -204,6 +249,7 @@ impl Access {
             is_peer_port_public: !self.config().listeners.peer.bind.ip().is_loopback(),
             has_certificate: self.tls_server().is_some(),
             visitors: self.0.visitors.list(),
+            lacks: self.0.lacks.list(),
         }
     }
 }

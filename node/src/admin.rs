@@ -2,6 +2,7 @@
 //! `budget` their memory, `foreign` keeps other sites' web pages out, and `guard` asks who calls. Never decides
 //! anything, never reaches below the rooms.
 
+mod acls;
 mod backups;
 mod budget;
 mod configs;
@@ -9,6 +10,7 @@ mod cursors;
 mod describe;
 mod foreign;
 mod gathered;
+mod grants;
 mod groups;
 mod guard;
 mod json;
@@ -41,6 +43,8 @@ pub(crate) use gathered::INCOMPLETE;
 use listener::Peer;
 #[cfg(feature = "rocks")]
 pub(crate) use {
+    acls::AclEntry,
+    grants::GrantEntry,
     problem::Problem,
     security::{Changed, SecurityReport},
     users::{UserChanged, UserReport},

@@ -87,7 +87,7 @@ async fn watch_disks(rooms: &Rooms, low: watch::Sender<bool>) {
 /// node stops are deleted at its next start.
 async fn clean_up(rooms: &Rooms, mut queues: mpsc::UnboundedReceiver<Arc<Queue>>) {
     while let Some(queue) = queues.recv().await {
-        while let Err(error) = rooms.queues.delete_this_queue(&queue).await {
+        while let Err(error) = rooms.queues.delete_owned(&queue).await {
             tracing::debug!(queue = queue.name, %error, "an exclusive queue outlives its connection");
             tokio::time::sleep(CLEAN_UP_AGAIN).await;
         }

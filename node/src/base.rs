@@ -6,6 +6,7 @@ mod context;
 mod current;
 mod error;
 pub mod message;
+mod pattern;
 pub mod trace;
 
 use std::sync::Arc;
@@ -25,6 +26,7 @@ use crate::tasks::Tasks;
 pub use ask::{AskError, Gathered};
 pub use context::Context;
 pub use error::{Error, Leader};
+pub use pattern::Pattern;
 
 /// Whether this node belongs to a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -2,6 +2,7 @@
 //! Owns parsing, the runtime of a command and its exit code.
 //! Tables for people, `-o json` for programs, errors on standard error with exit code 1 (2 for a bad command line).
 
+mod acl;
 mod backup;
 pub mod check;
 pub mod cluster;
@@ -94,8 +95,10 @@ enum Command {
     Operation(operation::Options),
     /// Raft groups of one node: ls, quorum, transfer
     Raft(raft::Options),
-    /// Users: ls, add, passwd, role, adopt, rm
+    /// Users: ls, add, passwd, role, grant, revoke, adopt, rm
     User(user::Options),
+    /// Who may do what: ls, allow, deny, rm, check, missing, mode
+    Acl(acl::Options),
     /// Encryption for clients: status, init, ca, rotate, require
     Tls(security::TlsOptions),
     /// Whether clients must log in: status, require
@@ -222,6 +225,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Rebalance(options) => on_runtime(rebalance::run(options)),
         Command::Operation(options) => on_runtime(operation::run(options)),
         Command::Raft(options) => on_runtime(raft::run(options)),
+        Command::Acl(options) => on_runtime(acl::run(options)),
         Command::User(options) => on_runtime(user::run(options)),
         Command::Tls(options) => on_runtime(security::tls(options)),
         Command::Login(options) => on_runtime(security::login(options)),

@@ -20,6 +20,7 @@ pub(crate) mod outcome;
 mod questions;
 mod readiness;
 mod replicas;
+mod rules;
 mod security;
 mod topics;
 mod two_replicas;
@@ -29,7 +30,10 @@ mod view;
 use std::ops::Deref;
 use std::sync::Arc;
 
-use crate::access::Access;
+use model::controller::Image;
+use model::controller::security::{Operation, Resource, Right};
+
+use crate::access::{Access, Alter, Caller, Forbidden, Guarded, Permit};
 use crate::base::Base;
 use crate::throttle::Throttle;
 
@@ -44,6 +48,7 @@ pub use features::{FeatureChange, FeatureReport};
 pub use leadership::Unmoved;
 pub use leaving::Taken;
 pub use operations::NotBegun;
+pub use rules::{Decision, MissingRight};
 pub use security::{NotSecured, Secured, Switch, Throw};
 pub use two_replicas::{RAISE_REPLICAS, some_topics, two_replicas_warning};
 pub use types::*;
@@ -51,6 +56,9 @@ pub use types::*;
 /// This node's handle on the cluster; cheap to clone.
 #[derive(Clone)]
 pub struct Cluster(Arc<Inner>);
+
+/// The cluster in the hands of a caller that may change its nodes, leaders and replicas.
+pub type Operating = Permit<Alter, Cluster>;
 
 struct Inner {
     base: Arc<Base>,
@@ -82,6 +90,18 @@ impl Cluster {
 
     pub fn access(&self) -> &Access {
         &self.0.access
+    }
+
+    /// # Errors
+    /// The caller may not alter the cluster.
+    pub fn operated_by(&self, caller: &Caller) -> Result<Operating, Forbidden> {
+        self.access().authorize(caller, Alter, self.clone())
+    }
+}
+
+impl Guarded for Cluster {
+    fn rights<'a>(&'a self, operation: Operation, _: &'a Image) -> Vec<Right<'a>> {
+        vec![operation.on(Resource::CLUSTER)]
     }
 }
 

@@ -10,11 +10,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::controller::internal::CONSUMER_OFFSETS;
-use model::controller::{Command as Control, CreateTopics, NewTopic};
+use model::controller::security::{Operation, Resource, Right};
+use model::controller::{Command as Control, CreateTopics, Image, NewTopic};
 use model::coordinator::{Beaten, Code, Command, CoordinatorMachine, Group, Kind, Reply, Sync, Who};
 use model::{GroupId, NodeId, TopicId};
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::access::{self, Guarded, Permit, Read, Run};
 use crate::base::{AskError, Base};
 use crate::cluster::{Cluster, random_topic_id};
 use crate::log::Log;
@@ -124,7 +126,7 @@ impl Groups {
         }
         let topics = vec![NewTopic::named(CONSUMER_OFFSETS, random_topic_id())];
         let create = Control::CreateTopics(CreateTopics { topics, validate_only: false, auto: false });
-        if let Err(error) = self.0.cluster.control(create).await {
+        if let Err(error) = self.0.cluster.control(Permit::node(create)).await {
             tracing::info!(%error, "the coordinator shards are not made yet");
         }
     }
@@ -157,57 +159,62 @@ impl Groups {
     ///
     /// # Errors
     /// See [`Denied`].
-    pub async fn join_group(&self, joining: Joining) -> Result<Joined, Denied> {
+    pub async fn join_group(&self, joining: Permit<Read, Joining>) -> Result<Joined, Denied> {
         let local = self.loaded(&joining.join.who.group).await?;
         let handle = local.shard().ok_or(Denied::NotCoordinator)?;
-        handle.request(|reply_to| GroupRequest::Join(joining, reply_to)).await
+        handle.request(|reply_to| GroupRequest::Join(joining.into_inner(), reply_to)).await
     }
 
     /// SyncGroup: waits for the member's assignment. The group's leader supplies all assignments.
     ///
     /// # Errors
     /// See [`Denied`].
-    pub async fn sync_group(&self, sync: Sync) -> Result<Synced, Denied> {
+    pub async fn sync_group(&self, sync: Permit<Read, Sync>) -> Result<Synced, Denied> {
         let local = self.coordinated(&sync.who.group)?;
         let handle = local.shard().ok_or(Denied::NotCoordinator)?;
-        handle.request(|reply_to| GroupRequest::Sync(sync, reply_to)).await
+        handle.request(|reply_to| GroupRequest::Sync(sync.into_inner(), reply_to)).await
     }
 
     /// A heartbeat of the classic protocol.
     ///
     /// # Errors
     /// See [`Denied`].
-    pub async fn group_heartbeat(&self, who: Who) -> Result<(), Denied> {
+    pub async fn group_heartbeat(&self, who: Permit<Read, Who>) -> Result<(), Denied> {
         let local = self.coordinated(&who.group)?;
         let handle = local.shard().ok_or(Denied::NotCoordinator)?;
-        handle.request(|reply_to| GroupRequest::Heartbeat(who, reply_to)).await
+        handle.request(|reply_to| GroupRequest::Heartbeat(who.into_inner(), reply_to)).await
     }
 
     /// A heartbeat of the consumer protocol. Returns the member's id with the response.
     ///
     /// # Errors
     /// See [`Denied`].
-    pub async fn consumer_heartbeat(&self, beating: Beating) -> Result<(String, Beaten), Denied> {
+    pub async fn consumer_heartbeat(&self, beating: Permit<Read, Beating>) -> Result<(String, Beaten), Denied> {
         let local = self.loaded(&beating.beat.who.group).await?;
         let handle = local.shard().ok_or(Denied::NotCoordinator)?;
-        handle.request(|reply_to| GroupRequest::Beat(beating, reply_to)).await
+        handle.request(|reply_to| GroupRequest::Beat(beating.into_inner(), reply_to)).await
     }
 
     /// Runs a command of a group and waits until it is committed.
     ///
     /// # Errors
     /// See [`Denied`]. The group's own refusal is not an error: it is in the reply.
-    pub async fn group_command(&self, group: &str, command: Command) -> Result<Reply, Denied> {
+    pub async fn group_command(&self, group: &str, command: Permit<Run, Command>) -> Result<Reply, Denied> {
         let local = self.coordinated(group)?;
         let handle = local.shard().ok_or(Denied::NotCoordinator)?;
-        handle.request(|reply_to| GroupRequest::Run(command, reply_to)).await
+        handle.request(|reply_to| GroupRequest::Run(command.into_inner(), reply_to)).await
     }
 
     /// Makes a group rebalance, whichever node coordinates it. With `dry_run` only reports the group's state.
     ///
     /// # Errors
     /// See [`NotRebalanced`].
-    pub async fn rebalance_group(&self, group: &str, dry_run: bool) -> Result<Rebalanced, NotRebalanced> {
+    pub async fn rebalance_group(
+        &self,
+        group: Permit<Read, access::GroupId<'_>>,
+        dry_run: bool,
+    ) -> Result<Rebalanced, NotRebalanced> {
+        let group = group.0;
         let shard = self.shard(group).ok_or(NotRebalanced::Unknown)?;
         match self.ask_leader(shard, requests::Rebalance { group: group.to_owned(), dry_run }).await? {
             Ok(rebalanced) => Ok(rebalanced),
@@ -227,7 +234,9 @@ impl Groups {
         if dry_run {
             return Ok(Ok(Rebalanced { after: before.clone(), before }));
         }
-        if let Reply::Done(Err(code)) = self.group_command(group, Command::Rebalance(group.to_owned())).await? {
+        if let Reply::Done(Err(code)) =
+            self.group_command(group, Permit::node(Command::Rebalance(group.to_owned()))).await?
+        {
             return Ok(Err(code));
         }
         let after = self.read_group(group, |group| group.map(group_state)).await?;
@@ -265,6 +274,21 @@ impl Groups {
             all.extend(local.raft().coordinator(&mut read));
         }
         Ok(all)
+    }
+}
+
+impl Guarded for Joining {
+    fn rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
+        self.join.who.rights(operation, image)
+    }
+}
+
+/// The response tells of the topics that a member names.
+impl Guarded for Beating {
+    fn rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
+        let mut rights = self.beat.who.rights(operation, image);
+        rights.extend(self.names.iter().flatten().map(|topic| Operation::Describe.on(Resource::topic(topic))));
+        rights
     }
 }
 

@@ -3,8 +3,9 @@
 use std::net::SocketAddr;
 use std::ops::Deref;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
-use crate::access::{Access, Caller};
+use crate::access::{Access, Action, Caller, Guarded, Permit};
 use crate::base::Base;
 use crate::cluster::{Cluster, ListenerKind, TokenBucket};
 use crate::config::Limits;
@@ -14,9 +15,10 @@ use crate::log::Log;
 use crate::metrics::{ListenerLabel, Metrics};
 use crate::seams::{Listener, Stop, Stream};
 use model::NodeId;
+use model::controller::security::{Kind, Operation, Resource};
 use sessions::{Bounds, Sessions};
 use tokio::sync::SetOnce;
-use wire::kafka::Str;
+use wire::kafka::{ApiKey, ErrorCode, Str};
 
 mod answer;
 mod api;
@@ -92,6 +94,8 @@ struct Client {
     refusals: parking_lot::Mutex<refusals::Refusals>,
     /// Who is being served; `None` until a request has passed the login.
     served: parking_lot::Mutex<Option<Arc<Caller>>>,
+    /// The number of changes of security at the last heartbeat of the consumer protocol.
+    assigned_under: AtomicU64,
 }
 
 impl Client {
@@ -105,6 +109,7 @@ impl Client {
             answered: stream.reset_until(),
             refusals: Default::default(),
             served: Default::default(),
+            assigned_under: Default::default(),
         }
     }
 }
@@ -115,6 +120,7 @@ struct Call {
     shared: Arc<Shared>,
     client: Arc<Client>,
     caller: Arc<Caller>,
+    api: ApiKey,
     version: i16,
     correlation_id: i32,
     /// What the client calls itself.
@@ -124,6 +130,38 @@ struct Call {
 impl Call {
     fn rooms(&self) -> &Rooms {
         &self.shared.rooms
+    }
+
+    /// The code alone names nothing that the client may not know.
+    fn authorize<A: Action, T: Guarded>(&self, action: A, guarded: T) -> Result<Permit<A, T>, ErrorCode> {
+        self.rooms().access.authorize(&self.caller, action, guarded).map_err(|forbidden| match forbidden.kind() {
+            Kind::Topic => ErrorCode::TopicAuthorizationFailed,
+            Kind::Group => ErrorCode::GroupAuthorizationFailed,
+            _ => ErrorCode::ClusterAuthorizationFailed,
+        })
+    }
+
+    /// Records in the audit log that this request makes a change.
+    fn note<A: Action>(&self, permit: &Permit<A, impl Guarded>) {
+        self.rooms().access.note_permit(&self.caller, self.api.name(), permit);
+    }
+
+    /// Whether a list shows the client something.
+    fn may_describe(&self, resource: Resource<'_>) -> bool {
+        self.rooms().access.may(&self.caller, Operation::Describe, resource)
+    }
+
+    /// What the client may do to a topic, a group or the cluster, as a bit for each operation (KIP-430).
+    fn operations(&self, resource: Resource<'_>) -> i32 {
+        use Operation::*;
+        let all: &[Operation] = match resource.kind {
+            Kind::Topic => &[Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs],
+            Kind::Group => &[Read, Delete, Describe],
+            _ => &[Create, Alter, Describe, ClusterAction, DescribeConfigs, AlterConfigs, IdempotentWrite],
+        };
+        let allowed =
+            all.iter().filter(|operation| self.rooms().access.may(&self.caller, **operation, resource.clone()));
+        allowed.filter_map(|operation| operation.kafka()).map(|code| 1 << code).sum()
     }
 
     /// Where the client connects from, as Kafka shows it.

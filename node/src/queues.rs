@@ -12,7 +12,6 @@ mod history;
 mod keeper;
 mod leader;
 mod operate;
-mod pattern;
 mod peek;
 pub mod publication;
 mod records;
@@ -39,6 +38,7 @@ use tokio::sync::{mpsc, oneshot};
 use self::answers::GatewayState;
 use self::gateway::Link;
 use self::leader::{Command, Handle, Synced};
+use crate::access::Access;
 use crate::base::Base;
 use crate::cluster::Cluster;
 use crate::log::Log;
@@ -52,7 +52,6 @@ pub use deletion::{DeleteIf, NotDeleted};
 pub use gateway::{Got, Subscription};
 pub use history::{NotTrimmed, Trimmed};
 pub use operate::{NotSought, QueueChange};
-pub use pattern::Pattern;
 pub use peek::{MessageReport, PEEK_MAX};
 pub use redrive::Redriven;
 pub use rules::{Policies, Rules};
@@ -120,6 +119,10 @@ impl Queues {
             work,
             begun: Mutex::new(Some(begun)),
         }))
+    }
+
+    fn access(&self) -> &Access {
+        self.0.cluster.access()
     }
 
     /// Sends a request about the queue in `group`. The request is queued before this returns, so requests keep the

@@ -31,6 +31,7 @@ use crate::workload::{self, SharedHistory};
 use crate::{checker, operator, panics};
 use model::controller::{AlterReplicas, Command, Placing, ReplicaChange, Terms, Wanted};
 use model::{GroupId, NodeId};
+use node::access::Permit;
 use node::rooms::Rooms;
 use node::seams::formats::Formats;
 use rand::rngs::SmallRng;
@@ -369,7 +370,8 @@ impl World {
         asked.is_some_and(|(node, rooms, change)| {
             let what = Placing::AlterReplicas(AlterReplicas { changes: vec![change], may_change_count: true });
             self.machine(node).spawn(async move {
-                let _done_or_not = rooms.cluster.control(Command::Place { terms: Terms::default(), what }).await;
+                let _done_or_not =
+                    rooms.cluster.control(Permit::node(Command::Place { terms: Terms::default(), what })).await;
             })
         })
     }

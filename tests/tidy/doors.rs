@@ -11,6 +11,9 @@ const BELOW_THE_ROOMS: &[(&str, &str)] = &[
     (".peers", "the peers"),
     (".reader", "the store"),
     (".publish_to", "a queue without the checks of Queues::admit"),
+    ("Permit::node", "a room without asking Access::authorize"),
+    ("Operating::node", "the cluster without asking Access::authorize"),
+    ("Caller::owner", "a room with the rights of the node"),
     (".enqueue", "a log without the checks of Log::admit"),
     ("AppendRequest {", "a log without the checks of Log::admit"),
 ];

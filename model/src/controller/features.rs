@@ -7,8 +7,10 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::controller::image::Settings;
+use crate::controller::security::SecurityChange;
 use crate::controller::{Code, Error, Image};
 use crate::level::{Level, LevelTooLow};
+use crate::named::is_default;
 
 /// Something that is switched for the whole cluster, since nodes or clients must agree on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +58,9 @@ pub struct FeatureUpdate {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FirstLevel {
     pub level: i16,
+    /// Closes the cluster in the same step, so that it is never open.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub security: Vec<SecurityChange>,
 }
 
 impl UpdateFeatures {
@@ -96,7 +101,7 @@ impl Image {
     }
 
     /// Raises a new cluster to its first level, and remembers that it was not upgraded. Tells whether it did so.
-    pub(super) fn begin(&mut self, FirstLevel { level }: FirstLevel) -> bool {
+    pub(super) fn begin(&mut self, FirstLevel { level, security }: FirstLevel) -> bool {
         if self.settings.has(Level::V4) || level < Level::V4.number() {
             return false;
         }
@@ -104,6 +109,7 @@ impl Image {
         let settings = Arc::make_mut(&mut self.settings);
         settings.features.insert(STORAGE_VERSION.name.to_owned(), level);
         Arc::make_mut(&mut settings.sections).founded_at = Some(level);
+        self.secure(security);
         true
     }
 

@@ -200,9 +200,12 @@ impl Image {
             (TopologyChange::AddVhost, None) => 2 * (FRAME_BYTES + stored(&command.vhost)),
             (TopologyChange::AddVhostAs(metadata), _) => 3 * (FRAME_BYTES + stored(&command.vhost)) + stored(metadata),
             (_, None) => 0,
-            (TopologyChange::DeclareQueue(new) | TopologyChange::DeclareQueueAs(new, _), Some(vhost))
-                if vhost.queue(&new.name).is_none() =>
-            {
+            (
+                TopologyChange::DeclareQueue(new)
+                | TopologyChange::DeclareQueueAs(new, _)
+                | TopologyChange::DeclareQueueApart(new, _),
+                Some(vhost),
+            ) if vhost.queue(&new.name).is_none() => {
                 let topic = NewTopic::named(String::new(), new.topic);
                 let topic = NewTopic { partitions: 1, ..topic };
                 let names = stored(&new.name) + NAME_BYTES_MAX;

@@ -1,8 +1,12 @@
-//! Who may connect: the users, the cluster's certificate authority, and the switches that require TLS and logins.
+//! Who may connect and do what: the users, their rules, the cluster's certificate authority, and the switches.
 //! Invariants: a cluster without any of them is open, as before storage level 4; `changes` rises with every change.
 //! Never computes a hash or a key: the proposer does, so no password is ever in the log.
 
+mod acl;
 mod change;
+mod grant;
+mod right;
+mod rules;
 mod section;
 #[cfg(test)]
 mod tests;
@@ -15,7 +19,11 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::named::is_default;
+pub use acl::{ANY, Acl, Asker, USER_TYPE};
 pub use change::{Presence, SecurityChange, UserChange};
+pub use grant::{Grant, GrantPlace};
+pub use right::{CLUSTER_NAME, Kind, Operation, Resource, Right};
+pub use rules::Rules;
 pub use user::{Algorithm, Password, Role, SaltedHash, ScramKeys, User, check_user_name};
 
 /// The section of the image.
@@ -27,6 +35,8 @@ pub struct Security {
     pub switches: Switches,
     #[serde(default, skip_serializing_if = "is_default")]
     pub users: BTreeMap<String, Arc<User>>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub rules: Rules,
     /// Signs the certificates of the nodes.
     #[serde(default, skip_serializing_if = "is_default")]
     pub authority: Option<Authority>,
@@ -42,6 +52,38 @@ pub struct Switches {
     pub tls_required: bool,
     #[serde(default, skip_serializing_if = "is_default")]
     pub login_required: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub authorization: Authorization,
+}
+
+/// What becomes of a request that no rule allows.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Authorization {
+    /// It is served.
+    #[default]
+    Open,
+    /// It is served, and listed.
+    Watch,
+    /// It is refused.
+    Closed,
+}
+
+impl Authorization {
+    pub const fn word(self) -> &'static str {
+        match self {
+            Self::Open => "open",
+            Self::Watch => "watch",
+            Self::Closed => "closed",
+        }
+    }
+}
+
+impl Switches {
+    /// Closing leaves `login_required` as it is, so that one command goes all the way back.
+    pub fn requires_login(self) -> bool {
+        self.login_required || self.authorization == Authorization::Closed
+    }
 }
 
 /// A certificate authority.

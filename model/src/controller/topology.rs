@@ -30,6 +30,7 @@ use crate::shared::{SharedMap, SharedMultiMap};
 pub use arguments::{Arguments, Overflow, Requeue, max_rate};
 pub use declared::Declared;
 pub use error::{EntityKind, TopologyError};
+pub use name::is_topic_name;
 pub use policies::{AppliesTo, Policy};
 pub(super) use queues::refuse_growth;
 pub use retry::TypedRetry;
@@ -40,6 +41,8 @@ pub use vhosts::VhostMetadata;
 pub const DEFAULT_VHOST: &str = "/";
 /// Only the server gives names with this prefix.
 pub const RESERVED: &str = "amq.";
+/// How the name of a queue begins when the server chooses it; a random id follows.
+pub const GENERATED: &str = "amq.gen-";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopologyCommand {
@@ -94,6 +97,8 @@ pub enum TopologyChange {
     /// [`TopologyChange::SetPolicyAs`] whose delivery limit spares classic queues, unless the policy is stored
     /// unchanged with a limit for all. Storage level 4.
     SetPolicySparingClassic(String, Policy, Args),
+    /// [`TopologyChange::DeclareQueueAs`] that is refused where the queue would take over a topic. Storage level 4.
+    DeclareQueueApart(NewQueue, Args),
 }
 
 /// A queue to create unless it exists.
@@ -348,7 +353,11 @@ impl Image {
             TopologyChange::DropVhost => self.drop_vhost(&vhost),
             TopologyChange::SetPolicy { name, policy } => self.set_policy(&vhost, &name, policy),
             TopologyChange::DropPolicy { name } => self.drop_policy(&vhost, &name),
-            TopologyChange::DeclareQueueAs(mut new, declared) => {
+            TopologyChange::DeclareQueueApart(new, _) if self.would_take_topic(&vhost, &new.name) => {
+                Err(TopologyError::AccessRefused(format!("topic '{}' exists already", new.name)))
+            }
+            TopologyChange::DeclareQueueAs(mut new, declared)
+            | TopologyChange::DeclareQueueApart(mut new, declared) => {
                 new.spec.declared = Some(declared);
                 self.declare_queue(&vhost, new, terms)
             }

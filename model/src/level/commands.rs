@@ -120,7 +120,7 @@ impl TopologyChange {
             Self::DeclareExchangeAs(_, spec, _) => spec.kind.level().max(V3),
             Self::SetPolicy { policy, .. } => policy.level(),
             Self::SetPolicyAs(_, policy, _) => policy.level().max(V3),
-            Self::SetPolicySparingClassic(..) => V4,
+            Self::SetPolicySparingClassic(..) | Self::DeclareQueueApart(..) => V4,
         }
     }
 }

@@ -5,10 +5,12 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use model::controller::security::User;
+use parking_lot::Mutex;
 use tokio::io::AsyncReadExt;
 use tokio::time::timeout;
 
 use super::Access;
+use super::authorize::Remembered;
 use crate::config::UserFrom;
 use crate::metrics::ListenerLabel;
 use crate::seams::Stream;
@@ -68,6 +70,7 @@ pub struct Caller {
     is_encrypted: bool,
     /// The name in a certificate that `tls.client_ca` has signed.
     pub(super) certified: Option<String>,
+    pub(super) remembered: Arc<Mutex<Remembered>>,
 }
 
 impl Caller {
@@ -80,12 +83,13 @@ impl Caller {
             is_local: true,
             is_encrypted: false,
             certified: None,
+            remembered: Arc::default(),
         }
     }
 
     #[must_use]
     pub fn as_principal(&self, principal: Principal) -> Self {
-        Self { principal, ..self.clone() }
+        Self { principal, remembered: Arc::default(), ..self.clone() }
     }
 
     pub fn is_encrypted(&self) -> bool {
@@ -106,8 +110,15 @@ impl Access {
     pub async fn open(&self, mut stream: Stream, door: ListenerLabel) -> io::Result<(Stream, Caller)> {
         let address = stream.peer_addr();
         let is_local = address.ip().to_canonical().is_loopback() || address.ip() == stream.local_addr().ip();
-        let plain =
-            Caller { principal: Principal::Anonymous, door, address, is_local, is_encrypted: false, certified: None };
+        let plain = Caller {
+            principal: Principal::Anonymous,
+            door,
+            address,
+            is_local,
+            is_encrypted: false,
+            certified: None,
+            remembered: Arc::default(),
+        };
         if !begins_tls(&mut stream).await? {
             return Ok((stream, plain));
         }

@@ -71,7 +71,7 @@ impl Access {
         }
 
         let is_loopback = caller.address.ip().to_canonical().is_loopback();
-        let counts = known == Known::AlsoConfigured && !self.switches().login_required;
+        let counts = known == Known::AlsoConfigured && !self.switches().requires_login();
         let fits = counts && self.config().listeners.amqp.users.admits(name.as_bytes(), password, is_loopback);
         fits.then(|| Principal::Configured(name.to_owned()))
     }

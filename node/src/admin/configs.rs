@@ -1,9 +1,10 @@
 //! Reads and changes the cluster's settings and features.
 
-use axum::Json;
 use axum::extract::State;
+use axum::{Extension, Json};
 
 use super::problem::{InBody, Problem};
+use crate::access::Caller;
 use crate::cluster::{FeatureChange, FeatureReport, Setting, SettingChanged, SettingsChange};
 use crate::rooms::Rooms;
 
@@ -19,9 +20,10 @@ pub async fn list(State(rooms): State<Rooms>) -> Json<Vec<Setting>> {
         (status = "default", description = "A key or a value is refused; nothing is changed", body = Problem, content_type = "application/problem+json")))]
 pub async fn change(
     State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
     InBody(change): InBody<SettingsChange>,
 ) -> Result<Json<Vec<SettingChanged>>, Problem> {
-    Ok(Json(rooms.cluster.change_settings(change).await?))
+    Ok(Json(rooms.cluster.change_settings(&caller, change).await?))
 }
 
 /// The latest changes of settings, including those of topics
@@ -42,7 +44,8 @@ pub async fn features(State(rooms): State<Rooms>) -> Json<Vec<FeatureReport>> {
         (status = "default", description = "A level is refused; nothing is changed", body = Problem, content_type = "application/problem+json")))]
 pub async fn change_features(
     State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
     InBody(change): InBody<FeatureChange>,
 ) -> Result<Json<Vec<FeatureReport>>, Problem> {
-    Ok(Json(rooms.cluster.change_features(change).await?))
+    Ok(Json(rooms.cluster.change_features(&caller, change).await?))
 }

@@ -1,13 +1,14 @@
 //! Consumer groups: members, lag, resets, deletion and forced rebalances.
 
-use axum::Json;
 use axum::extract::State;
+use axum::{Extension, Json};
 use serde::Deserialize;
 use utoipa::ToSchema;
 
 use super::nodes::Trial;
 use super::problem::{InBody, InPath, Problem};
 use super::topics;
+use crate::access::{Caller, Delete, GroupId, Read};
 use crate::base::Gathered;
 use crate::config::units::Whence;
 use crate::groups::{ConsumerGroup, NotChanged, OffsetMove, Rebalanced, Reset, ShownGroup};
@@ -63,10 +64,12 @@ pub async fn describe(State(rooms): State<Rooms>, InPath(group): InPath<String>)
         (status = "default", description = "There is no such group, or it has no members", body = Problem, content_type = "application/problem+json")))]
 pub async fn rebalance(
     State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
     InPath(group): InPath<String>,
     InBody(trial): InBody<Trial>,
 ) -> Result<Json<Rebalanced>, Problem> {
-    Ok(Json(rooms.groups.rebalance_group(&group, trial.dry_run).await?))
+    let group = rooms.access.authorize(&caller, Read, GroupId(&group))?;
+    Ok(Json(rooms.groups.rebalance_group(group, trial.dry_run).await?))
 }
 
 /// Resets the committed offsets of a consumer group without members
@@ -76,6 +79,7 @@ pub async fn rebalance(
         (status = "default", description = "The group has members, the offset is past the end, or something named does not exist", body = Problem, content_type = "application/problem+json")))]
 pub async fn reset_group(
     State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
     InPath(group): InPath<String>,
     InBody(wanted): InBody<GroupReset>,
 ) -> Result<Json<Vec<OffsetMove>>, Problem> {
@@ -83,7 +87,7 @@ pub async fn reset_group(
     let position = Whence::parse(&position, rooms.clock().wall_ms()).map_err(Problem::unprocessable)?;
     let topic = topic.map(|name| topics::find(&rooms, &name)).transpose()?;
     let reset = Reset { group: &group, topic: topic.as_deref(), partitions: &partitions, position, dry_run };
-    Ok(Json(rooms.groups.reset_group(reset).await?))
+    Ok(Json(rooms.groups.reset_group(&caller, reset).await?))
 }
 
 /// Deletes a consumer group without members, and its committed offsets
@@ -93,16 +97,19 @@ pub async fn reset_group(
         (status = "default", description = "There is no such group, or it has members", body = Problem, content_type = "application/problem+json")))]
 pub async fn delete_group(
     State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
     InPath(group): InPath<String>,
     InBody(trial): InBody<Trial>,
 ) -> Result<Json<ShownGroup>, Problem> {
-    Ok(Json(rooms.groups.delete_group(&group, trial.dry_run).await?.into()))
+    let group = rooms.access.authorize(&caller, Delete, GroupId(&group))?;
+    Ok(Json(rooms.groups.delete_group(group, trial.dry_run).await?.into()))
 }
 
 impl From<NotChanged> for Problem {
     fn from(error: NotChanged) -> Self {
         let detail = error.to_string();
         match error {
+            NotChanged::Forbidden(forbidden) => forbidden.into(),
             NotChanged::LongId => Self::bad_request(detail),
             NotChanged::NoGroup(_) | NotChanged::NoPartition(_) => Self::not_found(detail),
             NotChanged::NoOffsets | NotChanged::HasMembers { .. } | NotChanged::PastEnd(_) => Self::conflict(detail),

@@ -90,7 +90,8 @@ impl Guard {
     /// Where no login is needed, wrong credentials count as none, since proxies hand on their own.
     async fn identify(&self, caller: &Caller, given: Option<Credentials>, is_api: bool) -> Result<Principal, Refusal> {
         let access = &self.access;
-        let needs_login = is_api || access.switches().login_required || self.need.is_some_and(|need| need.is_security);
+        let needs_login =
+            is_api || access.switches().requires_login() || self.need.is_some_and(|need| need.is_security);
         match given {
             Some(Credentials::Password { name, password }) if needs_login || access.principal(&name).is_some() => {
                 let known = if is_api { Known::AlsoConfigured } else { Known::Users };

@@ -1,13 +1,14 @@
 //! Leadership transfers and the controller's quorum.
 
-use axum::Json;
 use axum::extract::State;
+use axum::{Extension, Json};
 use model::{GroupId, NodeId, PartitionIndex};
 use serde::Deserialize;
 use utoipa::ToSchema;
 
 use super::problem::{InBody, InPath, Problem};
 use super::views::LedBy;
+use crate::access::Caller;
 use crate::base::PartitionRef;
 use crate::cluster::{Quorum, Unmoved};
 use crate::rooms::Rooms;
@@ -29,12 +30,13 @@ pub struct Successor {
         (status = "default", description = "The leadership was not transferred", body = Problem, content_type = "application/problem+json")))]
 pub async fn transfer(
     State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
     InPath((topic, partition)): InPath<(String, i32)>,
     InBody(to): InBody<Successor>,
 ) -> Result<Json<LedBy>, Problem> {
     let topic = rooms.image().topic(&topic).map(|topic| topic.id).ok_or(Unmoved::UnknownPartition)?;
     let partition = PartitionRef { topic, index: PartitionIndex(partition) };
-    led_by(rooms.cluster.transfer(partition, to.node).await)
+    led_by(rooms.cluster.operated_by(&caller)?.transfer(partition, to.node).await)
 }
 
 /// Transfers the controller's leadership to another of its voters
@@ -43,12 +45,13 @@ pub async fn transfer(
         (status = "default", description = "The leadership was not transferred", body = Problem, content_type = "application/problem+json")))]
 pub async fn transfer_controller(
     State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
     InBody(to): InBody<Successor>,
 ) -> Result<Json<LedBy>, Problem> {
     let Some(node) = to.node else {
         return Err(Problem::conflict("the controller has no preferred leader: name a node"));
     };
-    led_by(rooms.cluster.transfer_group(GroupId::CONTROLLER, node).await.map(|()| node))
+    led_by(rooms.cluster.operated_by(&caller)?.transfer_group(GroupId::CONTROLLER, node).await.map(|()| node))
 }
 
 /// A transfer to the current leader succeeds.

@@ -13,6 +13,7 @@ mod listing;
 mod messages;
 mod nodes;
 mod overview;
+mod permissions;
 mod policies;
 mod queues;
 mod refusal;
@@ -23,7 +24,7 @@ mod vhosts;
 use std::sync::Arc;
 
 use axum::extract::{DefaultBodyLimit, Request};
-use axum::middleware::{from_fn, map_request, map_response};
+use axum::middleware::{from_fn, from_fn_with_state, map_request, map_response};
 use axum::routing::{any, delete, get, post, put};
 use axum::{Extension, Router};
 use model::NodeId;
@@ -38,7 +39,7 @@ pub use refusal::Refusal;
 const BODY_BYTES_MAX: usize = 32 << 20;
 
 /// Every page under `/api`.
-pub fn routes(guarded: impl Fn(Router<Rooms>, Need) -> Router<Rooms>) -> Router<Rooms> {
+pub fn routes(rooms: &Rooms, guarded: impl Fn(Router<Rooms>, Need) -> Router<Rooms>) -> Router<Rooms> {
     let imports = Extension(Arc::new(import::Imports::default()));
     let groups = [
         (Need::new(Role::Management, Act::Look), topology_routes().merge(monitoring_routes())),
@@ -47,11 +48,8 @@ pub fn routes(guarded: impl Fn(Router<Rooms>, Need) -> Router<Rooms>) -> Router<
         (Need::new(Role::Policymaker, Act::Change), policy_routes()),
         (Need::new(Role::Operator, Act::Look), export_routes().route_layer(imports.clone())),
         (Need::OPERATE, operating_routes().route_layer(imports)),
-        (
-            Need::SEE_SECURITY,
-            Router::new().route("/api/users", get(users::list)).route("/api/users/{name}", get(users::one)),
-        ),
-        (Need::ADMINISTER, Router::new().route("/api/users/{name}", put(users::set).delete(users::delete))),
+        (Need::SEE_SECURITY, security_routes()),
+        (Need::ADMINISTER, administering_routes()),
     ];
 
     let mut all = Router::new();
@@ -59,6 +57,7 @@ pub fn routes(guarded: impl Fn(Router<Rooms>, Need) -> Router<Rooms>) -> Router<
         let group = group
             .route_layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
             .route_layer(from_fn(listing::shape))
+            .route_layer(from_fn_with_state(rooms.clone(), request::within_vhost))
             .route_layer(map_response(refusal::from_rejection));
         all = all.merge(guarded(group, need));
     }
@@ -123,6 +122,29 @@ fn operating_routes() -> Router<Rooms> {
         .route("/api/feature-flags/{name}/enable", put(overview::enable_feature_flag))
         .route("/api/connections/{name}", delete(connections::close))
         .route("/api/connections/username/{user}", delete(connections::close_of_user))
+}
+
+fn security_routes() -> Router<Rooms> {
+    Router::new()
+        .route("/api/users", get(users::list))
+        .route("/api/users/without-permissions", get(users::without_permissions))
+        .route("/api/users/{name}", get(users::one))
+        .route("/api/permissions", get(permissions::list))
+        .route("/api/permissions/{vhost}/{user}", get(permissions::one))
+        .route("/api/users/{user}/permissions", get(permissions::list))
+        .route("/api/vhosts/{vhost}/permissions", get(permissions::list))
+        .route("/api/topic-permissions", get(permissions::list_topics))
+        .route("/api/topic-permissions/{vhost}/{user}", get(permissions::topics_of_one))
+        .route("/api/users/{user}/topic-permissions", get(permissions::list_topics))
+        .route("/api/vhosts/{vhost}/topic-permissions", get(permissions::list_topics))
+}
+
+fn administering_routes() -> Router<Rooms> {
+    Router::new()
+        .route("/api/users/{name}", put(users::set).delete(users::delete))
+        .route("/api/permissions/{vhost}/{user}", put(permissions::set).delete(permissions::delete))
+        .route("/api/topic-permissions/{vhost}/{user}", put(permissions::set_topic).delete(permissions::delete_topics))
+        .route("/api/topic-permissions/{vhost}/{user}/{exchange}", delete(permissions::delete_topics))
 }
 
 fn monitoring_routes() -> Router<Rooms> {

@@ -1,7 +1,7 @@
 //! Checks, drains, decommissions and removes nodes.
 
-use axum::Json;
 use axum::extract::State;
+use axum::{Extension, Json};
 use model::NodeId;
 use serde::Deserialize;
 use utoipa::ToSchema;
@@ -9,6 +9,7 @@ use utoipa::ToSchema;
 use super::operations::Nothing;
 use super::problem::{InBody, InPath, Problem};
 use super::views::{CanStop, Leaving, RiskView};
+use crate::access::Caller;
 use crate::rooms::Rooms;
 
 /// The options of a change.
@@ -47,13 +48,14 @@ pub async fn can_stop(State(rooms): State<Rooms>, InPath(node): InPath<u32>) -> 
         (status = "default", description = "Partitions would lose their majority", body = Problem, content_type = "application/problem+json")))]
 pub async fn drain(
     State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
     InPath(node): InPath<u32>,
     InBody(Taking { dry_run, force }): InBody<Taking>,
 ) -> Result<Json<Leaving>, Problem> {
     let node = known(&rooms, node)?;
     let taken = match dry_run {
         true => rooms.cluster.plan_drain(node, force).await?,
-        false => rooms.cluster.drain(node, force).await?,
+        false => rooms.cluster.operated_by(&caller)?.drain(node, force).await?,
     };
     Ok(Json(taken.into()))
 }
@@ -65,13 +67,14 @@ pub async fn drain(
         (status = "default", description = "No other node can take the node's replicas", body = Problem, content_type = "application/problem+json")))]
 pub async fn decommission(
     State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
     InPath(node): InPath<u32>,
     InBody(Taking { dry_run, force }): InBody<Taking>,
 ) -> Result<Json<Leaving>, Problem> {
     let node = known(&rooms, node)?;
     let taken = match dry_run {
         true => rooms.cluster.plan_leaving(node, force).await?,
-        false => rooms.cluster.decommission(node, force).await?,
+        false => rooms.cluster.operated_by(&caller)?.decommission(node, force).await?,
     };
     Ok(Json(taken.into()))
 }
@@ -83,10 +86,11 @@ pub async fn decommission(
         (status = "default", description = "The node is still in use", body = Problem, content_type = "application/problem+json")))]
 pub async fn remove(
     State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
     InPath(node): InPath<u32>,
     InBody(trial): InBody<Trial>,
 ) -> Result<Json<Nothing>, Problem> {
-    rooms.cluster.remove_node(known(&rooms, node)?, trial.dry_run).await?;
+    rooms.cluster.operated_by(&caller)?.remove_node(known(&rooms, node)?, trial.dry_run).await?;
     Ok(Json(Nothing {}))
 }
 
@@ -97,10 +101,11 @@ pub async fn remove(
         (status = "default", description = "The node is in service already", body = Problem, content_type = "application/problem+json")))]
 pub async fn undrain(
     State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
     InPath(node): InPath<u32>,
     InBody(Nothing {}): InBody<Nothing>,
 ) -> Result<Json<Nothing>, Problem> {
-    restore(&rooms, node).await
+    restore(&rooms, &caller, node).await
 }
 
 /// Lets a decommissioned node hold replicas again
@@ -110,14 +115,15 @@ pub async fn undrain(
         (status = "default", description = "The node is in service already", body = Problem, content_type = "application/problem+json")))]
 pub async fn recommission(
     State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
     InPath(node): InPath<u32>,
     InBody(Nothing {}): InBody<Nothing>,
 ) -> Result<Json<Nothing>, Problem> {
-    restore(&rooms, node).await
+    restore(&rooms, &caller, node).await
 }
 
-async fn restore(rooms: &Rooms, node: u32) -> Result<Json<Nothing>, Problem> {
-    rooms.cluster.restore(known(rooms, node)?).await?;
+async fn restore(rooms: &Rooms, caller: &Caller, node: u32) -> Result<Json<Nothing>, Problem> {
+    rooms.cluster.operated_by(caller)?.restore(known(rooms, node)?).await?;
     Ok(Json(Nothing {}))
 }
 

@@ -3,10 +3,10 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use axum::Json;
 use axum::extract::State;
 use axum::response::Sse;
 use axum::response::sse::{Event, KeepAlive};
+use axum::{Extension, Json};
 use futures::Stream;
 use futures::future::join_all;
 use model::controller::operations::MoveState;
@@ -18,6 +18,7 @@ use utoipa::ToSchema;
 
 use super::problem::{InBody, InPath, Problem};
 use super::views::{Begun, MoveView, OperationView, PlanView};
+use crate::access::Caller;
 use crate::rooms::Rooms;
 
 /// How often a watched operation is checked for changes.
@@ -169,6 +170,7 @@ pub async fn watch(
         (status = "default", description = "The operation has ended, or does not exist", body = Problem, content_type = "application/problem+json")))]
 pub async fn steer(
     State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
     InPath((id, verb)): InPath<(u64, Steering)>,
     InBody(Nothing {}): InBody<Nothing>,
 ) -> Result<Json<Nothing>, Problem> {
@@ -180,7 +182,7 @@ pub async fn steer(
         Steering::Resume => OperationState::Running,
         Steering::Cancel => OperationState::Cancelled,
     };
-    rooms.cluster.steer(id, to).await?;
+    rooms.cluster.operated_by(&caller)?.steer(id, to).await?;
     Ok(Json(Nothing {}))
 }
 
@@ -196,8 +198,12 @@ pub async fn plan(State(rooms): State<Rooms>, InBody(what): InBody<Levelling>) -
 #[utoipa::path(post, path = "/v1/rebalance", tag = "operations", request_body = Levelling,
     responses((status = 200, description = "The operation that began; none if the cluster is balanced", body = Begun),
         (status = "default", description = "Another operation is still running", body = Problem, content_type = "application/problem+json")))]
-pub async fn rebalance(State(rooms): State<Rooms>, InBody(what): InBody<Levelling>) -> Result<Json<Begun>, Problem> {
-    Ok(Json(Begun { operation: rooms.cluster.rebalance(what.leaders_only).await? }))
+pub async fn rebalance(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InBody(what): InBody<Levelling>,
+) -> Result<Json<Begun>, Problem> {
+    Ok(Json(Begun { operation: rooms.cluster.operated_by(&caller)?.rebalance(what.leaders_only).await? }))
 }
 
 /// Moves the replicas of a partition
@@ -208,10 +214,12 @@ pub async fn rebalance(State(rooms): State<Rooms>, InBody(what): InBody<Levellin
         (status = "default", description = "The replicas cannot be placed on these nodes", body = Problem, content_type = "application/problem+json")))]
 pub async fn move_partition(
     State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
     InPath((topic, partition)): InPath<(String, i32)>,
     InBody(to): InBody<Replicas>,
 ) -> Result<Json<Begun>, Problem> {
-    let operation = rooms.cluster.move_partition(&topic, PartitionIndex(partition), to.nodes).await?;
+    let operation =
+        rooms.cluster.operated_by(&caller)?.move_partition(&topic, PartitionIndex(partition), to.nodes).await?;
     Ok(Json(Begun { operation: Some(operation) }))
 }
 

@@ -158,6 +158,7 @@ impl From<NotSet> for Problem {
         match why {
             NotSet::Controller(error) => error.into(),
             NotSet::Refused(refused) => refused.into(),
+            NotSet::Forbidden(forbidden) => forbidden.into(),
         }
     }
 }
@@ -180,13 +181,21 @@ impl From<access::Refusal> for Problem {
     }
 }
 
+impl From<access::Forbidden> for Problem {
+    fn from(forbidden: access::Forbidden) -> Self {
+        Self::new(StatusCode::FORBIDDEN, forbidden.with_advice())
+    }
+}
+
 impl From<NotSecured> for Problem {
     fn from(why: NotSecured) -> Self {
         let detail = why.to_string();
         match why {
             NotSecured::Access(refusal) => refusal.into(),
             NotSecured::Refused(refused) => refused.into(),
-            NotSecured::WouldRefuse(causes) => Self { causes, ..Self::conflict(detail) },
+            NotSecured::WouldRefuse(causes) | NotSecured::WouldForbid(causes) => {
+                Self { causes, ..Self::conflict(detail) }
+            }
             NotSecured::Controller(_) | NotSecured::Tls(_) => Self::unavailable(detail),
         }
     }
@@ -212,6 +221,7 @@ impl From<TopologyFailure> for Problem {
     fn from(failure: TopologyFailure) -> Self {
         match failure {
             TopologyFailure::Refused(error) => error.into(),
+            TopologyFailure::Forbidden(forbidden) => forbidden.into(),
             TopologyFailure::Unavailable(_) => Self::new(StatusCode::SERVICE_UNAVAILABLE, failure.to_string()),
         }
     }

@@ -3,13 +3,14 @@
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
-use axum::Json;
 use axum::extract::State;
+use axum::{Extension, Json};
 use model::controller::topology::{DEFAULT_VHOST, Queue};
 use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 
 use super::problem::{InBody, InPath, InQuery, Problem};
+use crate::access::{Action, Caller, Permit, Read, Write};
 use crate::queues::{ConsumeError, MessageReport, NotSought, NotTrimmed, QueueChange, Redriven, SeekTo, Trimmed};
 use crate::rooms::Rooms;
 
@@ -75,9 +76,23 @@ pub struct Redrive {
     rate: Option<NonZeroU32>,
 }
 
+fn find_for<A: Action>(
+    rooms: &Rooms,
+    caller: &Caller,
+    action: A,
+    vhost: Option<&str>,
+    name: &str,
+) -> Result<Permit<A, Arc<Queue>>, Problem> {
+    rooms.queues.queue_for(caller, action, vhost.unwrap_or(DEFAULT_VHOST), name)?.ok_or_else(|| no_queue(name))
+}
+
+/// For its name and its figures, which the role alone shows.
 pub fn find(rooms: &Rooms, vhost: Option<&str>, name: &str) -> Result<Arc<Queue>, Problem> {
-    let found = rooms.queues.queue(vhost.unwrap_or(DEFAULT_VHOST), name);
-    found.ok_or_else(|| Problem::not_found(format!("there is no queue {name}")))
+    rooms.queues.queue(vhost.unwrap_or(DEFAULT_VHOST), name).ok_or_else(|| no_queue(name))
+}
+
+fn no_queue(name: &str) -> Problem {
+    Problem::not_found(format!("there is no queue {name}"))
 }
 
 /// Shows the messages of a queue without consuming them
@@ -86,10 +101,11 @@ pub fn find(rooms: &Rooms, vhost: Option<&str>, name: &str) -> Result<Arc<Queue>
         (status = "default", description = "The queue does not exist, or its leader does not answer", body = Problem, content_type = "application/problem+json")))]
 pub async fn peek(
     State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
     InPath(queue): InPath<String>,
     InQuery(which): InQuery<WhichMessages>,
 ) -> Result<Json<Vec<MessageReport>>, Problem> {
-    let queue = find(&rooms, which.vhost.as_deref(), &queue)?;
+    let queue = find_for(&rooms, &caller, Read, which.vhost.as_deref(), &queue)?;
     Ok(Json(rooms.queues.peek(&queue, which.from, which.limit.unwrap_or(PEEK_DEFAULT), which.body).await?))
 }
 
@@ -100,10 +116,11 @@ pub async fn peek(
         (status = "default", description = "The queue does not exist, or its leader does not answer", body = Problem, content_type = "application/problem+json")))]
 pub async fn purge(
     State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
     InPath(queue): InPath<String>,
     InBody(purge): InBody<Purge>,
 ) -> Result<Json<QueueChange>, Problem> {
-    let queue = find(&rooms, purge.vhost.as_deref(), &queue)?;
+    let queue = find_for(&rooms, &caller, Read, purge.vhost.as_deref(), &queue)?;
     Ok(Json(rooms.queues.purge_and_report(&queue).await?))
 }
 
@@ -114,11 +131,12 @@ pub async fn purge(
         (status = "default", description = "The queue does not exist, others may read its topic, or its leader does not answer", body = Problem, content_type = "application/problem+json")))]
 pub async fn trim(
     State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
     InPath(queue): InPath<String>,
     InBody(trim): InBody<Trim>,
 ) -> Result<Json<Trimmed>, Problem> {
-    let queue = find(&rooms, trim.vhost.as_deref(), &queue)?;
-    Ok(Json(rooms.queues.trim(&queue, trim.force).await?))
+    let queue = find_for(&rooms, &caller, Read, trim.vhost.as_deref(), &queue)?;
+    Ok(Json(rooms.queues.trim(&caller, &queue, trim.force).await?))
 }
 
 /// Moves the position of a queue; acknowledged messages after it are delivered again
@@ -128,10 +146,11 @@ pub async fn trim(
         (status = "default", description = "The queue does not exist, the offset is past its end, or its leader does not answer", body = Problem, content_type = "application/problem+json")))]
 pub async fn seek(
     State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
     InPath(name): InPath<String>,
     InBody(seek): InBody<Seek>,
 ) -> Result<Json<QueueChange>, Problem> {
-    let queue = find(&rooms, seek.vhost.as_deref(), &name)?;
+    let queue = find_for(&rooms, &caller, Read, seek.vhost.as_deref(), &name)?;
     Ok(Json(rooms.queues.seek(&queue, seek.to).await?))
 }
 
@@ -142,14 +161,15 @@ pub async fn seek(
         (status = "default", description = "The queue does not exist, or has an exclusive consumer", body = Problem, content_type = "application/problem+json")))]
 pub async fn redrive(
     State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
     InPath(queue): InPath<String>,
     InBody(redrive): InBody<Redrive>,
 ) -> Result<Json<Redriven>, Problem> {
-    let find = |name: &str| find(&rooms, redrive.vhost.as_deref(), name);
-    let from = find(&queue)?;
-    let to = redrive.to.as_deref().map(find).transpose()?;
+    let vhost = redrive.vhost.as_deref();
+    let from = find_for(&rooms, &caller, Read, vhost, &queue)?;
+    let to = redrive.to.map(|to| find_for(&rooms, &caller, Write, vhost, &to)).transpose()?;
     let limit = redrive.limit.unwrap_or(REDRIVE_DEFAULT);
-    Ok(Json(rooms.queues.redrive(&from, to.as_ref(), limit, redrive.rate.map(NonZeroU32::get)).await?))
+    Ok(Json(rooms.queues.redrive(&caller, &from, to.as_ref(), limit, redrive.rate.map(NonZeroU32::get)).await?))
 }
 
 impl From<NotSought> for Problem {
@@ -165,6 +185,7 @@ impl From<NotSought> for Problem {
 impl From<NotTrimmed> for Problem {
     fn from(error: NotTrimmed) -> Self {
         match error {
+            NotTrimmed::Forbidden(forbidden) => forbidden.into(),
             NotTrimmed::Shared(_) => Self::conflict(error.to_string()),
             NotTrimmed::GroupsUnknown | NotTrimmed::Leader(_) => Self::unavailable(error.to_string()),
         }

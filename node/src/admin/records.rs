@@ -1,13 +1,14 @@
 //! Reads logs without a Kafka client: their states, searches, the newest records, and single records.
 
-use axum::Json;
 use axum::extract::State;
+use axum::{Extension, Json};
 use model::GroupId;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
 use super::problem::{InPath, InQuery, Problem};
 use super::topics;
+use crate::access::{Caller, Read};
 use crate::config::units::{SeekTo, Whence};
 use crate::log::{Filter, LogState, RecordView, ReplicaState, Search, SearchError, Tail};
 use crate::rooms::Rooms;
@@ -159,10 +160,11 @@ pub async fn logs(
         (status = "default", description = "The topic or partition does not exist, a parameter is refused, or a leader does not answer", body = Problem, content_type = "application/problem+json")))]
 pub async fn search_records(
     State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
     InPath(topic): InPath<String>,
     InQuery(wanted): InQuery<RecordSearch>,
 ) -> Result<Json<FoundRecords>, Problem> {
-    let topic = topics::find(&rooms, &topic)?;
+    let topic = rooms.access.authorize(&caller, Read, topics::find(&rooms, &topic)?)?;
     let from = position(&rooms, wanted.from.as_deref(), SeekTo::Start)?;
     let filter = Filter { key: wanted.key, header: wanted.header, value: wanted.value };
     let mut search = Search::new(topic, wanted.partition, from, filter, &wanted.resume)?;
@@ -178,10 +180,11 @@ pub async fn search_records(
         (status = "default", description = "The topic or partition does not exist, or `resume` is not from a response", body = Problem, content_type = "application/problem+json")))]
 pub async fn tail(
     State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
     InPath(topic): InPath<String>,
     InQuery(wanted): InQuery<Following>,
 ) -> Result<Json<NewestRecords>, Problem> {
-    let topic = topics::find(&rooms, &topic)?;
+    let topic = rooms.access.authorize(&caller, Read, topics::find(&rooms, &topic)?)?;
     let mut tail = Tail::new(&topic, wanted.partition, &wanted.resume)?;
     let records = rooms.log.newest(&mut tail).await;
     Ok(Json(NewestRecords { records, resume: tail.resume_token() }))
@@ -194,9 +197,10 @@ pub async fn tail(
         (status = "default", description = "The record does not exist, or its leader does not answer", body = Problem, content_type = "application/problem+json")))]
 pub async fn record(
     State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
     InPath((topic, partition, offset)): InPath<(String, usize, i64)>,
 ) -> Result<Json<RecordView>, Problem> {
-    let topic = topics::find(&rooms, &topic)?;
+    let topic = rooms.access.authorize(&caller, Read, topics::find(&rooms, &topic)?)?;
     Ok(Json(rooms.log.record(&topic, partition, offset).await?))
 }
 

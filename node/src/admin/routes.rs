@@ -12,7 +12,9 @@ use utoipa_axum::routes;
 
 use super::guard::{self, Guard};
 use super::problem::Problem;
-use super::{backups, configs, cursors, describe, foreign, groups, leaders, listener, management, monitor, nodes};
+use super::{
+    acls, backups, configs, cursors, describe, foreign, grants, groups, leaders, listener, management, monitor, nodes,
+};
 use super::{operations, queues, records, security, send, status, topics, topology, users};
 use crate::access::{Act, Need};
 use crate::rooms::Rooms;
@@ -34,6 +36,9 @@ pub fn all(rooms: Rooms, console: Router<Rooms>) -> Router {
     let for_anybody = from_fn_with_state(guard.clone(), guard::pass);
 
     let mut documented = probes().merge(public().route_layer(for_anybody.clone()));
+    let metrics = Group::new().routes(routes!(status::metrics));
+    let is_public = rooms.access.settings().has_public_metrics;
+    documented = documented.merge(if is_public { metrics } else { metrics.route_layer(behind(Need::VIEW)) });
     for (need, group) in groups() {
         documented = documented.merge(group.route_layer(behind(need)));
     }
@@ -44,7 +49,7 @@ pub fn all(rooms: Rooms, console: Router<Rooms>) -> Router {
     pages
         .merge(console.route_layer(for_anybody))
         .route("/v1/openapi.json", get(async move || Json(document)).route_layer(behind(Need::VIEW)))
-        .merge(management::routes(|group, need| group.route_layer(behind(need))))
+        .merge(management::routes(&rooms, |group, need| group.route_layer(behind(need))))
         .fallback(async move || Problem::not_found(unknown))
         .method_not_allowed_fallback(async || {
             Problem::new(StatusCode::METHOD_NOT_ALLOWED, "the page answers to another method")
@@ -63,7 +68,7 @@ fn groups() -> [(Need, Group); 8] {
         (Need::OPERATE, operating()),
         (Need::new(Role::Admin, Act::Change), Group::new().routes(routes!(backups::pause))),
         (Need::new(Role::Admin, Act::Use), backing_up()),
-        (Need::SEE_SECURITY, Group::new().routes(routes!(users::list))),
+        (Need::SEE_SECURITY, seeing_security()),
         (Need::ADMINISTER, administering()),
     ]
 }
@@ -79,7 +84,6 @@ fn public() -> Group {
 
 fn viewing() -> Group {
     Group::new()
-        .routes(routes!(status::metrics))
         .routes(routes!(monitor::health))
         .routes(routes!(monitor::findings))
         .routes(routes!(monitor::history))
@@ -169,8 +173,22 @@ fn backing_up() -> Group {
         .routes(routes!(backups::end))
 }
 
+fn seeing_security() -> Group {
+    Group::new()
+        .routes(routes!(users::list))
+        .routes(routes!(acls::list))
+        .routes(routes!(acls::missing))
+        .routes(routes!(acls::check))
+        .routes(routes!(grants::list))
+}
+
 fn administering() -> Group {
     Group::new()
+        .routes(routes!(acls::add))
+        .routes(routes!(acls::remove))
+        .routes(routes!(acls::set_mode))
+        .routes(routes!(grants::set))
+        .routes(routes!(grants::remove))
         .routes(routes!(users::add))
         .routes(routes!(users::change))
         .routes(routes!(users::remove))

@@ -3,6 +3,7 @@
 use axum::extract::State;
 use axum::{Extension, Json};
 use model::NodeId;
+use model::controller::security::Authorization;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -18,6 +19,9 @@ pub struct SecurityReport {
     pub tls_required: bool,
     /// Clients without a user of the cluster are refused.
     pub login_required: bool,
+    /// `open`, `watch` or `closed`: whether what no rule allows is served, served and listed, or refused.
+    #[schema(value_type = String)]
+    pub authorization: Authorization,
     /// The number of users.
     pub users: usize,
     /// The name of the CA that signs the nodes' certificates; null before `flotilla tls init`.
@@ -56,7 +60,8 @@ pub async fn describe(State(rooms): State<Rooms>) -> Json<SecurityReport> {
     let security = rooms.image().security().clone();
     Json(SecurityReport {
         tls_required: switches.tls_required,
-        login_required: switches.login_required,
+        login_required: switches.requires_login(),
+        authorization: switches.authorization,
         users: security.users.len(),
         ca: security.authority.as_ref().map(|ca| ca.name.clone()),
         next_ca: security.next_authority.as_ref().map(|ca| ca.name.clone()),

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
+use axum::{Extension, Json};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -14,6 +14,8 @@ use serde_json::Value;
 use utoipa::ToSchema;
 
 use super::problem::{InBody, InPath, Problem};
+use super::topics;
+use crate::access::{Caller, Write};
 use crate::base::message::properties;
 use crate::log::{NewRecord, ProduceError};
 use crate::queues::publication::{NotConfirmed, PublishRequest, Published, Unpublishable};
@@ -114,14 +116,15 @@ pub struct PublishedMessage {
         (status = "default", description = "The topic does not exist or refuses the record; after 503 the record may be stored", body = Problem, content_type = "application/problem+json")))]
 pub async fn produce(
     State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
     InPath(topic): InPath<String>,
     InBody(record): InBody<RecordToProduce>,
 ) -> Result<Json<ProducedRecord>, Problem> {
     let key = record.key.map(|key| record.encoding.decode("key", key)).transpose()?;
     let value = record.value.map(|value| record.encoding.decode("value", value)).transpose()?;
     let headers = record.headers.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
-    let new =
-        NewRecord { topic: &topic, partition: record.partition, key: key.as_deref(), value: value.as_deref(), headers };
+    let topic = rooms.access.authorize(&caller, Write, topics::find(&rooms, &topic)?)?;
+    let new = NewRecord { topic, partition: record.partition, key: key.as_deref(), value: value.as_deref(), headers };
 
     let admitted = rooms.log.admit_record(&new)?;
     let partition = admitted.partition();
@@ -139,13 +142,14 @@ pub async fn produce(
         (status = "default", description = "The message is refused, no queue would get it, or a queue did not confirm it", body = Problem, content_type = "application/problem+json")))]
 pub async fn publish(
     State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
     InBody(message): InBody<MessageToPublish>,
 ) -> Result<Json<PublishedMessage>, Problem> {
     let vhost = message.vhost.as_deref().unwrap_or(DEFAULT_VHOST);
     let properties =
         properties::read(&message.properties).map_err(|error| Problem::unprocessable(error.to_string()))?;
     let body = message.body_encoding.decode("body", message.body)?;
-    let request = PublishRequest::new(vhost, &message.exchange, &message.routing_key, &properties, body)?;
+    let request = PublishRequest::new(&caller, vhost, &message.exchange, &message.routing_key, &properties, body)?;
 
     let routing = rooms.queues.admit(request)?.route().await?;
     let queues = routing.queues().map(|queue| queue.name.clone()).collect();
@@ -164,7 +168,7 @@ impl From<ProduceError> for Problem {
     fn from(error: ProduceError) -> Self {
         let status = match error {
             ProduceError::Log(error) => return error.into(),
-            ProduceError::NoTopic(_) | ProduceError::NoPartition { .. } => StatusCode::NOT_FOUND,
+            ProduceError::NoPartition { .. } => StatusCode::NOT_FOUND,
             ProduceError::InternalTopic(_) => StatusCode::FORBIDDEN,
             ProduceError::Invalid(_) => StatusCode::UNPROCESSABLE_ENTITY,
         };
@@ -175,6 +179,7 @@ impl From<ProduceError> for Problem {
 impl From<Unpublishable> for Problem {
     fn from(error: Unpublishable) -> Self {
         let status = match error {
+            Unpublishable::Forbidden(forbidden) => return forbidden.into(),
             Unpublishable::NoExchange(..) => StatusCode::NOT_FOUND,
             Unpublishable::InternalExchange(..) | Unpublishable::UserId { .. } => StatusCode::FORBIDDEN,
             _ => StatusCode::UNPROCESSABLE_ENTITY,

@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use axum::Json;
 use axum::extract::State;
+use axum::{Extension, Json};
 use model::controller::{ConfigResource, NewTopic, Source, Topic};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::operations::Nothing;
 use super::problem::{InBody, InPath, Problem};
+use crate::access::Caller;
 use crate::cluster::{SettingChanged, random_topic_id};
 use crate::config::units::kafka_setting;
 use crate::rooms::Rooms;
@@ -84,6 +85,7 @@ fn without_units(mut configs: BTreeMap<String, String>) -> Result<BTreeMap<Strin
         (status = "default", description = "The topic exists, or its name, a number or a config is refused", body = Problem, content_type = "application/problem+json")))]
 pub async fn create_topic(
     State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
     InBody(wanted): InBody<TopicToCreate>,
 ) -> Result<Json<TopicCreated>, Problem> {
     let mut topic = NewTopic::named(wanted.name, random_topic_id());
@@ -91,7 +93,7 @@ pub async fn create_topic(
     topic.replication = wanted.replicas.unwrap_or(topic.replication);
     topic.configs.extend(without_units(wanted.configs)?);
 
-    let created = rooms.cluster.create_topic(topic, wanted.dry_run).await?;
+    let created = rooms.cluster.create_topic(&caller, topic, wanted.dry_run).await?;
     Ok(Json(TopicCreated { name: created.name, partitions: created.partitions, replicas: created.replication }))
 }
 
@@ -102,10 +104,11 @@ pub async fn create_topic(
         (status = "default", description = "The topic does not exist, or may not be deleted", body = Problem, content_type = "application/problem+json")))]
 pub async fn delete_topic(
     State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
     InPath(topic): InPath<String>,
     InBody(Nothing {}): InBody<Nothing>,
 ) -> Result<Json<Nothing>, Problem> {
-    rooms.cluster.delete_topic(find(&rooms, &topic)?.id).await?;
+    rooms.cluster.delete_topic(&caller, find(&rooms, &topic)?.id).await?;
     Ok(Json(Nothing {}))
 }
 
@@ -132,9 +135,12 @@ pub async fn topic_configs(
         (status = "default", description = "The topic does not exist, or a key or a value is refused; nothing is changed", body = Problem, content_type = "application/problem+json")))]
 pub async fn change_topic_configs(
     State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
     InPath(topic): InPath<String>,
     InBody(change): InBody<TopicConfigsChange>,
 ) -> Result<Json<Vec<SettingChanged>>, Problem> {
     let set = without_units(change.set)?;
-    Ok(Json(rooms.cluster.change_configs(ConfigResource::Topic(topic), set, change.unset, change.dry_run).await?))
+    Ok(Json(
+        rooms.cluster.change_configs(&caller, ConfigResource::Topic(topic), set, change.unset, change.dry_run).await?,
+    ))
 }

@@ -1,13 +1,14 @@
 //! Virtual hosts, policies, exchanges, queues and bindings.
 
-use axum::Json;
 use axum::extract::State;
+use axum::{Extension, Json};
 use model::controller::topology::DEFAULT_VHOST;
 use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 
 use super::operations::Nothing;
 use super::problem::{InBody, InPath, InQuery, Problem};
+use crate::access::Caller;
 use crate::queues::{
     BindingReport, ExchangeDeclaration, ExchangeReport, PolicyDeclaration, PolicyReport, QueueDeclaration, QueueReport,
     VhostReport,
@@ -64,9 +65,10 @@ pub async fn queues(State(rooms): State<Rooms>, InQuery(only): InQuery<OneQueue>
         (status = "default", description = "The declaration is refused, or the queue exists with other arguments", body = Problem, content_type = "application/problem+json")))]
 pub async fn declare_queue(
     State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
     InBody(wanted): InBody<QueueDeclaration>,
 ) -> Result<Json<QueueReport>, Problem> {
-    Ok(Json(rooms.queues.declare_wanted_queue(wanted).await?))
+    Ok(Json(rooms.queues.declare_wanted_queue(&caller, wanted).await?))
 }
 
 /// Deletes a queue with its messages and bindings
@@ -76,10 +78,11 @@ pub async fn declare_queue(
         (status = "default", description = "The queue does not exist", body = Problem, content_type = "application/problem+json")))]
 pub async fn delete_queue(
     State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
     InPath(queue): InPath<String>,
     InBody(deletion): InBody<Deletion>,
 ) -> Result<Json<Nothing>, Problem> {
-    rooms.queues.delete_queue(deletion.vhost(), &queue).await?;
+    rooms.queues.delete_queue(&caller, deletion.vhost(), &queue).await?;
     Ok(Json(Nothing {}))
 }
 
@@ -93,8 +96,12 @@ pub async fn vhosts(State(rooms): State<Rooms>) -> Json<Vec<VhostReport>> {
 #[utoipa::path(post, path = "/v1/vhosts", tag = "queues", request_body = NewVhost,
     responses((status = 200, description = "The virtual host exists", body = Nothing),
         (status = "default", description = "The virtual host is refused", body = Problem, content_type = "application/problem+json")))]
-pub async fn add_vhost(State(rooms): State<Rooms>, InBody(wanted): InBody<NewVhost>) -> Result<Json<Nothing>, Problem> {
-    rooms.queues.add_vhost(&wanted.name).await?;
+pub async fn add_vhost(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InBody(wanted): InBody<NewVhost>,
+) -> Result<Json<Nothing>, Problem> {
+    rooms.queues.add_vhost(&caller, &wanted.name).await?;
     Ok(Json(Nothing {}))
 }
 
@@ -102,8 +109,12 @@ pub async fn add_vhost(State(rooms): State<Rooms>, InBody(wanted): InBody<NewVho
 #[utoipa::path(delete, path = "/v1/vhosts/{vhost}", tag = "queues", params(("vhost" = String, Path, description = "The virtual host's name")),
     responses((status = 200, description = "The virtual host is deleted", body = Nothing),
         (status = "default", description = "The virtual host does not exist, or is the default one", body = Problem, content_type = "application/problem+json")))]
-pub async fn delete_vhost(State(rooms): State<Rooms>, InPath(vhost): InPath<String>) -> Result<Json<Nothing>, Problem> {
-    rooms.queues.drop_vhost(&vhost).await?;
+pub async fn delete_vhost(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InPath(vhost): InPath<String>,
+) -> Result<Json<Nothing>, Problem> {
+    rooms.queues.drop_vhost(&caller, &vhost).await?;
     Ok(Json(Nothing {}))
 }
 
@@ -119,9 +130,10 @@ pub async fn policies(State(rooms): State<Rooms>) -> Json<Vec<PolicyReport>> {
         (status = "default", description = "The policy is refused", body = Problem, content_type = "application/problem+json")))]
 pub async fn set_policy(
     State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
     InBody(wanted): InBody<PolicyDeclaration>,
 ) -> Result<Json<Nothing>, Problem> {
-    rooms.queues.set_policy(wanted).await?;
+    rooms.queues.set_policy(&caller, wanted).await?;
     Ok(Json(Nothing {}))
 }
 
@@ -132,10 +144,11 @@ pub async fn set_policy(
         (status = "default", description = "The policy does not exist", body = Problem, content_type = "application/problem+json")))]
 pub async fn delete_policy(
     State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
     InPath(policy): InPath<String>,
     InBody(deletion): InBody<Deletion>,
 ) -> Result<Json<Nothing>, Problem> {
-    rooms.queues.drop_policy(deletion.vhost(), &policy).await?;
+    rooms.queues.drop_policy(&caller, deletion.vhost(), &policy).await?;
     Ok(Json(Nothing {}))
 }
 
@@ -151,9 +164,10 @@ pub async fn exchanges(State(rooms): State<Rooms>) -> Json<Vec<ExchangeReport>> 
         (status = "default", description = "The declaration is refused, or the exchange exists with other arguments", body = Problem, content_type = "application/problem+json")))]
 pub async fn declare_exchange(
     State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
     InBody(wanted): InBody<ExchangeDeclaration>,
 ) -> Result<Json<ExchangeReport>, Problem> {
-    Ok(Json(rooms.queues.declare_wanted_exchange(wanted).await?))
+    Ok(Json(rooms.queues.declare_wanted_exchange(&caller, wanted).await?))
 }
 
 /// Deletes an exchange with its bindings
@@ -163,10 +177,11 @@ pub async fn declare_exchange(
         (status = "default", description = "The exchange does not exist, or is in use", body = Problem, content_type = "application/problem+json")))]
 pub async fn delete_exchange(
     State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
     InPath(exchange): InPath<String>,
     InBody(deletion): InBody<Deletion>,
 ) -> Result<Json<Nothing>, Problem> {
-    rooms.queues.delete_exchange(deletion.vhost(), &exchange, deletion.if_unused).await?;
+    rooms.queues.delete_exchange(&caller, deletion.vhost(), &exchange, deletion.if_unused).await?;
     Ok(Json(Nothing {}))
 }
 
@@ -183,9 +198,13 @@ pub async fn bindings(State(rooms): State<Rooms>, InQuery(only): InQuery<OneQueu
 #[utoipa::path(post, path = "/v1/bindings", tag = "queues", request_body = BindingReport,
     responses((status = 200, description = "The binding exists", body = Nothing),
         (status = "default", description = "The source or the destination does not exist", body = Problem, content_type = "application/problem+json")))]
-pub async fn bind(State(rooms): State<Rooms>, InBody(wanted): InBody<BindingReport>) -> Result<Json<Nothing>, Problem> {
+pub async fn bind(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InBody(wanted): InBody<BindingReport>,
+) -> Result<Json<Nothing>, Problem> {
     let vhost = wanted.vhost.clone();
-    rooms.queues.bind(&vhost, wanted.into()).await?;
+    rooms.queues.bind(&caller, &vhost, wanted.into()).await?;
     Ok(Json(Nothing {}))
 }
 
@@ -195,9 +214,10 @@ pub async fn bind(State(rooms): State<Rooms>, InBody(wanted): InBody<BindingRepo
         (status = "default", description = "The request is refused", body = Problem, content_type = "application/problem+json")))]
 pub async fn unbind(
     State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
     InBody(wanted): InBody<BindingReport>,
 ) -> Result<Json<Nothing>, Problem> {
     let vhost = wanted.vhost.clone();
-    rooms.queues.unbind(&vhost, wanted.into()).await?;
+    rooms.queues.unbind(&caller, &vhost, wanted.into()).await?;
     Ok(Json(Nothing {}))
 }

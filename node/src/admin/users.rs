@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use axum::extract::State;
 use axum::{Extension, Json};
-use model::controller::security::{Presence, Role, SecurityChange, User, UserChange};
+use model::controller::security::{Grant, Presence, Role, SecurityChange, User, UserChange};
+use model::controller::topology::DEFAULT_VHOST;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -64,7 +65,7 @@ fn report(name: &str, user: &User) -> UserReport {
     UserReport { name: name.to_owned(), role, tags: user.tags.clone(), mechanisms }
 }
 
-/// Adds a user
+/// Adds a user; an administrator also gets every grant in the default virtual host
 #[utoipa::path(post, path = "/v1/users", tag = "security", operation_id = "add_user", request_body = UserFields,
     responses((status = 200, description = "The user exists", body = UserChanged),
         (status = "default", description = "Nothing was changed, unless the controller did not answer", body = Problem, content_type = "application/problem+json")))]
@@ -74,8 +75,13 @@ pub async fn add(
     InBody(mut fields): InBody<UserFields>,
 ) -> Result<Json<UserChanged>, Problem> {
     let name = fields.name.take().ok_or_else(|| Problem::unprocessable("a new user needs a name"))?;
+    let is_admin = fields.role.as_deref() == Some(Role::Admin.name());
     let change = fields.change(&rooms, &name, Presence::Absent).await?;
-    make(&rooms, &caller, &name, change).await
+    let added = make(&rooms, &caller, &name, change).await?;
+    if !is_admin {
+        return Ok(added);
+    }
+    make(&rooms, &caller, &name, SecurityChange::PutGrant(Grant::of_everything(&name, DEFAULT_VHOST))).await
 }
 
 /// Changes the password or the role of a user
@@ -109,7 +115,7 @@ pub async fn remove(
     make(&rooms, &caller, &name, SecurityChange::RemoveUser(name.clone())).await
 }
 
-/// Copies the users of this node's amqp.users into the cluster, as operators
+/// Copies the users of this node's amqp.users into the cluster, as operators with every grant
 #[utoipa::path(post, path = "/v1/login/adopt", tag = "security", operation_id = "adopt_users",
     responses((status = 200, description = "The names of the users that the cluster lacked", body = Vec<String>),
         (status = "default", description = "Nothing was changed, unless the controller did not answer", body = Problem, content_type = "application/problem+json")))]

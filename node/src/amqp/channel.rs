@@ -173,6 +173,7 @@ impl Channel {
     }
 
     async fn live(&mut self) -> Result<Over> {
+        let mut changes = std::pin::pin!(self.session.rooms().access.each_change());
         loop {
             self.show();
             let prefetch_left = self.unacked.has_room();
@@ -186,7 +187,8 @@ impl Channel {
                     }
                 }
                 sent = self.confirms.next() => self.confirm(sent),
-                event = self.consumers.next(&self.session.outbox, prefetch_left) => self.consumer_event(event),
+                event = self.consumers.next(&self.session.outbox, prefetch_left) => self.consumer_event(event)?,
+                Some(()) = changes.next() => self.check_consumers()?,
                 Some(lost) = self.losses.next() => if let Ok(why) = lost {
                     // The client is not at fault, so its other deliveries are requeued without a failure.
                     drop(self.unacked.take_all());
@@ -270,6 +272,7 @@ fn text(name: &ShortStr) -> Result<&str> {
 fn refused(failure: TopologyFailure) -> Failure {
     let error = match failure {
         TopologyFailure::Unavailable(why) => return failure!(InternalError, "{why}"),
+        TopologyFailure::Forbidden(forbidden) => return forbidden.into(),
         TopologyFailure::Refused(error) => error,
     };
     let code = match &error {

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::FusedFuture;
+use model::controller::security::Resource;
 use tokio::io::{AsyncRead, ReadHalf};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -28,7 +29,7 @@ use super::input::{self, Input};
 use super::outbox::Outbox;
 use super::session::Session;
 use super::{LISTENER, Shared};
-use crate::access::Caller;
+use crate::access::{Caller, Read};
 use crate::cluster::{Connected, Registered};
 use crate::seams::{Stop, Stream};
 
@@ -121,9 +122,9 @@ async fn live(
     let access = &shared.rooms.access;
     let _visit = access.visit(&caller);
     let user = caller.principal.name().to_owned();
-    let connected = Connected { peer: caller.address, local, user: user.clone(), vhost: vhost.clone(), client };
+    let connected = Connected { peer: caller.address, local, user, vhost: vhost.clone(), client };
     let connection = Connection {
-        session: Arc::new(Session::new(shared.clone(), outbox.clone(), user, vhost, cancels_notified)),
+        session: Arc::new(Session::new(shared.clone(), outbox.clone(), caller, vhost, cancels_notified)),
         registered: shared.rooms.cluster.register_connection(connected),
         input,
         channels: BTreeMap::new(),
@@ -134,7 +135,7 @@ async fn live(
 
     let alarm = Alarm::new(outbox, &shared.disks_low, blocks_notified);
     let end = tokio::select! {
-        end = connection.run(&alarm, stop, &caller) => end,
+        end = connection.run(&alarm, stop) => end,
         never = alarm.follow() => match never {},
     };
     close_handshake(&end, input, outbox).await;
@@ -160,14 +161,22 @@ struct Connection<'a> {
 
 impl Connection<'_> {
     /// Serves until the connection ends, and lets its channels finish.
-    async fn run(mut self, alarm: &Alarm<'_>, stop: &Stop, caller: &Caller) -> End {
+    async fn run(mut self, alarm: &Alarm<'_>, stop: &Stop) -> End {
         let closed = self.registered.closed();
-        let access = self.session.rooms().access.clone();
+        let session = self.session.clone();
+        let access = &session.rooms().access;
+        let may_stay = || {
+            access.admits(&session.caller).map_err(|refusal| refusal.to_string())?;
+            session
+                .authorize(Read, Resource::vhost(&session.vhost))
+                .map(drop)
+                .map_err(|forbidden| forbidden.to_string())
+        };
         let mut forced = std::pin::pin!(async {
             tokio::select! {
                 () = stop.stopped() => End::from(failure!(ConnectionForced, "the server is shutting down")),
                 why = closed => End::from(failure!(ConnectionForced, "{why}")),
-                why = access.revoked(|| access.admits(caller)) => End::from(failure!(ConnectionForced, "{why}")),
+                why = access.revoked(may_stay) => End::from(failure!(ConnectionForced, "{why}")),
             }
         });
         let mut end = tokio::select! {

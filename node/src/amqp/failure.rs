@@ -2,6 +2,8 @@
 
 use wire::amqp::{Method, ReplyCode, ShortStr, method};
 
+use crate::access::Forbidden;
+
 /// An error as the client receives it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
@@ -47,6 +49,12 @@ impl Failure {
 
     fn reply_text(&self) -> ShortStr {
         ShortStr::shortened(&self.to_string())
+    }
+}
+
+impl From<Forbidden> for Failure {
+    fn from(forbidden: Forbidden) -> Self {
+        Self::new(ReplyCode::AccessRefused, forbidden.to_string())
     }
 }
 

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use model::controller::security::Resource;
 use tokio::io::AsyncRead;
 use wire::amqp::method::{Method, connection};
 use wire::amqp::{Frame, Kind, Table, TableBuilder, Value, frame};
@@ -13,7 +14,7 @@ use super::failure::{Failure, failure};
 use super::input::Input;
 use super::outbox::Outbox;
 use super::{Shared, login};
-use crate::access::{Caller, Refusal};
+use crate::access::{Caller, Read, Refusal};
 use crate::queues::RABBITMQ_VERSION;
 
 /// Channels of a connection.
@@ -87,6 +88,8 @@ impl<R: AsyncRead + Unpin> Handshake<'_, R> {
                 .into());
         }
         let vhost = open.virtual_host.to_str().unwrap_or_default().to_owned();
+        let allowed = self.shared.rooms.access.authorize(&caller, Read, Resource::vhost(&vhost));
+        allowed.map_err(|forbidden| failure!(NotAllowed, "{forbidden}").of(OPEN))?;
         if !self.shared.rooms.queues.has_vhost(&vhost) {
             return Err(failure!(NotAllowed, "vhost {vhost} not found").of(OPEN).into());
         }

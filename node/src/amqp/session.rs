@@ -5,12 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::TopicId;
+use model::controller::security::Resource;
 use model::controller::topology::{Owner, Queue};
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use super::outbox::Outbox;
 use super::{Rooms, Shared};
+use crate::access::{Action, Caller, Forbidden, Guarded, Permit};
 
 /// How long closing waits for each exclusive queue's deletion, which then continues in the background.
 const QUEUES_GONE: Duration = Duration::from_secs(5);
@@ -18,7 +20,7 @@ const QUEUES_GONE: Duration = Duration::from_secs(5);
 pub struct Session {
     pub shared: Arc<Shared>,
     pub outbox: Arc<Outbox>,
-    pub user: String,
+    pub caller: Arc<Caller>,
     pub vhost: Arc<str>,
     /// The client has the capability `consumer_cancel_notify`.
     pub cancels_notified: bool,
@@ -28,13 +30,36 @@ pub struct Session {
 }
 
 impl Session {
-    pub fn new(shared: Arc<Shared>, outbox: Arc<Outbox>, user: String, vhost: String, cancels_notified: bool) -> Self {
+    pub fn new(
+        shared: Arc<Shared>,
+        outbox: Arc<Outbox>,
+        caller: Caller,
+        vhost: String,
+        cancels_notified: bool,
+    ) -> Self {
         let owner = shared.rooms.queues.owner(shared.next_connection());
-        Self { shared, outbox, user, vhost: vhost.into(), cancels_notified, owner, exclusive: Mutex::default() }
+        Self {
+            shared,
+            outbox,
+            caller: Arc::new(caller),
+            vhost: vhost.into(),
+            cancels_notified,
+            owner,
+            exclusive: Mutex::default(),
+        }
     }
 
     pub fn rooms(&self) -> &Rooms {
         &self.shared.rooms
+    }
+
+    pub fn authorize<A: Action, T: Guarded>(&self, action: A, guarded: T) -> Result<Permit<A, T>, Forbidden> {
+        self.rooms().access.authorize(&self.caller, action, guarded)
+    }
+
+    /// Records in the audit log that the client has deleted something.
+    pub fn note_deletion(&self, deleted: Resource<'_>) {
+        self.rooms().access.note_change(&self.caller, format_args!("delete {deleted}"));
     }
 
     /// This queue ends with the connection.

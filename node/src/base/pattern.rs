@@ -1,7 +1,6 @@
-//! The pattern of a policy: a regular expression, with the look-arounds that policies use to leave names out.
+//! The pattern of a policy or a grant: a regular expression, with the look-arounds that leave names out.
 //! The crate `regex` has none, so each becomes an expression of its own that a name must, or must not, match.
 //! Bounded: matching is linear, and each expression is compiled within `COMPILED_BYTES_MAX`.
-use model::limits::NAME_BYTES_MAX;
 use regex::{Regex, RegexBuilder};
 
 const COMPILED_BYTES_MAX: usize = 1 << 20;
@@ -15,10 +14,10 @@ pub struct Pattern(Vec<(Regex, bool)>);
 
 impl Pattern {
     /// # Errors
-    /// The text is no regular expression, is too large, or has a look-around that `FORMS` does not list.
-    pub fn new(text: &str) -> Result<Self, String> {
-        if text.len() > NAME_BYTES_MAX {
-            return Err(format!("a pattern may have {NAME_BYTES_MAX} bytes"));
+    /// The text is no regular expression, has more than `bytes_max` bytes, or has a look-around that `FORMS` does not list.
+    pub fn new(text: &str, bytes_max: usize) -> Result<Self, String> {
+        if text.len() > bytes_max {
+            return Err(format!("a pattern may have {bytes_max} bytes"));
         }
         match compile(text) {
             Ok(plain) => Ok(Self(vec![(plain, true)])),
@@ -32,6 +31,11 @@ impl Pattern {
     /// Whether the pattern matches somewhere in the name.
     pub fn is_match(&self, name: &str) -> bool {
         self.0.iter().all(|(expression, wanted)| expression.is_match(name) == *wanted)
+    }
+
+    /// Whether a negative look-around leaves names out.
+    pub fn excludes(&self) -> bool {
+        self.0.iter().any(|(_, wanted)| !wanted)
     }
 
     /// `^((?!a).)*$`: names that have `a` nowhere.
@@ -107,7 +111,7 @@ mod tests {
             (r".*(?<!\.dlq)(?<!_error)$", "a.dlq.b", "a.dlq"),
             (r"^((?!dead).)*$", "jobs", "jobs.dead.1"),
         ] {
-            let pattern = Pattern::new(text).expect(text);
+            let pattern = Pattern::new(text, 255).expect(text);
             assert!(pattern.is_match(taken) && !pattern.is_match(left_out), "{text}");
         }
     }
@@ -116,7 +120,7 @@ mod tests {
     fn other_look_arounds_are_refused_rather_than_misread() {
         for text in ["a(?!b)", "^a*(?!b)", "^(?!a)b|c", "^a(?!b)?", "a|b(?<!c)$", "(?i)a(?<!b)$", "(?<!a)(b)$", "^(?!a"]
         {
-            assert!(Pattern::new(text).is_err_and(|why| why.contains(FORMS)), "{text}");
+            assert!(Pattern::new(text, 255).is_err_and(|why| why.contains(FORMS)), "{text}");
         }
     }
 
@@ -130,12 +134,12 @@ mod tests {
             let parts = [1, 2, 2].map(|length| word(&signs, length));
             let [start, ahead, behind] = parts.each_ref().map(|part| regex::escape(part));
             let text = format!("^{start}(?!{ahead}).*(?<!{behind})$");
-            let pattern = Pattern::new(&text).expect(&text);
+            let pattern = Pattern::new(&text, 255).expect(&text);
             for name in (0..20).map(|_| word(&signs, 5)) {
                 let begins = name.strip_prefix(&parts[0]).is_some_and(|rest| !rest.starts_with(&parts[1]));
                 assert_eq!(pattern.is_match(&name), begins && !name.ends_with(&parts[2]), "{text} on {name}");
             }
-            let _no_panic = Pattern::new(&word(&["^", "^(?!", "(?<!", ")$", ")", "é", "\\", "|"], 5));
+            let _no_panic = Pattern::new(&word(&["^", "^(?!", "(?<!", ")$", ")", "é", "\\", "|"], 5), 255);
         }
     }
 }

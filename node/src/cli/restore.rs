@@ -161,7 +161,7 @@ fn security_warnings(cluster: &NewCluster) -> Vec<&'static str> {
     if security.switches.tls_required && security.authority.is_none() {
         warnings.push("the new cluster requires TLS, so its nodes need tls.certificate; --open requires nothing");
     }
-    if security.switches.login_required {
+    if security.switches.requires_login() {
         warnings.push("the new cluster requires logins, so its nodes need cluster.secret; --open requires nothing");
     }
     warnings

@@ -126,6 +126,7 @@ async fn status(address: &str, format: Format) -> anyhow::Result<()> {
         let mut lines = vec![
             ("TLS", required(report.tls_required)),
             ("login", required(report.login_required)),
+            ("rules", report.authorization.word().to_owned()),
             ("users", report.users.to_string()),
             ("CA", report.ca.clone().unwrap_or_else(|| "none".to_owned())),
         ];
@@ -134,7 +135,7 @@ async fn status(address: &str, format: Format) -> anyhow::Result<()> {
     })
 }
 
-fn say(format: Format, changed: &Changed, words: &str) -> anyhow::Result<()> {
+pub fn say(format: Format, changed: &Changed, words: &str) -> anyhow::Result<()> {
     print(format, changed, |_| format!("{words}\n"))?;
     warn_of_lagging(changed);
     Ok(())

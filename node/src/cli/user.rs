@@ -6,15 +6,17 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::{Args, Subcommand, ValueEnum};
+use model::controller::security::Grant;
 use serde::Serialize;
 use serde_json::json;
 
+use super::acl::is_closed;
 use super::credentials::first_line;
 use super::output::{Format, note, print, table, warn};
-use super::security::warn_of_lagging;
+use super::security::{say, warn_of_lagging};
 use super::{Admin, Output, delete, get, post, segment};
 use crate::access::passwords;
-use crate::admin::{UserChanged, UserReport};
+use crate::admin::{GrantEntry, UserChanged, UserReport};
 use crate::config::text;
 
 #[derive(Debug, Args)]
@@ -67,7 +69,28 @@ enum Verb {
         /// The new role
         role: Role,
     },
-    /// Copy the users of a node's amqp.users into the cluster, as operators
+    /// Say by regular expressions what a user may do with queues and exchanges; one that is not given stays as it is
+    #[command(after_help = "Examples:
+  flotilla user grant billing --read '^billing$' --write '^amq\\.default$'
+  flotilla user grant shop --vhost shop --configure '.*' --write '.*' --read '.*'
+  flotilla user grant meter --exchange readings --write '^{username}\\.'")]
+    Grant {
+        #[command(flatten)]
+        place: Place,
+        /// Queues and exchanges that the user may declare and delete
+        #[arg(long, value_name = "EXPRESSION", conflicts_with = "exchange")]
+        configure: Option<String>,
+        /// Exchanges that it may publish to, and queues that it may bind
+        #[arg(long, value_name = "EXPRESSION")]
+        write: Option<String>,
+        /// Queues that it may consume and purge, and exchanges that it may bind to
+        #[arg(long, value_name = "EXPRESSION")]
+        read: Option<String>,
+    },
+    /// Remove a user's grant, and end what it allowed
+    #[command(after_help = "Examples:\n  flotilla user revoke shop --vhost shop")]
+    Revoke(Place),
+    /// Copy the users of a node's amqp.users into the cluster, as operators with every grant
     #[command(after_help = "Examples:\n  flotilla user adopt")]
     Adopt,
     /// Remove a user, and end its connections
@@ -76,6 +99,19 @@ enum Verb {
         /// User name
         name: String,
     },
+}
+
+/// Whose grant it is, and where it holds.
+#[derive(Debug, Args)]
+struct Place {
+    /// User name
+    name: String,
+    /// Virtual host
+    #[arg(long, default_value = "/")]
+    vhost: String,
+    /// The grant is for the routing keys of this topic exchange; without such a grant, all keys are allowed
+    #[arg(long)]
+    exchange: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, Serialize, ValueEnum)]
@@ -89,7 +125,7 @@ enum Role {
     Viewer,
     /// Also changes the cluster
     Operator,
-    /// Also changes users and TLS, and makes full backups
+    /// Also changes users, rules and TLS, and makes full backups
     Admin,
 }
 
@@ -104,7 +140,9 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
             let added =
                 post(address, "/v1/users", &json!({ "name": name, "role": role, "password": password })).await?;
             report(format, &name, "added", &added.json()?, password.filter(|_| !password_stdin))?;
-            note("the user may read, write and delete every topic and queue");
+            if !is_closed(address).await? {
+                note("until `flotilla acl mode closed`, the user may read, write and delete every topic and queue");
+            }
         }
         Verb::Passwd { name, password_stdin } => {
             let password = new_password(password_stdin)?;
@@ -114,6 +152,28 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
         Verb::Role { name, role } => {
             let changed = post(address, &path(&name), &json!({ "role": role })).await?;
             report(format, &name, "changed", &changed.json()?, None)?;
+        }
+        Verb::Grant { place: Place { name, vhost, exchange }, configure, write, read } => {
+            let takes_any_name = vhost == "/" && configure.as_deref() == Some(Grant::EVERYTHING);
+            let grant = GrantEntry { user: name.clone(), vhost: Some(vhost), exchange, configure, write, read };
+            say(
+                format,
+                &post(address, "/v1/grants", &json!(grant)).await?.json()?,
+                &format!("set the grant of {name}"),
+            )?;
+            if takes_any_name {
+                warn(format!(
+                    "{name} can declare a queue under the name of a topic that does not exist yet, and so owns it"
+                ));
+            }
+        }
+        Verb::Revoke(Place { name, vhost, exchange }) => {
+            let grant = json!({ "user": name, "vhost": vhost, "exchange": exchange });
+            say(
+                format,
+                &delete(address, "/v1/grants", &grant).await?.json()?,
+                &format!("removed the grant of {name}"),
+            )?;
         }
         Verb::Adopt => {
             let adopted: Vec<String> = post(address, "/v1/login/adopt", &json!({})).await?.json()?;

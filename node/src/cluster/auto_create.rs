@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use model::TopicId;
+use model::controller::security::Resource;
 use model::controller::{Code, Command, CreateTopics, Error, NewTopic, Outcome};
 use model::limits::AUTO_CREATED_PER_ENTRY_MAX;
 use parking_lot::Mutex;
@@ -12,6 +13,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::{AutoCreation, Cluster};
+use crate::access::{Caller, Create, Permit};
 use crate::seams::Stop;
 
 /// Names that wait for the controller.
@@ -118,9 +120,12 @@ impl Cluster {
     /// Asks for a topic on a client's first use. Never waits: names are merged and created in bounded entries, the
     /// client asks again. `bucket` belongs to the client's connection. The name must be legal. Refused while this node
     /// hosts as many replicas as its memory is meant for.
-    pub fn auto_create(&self, topic: &str, bucket: &TokenBucket) -> AutoCreation {
+    pub fn auto_create(&self, caller: &Caller, topic: &str, bucket: &TokenBucket) -> AutoCreation {
         if !self.config.auto_create.enabled || !self.image().auto_creates_topics(Some(self.node_id())) {
             return AutoCreation::Disabled;
+        }
+        if self.access().authorize(caller, Create, Resource::topic(topic)).is_err() {
+            return AutoCreation::Forbidden;
         }
         if self.router.replicas() >= self.config.limits.partitions_max {
             return AutoCreation::Refused;
@@ -156,7 +161,7 @@ impl Cluster {
     async fn create_these(&self, names: Vec<String>) {
         let topics = names.iter().map(|name| NewTopic::named(name.clone(), random_topic_id())).collect();
         let command = Command::CreateTopics(CreateTopics { topics, validate_only: false, auto: true });
-        let refused = match self.control(command).await.map(|reply| reply.outcome) {
+        let refused = match self.control(Permit::node(command)).await.map(|reply| reply.outcome) {
             Ok(Outcome::Created(results)) => {
                 // Missing nodes are no refusal: the client would drop its records while a founder is still starting.
                 let lasts = |error: &Error| error.code != Code::InvalidReplicationFactor;

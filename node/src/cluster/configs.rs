@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{Cluster, outcome};
+use crate::access::{Caller, Forbidden, Run};
 use crate::base::Error;
 pub use intake::{ConfigIntake, unknown_setting};
 
@@ -76,6 +77,8 @@ pub enum NotSet {
     Refused(#[from] controller::Error),
     #[error("the controller does not answer: {0}")]
     Controller(#[from] Error),
+    #[error(transparent)]
+    Forbidden(#[from] Forbidden),
 }
 
 impl Cluster {
@@ -119,9 +122,13 @@ impl Cluster {
     ///
     /// # Errors
     /// A key or a value is refused, or the controller cannot be reached.
-    pub async fn change_settings(&self, change: SettingsChange) -> Result<Vec<SettingChanged>, NotSet> {
+    pub async fn change_settings(
+        &self,
+        caller: &Caller,
+        change: SettingsChange,
+    ) -> Result<Vec<SettingChanged>, NotSet> {
         let resource = change.node.map_or(ConfigResource::Cluster, |node| ConfigResource::Node(NodeId(node)));
-        self.change_configs(resource, change.set, change.unset, change.dry_run).await
+        self.change_configs(caller, resource, change.set, change.unset, change.dry_run).await
     }
 
     /// Changes the configs of any resource, and returns those whose value differs from before.
@@ -130,6 +137,7 @@ impl Cluster {
     /// As [`Self::change_settings`].
     pub async fn change_configs(
         &self,
+        caller: &Caller,
         resource: ConfigResource,
         set: BTreeMap<String, String>,
         unset: Vec<String>,
@@ -157,7 +165,8 @@ impl Cluster {
         let changed: Vec<_> = ops.iter().filter(|op| before.get(&op.key) != op.value.as_ref()).cloned().collect();
         let changes = vec![IncrementalChange { resource: resource.clone(), ops }];
         let command = IncrementalAlterConfigs { changes, validate_only: dry_run };
-        let reply = self.control(Command::IncrementalAlterConfigs(command)).await?;
+        let reply =
+            self.control(self.access().authorize(caller, Run, Command::IncrementalAlterConfigs(command))?).await?;
         outcome::only(outcome::each(reply.outcome)?)??;
 
         let at_ms = self.clock.wall_ms();

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::Cluster;
+use super::Operating;
 use super::channels::{ChannelList, ListedChannel};
 use crate::base::Gathered;
 use crate::peer::channels::ChannelReport;
@@ -83,6 +84,14 @@ impl Connections {
     pub(super) fn new(max: usize) -> Self {
         let places = Arc::new(Semaphore::new(max.min(Semaphore::MAX_PERMITS)));
         Self { places, last: AtomicU64::default(), open: Mutex::default() }
+    }
+}
+
+impl Operating {
+    /// Closes the named connection on whichever node has it. Returns whether it existed.
+    pub async fn close_connection(&self, name: &str, why: &str) -> bool {
+        let request = requests::CloseConnection { name: name.to_owned(), why: why.to_owned() };
+        self.ask_all(request).await.contains(&true)
     }
 }
 
@@ -191,12 +200,6 @@ impl Cluster {
             [node] => Some(format!("node {node} does not answer, so its clients are not listed")),
             nodes => Some(format!("nodes {} do not answer, so their clients are not listed", nodes.join(", "))),
         }
-    }
-
-    /// Closes the named connection on whichever node has it. Returns whether it existed.
-    pub async fn close_connection(&self, name: &str, why: &str) -> bool {
-        let request = requests::CloseConnection { name: name.to_owned(), why: why.to_owned() };
-        self.ask_all(request).await.contains(&true)
     }
 
     /// Closes the named connection if this node has it.

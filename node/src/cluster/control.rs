@@ -16,6 +16,7 @@ use raft::ProposeError;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{Cluster, outcome};
+use crate::access::{IdempotentWrite, Permit, Run};
 use crate::base::Error;
 use crate::peer::link::Failure;
 use crate::peer::refusal::Refusal;
@@ -57,9 +58,9 @@ impl Cluster {
     ///
     /// # Errors
     /// No leader within the deadline, or the outcome is unknown. A refusal is in the reply.
-    pub async fn control(&self, command: Command) -> Result<controller::Reply, Error> {
+    pub async fn control(&self, command: Permit<Run, Command>) -> Result<controller::Reply, Error> {
         let deadline = Instant::now() + DEADLINE;
-        let mut command = command.in_its_form();
+        let mut command = command.into_inner().in_its_form();
         if let Command::CreateTopics(create) = &mut command {
             self.make_three_of_two(create);
         }
@@ -180,7 +181,9 @@ impl Cluster {
     pub async fn spread(&self, version: u64) {
         let _known = self.ask_all(AwaitImage { version }).await;
     }
+}
 
+impl Permit<IdempotentWrite, Cluster> {
     /// A fresh producer id with epoch 0.
     ///
     /// # Errors
@@ -189,7 +192,7 @@ impl Cluster {
         let mut block = self.0.control.producer_ids.lock().await;
         if block.is_empty() {
             let allocate = AllocateProducerIds { node: self.node_id(), count: limits::PRODUCER_ID_BLOCK };
-            let reply = self.control(Command::AllocateProducerIds(allocate)).await?;
+            let reply = self.control(Permit::node(Command::AllocateProducerIds(allocate))).await?;
             let given = outcome::producer_ids(reply.outcome)?.map_err(|error| Error::Unavailable(error.message))?;
             *block = given.first..given.first + given.count;
         }

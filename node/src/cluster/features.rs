@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{Cluster, NotSet, outcome};
+use crate::access::{Caller, Permit, Run};
 
 /// Between two attempts to begin a new cluster at its founders' level.
 const RETRY: Duration = Duration::from_millis(200);
@@ -61,11 +62,11 @@ impl Cluster {
     ///
     /// # Errors
     /// A feature or a level is refused, or the controller cannot be reached.
-    pub async fn change_features(&self, change: FeatureChange) -> Result<Vec<FeatureReport>, NotSet> {
+    pub async fn change_features(&self, caller: &Caller, change: FeatureChange) -> Result<Vec<FeatureReport>, NotSet> {
         let update = |(name, level)| FeatureUpdate { name, level, may_lower: true };
         let updates = change.set.into_iter().map(update).collect();
         let command = Command::UpdateFeatures(UpdateFeatures { updates, validate_only: change.dry_run });
-        for result in outcome::each(self.control(command).await?.outcome)? {
+        for result in outcome::each(self.control(self.access().authorize(caller, Run, command)?).await?.outcome)? {
             result?;
         }
         Ok(self.features())
@@ -75,10 +76,11 @@ impl Cluster {
     pub async fn begin_storage(self, level: i16) {
         while self.image().feature(STORAGE_VERSION) < level {
             let begun = if level >= Level::V4.number() {
-                self.control(Command::Begin(Named(FirstLevel { level }))).await.map(drop).map_err(NotSet::from)
+                let first = FirstLevel { level, security: self.first_security() };
+                self.control(Permit::node(Command::Begin(Named(first)))).await.map(drop).map_err(NotSet::from)
             } else {
                 let set = BTreeMap::from([(STORAGE_VERSION.name.to_owned(), level)]);
-                self.change_features(FeatureChange { set, dry_run: false }).await.map(drop)
+                self.change_features(&Caller::owner(), FeatureChange { set, dry_run: false }).await.map(drop)
             };
             if let Err(error) = begun {
                 tracing::debug!(?error, level, "the cluster does not store at its founders' level yet");

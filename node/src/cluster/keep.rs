@@ -10,6 +10,7 @@ use model::{GroupId, NodeId};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Cluster;
+use super::Operating;
 use super::leadership::Unmoved;
 use crate::peer::requests::AwaitImage;
 
@@ -43,7 +44,7 @@ impl Cluster {
     /// Hands leaderships over to these nodes, as far as that succeeds.
     pub(super) async fn hand_over(&self, wanted: impl IntoIterator<Item = (GroupId, NodeId)>) {
         let transfers = wanted.into_iter().map(async |(group, to)| {
-            let moved = timeout(TRANSFER_TIMEOUT, self.transfer_group(group, to)).await;
+            let moved = timeout(TRANSFER_TIMEOUT, Operating::node(self.clone()).transfer_group(group, to)).await;
             if let Err(unmoved) = moved.unwrap_or(Err(Unmoved::NoneElected)) {
                 tracing::debug!(group = group.0, %unmoved, "a leadership stays for now");
             }

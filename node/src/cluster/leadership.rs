@@ -6,6 +6,7 @@ use model::{GroupId, NodeId, ReplicaId};
 use tokio::time::{Instant, sleep};
 
 use super::Cluster;
+use super::Operating;
 use crate::base::{AskError, PartitionRef};
 use crate::peer::questions::Quorum;
 use crate::peer::requests::{self, HandOver, Request};
@@ -35,7 +36,7 @@ pub enum Unmoved {
     NoneElected,
 }
 
-impl Cluster {
+impl Operating {
     /// Transfers the leadership of a partition to `to`, or to its preferred leader. Returns the new leader once this
     /// node knows of it.
     ///
@@ -88,7 +89,9 @@ impl Cluster {
             }
         }
     }
+}
 
+impl Cluster {
     /// The members of a group, as its leader sees them.
     ///
     /// # Errors

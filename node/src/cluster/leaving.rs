@@ -7,8 +7,10 @@ use model::controller::{Command, Duty, Operate, Operation, OperationKind, Placin
 use model::named::Named;
 use model::{GroupId, NodeId, limits};
 
+use super::Operating;
 use super::fleet::is_exclusive;
 use super::{Cluster, NotBegun, outcome};
+use crate::access::Permit;
 use crate::base::Error;
 
 /// A drain or a decommission that has begun, or could.
@@ -20,6 +22,63 @@ pub struct Taken {
     pub moves: Vec<Move>,
     /// What partitions lose by it, in words.
     pub costs: Vec<String>,
+}
+
+impl Operating {
+    /// Takes from a node all leaderships that another can have, and gives it none until it is restored.
+    ///
+    /// # Errors
+    /// As [`Self::plan_drain`], or the controller fails.
+    pub async fn drain(&self, node: NodeId, force: bool) -> Result<Taken, NotBegun> {
+        let planned = self.plan_drain(node, force).await?;
+        let token = rand::random();
+        let total = self.leaderships_to_pass(node);
+        let start = match self.image().stranded_on(node).next() {
+            Some(_) => Operate::Drain(Named(Drain { token, node, total })),
+            None => Operate::Start { token, kind: OperationKind::Drain(node), moves: Vec::new(), total },
+        };
+        Ok(Taken { operation: Some(self.operate(start).await?), ..planned })
+    }
+
+    /// Starts moving all replicas off a node.
+    ///
+    /// # Errors
+    /// See [`NotBegun`].
+    pub async fn decommission(&self, node: NodeId, force: bool) -> Result<Taken, NotBegun> {
+        let Taken { mut moves, costs, .. } = self.plan_leaving(node, force).await?;
+        moves.truncate(limits::OPERATION_MOVES_MAX);
+        let operation = self.begin(OperationKind::Decommission(node), moves, 0).await?;
+        Ok(Taken { operation: Some(operation), moves: Vec::new(), costs })
+    }
+
+    /// Unregisters a decommissioned node that is dead and is no voter. With `dry_run` only checks.
+    ///
+    /// # Errors
+    /// The node is still in use, or the controller cannot be reached.
+    pub async fn remove_node(&self, node: NodeId, dry_run: bool) -> Result<(), NotBegun> {
+        let quorum = self.quorum(GroupId::CONTROLLER).await.map_err(|error| Error::Unavailable(error.to_string()))?;
+        let mut against = self.image().stands_against_removal(node, self.router.is_given_up(node));
+        // A decommissioned node never becomes a voter, so this check still holds when the controller decides.
+        if quorum.members.iter().any(|member| member.node == node && member.votes) {
+            against.push("it votes in the controller's group".to_owned());
+        }
+        if !against.is_empty() {
+            return Err(NotBegun::InUse(node, against));
+        }
+        if dry_run {
+            return Ok(());
+        }
+        let remove = Command::Place { terms: Terms::default(), what: Placing::RemoveNode(node) };
+        outcome::node(self.control(Permit::node(remove)).await?.outcome)??;
+
+        let image = self.image();
+        if image.founders as usize > image.nodes.len()
+            && let Err(error) = self.operate(Operate::ForgetFounders).await
+        {
+            tracing::warn!(%error, "new topics and queues count on the removed node: set default.replication.factor");
+        }
+        Ok(())
+    }
 }
 
 impl Cluster {
@@ -42,21 +101,6 @@ impl Cluster {
 
         let cost = |risk: &Risk| format!("{}-{} stops while node {node} is away", risk.topic, risk.index);
         Ok(Taken { costs: risks.iter().map(cost).collect(), ..Taken::default() })
-    }
-
-    /// Takes from a node all leaderships that another can have, and gives it none until it is restored.
-    ///
-    /// # Errors
-    /// As [`Self::plan_drain`], or the controller fails.
-    pub async fn drain(&self, node: NodeId, force: bool) -> Result<Taken, NotBegun> {
-        let planned = self.plan_drain(node, force).await?;
-        let token = rand::random();
-        let total = self.leaderships_to_pass(node);
-        let start = match self.image().stranded_on(node).next() {
-            Some(_) => Operate::Drain(Named(Drain { token, node, total })),
-            None => Operate::Start { token, kind: OperationKind::Drain(node), moves: Vec::new(), total },
-        };
-        Ok(Taken { operation: Some(self.operate(start).await?), ..planned })
     }
 
     /// A node that is drained hands its leaderships over itself; here they are only counted.
@@ -115,17 +159,6 @@ impl Cluster {
         Ok(Taken { operation: None, costs: departure.losses.iter().map(cost).collect(), moves: departure.moves })
     }
 
-    /// Starts moving all replicas off a node.
-    ///
-    /// # Errors
-    /// See [`NotBegun`].
-    pub async fn decommission(&self, node: NodeId, force: bool) -> Result<Taken, NotBegun> {
-        let Taken { mut moves, costs, .. } = self.plan_leaving(node, force).await?;
-        moves.truncate(limits::OPERATION_MOVES_MAX);
-        let operation = self.begin(OperationKind::Decommission(node), moves, 0).await?;
-        Ok(Taken { operation: Some(operation), moves: Vec::new(), costs })
-    }
-
     /// Whether `node` votes in the controller's group, and another node stays. Of two voters, neither may stop.
     pub(super) fn has_vote_to_pass(&self, node: NodeId) -> bool {
         let image = self.image();
@@ -135,34 +168,5 @@ impl Cluster {
     fn voters(&self) -> Vec<NodeId> {
         let status = self.router.controller().map(|controller| controller.status_now()).unwrap_or_default();
         status.voters.iter().map(|voter| voter.node()).collect()
-    }
-
-    /// Unregisters a decommissioned node that is dead and is no voter. With `dry_run` only checks.
-    ///
-    /// # Errors
-    /// The node is still in use, or the controller cannot be reached.
-    pub async fn remove_node(&self, node: NodeId, dry_run: bool) -> Result<(), NotBegun> {
-        let quorum = self.quorum(GroupId::CONTROLLER).await.map_err(|error| Error::Unavailable(error.to_string()))?;
-        let mut against = self.image().stands_against_removal(node, self.router.is_given_up(node));
-        // A decommissioned node never becomes a voter, so this check still holds when the controller decides.
-        if quorum.members.iter().any(|member| member.node == node && member.votes) {
-            against.push("it votes in the controller's group".to_owned());
-        }
-        if !against.is_empty() {
-            return Err(NotBegun::InUse(node, against));
-        }
-        if dry_run {
-            return Ok(());
-        }
-        let remove = Command::Place { terms: Terms::default(), what: Placing::RemoveNode(node) };
-        outcome::node(self.control(remove).await?.outcome)??;
-
-        let image = self.image();
-        if image.founders as usize > image.nodes.len()
-            && let Err(error) = self.operate(Operate::ForgetFounders).await
-        {
-            tracing::warn!(%error, "new topics and queues count on the removed node: set default.replication.factor");
-        }
-        Ok(())
     }
 }

@@ -15,7 +15,9 @@ use model::planted::{self, Bug};
 use model::{NodeId, PartitionIndex, limits};
 use tokio::time::{sleep, timeout};
 
+use super::Operating;
 use super::{Cluster, outcome};
+use crate::access::Permit;
 use crate::base::Error;
 
 /// How often operations are advanced.
@@ -83,7 +85,7 @@ fn past_stays(stays: &[Stay]) -> String {
     Vec::from_iter(stays.iter().map(way).collect::<BTreeSet<_>>()).join(" ")
 }
 
-impl Cluster {
+impl Operating {
     /// Starts a rebalance and returns its id, or `None` if the cluster is balanced.
     ///
     /// # Errors
@@ -138,7 +140,9 @@ impl Cluster {
         drop(self.alter(back).await?);
         Ok(())
     }
+}
 
+impl Cluster {
     /// Refuses, before an operation starts, the targets that the controller would refuse later.
     fn check_targets(&self, to: &[NodeId]) -> Result<(), NotBegun> {
         let refuse =
@@ -168,7 +172,7 @@ impl Cluster {
     }
 
     pub(super) async fn operate(&self, operate: Operate) -> Result<u64, NotBegun> {
-        Ok(outcome::operation(self.control(Command::Operate(operate)).await?.outcome)??)
+        Ok(outcome::operation(self.control(Permit::node(Command::Operate(operate))).await?.outcome)??)
     }
 
     /// Carries operations out while this node leads the controller, for ever.
@@ -312,7 +316,7 @@ impl Cluster {
             return Ok(Vec::new());
         }
         let what = Placing::AlterReplicas(AlterReplicas { changes, may_change_count: true });
-        Ok(outcome::each(self.control(Command::Place { terms: Terms::default(), what }).await?.outcome)?)
+        Ok(outcome::each(self.control(Permit::node(Command::Place { terms: Terms::default(), what })).await?.outcome)?)
     }
 }
 

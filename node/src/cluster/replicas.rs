@@ -16,6 +16,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 
 use super::Cluster;
+use crate::access::Permit;
 use crate::base::Error;
 use crate::router::LocalPartition;
 
@@ -73,7 +74,7 @@ impl Cluster {
             }
             tracing::warn!(replicas = changes.len(), "quarantined replicas are replaced by new ones from their peers");
             let what = Placing::AlterReplicas(AlterReplicas { changes, may_change_count: false });
-            if let Err(error) = self.control(Command::Place { terms: Terms::default(), what }).await {
+            if let Err(error) = self.control(Permit::node(Command::Place { terms: Terms::default(), what })).await {
                 tracing::info!(%error, "quarantined replicas are not replaced yet");
             }
         }
@@ -150,7 +151,7 @@ impl Cluster {
 
     async fn report(&self, partition: &Partition, voters: BTreeSet<ReplicaId>) -> Result<(), Error> {
         let Partition { group, revision, .. } = *partition;
-        self.control(Command::ReportReplicas(ReportReplicas { group, revision, voters })).await.map(drop)
+        self.control(Permit::node(Command::ReportReplicas(ReportReplicas { group, revision, voters }))).await.map(drop)
     }
 }
 

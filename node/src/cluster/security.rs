@@ -1,17 +1,17 @@
-//! The one entry for changes of users, of the CA and of the switches, whichever door they come through.
+//! The one entry for changes of users, of rules, of the CA and of the switches, whichever door they come through.
 //! Invariants: only an administrator changes security, even in an open cluster. No credential is stored while a
 //! stranger could join as a node and read it.
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use model::NodeId;
-use model::controller::security::{Presence, Role, SecurityChange, UserChange};
+use model::controller::security::{Grant, Presence, Role, SecurityChange, UserChange};
 use model::controller::{self, Code, Command};
 use model::level::Level;
 use model::named::Named;
 
 use super::{Cluster, outcome};
-use crate::access::{self, Caller, Need, passwords};
+use crate::access::{self, Caller, Need, Permit, check_expressions, passwords};
 use crate::base;
 use crate::peer::requests::{self, AwaitImage};
 use crate::peer::security::{NodeSecurity, Visitor};
@@ -29,6 +29,8 @@ pub enum NotSecured {
     /// Each entry says who would be refused, or which node cannot tell.
     #[error("this would refuse clients that were here within the last minute: move them first, or use --force")]
     WouldRefuse(Vec<String>),
+    #[error("closing would refuse what clients ask for: run the commands of `flotilla acl missing`, or use --force")]
+    WouldForbid(Vec<String>),
     #[error("the controller does not answer: {0}")]
     Controller(#[from] base::Error),
     #[error(transparent)]
@@ -72,8 +74,22 @@ impl Cluster {
             self.check_peer_ports().await?;
         }
 
+        for change in &changes {
+            if let SecurityChange::PutGrant(grant) = change {
+                check_expressions(grant)?;
+                tokio::task::yield_now().await;
+            }
+        }
+        self.commit_security(caller, changes).await
+    }
+
+    pub(super) async fn commit_security(
+        &self,
+        caller: &Caller,
+        changes: Vec<SecurityChange>,
+    ) -> Result<Secured, NotSecured> {
         let actions: Vec<String> = changes.iter().map(SecurityChange::to_string).collect();
-        let reply = self.control(Command::Secure(Named(changes))).await?;
+        let reply = self.control(Permit::node(Command::Secure(Named(changes)))).await?;
         let results = outcome::each(reply.outcome)?;
         for (action, _) in actions.iter().zip(&results).filter(|(_, result)| result.is_ok()) {
             self.access().note_change(caller, action);
@@ -89,12 +105,21 @@ impl Cluster {
     /// # Errors
     /// The change is refused, or the controller's answer is lost.
     pub async fn secure_one(&self, caller: &Caller, change: SecurityChange) -> Result<Vec<NodeId>, NotSecured> {
-        let Secured { results, lagging } = self.secure(caller, vec![change]).await?;
-        outcome::only(results)??;
+        self.secure_all(caller, vec![change]).await
+    }
+
+    /// Makes the changes, each by itself. Returns the nodes that lag.
+    ///
+    /// # Errors
+    /// The first change that is refused, or the controller's answer is lost.
+    pub async fn secure_all(&self, caller: &Caller, changes: Vec<SecurityChange>) -> Result<Vec<NodeId>, NotSecured> {
+        let Secured { results, lagging } = self.secure(caller, changes).await?;
+        results.into_iter().collect::<Result<(), _>>()?;
         Ok(lagging)
     }
 
-    /// Copies the users of this node's `amqp.users` that the cluster lacks into it, as operators. Returns their names.
+    /// Copies the users of this node's `amqp.users` that the cluster lacks into it, as operators with every grant.
+    /// Returns their names.
     ///
     /// # Errors
     /// As [`Self::secure`], or a user is refused.
@@ -109,6 +134,9 @@ impl Cluster {
             let tags = Some([Role::Operator.tag().to_owned()].into());
             let user = UserChange { name: name.to_owned(), expected: Presence::Absent, tags, password };
             self.secure_one(caller, SecurityChange::PutUser(user)).await?;
+            let image = self.image();
+            let grants = image.topology.vhosts.keys().map(|vhost| Grant::of_everything(name, vhost));
+            self.secure_all(caller, grants.map(SecurityChange::PutGrant).collect()).await?;
             adopted.push(name.to_owned());
         }
         Ok(adopted)
@@ -135,7 +163,7 @@ impl Cluster {
     }
 
     /// Checks that the cluster can require TLS or logins. Returns who would be refused.
-    async fn would_refuse(&self, caller: &Caller, switch: Switch) -> Result<Vec<String>, NotSecured> {
+    pub(super) async fn would_refuse(&self, caller: &Caller, switch: Switch) -> Result<Vec<String>, NotSecured> {
         self.may_secure(caller).await?;
         let image = self.image();
         let reports = self.ask_each(requests::Security {}).await;
@@ -189,8 +217,12 @@ impl Cluster {
         self.secure_one(caller, change).await
     }
 
-    async fn may_secure(&self, caller: &Caller) -> Result<(), NotSecured> {
-        self.access().require(caller, Need::ADMINISTER).await?;
+    /// # Errors
+    /// The caller may not change security, or the cluster cannot store it yet.
+    pub async fn may_secure(&self, caller: &Caller) -> Result<(), NotSecured> {
+        if !self.access().has_acl_to_alter_cluster(caller) {
+            self.access().require(caller, Need::ADMINISTER).await?;
+        }
         Ok(self.require(Level::V4).await.map_err(|too_low| policy(too_low.to_string()))?)
     }
 

@@ -156,6 +156,8 @@ pub enum AutoCreation {
     Refused,
     /// Auto-creation is switched off.
     Disabled,
+    /// The caller may not create this topic.
+    Forbidden,
 }
 
 /// Whether the node serves.

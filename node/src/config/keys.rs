@@ -50,6 +50,7 @@ keys! {
     "seeds" node.seeds: "peer addresses (host:port) to find the cluster through";
     "bootstrap_expect" node.bootstrap_expect: "number of nodes that found a new cluster; 1 = run alone, or join the seeds' cluster";
     "insecure" node.insecure: "allow public addresses although clients are not authenticated";
+    "secure" security.is_secure: "require TLS and logins on this node, and allow public addresses; a new cluster begins closed, with a CA";
     "listeners.kafka" node.listeners.kafka.bind: "address for Kafka clients";
     "listeners.peer" node.listeners.peer.bind: "address for the other nodes";
     "listeners.admin" node.listeners.admin.bind: "address for HTTP: the console, /v1, /api, /metrics, /livez, /readyz";
@@ -67,6 +68,7 @@ keys! {
     "tls.client_ca" security.client_ca: "PEM file with the CA whose certificates log clients in; empty = none do";
     "tls.user_from" security.user_from: "the part of a client's certificate that names its user: cn, san or subject";
     "login.lifetime" security.login_lifetime: "a Kafka client must log in again after this; 0s = never";
+    "metrics.public" security.has_public_metrics: "serve /metrics without TLS and login, whatever the cluster requires";
     "amqp.users" node.listeners.amqp.users: "users of AMQP and /api until logins are required, each name:password; empty = guest:guest from this machine; never printed";
     "auto_create.enabled" node.auto_create.enabled: "create an unknown topic when a client asks for it";
     "limits.connections_max" node.limits.connections_max: "client connections at once, all protocols together; fewer where the process may not open so many files";

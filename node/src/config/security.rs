@@ -9,6 +9,10 @@ use super::units::{Raw, Setting};
 /// The default has no certificate files and no fixed token.
 #[derive(Clone, Debug, Default)]
 pub struct Security {
+    /// The node requires TLS and logins whatever the cluster's switches say, and a cluster that it founds is closed.
+    pub is_secure: bool,
+    /// `/metrics` needs neither TLS nor a login.
+    pub has_public_metrics: bool,
     /// The operator's certificate and its key, in PEM. Without them the cluster's CA signs one.
     pub certificate: Option<PathBuf>,
     pub key: Option<PathBuf>,

@@ -7,7 +7,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use model::controller::{self, Code, TopologyError};
 
-use crate::access::Refusal;
+use crate::access::{Forbidden, Refusal};
 use crate::base::{self, AskError};
 use crate::cluster::{NotBegun, NotSet};
 use crate::groups::{NotChanged, NotRebalanced, NotReported};
@@ -57,6 +57,12 @@ impl From<Refusal> for Failure {
     }
 }
 
+impl From<Forbidden> for Failure {
+    fn from(forbidden: Forbidden) -> Self {
+        Self::new(StatusCode::FORBIDDEN, forbidden.with_advice())
+    }
+}
+
 impl From<base::Error> for Failure {
     fn from(error: base::Error) -> Self {
         let status = if error == base::Error::UnknownPartition { MISSING } else { UNAVAILABLE };
@@ -85,7 +91,7 @@ impl From<ProduceError> for Failure {
     fn from(error: ProduceError) -> Self {
         let status = match error {
             ProduceError::Log(error) => return error.into(),
-            ProduceError::NoTopic(_) | ProduceError::NoPartition { .. } => MISSING,
+            ProduceError::NoPartition { .. } => MISSING,
             ProduceError::InternalTopic(_) => REFUSED,
             ProduceError::Invalid(_) => INVALID,
         };
@@ -110,6 +116,7 @@ impl From<NotSet> for Failure {
     fn from(error: NotSet) -> Self {
         match error {
             NotSet::Refused(error) => error.into(),
+            NotSet::Forbidden(forbidden) => forbidden.into(),
             NotSet::Controller(_) => Self::new(UNAVAILABLE, error),
         }
     }
@@ -147,6 +154,7 @@ impl From<NotRebalanced> for Failure {
 impl From<NotChanged> for Failure {
     fn from(error: NotChanged) -> Self {
         let status = match error {
+            NotChanged::Forbidden(forbidden) => return forbidden.into(),
             NotChanged::LongId => INVALID,
             NotChanged::NoGroup(_) | NotChanged::NoPartition(_) => MISSING,
             NotChanged::NoOffsets | NotChanged::HasMembers { .. } | NotChanged::PastEnd(_) => REFUSED,
@@ -171,6 +179,7 @@ impl From<TopologyFailure> for Failure {
     fn from(error: TopologyFailure) -> Self {
         match error {
             TopologyFailure::Refused(error) => error.into(),
+            TopologyFailure::Forbidden(forbidden) => forbidden.into(),
             TopologyFailure::Unavailable(_) => Self::new(UNAVAILABLE, error),
         }
     }
@@ -200,6 +209,7 @@ impl From<NotSought> for Failure {
 impl From<Unpublishable> for Failure {
     fn from(error: Unpublishable) -> Self {
         let status = match error {
+            Unpublishable::Forbidden(forbidden) => return forbidden.into(),
             Unpublishable::NoExchange(..) => MISSING,
             Unpublishable::InternalExchange(..) => REFUSED,
             _ => INVALID,

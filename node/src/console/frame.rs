@@ -15,7 +15,7 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 const HTMX_CONFIG: &str = r#"{"history":false,"includeIndicatorCSS":false,"morphIgnore":["data-htmx-powered","open"]}"#;
 
 /// Page, label, and the path of the icon.
-const SECTIONS: [(&str, &str, &str); 12] = [
+const SECTIONS: [(&str, &str, &str); 13] = [
     ("", "Overview", "M1 9h3l2-6 4 10 2-4h3"),
     ("topics", "Topics", "M2 3.5h12M2 8h8M2 12.5h10"),
     ("groups", "Groups", "M2 2h4v4H2zM10 2h4v4h-4zM2 10h4v4H2zM10 10h4v4h-4z"),
@@ -27,6 +27,7 @@ const SECTIONS: [(&str, &str, &str); 12] = [
     ("rafts", "Rafts", "M8 2l6 11H2z"),
     ("operations", "Operations", "M2 5h12l-3-3M14 11H2l3 3"),
     ("configs", "Configs", "M2 4.5h12M2 11.5h12M6 2.5v4M10 9.5v4"),
+    ("access", "Access", "M3.5 7h9v7h-9zM5.5 7V4.5a2.5 2.5 0 0 1 5 0V7"),
     ("connect", "Connect", "M2 4l4 4-4 4M8 13h6"),
 ];
 

@@ -1,5 +1,6 @@
 //! The pages that only show, by name, each with what it needs.
 
+mod access;
 mod browse;
 mod cluster;
 mod configs;
@@ -60,6 +61,7 @@ const ALL: &[Listed] = &[
     page("exchange", Need::VIEW, |request| ready(exchanges::one(request)).boxed()),
     page("exchanges", Need::VIEW, |request| ready(Ok(exchanges::list(request))).boxed()),
     page("operations", Need::VIEW, |request| ready(Ok(cluster::operations(request))).boxed()),
+    page("access", Need::SEE_SECURITY, |request| access::page(request).boxed()),
     page("connect", Need::VIEW, |request| ready(Ok(connect::page(request))).boxed()),
 ];
 

@@ -15,8 +15,8 @@ use model::controller::topology::{DEFAULT_VHOST, Queue};
 
 use super::failure::{Failure, Result};
 use super::text::url;
-use crate::access::{Caller, Need, Refusal};
-use crate::cluster::{ConnectionReport, ListenerKind, NodeReport};
+use crate::access::{Action, Caller, Guarded, Need, Permit, Read, Refusal};
+use crate::cluster::{ConnectionReport, ListenerKind, NodeReport, Operating};
 use crate::config::units::Whence;
 use crate::groups::ConsumerGroup;
 use crate::log::Tail;
@@ -70,6 +70,15 @@ impl Request {
             request.form = Form::<Parameters>::from_request(http, &()).await.map_err(Failure::invalid)?.0;
         }
         Ok(request)
+    }
+
+    /// An action asks before its plan, so that nobody confirms in vain.
+    pub fn authorize<A: Action, T: Guarded>(&self, action: A, guarded: T) -> Result<Permit<A, T>> {
+        Ok(self.access.authorize(&self.caller, action, guarded)?)
+    }
+
+    pub fn operating(&self) -> Result<Operating> {
+        Ok(self.cluster.operated_by(&self.caller)?)
     }
 
     /// Whether the user has confirmed an action's plan. A link cannot do that.
@@ -167,9 +176,13 @@ impl Request {
         self.image().topic(self.text("topic")).cloned().ok_or_else(|| Failure::missing("topic", self.text("topic")))
     }
 
+    pub fn readable_topic(&self) -> Result<Permit<Read, Arc<Topic>>> {
+        self.authorize(Read, self.topic()?)
+    }
+
     /// The end of the chosen partition, or of the whole topic.
     pub fn tail(&self, token: &str) -> Result<Tail> {
-        Ok(Tail::new(&*self.topic()?, self.number("partition")?, token)?)
+        Ok(Tail::new(&self.readable_topic()?, self.number("partition")?, token)?)
     }
 
     pub fn queue(&self) -> Result<Arc<Queue>> {

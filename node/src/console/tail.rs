@@ -39,6 +39,8 @@ impl Events {
         }
 
         let found = self.request.log.newest(&mut self.tail).await;
+        // The browser reconnects, and is told why the stream has ended.
+        self.request.readable_topic().ok()?;
         // A carriage return would end a line of the event.
         let rows = records::rows(self.request.text("topic"), &found).0.replace('\r', "&#13;");
         Some((Ok(Event::default().id(self.tail.resume_token()).retry(INTERVAL).data(rows)), self))

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::assign::Spot;
 use model::controller::Topic;
+use model::controller::security::Resource;
 use model::coordinator::{Code, Command, Commit, Offset, Reply, Who};
 use model::limits::GROUP_ID_BYTES_MAX;
 use model::{GroupId, PartitionIndex};
@@ -13,6 +14,7 @@ use tokio::time::{Instant, sleep};
 use utoipa::ToSchema;
 
 use super::{CHECK_INTERVAL, COORDINATOR_TIMEOUT, ConsumerGroup, Denied, Groups, NotReported};
+use crate::access::{self, Caller, Delete, Forbidden, Permit, Read};
 use crate::base::AskError;
 use crate::config::units::{PastEnd, Whence};
 use crate::log::{NoPartition, chosen_partitions};
@@ -67,6 +69,8 @@ pub enum NotChanged {
     NoLeader { topic: String, partition: i32 },
     #[error(transparent)]
     Coordinator(#[from] NotReported),
+    #[error(transparent)]
+    Forbidden(#[from] Forbidden),
     /// A large reset takes several commits, and a later one failed.
     #[error("{error} ({done} of {all} partitions are reset)")]
     Partly { error: AskError, done: usize, all: usize },
@@ -94,7 +98,9 @@ struct Target {
 
 impl Groups {
     /// Commits the offsets of a position for a group without members, and returns them beside the old ones.
-    pub async fn reset_group(&self, reset: Reset<'_>) -> Result<Vec<OffsetMove>, NotChanged> {
+    pub async fn reset_group(&self, caller: &Caller, reset: Reset<'_>) -> Result<Vec<OffsetMove>, NotChanged> {
+        let access = self.0.cluster.access();
+        access.authorize(caller, Read, Resource::group(reset.group))?;
         let group = self.without_members(reset.group).await?;
         if group.is_none() && reset.topic.is_none() {
             return Err(NotChanged::NoGroup(reset.group.to_owned()));
@@ -104,6 +110,9 @@ impl Groups {
         }
 
         let mut targets = self.targets(&reset, group.as_ref())?;
+        for target in &targets {
+            access.authorize(caller, Read, Resource::topic(&target.moved.topic))?;
+        }
         self.resolve(&mut targets, reset.position).await?;
         if !reset.dry_run {
             self.commit_targets(reset.group, &targets).await?;
@@ -112,7 +121,12 @@ impl Groups {
     }
 
     /// Deletes a group without members, and returns the group as it was.
-    pub async fn delete_group(&self, id: &str, dry_run: bool) -> Result<ConsumerGroup, NotChanged> {
+    pub async fn delete_group(
+        &self,
+        id: Permit<Delete, access::GroupId<'_>>,
+        dry_run: bool,
+    ) -> Result<ConsumerGroup, NotChanged> {
+        let id = id.0;
         let group = self.without_members(id).await?.ok_or_else(|| NotChanged::NoGroup(id.to_owned()))?;
         if !dry_run {
             let deleted = self.ask(group.coordinator, DeleteGroup { group: id.to_owned() }).await;
@@ -202,6 +216,7 @@ impl Groups {
     async fn change_here(&self, group: &str, command: Command) -> Result<(), Refusal> {
         // The first reset in a cluster creates the shards, whose leaders are loading for a moment.
         let deadline = Instant::now() + COORDINATOR_TIMEOUT;
+        let command = Permit::node(command);
         let mut reply = self.group_command(group, command.clone()).await;
         while reply == Err(Denied::Loading) && Instant::now() < deadline {
             sleep(CHECK_INTERVAL).await;

@@ -3,15 +3,17 @@
 //! Never: one API calling another.
 use std::collections::BTreeSet;
 
-use model::controller::security::Algorithm;
+use model::controller::security::{Algorithm, Resource};
 use model::controller::{Image, Topic};
 use model::{NodeId, PartitionIndex, TopicId};
 use wire::kafka::{ErrorCode, Str, Uuid};
 
 use super::Call;
 use super::errors::Refusal;
+use crate::access::{Action, Permit};
 use crate::base::PartitionRef;
 
+mod acls;
 pub(super) mod alter_configs;
 pub(super) mod alter_partition_reassignments;
 pub(super) mod alter_user_scram_credentials;
@@ -20,11 +22,14 @@ mod configs;
 pub(super) mod consumer_group_describe;
 pub(super) mod consumer_group_heartbeat;
 mod control;
+pub(super) mod create_acls;
 pub(super) mod create_partitions;
 pub(super) mod create_topics;
+pub(super) mod delete_acls;
 pub(super) mod delete_groups;
 pub(super) mod delete_records;
 pub(super) mod delete_topics;
+pub(super) mod describe_acls;
 pub(super) mod describe_client_quotas;
 pub(super) mod describe_cluster;
 pub(super) mod describe_configs;
@@ -60,26 +65,36 @@ pub(super) mod update_features;
 /// Node, leader and epoch numbers that are unknown.
 pub(super) const NONE: i32 = -1;
 
-/// The topic that a request names, by id where the version has ids and one is given.
-fn topic<'a>(image: &'a Image, name: &Str, id: Uuid) -> Result<&'a Topic, ErrorCode> {
-    if id == Uuid::ZERO {
-        return image.topic(name.as_str()).map(AsRef::as_ref).ok_or(ErrorCode::UnknownTopicOrPartition);
+/// The topic that a request names, by id where the version has ids and one is given. A client that may not do `action`
+/// to it never learns whether the name exists.
+fn topic<'a, A: Action>(
+    call: &Call,
+    action: A,
+    image: &'a Image,
+    name: &Str,
+    id: Uuid,
+) -> Result<Permit<A, &'a Topic>, ErrorCode> {
+    if id != Uuid::ZERO {
+        return call.authorize(action, &**image.topic_by_id(TopicId(id.to_bytes())).ok_or(ErrorCode::UnknownTopicId)?);
     }
-    image.topic_by_id(TopicId(id.to_bytes())).map(AsRef::as_ref).ok_or(ErrorCode::UnknownTopicId)
+    match image.topic(name.as_str()) {
+        Some(topic) => call.authorize(action, &**topic),
+        None => call.authorize(action, Resource::topic(name.as_str())).and(Err(ErrorCode::UnknownTopicOrPartition)),
+    }
 }
 
-fn partition(topic: &Topic, index: i32) -> Result<PartitionRef, ErrorCode> {
-    match usize::try_from(index) {
-        Ok(place) if place < topic.partitions.len() => {
-            Ok(PartitionRef { topic: topic.id, index: PartitionIndex(index) })
-        }
-        _ => Err(ErrorCode::UnknownTopicOrPartition),
-    }
+fn partition<A>(topic: &Permit<A, &Topic>, index: i32) -> Result<Permit<A, PartitionRef>, ErrorCode> {
+    topic.partition(PartitionIndex(index)).ok_or(ErrorCode::UnknownTopicOrPartition)
 }
 
 /// A partition that is asked for by topic name.
-fn partition_of(image: &Image, name: &Str, index: i32) -> Result<PartitionRef, ErrorCode> {
-    partition(topic(image, name, Uuid::ZERO)?, index)
+fn partition_of<A: Action>(
+    call: &Call,
+    action: A,
+    name: &Str,
+    index: i32,
+) -> Result<Permit<A, PartitionRef>, ErrorCode> {
+    partition(&topic(call, action, &call.rooms().image(), name, Uuid::ZERO)?, index)
 }
 
 /// A topic id as the wire wants it.

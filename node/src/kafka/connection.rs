@@ -113,7 +113,7 @@ async fn converse(stream: Stream, shared: &Arc<Shared>, client: &Arc<Client>, st
         stop.stopped().await;
         timeout(FIRST_REQUEST, client.answered.wait()).await
     });
-    let patience = if access.switches().login_required { login::WITHIN } else { IDLE };
+    let patience = if access.switches().requires_login() { login::WITHIN } else { IDLE };
     let (stream, mut caller) = tokio::select! {
         biased;
         opened = timeout(patience, Box::pin(access.open(stream, LISTENER))) => match opened {

@@ -30,12 +30,7 @@ impl Request {
     /// A produce is handed to its logs before this returns; any other request starts when its response is polled.
     pub(super) fn begin(self) -> Answer {
         match self {
-            Request::Served(api, call, body) => {
-                if changes_cluster(api) {
-                    call.rooms().access.note_change(&call.caller, api.name());
-                }
-                answer(api, call, body)
-            }
+            Request::Served(api, call, body) => answer(api, call, body),
             Request::Answered(_, response) => Box::pin(ready(Ok(Some(response.into())))),
         }
     }
@@ -59,6 +54,7 @@ pub(super) fn read(
         shared: shared.clone(),
         client: client.clone(),
         caller: caller.clone(),
+        api: request.api,
         version: request.version,
         correlation_id: request.correlation_id,
         client_id: request.client_id.unwrap_or_default(),
@@ -119,6 +115,9 @@ fn answer(api: ApiKey, call: Call, body: Bytes) -> Answer {
         ApiKey::DescribeCluster => typed(call, body, api::describe_cluster::answer),
         ApiKey::DescribeTopicPartitions => typed(call, body, api::describe_topic_partitions::answer),
         ApiKey::DescribeLogDirs => typed(call, body, api::describe_log_dirs::answer),
+        ApiKey::DescribeAcls => typed(call, body, api::describe_acls::answer),
+        ApiKey::CreateAcls => typed(call, body, api::create_acls::answer),
+        ApiKey::DeleteAcls => typed(call, body, api::delete_acls::answer),
         ApiKey::DescribeClientQuotas => typed(call, body, api::describe_client_quotas::answer),
         ApiKey::DescribeUserScramCredentials => typed(call, body, api::describe_user_scram_credentials::answer),
         ApiKey::AlterUserScramCredentials => typed(call, body, api::alter_user_scram_credentials::answer),
@@ -126,14 +125,6 @@ fn answer(api: ApiKey, call: Call, body: Bytes) -> Answer {
             Box::pin(ready(Err(Error::Refused("`login` answers this"))))
         }
     }
-}
-
-/// The requests that the audit log records. Changes of security are recorded where they are made.
-fn changes_cluster(api: ApiKey) -> bool {
-    use ApiKey::*;
-    matches!(api, CreateTopics | DeleteTopics | CreatePartitions | DeleteRecords | DeleteGroups | OffsetDelete)
-        || matches!(api, AlterConfigs | IncrementalAlterConfigs | UpdateFeatures)
-        || matches!(api, ElectLeaders | AlterPartitionReassignments)
 }
 
 /// Decodes the request, calls the handler and encodes the response, all only once the future is polled.

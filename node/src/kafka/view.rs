@@ -11,22 +11,8 @@ use super::Rooms;
 use super::api::{NONE, node};
 use crate::base::Leader;
 
-/// Kafka's bit set of operations a client may do when everything is allowed: each bit is an AclOperation's code.
-pub(super) const TOPIC_OPERATIONS: i32 = bits(&[3, 4, 5, 6, 7, 8, 10, 11]);
-/// Like `TOPIC_OPERATIONS`, for the cluster.
-pub(super) const CLUSTER_OPERATIONS: i32 = bits(&[5, 7, 8, 9, 10, 11, 12]);
-/// "Not asked for".
+/// The authorized operations where the client has not asked for them.
 pub(super) const NO_OPERATIONS: i32 = i32::MIN;
-
-const fn bits(codes: &[u32]) -> i32 {
-    let mut set = 0;
-    let mut i = 0;
-    while i < codes.len() {
-        set |= 1 << codes[i];
-        i += 1;
-    }
-    set
-}
 
 /// What a request sees of the cluster.
 pub(super) struct View<L> {
@@ -194,10 +180,5 @@ pub(super) mod tests {
         assert!(!unheard.is_led(unheard.image.topic("t").unwrap()), "the topic's creator waits for a real leader");
         partition.replicas = vec![ReplicaId::new(NodeId(9), 1)];
         assert_eq!(unheard.partition(0, &partition).error, ErrorCode::LeaderNotAvailable, "a dead one does not");
-    }
-
-    #[test]
-    fn operations_are_kafkas_bits() {
-        assert_eq!((TOPIC_OPERATIONS, CLUSTER_OPERATIONS), (3576, 8096));
     }
 }

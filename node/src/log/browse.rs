@@ -2,6 +2,7 @@
 //! Invariant: pages that follow each other neither skip nor repeat a record, whatever its timestamp.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use futures::{StreamExt, stream};
 use model::GroupId;
@@ -12,6 +13,7 @@ use tokio::time::Instant;
 use super::Log;
 use super::search::{SCAN_BYTES, SearchError, chosen_partitions, read_token};
 use super::tail::{FOLLOWED_MAX, LOGS_AT_ONCE, READ_TIME};
+use crate::access::{Permit, Read};
 use crate::base::AskError;
 use crate::config::units::{SeekTo, Whence};
 use crate::peer::tools::{Filter, LogState, RecordView, Scan};
@@ -52,7 +54,7 @@ impl Log {
     /// each of these partitions, with commas between them. The empty place is the end.
     pub async fn browse(
         &self,
-        topic: &Topic,
+        topic: &Permit<Read, Arc<Topic>>,
         partition: Option<usize>,
         place: &str,
         towards: Towards,

@@ -12,6 +12,7 @@ use wire::kafka::Batch;
 use super::read::bounds;
 use super::types::Step;
 use super::{Log, OffsetAt, Position};
+use crate::access::{Delete, Permit};
 use crate::base::message::BATCH_BYTES_MAX;
 use crate::base::{Error, PartitionRef};
 use crate::router::{LocalPartition, Refused};
@@ -144,7 +145,8 @@ impl Log {
     ///
     /// # Errors
     /// Not the leader, `before` above the high watermark, or the deadline.
-    pub async fn delete_records(&self, partition: PartitionRef, before: i64) -> Result<i64, Error> {
+    pub async fn delete_records(&self, partition: Permit<Delete, PartitionRef>, before: i64) -> Result<i64, Error> {
+        let partition = partition.into_inner();
         let local = self.led(partition, None)?;
         let bounds = bounds(&local)?;
         let out_of_range =

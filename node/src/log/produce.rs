@@ -1,5 +1,6 @@
 //! Producing, for every door: which topics take records, and which partition a single record goes to.
 //! Invariant: whatever a producer sends passes [`Log::admit`] on the partition's leader before it is appended.
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,6 +13,7 @@ use wire::kafka::partitioner::partition_of_key;
 use super::admission::{Admission, InvalidBatch};
 use super::rules::Rules;
 use super::{AppendRequest, Log};
+use crate::access::{Permit, Write};
 use crate::base::{AskError, Error, PartitionRef};
 use crate::peer::requests::{Append, Request};
 
@@ -22,7 +24,7 @@ const RECORD_BYTES_MAX: usize = 60 << 10;
 pub struct ProduceRequest<'a> {
     /// The image that `topic` is from.
     pub image: &'a Image,
-    pub topic: &'a Topic,
+    pub topic: Permit<Write, &'a Topic>,
     pub partition: i32,
     /// The bytes as the producer sent them.
     pub records: Bytes,
@@ -32,7 +34,7 @@ pub struct ProduceRequest<'a> {
 
 /// A single record for a partition that any node may lead.
 pub struct NewRecord<'a> {
-    pub topic: &'a str,
+    pub topic: Permit<Write, Arc<Topic>>,
     /// `None` stands for the key's partition, or for partition 0 if the record has no key.
     pub partition: Option<i32>,
     pub key: Option<&'a [u8]>,
@@ -52,8 +54,6 @@ pub struct AdmittedRecord {
 
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum ProduceError {
-    #[error("there is no topic {0}")]
-    NoTopic(String),
     #[error("there is no partition {partition} in topic {topic}")]
     NoPartition { topic: String, partition: i32 },
     #[error("topic {0} is internal and takes no records")]
@@ -70,20 +70,20 @@ impl Log {
     /// `admission` is shared by all batches of the producer's request.
     pub fn admit(&self, request: ProduceRequest<'_>, admission: &Admission) -> Result<AppendRequest, ProduceError> {
         let ProduceRequest { image, topic, records, timeout, .. } = request;
-        writable_group(topic, request.partition)?;
+        writable_group(&topic, request.partition)?;
 
         // Leadership comes before the batch, whose check may have to decompress it.
         let partition = PartitionRef { topic: topic.id, index: PartitionIndex(request.partition) };
         self.appendable(partition)?;
 
-        let batch = admission.check(records, self.0.rules.rules(image, topic, self.node_id()))?;
+        let batch = admission.check(records, self.0.rules.rules(image, &topic, self.node_id()))?;
         Ok(AppendRequest { partition, batches: vec![batch], timeout })
     }
 
     /// Chooses the partition of a single record, and checks the record as that partition's leader will.
     pub fn admit_record(&self, record: &NewRecord<'_>) -> Result<AdmittedRecord, ProduceError> {
         let image = self.image();
-        let topic = image.topic(record.topic).ok_or_else(|| ProduceError::NoTopic(record.topic.to_owned()))?;
+        let topic = &record.topic;
         let partition = match (record.partition, record.key) {
             (Some(partition), _) => partition,
             (None, Some(key)) => partition_of_key(key, topic.partitions.len()) as i32,
@@ -109,6 +109,8 @@ impl Log {
         let (topic, index) = image.partition_of_group(group).ok_or(Error::UnknownPartition)?;
         let records = Bytes::from(batch);
         let admission = Admission::new(self.clock.wall_ms(), records.len());
+        // The node that the record came through has asked.
+        let topic = Permit::node(&**topic);
         let request = ProduceRequest { image: &image, topic, partition: index.0, records, timeout: Append::WITHIN };
 
         let admitted = self.admit(request, &admission)?;

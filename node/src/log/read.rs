@@ -31,7 +31,7 @@ impl Log {
     /// # Errors
     /// Not the leader, epoch checks (KIP-320), offset outside the log, or not available yet on a new leader.
     pub async fn read(&self, request: ReadRequest) -> Result<ReadResult, Error> {
-        let local = self.led(request.partition, request.leader_epoch)?;
+        let local = self.led(*request.partition, request.leader_epoch)?;
         if !local.raft().knows_end() {
             return Err(Error::OffsetNotAvailable);
         }
@@ -44,7 +44,7 @@ impl Log {
             (Vec::new(), false)
         };
         if let Some(first) = batches.first()
-            && let Some(traced) = self.traced_batch(request.partition, Some(&first.bytes))
+            && let Some(traced) = self.traced_batch(*request.partition, Some(&first.bytes))
         {
             let latency_ms = i64::try_from(since.elapsed().as_millis()).unwrap_or(i64::MAX);
             traced.log_after(Operation { op: "fetch", offset: Some(request.offset), result: "ok" }, latency_ms);

@@ -11,6 +11,7 @@ use wire::kafka::batch::Record;
 
 use super::read::{bounds, placed};
 use super::{Log, Step, StoredBatch};
+use crate::access::{Permit, Read};
 use crate::base::AskError;
 use crate::base::message::view;
 use crate::config::units::{SeekTo, Whence};
@@ -50,7 +51,7 @@ pub enum SearchError {
 
 /// A search that goes through partitions in order.
 pub struct Search {
-    topic: Arc<Topic>,
+    topic: Permit<Read, Arc<Topic>>,
     partitions: Range<usize>,
     /// Where the search begins in each partition.
     from: Whence,
@@ -66,7 +67,7 @@ pub struct Search {
 impl Search {
     /// A search of one partition or all. `token` is empty, or a [`Self::resume_token`] of the same search.
     pub fn new(
-        topic: Arc<Topic>,
+        topic: Permit<Read, Arc<Topic>>,
         partition: Option<usize>,
         from: Whence,
         filter: Filter,
@@ -153,7 +154,12 @@ impl Log {
     }
 
     /// One record in detail.
-    pub async fn record(&self, topic: &Topic, partition: usize, offset: i64) -> Result<RecordView, SearchError> {
+    pub async fn record(
+        &self,
+        topic: &Permit<Read, Arc<Topic>>,
+        partition: usize,
+        offset: i64,
+    ) -> Result<RecordView, SearchError> {
         chosen_partitions(topic, Some(partition))?;
         let log = topic.partitions[partition].group;
         let scan = Scan { log, from: SeekTo::Offset(offset), filter: Filter::default(), count: 1, in_detail: true };

@@ -2,6 +2,7 @@
 //! never falls behind. The leaders keep nothing between two reads.
 
 use std::cmp::Reverse;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
@@ -12,6 +13,7 @@ use tokio::time::Instant;
 
 use super::Log;
 use super::search::{RECORDS_MAX, SCAN_BYTES, SearchError, chosen_partitions, read_token};
+use crate::access::{Permit, Read};
 use crate::config::units::{SeekTo, Whence};
 use crate::peer::tools::{Filter, LogState, RecordView, Scan};
 
@@ -33,7 +35,7 @@ pub struct Tail {
 
 impl Tail {
     /// Follows one partition, or the first `FOLLOWED_MAX`. `token` is empty, or a [`Self::resume_token`].
-    pub fn new(topic: &Topic, partition: Option<usize>, token: &str) -> Result<Self, SearchError> {
+    pub fn new(topic: &Permit<Read, Arc<Topic>>, partition: Option<usize>, token: &str) -> Result<Self, SearchError> {
         let partitions = &topic.partitions[chosen_partitions(topic, partition)?];
         let logs: Vec<GroupId> = partitions.iter().take(FOLLOWED_MAX).map(|partition| partition.group).collect();
 

@@ -6,6 +6,7 @@ use model::GroupId;
 use parking_lot::Mutex;
 
 use super::Log;
+use crate::access::Permit;
 use crate::base::PartitionRef;
 use crate::peer::refusal::Refusal;
 
@@ -28,7 +29,7 @@ impl Log {
             return Ok(0);
         }
         let partition = PartitionRef { topic: local.placement().id, index: local.placement().index };
-        let moved_to = self.delete_records(partition, wanted).await.map_err(Refusal::failed)?;
+        let moved_to = self.delete_records(Permit::node(partition), wanted).await.map_err(Refusal::failed)?;
         Ok(moved_to.abs_diff(start))
     }
 }

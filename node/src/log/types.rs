@@ -3,6 +3,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::access::{Permit, Read};
 use crate::base::{Leader, PartitionRef};
 
 /// Record batches for one partition.
@@ -27,9 +28,9 @@ pub struct Appended {
 }
 
 /// What to read.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct ReadRequest {
-    pub partition: PartitionRef,
+    pub partition: Permit<Read, PartitionRef>,
     /// The first wanted offset; the batch that contains it is returned whole.
     pub offset: i64,
     /// Stop before going over this many bytes.

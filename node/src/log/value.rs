@@ -1,10 +1,15 @@
 //! The exact bytes of a record's value, from any node. A large value travels in parts, so that no node holds all of it
 //! while a slow client reads.
 
-use model::GroupId;
+use std::sync::Arc;
 
+use model::GroupId;
+use model::controller::Topic;
+
+use super::chosen_partitions;
 use super::read::{bounds, placed};
 use super::{Log, SearchError, Step};
+use crate::access::{Permit, Read};
 use crate::base::message::record;
 use crate::peer::refusal::Refusal;
 use crate::peer::requests;
@@ -14,7 +19,16 @@ const PART_BYTES: usize = 1 << 20;
 
 impl Log {
     /// The part of the value at `offset` that begins at byte `from`; at most `count` bytes. A null value has no bytes.
-    pub async fn value(&self, log: GroupId, offset: i64, from: usize, count: usize) -> Result<Vec<u8>, SearchError> {
+    pub async fn value(
+        &self,
+        topic: &Permit<Read, Arc<Topic>>,
+        partition: usize,
+        offset: i64,
+        from: usize,
+        count: usize,
+    ) -> Result<Vec<u8>, SearchError> {
+        chosen_partitions(topic, Some(partition))?;
+        let log = topic.partitions[partition].group;
         let part = self.ask_leader(log, requests::Value { log, offset, from, count }).await?;
         part.ok_or(SearchError::NoRecord(offset))
     }

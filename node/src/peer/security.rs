@@ -1,4 +1,8 @@
 //! What a node tells the others before the cluster is closed further. Plain data, with field names (ADR 019).
+use std::net::IpAddr;
+
+use model::controller::security::Right;
+use model::named::is_default;
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -9,6 +13,18 @@ pub struct NodeSecurity {
     pub is_peer_port_public: bool,
     pub has_certificate: bool,
     pub visitors: Vec<Visitor>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub lacks: Vec<Lack>,
+}
+
+/// A right that a user lacked when it asked for it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Lack {
+    pub user: String,
+    pub address: IpAddr,
+    pub right: Right<'static>,
+    pub times: u64,
+    pub last_ms: i64,
 }
 
 /// Clients that are connected, or lately were, without TLS or without a user of the cluster.

@@ -1,10 +1,13 @@
 //! Where a queue stands: the states of its messages along the log, its consumers, and which consumer holds what.
 //! Works from any node. Looking never moves the cursor.
 
+use std::sync::Arc;
+
 use model::GroupId;
 use model::controller::topology::Queue;
 
 use super::{PEEK_MAX, Queues};
+use crate::access::{Permit, Read};
 use crate::base::AskError;
 use crate::base::message::unpacker::Unpacker;
 use crate::base::message::view;
@@ -36,8 +39,19 @@ impl CursorView {
 }
 
 impl Queues {
-    /// The cursor of a queue, with up to `count` unsettled messages from offset `from` on.
-    pub async fn cursor(&self, queue: &Queue, from: i64, count: usize) -> Result<CursorView, AskError> {
+    /// The cursor of a queue, with up to `count` unsettled messages from offset `from` on, but without their records.
+    pub async fn cursor(&self, queue: &Arc<Queue>, from: i64, count: usize) -> Result<CursorView, AskError> {
+        let mut cursor = self.cursor_with_records(&Permit::node(queue.clone()), from, count).await?;
+        cursor.messages.iter_mut().for_each(|message| message.record = None);
+        Ok(cursor)
+    }
+
+    pub async fn cursor_with_records(
+        &self,
+        queue: &Permit<Read, Arc<Queue>>,
+        from: i64,
+        count: usize,
+    ) -> Result<CursorView, AskError> {
         let queue = queue.partition_group;
         self.ask_leader(queue, Cursor { queue, from, count }).await
     }

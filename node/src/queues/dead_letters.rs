@@ -6,6 +6,7 @@ use std::sync::Arc;
 use model::controller::topology::Queue;
 
 use super::{PEEK_MAX, PeekState, Queues};
+use crate::access::Permit;
 use crate::base::AskError;
 use crate::peer::requests::DeadLetterRoutes;
 use crate::peer::tools::DeadLetterRoute;
@@ -13,8 +14,8 @@ use crate::peer::tools::DeadLetterRoute;
 impl Queues {
     /// Counts the first ready messages, at most `count`, by the queue that they died in. `None` counts those that never
     /// died.
-    pub async fn origins(&self, queue: &Queue, count: usize) -> Result<BTreeMap<Option<String>, u64>, AskError> {
-        let messages = self.cursor(queue, 0, PEEK_MAX).await?.messages.into_iter();
+    pub async fn origins(&self, queue: &Arc<Queue>, count: usize) -> Result<BTreeMap<Option<String>, u64>, AskError> {
+        let messages = self.cursor_with_records(&Permit::node(queue.clone()), 0, PEEK_MAX).await?.messages.into_iter();
         let ready = messages.filter(|message| message.peeked.state == PeekState::Ready);
 
         let mut origins = BTreeMap::new();

@@ -7,6 +7,7 @@ use model::controller::topology::Queue;
 use tokio::time::{Instant, sleep};
 
 use super::{ConsumeError, QueueCounts, Queues, TopologyFailure};
+use crate::access::{Configure, Permit};
 
 /// How long a deletion waits for the next dead letter to leave; enough for a target's change of leader.
 const LETTERS_STUCK: Duration = Duration::from_secs(5);
@@ -35,13 +36,17 @@ pub enum NotDeleted {
 
 impl Queues {
     /// Deletes the queue if it meets the conditions, and returns the number of its ready messages.
-    pub async fn delete_queue_if(&self, queue: &Arc<Queue>, conditions: DeleteIf) -> Result<u64, NotDeleted> {
+    pub async fn delete_queue_if(
+        &self,
+        queue: &Permit<Configure, Arc<Queue>>,
+        conditions: DeleteIf,
+    ) -> Result<u64, NotDeleted> {
         let counts = self.counts_after_letters(queue).await?;
         if conditions.unused && counts.consumers > 0 {
-            return Err(NotDeleted::InUse(queue.clone()));
+            return Err(NotDeleted::InUse(Arc::clone(queue)));
         }
         if conditions.empty && counts.ready + counts.delayed + counts.dead_pending > 0 {
-            return Err(NotDeleted::NotEmpty(queue.clone()));
+            return Err(NotDeleted::NotEmpty(Arc::clone(queue)));
         }
 
         self.delete_this_queue(queue).await?;
@@ -53,7 +58,7 @@ impl Queues {
         if self.rules(queue).arguments.dead_letter_exchange.is_some() {
             let _deleted_anyway = self.counts_after_letters(queue).await;
         }
-        self.delete_this_queue(queue).await
+        self.delete_this_queue(&Permit::node(queue.clone())).await
     }
 
     /// Counts the messages once the queue's dead letters have left, or have stopped getting fewer.

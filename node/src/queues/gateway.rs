@@ -18,6 +18,7 @@ pub(super) use self::link::Link;
 pub use self::link::Subscription;
 use super::Queues;
 use super::types::{ConsumeError, ConsumerSpec, Delivered, Events, Message, PublishError};
+use crate::access::{Permit, Read, Write};
 use crate::peer::queues::{QueueCounts, Request, Response};
 
 /// How long a publish with a confirm waits for a leader, and any publish for the leader's response.
@@ -40,10 +41,13 @@ pub struct Got {
 impl Queues {
     /// Sends a message to one queue, without the checks of [`Queues::admit`]. Messages are queued in the order of the
     /// calls, and done when a majority has them. Dropping the future takes nothing back.
-    pub fn publish_to(&self, queue: &Arc<Queue>, message: Message) -> BoxFuture<'static, Result<(), PublishError>> {
-        let outcome = self.link(queue).publish(message);
+    pub fn publish_to(
+        &self,
+        queue: Permit<Write, Arc<Queue>>,
+        message: Message,
+    ) -> BoxFuture<'static, Result<(), PublishError>> {
+        let outcome = self.link(&queue).publish(message);
         let queues = self.clone();
-        let queue = queue.clone();
         Box::pin(async move {
             let gone = || PublishError::Unavailable("this node is stopping".to_owned());
             match outcome?.await.unwrap_or_else(|_| Err(gone())) {
@@ -59,7 +63,7 @@ impl Queues {
     /// Starts a consumer that receives through `events`. Dropping the subscription requeues its unsettled messages.
     pub async fn consume(
         &self,
-        queue: &Arc<Queue>,
+        queue: &Permit<Read, Arc<Queue>>,
         spec: ConsumerSpec,
         events: Events,
     ) -> Result<Subscription, ConsumeError> {
@@ -74,7 +78,7 @@ impl Queues {
     }
 
     /// One message, if one is ready.
-    pub async fn get(&self, queue: &Arc<Queue>) -> Result<Option<Got>, ConsumeError> {
+    pub async fn get(&self, queue: &Permit<Read, Arc<Queue>>) -> Result<Option<Got>, ConsumeError> {
         let link = self.link(queue);
         let answered = async {
             link.verdicts_committed().await;
@@ -86,7 +90,7 @@ impl Queues {
     }
 
     /// Drops the ready messages and returns their number.
-    pub async fn purge(&self, queue: &Arc<Queue>) -> Result<u64, ConsumeError> {
+    pub async fn purge(&self, queue: &Permit<Read, Arc<Queue>>) -> Result<u64, ConsumeError> {
         match self.ask_queue(queue, Request::Purge).await?.0 {
             Response::Purged(count) => Ok(count),
             other => Err(ConsumeError::unexpected(&other)),

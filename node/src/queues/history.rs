@@ -2,6 +2,7 @@
 //! queue, or when a disk that holds it is nearly full. The node that is short of space chooses; the leader deletes.
 //! Invariant: without `force`, history goes only if every coordinator has confirmed that no group has commits on it.
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -17,6 +18,7 @@ use tokio::time::sleep;
 use utoipa::ToSchema;
 
 use super::Queues;
+use crate::access::{Caller, Delete, Forbidden, Permit, Read};
 use crate::base::AskError;
 use crate::peer::refusal::Refusal;
 use crate::peer::requests::{CommittedTopics, HistoryBytes, Trim};
@@ -47,6 +49,8 @@ pub enum NotTrimmed {
     GroupsUnknown,
     #[error(transparent)]
     Leader(#[from] AskError),
+    #[error(transparent)]
+    Forbidden(#[from] Forbidden),
 }
 
 impl Queues {
@@ -60,8 +64,17 @@ impl Queues {
     }
 
     /// Deletes a queue's history. `force` also deletes history that Kafka's clients may want to read.
-    pub async fn trim(&self, queue: &Queue, force: bool) -> Result<Trimmed, NotTrimmed> {
-        if !force {
+    pub async fn trim(
+        &self,
+        caller: &Caller,
+        queue: &Permit<Read, Arc<Queue>>,
+        force: bool,
+    ) -> Result<Trimmed, NotTrimmed> {
+        if force {
+            if let Some(topic) = self.image().topic_by_id(queue.topic) {
+                self.access().authorize(caller, Delete, topic)?;
+            }
+        } else {
             if let Some(why) = why_shared(queue) {
                 return Err(NotTrimmed::Shared(why));
             }

@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use super::leader::{CURSOR, Handle, Leader};
 use super::{Queues, STRAY};
+use crate::access::Permit;
 use crate::router::LocalPartition;
 
 /// The shortest interval of the periodic scan.
@@ -167,7 +168,7 @@ impl Queues {
         let queues = self.clone();
         self.0.work("queue deletion", async move {
             while !queues.is_over(&queue) {
-                match queues.delete_this_queue(&queue).await {
+                match queues.delete_this_queue(&Permit::node(queue.clone())).await {
                     Ok(()) => return,
                     Err(error) => {
                         tracing::debug!(queue = queue.name, ?error, "a queue that is over is not deleted yet")

@@ -8,6 +8,7 @@ use utoipa::ToSchema;
 use super::Queues;
 use super::leader::{Command, Handle};
 use super::types::{ConsumeError, QueueCounts};
+use crate::access::{Permit, Read};
 use crate::base::AskError;
 use crate::config::units::{PastEnd, Whence};
 use crate::log::LogState;
@@ -37,7 +38,7 @@ pub enum NotSought {
 
 impl Queues {
     /// Drops the ready messages of a queue.
-    pub async fn purge_and_report(&self, queue: &Arc<Queue>) -> Result<QueueChange, ConsumeError> {
+    pub async fn purge_and_report(&self, queue: &Permit<Read, Arc<Queue>>) -> Result<QueueChange, ConsumeError> {
         let before = self.counts(queue).await?;
         let changed = self.purge(queue).await?;
         Ok(QueueChange { before, after: self.counts(queue).await?, changed })
@@ -52,7 +53,7 @@ impl Queues {
     }
 
     /// Moves the cursor: earlier messages count as settled, and later ones are delivered again.
-    pub async fn seek(&self, queue: &Arc<Queue>, to: SeekTo) -> Result<QueueChange, NotSought> {
+    pub async fn seek(&self, queue: &Permit<Read, Arc<Queue>>, to: SeekTo) -> Result<QueueChange, NotSought> {
         // Asking for the counts waits until the queue has a leader.
         let before = self.counts(queue).await?;
         // The leader would move an offset that lies past the end to the end. Other positions cannot lie there.

@@ -14,6 +14,7 @@ use utoipa::ToSchema;
 use super::Queues;
 use super::leader::Handle;
 use super::types::ConsumeError;
+use crate::access::{Permit, Read};
 use crate::base::message::fields::properties_view;
 use crate::base::message::unpacker::Unpacker;
 use crate::base::message::{Content, view};
@@ -58,7 +59,7 @@ impl Queues {
     /// Up to `count` messages from offset `from`, in any state. It may return fewer than exist.
     pub async fn peek(
         &self,
-        queue: &Arc<Queue>,
+        queue: &Permit<Read, Arc<Queue>>,
         from: i64,
         count: usize,
         with_body: bool,

@@ -7,6 +7,7 @@ mod routing;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use model::controller::security::Resource;
 use model::exchange::{ArgValue, Headers};
 use model::limits::QUEUE_MS_MAX;
 use sha2::{Digest, Sha256};
@@ -16,6 +17,7 @@ use wire::kafka::batch::BatchError;
 use super::Queues;
 use super::headers::MessageHeaders;
 use super::replies::{Address, PSEUDO_QUEUE};
+use crate::access::{Caller, Forbidden, Principal, Write};
 use crate::base::message::{Content, keys_in};
 
 pub use routing::{NotConfirmed, Published, Routing};
@@ -24,10 +26,9 @@ pub use routing::{NotConfirmed, Published, Routing};
 pub const BODY_BYTES_MAX: u64 = 16 << 20;
 
 /// A message as its publisher sent it.
-pub struct PublishRequest<'a> {
+pub struct PublishRequest {
     pub vhost: Arc<str>,
-    /// The user who has logged in; `None` at a door without a login.
-    pub user: Option<&'a str>,
+    pub caller: Arc<Caller>,
     /// Empty for the default exchange.
     pub exchange: ShortStr,
     pub routing_key: ShortStr,
@@ -41,9 +42,10 @@ pub struct PublishRequest<'a> {
     pub unconfirmed: bool,
 }
 
-impl PublishRequest<'_> {
-    /// The request of a publisher that has no login and no mailbox, and waits for the outcome.
+impl PublishRequest {
+    /// The request of a publisher that has no mailbox, and waits for the outcome.
     pub fn new(
+        caller: &Caller,
         vhost: &str,
         exchange: &str,
         routing_key: &str,
@@ -53,7 +55,7 @@ impl PublishRequest<'_> {
         let no_exchange = |_| Unpublishable::NoExchange(exchange.to_owned(), vhost.to_owned());
         Ok(Self {
             vhost: vhost.into(),
-            user: None,
+            caller: Arc::new(caller.clone()),
             exchange: ShortStr::new(exchange.to_owned()).map_err(no_exchange)?,
             routing_key: ShortStr::new(routing_key.to_owned()).map_err(|_| Unpublishable::RoutingKey)?,
             properties: properties.to_raw(),
@@ -68,6 +70,8 @@ impl PublishRequest<'_> {
 /// Why a message cannot be published as it is. No queue has got it. Where RabbitMQ refuses too, the text is RabbitMQ's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unpublishable {
+    #[error(transparent)]
+    Forbidden(#[from] Forbidden),
     #[error("message size {0} is larger than configured max size {BODY_BYTES_MAX}")]
     TooLarge(u64),
     #[error("no exchange '{0}' in vhost '{1}'")]
@@ -86,12 +90,9 @@ pub enum Unpublishable {
     /// The property `expiration` is no number of milliseconds.
     #[error("invalid expiration '{0}'")]
     Expiration(String),
-    /// The header `x-delay` is not a number, and the route has a delayed exchange.
-    #[error("invalid header x-delay: it is a number of milliseconds, as 2000")]
-    Delay,
-    /// The header CC or BCC is not an array.
-    #[error("invalid header {0}: it is an array of routing keys")]
-    Copies(&'static str),
+    /// The header CC or BCC, or `x-delay` on a route with a delayed exchange, is not of its type.
+    #[error("invalid header {name}: it is {expected}")]
+    Header { name: &'static str, expected: &'static str },
     /// The message is longer than a record can be.
     #[error(transparent)]
     Batch(#[from] BatchError),
@@ -102,7 +103,7 @@ impl Unpublishable {
     pub fn reply_code(&self) -> ReplyCode {
         match self {
             Self::NoExchange(..) => ReplyCode::NotFound,
-            Self::InternalExchange(..) => ReplyCode::AccessRefused,
+            Self::InternalExchange(..) | Self::Forbidden(_) => ReplyCode::AccessRefused,
             _ => ReplyCode::PreconditionFailed,
         }
     }
@@ -119,6 +120,7 @@ fn login(user: Option<&str>) -> String {
 #[must_use]
 pub struct Publication {
     queues: Queues,
+    caller: Arc<Caller>,
     vhost: Arc<str>,
     /// The message as its queues get it.
     content: Content,
@@ -132,15 +134,15 @@ pub struct Publication {
 impl Queues {
     /// The entry for publishing: checks the message, its exchange and its publisher. The queue's leader checks for
     /// room in the queue and on the disks, when it appends.
-    pub fn admit(&self, request: PublishRequest<'_>) -> Result<Publication, Unpublishable> {
-        let PublishRequest { vhost, exchange, routing_key, body, unconfirmed, .. } = request;
+    pub fn admit(&self, request: PublishRequest) -> Result<Publication, Unpublishable> {
+        let PublishRequest { caller, vhost, exchange, routing_key, body, unconfirmed, .. } = request;
         if request.body_bytes > BODY_BYTES_MAX {
             return Err(Unpublishable::TooLarge(request.body_bytes));
         }
-        self.check_exchange(&vhost, &exchange.to_string_lossy())?;
+        self.check_exchange(&caller, &vhost, &exchange.to_string_lossy())?;
 
         let mut properties = request.properties.read();
-        check_user(&properties, request.user)?;
+        self.check_user(&properties, &caller)?;
         let wants_reply = address_reply(&mut properties, request.mailbox)?;
         let ttl_ms = properties.expiration.as_ref().map(expiration).transpose()?;
         check_copies(&properties)?;
@@ -156,10 +158,11 @@ impl Queues {
         }
 
         let headers = MessageHeaders(properties);
-        Ok(Publication { queues: self.clone(), vhost, content, keys, headers, ttl_ms, unconfirmed })
+        Ok(Publication { queues: self.clone(), caller, vhost, content, keys, headers, ttl_ms, unconfirmed })
     }
 
-    fn check_exchange(&self, vhost: &str, name: &str) -> Result<(), Unpublishable> {
+    fn check_exchange(&self, caller: &Caller, vhost: &str, name: &str) -> Result<(), Unpublishable> {
+        self.access().authorize(caller, Write, Resource::exchange(vhost, name))?;
         if name.is_empty() {
             return Ok(());
         }
@@ -170,6 +173,20 @@ impl Queues {
             }
             Some(_) => Ok(()),
         }
+    }
+
+    /// As in RabbitMQ, a user with the tag `impersonator` may claim any name.
+    fn check_user(&self, properties: &Properties, caller: &Caller) -> Result<(), Unpublishable> {
+        let Some(claimed) = &properties.user_id else { return Ok(()) };
+        let user = match &caller.principal {
+            Principal::User { name, .. } | Principal::Configured(name) => Some(name),
+            Principal::Anonymous | Principal::Owner => None,
+        };
+        let is_impersonator = || self.access().user(caller).is_some_and(|user| user.tags.contains("impersonator"));
+        if user.is_some_and(|user| **claimed == *user.as_bytes()) || is_impersonator() {
+            return Ok(());
+        }
+        Err(Unpublishable::UserId { claimed: claimed.to_string_lossy().into_owned(), user: user.cloned() })
     }
 }
 
@@ -187,16 +204,6 @@ impl Publication {
         let key = self.headers.get("x-dedup-key").filter(is_some).or_else(id).filter(is_some)?;
         let digest: [u8; 32] = Sha256::digest(storage::codec::encode(&key)).into();
         digest.first_chunk().map(|half| u128::from_be_bytes(*half))
-    }
-}
-
-fn check_user(properties: &Properties, user: Option<&str>) -> Result<(), Unpublishable> {
-    match &properties.user_id {
-        Some(claimed) if user.is_none_or(|user| **claimed != *user.as_bytes()) => Err(Unpublishable::UserId {
-            claimed: claimed.to_string_lossy().into_owned(),
-            user: user.map(str::to_owned),
-        }),
-        _ => Ok(()),
     }
 }
 
@@ -220,7 +227,10 @@ fn expiration(text: &ShortStr) -> Result<i64, Unpublishable> {
 fn check_copies(properties: &Properties) -> Result<(), Unpublishable> {
     let Some(headers) = &properties.headers else { return Ok(()) };
     let is_wrong = |name: &&str| headers.get(name).is_some_and(|value| !matches!(value, Value::Array(_)));
-    ["CC", "BCC"].into_iter().find(is_wrong).map_or(Ok(()), |name| Err(Unpublishable::Copies(name)))
+    ["CC", "BCC"]
+        .into_iter()
+        .find(is_wrong)
+        .map_or(Ok(()), |name| Err(Unpublishable::Header { name, expected: "an array of routing keys" }))
 }
 
 /// Removes the header BCC, which no receiver may see. Returns whether it was present.
@@ -257,7 +267,10 @@ mod tests {
             check_copies(&Properties { headers: headers.ok(), ..Properties::default() })
         };
         assert_eq!(with(&Value::Array(wire::amqp::Array::new(&[]).expect("empty"))), Ok(()));
-        assert_eq!(with(&Value::text("key")), Err(Unpublishable::Copies("CC")));
+        assert_eq!(
+            with(&Value::text("key")),
+            Err(Unpublishable::Header { name: "CC", expected: "an array of routing keys" })
+        );
         assert_eq!(check_copies(&Properties::default()), Ok(()));
     }
 

@@ -19,6 +19,7 @@ use super::gateway::Subscription;
 use super::types::{
     ConsumeError, ConsumerSpec, Delivered, Message, PublishError, PublishOptions, QueueCounts, QueueEvent,
 };
+use crate::access::{Caller, Forbidden, Permit, Read, Write};
 use crate::base::message::unpacker::Unpacker;
 use crate::base::message::{Content, view};
 
@@ -60,11 +61,14 @@ enum NotMoved {
     TooLarge(#[from] BatchError),
     #[error(transparent)]
     Publish(#[from] PublishError),
+    #[error(transparent)]
+    Forbidden(#[from] Forbidden),
 }
 
 struct Redrive<'a> {
     queues: &'a Queues,
-    from: &'a Arc<Queue>,
+    caller: &'a Caller,
+    from: &'a Permit<Read, Arc<Queue>>,
     to: Option<&'a Arc<Queue>>,
     moved: u64,
     stayed: BTreeMap<String, u64>,
@@ -76,13 +80,15 @@ impl Queues {
     /// `max_rate` limits the messages per second.
     pub async fn redrive(
         &self,
-        from: &Arc<Queue>,
-        to: Option<&Arc<Queue>>,
+        caller: &Caller,
+        from: &Permit<Read, Arc<Queue>>,
+        to: Option<&Permit<Write, Arc<Queue>>>,
         limit: u64,
         max_rate: Option<u32>,
     ) -> Result<Redriven, ConsumeError> {
         let before = self.counts(from).await?;
-        let mut redrive = Redrive { queues: self, from, to, moved: 0, stayed: BTreeMap::new() };
+        let mut redrive =
+            Redrive { queues: self, caller, from, to: to.map(|to| &**to), moved: 0, stayed: BTreeMap::new() };
         let wanted = limit.min(before.ready);
         if wanted > 0 {
             redrive.run(wanted, max_rate).await?;
@@ -159,11 +165,14 @@ impl Redrive<'_> {
 
     /// Publishes a message to its target.
     fn send(&self, record: Option<Record>) -> impl Future<Output = Result<(), NotMoved>> + use<> {
-        let publishing = self.prepare(record).map(|(target, message)| self.queues.publish_to(&target, message));
+        let publishing = self.prepare(record).map(|(target, message)| self.queues.publish_to(target, message));
         async move { Ok(publishing?.await?) }
     }
 
-    fn prepare(&self, record: Option<Record>) -> Result<(Arc<Queue>, Message), NotMoved> {
+    /// Asks for each message: a right may end during the redrive, and a publisher can forge where a message died.
+    fn prepare(&self, record: Option<Record>) -> Result<(Permit<Write, Arc<Queue>>, Message), NotMoved> {
+        let access = self.queues.access();
+        access.authorize(self.caller, Read, &**self.from)?;
         let record = record.filter(|record| !view::has_outsize_headers(record)).ok_or(NotMoved::Unreadable)?;
         let (content, origin) = Content::from_record(record, &self.from.name).revived();
 
@@ -179,6 +188,7 @@ impl Redrive<'_> {
             return Err(NotMoved::SameQueue);
         }
 
+        let target = access.authorize(self.caller, Write, target)?;
         let batch = content.to_batch(self.queues.clock().wall_ms())?;
         let priority = content.properties.read().priority;
         let options = PublishOptions { priority, is_kept: true, ..PublishOptions::default() };

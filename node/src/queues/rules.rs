@@ -6,9 +6,10 @@ use std::sync::Arc;
 
 use model::controller::Image;
 use model::controller::topology::{Arguments, Policy, Queue, Topology, TypedRetry};
+use model::limits::NAME_BYTES_MAX;
 use parking_lot::Mutex;
 
-use super::Pattern;
+use crate::base::Pattern;
 
 /// The effective arguments of a queue: its own merged with its policy's.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -84,7 +85,8 @@ impl Policies {
         }
         let compile = |(name, policy): (&Arc<str>, &Arc<Policy>)| {
             let same = known.iter().find(|one| one.policy.pattern == policy.pattern);
-            let pattern = same.map_or_else(|| Pattern::new(&policy.pattern).ok(), |same| same.pattern.clone());
+            let pattern =
+                same.map_or_else(|| Pattern::new(&policy.pattern, NAME_BYTES_MAX).ok(), |same| same.pattern.clone());
             Compiled { pattern, name: name.clone(), policy: policy.clone() }
         };
         let compiled: Arc<[Compiled]> = policies.iter().map(compile).collect();

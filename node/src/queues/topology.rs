@@ -11,14 +11,16 @@ mod values;
 use std::sync::Arc;
 
 use futures::stream::{self, StreamExt, TryStreamExt};
+use model::controller::security::{Authorization, Resource};
 use model::controller::topology::{
-    DEFAULT_VHOST, Exchange, ExchangeSpec, NewQueue, NoExchange, Owner, Queue, QueueSpec, Route, TopologyChange,
-    VhostMetadata,
+    DEFAULT_VHOST, Exchange, ExchangeSpec, GENERATED, NewQueue, NoExchange, Owner, Queue, QueueSpec, Route,
+    TopologyChange, VhostMetadata,
 };
 use model::controller::{Command, TopologyCommand, TopologyError};
 use model::exchange::{Binding, Routed};
 
 use super::Queues;
+use crate::access::{Action, Caller, Configure, Forbidden, Permit, Run};
 use crate::base::Error;
 use crate::cluster::outcome;
 use crate::cluster::random_topic_id;
@@ -30,9 +32,6 @@ pub use report::{
     BindingReport, DestinationKind, ExchangeDeclaration, ExchangeReport, QueueDeclaration, QueueReport, VhostReport,
 };
 pub use values::{Scalar, Values};
-
-/// The prefix of server-named queues; a random id follows.
-const GENERATED: &str = "amq.gen-";
 
 /// Queues of a virtual host that are deleted at a time.
 const AT_ONCE: usize = 32;
@@ -46,6 +45,8 @@ pub enum TopologyFailure {
     /// The controller cannot be reached, or its answer was lost; the text says which.
     #[error("unavailable: {0}")]
     Unavailable(String),
+    #[error(transparent)]
+    Forbidden(#[from] Forbidden),
 }
 
 impl From<Error> for TopologyFailure {
@@ -70,6 +71,7 @@ impl Queues {
     /// Refused, or the controller cannot be reached.
     pub async fn declare_queue(
         &self,
+        caller: &Caller,
         vhost: &str,
         name: &str,
         mut spec: QueueSpec,
@@ -83,7 +85,7 @@ impl Queues {
         let topic = random_topic_id();
         let name = if server_named { format!("{GENERATED}{topic}") } else { name.to_owned() };
         let new = NewQueue { name: name.clone(), spec, topic, server_named };
-        self.change_topology(vhost, TopologyChange::DeclareQueue(new)).await?;
+        self.change_topology(caller, vhost, TopologyChange::DeclareQueue(new)).await?;
         let gone = || TopologyFailure::Unavailable(format!("queue '{name}' was deleted while it was declared"));
         self.queue(vhost, &name).ok_or_else(gone)
     }
@@ -92,15 +94,15 @@ impl Queues {
     ///
     /// # Errors
     /// Refused, or the controller cannot be reached.
-    pub async fn delete_queue(&self, vhost: &str, name: &str) -> Result<(), TopologyFailure> {
+    pub async fn delete_queue(&self, caller: &Caller, vhost: &str, name: &str) -> Result<(), TopologyFailure> {
         let name = name.to_owned();
-        self.change_topology(vhost, TopologyChange::DeleteQueue { name, topic: None }).await
+        self.change_topology(caller, vhost, TopologyChange::DeleteQueue { name, topic: None }).await
     }
 
     /// Deletes this queue, but not a later one of the same name. Succeeds if it is already gone.
-    pub async fn delete_this_queue(&self, queue: &Queue) -> Result<(), TopologyFailure> {
+    pub async fn delete_this_queue(&self, queue: &Permit<Configure, Arc<Queue>>) -> Result<(), TopologyFailure> {
         let change = TopologyChange::DeleteQueue { name: queue.name.clone(), topic: Some(queue.topic) };
-        match self.change_topology(&queue.vhost, change).await {
+        match self.change_topology(&Caller::owner(), &queue.vhost, change).await {
             Err(TopologyFailure::Refused(TopologyError::NotFound { .. })) => Ok(()),
             other => other,
         }
@@ -110,48 +112,99 @@ impl Queues {
     ///
     /// # Errors
     /// Refused, or the controller cannot be reached.
-    pub async fn declare_exchange(&self, vhost: &str, name: &str, spec: ExchangeSpec) -> Result<(), TopologyFailure> {
-        self.change_topology(vhost, TopologyChange::DeclareExchange { name: name.to_owned(), spec }).await
+    pub async fn declare_exchange(
+        &self,
+        caller: &Caller,
+        vhost: &str,
+        name: &str,
+        spec: ExchangeSpec,
+    ) -> Result<(), TopologyFailure> {
+        self.change_topology(caller, vhost, TopologyChange::DeclareExchange { name: name.to_owned(), spec }).await
     }
 
     /// Deletes an exchange and its bindings; with `if_unused` only one that is the source of none.
     ///
     /// # Errors
     /// Refused, or the controller cannot be reached.
-    pub async fn delete_exchange(&self, vhost: &str, name: &str, if_unused: bool) -> Result<(), TopologyFailure> {
+    pub async fn delete_exchange(
+        &self,
+        caller: &Caller,
+        vhost: &str,
+        name: &str,
+        if_unused: bool,
+    ) -> Result<(), TopologyFailure> {
         let name = name.to_owned();
-        self.change_topology(vhost, TopologyChange::DeleteExchange { name, if_unused }).await
+        self.change_topology(caller, vhost, TopologyChange::DeleteExchange { name, if_unused }).await
     }
 
     /// Binds a queue or an exchange to an exchange.
     ///
     /// # Errors
     /// Refused, or the controller cannot be reached.
-    pub async fn bind(&self, vhost: &str, binding: Binding) -> Result<(), TopologyFailure> {
-        self.change_topology(vhost, TopologyChange::Bind(binding)).await
+    pub async fn bind(&self, caller: &Caller, vhost: &str, binding: Binding) -> Result<(), TopologyFailure> {
+        self.change_topology(caller, vhost, TopologyChange::Bind(binding)).await
     }
 
     /// Removes a binding. Succeeds if it does not exist, as in RabbitMQ.
-    pub async fn unbind(&self, vhost: &str, binding: Binding) -> Result<(), TopologyFailure> {
-        self.change_topology(vhost, TopologyChange::Unbind(binding)).await
+    pub async fn unbind(&self, caller: &Caller, vhost: &str, binding: Binding) -> Result<(), TopologyFailure> {
+        self.change_topology(caller, vhost, TopologyChange::Unbind(binding)).await
     }
 
-    async fn change_topology(&self, vhost: &str, change: TopologyChange) -> Result<(), TopologyFailure> {
+    async fn change_topology(
+        &self,
+        caller: &Caller,
+        vhost: &str,
+        change: TopologyChange,
+    ) -> Result<(), TopologyFailure> {
         let change = if self.0.cluster.has_level3().await { change.at_level3() } else { change };
-        let version = self.commit_topology(TopologyCommand { vhost: vhost.to_owned(), change }).await?;
+        let version = self.commit_topology(caller, TopologyCommand { vhost: vhost.to_owned(), change }).await?;
         self.0.cluster.spread(version).await;
         Ok(())
     }
 
     /// Brings this node's image up to date, by a command that changes nothing.
     pub(super) async fn refresh_topology(&self) -> Result<(), TopologyFailure> {
-        self.commit_topology(TopologyCommand { vhost: default_vhost(), change: TopologyChange::AddVhost }).await?;
+        self.propose_topology(
+            &Caller::owner(),
+            TopologyCommand { vhost: default_vhost(), change: TopologyChange::AddVhost },
+        )
+        .await?;
         Ok(())
     }
 
     /// Gives the version of the image that has the change. Other nodes may not have that version yet.
-    async fn commit_topology(&self, command: TopologyCommand) -> Result<u64, TopologyFailure> {
-        let reply = self.0.cluster.control(Command::Topology(Box::new(command))).await?;
+    async fn commit_topology(&self, caller: &Caller, command: TopologyCommand) -> Result<u64, TopologyFailure> {
+        let TopologyCommand { vhost, change } = command.clone();
+        match change {
+            // Only the controller knows for sure whether the queue would take over a topic, which needs more rights.
+            TopologyChange::DeclareQueueAs(new, declared)
+                if self.access().switches().authorization != Authorization::Open =>
+            {
+                let name = new.name.clone();
+                let apart = TopologyCommand { vhost, change: TopologyChange::DeclareQueueApart(new, declared) };
+                match self.propose_topology(caller, apart).await {
+                    Err(TopologyFailure::Refused(_)) if self.image().would_take_topic(&command.vhost, &name) => {}
+                    decided => return decided,
+                }
+            }
+            TopologyChange::AddVhost | TopologyChange::AddVhostAs(_) if !self.has_vhost(&vhost) => {
+                // A stale image would give the caller a virtual host that somebody else has made.
+                self.refresh_topology().await?;
+                let is_new = !self.has_vhost(&vhost);
+                let version = self.propose_topology(caller, command).await?;
+                if is_new {
+                    self.0.cluster.grant_creator(caller, &vhost).await;
+                }
+                return Ok(version);
+            }
+            _ => {}
+        }
+        self.propose_topology(caller, command).await
+    }
+
+    async fn propose_topology(&self, caller: &Caller, command: TopologyCommand) -> Result<u64, TopologyFailure> {
+        let permit = self.access().authorize(caller, Run, Command::Topology(Box::new(command)))?;
+        let reply = self.0.cluster.control(permit).await?;
         outcome::topology(reply.outcome)??;
         Ok(reply.version)
     }
@@ -161,35 +214,64 @@ impl Queues {
         self.image.borrow().topology.vhost(vhost)?.queue(name).cloned()
     }
 
+    /// The queue of this name, for a caller that may do `action` to it. A caller that may not never learns whether the
+    /// queue exists.
+    ///
+    /// # Errors
+    /// The right that the caller lacks.
+    pub fn queue_for<A: Action>(
+        &self,
+        caller: &Caller,
+        action: A,
+        vhost: &str,
+        name: &str,
+    ) -> Result<Option<Permit<A, Arc<Queue>>>, Forbidden> {
+        match self.queue(vhost, name) {
+            Some(queue) => self.access().authorize(caller, action, queue).map(Some),
+            None => self.access().authorize(caller, action, Resource::queue(vhost, name)).map(|_| None),
+        }
+    }
+
     /// `None` for the default exchange.
     pub fn exchange(&self, vhost: &str, name: &str) -> Option<Arc<Exchange>> {
         self.image.borrow().topology.vhost(vhost)?.exchange(name).cloned()
     }
 
     /// Creates a virtual host. Succeeds if it exists.
-    pub async fn add_vhost(&self, name: &str) -> Result<(), TopologyFailure> {
-        self.change_topology(name, TopologyChange::AddVhost).await
+    pub async fn add_vhost(&self, caller: &Caller, name: &str) -> Result<(), TopologyFailure> {
+        self.change_topology(caller, name, TopologyChange::AddVhost).await
     }
 
     /// Makes a virtual host if it is missing, and sets its metadata. Below storage level 3 the metadata is not kept.
     ///
     /// # Errors
     /// Refused, or the controller cannot be reached.
-    pub async fn describe_vhost(&self, name: &str, metadata: VhostMetadata) -> Result<(), TopologyFailure> {
+    pub async fn describe_vhost(
+        &self,
+        caller: &Caller,
+        name: &str,
+        metadata: VhostMetadata,
+    ) -> Result<(), TopologyFailure> {
         if !self.0.cluster.has_level3().await {
-            return self.add_vhost(name).await;
+            return self.add_vhost(caller, name).await;
         }
-        self.change_topology(name, TopologyChange::AddVhostAs(metadata)).await
+        self.change_topology(caller, name, TopologyChange::AddVhostAs(metadata)).await
     }
 
     /// Deletes a virtual host; its connections end soon after. Its queues are deleted first, each by its own command,
     /// to keep the controller's applies short. After a failure some of them may be gone.
-    pub async fn drop_vhost(&self, name: &str) -> Result<(), TopologyFailure> {
+    pub async fn drop_vhost(&self, caller: &Caller, name: &str) -> Result<(), TopologyFailure> {
+        self.access().authorize(
+            caller,
+            Run,
+            TopologyCommand { vhost: name.to_owned(), change: TopologyChange::DropVhost },
+        )?;
         let vhost = self.image().topology.vhost(name).filter(|_| name != DEFAULT_VHOST).cloned();
         let queues: Vec<_> = vhost.map(|vhost| vhost.queues.values().cloned().collect()).unwrap_or_default();
-        let deleted = queues.into_iter().map(async |queue: Arc<Queue>| self.delete_this_queue(&queue).await);
+        let deleted =
+            queues.into_iter().map(async |queue: Arc<Queue>| self.delete_this_queue(&Permit::node(queue)).await);
         stream::iter(deleted).buffer_unordered(AT_ONCE).try_collect::<()>().await?;
-        self.change_topology(name, TopologyChange::DropVhost).await
+        self.change_topology(caller, name, TopologyChange::DropVhost).await
     }
 
     /// The virtual hosts, by name.

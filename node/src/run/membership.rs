@@ -9,6 +9,7 @@ use tokio::time::sleep;
 
 use super::Error;
 use super::parts::Parts;
+use crate::access::Permit;
 use crate::actors::Tree;
 use crate::base::Membership;
 use crate::cluster::bootstrap::Roster;
@@ -69,14 +70,14 @@ async fn register(parts: &Parts, roster: &Roster) {
     let founders = u32::try_from(roster.founders.len()).unwrap_or(u32::MAX);
     let found = Command::Found { cluster_id: roster.cluster.clone(), founders };
     while founders > 0 && rooms.image().cluster_id.is_empty() {
-        if let Err(error) = rooms.cluster.control(found.clone()).await {
+        if let Err(error) = rooms.cluster.control(Permit::node(found.clone())).await {
             tracing::debug!(%error, "the cluster has no name yet");
             sleep(REGISTER_RETRY).await;
         }
     }
 
     let reply = loop {
-        match rooms.cluster.control(Command::RegisterNode(bootstrap.registration())).await {
+        match rooms.cluster.control(Permit::node(Command::RegisterNode(bootstrap.registration()))).await {
             Ok(reply) => break reply,
             Err(error) => tracing::debug!(%error, "this node is not registered yet"),
         }

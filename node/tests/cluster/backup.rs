@@ -3,6 +3,7 @@ use std::time::Duration;
 
 use model::controller::{Command, DeleteTopics, TopicRef};
 use node::access::Caller;
+use node::access::Permit;
 use node::backup::{Indexes, Refusal};
 
 use crate::world::{World, append, ready, topic};
@@ -24,7 +25,7 @@ async fn a_pause_ends_by_itself_and_a_deleted_topic_is_named_as_such() {
     assert_eq!(rooms.backups.resume(2).unwrap().names[&group], "t-0");
     assert!(!rooms.backups.read(&Caller::owner(), 2, group, 0).await.unwrap().is_empty());
     let delete = DeleteTopics { topics: vec![TopicRef::Id(partition.topic)] };
-    rooms.cluster.control(Command::DeleteTopics(delete)).await.unwrap();
+    rooms.cluster.control(Permit::node(Command::DeleteTopics(delete))).await.unwrap();
     let deadline = tokio::time::Instant::now() + Duration::from_secs(30);
     while !matches!(rooms.backups.read(&Caller::owner(), 2, group, 0).await, Err(Refusal::Deleted)) {
         assert!(tokio::time::Instant::now() < deadline, "the deletion is not reported");

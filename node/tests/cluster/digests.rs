@@ -9,6 +9,7 @@ use model::controller::{Command, TopologyCommand};
 use model::coordinator::{self, Commit, Offset, Who};
 use model::{GroupId, NodeId, PartitionIndex, TopicId};
 use node::Node;
+use node::access::Permit;
 use node::rooms::Rooms;
 use node::seams::formats::Formats;
 use serde_json::{Value, json};
@@ -28,7 +29,7 @@ async fn marked_cluster(world: &World) -> (Vec<Node>, GroupId) {
     let nodes = world.found().await;
     let rooms: Vec<&Rooms> = nodes.iter().map(Node::rooms).collect();
     let add = TopologyCommand { vhost: MARK.to_owned(), change: TopologyChange::AddVhost };
-    rooms[0].cluster.control(Command::Topology(Box::new(add))).await.unwrap();
+    rooms[0].cluster.control(Permit::node(Command::Topology(Box::new(add)))).await.unwrap();
     commit(&rooms, topic(&rooms, "t", 1, 3).await[0].topic).await;
 
     let image = rooms[0].image();

@@ -5,6 +5,7 @@ use crate::world::{PATIENCE, World, append, eventually, read_all, ready, topic};
 use model::controller::{AlterReplicas, Code, Command, Outcome, Partition, Placing, ReplicaChange, Terms, Wanted};
 use model::{NodeId, ReplicaId};
 use node::Node;
+use node::access::Permit;
 use node::base::PartitionRef;
 use node::rooms::Rooms;
 use tokio::time::sleep;
@@ -25,7 +26,7 @@ async fn ask(rooms: &Rooms, partition: PartitionRef, to: Wanted) -> Result<(), C
     let topic = rooms.image().topic_by_id(partition.topic).unwrap().name.clone();
     let changes = vec![ReplicaChange { topic, index: partition.index, revision: None, to }];
     let what = Placing::AlterReplicas(AlterReplicas { changes, may_change_count: true });
-    let reply = rooms.cluster.control(Command::Place { terms: Terms::default(), what }).await.unwrap();
+    let reply = rooms.cluster.control(Permit::node(Command::Place { terms: Terms::default(), what })).await.unwrap();
     let Outcome::Each(mut results) = reply.outcome else { panic!("{reply:?}") };
     results.remove(0).map_err(|refusal| refusal.code)
 }
@@ -149,7 +150,7 @@ async fn the_next_leader_continues_a_move_and_deleting_the_topic_ends_a_move() {
     let group = placed(all[0], deleted).group;
     ask(all[0], deleted, on(&[4])).await.unwrap();
     let delete = model::controller::DeleteTopics { topics: vec![model::controller::TopicRef::Name("moved".into())] };
-    all[0].cluster.control(Command::DeleteTopics(delete)).await.unwrap();
+    all[0].cluster.control(Permit::node(Command::DeleteTopics(delete))).await.unwrap();
     eventually("nobody has it any more", || {
         everybody.iter().all(|rooms| rooms.cluster.rafts().iter().all(|raft| raft.id() != group))
             && world.disks.values().all(|disk| disk.durable_last(group).is_none())

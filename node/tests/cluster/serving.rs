@@ -4,6 +4,7 @@ use std::time::Duration;
 use crate::world::{PATIENCE, World, append, batch, eventually, read_all, read_request, ready, request, topic};
 use futures::future::join_all;
 use model::controller::Outcome;
+use node::access::Permit;
 use node::base::Error;
 use node::log::Position;
 use tokio::time::{Instant, timeout};
@@ -163,7 +164,8 @@ async fn topics_go_and_come_again() {
     append(&brokers, first[0], "old").await;
     let delete =
         model::controller::DeleteTopics { topics: vec![model::controller::TopicRef::Name("again".to_owned())] };
-    let reply = brokers[1].cluster.control(model::controller::Command::DeleteTopics(delete)).await.unwrap();
+    let reply =
+        brokers[1].cluster.control(Permit::node(model::controller::Command::DeleteTopics(delete))).await.unwrap();
     assert!(matches!(reply.outcome, Outcome::Deleted(results) if results[0].is_ok()));
     for rooms in &brokers {
         eventually("its replicas are gone", || rooms.cluster.groups().len() == 1).await;

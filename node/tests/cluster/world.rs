@@ -9,6 +9,7 @@ use crate::ports::free_address;
 use bytes::Bytes;
 use model::PartitionIndex;
 use model::controller::{Command, CreateTopics, NewTopic, Outcome};
+use node::access::Permit;
 use node::base::{Error, PartitionRef};
 use node::cluster::random_topic_id;
 use node::config::{self, Amqp, AutoCreate, Config, Limits, Listener, Listeners, Raft, Storage};
@@ -138,7 +139,7 @@ pub async fn topic(brokers: &[&Rooms], name: &str, partitions: i32, replication:
 pub async fn topic_as(brokers: &[&Rooms], new: NewTopic) -> Vec<PartitionRef> {
     let partitions = new.partitions;
     let create = CreateTopics { topics: vec![new], validate_only: false, auto: false };
-    let reply = brokers[0].cluster.control(Command::CreateTopics(create)).await.unwrap();
+    let reply = brokers[0].cluster.control(Permit::node(Command::CreateTopics(create))).await.unwrap();
     let Outcome::Created(created) = reply.outcome else { panic!("{reply:?}") };
     let topic = created[0].as_ref().unwrap().id;
     for rooms in brokers {

@@ -98,10 +98,11 @@ fn changes() {
             DropVhost: TopologyChange::DropVhost;
             SetPolicy: TopologyChange::SetPolicy { name: name(), policy: policy() };
             DropPolicy: TopologyChange::DropPolicy { name: name() };
-            DeclareQueueAs: TopologyChange::DeclareQueueAs(new, binding().arguments);
+            DeclareQueueAs: TopologyChange::DeclareQueueAs(new.clone(), binding().arguments);
             DeclareExchangeAs: TopologyChange::DeclareExchangeAs(name(), exchange_spec(), binding().arguments);
             SetPolicyAs: TopologyChange::SetPolicyAs(name(), policy(), binding().arguments);
             AddVhostAs: TopologyChange::AddVhostAs(vhost_metadata());
+            DeclareQueueApart: TopologyChange::DeclareQueueApart(new, binding().arguments);
             SetPolicySparingClassic: TopologyChange::SetPolicySparingClassic(name(), policy(), binding().arguments);
         });
     });

@@ -256,6 +256,9 @@ messages! {
     ConsumerGroupDescribe, consumer_group_describe, consumer_group_describe_request::ConsumerGroupDescribeRequestData as ConsumerGroupDescribeRequest, consumer_group_describe_response::ConsumerGroupDescribeResponseData as ConsumerGroupDescribeResponse;
     ListConfigResources, list_config_resources, list_config_resources_request::ListConfigResourcesRequestData as ListConfigResourcesRequest, list_config_resources_response::ListConfigResourcesResponseData as ListConfigResourcesResponse;
     DescribeTopicPartitions, describe_topic_partitions, describe_topic_partitions_request::DescribeTopicPartitionsRequestData as DescribeTopicPartitionsRequest, describe_topic_partitions_response::DescribeTopicPartitionsResponseData as DescribeTopicPartitionsResponse;
+    DescribeAcls, describe_acls, describe_acls_request::DescribeAclsRequestData as DescribeAclsRequest, describe_acls_response::DescribeAclsResponseData as DescribeAclsResponse;
+    CreateAcls, create_acls, create_acls_request::CreateAclsRequestData as CreateAclsRequest, create_acls_response::CreateAclsResponseData as CreateAclsResponse;
+    DeleteAcls, delete_acls, delete_acls_request::DeleteAclsRequestData as DeleteAclsRequest, delete_acls_response::DeleteAclsResponseData as DeleteAclsResponse;
     DescribeClientQuotas, describe_client_quotas, describe_client_quotas_request::DescribeClientQuotasRequestData as DescribeClientQuotasRequest, describe_client_quotas_response::DescribeClientQuotasResponseData as DescribeClientQuotasResponse;
     SaslHandshake, sasl_handshake, sasl_handshake_request::SaslHandshakeRequestData as SaslHandshakeRequest, sasl_handshake_response::SaslHandshakeResponseData as SaslHandshakeResponse;
     SaslAuthenticate, sasl_authenticate, sasl_authenticate_request::SaslAuthenticateRequestData as SaslAuthenticateRequest, sasl_authenticate_response::SaslAuthenticateResponseData as SaslAuthenticateResponse;

@@ -131,6 +131,9 @@ apis! {
     DeleteRecords           = 21, 0..=2,  flexible 2,  advertised 0, false;
     InitProducerId          = 22, 0..=6,  flexible 2,  advertised 0, false;
     OffsetForLeaderEpoch    = 23, 2..=4,  flexible 4,  advertised 2, false;
+    DescribeAcls            = 29, 1..=3,  flexible 2,  advertised 1, false;
+    CreateAcls              = 30, 1..=3,  flexible 2,  advertised 1, false;
+    DeleteAcls              = 31, 1..=3,  flexible 2,  advertised 1, false;
     DescribeConfigs         = 32, 1..=4,  flexible 4,  advertised 1, false;
     AlterConfigs            = 33, 0..=2,  flexible 2,  advertised 0, false;
     DescribeLogDirs         = 35, 1..=5,  flexible 2,  advertised 1, false;

@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Algorithm, Authority, Password, ScramKeys, Security, User, check_user_name};
+use super::{Acl, Algorithm, Authority, Authorization, Grant, GrantPlace, Password, ScramKeys};
+use super::{Security, User, check_user_name};
 use crate::controller::{Code, Error};
 use crate::limits::{USER_BYTES_MAX, USERS_MAX};
 use crate::named::{Named, is_default};
@@ -28,6 +29,12 @@ pub enum SecurityChange {
     SwitchAuthority(String),
     RequireTls(bool),
     RequireLogin(bool),
+    Authorize(Authorization),
+    AddAcl(Acl),
+    RemoveAcl(Acl),
+    /// Takes the place of the grant that is there.
+    PutGrant(Grant),
+    RemoveGrant(GrantPlace),
 }
 
 /// What is left out stays as it is.
@@ -73,6 +80,11 @@ impl fmt::Display for SecurityChange {
             Self::SwitchAuthority(name) => write!(f, "switch to '{name}'"),
             Self::RequireTls(is_required) => write!(f, "set tls.required={is_required}"),
             Self::RequireLogin(is_required) => write!(f, "set login.required={is_required}"),
+            Self::Authorize(mode) => write!(f, "set authorization={}", mode.word()),
+            Self::AddAcl(acl) => write!(f, "add the ACL to {acl}"),
+            Self::RemoveAcl(acl) => write!(f, "remove the ACL to {acl}"),
+            Self::PutGrant(grant) => write!(f, "set the grant of {grant}"),
+            Self::RemoveGrant(place) => write!(f, "remove the grant of {place}"),
         }
     }
 }
@@ -85,7 +97,7 @@ impl Security {
     pub fn apply(&mut self, change: SecurityChange) -> Result<(), Error> {
         match change {
             SecurityChange::PutUser(change) => self.put_user(change)?,
-            SecurityChange::RemoveUser(name) => drop(self.users.remove(&name).ok_or_else(|| no_user(&name))?),
+            SecurityChange::RemoveUser(name) => self.remove_user(&name)?,
             SecurityChange::SetKeys { name, algorithm, keys: Some(keys) } => self.set_keys(name, algorithm, keys)?,
             SecurityChange::SetKeys { name, algorithm, keys: None } => self.delete_keys(name, algorithm)?,
             SecurityChange::FirstAuthority(first) if self.authority.is_none() => self.authority = Some(first),
@@ -99,7 +111,23 @@ impl Security {
                 self.authority = Some(self.next_authority.take_if(|next| next.name == name).ok_or_else(overtaken)?);
             }
             SecurityChange::RequireTls(is_required) => self.switches.tls_required = is_required,
+            SecurityChange::RequireLogin(false) if self.switches.authorization == Authorization::Closed => {
+                let why = "a closed cluster requires logins: run `flotilla acl mode open` first";
+                return Err(Error::new(Code::PolicyViolation, why));
+            }
             SecurityChange::RequireLogin(is_required) => self.switches.login_required = is_required,
+            SecurityChange::Authorize(mode) => self.switches.authorization = mode,
+            SecurityChange::AddAcl(acl) => self.rules.add_acl(acl)?,
+            SecurityChange::RemoveAcl(acl) => self.rules.remove_acl(&acl)?,
+            SecurityChange::PutGrant(grant) if !self.users.contains_key(&grant.place.user) => {
+                return Err(no_user(&grant.place.user));
+            }
+            SecurityChange::PutGrant(grant) => self.rules.put_grant(grant)?,
+            SecurityChange::RemoveGrant(place) => {
+                if !self.rules.remove_grants(|other| *other == place) {
+                    return Err(Error::new(Code::ResourceNotFound, format!("there is no grant of {place}")));
+                }
+            }
         }
         self.changes += 1;
         Ok(())
@@ -130,6 +158,13 @@ impl Security {
         Ok(())
     }
 
+    /// Its grants end with the user, as in RabbitMQ. The ACLs that name it stay, as in Kafka.
+    fn remove_user(&mut self, name: &str) -> Result<(), Error> {
+        self.users.remove(name).ok_or_else(|| no_user(name))?;
+        self.rules.remove_grants(|place| place.user == name);
+        Ok(())
+    }
+
     fn set_keys(&mut self, name: String, algorithm: Algorithm, keys: ScramKeys) -> Result<(), Error> {
         let others = self.users.get(&name).map(|user| &user.password).filter(|password| !password.is_one);
         let mut scram = others.map(|password| password.scram.clone()).unwrap_or_default();
@@ -146,7 +181,7 @@ impl Security {
 
         user.password.scram.remove(&algorithm);
         if user.password.scram.is_empty() && user.tags.is_empty() {
-            self.users.remove(&name);
+            self.remove_user(&name)?;
         }
         Ok(())
     }

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use super::{Security, SecurityChange};
-use crate::controller::{Error, Image, Snapshot};
+use super::{Grant, Security, SecurityChange};
+use crate::controller::{Code, Error, Image, Snapshot};
 
 impl Image {
     pub fn security(&self) -> &Arc<Security> {
@@ -11,9 +11,26 @@ impl Image {
     }
 
     pub(in crate::controller) fn secure(&mut self, changes: Vec<SecurityChange>) -> Vec<Result<(), Error>> {
-        let sections = Arc::make_mut(&mut Arc::make_mut(&mut self.settings).sections);
-        let security = Arc::make_mut(&mut sections.security);
-        changes.into_iter().map(|change| security.apply(change)).collect()
+        let apply = |change| match change {
+            SecurityChange::PutGrant(Grant { place, .. }) if self.topology.vhost(&place.vhost).is_none() => {
+                Err(Error::new(Code::ResourceNotFound, format!("there is no virtual host '{}'", place.vhost)))
+            }
+            change => self.security_mut().apply(change),
+        };
+        changes.into_iter().map(apply).collect()
+    }
+
+    /// Grants end with their virtual host, so that a later one of the same name begins without any.
+    pub(in crate::controller) fn drop_grants_in(&mut self, vhost: &str) {
+        if self.security().rules.grants().iter().any(|grant| grant.place.vhost == vhost) {
+            let security = self.security_mut();
+            security.rules.remove_grants(|place| place.vhost == vhost);
+            security.changes += 1;
+        }
+    }
+
+    fn security_mut(&mut self) -> &mut Security {
+        Arc::make_mut(&mut Arc::make_mut(&mut Arc::make_mut(&mut self.settings).sections).security)
     }
 
     /// The same cluster, open and without a secret, for a backup that no administrator has asked for.

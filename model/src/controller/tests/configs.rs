@@ -100,7 +100,7 @@ fn flotillas_own_keys_are_unknown_names_to_apply_below_level_4() {
 
 fn begun(mut machine: ControllerMachine) -> ControllerMachine {
     let at = At { index: 1, term: 1, leader_ts: 0 };
-    machine.apply(at, Command::Begin(Named(FirstLevel { level: 4 })), &mut Out::default());
+    machine.apply(at, Command::Begin(Named(FirstLevel { level: 4, security: Vec::new() })), &mut Out::default());
     machine
 }
 

@@ -26,7 +26,7 @@ pub(super) fn check_reserved(kind: EntityKind, name: &str, vhost: &str) -> Resul
 }
 
 /// Whether the queue's topic can have the same name as the queue.
-pub(super) fn is_topic_name(vhost: &str, queue: &str) -> bool {
+pub fn is_topic_name(vhost: &str, queue: &str) -> bool {
     vhost == DEFAULT_VHOST && check_topic_name(queue).is_ok() && !is_internal(queue)
 }
 

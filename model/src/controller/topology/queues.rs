@@ -139,6 +139,12 @@ impl Image {
         }
     }
 
+    /// Whether declaring this queue would make it of a topic that exists.
+    pub fn would_take_topic(&self, vhost: &str, queue: &str) -> bool {
+        let is_new = self.topology.vhost(vhost).is_some_and(|known| known.queue(queue).is_none());
+        is_new && is_topic_name(vhost, queue) && self.topic(queue).is_some()
+    }
+
     /// The topic that the queue gets, and whether it was made for it.
     fn topic_for(
         &mut self,

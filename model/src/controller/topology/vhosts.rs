@@ -93,6 +93,7 @@ impl Image {
         for policy in vhost.policies.keys() {
             self.set_spares_classic(name, policy, false);
         }
+        self.drop_grants_in(name);
         Arc::make_mut(&mut self.topology).vhosts.remove(name);
         Ok(true)
     }

@@ -1,5 +1,5 @@
 //! Pages of RabbitMQ for what Flotilla does not have. A list is empty where that is the truth, since monitors and
-//! Terraform read such lists unasked. Never pretends that a change was made, and never lists permissions.
+//! Terraform read such lists unasked. Never pretends that a change was made.
 
 use axum::Json;
 use axum::http::{Method, StatusCode, Uri};
@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::Refusal;
 
-pub const PERMISSIONS: &str = "there are no permissions or limits of users: every user may use every queue";
+const USERS: &str = "there is no such page: users have no limits, and users and permissions are set one by one";
 pub const PARAMETERS: &str = "there are no parameters: Flotilla has no shovels, federation or other plugins";
 pub const LIMITS: &str = "a virtual host has no limits of its own: set limits.connections_max or limits.partitions_max";
 pub const OPERATOR_POLICIES: &str = "there are no operator policies: set the same keys in an ordinary policy";
@@ -16,11 +16,10 @@ pub const OPERATOR_POLICIES: &str = "there are no operator policies: set the sam
 pub async fn page(method: Method, uri: Uri) -> Result<Json<Value>, Refusal> {
     let segments: Vec<&str> = uri.path().split('/').skip(2).collect();
     let (is_list, reason) = match segments.as_slice() {
-        ["users" | "user-limits" | "permissions" | "topic-permissions", ..]
-        | ["vhosts", _, "permissions" | "topic-permissions"] => {
+        ["users" | "user-limits" | "permissions" | "topic-permissions", ..] => {
             // Clients take a 404 to DELETE for success, and would believe that a user is locked out.
             let status = if method.is_safe() { StatusCode::NOT_FOUND } else { StatusCode::BAD_REQUEST };
-            return Err(Refusal::new(status, PERMISSIONS));
+            return Err(Refusal::new(status, USERS));
         }
         ["vhost-limits", rest @ ..] => (rest.len() <= 1, LIMITS),
         ["operator-policies", rest @ ..] => (rest.len() <= 1, OPERATOR_POLICIES),

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use axum::Json;
 use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use model::controller::topology::Queue;
@@ -19,6 +19,7 @@ use sha2::{Digest, Sha256};
 use super::fields::{Fields, with_undefined};
 use super::request::{Named, Scope};
 use super::{Refusal, exchanges};
+use crate::access::Caller;
 use crate::queues::{BindingReport, DestinationKind};
 use crate::rooms::Rooms;
 
@@ -98,17 +99,26 @@ pub async fn one(State(rooms): State<Rooms>, Path(ends): Path<Ends>) -> Result<J
 }
 
 /// The header `Location` of the response ends with the new binding's `properties_key`.
-pub async fn bind(State(rooms): State<Rooms>, Path(ends): Path<Ends>, body: Bytes) -> Result<Response, Refusal> {
+pub async fn bind(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    Path(ends): Path<Ends>,
+    body: Bytes,
+) -> Result<Response, Refusal> {
     let mut fields = Fields::of_body(&body)?;
     let key = fields.text("routing_key")?.unwrap_or_default();
     let binding = BindingReport { key, arguments: fields.table("arguments")?, ..ends.binding()? };
     let location = format!("{}/{}", escaped(&binding.destination), escaped(&properties_key(&binding)));
-    rooms.queues.bind(&ends.vhost, binding.into()).await?;
+    rooms.queues.bind(&caller, &ends.vhost, binding.into()).await?;
     Ok((StatusCode::CREATED, [(header::LOCATION, location.replace("%7E", "~"))]).into_response())
 }
 
-pub async fn unbind(State(rooms): State<Rooms>, Path(ends): Path<Ends>) -> Result<StatusCode, Refusal> {
-    rooms.queues.unbind(&ends.vhost, ends.one(&rooms)?.into()).await?;
+pub async fn unbind(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    Path(ends): Path<Ends>,
+) -> Result<StatusCode, Refusal> {
+    rooms.queues.unbind(&caller, &ends.vhost, ends.one(&rooms)?.into()).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

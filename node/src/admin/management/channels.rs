@@ -15,14 +15,20 @@ pub async fn list(State(rooms): State<Rooms>, scope: Scope) -> Gathered<Value> {
     of_live_nodes(&rooms, views(&rooms.queues.channels(None).await, |connection| scope.has(&connection.vhost)))
 }
 
-pub async fn of_connection(State(rooms): State<Rooms>, Path(name): Path<String>) -> Result<Json<Value>, Refusal> {
-    connections::find(&rooms, &name).await?;
+pub async fn of_connection(
+    State(rooms): State<Rooms>,
+    scope: Scope,
+    Path(name): Path<String>,
+) -> Result<Json<Value>, Refusal> {
+    connections::find(&rooms, &scope, &name).await?;
     Ok(Json(views(&rooms.queues.channels(None).await, |connection| connection.name == name).into()))
 }
 
-pub async fn one(State(rooms): State<Rooms>, Path(wanted): Path<String>) -> Result<Json<Value>, Refusal> {
+pub async fn one(State(rooms): State<Rooms>, scope: Scope, Path(wanted): Path<String>) -> Result<Json<Value>, Refusal> {
     let all = rooms.queues.channels(None).await;
-    let is_wanted = |connection: &ConnectionReport, channel: &ChannelReport| name(connection, channel) == wanted;
+    let is_wanted = |connection: &ConnectionReport, channel: &ChannelReport| {
+        name(connection, channel) == wanted && scope.has(&connection.vhost)
+    };
     let found = each(&all).find(|(connection, channel)| is_wanted(connection, channel));
     let (connection, channel) = found.ok_or_else(Refusal::not_found)?;
     let mut view = view(connection, channel);

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::{HeaderMap, StatusCode};
+use axum::{Extension, Json};
 use serde_json::{Value, json};
 
 use super::request::Scope;
 use super::{Refusal, node_name};
+use crate::access::Caller;
 use crate::base::Gathered;
 use crate::cluster::ConnectionReport;
 use crate::rooms::Rooms;
@@ -17,8 +18,8 @@ pub async fn list(State(rooms): State<Rooms>, scope: Scope) -> Gathered<Value> {
     views(&rooms, |connection| scope.has(&connection.vhost)).await
 }
 
-pub async fn of_user(State(rooms): State<Rooms>, Path(user): Path<String>) -> Gathered<Value> {
-    views(&rooms, |connection| connection.user == user).await
+pub async fn of_user(State(rooms): State<Rooms>, scope: Scope, Path(user): Path<String>) -> Gathered<Value> {
+    views(&rooms, |connection| connection.user == user && scope.has(&connection.vhost)).await
 }
 
 async fn views(rooms: &Rooms, is_wanted: impl Fn(&&ConnectionReport) -> bool) -> Gathered<Value> {
@@ -27,36 +28,43 @@ async fn views(rooms: &Rooms, is_wanted: impl Fn(&&ConnectionReport) -> bool) ->
     Gathered { rows, lacks: all.lacks }
 }
 
-pub async fn one(State(rooms): State<Rooms>, Path(name): Path<String>) -> Result<Json<Value>, Refusal> {
-    Ok(Json(view(&find(&rooms, &name).await?, rooms.cluster.blocked_connections().await.as_ref())))
+pub async fn one(State(rooms): State<Rooms>, scope: Scope, Path(name): Path<String>) -> Result<Json<Value>, Refusal> {
+    Ok(Json(view(&find(&rooms, &scope, &name).await?, rooms.cluster.blocked_connections().await.as_ref())))
 }
 
-pub async fn find(rooms: &Rooms, name: &str) -> Result<ConnectionReport, Refusal> {
+pub async fn find(rooms: &Rooms, scope: &Scope, name: &str) -> Result<ConnectionReport, Refusal> {
     rooms
         .cluster
         .connections()
         .await
         .into_iter()
-        .find(|connection| connection.name == name)
+        .find(|connection| connection.name == name && scope.has(&connection.vhost))
         .ok_or_else(Refusal::not_found)
 }
 
 pub async fn close(
     State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
     headers: HeaderMap,
 ) -> Result<StatusCode, Refusal> {
-    let closed = rooms.cluster.close_connection(&name, reason(&headers)).await;
+    let closed = rooms.cluster.operated_by(&caller)?.close_connection(&name, reason(&headers)).await;
     if closed { Ok(StatusCode::NO_CONTENT) } else { Err(Refusal::not_found()) }
 }
 
-pub async fn close_of_user(State(rooms): State<Rooms>, Path(user): Path<String>, headers: HeaderMap) -> StatusCode {
+pub async fn close_of_user(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    Path(user): Path<String>,
+    headers: HeaderMap,
+) -> Result<StatusCode, Refusal> {
+    let cluster = rooms.cluster.operated_by(&caller)?;
     for connection in rooms.cluster.connections().await {
         if connection.user == user {
-            rooms.cluster.close_connection(&connection.name, reason(&headers)).await;
+            cluster.close_connection(&connection.name, reason(&headers)).await;
         }
     }
-    StatusCode::NO_CONTENT
+    Ok(StatusCode::NO_CONTENT)
 }
 
 /// The reason that the client receives when its connection is closed.

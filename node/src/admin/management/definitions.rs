@@ -1,5 +1,5 @@
 //! What is declared, as one document: what `import` takes in, RabbitMQ's too.
-//! Only an administrator gets the users, and nobody their hashes.
+//! Only an administrator gets the users and their permissions, and nobody a hash.
 
 use std::collections::BTreeSet;
 
@@ -7,6 +7,7 @@ use axum::extract::State;
 use axum::{Extension, Json};
 use serde_json::{Value, json};
 
+use super::permissions::{Of, Which};
 use super::request::Scope;
 use super::{bindings, exchanges, policies, users, vhosts};
 use crate::access::{Caller, Need};
@@ -17,6 +18,7 @@ use crate::rooms::Rooms;
 pub async fn export(State(rooms): State<Rooms>, Extension(caller): Extension<Caller>, scope: Scope) -> Json<Value> {
     let has_users = scope.vhost.is_none() && rooms.access.allows(&caller, Need::SEE_SECURITY).is_ok();
     let users = if has_users { users::views(&rooms) } else { json!([]) };
+    let grants = |of| if has_users { Which::default().views(&rooms, of) } else { Vec::new() };
     let mut queues = rooms.queues.queue_declarations();
     queues.retain(|queue| scope.has(&queue.vhost));
     let exported: BTreeSet<_> = queues.iter().map(|queue| (&queue.vhost, &queue.name)).collect();
@@ -32,7 +34,8 @@ pub async fn export(State(rooms): State<Rooms>, Extension(caller): Extension<Cal
     Json(json!({
         "product_name": "Flotilla", "product_version": env!("CARGO_PKG_VERSION"),
         "rabbit_version": RABBITMQ_VERSION, "rabbitmq_version": RABBITMQ_VERSION,
-        "users": users, "permissions": [], "topic_permissions": [], "parameters": [], "global_parameters": [],
+        "users": users, "permissions": grants(Of::Names), "topic_permissions": grants(Of::Topics),
+        "parameters": [], "global_parameters": [],
         "vhosts": vhosts.map(|(name, vhost)| vhosts::definition(name, vhost)).collect::<Value>(),
         "policies": policies::within(&rooms, &scope),
         "queues": queues,

@@ -1,14 +1,15 @@
 //! Exchanges: listed, declared and deleted. The default exchange, whose name is empty, is among them.
 
-use axum::Json;
 use axum::body::Bytes;
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
+use axum::{Extension, Json};
 use serde_json::{Value, json};
 
 use super::Refusal;
 use super::fields::{Fields, with_undefined};
 use super::request::{Conditions, Named, Scope, declared};
+use crate::access::Caller;
 use crate::queues::ExchangeReport;
 use crate::rooms::Rooms;
 
@@ -26,22 +27,24 @@ pub async fn one(State(rooms): State<Rooms>, Path(named): Path<Named>) -> Result
 
 pub async fn declare(
     State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
     Path(Named { vhost, name }): Path<Named>,
     body: Bytes,
 ) -> Result<StatusCode, Refusal> {
     let mut fields = Fields::of_body(&body)?;
     let existed = rooms.queues.exchange(&vhost, &name).is_some();
     let kind = fields.text("type")?.unwrap_or_else(|| "direct".to_owned());
-    rooms.queues.declare_wanted_exchange(fields.exchange(vhost, name, kind)?).await?;
+    rooms.queues.declare_wanted_exchange(&caller, fields.exchange(vhost, name, kind)?).await?;
     Ok(declared(existed))
 }
 
 pub async fn delete(
     State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
     Path(Named { vhost, name }): Path<Named>,
     Query(conditions): Query<Conditions>,
 ) -> Result<StatusCode, Refusal> {
-    rooms.queues.delete_exchange(&vhost, &name, conditions.if_unused).await?;
+    rooms.queues.delete_exchange(&caller, &vhost, &name, conditions.if_unused).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

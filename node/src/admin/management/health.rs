@@ -6,6 +6,7 @@ use axum::http::StatusCode;
 use model::NodeId;
 use serde_json::{Value, json};
 
+use super::request::Scope;
 use super::{Refusal, node_name};
 use crate::rooms::Rooms;
 
@@ -40,9 +41,10 @@ pub async fn local_alarms(State(rooms): State<Rooms>) -> Answer {
 }
 
 /// Whether this node serves its virtual hosts: it is caught up on all that it holds a replica of.
-pub async fn virtual_hosts(State(rooms): State<Rooms>) -> Answer {
+pub async fn virtual_hosts(State(rooms): State<Rooms>, scope: Scope) -> Answer {
     let readiness = rooms.cluster.readiness();
-    let why = json!({ "reason": readiness.reason, "virtual-hosts": rooms.queues.vhosts() });
+    let vhosts = Vec::from_iter(rooms.queues.vhosts().into_iter().filter(|vhost| scope.has(vhost)));
+    let why = json!({ "reason": readiness.reason, "virtual-hosts": vhosts });
     answer((!readiness.ready).then_some(why))
 }
 

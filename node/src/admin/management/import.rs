@@ -14,8 +14,8 @@ use axum::extract::{Query, State};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use futures::stream::{self, StreamExt};
-use model::controller::TopologyCommand;
-use model::controller::security::SecurityChange;
+use model::controller::security::{Grant, Security, SecurityChange};
+use model::controller::{self, TopologyCommand};
 use model::limits::USERS_MAX;
 use serde::Deserialize;
 use tokio::sync::{Mutex, watch};
@@ -26,7 +26,7 @@ use self::document::{Document, Row, Wanted};
 use self::report::{Kind, Label, Report, Stage};
 use super::request::{Scope, switch};
 use super::{Refusal, users};
-use crate::access::{Caller, Need};
+use crate::access::{Caller, Need, check_expressions};
 use crate::cluster::NotSecured;
 use crate::queues::TopologyFailure;
 use crate::rooms::Rooms;
@@ -61,10 +61,14 @@ struct Step {
     command: TopologyCommand,
 }
 
+/// A row that changes security.
+type Secure = (Label, SecurityChange);
+
 /// The rows that have to be proposed, and a report of all others.
 struct Plan {
     steps: Vec<Step>,
-    users: Vec<(Label, SecurityChange)>,
+    users: Vec<Secure>,
+    grants: Vec<Secure>,
     report: Report,
 }
 
@@ -78,16 +82,21 @@ pub async fn post(
 ) -> Result<Response, Refusal> {
     let mut running = imports.running.lock().await;
     running.join_next().await;
-    let Plan { steps, users, mut report } = plan(&rooms, &caller, Document::read(&body, scope.vhost)?).await?;
+
+    let Plan { steps, users, grants, mut report } = plan(&rooms, &caller, Document::read(&body, scope.vhost)?).await?;
     if options.dry_run {
-        steps.iter().for_each(|step| report.count_made(step.label.kind));
-        users.iter().for_each(|_| report.count_made(Kind::User));
+        for Step { label, command } in steps {
+            report.count(label, rooms.queues.try_drafted(&caller, &command));
+        }
+        users.iter().chain(&grants).for_each(|(label, _)| report.count_made(label.kind));
         return Ok(Report { state: Stage::DryRun, ..report }.into_response());
     }
 
-    put_users(&rooms, &caller, users, &mut report).await?;
+    for (label, outcome) in secure(&rooms, &caller, users).await? {
+        report.count(label, outcome);
+    }
     imports.report.send_replace(Report { state: Stage::Running, remaining: steps.len(), ..report });
-    running.spawn(run(rooms, steps, imports.report.clone()));
+    running.spawn(run(rooms, caller, steps, grants, imports.report.clone()));
     running.join_next().await;
     Ok(imports.report.borrow().clone().into_response())
 }
@@ -101,6 +110,7 @@ async fn plan(rooms: &Rooms, caller: &Caller, document: Document) -> Result<Plan
     let Document { rows, mut report, .. } = document;
     let mut steps = Vec::new();
     let mut users = Vec::new();
+    let mut grants = Vec::new();
     let until = Instant::now() + PATTERNS_TIME;
     for Row { label, wanted } in rows {
         // Policies are the first rows but for the virtual hosts.
@@ -117,6 +127,7 @@ async fn plan(rooms: &Rooms, caller: &Caller, document: Document) -> Result<Plan
                 Err(error) => report.leave_out(label, error),
             },
             Ok(Wanted::User(wanted)) => users.push((label, wanted)),
+            Ok(Wanted::Grant(grant)) => grants.push((label, grant)),
             Err(error) => report.leave_out(label, error),
         }
         coop::consume_budget().await;
@@ -125,61 +136,77 @@ async fn plan(rooms: &Rooms, caller: &Caller, document: Document) -> Result<Plan
     for queue in draft.newly_limited(&rooms.image()) {
         report.note_limited(Label { kind: Kind::Queue, name: queue.name.clone(), vhost: queue.vhost.clone() });
     }
-    let users = plan_users(rooms, caller, users, &mut report).await;
-    Ok(Plan { steps, users, report })
+    if rooms.access.allows(caller, Need::ADMINISTER).is_err() {
+        for label in users.drain(..).map(|(label, _)| label).chain(grants.drain(..).map(|(label, _)| label)) {
+            let why =
+                format!("only an administrator's import takes {}s: log in as a user with the role admin", label.kind);
+            report.leave_out(label, why);
+        }
+    }
+    let mut security = Security::clone(rooms.image().security());
+    let users = plan_users(&mut security, users, &mut report).await;
+    let grants = plan_grants(&mut security, grants, &mut report).await;
+    Ok(Plan { steps, users, grants, report })
 }
 
-/// Tries each user on a copy of the cluster's.
-async fn plan_users(
-    rooms: &Rooms,
-    caller: &Caller,
-    rows: Vec<(Label, users::Wanted)>,
-    report: &mut Report,
-) -> Vec<(Label, SecurityChange)> {
-    let is_admin = rooms.access.allows(caller, Need::ADMINISTER).is_ok();
-    let mut draft = (**rooms.image().security()).clone();
+/// Tries each user on a copy of the cluster's security.
+async fn plan_users(draft: &mut Security, rows: Vec<(Label, users::Wanted)>, report: &mut Report) -> Vec<Secure> {
     let mut changes = Vec::new();
     for (number, (label, wanted)) in rows.into_iter().enumerate() {
-        if !is_admin {
-            report.leave_out(label, "only an administrator's import takes users: log in as a user with the role admin");
-        } else if number >= USERS_MAX {
+        if number >= USERS_MAX {
             report.leave_out(label, format!("a cluster may have {USERS_MAX} users"));
-        } else {
-            match wanted.change().await.and_then(|change| draft.apply(change.clone()).map(|()| change)) {
-                Ok(change) => changes.push((label, change)),
-                Err(error) => report.leave_out(label, error),
-            }
+            continue;
+        }
+        match wanted.change().await.and_then(|change| draft.apply(change.clone()).map(|()| change)) {
+            Ok(change) => changes.push((label, change)),
+            Err(error) => report.leave_out(label, error),
         }
     }
     changes
 }
 
-async fn put_users(
+async fn plan_grants(draft: &mut Security, rows: Vec<(Label, Grant)>, report: &mut Report) -> Vec<Secure> {
+    let mut changes = Vec::new();
+    for (label, grant) in rows {
+        let change = SecurityChange::PutGrant(grant.clone());
+        match check_expressions(&grant).and_then(|()| draft.apply(change.clone())) {
+            Ok(()) => changes.push((label, change)),
+            Err(error) => report.leave_out(label, error),
+        }
+        tokio::task::yield_now().await;
+    }
+    changes
+}
+
+/// Gives each row its outcome.
+async fn secure(
     rooms: &Rooms,
     caller: &Caller,
-    users: Vec<(Label, SecurityChange)>,
-    report: &mut Report,
-) -> Result<(), Refusal> {
-    let (labels, changes): (Vec<_>, Vec<_>) = users.into_iter().unzip();
+    rows: Vec<Secure>,
+) -> Result<Vec<(Label, Result<(), controller::Error>)>, NotSecured> {
+    let (labels, changes): (Vec<_>, Vec<_>) = rows.into_iter().unzip();
     if changes.is_empty() {
-        return Ok(());
+        return Ok(Vec::new());
     }
     let results = match rooms.cluster.secure(caller, changes).await {
         Ok(secured) => secured.results,
         Err(NotSecured::Refused(all)) => vec![Err(all); labels.len()],
-        Err(other) => return Err(other.into()),
+        Err(other) => return Err(other),
     };
-    for (label, result) in labels.into_iter().zip(results) {
-        match result {
-            Ok(()) => report.count_made(Kind::User),
-            Err(error) => report.leave_out(label, error),
-        }
-    }
-    Ok(())
+    Ok(labels.into_iter().zip(results).collect())
 }
 
-async fn run(rooms: Rooms, steps: Vec<Step>, report: watch::Sender<Report>) {
-    let state = match propose(&rooms, &steps, &report).await {
+async fn run(rooms: Rooms, caller: Caller, steps: Vec<Step>, grants: Vec<Secure>, report: watch::Sender<Report>) {
+    // A grant needs its virtual host, and the caller may need the grant for what follows.
+    let (vhosts, rest) = steps.split_at(steps.partition_point(|step| step.label.kind == Kind::Vhost));
+    let all = async {
+        propose(&rooms, &caller, vhosts, &report).await?;
+        for (label, outcome) in secure(&rooms, &caller, grants).await.map_err(|error| error.to_string())? {
+            report.send_modify(|report| report.count(label, outcome));
+        }
+        propose(&rooms, &caller, rest, &report).await
+    };
+    let state = match all.await {
         Ok(()) => Stage::Done,
         Err(why) => {
             tracing::warn!(why, "the import of definitions stops, since the controller does not answer");
@@ -192,7 +219,7 @@ async fn run(rooms: Rooms, steps: Vec<Step>, report: watch::Sender<Report>) {
 }
 
 /// Finishes one kind before the next begins: a binding needs its ends.
-async fn propose(rooms: &Rooms, steps: &[Step], report: &watch::Sender<Report>) -> Result<(), String> {
+async fn propose(rooms: &Rooms, caller: &Caller, steps: &[Step], report: &watch::Sender<Report>) -> Result<(), String> {
     let mut logged = Instant::now();
     let kinds: Vec<&[Step]> = steps.chunk_by(|one, next| one.label.kind == next.label.kind).collect();
     for steps in kinds {
@@ -202,18 +229,14 @@ async fn propose(rooms: &Rooms, steps: &[Step], report: &watch::Sender<Report>) 
             Kind::Queue => QUEUES_AT_ONCE,
             _ => OTHERS_AT_ONCE,
         };
-        let proposals =
-            (0..steps.len()).map(|at| async move { (at, rooms.queues.commit_drafted(&steps[at].command).await) });
+        let proposals = (0..steps.len())
+            .map(|at| async move { (at, rooms.queues.commit_drafted(caller, &steps[at].command).await) });
         let mut outcomes = stream::iter(proposals).buffer_unordered(at_once);
         while let Some((at, outcome)) = outcomes.next().await {
-            let label = &steps[at].label;
-            match outcome {
-                Ok(()) => report.send_modify(|report| report.count_made(label.kind)),
-                Err(TopologyFailure::Refused(error)) => {
-                    report.send_modify(|report| report.leave_out(label.clone(), error))
-                }
-                Err(TopologyFailure::Unavailable(why)) => return Err(why),
+            if let Err(TopologyFailure::Unavailable(why)) = outcome {
+                return Err(why);
             }
+            report.send_modify(|report| report.count(steps[at].label.clone(), outcome));
             report.send_modify(|report| report.remaining -= 1);
             if logged.elapsed() >= LOG_EVERY {
                 logged = Instant::now();

@@ -18,7 +18,7 @@ use wire::amqp::ReplyCode;
 
 use super::request::{Named, read};
 use super::{Refusal, exchanges};
-use crate::access::Caller;
+use crate::access::{Caller, Read};
 use crate::base::message::fields::properties_view;
 use crate::base::message::properties;
 use crate::base::message::unpacker::Unpacker;
@@ -92,8 +92,8 @@ pub async fn publish(
         Encoding::String | Encoding::Auto => payload.into_bytes(),
     };
     let properties = properties::read(&properties).map_err(|error| Refusal::bad_request(error.to_string()))?;
-    let mut request = PublishRequest::new(&vhost, exchanges::real_name(&name), &routing_key, &properties, body.into())?;
-    request.user = Some(caller.principal.name());
+    let request =
+        PublishRequest::new(&caller, &vhost, exchanges::real_name(&name), &routing_key, &properties, body.into())?;
 
     let published = rooms.queues.admit(request)?.route().await?.send().await?;
     Ok(Json(json!({ "routed": matches!(published, Published::Routed) })))
@@ -101,6 +101,9 @@ pub async fn publish(
 
 impl From<Unpublishable> for Refusal {
     fn from(error: Unpublishable) -> Self {
+        if let Unpublishable::Forbidden(forbidden) = error {
+            return forbidden.into();
+        }
         match error.reply_code() {
             ReplyCode::NotFound => Self::not_found(),
             // RabbitMQ publishes through a channel, and answers with the code and text that close the channel.
@@ -123,11 +126,12 @@ impl From<NotConfirmed> for Refusal {
 /// Takes messages of a queue.
 pub async fn get(
     State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
     Path(Named { vhost, name }): Path<Named>,
     bytes: Bytes,
 ) -> Result<Json<Value>, Refusal> {
     let Wanted { count, ackmode, encoding, truncate } = read(&bytes)?;
-    let queue = rooms.queues.queue(&vhost, &name).ok_or_else(Refusal::not_found)?;
+    let queue = rooms.queues.queue_for(&caller, Read, &vhost, &name)?.ok_or_else(Refusal::not_found)?;
     let count = number(&count)?.ok_or_else(|| Refusal::bad_request("count is missing"))?.min(GET_MAX);
     let truncate = number(&truncate)?;
 
@@ -163,9 +167,10 @@ pub async fn get(
 /// Drops the ready messages of a queue.
 pub async fn purge(
     State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
     Path(Named { vhost, name }): Path<Named>,
 ) -> Result<StatusCode, Refusal> {
-    let queue = rooms.queues.queue(&vhost, &name).ok_or_else(Refusal::not_found)?;
+    let queue = rooms.queues.queue_for(&caller, Read, &vhost, &name)?.ok_or_else(Refusal::not_found)?;
     rooms.queues.purge(&queue).await.map_err(refused)?;
     Ok(StatusCode::NO_CONTENT)
 }

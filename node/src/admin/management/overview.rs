@@ -7,6 +7,7 @@ use model::exchange::ExchangeKind;
 use serde_json::{Value, json};
 
 use super::queues::Totals;
+use super::request::Scope;
 use super::{Refusal, node_name};
 use crate::access::Caller;
 use crate::queues::RABBITMQ_VERSION;
@@ -25,15 +26,17 @@ const FEATURE_FLAGS: [(&str, &str); 3] = [
 /// Some clients want a version of Erlang.
 const NO_ERLANG: &str = "none";
 
-pub async fn overview(State(rooms): State<Rooms>) -> Json<Value> {
+pub async fn overview(State(rooms): State<Rooms>, scope: Scope) -> Json<Value> {
     let all_stats = rooms.queues.all_queue_stats().await;
-    let connections = rooms.cluster.connections().await;
+    let mut connections = rooms.cluster.connections().await;
+    connections.retain(|connection| scope.has(&connection.vhost));
     let image = rooms.image();
-    let totals = Totals::of(image.topology.vhosts.values().map(|vhost| &**vhost), &all_stats);
+    let vhosts = || image.topology.vhosts.iter().filter(|(name, _)| scope.has(name)).map(|(_, vhost)| &**vhost);
+    let totals = Totals::of(vhosts(), &all_stats);
     let mut queue_totals = json!({});
     totals.add_messages(&mut queue_totals);
-    let queues: usize = image.topology.vhosts.values().map(|vhost| vhost.queues.len()).sum();
-    let exchanges = rooms.queues.exchange_reports().len() + image.topology.vhosts.len();
+    let queues: usize = vhosts().map(|vhost| vhost.queues.len()).sum();
+    let exchanges: usize = vhosts().map(|vhost| vhost.exchanges.len() + 1).sum();
     let channels: usize = connections.iter().map(|connection| connection.channels).sum();
     let types = ExchangeKind::ALL.iter().map(|(name, _)| *name).chain(["x-delayed-message"]);
     Json(json!({

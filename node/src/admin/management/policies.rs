@@ -1,13 +1,14 @@
 //! Policies: listed, set and deleted.
 
-use axum::Json;
 use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
+use axum::{Extension, Json};
 
 use super::Refusal;
 use super::fields::Fields;
 use super::request::{Named, Scope, declared};
+use crate::access::Caller;
 use crate::queues::PolicyDeclaration;
 use crate::rooms::Rooms;
 
@@ -26,16 +27,21 @@ pub async fn one(
 
 pub async fn set(
     State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
     Path(Named { vhost, name }): Path<Named>,
     body: Bytes,
 ) -> Result<StatusCode, Refusal> {
     let existed = rooms.image().topology.vhost(&vhost).ok_or_else(Refusal::not_found)?.policies.contains_key(&*name);
-    rooms.queues.set_policy(Fields::of_body(&body)?.policy(vhost, name)?).await?;
+    rooms.queues.set_policy(&caller, Fields::of_body(&body)?.policy(vhost, name)?).await?;
     Ok(declared(existed))
 }
 
-pub async fn delete(State(rooms): State<Rooms>, Path(named): Path<Named>) -> Result<StatusCode, Refusal> {
-    rooms.queues.drop_policy(&named.vhost, &named.name).await?;
+pub async fn delete(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    Path(named): Path<Named>,
+) -> Result<StatusCode, Refusal> {
+    rooms.queues.drop_policy(&caller, &named.vhost, &named.name).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

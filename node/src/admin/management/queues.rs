@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use axum::Json;
 use axum::body::Bytes;
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
+use axum::{Extension, Json};
 use model::controller::topology::Vhost;
 use model::{GroupId, NodeId};
 use serde_json::{Value, json};
@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use super::fields::{Fields, QUEUE_TYPE, with_undefined};
 use super::request::{Conditions, Named, Scope, declared};
 use super::{Refusal, channels, node_name};
+use crate::access::{Caller, Configure};
 use crate::queues::{DeleteIf, NotDeleted, QueueCounts, QueueReport, QueueStats, QueueTraffic, Scalar};
 use crate::rooms::Rooms;
 
@@ -22,9 +23,9 @@ pub async fn list(State(rooms): State<Rooms>, scope: Scope) -> Json<Value> {
 }
 
 /// RabbitMQ's `queues/detailed` lists all queues. A virtual host of that name keeps its page.
-pub async fn detailed(rooms: State<Rooms>) -> Json<Value> {
-    let vhost = Some("detailed".to_owned()).filter(|name| rooms.queues.has_vhost(name));
-    list(rooms, Scope { vhost }).await
+pub async fn detailed(rooms: State<Rooms>, mut scope: Scope) -> Json<Value> {
+    scope.vhost = Some("detailed".to_owned()).filter(|name| scope.has(name));
+    list(rooms, scope).await
 }
 
 pub async fn one(State(rooms): State<Rooms>, Path(named): Path<Named>) -> Result<Json<Value>, Refusal> {
@@ -38,25 +39,27 @@ pub async fn one(State(rooms): State<Rooms>, Path(named): Path<Named>) -> Result
 
 pub async fn declare(
     State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
     Path(Named { vhost, name }): Path<Named>,
     body: Bytes,
 ) -> Result<StatusCode, Refusal> {
     let existed = rooms.queues.queue(&vhost, &name).is_some();
-    rooms.queues.declare_queue_of(Fields::of_body(&body)?.queue(vhost, name)?).await?;
+    rooms.queues.declare_queue_of(&caller, Fields::of_body(&body)?.queue(vhost, name)?).await?;
     Ok(declared(existed))
 }
 
 pub async fn delete(
     State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
     Path(Named { vhost, name }): Path<Named>,
     Query(Conditions { if_unused, if_empty }): Query<Conditions>,
 ) -> Result<StatusCode, Refusal> {
     if !if_unused && !if_empty {
-        rooms.queues.delete_queue(&vhost, &name).await?;
+        rooms.queues.delete_queue(&caller, &vhost, &name).await?;
         return Ok(StatusCode::NO_CONTENT);
     }
 
-    let queue = rooms.queues.queue(&vhost, &name).ok_or_else(Refusal::not_found)?;
+    let queue = rooms.queues.queue_for(&caller, Configure, &vhost, &name)?.ok_or_else(Refusal::not_found)?;
     match rooms.queues.delete_queue_if(&queue, DeleteIf { unused: if_unused, empty: if_empty }).await {
         Ok(_ready) => Ok(StatusCode::NO_CONTENT),
         Err(NotDeleted::Topology(failure)) => Err(failure.into()),

@@ -77,6 +77,12 @@ impl From<access::Refusal> for Refusal {
     }
 }
 
+impl From<access::Forbidden> for Refusal {
+    fn from(forbidden: access::Forbidden) -> Self {
+        Self::new(StatusCode::UNAUTHORIZED, forbidden.to_string())
+    }
+}
+
 impl From<controller::Error> for Refusal {
     fn from(refused: controller::Error) -> Self {
         if refused.code == Code::ResourceNotFound { Self::not_found() } else { Self::bad_request(refused.message) }
@@ -97,6 +103,7 @@ impl From<TopologyFailure> for Refusal {
     fn from(failure: TopologyFailure) -> Self {
         match failure {
             TopologyFailure::Refused(error) => error.into(),
+            TopologyFailure::Forbidden(forbidden) => forbidden.into(),
             TopologyFailure::Unavailable(why) => Self::unavailable(why),
         }
     }

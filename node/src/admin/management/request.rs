@@ -1,13 +1,19 @@
 //! What the pages of `/api` have in common in their paths, queries and bodies.
 
-use axum::Json;
-use axum::extract::{FromRequestParts, Path};
+use std::collections::BTreeSet;
+
+use axum::extract::{FromRequestParts, Path, Request, State};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
+use axum::middleware::Next;
+use axum::response::Response;
+use axum::{Extension, Json};
+use model::controller::security::{Operation, Resource};
 use serde::de::{DeserializeOwned, Error, Unexpected};
 use serde::{Deserialize, Deserializer};
 
 use super::Refusal;
+use crate::access::{self, Caller, Describe};
 use crate::admin::json;
 use crate::config::text;
 use crate::rooms::Rooms;
@@ -19,15 +25,20 @@ pub struct Named {
     pub name: String,
 }
 
-/// The virtual host that the path names, or all of them. An unknown one is answered with 404.
-#[derive(Deserialize)]
+/// The virtual host that the path names, or all that the caller may see. An unknown one is answered with 404.
 pub struct Scope {
     pub vhost: Option<String>,
+    visible: BTreeSet<String>,
+}
+
+#[derive(Deserialize)]
+pub struct InVhost {
+    vhost: Option<String>,
 }
 
 impl Scope {
     pub fn has(&self, vhost: &str) -> bool {
-        self.vhost.as_ref().is_none_or(|only| only == vhost)
+        self.vhost.as_ref().is_none_or(|only| only == vhost) && self.visible.contains(vhost)
     }
 }
 
@@ -35,13 +46,31 @@ impl FromRequestParts<Rooms> for Scope {
     type Rejection = Refusal;
 
     async fn from_request_parts(parts: &mut Parts, rooms: &Rooms) -> Result<Self, Refusal> {
-        let path = Path::<Self>::from_request_parts(parts, rooms).await;
-        let Path(scope) = path.map_err(|rejection| Refusal::bad_request(rejection.body_text()))?;
-        match &scope.vhost {
-            Some(vhost) if !rooms.queues.has_vhost(vhost) => Err(Refusal::not_found()),
-            _ => Ok(scope),
-        }
+        let path = Path::<InVhost>::from_request_parts(parts, rooms).await;
+        let Path(InVhost { vhost }) = path.map_err(|rejection| Refusal::bad_request(rejection.body_text()))?;
+        let caller = parts.extensions.get::<Caller>().ok_or(access::Refusal::Unsure)?;
+        let named = match &vhost {
+            Some(vhost) if !rooms.queues.has_vhost(vhost) => return Err(Refusal::not_found()),
+            Some(vhost) => vec![vhost.clone()],
+            None => rooms.queues.vhosts(),
+        };
+        let is_visible = |vhost: &String| rooms.access.may(caller, Operation::Describe, Resource::vhost(vhost));
+        Ok(Self { vhost, visible: named.into_iter().filter(is_visible).collect() })
     }
+}
+
+/// Stands before every page: a path leads only into a virtual host that the caller may see, whether it exists or not.
+pub async fn within_vhost(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    Path(InVhost { vhost }): Path<InVhost>,
+    request: Request,
+    next: Next,
+) -> Result<Response, Refusal> {
+    if let Some(vhost) = &vhost {
+        rooms.access.authorize(&caller, Describe, Resource::vhost(vhost))?;
+    }
+    Ok(next.run(request).await)
 }
 
 /// The conditions of a deletion.

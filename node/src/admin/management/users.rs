@@ -28,6 +28,20 @@ pub fn views(rooms: &Rooms) -> Value {
     rooms.image().security().users.iter().map(|(name, user)| view(name, user)).collect()
 }
 
+pub async fn without_permissions(State(rooms): State<Rooms>) -> Json<Value> {
+    let security = rooms.image().security().clone();
+    let grants = security.rules.grants().iter().filter(|grant| grant.place.exchange.is_none());
+    let granted: BTreeSet<&String> = grants.map(|grant| &grant.place.user).collect();
+    Json(
+        security
+            .users
+            .iter()
+            .filter(|(name, _)| !granted.contains(name))
+            .map(|(name, user)| view(name, user))
+            .collect(),
+    )
+}
+
 pub async fn one(State(rooms): State<Rooms>, Path(name): Path<String>) -> Result<Json<Value>, Refusal> {
     rooms.image().security().users.get(&name).map(|user| Json(view(&name, user))).ok_or_else(Refusal::not_found)
 }

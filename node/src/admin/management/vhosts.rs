@@ -2,42 +2,55 @@
 
 use std::collections::BTreeMap;
 
-use axum::Json;
 use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
+use axum::{Extension, Json};
 use model::GroupId;
 use model::controller::topology::Vhost;
 use serde_json::{Value, json};
 
 use super::fields::{Fields, UNDEFINED};
 use super::queues::Totals;
-use super::request::declared;
+use super::request::{Scope, declared};
 use super::{Refusal, node_name};
+use crate::access::Caller;
 use crate::queues::QueueStats;
 use crate::rooms::Rooms;
 
-pub async fn list(State(rooms): State<Rooms>) -> Json<Value> {
+pub async fn list(State(rooms): State<Rooms>, scope: Scope) -> Json<Value> {
     let all_stats = rooms.queues.all_queue_stats().await;
-    Json(rooms.image().topology.vhosts.iter().map(|(name, vhost)| view(&rooms, name, vhost, &all_stats)).collect())
+    let image = rooms.image();
+    let visible = image.topology.vhosts.iter().filter(|(name, _)| scope.has(name));
+    Json(visible.map(|(name, vhost)| view(&rooms, name, vhost, &all_stats)).collect())
 }
 
-pub async fn one(State(rooms): State<Rooms>, Path(name): Path<String>) -> Result<Json<Value>, Refusal> {
-    let vhost = rooms.image().topology.vhost(&name).cloned().ok_or_else(Refusal::not_found)?;
+pub async fn one(State(rooms): State<Rooms>, scope: Scope, Path(name): Path<String>) -> Result<Json<Value>, Refusal> {
+    let vhost =
+        rooms.image().topology.vhost(&name).filter(|_| scope.has(&name)).cloned().ok_or_else(Refusal::not_found)?;
     Ok(Json(view(&rooms, &name, &vhost, &rooms.queues.all_queue_stats().await)))
 }
 
-pub async fn declare(State(rooms): State<Rooms>, Path(name): Path<String>, body: Bytes) -> Result<StatusCode, Refusal> {
+pub async fn declare(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+    body: Bytes,
+) -> Result<StatusCode, Refusal> {
     let existed = rooms.queues.has_vhost(&name);
     match Fields::of_body(&body)?.vhost_metadata()? {
-        Some(metadata) => rooms.queues.describe_vhost(&name, metadata).await?,
-        None => rooms.queues.add_vhost(&name).await?,
+        Some(metadata) => rooms.queues.describe_vhost(&caller, &name, metadata).await?,
+        None => rooms.queues.add_vhost(&caller, &name).await?,
     }
     Ok(declared(existed))
 }
 
-pub async fn delete(State(rooms): State<Rooms>, Path(name): Path<String>) -> Result<StatusCode, Refusal> {
-    rooms.queues.drop_vhost(&name).await?;
+pub async fn delete(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+) -> Result<StatusCode, Refusal> {
+    rooms.queues.drop_vhost(&caller, &name).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

@@ -13,6 +13,7 @@ use super::acknowledge::Held;
 use super::consumers::{Consumer, credit, readable, traced};
 use super::queues::{clamp, unanswered};
 use super::{Channel, argument, text};
+use crate::access::Read;
 use crate::amqp::assembly::Content;
 use crate::amqp::failure::{Result, failure};
 use crate::amqp::outbox;
@@ -79,7 +80,7 @@ impl Channel {
         if *consume.queue == *PSEUDO_QUEUE.as_bytes() {
             return self.consume_replies(tag, consume.no_ack, consume.no_wait);
         }
-        let queue = self.named(&consume.queue)?;
+        let queue = self.named(Read, &consume.queue)?;
         self.all_arrived().await;
         let priority = match consume.arguments.get("x-priority") {
             Some(value) => {
@@ -105,12 +106,13 @@ impl Channel {
         self.listed.report().consumers.insert(tag.to_string_lossy().into_owned(), report);
         self.watch(&subscription);
         self.answer(basic::ConsumeOk { consumer_tag: tag.clone() }, consume.no_wait);
-        self.consumers.insert(tag, Consumer { queue, subscription, events: inbox, backlog, no_ack });
+        self.consumers
+            .insert(tag, Consumer { queue: queue.into_inner(), subscription, events: inbox, backlog, no_ack });
         Ok(())
     }
 
     async fn get(&mut self, get: &basic::Get) -> Result<()> {
-        let queue = self.named(&get.queue)?;
+        let queue = self.named(Read, &get.queue)?;
         self.all_arrived().await;
         loop {
             let got = self.session.rooms().queues.get(&queue).await;

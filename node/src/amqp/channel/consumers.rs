@@ -14,7 +14,9 @@ use wire::amqp::{Properties, RawProperties, ShortStr, TableBuilder, Value};
 
 use super::Channel;
 use super::acknowledge::{GIVEN_BACK, Held};
+use crate::access::Read;
 use crate::amqp::Rooms;
+use crate::amqp::failure::Result;
 use crate::amqp::outbox::{self, Outbox};
 use crate::base::message::Content;
 use crate::base::trace::{Operation, Traced, age_ms};
@@ -173,9 +175,12 @@ impl Channel {
         self.listed.report().consumers.remove(&*tag.to_string_lossy());
     }
 
-    pub(super) fn consumer_event(&mut self, event: ConsumerEvent) {
+    pub(super) fn consumer_event(&mut self, event: ConsumerEvent) -> Result<()> {
         match event {
-            ConsumerEvent::Delivery(tag, message) => self.deliver(tag, message),
+            ConsumerEvent::Delivery(tag, message) => {
+                self.check_consumer(&tag)?;
+                self.deliver(tag, message);
+            }
             ConsumerEvent::Cancelled(consumer_tag, why) => {
                 self.cancel(&consumer_tag);
                 tracing::debug!(consumer = ?consumer_tag, why, "a consumer is cancelled");
@@ -184,6 +189,23 @@ impl Channel {
                 }
             }
         }
+        Ok(())
+    }
+
+    /// Fails if a consumer may no longer read its queue.
+    pub(super) fn check_consumers(&mut self) -> Result<()> {
+        let tags: Vec<ShortStr> = self.consumers.by_tag.keys().cloned().collect();
+        tags.iter().try_for_each(|tag| self.check_consumer(tag))
+    }
+
+    fn check_consumer(&mut self, tag: &ShortStr) -> Result<()> {
+        let Some(consumer) = self.consumers.by_tag.get(tag) else { return Ok(()) };
+        if let Err(forbidden) = self.session.authorize(Read, &consumer.queue) {
+            // The client is not at fault, so its deliveries are requeued without a failure.
+            drop(self.unacked.take_all());
+            return Err(forbidden.into());
+        }
+        Ok(())
     }
 
     fn deliver(&mut self, consumer_tag: ShortStr, message: Delivered) {

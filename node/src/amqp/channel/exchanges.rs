@@ -1,5 +1,6 @@
 //! Methods of class exchange.
 
+use model::controller::security::Resource;
 use model::controller::topology::ExchangeSpec;
 use model::exchange::{Binding, Destination};
 use wire::amqp::ShortStr;
@@ -8,7 +9,9 @@ use wire::amqp::method::exchange::{self, Method};
 
 use super::queues::without_breaks;
 use super::{Channel, arguments, refused, text};
+use crate::access::Describe;
 use crate::amqp::failure::{Result, failure};
+use crate::amqp::session::Session;
 use crate::base::message::key_text;
 
 impl Channel {
@@ -19,14 +22,24 @@ impl Channel {
             Method::Bind(bind) => {
                 let binding =
                     self.exchange_binding(&bind.source, &bind.destination, &bind.routing_key, &bind.arguments)?;
-                self.session.rooms().queues.bind(&self.session.vhost, binding).await.map_err(refused)?;
+                self.session
+                    .rooms()
+                    .queues
+                    .bind(&self.session.caller, &self.session.vhost, binding)
+                    .await
+                    .map_err(refused)?;
                 self.answer(exchange::BindOk {}, bind.no_wait);
                 Ok(())
             }
             Method::Unbind(unbind) => {
                 let binding =
                     self.exchange_binding(&unbind.source, &unbind.destination, &unbind.routing_key, &unbind.arguments)?;
-                self.session.rooms().queues.unbind(&self.session.vhost, binding).await.map_err(refused)?;
+                self.session
+                    .rooms()
+                    .queues
+                    .unbind(&self.session.caller, &self.session.vhost, binding)
+                    .await
+                    .map_err(refused)?;
                 self.answer(exchange::UnbindOk {}, unbind.no_wait);
                 Ok(())
             }
@@ -39,6 +52,7 @@ impl Channel {
         let rooms = self.session.rooms();
         let vhost = &self.session.vhost;
         if declare.passive {
+            self.session.authorize(Describe, Resource::exchange(vhost, name))?;
             // The default exchange is always there.
             if !name.is_empty() && rooms.queues.exchange(vhost, name).is_none() {
                 return Err(failure!(NotFound, "no exchange '{name}' in vhost '{vhost}'"));
@@ -50,7 +64,7 @@ impl Channel {
             let auto_delete = declare.auto_delete;
             let internal = declare.internal;
             let spec = ExchangeSpec { durable, auto_delete, internal, ..spec };
-            rooms.queues.declare_exchange(vhost, name, spec).await.map_err(refused)?;
+            rooms.queues.declare_exchange(&self.session.caller, vhost, name, spec).await.map_err(refused)?;
         }
         self.answer(exchange::DeclareOk {}, declare.no_wait);
         Ok(())
@@ -59,7 +73,9 @@ impl Channel {
     /// Succeeds if the name does not exist, as in RabbitMQ.
     async fn delete_exchange(&mut self, delete: &exchange::Delete) -> Result<()> {
         let name = &self.exchange_name(&delete.exchange)?;
-        let deleted = self.session.rooms().queues.delete_exchange(&self.session.vhost, name, delete.if_unused).await;
+        let Session { caller, vhost, .. } = &*self.session;
+        let deleted = self.session.rooms().queues.delete_exchange(caller, vhost, name, delete.if_unused).await;
+        let deleted = deleted.inspect(|()| self.session.note_deletion(Resource::exchange(vhost, name)));
         deleted.or_else(super::fine_if_gone).map_err(refused)?;
         self.answer(exchange::DeleteOk {}, delete.no_wait);
         Ok(())

@@ -64,7 +64,7 @@ impl Channel {
 
         let request = PublishRequest {
             vhost: self.session.vhost.clone(),
-            user: Some(&self.session.user),
+            caller: self.session.caller.clone(),
             exchange,
             routing_key,
             properties: content.properties,

@@ -3,13 +3,16 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use model::controller::security::Resource;
 use model::controller::topology::{Queue, QueueSpec};
 use model::exchange::{Binding, Destination};
 use wire::amqp::method::queue::{self, Method};
 use wire::amqp::{ShortStr, Table};
 
 use super::{Channel, arguments, refused, replies, text};
+use crate::access::{Action, Configure, Describe, Permit, Read, Write};
 use crate::amqp::failure::{Failure, Result, failure};
+use crate::amqp::session::Session;
 use crate::base::message::key_text;
 use crate::queues::{ConsumeError, DeleteIf, NotDeleted, QueueCounts};
 
@@ -20,23 +23,33 @@ impl Channel {
             Method::Declare(declare) => self.declare_queue(&declare).await,
             Method::Delete(delete) => self.delete_queue(&delete).await,
             Method::Purge(purge) => {
-                let queue = self.named(&purge.queue)?;
+                let queue = self.named(Read, &purge.queue)?;
                 let purged = self.session.rooms().queues.purge(&queue).await;
                 let message_count = purged.map_err(|error| unanswered(&queue, error))?;
                 self.answer(queue::PurgeOk { message_count: clamp(message_count) }, purge.no_wait);
                 Ok(())
             }
             Method::Bind(bind) => {
-                self.named(&bind.queue)?;
+                self.named(Write, &bind.queue)?;
                 let binding = self.queue_binding(&bind.queue, &bind.exchange, &bind.routing_key, &bind.arguments)?;
-                self.session.rooms().queues.bind(&self.session.vhost, binding).await.map_err(refused)?;
+                self.session
+                    .rooms()
+                    .queues
+                    .bind(&self.session.caller, &self.session.vhost, binding)
+                    .await
+                    .map_err(refused)?;
                 self.answer(queue::BindOk {}, bind.no_wait);
                 Ok(())
             }
             Method::Unbind(unbind) => {
                 let binding =
                     self.queue_binding(&unbind.queue, &unbind.exchange, &unbind.routing_key, &unbind.arguments)?;
-                self.session.rooms().queues.unbind(&self.session.vhost, binding).await.map_err(refused)?;
+                self.session
+                    .rooms()
+                    .queues
+                    .unbind(&self.session.caller, &self.session.vhost, binding)
+                    .await
+                    .map_err(refused)?;
                 self.put(queue::UnbindOk {});
                 Ok(())
             }
@@ -52,7 +65,7 @@ impl Channel {
         let vhost = self.session.vhost.clone();
         let mut is_new = false;
         let queue = if declare.passive {
-            self.named(&declare.queue)?
+            self.named(Describe, &declare.queue)?.into_inner()
         } else {
             let name = &*without_breaks(text(&declare.queue)?);
             let parsed = QueueSpec::parse(arguments(&declare.arguments)?).map_err(|error| refused(error.into()))?;
@@ -61,11 +74,14 @@ impl Channel {
             let auto_delete = declare.auto_delete;
             let spec = QueueSpec { durable, exclusive, auto_delete, ..parsed };
             match rooms.queues.queue(&vhost, name) {
-                Some(queue) if queue.spec.exclusive != exclusive => return Err(locked(&queue)),
+                Some(queue) if queue.spec.exclusive != exclusive => {
+                    self.session.authorize(Configure, Resource::queue(&vhost, name))?;
+                    return Err(locked(&queue));
+                }
                 Some(_) => {}
                 None => is_new = true,
             }
-            rooms.queues.declare_queue(&vhost, name, spec).await.map_err(refused)?
+            rooms.queues.declare_queue(&self.session.caller, &vhost, name, spec).await.map_err(refused)?
         };
         if queue.spec.exclusive == Some(self.session.owner) {
             self.session.own(&queue);
@@ -89,8 +105,7 @@ impl Channel {
     async fn delete_queue(&mut self, delete: &queue::Delete) -> Result<()> {
         let mut message_count = 0;
         let name = self.name_or_last(&delete.queue)?.into_owned();
-        if let Some(queue) = self.session.rooms().queues.queue(&self.session.vhost, &name) {
-            self.check_owner(&queue)?;
+        if let Some(queue) = self.find(Configure, &name)? {
             let conditions = DeleteIf { unused: delete.if_unused, empty: delete.if_empty };
             message_count = match self.session.rooms().queues.delete_queue_if(&queue, conditions).await {
                 Ok(ready) => ready,
@@ -99,6 +114,9 @@ impl Channel {
                 Err(NotDeleted::Topology(failure)) => return Err(refused(failure)),
                 Err(unmet) => return Err(failure!(PreconditionFailed, "{unmet}")),
             };
+            if queue.spec.exclusive.is_none() {
+                self.session.note_deletion(Resource::queue(&queue.vhost, &queue.name));
+            }
         }
         self.answer(queue::DeleteOk { message_count: clamp(message_count) }, delete.no_wait);
         Ok(())
@@ -107,9 +125,7 @@ impl Channel {
     /// The queue need not exist: unbinding a queue that is gone succeeds, as in RabbitMQ.
     fn queue_binding(&self, queue: &ShortStr, exchange: &ShortStr, key: &ShortStr, given: &Table) -> Result<Binding> {
         let name = self.name_or_last(queue)?.into_owned();
-        if let Some(queue) = self.session.rooms().queues.queue(&self.session.vhost, &name) {
-            self.check_owner(&queue)?;
-        }
+        self.find(Write, &name)?;
         // If queue and key are both empty, the key is the name of the last declared queue.
         let key = if queue.is_empty() && key.is_empty() { name.clone() } else { key_text(key).into_owned() };
         let source = self.exchange_name(exchange)?;
@@ -118,13 +134,18 @@ impl Channel {
     }
 
     /// The queue of this name, if this connection may use it; without a name the last one declared on this channel.
-    pub(super) fn named(&self, name: &ShortStr) -> Result<Arc<Queue>> {
+    pub(super) fn named<A: Action>(&self, action: A, name: &ShortStr) -> Result<Permit<A, Arc<Queue>>> {
         let name = self.name_or_last(name)?;
         let vhost = &self.session.vhost;
-        let queue = self.session.rooms().queues.queue(vhost, &name);
-        let queue = queue.ok_or_else(|| failure!(NotFound, "no queue '{name}' in vhost '{vhost}'"))?;
-        self.check_owner(&queue)?;
-        Ok(queue)
+        self.find(action, &name)?.ok_or_else(|| failure!(NotFound, "no queue '{name}' in vhost '{vhost}'"))
+    }
+
+    fn find<A: Action>(&self, action: A, name: &str) -> Result<Option<Permit<A, Arc<Queue>>>> {
+        let Session { caller, vhost, owner, .. } = &*self.session;
+        match self.session.rooms().queues.queue_for(caller, action, vhost, name)? {
+            Some(queue) if queue.spec.exclusive.is_some_and(|other| other != *owner) => Err(locked(&queue)),
+            found => Ok(found),
+        }
     }
 
     fn name_or_last<'a>(&'a self, name: &'a ShortStr) -> Result<Cow<'a, str>> {
@@ -133,13 +154,6 @@ impl Channel {
             "" => Ok(Cow::Borrowed(&self.last_queue)),
             name => Ok(without_breaks(name)),
         }
-    }
-
-    fn check_owner(&self, queue: &Queue) -> Result<()> {
-        if queue.spec.exclusive.is_none_or(|owner| owner == self.session.owner) {
-            return Ok(());
-        }
-        Err(locked(queue))
     }
 }
 

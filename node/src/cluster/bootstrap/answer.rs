@@ -2,6 +2,7 @@
 use model::controller::{self, Code, Command, Placing, Registration, Terms};
 
 use super::{Bootstrap, Error, Roster};
+use crate::access::Permit;
 use crate::cluster::{Cluster, outcome};
 use crate::peer::hello::Hello;
 use crate::peer::messages::{BootstrapRequest, BootstrapResponse, Founding, Joined, Joining, Seen};
@@ -97,5 +98,5 @@ impl Bootstrap {
 
 /// Runs `command` and returns the controller's refusal, if any.
 async fn register(cluster: &Cluster, command: Command) -> Result<Option<controller::Error>, Error> {
-    Ok(outcome::node(cluster.control(command).await?.outcome)?.err())
+    Ok(outcome::node(cluster.control(Permit::node(command)).await?.outcome)?.err())
 }

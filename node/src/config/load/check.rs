@@ -72,6 +72,11 @@ impl Findings<'_> {
             self.expect(secret.is_empty() || file.is_none(), key, || format!("set this or {key}_file, not both"));
         }
 
+        let is_unlocked = settings.node.insecure || raft.secret_accepted.bytes() == Secret::NONE.as_bytes();
+        self.expect(!(security.is_secure && is_unlocked), "secure", || {
+            "cannot be set together with insecure, or with cluster.secret_accepted = \"none\"".to_owned()
+        });
+
         let has_certificate = security.certificate.is_some();
         let has_key = security.key.is_some();
         self.expect(has_key || !has_certificate, "tls.certificate", || "tls.key must name its key".to_owned());
@@ -88,6 +93,7 @@ impl Findings<'_> {
     fn listeners(&mut self) {
         let config = &self.loaded.settings.node;
         let Listeners { kafka, peer, admin, amqp } = &config.listeners;
+        let is_secure = self.loaded.settings.security.is_secure;
         let mut all = vec![
             ("listeners.kafka", "advertise.kafka", kafka.bind, &kafka.advertise),
             ("listeners.peer", "advertise.peer", peer.bind, &peer.advertise),
@@ -97,14 +103,14 @@ impl Findings<'_> {
         for (i, &(key, advertise_key, address, advertise)) in all.iter().enumerate() {
             let known = match key {
                 "listeners.peer" => self.loaded.has_secret(),
-                "listeners.amqp" => !amqp.users.is_empty(),
-                _ => false,
+                "listeners.amqp" => is_secure || !amqp.users.is_empty(),
+                _ => is_secure,
             };
             self.expect(config.insecure || known || address.ip().is_loopback(), key, || {
                 let (who, hint) = match key {
                     "listeners.peer" => ("nothing authenticates nodes", "set cluster.secret, "),
                     "listeners.amqp" => ("there is only guest", "set amqp.users, "),
-                    _ => ("clients need no login until the cluster requires one", ""),
+                    _ => ("clients need no login until the cluster requires one", "set secure = true, "),
                 };
                 format!("{address} is reachable from other machines and {who}; {hint}{REFUSED_HINT}")
             });

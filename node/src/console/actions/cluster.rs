@@ -59,9 +59,10 @@ pub(super) const ACTIONS: &[Action] = &[
 ];
 
 async fn rebalance(request: &Request) -> Result<Step> {
+    let cluster = request.operating()?;
     let leaders_only = request.text("what") == LEADERS_ONLY;
     if request.is_confirmed() {
-        return Ok(begun(request.cluster.rebalance(leaders_only).await?));
+        return Ok(begun(cluster.rebalance(leaders_only).await?));
     }
     let plan = request.cluster.plan_rebalance(leaders_only).await;
     let loads = html! {
@@ -88,9 +89,10 @@ async fn rebalance(request: &Request) -> Result<Step> {
 }
 
 async fn drain(request: &Request) -> Result<Step> {
+    let cluster = request.operating()?;
     let NodeReport { id, leads, .. } = request.node()?;
     if request.is_confirmed() {
-        return Ok(begun(request.cluster.drain(id, false).await?.operation));
+        return Ok(begun(cluster.drain(id, false).await?.operation));
     }
     request.cluster.plan_drain(id, false).await?;
     let leads = counted(leads as u64, "leadership");
@@ -98,23 +100,25 @@ async fn drain(request: &Request) -> Result<Step> {
 }
 
 async fn undrain(request: &Request) -> Result<Step> {
+    let cluster = request.operating()?;
     let id = request.node()?.id;
     let message = format!("Node {id} may lead partitions again.");
     if !request.is_confirmed() {
         return Ok(Step::Plan(paragraph(message)));
     }
-    request.cluster.restore(id).await?;
+    cluster.restore(id).await?;
     Ok(Step::Done(message, url("", &[])))
 }
 
 async fn steer(request: &Request, to: OperationState, effect: &str) -> Result<Step> {
+    let cluster = request.operating()?;
     let id = request.number::<u64>("operation")?.filter(|id| request.image().operations.contains_key(id));
     let id = id.ok_or_else(|| Failure::missing("operation", request.text("operation")))?;
     let message = format!("Operation {id} {effect}.");
     if !request.is_confirmed() {
         return Ok(Step::Plan(paragraph(message)));
     }
-    request.cluster.steer(id, to).await?;
+    cluster.steer(id, to).await?;
     Ok(Step::Done(message, url("operations", &[])))
 }
 

@@ -4,6 +4,7 @@ use maud::html;
 
 use super::Field::Line;
 use super::{Action, Step, hidden, paragraph};
+use crate::access::{Delete, GroupId, Read};
 use crate::config::units::{SeekTo, Whence};
 use crate::console::failure::Result;
 use crate::console::request::{POSITIONS, Request};
@@ -43,7 +44,7 @@ async fn reset(request: &Request) -> Result<Step> {
     let position = request.position("position")?;
     let topic = if request.given("topic").is_some() { Some(request.topic()?) } else { None };
     let reset = Reset { group, topic: topic.as_deref(), partitions: &[], position, dry_run: !request.is_confirmed() };
-    let moves = request.groups.reset_group(reset).await?;
+    let moves = request.groups.reset_group(&request.caller, reset).await?;
 
     let partitions = counted(moves.len() as u64, "partition");
     if request.is_confirmed() {
@@ -68,7 +69,12 @@ async fn reset(request: &Request) -> Result<Step> {
 
 async fn rebalance(request: &Request) -> Result<Step> {
     let id = request.group().await?.group;
-    let members = request.groups.rebalance_group(&id, !request.is_confirmed()).await?.before.members;
+    let members = request
+        .groups
+        .rebalance_group(request.authorize(Read, GroupId(&id))?, !request.is_confirmed())
+        .await?
+        .before
+        .members;
     let message = format!("The partitions are shared anew among {}.", counted(members as u64, "member"));
     if request.is_confirmed() {
         return Ok(Step::Done(message, url("group", &[("group", &id)])));
@@ -77,7 +83,8 @@ async fn rebalance(request: &Request) -> Result<Step> {
 }
 
 async fn delete(request: &Request) -> Result<Step> {
-    let group = request.groups.delete_group(request.text("group"), !request.is_confirmed()).await?;
+    let id = request.authorize(Delete, GroupId(request.text("group")))?;
+    let group = request.groups.delete_group(id, !request.is_confirmed()).await?;
     if request.is_confirmed() {
         return Ok(Step::Done(format!("Deleted group {}.", group.group), url("groups", &[])));
     }

@@ -9,6 +9,7 @@ use wire::amqp::Properties;
 
 use super::Field::{self, Keys, Line, Lines};
 use super::{Action, Step, keys};
+use crate::access::Write;
 use crate::base::message::properties;
 use crate::config::units::Unit;
 use crate::console::failure::{Failure, Result};
@@ -55,7 +56,7 @@ pub(super) const ACTIONS: &[Action] = &[
 async fn produce(request: &Request) -> Result<Step> {
     let topic = request.topic()?;
     let record = request.log.admit_record(&NewRecord {
-        topic: &topic.name,
+        topic: request.authorize(Write, topic.clone())?,
         partition: request.number("partition")?,
         key: request.given("key").map(str::as_bytes),
         value: Some(request.text("body").as_bytes()),
@@ -76,8 +77,14 @@ async fn produce(request: &Request) -> Result<Step> {
 async fn publish(request: &Request) -> Result<Step> {
     let body = Bytes::copy_from_slice(request.text("body").as_bytes());
     let properties = properties(request)?;
-    let message =
-        PublishRequest::new(request.vhost(), request.text("exchange"), request.text("key"), &properties, body)?;
+    let message = PublishRequest::new(
+        &request.caller,
+        request.vhost(),
+        request.text("exchange"),
+        request.text("key"),
+        &properties,
+        body,
+    )?;
     let routing = request.queues.admit(message)?.route().await?;
 
     let Some(first) = routing.queues().next().cloned() else {

@@ -1,12 +1,14 @@
 //! Redrive, move, seek and purge.
 
 use std::num::NonZeroU32;
+use std::sync::Arc;
 
 use maud::{Markup, html};
 use model::controller::topology::Queue;
 
 use super::Field::{self, Line};
 use super::{Action, Step, hidden, paragraph};
+use crate::access::{Read, Write};
 use crate::console::failure::{Failure, Result};
 use crate::console::request::{POSITIONS, Request};
 use crate::console::text::{count, counted, duration, queue_url};
@@ -46,8 +48,8 @@ pub(super) const ACTIONS: &[Action] = &[
 ];
 
 async fn redrive(request: &Request) -> Result<Step> {
-    let queue = request.queue()?;
-    let to = request.given("to").map(|name| request.queue_named(name)).transpose()?;
+    let queue = request.authorize(Read, request.queue()?)?;
+    let to = request.given("to").map(|name| request.authorize(Write, request.queue_named(name)?)).transpose()?;
     let rate = request.number("rate")?.map_or(RATE_DEFAULT, NonZeroU32::get);
     let wanted = request.number("count")?.unwrap_or(u64::MAX);
     if !request.is_confirmed() {
@@ -70,7 +72,7 @@ async fn redrive(request: &Request) -> Result<Step> {
 
     let before = request.number("moved")?.unwrap_or(0_u64);
     let limit = wanted.saturating_sub(before).min(u64::from(rate) * ROUND_SECONDS);
-    let round = request.queues.redrive(&queue, to.as_ref(), limit, Some(rate)).await;
+    let round = request.queues.redrive(&request.caller, &queue, to.as_ref(), limit, Some(rate)).await;
     let round = round.map_err(|error| {
         let Failure { status, message } = error.into();
         Failure::new(status, format!("stopped after {}: {message}", counted(before, "message")))
@@ -96,7 +98,7 @@ async fn redrive(request: &Request) -> Result<Step> {
     }
 }
 
-async fn origins(request: &Request, queue: &Queue, wanted: u64) -> Result<Markup> {
+async fn origins(request: &Request, queue: &Arc<Queue>, wanted: u64) -> Result<Markup> {
     let origins = request.queues.origins(queue, wanted as usize).await?;
     let seen: u64 = origins.values().sum();
     let rows = html! {
@@ -116,7 +118,7 @@ async fn origins(request: &Request, queue: &Queue, wanted: u64) -> Result<Markup
 }
 
 async fn seek(request: &Request) -> Result<Step> {
-    let queue = request.queue()?;
+    let queue = request.authorize(Read, request.queue()?)?;
     let position = request.position("position")?.in_queue().map_err(Failure::invalid)?;
     if !request.is_confirmed() {
         let log = request.queues.plan_seek(&queue, position).await?;
@@ -134,7 +136,7 @@ async fn seek(request: &Request) -> Result<Step> {
 }
 
 async fn purge(request: &Request) -> Result<Step> {
-    let queue = request.queue()?;
+    let queue = request.authorize(Read, request.queue()?)?;
     if !request.is_confirmed() {
         let counts = request.queues.counts(&queue).await?;
         let dropped = counted(counts.ready + counts.delayed, "message");

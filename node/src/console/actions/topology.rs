@@ -4,11 +4,14 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use maud::{Markup, html};
-use model::controller::NewTopic;
+use model::controller::security::Resource;
+use model::controller::topology::TopologyChange;
+use model::controller::{NewTopic, TopologyCommand};
 use model::exchange::Binding;
 
 use super::Field::{self, Choice, Keys, Line, Lines};
 use super::{Action, Step, keys, paragraph};
+use crate::access::{Configure, Delete, Run};
 use crate::cluster::{RAISE_REPLICAS, random_topic_id};
 use crate::config::units::{SeekTo, Whence, kafka_setting};
 use crate::console::failure::{Failure, Result};
@@ -109,7 +112,7 @@ async fn create_topic(request: &Request) -> Result<Step> {
     }
     let configs = topic.configs.clone();
 
-    let topic = request.cluster.create_topic(topic, !request.is_confirmed()).await?;
+    let topic = request.cluster.create_topic(&request.caller, topic, !request.is_confirmed()).await?;
     if topic.replication == 2 {
         notes.push(format!("A topic with two replicas stops while either is away. {RAISE_REPLICAS}"));
     }
@@ -122,7 +125,7 @@ async fn create_topic(request: &Request) -> Result<Step> {
 }
 
 async fn delete_topic(request: &Request) -> Result<Step> {
-    let topic = request.topic()?;
+    let topic = request.authorize(Delete, request.topic()?)?;
     if !request.is_confirmed() {
         let logs = topic.partitions.iter().map(|placed| placed.group).collect();
         let states = request.log.states(logs, Whence::At(SeekTo::End)).await;
@@ -136,7 +139,7 @@ async fn delete_topic(request: &Request) -> Result<Step> {
             }
         }));
     }
-    request.cluster.delete_topic(topic.id).await?;
+    request.cluster.delete_topic(&request.caller, topic.id).await?;
     Ok(Step::Done(format!("Deleted topic {}.", topic.name), url("topics", &[])))
 }
 
@@ -150,17 +153,18 @@ async fn create_queue(request: &Request) -> Result<Step> {
         arguments: arguments(request, ArgumentsOf::Queue, |note| notes.push(note))?,
     };
     wanted.spec()?;
+    request.authorize(Configure, Resource::queue(&wanted.vhost, &wanted.name))?;
 
     let what = format!("the durable queue {} in virtual host “{}”", wanted.name, wanted.vhost);
     if !request.is_confirmed() {
         return Ok(creation(&what, &wanted.arguments, &notes));
     }
-    let queue = request.queues.declare_queue_of(wanted).await?;
+    let queue = request.queues.declare_queue_of(&request.caller, wanted).await?;
     Ok(Step::Done(format!("Created {what}."), queue_url("queue", &queue)))
 }
 
 async fn delete_queue(request: &Request) -> Result<Step> {
-    let queue = request.queue()?;
+    let queue = request.authorize(Configure, request.queue()?)?;
     if !request.is_confirmed() {
         let counts = request.queues.queue_stats(&queue).await.map(|stats| stats.counts);
         return Ok(Step::Warning(html! {
@@ -188,22 +192,24 @@ async fn create_exchange(request: &Request) -> Result<Step> {
         arguments: arguments(request, ArgumentsOf::Exchange, |note| notes.push(note))?,
     };
     let spec = wanted.spec()?;
+    request.authorize(Configure, Resource::exchange(request.vhost(), name))?;
     let what = format!("the {} exchange {name} in virtual host “{}”", wanted.kind, wanted.vhost);
     if !request.is_confirmed() {
         return Ok(creation(&what, &wanted.arguments, &notes));
     }
-    request.queues.declare_exchange(request.vhost(), name, spec).await?;
+    request.queues.declare_exchange(&request.caller, request.vhost(), name, spec).await?;
     Ok(Step::Done(format!("Created {what}."), exchange_url(request, name)))
 }
 
 async fn delete_exchange(request: &Request) -> Result<Step> {
     let name = request.text("exchange");
+    request.authorize(Configure, Resource::exchange(request.vhost(), name))?;
     let exchange = request.queues.exchange(request.vhost(), name).ok_or_else(|| Failure::missing("exchange", name))?;
     if !request.is_confirmed() {
         let bindings = counted(exchange.bindings.len() as u64, "binding");
         return Ok(Step::Warning(paragraph(format!("Deletes the exchange with {bindings}. Queues stay."))));
     }
-    request.queues.delete_exchange(request.vhost(), name, false).await?;
+    request.queues.delete_exchange(&request.caller, request.vhost(), name, false).await?;
     Ok(Step::Done(format!("Deleted exchange {name}."), url("exchanges", &[])))
 }
 
@@ -212,7 +218,7 @@ async fn bind(request: &Request) -> Result<Step> {
     if !request.is_confirmed() {
         return Ok(Step::Plan(html! { p { "Adds this binding:" } (bindings(request.vhost(), &[&binding], false)) }));
     }
-    request.queues.bind(request.vhost(), binding).await?;
+    request.queues.bind(&request.caller, request.vhost(), binding).await?;
     Ok(Step::Done("Added the binding.".to_owned(), exchange_url(request, request.text("exchange"))))
 }
 
@@ -236,7 +242,7 @@ async fn unbind(request: &Request) -> Result<Step> {
             html! { p { "Removes this binding:" } (bindings(request.vhost(), &[&binding], false)) },
         ));
     }
-    request.queues.unbind(request.vhost(), binding).await?;
+    request.queues.unbind(&request.caller, request.vhost(), binding).await?;
     Ok(Step::Done("Removed the binding.".to_owned(), exchange_url(request, request.text("exchange"))))
 }
 
@@ -247,16 +253,20 @@ fn looks_alike(one: &Binding, other: &Binding) -> bool {
     shown(one) == shown(other)
 }
 
+/// The binding that the request names, if the caller may change it.
 fn binding(request: &Request) -> Result<Binding> {
     let to_exchange = request.text("kind") == "exchange";
-    Ok(Binding::from(BindingReport {
+    let binding = Binding::from(BindingReport {
         vhost: request.vhost().to_owned(),
         source: request.required("exchange")?.to_owned(),
         destination: request.required("destination")?.to_owned(),
         destination_type: if to_exchange { DestinationKind::Exchange } else { DestinationKind::Queue },
         key: request.text("key").to_owned(),
         arguments: arguments(request, ArgumentsOf::Binding, drop)?,
-    }))
+    });
+    let change = TopologyChange::Bind(binding.clone());
+    request.authorize(Run, TopologyCommand { vhost: request.vhost().to_owned(), change })?;
+    Ok(binding)
 }
 
 pub(super) fn arguments(request: &Request, owner: ArgumentsOf, note: impl FnMut(String)) -> Result<Values> {

@@ -59,15 +59,17 @@ pub(super) const ACTIONS: &[Action] = &[
 ];
 
 async fn create_vhost(request: &Request) -> Result<Step> {
+    request.operating()?;
     let name = request.required("name")?;
     if !request.is_confirmed() {
         return Ok(Step::Plan(paragraph(format!("Creates the virtual host “{name}”, unless it exists."))));
     }
-    request.queues.add_vhost(name).await?;
+    request.queues.add_vhost(&request.caller, name).await?;
     Ok(Step::Done(format!("The virtual host “{name}” exists."), url("vhosts", &[])))
 }
 
 async fn delete_vhost(request: &Request) -> Result<Step> {
+    request.operating()?;
     let name = request.required("vhost")?;
     let found = request.queues.vhost_reports().into_iter().find(|vhost| vhost.name == name);
     let vhost = found.ok_or_else(|| Failure::missing("virtual host", name))?;
@@ -77,7 +79,7 @@ async fn delete_vhost(request: &Request) -> Result<Step> {
         let message = format!("Deletes {queues} with all messages, {exchanges} and the policies, for good.");
         return Ok(Step::Warning(paragraph(message + " The connections to this virtual host are closed.")));
     }
-    request.queues.drop_vhost(name).await?;
+    request.queues.drop_vhost(&request.caller, name).await?;
     Ok(Step::Done(format!("Deleted the virtual host “{name}”."), url("vhosts", &[])))
 }
 
@@ -106,7 +108,7 @@ async fn set_policy(request: &Request) -> Result<Step> {
             p { "Queues follow it at once. A length limit or an expiry can delete messages, for good." }
         }));
     }
-    request.queues.set_policy(wanted).await?;
+    request.queues.set_policy(&request.caller, wanted).await?;
     Ok(Step::Done(format!("Set policy {name}."), url("policies", &[])))
 }
 
@@ -117,7 +119,7 @@ async fn delete_policy(request: &Request) -> Result<Step> {
         let message = format!("Deletes the policy of {queues}. The next policy that matches takes its place.");
         return Ok(Step::Warning(paragraph(message)));
     }
-    request.queues.drop_policy(request.vhost(), name).await?;
+    request.queues.drop_policy(&request.caller, request.vhost(), name).await?;
     Ok(Step::Done(format!("Deleted policy {name}."), url("policies", &[])))
 }
 
@@ -127,6 +129,7 @@ fn policy(request: &Request, name: &str) -> Result<PolicyReport> {
 }
 
 async fn close_connection(request: &Request) -> Result<Step> {
+    let cluster = request.operating()?;
     let connection = request.connection().await?;
     if !request.is_confirmed() {
         let channels = counted(connection.channels as u64, "channel");
@@ -135,7 +138,7 @@ async fn close_connection(request: &Request) -> Result<Step> {
             p { "Its unacknowledged messages return to their queues, and its exclusive queues are deleted." }
         }));
     }
-    if !request.cluster.close_connection(&connection.name, "closed by an operator").await {
+    if !cluster.close_connection(&connection.name, "closed by an operator").await {
         return Err(Failure::missing("connection", &connection.name));
     }
     Ok(Step::Done("Closed the connection.".to_owned(), url("connections", &[])))

@@ -6,6 +6,7 @@ use axum::http::StatusCode;
 use maud::{Markup, html};
 use model::controller::Topic;
 
+use crate::access::{Permit, Read};
 use crate::config::units::{SeekTo, Whence};
 use crate::console::failure::Result;
 use crate::console::frame::Page;
@@ -25,7 +26,7 @@ const FIELDS: [[&str; 3]; 5] = [
 ];
 
 pub async fn search(request: &Request) -> Result<Page> {
-    let topic = request.topic()?;
+    let topic = request.readable_topic()?;
     let is_search = FIELDS[1..].iter().any(|[name, ..]| request.given(name).is_some());
     let found = if is_search { step(request, &topic).await } else { browse(request, &topic).await };
     let (status, found) = match found {
@@ -49,7 +50,7 @@ pub async fn search(request: &Request) -> Result<Page> {
 }
 
 /// The newest records, or those beside a place.
-async fn browse(request: &Request, topic: &Topic) -> Result<Markup> {
+async fn browse(request: &Request, topic: &Permit<Read, Arc<Topic>>) -> Result<Markup> {
     let (towards, place) = turn(request).unwrap_or((Towards::Older, ""));
     let page = request.log.browse(topic, request.number("partition")?, place, towards, ROWS).await?;
     let end = html! {
@@ -74,7 +75,7 @@ pub fn turn(request: &Request) -> Option<(Towards, &str)> {
 }
 
 /// One step of a search. Its last row fetches the next step: at once, or on a click when a page of records is full.
-async fn step(request: &Request, topic: &Arc<Topic>) -> Result<Markup> {
+async fn step(request: &Request, topic: &Permit<Read, Arc<Topic>>) -> Result<Markup> {
     let from = if request.given("from").is_some() { request.position("from")? } else { Whence::At(SeekTo::Start) };
     let [key, header, value] = ["key", "header", "value"].map(|name| request.text(name).to_owned());
     let filter = Filter { key, header, value };

@@ -7,6 +7,7 @@ use maud::{Markup, html};
 use model::controller::topology::Queue;
 use model::exchange::Destination;
 
+use crate::access::Read;
 use crate::console::failure::Result;
 use crate::console::frame::Page;
 use crate::console::listing::{Key, Listing};
@@ -74,9 +75,16 @@ pub async fn list(request: &Request) -> Result<Page> {
 pub async fn one(request: &Request) -> Result<Page> {
     let queue = request.queue()?;
     let from = request.number("from")?.unwrap_or(0);
+    let permit = request.authorize(Read, queue.clone()).ok();
+    let cursor = async {
+        match &permit {
+            Some(queue) => request.queues.cursor_with_records(queue, from, MESSAGES + 1).await,
+            None => request.queues.cursor(&queue, from, 0).await,
+        }
+    };
     let (report, cursor, consumers, charts) = tokio::join!(
         request.queues.queue_report(&queue),
-        request.queues.cursor(&queue, from, MESSAGES + 1),
+        cursor,
         request.queues.consumers(&queue),
         history(request, Subject::Queue(queue.partition_group), "Backlog"),
     );
@@ -94,7 +102,8 @@ pub async fn one(request: &Request) -> Result<Page> {
         @match &cursor {
             Ok(cursor) => {
                 (card("Cursor", strip(request, cursor)))
-                (messages(request, &report.topic, cursor, &consumers))
+                @if permit.is_some() { (messages(request, &report.topic, cursor, &consumers)) }
+                @else { p.notice.plain { "You may not read the messages of this queue." } }
             }
             Err(error) => { (problem(&error.to_string())) }
         }

@@ -1,14 +1,17 @@
 //! One record: its body as JSON, text or hex, its deaths, how each protocol sees it, and its body as a file.
 
+use std::sync::Arc;
+
+use axum::BoxError;
 use axum::body::Body;
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_LENGTH, CONTENT_TYPE};
 use axum::response::IntoResponse;
 use maud::{Markup, html};
-use model::GroupId;
 use model::controller::Topic;
 use serde_json::Value;
 
 use super::browse::{controls, turn};
+use crate::access::{Permit, Read};
 use crate::config::units::{SeekTo, Whence};
 use crate::console::body;
 use crate::console::failure::{Failure, Result};
@@ -17,7 +20,8 @@ use crate::console::records::{death, nullable};
 use crate::console::request::Request;
 use crate::console::text::{bytes, count, optional, queue_url, reason, record_url, time, url};
 use crate::console::widgets::{button, card, fields, incomplete, numbers, queue_link, table};
-use crate::log::{RecordView, SearchError};
+use crate::log::RecordView;
+use crate::rooms::Rooms;
 
 /// The bytes that are read for the page; as many as a [`RecordView`] has.
 const SHOWN_BYTES: usize = 64 << 10;
@@ -26,11 +30,11 @@ const HEX_BYTES: usize = 16 << 10;
 const DEATHS: &str = "header x-death";
 
 pub async fn page(request: &Request) -> Result<Page> {
-    let topic = request.topic()?;
-    let (log, mut record) = find(request, &topic).await?;
+    let topic = request.readable_topic()?;
+    let (index, mut record) = find(request, &topic).await?;
     let (value, state) = tokio::join!(
-        request.log.value(log, record.offset, 0, SHOWN_BYTES),
-        request.log.state(log, Whence::At(SeekTo::End)),
+        request.log.value(&topic, index, record.offset, 0, SHOWN_BYTES),
+        request.log.state(topic.partitions[index].group, Whence::At(SeekTo::End)),
     );
     let image = request.image();
     let queue = image.queue_of_topic(topic.id);
@@ -69,17 +73,19 @@ pub async fn page(request: &Request) -> Result<Page> {
 
 /// The whole body, byte for byte. The media type never follows the record's own, so no browser runs what it gets.
 pub async fn download(request: &Request) -> Result<Page> {
-    let topic = request.topic()?;
-    let (log, RecordView { partition, offset, value_bytes, .. }) = find(request, &topic).await?;
+    let topic = request.readable_topic()?;
+    let (index, RecordView { partition, offset, value_bytes, .. }) = find(request, &topic).await?;
 
-    let room = request.log.clone();
+    let source = (Rooms::clone(request), request.caller.clone(), Arc::clone(&topic));
     let parts = futures::stream::try_unfold(0, move |from| {
-        let room = room.clone();
+        let (rooms, caller, topic) = source.clone();
         async move {
             if from as u64 >= value_bytes {
-                return Ok::<_, SearchError>(None);
+                return Ok::<_, BoxError>(None);
             }
-            let part = room.value(log, offset, from, usize::MAX).await?;
+            // A right may end during a long download.
+            let topic = rooms.access.authorize(&caller, Read, topic)?;
+            let part = rooms.log.value(&topic, index, offset, from, usize::MAX).await?;
             let next = from + part.len();
             Ok((next > from).then_some((part, next)))
         }
@@ -95,7 +101,7 @@ pub async fn download(request: &Request) -> Result<Page> {
 }
 
 /// The record at `offset`, or the nearest one that is `older` or `newer` than a place: compaction leaves gaps.
-async fn find(request: &Request, topic: &Topic) -> Result<(GroupId, RecordView)> {
+async fn find(request: &Request, topic: &Permit<Read, Arc<Topic>>) -> Result<(usize, RecordView)> {
     let partition = request.number("partition")?.unwrap_or(0);
     let mut offset = request.number("offset")?.unwrap_or(0);
     if let Some((towards, place)) = turn(request) {
@@ -107,7 +113,7 @@ async fn find(request: &Request, topic: &Topic) -> Result<(GroupId, RecordView)>
     }
 
     let record = request.log.record(topic, partition, offset).await?;
-    Ok((topic.partitions[partition].group, record))
+    Ok((partition, record))
 }
 
 /// `value` is the start of the body; a leader of an older build does not give it.

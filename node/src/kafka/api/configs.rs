@@ -6,6 +6,7 @@ use model::controller::{Command, ConfigResource};
 use wire::kafka::{ErrorCode, Str};
 
 use super::control::{self, PATIENCE, refuse_twice};
+use crate::access::Guarded;
 use crate::cluster::outcome;
 use crate::config::Config;
 use crate::kafka::Call;
@@ -48,7 +49,7 @@ pub(super) type Asked<A> = ((i8, String), A);
 
 /// Changes several resources with one command; `change` builds each resource's part of it. Returns the type, name and
 /// refusal, if any, of each resource in request order.
-pub(super) async fn alter<A, T>(
+pub(super) async fn alter<A, T: Guarded>(
     call: &Call,
     asked: Vec<Asked<A>>,
     change: impl Fn(ConfigResource, A) -> Result<T, Refusal>,

@@ -4,15 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures::future::join_all;
 use model::assign::Spot;
 use model::controller::Image;
+use model::controller::security::Resource;
 use model::coordinator::{Consumer, ConsumerMember, Group};
 use wire::kafka::messages::consumer_group_describe::{Assignment, DescribedGroup, Member, TopicPartitions};
 use wire::kafka::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse};
 use wire::kafka::{ErrorCode, Str};
 
-use super::groups::{GROUP_OPERATIONS, code};
+use super::groups::{operations, read};
 use super::uuid;
+use crate::access::Describe;
 use crate::kafka::Call;
-use crate::kafka::view::NO_OPERATIONS;
 
 /// The member's protocol type, from version 1 on.
 const SPEAKS_CLASSIC: i8 = 0;
@@ -24,12 +25,13 @@ pub(in crate::kafka) async fn answer(
     call: Call,
     request: ConsumerGroupDescribeRequest,
 ) -> ConsumerGroupDescribeResponse {
-    let operations = if request.include_authorized_operations { GROUP_OPERATIONS } else { NO_OPERATIONS };
-    let groups = join_all(request.group_ids.into_iter().map(|group| describe(&call, group, operations))).await;
+    let with_operations = request.include_authorized_operations;
+    let groups = join_all(request.group_ids.into_iter().map(|group| describe(&call, group, with_operations))).await;
     ConsumerGroupDescribeResponse { groups, ..Default::default() }
 }
 
-async fn describe(call: &Call, group_id: Str, authorized_operations: i32) -> DescribedGroup {
+async fn describe(call: &Call, group_id: Str, with_operations: bool) -> DescribedGroup {
+    let authorized_operations = operations(call, &group_id, with_operations);
     let image = call.rooms().image();
     let shown = |group: Option<&Group>| match group {
         None => Err(format!("Group {group_id} not found.")),
@@ -40,7 +42,10 @@ async fn describe(call: &Call, group_id: Str, authorized_operations: i32) -> Des
     };
     let described = match group_id.is_empty() {
         true => Err(ErrorCode::InvalidGroupId),
-        false => call.rooms().groups.read_group(group_id.as_str(), shown).await.map_err(|denied| code(&denied)),
+        false => read(call, &group_id, shown).await.and_then(|shown| match shown {
+            Ok(shown) => visible(call, shown).map(Ok),
+            Err(words) => Ok(Err(words)),
+        }),
     };
     let empty = DescribedGroup { group_id: group_id.clone(), authorized_operations, ..Default::default() };
     match described {
@@ -50,6 +55,19 @@ async fn describe(call: &Call, group_id: Str, authorized_operations: i32) -> Des
         }
         Err(code) => DescribedGroup { error_code: code.code(), ..empty },
     }
+}
+
+/// As in Kafka, the client must be allowed to describe the topics that members name. Those of an expression are left out.
+fn visible(call: &Call, mut group: DescribedGroup) -> Result<DescribedGroup, ErrorCode> {
+    for member in &mut group.members {
+        for name in &member.subscribed_topic_names {
+            call.authorize(Describe, Resource::topic(name.as_str()))?;
+        }
+        for assignment in [&mut member.assignment, &mut member.target_assignment] {
+            assignment.topic_partitions.retain(|topic| call.may_describe(Resource::topic(topic.topic_name.as_str())));
+        }
+    }
+    Ok(group)
 }
 
 fn shown(image: &Image, group: &Group, consumer: &Consumer, version: i16) -> DescribedGroup {

@@ -1,10 +1,12 @@
 //! ConsumerGroupHeartbeat (68): a consumer-protocol member joins, stays alive, revokes partitions or leaves (KIP-848).
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 
 use model::assign::{Assignor, Spot};
 use model::controller::features::GROUP_VERSION;
+use model::controller::security::Resource;
 use model::coordinator::consumer::{JOINS, LEAVES, LEAVES_FOR_NOW};
-use model::coordinator::{Beat, Beaten, Code, Who};
+use model::coordinator::{Beat, Beaten, Code, Group, Who};
 use model::{PartitionIndex, TopicId};
 use wire::kafka::messages::consumer_group_heartbeat::{request, response};
 use wire::kafka::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
@@ -12,6 +14,7 @@ use wire::kafka::{ErrorCode, Str};
 
 use super::groups::{code, migration};
 use super::uuid;
+use crate::access::{Permit, Read};
 use crate::groups::{Beating, Denied};
 use crate::kafka::Call;
 use crate::kafka::errors::Refusal;
@@ -29,7 +32,7 @@ pub(in crate::kafka) async fn answer(
         Err(refusal) => Err(refusal),
     };
     match beaten {
-        Ok((member, beaten)) => respond(&call, group.as_str(), member, beaten),
+        Ok((member, beaten)) => respond(&call, group.as_str(), member, beaten).await,
         Err(refusal) => ConsumerGroupHeartbeatResponse {
             error_code: refusal.code.code(),
             error_message: refusal.text(),
@@ -82,7 +85,7 @@ fn check_join(request: &ConsumerGroupHeartbeatRequest) -> Result<(), Refusal> {
     }
 }
 
-fn beating(call: &Call, request: ConsumerGroupHeartbeatRequest) -> Result<Beating, Refusal> {
+fn beating(call: &Call, request: ConsumerGroupHeartbeatRequest) -> Result<Permit<Read, Beating>, Refusal> {
     let assignor = match request.server_assignor.as_ref().map(Str::as_str).filter(|name| !name.is_empty()) {
         None => None,
         Some(name) => Some(Assignor::named(name).ok_or_else(|| {
@@ -113,12 +116,13 @@ fn beating(call: &Call, request: ConsumerGroupHeartbeatRequest) -> Result<Beatin
         let names: BTreeSet<String> = names.iter().map(ToString::to_string).collect();
         names.into_iter().collect()
     };
-    Ok(Beating {
+    let beating = Beating {
         beat,
         names: request.subscribed_topic_names.map(names),
         pattern: request.subscribed_topic_regex.map(|pattern| pattern.to_string()),
         assignor,
-    })
+    };
+    Ok(call.authorize(Read, beating)?)
 }
 
 fn spots(owned: request::TopicPartitions) -> impl Iterator<Item = Spot> {
@@ -126,7 +130,8 @@ fn spots(owned: request::TopicPartitions) -> impl Iterator<Item = Spot> {
     owned.partitions.into_iter().map(move |index| Spot { topic, partition: PartitionIndex(index) })
 }
 
-fn respond(call: &Call, group: &str, member: String, beaten: Beaten) -> ConsumerGroupHeartbeatResponse {
+async fn respond(call: &Call, group: &str, member: String, beaten: Beaten) -> ConsumerGroupHeartbeatResponse {
+    let assigned = assigned(call, group, &member, beaten.assigned).await;
     let image = call.rooms().image();
     let every = image.group_value(group, "consumer.heartbeat.interval.ms", Some(call.rooms().node_id())).parse();
     let leaves = beaten.epoch == LEAVES || beaten.epoch == LEAVES_FOR_NOW;
@@ -134,9 +139,29 @@ fn respond(call: &Call, group: &str, member: String, beaten: Beaten) -> Consumer
         member_id: Some(member.into()),
         member_epoch: beaten.epoch,
         heartbeat_interval_ms: if leaves { 0 } else { every.unwrap_or(5_000) },
-        assignment: beaten.assigned.map(|assigned| Box::new(assignment(&assigned))),
+        assignment: assigned.map(|assigned| Box::new(assignment(&assigned))),
         ..Default::default()
     }
+}
+
+/// An expression may match topics that the client may not describe: they are left out. So a change of the rules can
+/// change what the client is told, although the assignment stays.
+async fn assigned(call: &Call, group: &str, member: &str, mut news: Option<BTreeSet<Spot>>) -> Option<BTreeSet<Spot>> {
+    let changes = call.rooms().access.changes();
+    if news.is_none() && call.client.assigned_under.load(Ordering::Relaxed) != changes {
+        let by_expression = |group: Option<&Group>| {
+            let member = group?.consumer()?.members.get(member)?;
+            member.subscription.pattern.as_ref().map(|_| member.assigned.clone())
+        };
+        news = call.rooms().groups.read_group(group, by_expression).await.ok()?;
+    }
+    call.client.assigned_under.store(changes, Ordering::Relaxed);
+
+    let image = call.rooms().image();
+    let is_hidden = |spot: &Spot| {
+        image.topic_by_id(spot.topic).is_some_and(|topic| !call.may_describe(Resource::topic(&topic.name)))
+    };
+    Some(news?.into_iter().filter(|spot| !is_hidden(spot)).collect())
 }
 
 fn assignment(assigned: &BTreeSet<Spot>) -> response::Assignment {

@@ -8,11 +8,12 @@ use model::controller::{self, Command, Outcome};
 use tokio::time::{Instant, sleep, timeout};
 use wire::kafka::ErrorCode;
 
+use crate::access::{self, Guarded, Run};
+use crate::base;
 use crate::cluster::NotSecured;
 use crate::kafka::Call;
 use crate::kafka::errors::{Refusal, Verb};
 use crate::kafka::view;
-use crate::{access, base};
 
 /// The timeout of requests that carry none: Kafka's `request.timeout.ms`.
 pub(super) const PATIENCE: Duration = Duration::from_secs(30);
@@ -32,14 +33,20 @@ pub(super) fn patience(timeout_ms: i32) -> Duration {
     }
 }
 
-/// Proposes the items that were not refused. `command` builds the command; `results` splits its outcome by item.
-pub(super) async fn each<T, R>(
+/// Proposes the items that were not refused and are allowed. `command` builds the command; `results` splits its outcome by item.
+pub(super) async fn each<T: Guarded, R>(
     call: &Call,
     patience: Duration,
     items: Vec<Result<T, Refusal>>,
     command: impl FnOnce(Vec<T>) -> Command,
     results: Results<R>,
 ) -> Vec<Result<R, Refusal>> {
+    let allowed = |item: T| {
+        let permit = call.authorize(Run, item)?;
+        call.note(&permit);
+        Ok(permit.into_inner())
+    };
+    let items = items.into_iter().map(|item| item.and_then(allowed)).collect();
     each_by(items, |proposed| propose(call, patience, command(proposed), results)).await
 }
 
@@ -49,16 +56,20 @@ pub(super) async fn secure_each(
     changes: Vec<Result<SecurityChange, Refusal>>,
 ) -> Vec<Result<(), Refusal>> {
     let secure = |changes| async move {
-        match call.rooms().cluster.secure(&call.caller, changes).await {
-            Ok(secured) => Ok(secured.results.into_iter().map(|result| result.map_err(refusal)).collect()),
-            Err(NotSecured::Refused(error)) => Err(refusal(error)),
-            Err(NotSecured::Access(why)) if why != access::Refusal::Unsure => {
-                Err(Refusal::new(ErrorCode::ClusterAuthorizationFailed, why.to_string()))
-            }
-            Err(other) => Err(Refusal::new(ErrorCode::RequestTimedOut, other.to_string())),
-        }
+        let secured = call.rooms().cluster.secure(&call.caller, changes).await.map_err(not_secured)?;
+        Ok(secured.results.into_iter().map(|result| result.map_err(refusal)).collect())
     };
     each_by(changes, secure).await
+}
+
+pub(super) fn not_secured(why: NotSecured) -> Refusal {
+    match why {
+        NotSecured::Refused(error) => refusal(error),
+        NotSecured::Access(why) if why != access::Refusal::Unsure => {
+            Refusal::new(ErrorCode::ClusterAuthorizationFailed, why.to_string())
+        }
+        other => Refusal::new(ErrorCode::RequestTimedOut, other.to_string()),
+    }
 }
 
 async fn each_by<T, R, F>(items: Vec<Result<T, Refusal>>, propose: impl FnOnce(Vec<T>) -> F) -> Vec<Result<R, Refusal>>
@@ -94,7 +105,7 @@ async fn propose<R>(
     command: Command,
     results: Results<R>,
 ) -> Result<Vec<Result<R, Refusal>>, Refusal> {
-    let reply = match timeout(patience, call.rooms().cluster.control(command)).await {
+    let reply = match timeout(patience, call.rooms().cluster.control(call.authorize(Run, command)?)).await {
         Ok(reply) => reply.map_err(|error| Verb::Control.refusal(&error))?,
         Err(_elapsed) => return Err(Refusal::new(ErrorCode::RequestTimedOut, "the controller did not answer in time")),
     };

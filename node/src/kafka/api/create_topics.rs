@@ -2,6 +2,7 @@
 use std::collections::BTreeMap;
 
 use model::controller::image::Configs;
+use model::controller::security::{Operation, Resource};
 use model::controller::{Command, ConfigResource, CreateTopics, CreatedTopic, Image, NewTopic, Topic};
 use model::{NodeId, TopicId};
 use tokio::time::Instant;
@@ -114,6 +115,7 @@ fn success(
     validate_only: bool,
 ) -> CreatableTopicResult {
     let topic = Topic { id: created.id, name: created.name, configs, partitions: Vec::new() };
+    let shows_configs = call.rooms().access.may(&call.caller, Operation::DescribeConfigs, Resource::topic(&topic.name));
     let statics = statics(call.rooms().config());
     let entry = |described: model::controller::Described<'_>| CreatableTopicConfigs {
         name: Str::from_static(described.key.name),
@@ -128,7 +130,12 @@ fn success(
         topic_id: if validate_only { wire::kafka::Uuid::ZERO } else { uuid(topic.id) },
         num_partitions: created.partitions,
         replication_factor: created.replication,
-        configs: (call.version >= CONFIGS_FROM).then(|| described().collect()),
+        configs: (call.version >= CONFIGS_FROM && shows_configs).then(|| described().collect()),
+        topic_config_error_code: if shows_configs || call.version < CONFIGS_FROM {
+            0
+        } else {
+            ErrorCode::TopicAuthorizationFailed.code()
+        },
         name: topic.name.into(),
         ..Default::default()
     }

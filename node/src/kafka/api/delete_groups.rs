@@ -6,19 +6,25 @@ use wire::kafka::messages::{DeleteGroupsRequest, DeleteGroupsResponse};
 use wire::kafka::{ErrorCode, Str};
 
 use super::groups::{code, refusal};
+use crate::access::Run;
 use crate::kafka::Call;
 
 pub(in crate::kafka) async fn answer(call: Call, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
-    let results = join_all(request.groups_names.into_iter().map(|group| delete(&call, group))).await;
+    let results = join_all(request.groups_names.into_iter().map(|group| result(&call, group))).await;
     DeleteGroupsResponse { results, ..Default::default() }
 }
 
-async fn delete(call: &Call, group_id: Str) -> DeletableGroupResult {
-    let command = Command::DeleteGroup(group_id.to_string());
-    let code = match call.rooms().groups.group_command(group_id.as_str(), command).await {
-        Ok(Reply::Done(deleted)) => deleted.map_or_else(refusal, |()| ErrorCode::None),
-        Ok(_) => ErrorCode::UnknownServerError,
-        Err(denied) => code(&denied),
-    };
-    DeletableGroupResult { group_id, error_code: code.code(), ..Default::default() }
+async fn result(call: &Call, group_id: Str) -> DeletableGroupResult {
+    let error_code = delete(call, &group_id).await.err().unwrap_or(ErrorCode::None).code();
+    DeletableGroupResult { group_id, error_code, ..Default::default() }
+}
+
+async fn delete(call: &Call, group: &Str) -> Result<(), ErrorCode> {
+    let command = call.authorize(Run, Command::DeleteGroup(group.to_string()))?;
+    call.note(&command);
+    match call.rooms().groups.group_command(group.as_str(), command).await {
+        Ok(Reply::Done(deleted)) => deleted.map_err(refusal),
+        Ok(_) => Err(ErrorCode::UnknownServerError),
+        Err(denied) => Err(code(&denied)),
+    }
 }

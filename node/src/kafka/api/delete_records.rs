@@ -11,6 +11,7 @@ use wire::kafka::{ErrorCode, Str};
 
 use super::control::patience;
 use super::partition_of;
+use crate::access::Delete;
 use crate::kafka::Call;
 use crate::kafka::errors::Verb;
 
@@ -46,7 +47,9 @@ async fn answer_partition(
 }
 
 async fn delete(call: &Call, topic: &Str, asked: &DeleteRecordsPartition) -> Result<i64, ErrorCode> {
-    let partition = partition_of(&call.rooms().image(), topic, asked.partition_index)?;
+    let partition = partition_of(call, Delete, topic, asked.partition_index)?;
+    let records = format!("partition {} of topic '{topic}' up to offset {}", asked.partition_index, asked.offset);
+    call.rooms().access.note_change(&call.caller, format_args!("DeleteRecords: {records}"));
     if asked.offset < -1 {
         return Err(ErrorCode::OffsetOutOfRange);
     }

@@ -1,12 +1,14 @@
 //! DeleteTopics (20): by name, or by id from version 6 on (KIP-516).
 use model::TopicId;
+use model::controller::security::Authorization;
 use model::controller::{Command, DeleteTopics, TopicRef};
 use wire::kafka::messages::delete_topics::{DeletableTopicResult, DeleteTopicState};
 use wire::kafka::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
 use wire::kafka::{ErrorCode, Str, Uuid};
 
 use super::control::{self, patience, refuse_twice};
-use super::uuid;
+use super::{topic, uuid};
+use crate::access::Delete;
 use crate::cluster::outcome;
 use crate::kafka::Call;
 use crate::kafka::errors::Refusal;
@@ -28,7 +30,7 @@ pub(in crate::kafka) async fn answer(call: Call, request: DeleteTopicsRequest) -
         None => format!("Duplicate topic id {}.", TopicId(*id)),
     };
     let items = refuse_twice(keys.collect(), words);
-    let items = items.into_iter().map(|item| reference(&item?.1)).collect();
+    let items = items.into_iter().map(|item| reference(&call, &item?.1)).collect();
     let command = |topics| Command::DeleteTopics(DeleteTopics { topics });
     let results = control::each(&call, patience(request.timeout_ms), items, command, outcome::deleted);
     let responses = asked.into_iter().zip(results.await).map(|(asked, result)| match result {
@@ -50,13 +52,17 @@ fn by_name(name: Str) -> DeleteTopicState {
     DeleteTopicState { name: Some(name), ..Default::default() }
 }
 
-fn reference(asked: &DeleteTopicState) -> Result<TopicRef, Refusal> {
+fn reference(call: &Call, asked: &DeleteTopicState) -> Result<TopicRef, Refusal> {
     let refuse = |words: &str| Err(Refusal::new(ErrorCode::InvalidRequest, words));
     match &asked.name {
         Some(_) if asked.topic_id != Uuid::ZERO => refuse("You may not specify both topic name and topic id."),
         Some(name) => Ok(TopicRef::Name(name.as_str().to_owned())),
         None if asked.topic_id == Uuid::ZERO => refuse("Neither topic name nor id were specified."),
-        None => Ok(TopicRef::Id(TopicId(asked.topic_id.to_bytes()))),
+        None if call.rooms().access.switches().authorization == Authorization::Open => {
+            Ok(TopicRef::Id(TopicId(asked.topic_id.to_bytes())))
+        }
+        // Rules know names, so this node must know the topic.
+        None => Ok(TopicRef::Id(topic(call, Delete, &call.rooms().image(), &Str::default(), asked.topic_id)?.id)),
     }
 }
 

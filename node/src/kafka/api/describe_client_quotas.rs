@@ -1,8 +1,11 @@
 //! DescribeClientQuotas (48): there are no quotas. Kafka's tool asks for them before it shows a user's credentials.
+use model::controller::security::Resource;
 use wire::kafka::messages::{DescribeClientQuotasRequest, DescribeClientQuotasResponse};
 
+use crate::access::DescribeConfigs;
 use crate::kafka::Call;
 
-pub(in crate::kafka) async fn answer(_: Call, _: DescribeClientQuotasRequest) -> DescribeClientQuotasResponse {
-    DescribeClientQuotasResponse { error_message: None, entries: Some(Vec::new()), ..Default::default() }
+pub(in crate::kafka) async fn answer(call: Call, _: DescribeClientQuotasRequest) -> DescribeClientQuotasResponse {
+    let error_code = call.authorize(DescribeConfigs, Resource::CLUSTER).map_or_else(|code| code.code(), |_| 0);
+    DescribeClientQuotasResponse { error_code, error_message: None, entries: Some(Vec::new()), ..Default::default() }
 }

@@ -1,5 +1,6 @@
 //! DescribeCluster (60): the nodes, also fenced ones if asked for (KIP-700, KIP-919, KIP-1073).
 use model::NodeId;
+use model::controller::security::Resource;
 use wire::kafka::messages::describe_cluster::DescribeClusterBroker;
 use wire::kafka::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use wire::kafka::{ErrorCode, Str};
@@ -7,7 +8,7 @@ use wire::kafka::{ErrorCode, Str};
 use super::node;
 use crate::kafka::Call;
 use crate::kafka::errors::Refusal;
-use crate::kafka::view::{self, CLUSTER_OPERATIONS, NO_OPERATIONS};
+use crate::kafka::view::{self, NO_OPERATIONS};
 
 /// Endpoint types: what the client wants addresses of.
 const BROKERS: i8 = 1;
@@ -39,7 +40,7 @@ pub(in crate::kafka) async fn answer(call: Call, request: DescribeClusterRequest
         controller_id: node(call.rooms().controller().unwrap_or(call.rooms().node_id())),
         brokers: brokers.collect(),
         cluster_authorized_operations: match request.include_cluster_authorized_operations {
-            true => CLUSTER_OPERATIONS,
+            true => call.operations(Resource::CLUSTER),
             false => NO_OPERATIONS,
         },
         ..Default::default()

@@ -10,8 +10,9 @@ use wire::kafka::{ErrorCode, Str};
 
 use super::configs::{BROKER_LOGGER, resource, statics};
 use super::loggers;
+use crate::access::DescribeConfigs;
+use crate::kafka::Call;
 use crate::kafka::errors::Refusal;
-use crate::kafka::{Call, Rooms};
 
 /// What the client wants to see of each key.
 #[derive(Clone, Copy)]
@@ -27,7 +28,7 @@ pub(in crate::kafka) async fn answer(call: Call, request: DescribeConfigsRequest
     let describe = |asked: DescribeConfigsResource| {
         let found = match asked.resource_type {
             BROKER_LOGGER => loggers::describe(&call, asked.resource_name.as_str()),
-            _ => find(call.rooms(), &image, &statics, &asked).map(|described| entries(described, detail)),
+            _ => find(&call, &image, &statics, &asked).map(|described| entries(described, detail)),
         };
         result(asked, found)
     };
@@ -35,13 +36,14 @@ pub(in crate::kafka) async fn answer(call: Call, request: DescribeConfigsRequest
 }
 
 fn find<'a>(
-    rooms: &Rooms,
+    call: &Call,
     image: &'a Image,
     statics: &Configs,
     asked: &DescribeConfigsResource,
 ) -> Result<Vec<Described<'a>>, Refusal> {
+    let rooms = call.rooms();
     let this = rooms.node_id();
-    match resource(asked.resource_type, asked.resource_name.as_str())? {
+    match call.authorize(DescribeConfigs, resource(asked.resource_type, asked.resource_name.as_str())?)?.into_inner() {
         ConfigResource::Topic(name) => match image.topic(&name) {
             Some(topic) => Ok(image.describe_topic(topic, Some(this), statics)),
             None => Err(unknown_topic(&name)),

@@ -6,23 +6,23 @@ use wire::kafka::messages::describe_groups::{DescribedGroup, DescribedGroupMembe
 use wire::kafka::messages::{DescribeGroupsRequest, DescribeGroupsResponse};
 use wire::kafka::{ErrorCode, Str};
 
-use super::groups::{GROUP_OPERATIONS, code};
+use super::groups::{operations, read};
 use crate::kafka::Call;
-use crate::kafka::view::NO_OPERATIONS;
 
 /// A group that does not exist is an error from this version on; before, it is dead (KIP-1043).
 const NOT_FOUND_FROM: i16 = 6;
 
 pub(in crate::kafka) async fn answer(call: Call, request: DescribeGroupsRequest) -> DescribeGroupsResponse {
-    let operations = if request.include_authorized_operations { GROUP_OPERATIONS } else { NO_OPERATIONS };
-    let groups = join_all(request.groups.into_iter().map(|group| describe(&call, group, operations))).await;
+    let with_operations = request.include_authorized_operations;
+    let groups = join_all(request.groups.into_iter().map(|group| describe(&call, group, with_operations))).await;
     DescribeGroupsResponse { groups, ..Default::default() }
 }
 
-async fn describe(call: &Call, group_id: Str, authorized_operations: i32) -> DescribedGroup {
+async fn describe(call: &Call, group_id: Str, with_operations: bool) -> DescribedGroup {
+    let authorized_operations = operations(call, &group_id, with_operations);
     let described = match group_id.is_empty() {
         true => Err(ErrorCode::InvalidGroupId),
-        false => call.rooms().groups.read_group(group_id.as_str(), shown).await.map_err(|denied| code(&denied)),
+        false => read(call, &group_id, shown).await,
     };
     let empty = DescribedGroup { group_id: group_id.clone(), authorized_operations, ..Default::default() };
     match described {

@@ -3,15 +3,27 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::controller::Duty;
+use model::controller::security::Resource;
 use wire::kafka::messages::describe_log_dirs::{
     DescribableLogDirTopic, DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
 use wire::kafka::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 
+use crate::access::Describe;
 use crate::cluster::LogDir;
 use crate::kafka::Call;
 
+/// The response as a whole has an error from this version on; before, a refusal lists no folder.
+const ERROR_FROM: i16 = 3;
+
 pub(in crate::kafka) async fn answer(call: Call, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse {
+    if let Err(code) = call.authorize(Describe, Resource::CLUSTER) {
+        return DescribeLogDirsResponse {
+            error_code: if call.version >= ERROR_FROM { code.code() } else { 0 },
+            ..Default::default()
+        };
+    }
+
     let wanted = request.topics.as_deref().map(wanted);
     let is_cordoned = call.rooms().image().duty(call.rooms().node_id()) == Some(Duty::Leaving);
     let result = |dir| DescribeLogDirsResult { is_cordoned, ..describe(dir, wanted.as_ref()) };

@@ -4,6 +4,7 @@ use wire::kafka::messages::describe_producers::{PartitionResponse, ProducerState
 use wire::kafka::messages::{DescribeProducersRequest, DescribeProducersResponse};
 
 use super::{NONE, partition_of};
+use crate::access::Read;
 use crate::kafka::Call;
 use crate::kafka::errors::{Refusal, Verb};
 
@@ -29,8 +30,8 @@ fn describe_topic(call: &Call, asked: &TopicRequest) -> TopicResponse {
 }
 
 fn producers(call: &Call, topic: &Str, index: i32) -> Result<Vec<ProducerState>, Refusal> {
-    let partition = partition_of(&call.rooms().image(), topic, index)?;
-    let producers = call.rooms().log.producers(partition).map_err(|error| Verb::Read.refusal(&error))?;
+    let partition = partition_of(call, Read, topic, index)?;
+    let producers = call.rooms().log.producers(*partition).map_err(|error| Verb::Read.refusal(&error))?;
     let state = |producer: model::producer::Producer| ProducerState {
         producer_id: producer.id,
         producer_epoch: producer.epoch.into(),

@@ -1,5 +1,6 @@
 //! DescribeQuorum (55): the progress of the controller's replicas (KIP-595, KIP-836), with Raft indexes as offsets. Any
 //! node answers by asking the controller's leader.
+use model::controller::security::Resource;
 use model::{GroupId, NodeId};
 use wire::kafka::messages::describe_quorum::request::TopicData as AskedTopic;
 use wire::kafka::messages::describe_quorum::response::{Listener, Node, PartitionData, ReplicaState, TopicData};
@@ -7,6 +8,7 @@ use wire::kafka::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
 use wire::kafka::{ErrorCode, Str, Uuid};
 
 use super::{NONE, node};
+use crate::access::Describe;
 use crate::base::AskError;
 use crate::cluster::{ListenerKind, Member, Quorum};
 use crate::kafka::Call;
@@ -19,6 +21,10 @@ const CONTROLLER_LISTENER: Str = Str::from_static("CONTROLLER");
 const NODES_FROM: i16 = 2;
 
 pub(in crate::kafka) async fn answer(call: Call, request: DescribeQuorumRequest) -> DescribeQuorumResponse {
+    if let Err(code) = call.authorize(Describe, Resource::CLUSTER) {
+        return DescribeQuorumResponse { error_code: code.code(), ..Default::default() };
+    }
+
     let quorum = call.rooms().cluster.quorum(GroupId::CONTROLLER).await;
     let topics = request.topics.iter().map(|topic| describe_topic(&call, topic, &quorum)).collect();
     let nodes = match &quorum {

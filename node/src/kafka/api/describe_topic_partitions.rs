@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use model::GroupId;
+use model::controller::security::Resource;
 use wire::kafka::ErrorCode;
 use wire::kafka::messages::describe_topic_partitions::response::Cursor;
 use wire::kafka::messages::describe_topic_partitions::{
@@ -12,9 +13,10 @@ use wire::kafka::messages::describe_topic_partitions::{
 use wire::kafka::messages::{DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse};
 
 use super::uuid;
+use crate::access::Describe;
 use crate::base::Leader;
 use crate::kafka::Call;
-use crate::kafka::view::{self, PartitionView, TOPIC_OPERATIONS, View};
+use crate::kafka::view::{self, NO_OPERATIONS, PartitionView, View};
 
 /// Most partitions of one response: Kafka's `max.request.partition.size.limit`.
 const PAGE_PARTITIONS_MAX: usize = 2000;
@@ -24,17 +26,25 @@ pub(in crate::kafka) async fn answer(
     request: DescribeTopicPartitionsRequest,
 ) -> DescribeTopicPartitionsResponse {
     let view = view::now(call.rooms());
-    let asked = request.topics.iter().map(|topic| topic.name.as_str().to_owned()).collect();
+    let asked: BTreeSet<String> = request.topics.iter().map(|topic| topic.name.as_str().to_owned()).collect();
     let from = request.cursor.map(|cursor| (cursor.topic_name.as_str().to_owned(), cursor.partition_index));
     let limit = usize::try_from(request.response_partition_limit).unwrap_or(0).clamp(1, PAGE_PARTITIONS_MAX);
-    page(&view, &asked, from, limit)
+    let operations = |name: &str| {
+        let topic = Resource::topic(name);
+        let is_shown =
+            if asked.is_empty() { call.may_describe(topic.clone()) } else { call.authorize(Describe, &topic).is_ok() };
+        is_shown.then(|| call.operations(topic))
+    };
+    page(&view, &asked, from, limit, operations)
 }
 
+/// `operations` has none for a topic that the client may not describe.
 fn page(
     view: &View<impl Fn(GroupId) -> Leader>,
     asked: &BTreeSet<String>,
     from: Option<(String, i32)>,
     limit: usize,
+    operations: impl Fn(&str) -> Option<i32>,
 ) -> DescribeTopicPartitionsResponse {
     let (first, start) = from.unwrap_or_default();
     let range = (Bound::Included(first.as_str()), Bound::Unbounded);
@@ -45,12 +55,19 @@ fn page(
     let mut answer = DescribeTopicPartitionsResponse::default();
     let mut left = limit;
     for name in names {
+        let Some(topic_authorized_operations) = operations(name) else {
+            if !asked.is_empty() {
+                answer.topics.push(forbidden(name));
+            }
+            continue;
+        };
         let start = if name == first { usize::try_from(start).unwrap_or(0) } else { 0 };
         if left == 0 {
             answer.next_cursor = Some(cursor(name, start));
             break;
         }
-        let topic = describe(view, name, start, left);
+        let topic =
+            DescribeTopicPartitionsResponseTopic { topic_authorized_operations, ..describe(view, name, start, left) };
         left -= topic.partitions.len();
         let next = start + topic.partitions.len();
         let count = view.image.topic(name).map_or(0, |topic| topic.partitions.len());
@@ -74,11 +91,8 @@ fn describe(
     start: usize,
     limit: usize,
 ) -> DescribeTopicPartitionsResponseTopic {
-    let mut described = DescribeTopicPartitionsResponseTopic {
-        name: Some(name.to_owned().into()),
-        topic_authorized_operations: TOPIC_OPERATIONS,
-        ..Default::default()
-    };
+    let mut described =
+        DescribeTopicPartitionsResponseTopic { name: Some(name.to_owned().into()), ..Default::default() };
     match view.image.topic(name) {
         Some(topic) => {
             described.topic_id = uuid(topic.id);
@@ -88,6 +102,15 @@ fn describe(
         None => described.error_code = unknown(name).code(),
     }
     described
+}
+
+fn forbidden(name: &str) -> DescribeTopicPartitionsResponseTopic {
+    DescribeTopicPartitionsResponseTopic {
+        name: Some(name.to_owned().into()),
+        error_code: ErrorCode::TopicAuthorizationFailed.code(),
+        topic_authorized_operations: NO_OPERATIONS,
+        ..Default::default()
+    }
 }
 
 fn unknown(name: &str) -> ErrorCode {
@@ -126,7 +149,7 @@ mod tests {
         let mut from = None;
         let mut pages = 0;
         loop {
-            let answer = page(&view, &asked, from.take(), limit);
+            let answer = page(&view, &asked, from.take(), limit, |_| Some(0));
             pages += 1;
             for topic in &answer.topics {
                 let name = topic.name.as_ref().unwrap().to_string();
@@ -162,7 +185,8 @@ mod tests {
     fn unknown_and_illegal_names_are_told_apart() {
         let view = view(&[1], &[]);
         let asked = ["nope".to_owned(), "bad name".to_owned()].into();
-        let codes: Vec<i16> = page(&view, &asked, None, 10).topics.iter().map(|topic| topic.error_code).collect();
+        let codes: Vec<i16> =
+            page(&view, &asked, None, 10, |_| Some(0)).topics.iter().map(|topic| topic.error_code).collect();
         assert_eq!(codes, [ErrorCode::InvalidTopic.code(), ErrorCode::UnknownTopicOrPartition.code()]);
     }
 }

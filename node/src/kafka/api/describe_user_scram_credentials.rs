@@ -1,10 +1,12 @@
 //! DescribeUserScramCredentials (50): the mechanisms and iterations of users (KIP-554). Never shows a salt or a key.
+use model::controller::security::Resource;
 use model::controller::security::{Algorithm, Security};
 use wire::kafka::messages::describe_user_scram_credentials::{CredentialInfo, DescribeUserScramCredentialsResult};
 use wire::kafka::messages::{DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse};
 use wire::kafka::{ErrorCode, Str};
 
 use super::scram_mechanism;
+use crate::access::Describe;
 use crate::kafka::Call;
 use crate::kafka::errors::Refusal;
 
@@ -12,6 +14,14 @@ pub(in crate::kafka) async fn answer(
     call: Call,
     request: DescribeUserScramCredentialsRequest,
 ) -> DescribeUserScramCredentialsResponse {
+    if let Err(code) = call.authorize(Describe, Resource::CLUSTER) {
+        return DescribeUserScramCredentialsResponse {
+            error_code: code.code(),
+            error_message: None,
+            ..Default::default()
+        };
+    }
+
     let image = call.rooms().image();
     let security = image.security();
     let mut names: Vec<String> =

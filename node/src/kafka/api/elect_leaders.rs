@@ -8,22 +8,27 @@ use wire::kafka::messages::{ElectLeadersRequest, ElectLeadersResponse};
 use wire::kafka::{ErrorCode, Str};
 
 use super::control::patience;
-use super::partition_of;
+use super::groups::spot;
+use crate::access::Alter;
 use crate::base::PartitionRef;
-use crate::cluster::Unmoved;
+use crate::cluster::{Operating, Unmoved};
 use crate::kafka::Call;
 use crate::kafka::errors::Refusal;
 
+/// The response as a whole has an error from this version on.
+const ERROR_FROM: i16 = 1;
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
 /// Elections of one request under way at once: each stops its partition for some milliseconds.
 const AT_ONCE: usize = 16;
 
 pub(in crate::kafka) async fn answer(call: Call, request: ElectLeadersRequest) -> ElectLeadersResponse {
+    let cluster = call.authorize(Alter, call.rooms().cluster.clone()).inspect(|permit| call.note(permit));
     let image = call.rooms().image();
     // When asked for all partitions, Kafka omits those that need no election.
     let all = request.topic_partitions.is_none();
     let asked: Vec<(Str, i32)> = match request.topic_partitions {
+        None if cluster.is_err() => Vec::new(),
         None => every(&image),
         Some(topics) => topics
             .into_iter()
@@ -34,11 +39,14 @@ pub(in crate::kafka) async fn answer(call: Call, request: ElectLeadersRequest) -
     let election = request.election_type;
     let elect = |(topic, index): (Str, i32)| {
         let call = &call;
-        let partition = partition_of(&image, &topic, index);
+        let found =
+            cluster.as_ref().map_err(|code| *code).and_then(|cluster| Ok((cluster, find(&image, &topic, index)?)));
         async move {
             let late = |_elapsed| Err(Refusal::from(ErrorCode::RequestTimedOut));
-            let elected = match partition {
-                Ok(partition) => timeout_at(deadline, elect(call, election, partition)).await.unwrap_or_else(late),
+            let elected = match found {
+                Ok((cluster, partition)) => {
+                    timeout_at(deadline, elect(call, cluster, election, partition)).await.unwrap_or_else(late)
+                }
                 Err(code) => Err(code.into()),
             };
             (topic, index, elected.err())
@@ -60,7 +68,8 @@ pub(in crate::kafka) async fn answer(call: Call, request: ElectLeadersRequest) -
             }
         }
     }
-    ElectLeadersResponse { replica_election_results, ..Default::default() }
+    let error_code = cluster.err().filter(|_| call.version >= ERROR_FROM).map_or(0, |code| code.code());
+    ElectLeadersResponse { error_code, replica_election_results, ..Default::default() }
 }
 
 fn every(image: &Image) -> Vec<(Str, i32)> {
@@ -71,11 +80,15 @@ fn every(image: &Image) -> Vec<(Str, i32)> {
     partitions.collect()
 }
 
-async fn elect(call: &Call, election: i8, partition: PartitionRef) -> Result<(), Refusal> {
-    let rooms = call.rooms();
+fn find(image: &Image, topic: &Str, index: i32) -> Result<PartitionRef, ErrorCode> {
+    let spot = spot(image.topic(topic.as_str()).ok_or(ErrorCode::UnknownTopicOrPartition)?, index)?;
+    Ok(PartitionRef { topic: spot.topic, index: spot.partition })
+}
+
+async fn elect(call: &Call, cluster: &Operating, election: i8, partition: PartitionRef) -> Result<(), Refusal> {
     match election {
-        PREFERRED => rooms.cluster.transfer(partition, None).await.map(drop).map_err(|unmoved| refusal(&unmoved)),
-        UNCLEAN if rooms.log.is_led(partition) => Err(ErrorCode::ElectionNotNeeded.into()),
+        PREFERRED => cluster.transfer(partition, None).await.map(drop).map_err(|unmoved| refusal(&unmoved)),
+        UNCLEAN if call.rooms().log.is_led(partition) => Err(ErrorCode::ElectionNotNeeded.into()),
         UNCLEAN => {
             let words = "Only a majority of the replicas elects a leader; there is no unclean election.";
             Err(Refusal::new(ErrorCode::EligibleLeadersNotAvailable, words))

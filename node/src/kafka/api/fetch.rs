@@ -15,6 +15,7 @@ use wire::kafka::messages::{self, FetchRequest};
 use wire::kafka::{BatchHeader, ErrorCode, Uuid};
 
 use super::{endpoints, epoch, node, partition, topic};
+use crate::access::{Permit, Read};
 use crate::base::{Error as BaseError, Leader, PartitionRef};
 use crate::kafka::Call;
 use crate::kafka::answer::Error;
@@ -92,11 +93,17 @@ async fn fetch(call: &Call, request: &FetchRequest, wanted: &[Wanted]) -> (Round
     let deadline = Instant::now() + wait;
     let max_bytes = usize::try_from(request.max_bytes).unwrap_or(0).min(call.shared.limits.fetch_bytes_max);
     let min_bytes = usize::try_from(request.min_bytes).unwrap_or(0).min(max_bytes);
-    let found = find_all(call, wanted);
-    let partitions: Vec<PartitionRef> = found.iter().filter_map(|found| found.ok()).collect();
+    let access = &call.rooms().access;
+    let mut changes = access.changes();
+    let mut found = find_all(call, wanted);
+    let partitions: Vec<PartitionRef> = found.iter().flatten().map(|partition| **partition).collect();
     let mut wake = call.rooms().log.wake(&partitions);
     loop {
         let (mut held, granted) = call.shared.budget.fetch(max_bytes).await;
+        if access.changes() != changes {
+            changes = access.changes();
+            found = find_all(call, wanted);
+        }
         let mut round = read_all(call, request, wanted, &found, granted).await;
         if round.bytes > granted {
             // The first batch exceeds the reserved memory: reserve enough and read again.
@@ -105,6 +112,10 @@ async fn fetch(call: &Call, request: &FetchRequest, wanted: &[Wanted]) -> (Round
             held = call.shared.budget.fetch_whole(bytes).await;
             round = read_all(call, request, wanted, &found, granted).await;
         }
+        // Reading takes time, in which a right may have ended.
+        if access.changes() != changes {
+            continue;
+        }
         held.shrink_to(round.bytes);
         let enough = round.bytes >= min_bytes;
         if enough || round.is_due || partitions.is_empty() || Instant::now() >= deadline {
@@ -112,7 +123,11 @@ async fn fetch(call: &Call, request: &FetchRequest, wanted: &[Wanted]) -> (Round
         }
         drop((round, held));
         // On the deadline one more read answers with whatever is there.
-        let _woken_or_late = timeout_at(deadline, wake.changed()).await;
+        tokio::select! {
+            biased;
+            _woken_or_late = timeout_at(deadline, wake.changed()) => {}
+            () = access.changed_since(changes) => {}
+        }
     }
 }
 
@@ -120,7 +135,7 @@ async fn read_all(call: &Call, request: &FetchRequest, wanted: &[Wanted], found:
     let mut round = Round { left: granted, ..Round::default() };
     for (wanted, found) in wanted.iter().zip(found) {
         let mut answer = match found {
-            Ok(partition) => read(call, *partition, wanted, &mut round).await,
+            Ok(partition) => read(call, partition.clone(), wanted, &mut round).await,
             Err(code) => FetchedPartition::empty(wanted.key.partition, *code),
         };
         answer.aborted_transactions = (request.isolation_level == READ_COMMITTED).then(Vec::new);
@@ -141,24 +156,29 @@ impl Round {
     }
 }
 
-type Found = Result<PartitionRef, ErrorCode>;
+type Found = Result<Permit<Read, PartitionRef>, ErrorCode>;
 
 /// The partitions as this node knows them.
 fn find_all(call: &Call, wanted: &[Wanted]) -> Vec<Found> {
     let image = call.rooms().image();
-    wanted.iter().map(|wanted| find(call.version, &image, &wanted.key)).collect()
+    wanted.iter().map(|wanted| find(call, &image, &wanted.key)).collect()
 }
 
-fn find(version: i16, image: &Image, key: &Key) -> Found {
-    if version >= TOPIC_IDS_FROM && key.id == Uuid::ZERO {
+fn find(call: &Call, image: &Image, key: &Key) -> Found {
+    if call.version >= TOPIC_IDS_FROM && key.id == Uuid::ZERO {
         return Err(ErrorCode::UnknownTopicId);
     }
-    partition(topic(image, &key.topic, key.id)?, key.partition)
+    partition(&topic(call, Read, image, &key.topic, key.id)?, key.partition)
 }
 
 /// Reads one partition. The first batch of a response is returned even if it exceeds the limit, so that a consumer
 /// always makes progress (KIP-74).
-async fn read(call: &Call, partition: PartitionRef, wanted: &Wanted, round: &mut Round) -> FetchedPartition {
+async fn read(
+    call: &Call,
+    partition: Permit<Read, PartitionRef>,
+    wanted: &Wanted,
+    round: &mut Round,
+) -> FetchedPartition {
     let max_bytes = usize::try_from(wanted.bytes_max).unwrap_or(0).min(round.left);
     let request = ReadRequest {
         partition,

@@ -1,11 +1,13 @@
 //! FindCoordinator (10): the node that leads a group's shard; several groups at once from version 4 on (KIP-699).
 use futures::future::join_all;
+use model::controller::security::Resource;
 use wire::kafka::messages::find_coordinator::Coordinator;
 use wire::kafka::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
 use wire::kafka::{ErrorCode, Str};
 
 use super::groups::code;
 use super::{NONE, node};
+use crate::access::Describe;
 use crate::kafka::Call;
 use crate::kafka::errors::Refusal;
 
@@ -54,6 +56,7 @@ async fn find(call: &Call, key: Str, key_type: i8) -> Coordinator {
 }
 
 async fn coordinator(call: &Call, group: &Str) -> Result<(i32, Str, i32), Refusal> {
+    call.authorize(Describe, Resource::group(group.as_str()))?;
     let found = call.rooms().groups.coordinator(group.as_str()).await;
     let found = found.map_err(|denied| Refusal::new(code(&denied), denied.to_string()))?;
     let (host, port, _) = call.endpoint(found).ok_or(ErrorCode::CoordinatorNotAvailable)?;

@@ -1,16 +1,16 @@
 //! Shared by the group APIs: member identities, Kafka's codes for a coordinator's errors, and partition lookups.
 use model::PartitionIndex;
 use model::assign::Spot;
+use model::controller::security::Resource;
 use model::controller::{Image, Topic};
-use model::coordinator::{Code, Migration, Who};
+use model::coordinator::{Code, Group, Migration, Who};
 use wire::kafka::subscription::Partitions;
 use wire::kafka::{ErrorCode, Str};
 
+use crate::access::Describe;
 use crate::groups::Denied;
 use crate::kafka::Call;
-
-/// Kafka's bit set of operations on a group when everything is allowed: read, delete, describe.
-pub(super) const GROUP_OPERATIONS: i32 = 1 << 3 | 1 << 6 | 1 << 8;
+use crate::kafka::view::NO_OPERATIONS;
 
 /// The code for a refusal.
 pub(super) fn code(denied: &Denied) -> ErrorCode {
@@ -62,12 +62,17 @@ pub(super) fn spots(image: &Image, named: Partitions) -> std::collections::BTree
 
 /// A partition that offsets are kept of.
 pub(super) fn spot(topic: &Topic, index: i32) -> Result<Spot, ErrorCode> {
-    let partition = super::partition(topic, index)?;
-    Ok(Spot { topic: topic.id, partition: partition.index })
+    let partition = PartitionIndex(index);
+    topic.partition(partition).map(|_| Spot { topic: topic.id, partition }).ok_or(ErrorCode::UnknownTopicOrPartition)
 }
 
-/// Like `spot`, by topic name.
-pub(super) fn spot_of(image: &Image, name: &Str, index: i32) -> Result<Spot, ErrorCode> {
-    let partition = super::partition_of(image, name, index)?;
-    Ok(Spot { topic: partition.topic, partition: PartitionIndex(index) })
+/// Reads a group that the client may describe.
+pub(super) async fn read<R>(call: &Call, group: &Str, read: impl FnOnce(Option<&Group>) -> R) -> Result<R, ErrorCode> {
+    call.authorize(Describe, Resource::group(group.as_str()))?;
+    call.rooms().groups.read_group(group.as_str(), read).await.map_err(|denied| code(&denied))
+}
+
+/// What the client may do to a group, if it asks.
+pub(super) fn operations(call: &Call, group: &Str, is_asked: bool) -> i32 {
+    if is_asked { call.operations(Resource::group(group.as_str())) } else { NO_OPERATIONS }
 }

@@ -3,12 +3,14 @@ use wire::kafka::ErrorCode;
 use wire::kafka::messages::{HeartbeatRequest, HeartbeatResponse};
 
 use super::groups::{code, who};
+use crate::access::Read;
 use crate::groups::Denied;
 use crate::kafka::Call;
 
 pub(in crate::kafka) async fn answer(call: Call, request: HeartbeatRequest) -> HeartbeatResponse {
     let instance = request.group_instance_id.as_ref();
-    let beaten = match who(&request.group_id, &request.member_id, instance, request.generation_id) {
+    let who = who(&request.group_id, &request.member_id, instance, request.generation_id);
+    let beaten = match who.and_then(|who| call.authorize(Read, who)) {
         Ok(who) => {
             call.rooms().groups.group_heartbeat(who).await.map_or_else(|denied| refusal(&denied), |()| ErrorCode::None)
         }

@@ -4,6 +4,7 @@
 use wire::kafka::ErrorCode;
 use wire::kafka::messages::{InitProducerIdRequest, InitProducerIdResponse};
 
+use crate::access::IdempotentWrite;
 use crate::kafka::Call;
 
 pub(in crate::kafka) async fn answer(call: Call, request: InitProducerIdRequest) -> InitProducerIdResponse {
@@ -18,7 +19,11 @@ pub(in crate::kafka) async fn answer(call: Call, request: InitProducerIdRequest)
         Some(_) => return refused(ErrorCode::TransactionalIdAuthorizationFailed),
         None => {}
     }
-    match call.rooms().cluster.producer_id().await {
+    let cluster = match call.authorize(IdempotentWrite, call.rooms().cluster.clone()) {
+        Ok(cluster) => cluster,
+        Err(code) => return refused(code),
+    };
+    match cluster.producer_id().await {
         Ok((producer_id, producer_epoch)) => {
             InitProducerIdResponse { producer_id, producer_epoch, ..Default::default() }
         }

@@ -8,6 +8,7 @@ use wire::kafka::messages::{JoinGroupRequest, JoinGroupResponse};
 use wire::kafka::{ErrorCode, Str, subscription};
 
 use super::groups::{code, migration, spots, who};
+use crate::access::Read;
 use crate::groups::{Denied, Joined, Joining};
 use crate::kafka::Call;
 
@@ -20,7 +21,7 @@ const SKIP_FROM: i16 = 9;
 
 pub(in crate::kafka) async fn answer(call: Call, request: JoinGroupRequest) -> JoinGroupResponse {
     let member = request.member_id.clone();
-    let joined = match joining(&call, request) {
+    let joined = match joining(&call, request).and_then(|joining| call.authorize(Read, joining)) {
         Ok(joining) => call.rooms().groups.join_group(joining).await.map_err(|denied| match &denied {
             Denied::MemberIdRequired(id) => (code(&denied), Str::from(id.clone())),
             _ => (code(&denied), member),

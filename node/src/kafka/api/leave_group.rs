@@ -5,6 +5,7 @@ use wire::kafka::messages::{LeaveGroupRequest, LeaveGroupResponse};
 use wire::kafka::{ErrorCode, Str};
 
 use super::groups::{code, refusal, who};
+use crate::access::Run;
 use crate::kafka::Call;
 
 /// Several members from this version on, each with its own error.
@@ -39,7 +40,7 @@ async fn leave(call: &Call, group: &Str, named: &[MemberIdentity]) -> Result<Vec
     if group.is_empty() {
         return Err(ErrorCode::InvalidGroupId);
     }
-    let command = Command::Leave { group: group.to_string(), members };
+    let command = call.authorize(Run, Command::Leave { group: group.to_string(), members })?;
     match call.rooms().groups.group_command(group.as_str(), command).await {
         Ok(Reply::Each(each)) => {
             Ok(each.into_iter().map(|left| left.map_or_else(refusal, |()| ErrorCode::None)).collect())

@@ -1,10 +1,12 @@
 //! ListConfigResources (74): names of what has configs (KIP-1142; version 0 was ListClientMetricsResources).
 use model::controller::ConfigResource::{ClientMetrics, Group};
+use model::controller::security::Resource;
 use wire::kafka::messages::list_config_resources::ConfigResource;
 use wire::kafka::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
 use wire::kafka::{ErrorCode, Str};
 
 use super::configs::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
+use crate::access::DescribeConfigs;
 use crate::kafka::Call;
 
 /// The client says which types it wants from this version on; before, client metrics only.
@@ -13,6 +15,10 @@ const TYPES_FROM: i16 = 1;
 const ALL: [i8; 5] = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];
 
 pub(in crate::kafka) async fn answer(call: Call, request: ListConfigResourcesRequest) -> ListConfigResourcesResponse {
+    if let Err(code) = call.authorize(DescribeConfigs, Resource::CLUSTER) {
+        return ListConfigResourcesResponse { error_code: code.code(), ..Default::default() };
+    }
+
     let types = match request.resource_types.as_slice() {
         _ if call.version < TYPES_FROM => &[CLIENT_METRICS][..],
         [] => &ALL[..],

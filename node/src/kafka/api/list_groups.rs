@@ -1,4 +1,5 @@
 //! ListGroups (16): the groups that this node coordinates, by state (KIP-518) and type (KIP-848) if asked.
+use model::controller::security::Resource;
 use model::coordinator::{CoordinatorMachine, Kind};
 use wire::kafka::messages::list_groups::ListedGroup;
 use wire::kafka::messages::{ListGroupsRequest, ListGroupsResponse};
@@ -19,7 +20,12 @@ pub(in crate::kafka) async fn answer(call: Call, request: ListGroupsRequest) -> 
         groups.map(|(id, group)| listed(id, &group.kind)).collect()
     };
     match call.rooms().groups.read_shards(list).await {
-        Ok(shards) => ListGroupsResponse { groups: shards.into_iter().flatten().collect(), ..Default::default() },
+        Ok(shards) => {
+            let sees_all = call.may_describe(Resource::CLUSTER);
+            let is_shown =
+                |group: &ListedGroup| sees_all || call.may_describe(Resource::group(group.group_id.as_str()));
+            ListGroupsResponse { groups: shards.into_iter().flatten().filter(is_shown).collect(), ..Default::default() }
+        }
         // This node has just lost the leadership of a shard. This code makes the client retry.
         Err(Denied::NotCoordinator) => failed(ErrorCode::CoordinatorLoadInProgress),
         Err(denied) => failed(code(&denied)),

@@ -8,6 +8,7 @@ use wire::kafka::messages::list_offsets::{
 use wire::kafka::messages::{ListOffsetsRequest, ListOffsetsResponse};
 
 use super::{NONE, epoch, partition_of};
+use crate::access::Describe;
 use crate::kafka::Call;
 use crate::kafka::errors::Verb;
 use crate::log::Position;
@@ -61,8 +62,8 @@ async fn find(
     asked: &ListOffsetsPartition,
 ) -> Result<crate::log::OffsetAt, ErrorCode> {
     let position = position(asked.timestamp, call.version)?;
-    let partition = partition_of(&call.rooms().image(), &topic.name, asked.partition_index)?;
-    let found = call.rooms().log.list_offset(partition, position, epoch(asked.current_leader_epoch)).await;
+    let partition = partition_of(call, Describe, &topic.name, asked.partition_index)?;
+    let found = call.rooms().log.list_offset(*partition, position, epoch(asked.current_leader_epoch)).await;
     found.map_err(|error| Verb::Read.code(&error))
 }
 

@@ -2,6 +2,7 @@
 use std::collections::BTreeSet;
 
 use model::NodeId;
+use model::controller::security::Resource;
 use model::controller::{Partition, Topic};
 use wire::kafka::messages::list_partition_reassignments::response::{
     OngoingPartitionReassignment, OngoingTopicReassignment,
@@ -9,6 +10,7 @@ use wire::kafka::messages::list_partition_reassignments::response::{
 use wire::kafka::messages::{ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse};
 
 use super::node;
+use crate::access::Describe;
 use crate::kafka::Call;
 
 /// Omits partitions that do not exist or are not being reassigned.
@@ -16,6 +18,14 @@ pub(in crate::kafka) async fn answer(
     call: Call,
     request: ListPartitionReassignmentsRequest,
 ) -> ListPartitionReassignmentsResponse {
+    if let Err(code) = call.authorize(Describe, Resource::CLUSTER) {
+        return ListPartitionReassignmentsResponse {
+            error_code: code.code(),
+            error_message: None,
+            ..Default::default()
+        };
+    }
+
     let image = call.rooms().image();
     let topics: Vec<_> = match request.topics {
         None => image.topics.values().filter_map(|topic| ongoing(topic, |_| true)).collect(),

@@ -1,10 +1,12 @@
 //! The resource type BROKER_LOGGER of the config APIs (KIP-412): this node's log levels, by log4j's names.
 //! As in Kafka, a change is not stored: it lasts until the process ends.
+use model::controller::security::Resource;
 use model::controller::{ConfigOp, OpKind};
 use tracing::level_filters::LevelFilter;
 use wire::kafka::ErrorCode;
 use wire::kafka::messages::describe_configs::DescribeConfigsResourceResult;
 
+use crate::access::{AlterConfigs, DescribeConfigs};
 use crate::kafka::Call;
 use crate::kafka::errors::Refusal;
 use crate::telemetry::levels;
@@ -14,6 +16,7 @@ const SOURCE: i8 = 6;
 
 /// Every logger with its level.
 pub(super) fn describe(call: &Call, node: &str) -> Result<Vec<DescribeConfigsResourceResult>, Refusal> {
+    call.authorize(DescribeConfigs, Resource::CLUSTER)?;
     check_node(call, node)?;
     let entry = |(logger, level): (&str, LevelFilter)| DescribeConfigsResourceResult {
         name: logger.to_owned().into(),
@@ -26,6 +29,7 @@ pub(super) fn describe(call: &Call, node: &str) -> Result<Vec<DescribeConfigsRes
 
 /// Changes all the levels that `ops` name, or none.
 pub(super) fn alter(call: &Call, node: &str, ops: &[ConfigOp], validate_only: bool) -> Result<(), Refusal> {
+    call.note(&call.authorize(AlterConfigs, Resource::CLUSTER)?);
     check_node(call, node)?;
     let loggers: Vec<&str> = levels::all().into_keys().collect();
     let mut changes = Vec::new();

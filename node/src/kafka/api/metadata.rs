@@ -3,6 +3,7 @@
 //! Invariant: every address is one this client can use; a null list (v1+) or an empty one (v0) means all topics.
 use model::GroupId;
 use model::controller::Topic;
+use model::controller::security::Resource;
 use model::controller::topics::check_topic_name;
 use wire::kafka::messages::metadata::{
     MetadataRequestTopic, MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
@@ -11,10 +12,11 @@ use wire::kafka::messages::{MetadataRequest, MetadataResponse};
 use wire::kafka::{ErrorCode, Str, Uuid};
 
 use super::{node, topic, uuid};
+use crate::access::Describe;
 use crate::base::Leader;
 use crate::cluster::AutoCreation;
 use crate::kafka::Call;
-use crate::kafka::view::{self, CLUSTER_OPERATIONS, NO_OPERATIONS, PartitionView, TOPIC_OPERATIONS, View};
+use crate::kafka::view::{self, NO_OPERATIONS, PartitionView, View};
 
 /// A list that is empty means none from this version on; before, it means all.
 const EMPTY_IS_NONE_FROM: i16 = 1;
@@ -41,7 +43,7 @@ pub(in crate::kafka) async fn answer(call: Call, request: MetadataRequest) -> Me
         cluster_id: Some(call.rooms().cluster_id().into()),
         controller_id: node(call.rooms().controller().unwrap_or(call.rooms().node_id())),
         cluster_authorized_operations: match CLUSTER_OPERATIONS_IN.contains(&call.version) {
-            true if request.include_cluster_authorized_operations => CLUSTER_OPERATIONS,
+            true if request.include_cluster_authorized_operations => call.operations(Resource::CLUSTER),
             _ => NO_OPERATIONS,
         },
         topics: topics(&call, &view, request),
@@ -54,24 +56,30 @@ fn topics(
     view: &View<impl Fn(GroupId) -> Leader>,
     request: MetadataRequest,
 ) -> Vec<MetadataResponseTopic> {
-    let operations = if request.include_topic_authorized_operations { TOPIC_OPERATIONS } else { NO_OPERATIONS };
+    let with_operations = request.include_topic_authorized_operations;
+    let shown = |topic: &Topic| {
+        known(view, topic, if with_operations { call.operations(Resource::topic(&topic.name)) } else { NO_OPERATIONS })
+    };
     let may_create = request.allow_auto_topic_creation || call.version < ALLOW_CREATION_FROM;
     let all = match &request.topics {
         None => true,
         Some(asked) => asked.is_empty() && call.version < EMPTY_IS_NONE_FROM,
     };
     if all {
-        return view.image.topics.values().map(|topic| known(view, topic, operations)).collect();
+        let visible = view.image.topics.values().filter(|topic| call.may_describe(Resource::topic(&topic.name)));
+        return visible.map(|topic| shown(topic)).collect();
     }
-    let answer = |asked| match find(view, &asked) {
-        Ok(topic) => known(view, topic, operations),
+    let answer = |asked: MetadataRequestTopic| match topic(
+        call,
+        Describe,
+        &view.image,
+        &asked.name.clone().unwrap_or_default(),
+        asked.topic_id,
+    ) {
+        Ok(topic) => shown(&topic),
         Err(code) => unknown(call, asked, code, may_create),
     };
     request.topics.unwrap_or_default().into_iter().map(answer).collect()
-}
-
-fn find<'a>(view: &'a View<impl Fn(GroupId) -> Leader>, asked: &MetadataRequestTopic) -> Result<&'a Topic, ErrorCode> {
-    topic(&view.image, asked.name.as_ref().unwrap_or(&Str::default()), asked.topic_id)
 }
 
 /// The name, unless the topic is asked for by id: Java then sends an empty one, others null.
@@ -103,18 +111,22 @@ fn partition(view: PartitionView) -> MetadataResponsePartition {
     }
 }
 
-/// A topic that does not exist: made, if its name is legal and the client allows it.
+/// A topic that is not shown. One that does not exist is made, if its name is legal and the client allows it.
 fn unknown(call: &Call, asked: MetadataRequestTopic, code: ErrorCode, may_create: bool) -> MetadataResponseTopic {
     let name = name_asked(&asked);
     let code = match name {
         None => code,
+        Some(_) if code == ErrorCode::TopicAuthorizationFailed => code,
         Some(name) if check_topic_name(name.as_str()).is_err() => ErrorCode::InvalidTopic,
-        Some(name) if may_create => match call.rooms().cluster.auto_create(name.as_str(), &call.client.topics) {
-            AutoCreation::Pending => ErrorCode::LeaderNotAvailable,
-            AutoCreation::Refused => ErrorCode::PolicyViolation,
-            // Clients ask again after this code.
-            AutoCreation::Later | AutoCreation::Disabled => ErrorCode::UnknownTopicOrPartition,
-        },
+        Some(name) if may_create => {
+            match call.rooms().cluster.auto_create(&call.caller, name.as_str(), &call.client.topics) {
+                AutoCreation::Pending => ErrorCode::LeaderNotAvailable,
+                AutoCreation::Forbidden => ErrorCode::TopicAuthorizationFailed,
+                AutoCreation::Refused => ErrorCode::PolicyViolation,
+                // Clients ask again after this code.
+                AutoCreation::Later | AutoCreation::Disabled => ErrorCode::UnknownTopicOrPartition,
+            }
+        }
         Some(_) => ErrorCode::UnknownTopicOrPartition,
     };
     MetadataResponseTopic {

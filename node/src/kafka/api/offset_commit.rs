@@ -11,6 +11,7 @@ use wire::kafka::{ErrorCode, Uuid};
 
 use super::groups::{code, refusal, spot};
 use super::topic;
+use crate::access::{Permit, Read, Run};
 use crate::kafka::Call;
 
 /// Topics are named by id from this version on.
@@ -34,8 +35,9 @@ pub(in crate::kafka) async fn answer(call: Call, request: OffsetCommitRequest) -
     let metadata_max = image.broker_value("offsets.metadata.max.bytes", Some(call.rooms().node_id())).parse();
     let metadata_max = metadata_max.unwrap_or(usize::MAX);
     let mut offsets = Vec::new();
-    let mut topics: Vec<OffsetCommitResponseTopic> =
-        request.topics.iter().map(|asked| check(&call, &image, asked, metadata_max, &mut offsets)).collect();
+    let may_commit = call.authorize(Read, &who).map(drop);
+    let check = |asked| check(may_commit.and_then(|()| find(&call, &image, asked)), asked, metadata_max, &mut offsets);
+    let mut topics: Vec<OffsetCommitResponseTopic> = request.topics.iter().map(check).collect();
     let retention_ms = Some(request.retention_time_ms).filter(|ms| *ms >= 0 && call.version <= RETENTION_UNTIL);
     offsets.iter_mut().for_each(|(_, offset)| offset.retention_ms = retention_ms);
     if !offsets.is_empty()
@@ -47,18 +49,20 @@ pub(in crate::kafka) async fn answer(call: Call, request: OffsetCommitRequest) -
     OffsetCommitResponse { topics, ..Default::default() }
 }
 
+fn find<'a>(call: &Call, image: &'a Image, asked: &OffsetCommitRequestTopic) -> Result<&'a Topic, ErrorCode> {
+    if call.version >= IDS_FROM && asked.topic_id == Uuid::ZERO {
+        return Err(ErrorCode::UnknownTopicId);
+    }
+    topic(call, Read, image, &asked.name, asked.topic_id).map(Permit::into_inner)
+}
+
 /// Refuses invalid partitions, and collects the offsets of the others.
 fn check(
-    call: &Call,
-    image: &Image,
+    found: Result<&Topic, ErrorCode>,
     asked: &OffsetCommitRequestTopic,
     metadata_max: usize,
     offsets: &mut Vec<(Spot, Offset)>,
 ) -> OffsetCommitResponseTopic {
-    let found = match call.version {
-        IDS_FROM.. if asked.topic_id == Uuid::ZERO => Err(ErrorCode::UnknownTopicId),
-        _ => topic(image, &asked.name, asked.topic_id),
-    };
     let mut partition = |partition: &OffsetCommitRequestPartition| {
         let offset = found.and_then(|topic| offset(topic, partition, metadata_max));
         let error_code = offset.as_ref().err().map_or(0, |code| code.code());
@@ -91,7 +95,7 @@ fn offset(
 
 async fn commit(call: &Call, commit: Commit) -> Result<(), ErrorCode> {
     let group = commit.who.group.clone();
-    match call.rooms().groups.group_command(&group, Command::Commit(commit)).await {
+    match call.rooms().groups.group_command(&group, call.authorize(Run, Command::Commit(commit))?).await {
         Ok(Reply::Done(Ok(()))) => Ok(()),
         Ok(Reply::Done(Err(Code::StaleMemberEpoch))) if call.version < EPOCHS_FROM => {
             Err(ErrorCode::UnsupportedVersion)

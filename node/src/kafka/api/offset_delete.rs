@@ -1,6 +1,5 @@
 //! OffsetDelete (47): deletes the offsets of topics that no member of the group subscribes to (KIP-496).
 use model::assign::Spot;
-use model::controller::Image;
 use model::coordinator::{Code, Command, Reply};
 use wire::kafka::messages::offset_delete::{
     OffsetDeleteRequestTopic, OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
@@ -8,14 +7,15 @@ use wire::kafka::messages::offset_delete::{
 use wire::kafka::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
 use wire::kafka::{ErrorCode, Str};
 
-use super::groups::{code, refusal, spot_of};
+use super::groups::{code, refusal};
+use super::partition_of;
+use crate::access::{Read, Run};
 use crate::kafka::Call;
 
 pub(in crate::kafka) async fn answer(call: Call, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
-    let image = call.rooms().image();
     let mut spots = Vec::new();
     let mut topics: Vec<OffsetDeleteResponseTopic> =
-        request.topics.iter().map(|asked| check(&image, asked, &mut spots)).collect();
+        request.topics.iter().map(|asked| check(&call, asked, &mut spots)).collect();
     match delete(&call, &request.group_id, spots).await {
         Ok(results) => {
             let admitted = topics.iter_mut().flat_map(|topic| &mut topic.partitions).filter(|of| of.error_code == 0);
@@ -26,13 +26,10 @@ pub(in crate::kafka) async fn answer(call: Call, request: OffsetDeleteRequest) -
     }
 }
 
-fn check(
-    image: &Image,
-    asked: &OffsetDeleteRequestTopic,
-    spots: &mut Vec<(Spot, String)>,
-) -> OffsetDeleteResponseTopic {
+fn check(call: &Call, asked: &OffsetDeleteRequestTopic, spots: &mut Vec<(Spot, String)>) -> OffsetDeleteResponseTopic {
     let partitions = asked.partitions.iter().map(|partition| {
-        let spot = spot_of(image, &asked.name, partition.partition_index);
+        let spot = partition_of(call, Read, &asked.name, partition.partition_index)
+            .map(|found| Spot { topic: found.topic, partition: found.index });
         let error_code = spot.as_ref().err().map_or(0, |code| code.code());
         spots.extend(spot.map(|spot| (spot, asked.name.to_string())));
         OffsetDeleteResponsePartition { partition_index: partition.partition_index, error_code, ..Default::default() }
@@ -42,7 +39,8 @@ fn check(
 
 /// Returns one code per partition, or an error that applies to the whole group.
 async fn delete(call: &Call, group: &Str, spots: Vec<(Spot, String)>) -> Result<Vec<ErrorCode>, ErrorCode> {
-    let command = Command::DeleteOffsets { group: group.to_string(), spots };
+    let command = call.authorize(Run, Command::DeleteOffsets { group: group.to_string(), spots })?;
+    call.note(&command);
     let each = match call.rooms().groups.group_command(group.as_str(), command).await {
         Ok(Reply::Each(each)) => each,
         Ok(_) => return Err(ErrorCode::UnknownServerError),

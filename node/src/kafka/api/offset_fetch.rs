@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use futures::future::join_all;
 use model::controller::Image;
+use model::controller::security::Resource;
 use model::coordinator::{Group, Kind, Offset};
 use wire::kafka::messages::offset_fetch::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics, OffsetFetchResponseGroup,
@@ -12,8 +13,9 @@ use wire::kafka::messages::offset_fetch::{
 use wire::kafka::messages::{OffsetFetchRequest, OffsetFetchResponse};
 use wire::kafka::{ErrorCode, Str, Uuid};
 
-use super::groups::{code, spot};
+use super::groups::{self, spot};
 use super::{NONE, topic, uuid};
+use crate::access::Describe;
 use crate::kafka::Call;
 
 /// Several groups from this version on.
@@ -61,16 +63,14 @@ fn plain(call: &Call, fetched: OffsetFetchResponseGroup) -> OffsetFetchResponse 
 
 async fn fetch(call: &Call, asked: OffsetFetchRequestGroup) -> OffsetFetchResponseGroup {
     let image = call.rooms().image();
-    let by_id = call.version >= IDS_FROM;
     let read = |group: Option<&Group>| {
         may_read(group, &asked)?;
         Ok(match &asked.topics {
-            Some(topics) => topics.iter().map(|topic| some(&image, group, topic, by_id)).collect(),
-            None => all(&image, group),
+            Some(topics) => topics.iter().map(|topic| some(call, &image, group, topic)).collect(),
+            None => all(call, &image, group),
         })
     };
-    let read = call.rooms().groups.read_group(asked.group_id.as_str(), read).await;
-    match read.map_err(|denied| code(&denied)).and_then(|read| read) {
+    match groups::read(call, &asked.group_id, read).await.and_then(|read| read) {
         Ok(topics) => OffsetFetchResponseGroup { group_id: asked.group_id, topics, ..Default::default() },
         // Some clients (aiokafka, sarama) look at the partitions only: "nothing is committed" would make them skip
         // their backlog.
@@ -98,21 +98,23 @@ fn may_read(group: Option<&Group>, asked: &OffsetFetchRequestGroup) -> Result<()
 }
 
 fn some(
+    call: &Call,
     image: &Image,
     group: Option<&Group>,
     asked: &OffsetFetchRequestTopics,
-    by_id: bool,
 ) -> OffsetFetchResponseTopics {
+    let by_id = call.version >= IDS_FROM;
     let found = match by_id && asked.topic_id == Uuid::ZERO {
         true => Err(ErrorCode::UnknownTopicId),
-        false => topic(image, &asked.name, asked.topic_id),
+        false => topic(call, Describe, image, &asked.name, asked.topic_id),
     };
     let found = match found {
         Ok(found) => found,
         // An unknown topic name is not an error: it has no committed offsets.
-        Err(code) => return nothing(asked.clone(), if by_id { code } else { ErrorCode::None }),
+        Err(ErrorCode::UnknownTopicOrPartition) => return nothing(asked.clone(), ErrorCode::None),
+        Err(code) => return nothing(asked.clone(), code),
     };
-    let offset = |index: i32| spot(found, index).ok().and_then(|spot| group?.offsets.get(&spot));
+    let offset = |index: i32| spot(&found, index).ok().and_then(|spot| group?.offsets.get(&spot));
     OffsetFetchResponseTopics {
         name: asked.name.clone(),
         topic_id: asked.topic_id,
@@ -121,13 +123,14 @@ fn some(
     }
 }
 
-fn all(image: &Image, group: Option<&Group>) -> Vec<OffsetFetchResponseTopics> {
+fn all(call: &Call, image: &Image, group: Option<&Group>) -> Vec<OffsetFetchResponseTopics> {
     let mut topics = BTreeMap::<_, Vec<_>>::new();
     for (spot, offset) in group.iter().flat_map(|group| &group.offsets) {
         topics.entry(spot.topic).or_default().push(partition(spot.partition.0, Some(offset)));
     }
     let answer = |(id, partitions)| {
-        let name = Str::from(image.topic_by_id(id)?.name.clone());
+        let topic = image.topic_by_id(id).filter(|topic| call.may_describe(Resource::topic(&topic.name)))?;
+        let name = Str::from(topic.name.clone());
         Some(OffsetFetchResponseTopics { name, topic_id: uuid(id), partitions, ..Default::default() })
     };
     topics.into_iter().filter_map(answer).collect()

@@ -7,6 +7,7 @@ use wire::kafka::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochRes
 use wire::kafka::{ErrorCode, Str};
 
 use super::{NONE, epoch, partition_of};
+use crate::access::Describe;
 use crate::kafka::Call;
 use crate::kafka::errors::Verb;
 
@@ -33,7 +34,7 @@ async fn answer_partition(call: &Call, topic: &Str, asked: &OffsetForLeaderParti
 }
 
 async fn end(call: &Call, topic: &Str, asked: &OffsetForLeaderPartition) -> Result<(i32, i64), ErrorCode> {
-    let partition = partition_of(&call.rooms().image(), topic, asked.partition)?;
-    let end = call.rooms().log.epoch_end(partition, asked.leader_epoch, epoch(asked.current_leader_epoch)).await;
+    let partition = partition_of(call, Describe, topic, asked.partition)?;
+    let end = call.rooms().log.epoch_end(*partition, asked.leader_epoch, epoch(asked.current_leader_epoch)).await;
     end.map_err(|error| Verb::Read.code(&error))
 }

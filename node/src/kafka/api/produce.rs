@@ -17,6 +17,7 @@ use wire::kafka::messages::{self, ProduceRequest, ProduceResponse};
 use wire::kafka::{ErrorCode, Str, Uuid};
 
 use super::{endpoints, node, topic};
+use crate::access::{Permit, Write};
 use crate::base::{Error as BaseError, Leader};
 use crate::kafka::Call;
 use crate::kafka::answer::{Answer, Error};
@@ -142,7 +143,7 @@ impl From<ProduceError> for Failure {
     fn from(error: ProduceError) -> Self {
         let refusal = match error {
             ProduceError::Log(error) => return error.into(),
-            ProduceError::NoTopic(_) | ProduceError::NoPartition { .. } => ErrorCode::UnknownTopicOrPartition.into(),
+            ProduceError::NoPartition { .. } => ErrorCode::UnknownTopicOrPartition.into(),
             ProduceError::InternalTopic(topic) => {
                 Refusal::new(ErrorCode::InvalidTopic, format!("Cannot append to internal topic {topic}."))
             }
@@ -204,11 +205,15 @@ async fn outcome(pending: Pending) -> Outcome {
     Ok(pending?.await?)
 }
 
-fn find<'a>(call: &Call, image: &'a Image, asked: &TopicProduceData) -> Result<&'a controller::Topic, Refusal> {
+fn find<'a>(
+    call: &Call,
+    image: &'a Image,
+    asked: &TopicProduceData,
+) -> Result<Permit<Write, &'a controller::Topic>, Refusal> {
     if call.version >= TOPIC_IDS_FROM && asked.topic_id == Uuid::ZERO {
         return Err(ErrorCode::UnknownTopicId.into());
     }
-    Ok(topic(image, &asked.name, asked.topic_id)?)
+    Ok(topic(call, Write, image, &asked.name, asked.topic_id)?)
 }
 
 fn respond(call: &Call, topics: &mut [Topic<Outcome>]) -> ProduceResponse {

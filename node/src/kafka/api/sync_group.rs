@@ -8,6 +8,7 @@ use wire::kafka::messages::{SyncGroupRequest, SyncGroupResponse};
 use wire::kafka::{ErrorCode, Str, subscription};
 
 use super::groups::{code, spots, who};
+use crate::access::Read;
 use crate::groups::{Denied, Synced};
 use crate::kafka::Call;
 
@@ -15,7 +16,7 @@ use crate::kafka::Call;
 const PROTOCOL_FROM: i16 = 5;
 
 pub(in crate::kafka) async fn answer(call: Call, request: SyncGroupRequest) -> SyncGroupResponse {
-    let synced = match sync(&call, request) {
+    let synced = match sync(&call, request).and_then(|sync| call.authorize(Read, sync)) {
         Ok(sync) => call.rooms().groups.sync_group(sync).await.map_err(|denied| match denied {
             // The join is lost. Clients do not expect "loading" here; this code makes them rejoin.
             Denied::Loading => ErrorCode::RebalanceInProgress,

@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use super::timers::LETTERS_PAUSES;
 use super::{CURSOR, Handle, Leader, TURN_MAX};
+use crate::access::Permit;
 use crate::base::message::{Content, Death, key_text};
 use crate::peer::queues::{DeadLetter, PublishOptions, Request, Response};
 use crate::queues::headers::MessageHeaders;
@@ -152,7 +153,11 @@ impl Queues {
         let Some(batch) = dead(handle, content, offset, self.clock().wall_ms()) else { return };
         let message = Message { batch, options: letter_options(content), unconfirmed: true };
         let sent = targets.iter().map(async |target| {
-            while self.publish_to(target, message.clone()).await.is_err_and(|error| error != PublishError::NotFound) {
+            while self
+                .publish_to(Permit::node(target.clone()), message.clone())
+                .await
+                .is_err_and(|error| error != PublishError::NotFound)
+            {
                 sleep(LETTERS_PAUSES.longest()).await;
             }
         });

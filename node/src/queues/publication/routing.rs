@@ -5,11 +5,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::{join, join_all};
+use model::controller::Image;
+use model::controller::security::{self, Resource, Right};
 use model::controller::topology::{Queue, Route};
 use model::exchange::Routed;
 use model::planted::{self, Bug};
 
 use super::{Publication, Unpublishable, delay};
+use crate::access::{Guarded, Permit, Write, has_topic_keys, on_topic_of};
 use crate::base::message::{Content, key_text};
 use crate::base::trace::{Operation, Traced};
 use crate::queues::replies::{Address, Replied};
@@ -81,7 +84,10 @@ impl Publication {
             reply = Some(self.content.to_batch(self.queues.clock().wall_ms())?);
         }
 
-        Ok(Routing { publication: self, copies, mailboxes, reply, is_doubtful: false })
+        let routing = Routing { publication: self, copies, mailboxes, reply, is_doubtful: false };
+        let Publication { queues, caller, .. } = &routing.publication;
+        queues.access().authorize(caller, Write, &routing)?;
+        Ok(routing)
     }
 
     /// A copy for each queue; behind a delayed exchange, a delayed one.
@@ -107,7 +113,8 @@ impl Publication {
             copies.extend(queues.into_iter().map(|queue| (queue, message.clone())));
         }
         if !late.is_empty() {
-            let delay_ms = delay_ms.ok_or(Unpublishable::Delay)?;
+            let delay_ms = delay_ms
+                .ok_or(Unpublishable::Header { name: "x-delay", expected: "a number of milliseconds, as 2000" })?;
             let content = Content { properties: delay::over(&headers.0, delay_ms).to_raw(), ..content.clone() };
             let options = PublishOptions { delay_ms: Some(delay_ms), ..options };
             let message = Message { batch: content.to_batch(now_ms)?, options, unconfirmed };
@@ -142,7 +149,8 @@ impl Routing {
         }
         // Only a message without queues can turn out to be unroutable. Any other frees its body here.
         let returnable = copies.is_empty().then_some(content);
-        let sending = join_all(copies.into_iter().map(|(queue, message)| queues.publish_to(&queue, message)));
+        let sending =
+            join_all(copies.into_iter().map(|(queue, message)| queues.publish_to(Permit::node(queue), message)));
         let replying = join_all(mailboxes.iter().map(|address| queues.reply(*address, reply.clone())));
 
         async move {
@@ -163,6 +171,22 @@ impl Routing {
                 _ => Ok(Published::Routed),
             }
         }
+    }
+}
+
+/// The exchange is asked for again, since a transaction may have kept the message for long.
+impl Guarded for Routing {
+    fn rights<'a>(&'a self, operation: security::Operation, image: &'a Image) -> Vec<Right<'a>> {
+        let Publication { vhost, content, keys, .. } = &self.publication;
+        let name = content.exchange.to_str().unwrap_or_default();
+        let exchange = Resource::exchange(vhost, name);
+
+        let mut rights = vec![operation.on(exchange.clone())];
+        if has_topic_keys(image, vhost, name) {
+            rights.extend(keys.iter().map(|key| operation.on(exchange.clone().with_key(key_text(key)))));
+        }
+        rights.extend(self.queues().filter_map(|queue| on_topic_of(queue, operation, image)));
+        rights
     }
 }
 

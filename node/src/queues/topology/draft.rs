@@ -11,6 +11,7 @@ use model::level::Level;
 use tokio::time::{Instant, sleep};
 
 use super::{BindingReport, ExchangeDeclaration, PolicyDeclaration, QueueDeclaration, TopologyFailure};
+use crate::access::{Caller, Forbidden, Run};
 use crate::cluster::random_topic_id;
 use crate::queues::{Policies, Queues};
 
@@ -105,14 +106,33 @@ impl Queues {
         Ok(Draft { terms: self.0.cluster.terms(&image), image, has_level3 })
     }
 
+    /// Checks a command of a [`Draft`] for a dry run. A new virtual host will be the caller's own.
+    ///
+    /// # Errors
+    /// The right that the caller lacks.
+    pub fn try_drafted(&self, caller: &Caller, command: &TopologyCommand) -> Result<(), Forbidden> {
+        let change = match command.change.clone() {
+            TopologyChange::DeclareQueueAs(new, declared)
+                if !self.image().would_take_topic(&command.vhost, &new.name) =>
+            {
+                TopologyChange::DeclareQueueApart(new, declared)
+            }
+            change => change,
+        };
+        if self.has_vhost(&command.vhost) {
+            self.access().authorize(caller, Run, TopologyCommand { vhost: command.vhost.clone(), change })?;
+        }
+        Ok(())
+    }
+
     /// Proposes a command of a [`Draft`], and waits until a new queue has a leader.
     /// The caller calls [`Cluster::spread`] after the last one.
     ///
     /// # Errors
     /// Refused, or the controller cannot be reached for about a minute.
-    pub async fn commit_drafted(&self, command: &TopologyCommand) -> Result<(), TopologyFailure> {
+    pub async fn commit_drafted(&self, caller: &Caller, command: &TopologyCommand) -> Result<(), TopologyFailure> {
         for attempt in 1.. {
-            match self.commit_topology(command.clone()).await {
+            match self.commit_topology(caller, command.clone()).await {
                 Ok(_version) => break,
                 Err(TopologyFailure::Unavailable(_)) if attempt < ATTEMPTS && !self.is_stopping() => {}
                 Err(failure) => return Err(failure),

@@ -8,6 +8,7 @@ use model::controller::Image;
 use model::controller::topology::TopologyChange;
 use tokio::time::sleep;
 
+use crate::access::Caller;
 use crate::queues::Queues;
 
 /// How often exclusive queues are checked for an owner that has ended.
@@ -29,7 +30,8 @@ impl Queues {
             }
             checked_version = Some(image.version);
             for (vhost, node, but) in self.orphaned(&image, leads) {
-                let dropped = self.change_topology(&vhost, TopologyChange::DropOwned { node, but }).await;
+                let dropped =
+                    self.change_topology(&Caller::owner(), &vhost, TopologyChange::DropOwned { node, but }).await;
                 match dropped {
                     Ok(()) => tracing::info!(node = node.0, vhost, "exclusive queues of ended connections are deleted"),
                     Err(error) => {

@@ -5,12 +5,15 @@ use std::sync::Arc;
 use model::controller::topology::{AppliesTo, Arguments, Policy, Queue, TopologyChange};
 use model::controller::{Image, TopologyError};
 use model::level::Level;
+use model::limits::NAME_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::values::{Values, read, shown};
 use super::{TopologyFailure, default_vhost};
-use crate::queues::{Pattern, Queues, Rules};
+use crate::access::Caller;
+use crate::base::Pattern;
+use crate::queues::{Queues, Rules};
 
 /// A policy to create or replace.
 #[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
@@ -60,7 +63,7 @@ impl PolicyDeclaration {
     pub fn policy(&self) -> Result<Policy, TopologyError> {
         let Self { pattern, apply_to, priority, definition, .. } = self;
         let no_pattern = |why| TopologyError::Precondition(format!("'{pattern}' is no regular expression: {why}"));
-        Pattern::new(pattern).map_err(no_pattern)?;
+        Pattern::new(pattern, NAME_BYTES_MAX).map_err(no_pattern)?;
         let declared = read(definition.clone());
         Ok(Policy {
             pattern: pattern.clone(),
@@ -109,21 +112,21 @@ impl Queues {
     }
 
     /// Creates or replaces a policy. Queues follow it shortly; existing messages keep their time to live.
-    pub async fn set_policy(&self, wanted: PolicyDeclaration) -> Result<(), TopologyFailure> {
+    pub async fn set_policy(&self, caller: &Caller, wanted: PolicyDeclaration) -> Result<(), TopologyFailure> {
         let policy = wanted.policy()?;
         let PolicyDeclaration { vhost, name, .. } = wanted;
         let spares_classic =
             policy.definition.delivery_limit.is_some() && self.0.cluster.require(Level::V4).await.is_ok();
         let change = TopologyChange::SetPolicy { name, policy };
-        self.change_topology(&vhost, if spares_classic { change.at_level4() } else { change }).await
+        self.change_topology(caller, &vhost, if spares_classic { change.at_level4() } else { change }).await
     }
 
     /// Deletes a policy.
     ///
     /// # Errors
     /// Refused, or the controller cannot be reached.
-    pub async fn drop_policy(&self, vhost: &str, name: &str) -> Result<(), TopologyFailure> {
-        self.change_topology(vhost, TopologyChange::DropPolicy { name: name.to_owned() }).await
+    pub async fn drop_policy(&self, caller: &Caller, vhost: &str, name: &str) -> Result<(), TopologyFailure> {
+        self.change_topology(caller, vhost, TopologyChange::DropPolicy { name: name.to_owned() }).await
     }
 
     /// The effective arguments of a queue: its own merged with its policy's.

@@ -9,6 +9,7 @@ use utoipa::ToSchema;
 use super::policies::definition;
 use super::values::{Values, read, shown};
 use super::{TopologyFailure, default_vhost};
+use crate::access::Caller;
 use crate::queues::{QueueStats, Queues, Rules};
 
 /// A virtual host.
@@ -308,21 +309,30 @@ impl Queues {
         bindings.map(|binding| BindingReport::of(vhost, Binding::clone(binding))).collect()
     }
 
-    pub async fn declare_wanted_queue(&self, wanted: QueueDeclaration) -> Result<QueueReport, TopologyFailure> {
-        let queue = self.declare_queue_of(wanted).await?;
+    pub async fn declare_wanted_queue(
+        &self,
+        caller: &Caller,
+        wanted: QueueDeclaration,
+    ) -> Result<QueueReport, TopologyFailure> {
+        let queue = self.declare_queue_of(caller, wanted).await?;
         Ok(self.queue_report(&queue).await)
     }
 
-    pub async fn declare_queue_of(&self, wanted: QueueDeclaration) -> Result<Arc<Queue>, TopologyFailure> {
-        self.declare_queue(&wanted.vhost, &wanted.name, wanted.spec()?).await
+    pub async fn declare_queue_of(
+        &self,
+        caller: &Caller,
+        wanted: QueueDeclaration,
+    ) -> Result<Arc<Queue>, TopologyFailure> {
+        self.declare_queue(caller, &wanted.vhost, &wanted.name, wanted.spec()?).await
     }
 
     pub async fn declare_wanted_exchange(
         &self,
+        caller: &Caller,
         wanted: ExchangeDeclaration,
     ) -> Result<ExchangeReport, TopologyFailure> {
         let (spec, ExchangeDeclaration { vhost, name, .. }) = (wanted.spec()?, wanted);
-        self.declare_exchange(&vhost, &name, spec).await?;
+        self.declare_exchange(caller, &vhost, &name, spec).await?;
         let gone = || TopologyFailure::Unavailable("it was deleted while it was declared".to_owned());
         self.exchange(&vhost, &name).map(|exchange| ExchangeReport::of(&vhost, &exchange)).ok_or_else(gone)
     }

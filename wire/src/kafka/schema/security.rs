@@ -1,4 +1,4 @@
-//! Logins, users and quotas: their requests, and their responses below.
+//! Logins, users, ACLs and quotas: their requests, and their responses below.
 
 use super::{BOOL, I8, I16, I32, I64, STR, STR_ARRAY, array_of};
 use crate::bound::{Field, Kind, field};
@@ -8,8 +8,31 @@ const MECHANISM: Field = field("mechanism", I8);
 const ITERATIONS: Field = field("iterations", I32);
 const TOKEN: Field = field("auth bytes", Kind::Bytes);
 
+const RESOURCE_TYPE: Field = field("resource type", I8);
+const RESOURCE: Field = field("resource name", STR);
+const PATTERN: Field = field("pattern type", I8);
+const PRINCIPAL: Field = field("principal", STR);
+const HOST: Field = field("host", STR);
+const OPERATION: Field = field("operation", I8);
+const PERMISSION: Field = field("permission type", I8);
+
 pub(super) mod request {
     use super::*;
+
+    const ANY_RESOURCE: Field = RESOURCE.nullable(0);
+    const ANY_PRINCIPAL: Field = PRINCIPAL.nullable(0);
+    const ANY_HOST: Field = HOST.nullable(0);
+
+    pub(in crate::kafka::schema) const DESCRIBE_ACLS: &[Field] =
+        &[RESOURCE_TYPE, ANY_RESOURCE, PATTERN, ANY_PRINCIPAL, ANY_HOST, OPERATION, PERMISSION];
+
+    pub(in crate::kafka::schema) const CREATE_ACLS: &[Field] =
+        &[field("creations", array_of![RESOURCE_TYPE, RESOURCE, PATTERN, PRINCIPAL, HOST, OPERATION, PERMISSION])];
+
+    pub(in crate::kafka::schema) const DELETE_ACLS: &[Field] = &[field(
+        "filters",
+        array_of![RESOURCE_TYPE, ANY_RESOURCE, PATTERN, ANY_PRINCIPAL, ANY_HOST, OPERATION, PERMISSION],
+    )];
 
     pub(in crate::kafka::schema) const SASL_HANDSHAKE: &[Field] = &[field("mechanism", STR)];
 
@@ -42,6 +65,20 @@ pub(super) mod response {
     const MESSAGE: Field = field("error message", STR).nullable(0);
 
     pub(in crate::kafka::schema) const SASL_HANDSHAKE: &[Field] = &[ERROR, field("mechanisms", STR_ARRAY)];
+
+    const ACLS: Field = field("acls", array_of![PRINCIPAL, HOST, OPERATION, PERMISSION]);
+    const MATCHING: Field = field(
+        "matching acls",
+        array_of![ERROR, MESSAGE, RESOURCE_TYPE, RESOURCE, PATTERN, PRINCIPAL, HOST, OPERATION, PERMISSION],
+    );
+
+    pub(in crate::kafka::schema) const DESCRIBE_ACLS: &[Field] =
+        &[THROTTLE, ERROR, MESSAGE, field("resources", array_of![RESOURCE_TYPE, RESOURCE, PATTERN, ACLS])];
+
+    pub(in crate::kafka::schema) const CREATE_ACLS: &[Field] = &[THROTTLE, field("results", array_of![ERROR, MESSAGE])];
+
+    pub(in crate::kafka::schema) const DELETE_ACLS: &[Field] =
+        &[THROTTLE, field("filter results", array_of![ERROR, MESSAGE, MATCHING])];
 
     const ENTITY: Field = field("entity", array_of![field("type", STR), field("name", STR).nullable(0)]);
     const QUOTAS: Field = field("values", array_of![field("key", STR), field("value", Kind::Fixed(8))]);

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use model::controller::TopologyError;
+use model::controller::security::Grant;
 use model::controller::topology::DEFAULT_VHOST;
 use model::limits::NAME_BYTES_MAX;
 use regex::bytes::Regex;
@@ -16,6 +17,7 @@ use super::report::{Kind, Label, Report};
 use crate::admin::json;
 use crate::admin::management::definitions::is_predeclared;
 use crate::admin::management::fields::{Fields, QUEUE_TYPE, invalid};
+use crate::admin::management::permissions::{self, Of};
 use crate::admin::management::request::read_within;
 use crate::admin::management::{Refusal, absent, users};
 use crate::queues::{Declaration, Scalar};
@@ -63,6 +65,7 @@ pub struct Row {
 pub enum Wanted {
     Declaration(Declaration),
     User(users::Wanted),
+    Grant(Grant),
 }
 
 #[derive(Default)]
@@ -128,6 +131,15 @@ impl Document {
                 }
                 let wanted = match kind {
                     Kind::User => Wanted::User(user(&mut fields)?),
+                    Kind::Permission => {
+                        let of = if key == "permissions" { Of::Names } else { Of::Topics };
+                        Wanted::Grant(permissions::read(
+                            fields.required("user")?,
+                            label.vhost.clone(),
+                            of,
+                            &mut fields,
+                        )?)
+                    }
                     _ => Wanted::Declaration(self.declaration(kind, label.vhost.clone(), &mut fields)?),
                 };
                 for field in fields.unread().filter(|field| !PROVENANCE.contains(&field.as_str())) {
@@ -157,7 +169,6 @@ impl Document {
                 fields.exchange(vhost, name, kind).map(Declaration::Exchange)
             }
             Kind::Binding => fields.binding(vhost).map(Declaration::Binding),
-            Kind::Permission => Err(invalid(absent::PERMISSIONS)),
             _ => Err(invalid(match fields.text("component")?.or(fields.text("name")?).as_deref() {
                 Some("vhost-limits") => absent::LIMITS,
                 Some("operator_policy") => absent::OPERATOR_POLICIES,

@@ -117,6 +117,13 @@ impl Report {
         *self.made.entry(kind).or_default() += 1;
     }
 
+    pub fn count(&mut self, label: Label, outcome: Result<(), impl Display>) {
+        match outcome {
+            Ok(()) => self.count_made(label.kind),
+            Err(reason) => self.leave_out(label, reason),
+        }
+    }
+
     pub fn leave_out(&mut self, label: Label, reason: impl Display) {
         self.left_out_count += 1;
         if self.left_out.len() < LISTED_MAX {

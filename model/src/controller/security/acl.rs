@@ -1,0 +1,140 @@
+//! Kafka's ACLs (KIP-11, KIP-290): what one says, and which of many decides.
+
+use std::fmt;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::right::CLUSTER_NAME;
+use super::{Kind, Operation};
+use crate::controller::{Code, Error};
+use crate::limits::NAME_BYTES_MAX;
+use crate::named::is_default;
+
+/// As a literal name, a user or a host: every one.
+pub const ANY: &str = "*";
+/// The only type of principal that logs in.
+pub const USER_TYPE: &str = "User:";
+
+/// The order of the fields is that of the search.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Acl {
+    pub kind: Kind,
+    /// `name` is how the names of the resources begin.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_prefix: bool,
+    pub name: String,
+    /// Such as `User:ann`.
+    pub principal: String,
+    /// The client's address.
+    pub host: String,
+    pub operation: Operation,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_deny: bool,
+}
+
+/// A user at an address.
+#[derive(Clone, Copy, Debug)]
+pub struct Asker<'a> {
+    pub user: &'a str,
+    /// `None` fits only the ACLs for every host.
+    pub address: Option<IpAddr>,
+}
+
+impl Acl {
+    /// Refuses what could never match: a deny of that kind would seem to protect something.
+    pub(super) fn check(&self) -> Result<(), Error> {
+        let is_named = |(kind, name): (&str, &str)| !kind.is_empty() && !name.is_empty();
+        let why = if self.kind.kafka().is_none() || self.operation.kafka().is_none() {
+            "queues, exchanges and `configure` are given by `flotilla user grant`, not by an ACL".to_owned()
+        } else if self.name.is_empty() || self.name.len() > NAME_BYTES_MAX {
+            format!("the name in an ACL has 1 to {NAME_BYTES_MAX} bytes")
+        } else if self.kind == Kind::Cluster && self.name != CLUSTER_NAME {
+            format!("the only name of the cluster is {CLUSTER_NAME}")
+        } else if !self.principal.split_once(':').is_some_and(is_named) || self.principal.len() > 2 * NAME_BYTES_MAX {
+            format!("a principal is written as {USER_TYPE}NAME")
+        } else if self.host != ANY && self.host.parse::<IpAddr>().is_err() {
+            format!("the host in an ACL is an IP address or {ANY}")
+        } else {
+            return Ok(());
+        };
+        Err(Error::new(Code::InvalidRequest, why))
+    }
+
+    pub fn concerns(&self, name: &str) -> bool {
+        if self.is_prefix { name.starts_with(&self.name) } else { self.name == name || self.name == ANY }
+    }
+
+    fn applies(&self, asker: Asker<'_>, operation: Operation) -> bool {
+        let is_host = || {
+            let own = self.host.parse::<IpAddr>().ok().zip(asker.address);
+            own.is_some_and(|(own, address)| own.to_canonical() == address.to_canonical())
+        };
+        self.principal.strip_prefix(USER_TYPE).is_some_and(|user| user == ANY || user == asker.user)
+            && self.covers(operation)
+            && (self.host == ANY || is_host())
+    }
+
+    /// An allow implies the right to describe. A deny implies nothing.
+    fn covers(&self, operation: Operation) -> bool {
+        use Operation::*;
+        let is_implied = matches!(
+            (self.operation, operation),
+            (Read | Write | Delete | Alter, Describe) | (AlterConfigs, DescribeConfigs)
+        );
+        self.operation == All || self.operation == operation || (is_implied && !self.is_deny)
+    }
+
+    fn place(&self) -> (Kind, bool, &[u8]) {
+        (self.kind, self.is_prefix, self.name.as_bytes())
+    }
+}
+
+/// Of the sorted `acls`, the one that decides: a deny if one applies, or else an allow.
+pub(super) fn deciding<'a>(
+    acls: &'a [Arc<Acl>],
+    asker: Asker<'_>,
+    operation: Operation,
+    kind: Kind,
+    name: &str,
+) -> Option<&'a Arc<Acl>> {
+    let from = |is_prefix, name: &[u8]| &acls[acls.partition_point(|acl| acl.place() < (kind, is_prefix, name))..];
+    let literal = [name, ANY].map(|name| (from(false, name.as_bytes()), false, name.as_bytes()));
+    let prefixed = (1..=name.len()).map(|end| &name.as_bytes()[..end]).map(|prefix| (from(true, prefix), true, prefix));
+    // Where no ACL begins with a prefix, none begins with a longer one.
+    let prefixed = prefixed
+        .take_while(|(rest, _, prefix)| rest.first().is_some_and(|next| next.name.as_bytes().starts_with(prefix)));
+
+    let mut allow = None;
+    for (rest, is_prefix, name) in literal.into_iter().chain(prefixed) {
+        let placed = rest.iter().take_while(|acl| acl.place() == (kind, is_prefix, name));
+        for acl in placed.filter(|acl| acl.applies(asker, operation)) {
+            if acl.is_deny {
+                return Some(acl);
+            }
+            allow = allow.or(Some(acl));
+        }
+    }
+    allow
+}
+
+/// An ACL that lets the asker write to some topic.
+pub(super) fn writing_any<'a>(acls: &'a [Arc<Acl>], asker: Asker<'_>) -> Option<&'a Arc<Acl>> {
+    let writing = acls.iter().filter(|acl| acl.kind == Kind::Topic && acl.applies(asker, Operation::Write));
+    writing.filter_map(|acl| deciding(acls, asker, Operation::Write, Kind::Topic, &acl.name)).find(|acl| !acl.is_deny)
+}
+
+impl fmt::Display for Acl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { kind, name, principal, host, operation, .. } = self;
+        write!(f, "{} {principal} to {} ", if self.is_deny { "deny" } else { "allow" }, operation.word())?;
+        match (kind, self.is_prefix) {
+            (Kind::Cluster, _) => f.write_str("the cluster")?,
+            (_, true) => write!(f, "every {} that begins with '{name}'", kind.word())?,
+            _ if name == ANY => write!(f, "every {}", kind.word())?,
+            _ => write!(f, "{} '{name}'", kind.word())?,
+        }
+        if host == ANY { Ok(()) } else { write!(f, " from {host}") }
+    }
+}

@@ -1,0 +1,69 @@
+//! RabbitMQ's permissions and topic permissions: a user's regular expressions in one virtual host.
+//! Never compiles an expression: the proposer checks them, and the node that asks matches them.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::Operation;
+use crate::named::is_default;
+
+/// Whose grant it is, and where it holds. There is at most one grant for each place.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct GrantPlace {
+    pub user: String,
+    pub vhost: String,
+    /// Set in a topic permission, whose expressions are for the routing keys of this exchange.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub exchange: Option<String>,
+}
+
+/// An expression matches anywhere in a name, and the empty one matches nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Grant {
+    pub place: GrantPlace,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub configure: String,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub write: String,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub read: String,
+}
+
+impl Grant {
+    /// The expression that matches every name.
+    pub const EVERYTHING: &str = ".*";
+
+    pub fn of_everything(user: &str, vhost: &str) -> Self {
+        let place = GrantPlace { user: user.to_owned(), vhost: vhost.to_owned(), exchange: None };
+        let all = || Self::EVERYTHING.to_owned();
+        Self { place, configure: all(), write: all(), read: all() }
+    }
+
+    pub fn expressions(&self) -> [(Operation, &str); 3] {
+        [(Operation::Configure, &self.configure), (Operation::Write, &self.write), (Operation::Read, &self.read)]
+    }
+}
+
+impl GrantPlace {
+    pub(super) fn key(&self) -> (&str, &str, Option<&str>) {
+        (&self.user, &self.vhost, self.exchange.as_deref())
+    }
+}
+
+impl fmt::Display for GrantPlace {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "user '{}' in vhost '{}'", self.user, self.vhost)?;
+        self.exchange.iter().try_for_each(|exchange| write!(f, " for the keys of exchange '{exchange}'"))
+    }
+}
+
+impl fmt::Display for Grant {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:", self.place)?;
+        if self.place.exchange.is_none() {
+            write!(f, " configure '{}',", self.configure)?;
+        }
+        write!(f, " write '{}', read '{}'", self.write, self.read)
+    }
+}

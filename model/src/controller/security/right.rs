@@ -1,0 +1,183 @@
+//! A right: one operation on one resource. Every door asks in these words.
+
+use std::borrow::Cow;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::controller::topology::DEFAULT_VHOST;
+
+/// The name of the cluster in Kafka's ACLs.
+pub const CLUSTER_NAME: &str = "kafka-cluster";
+/// The name of the default exchange in RabbitMQ's permissions.
+const DEFAULT_EXCHANGE: &str = "amq.default";
+
+/// Defines an enum whose variants have a word, for people and JSON, and Kafka's code if Kafka knows them.
+macro_rules! words {
+    ($(#[$about:meta])* $name:ident { $($(#[$doc:meta])* $variant:ident = $word:literal, $code:expr;)* }) => {
+        $(#[$about])*
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+        pub enum $name { $($(#[$doc])* #[serde(rename = $word)] $variant),* }
+
+        impl $name {
+            pub const ALL: &[Self] = &[$(Self::$variant),*];
+
+            pub const fn word(self) -> &'static str {
+                match self { $(Self::$variant => $word),* }
+            }
+
+            pub fn named(word: &str) -> Option<Self> {
+                Self::ALL.iter().copied().find(|one| one.word() == word)
+            }
+
+            /// `None` for what no ACL can name.
+            pub const fn kafka(self) -> Option<i8> {
+                match self { $(Self::$variant => $code),* }
+            }
+
+            pub fn of_kafka(code: i8) -> Option<Self> {
+                Self::ALL.iter().copied().find(|one| one.kafka() == Some(code))
+            }
+        }
+    };
+}
+
+words! {
+    /// Kafka's operations and RabbitMQ's. On a queue or an exchange, `Describe` is any one of RabbitMQ's three.
+    Operation {
+        All = "all", Some(2);
+        Read = "read", Some(3);
+        Write = "write", Some(4);
+        Create = "create", Some(5);
+        Delete = "delete", Some(6);
+        Alter = "alter", Some(7);
+        Describe = "describe", Some(8);
+        ClusterAction = "cluster-action", Some(9);
+        DescribeConfigs = "describe-configs", Some(10);
+        AlterConfigs = "alter-configs", Some(11);
+        IdempotentWrite = "idempotent-write", Some(12);
+        CreateTokens = "create-tokens", Some(13);
+        DescribeTokens = "describe-tokens", Some(14);
+        TwoPhaseCommit = "two-phase-commit", Some(15);
+        Configure = "configure", None;
+    }
+}
+
+words! {
+    /// ACLs decide about Kafka's kinds, and grants about RabbitMQ's.
+    Kind {
+        Topic = "topic", Some(2);
+        Group = "group", Some(3);
+        Cluster = "cluster", Some(4);
+        TransactionalId = "transactional-id", Some(5);
+        DelegationToken = "delegation-token", Some(6);
+        User = "user", Some(7);
+        Vhost = "vhost", None;
+        Queue = "queue", None;
+        Exchange = "exchange", None;
+        /// The topic that a queue lives in, reached through the queue. Only an ACL that denies counts.
+        TopicOfQueue = "topic-of-queue", None;
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Resource<'a> {
+    pub kind: Kind,
+    pub name: Cow<'a, str>,
+    /// The virtual host of a queue or an exchange.
+    pub vhost: Option<Cow<'a, str>>,
+    /// A routing key of a topic exchange.
+    pub key: Option<Cow<'a, str>>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Right<'a> {
+    pub operation: Operation,
+    pub resource: Resource<'a>,
+}
+
+impl<'a> Resource<'a> {
+    pub const CLUSTER: Self = Self::new(Kind::Cluster, CLUSTER_NAME);
+
+    pub const fn new(kind: Kind, name: &'a str) -> Self {
+        Self { kind, name: Cow::Borrowed(name), vhost: None, key: None }
+    }
+
+    pub const fn topic(name: &'a str) -> Self {
+        Self::new(Kind::Topic, name)
+    }
+
+    pub const fn group(name: &'a str) -> Self {
+        Self::new(Kind::Group, name)
+    }
+
+    pub const fn vhost(name: &'a str) -> Self {
+        Self::new(Kind::Vhost, name)
+    }
+
+    pub fn queue(vhost: &'a str, name: &'a str) -> Self {
+        Self { vhost: Some(vhost.into()), ..Self::new(Kind::Queue, name) }
+    }
+
+    pub fn exchange(vhost: &'a str, name: &'a str) -> Self {
+        let name = if name.is_empty() { DEFAULT_EXCHANGE } else { name };
+        Self { vhost: Some(vhost.into()), ..Self::new(Kind::Exchange, name) }
+    }
+
+    /// The resource as a person names it. What its kind does not have is ignored.
+    pub fn named(kind: Kind, name: &'a str, vhost: Option<&'a str>, key: Option<&'a str>) -> Self {
+        let vhost = vhost.unwrap_or(DEFAULT_VHOST);
+        match kind {
+            Kind::Cluster => Self::CLUSTER,
+            Kind::Queue => Self::queue(vhost, name),
+            Kind::Exchange => Self { key: key.map(Cow::from), ..Self::exchange(vhost, name) },
+            _ => Self::new(kind, name),
+        }
+    }
+
+    #[must_use]
+    pub fn with_key(self, key: impl Into<Cow<'a, str>>) -> Self {
+        Self { key: Some(key.into()), ..self }
+    }
+
+    /// The bytes of its texts.
+    pub fn bytes(&self) -> usize {
+        self.name.len() + self.vhost.iter().chain(&self.key).map(|text| text.len()).sum::<usize>()
+    }
+}
+
+impl Operation {
+    pub const fn on(self, resource: Resource<'_>) -> Right<'_> {
+        Right { operation: self, resource }
+    }
+}
+
+impl Right<'_> {
+    pub fn owned(&self) -> Right<'static> {
+        let own = |text: &Cow<'_, str>| Cow::Owned(text.to_string());
+        let Resource { kind, name, vhost, key } = &self.resource;
+        let (vhost, key) = (vhost.as_ref().map(own), key.as_ref().map(own));
+        self.operation.on(Resource { kind: *kind, name: own(name), vhost, key })
+    }
+}
+
+/// In RabbitMQ's words, which some clients read.
+impl fmt::Display for Resource<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(key) = &self.key {
+            write!(f, "topic '{key}' in ")?;
+        }
+        match self.kind {
+            Kind::Cluster => f.write_str("the cluster")?,
+            Kind::TopicOfQueue => write!(f, "topic '{}'", self.name)?,
+            kind => write!(f, "{} '{}'", kind.word(), self.name)?,
+        }
+        self.vhost.iter().try_for_each(|vhost| write!(f, " in vhost '{vhost}'"))
+    }
+}
+
+impl fmt::Display for Right<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.operation.word(), self.resource)
+    }
+}

@@ -1,0 +1,110 @@
+//! The two lists that say who may do what: Kafka's ACLs and RabbitMQ's grants.
+//! Invariants: both are sorted and without twins; together they keep within their limits, and a removal always succeeds.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Acl, Asker, Grant, GrantPlace, Kind, Operation, acl};
+use crate::controller::{Code, Error};
+use crate::limits::{EXPRESSION_BYTES_MAX, NAME_BYTES_MAX, RULES_BYTES_MAX, RULES_MAX};
+use crate::named::{Named, is_default};
+use crate::planted::{self, Bug};
+use crate::size::stored;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rules {
+    #[serde(default, skip_serializing_if = "is_default")]
+    acls: Vec<Arc<Acl>>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    grants: Vec<Arc<Grant>>,
+    /// The stored size of both lists.
+    bytes: usize,
+}
+
+impl Rules {
+    pub fn acls(&self) -> &[Arc<Acl>] {
+        &self.acls
+    }
+
+    pub fn grants(&self) -> &[Arc<Grant>] {
+        &self.grants
+    }
+
+    /// The ACL that decides: a deny if one applies, or else an allow.
+    pub fn deciding(&self, asker: Asker<'_>, operation: Operation, kind: Kind, name: &str) -> Option<&Arc<Acl>> {
+        acl::deciding(&self.acls, asker, operation, kind, name)
+    }
+
+    /// An ACL that lets the asker write to some topic.
+    pub fn writing_any(&self, asker: Asker<'_>) -> Option<&Arc<Acl>> {
+        acl::writing_any(&self.acls, asker)
+    }
+
+    pub fn grant(&self, user: &str, vhost: &str, exchange: Option<&str>) -> Option<&Arc<Grant>> {
+        let found = self.grants.binary_search_by(|grant| grant.place.key().cmp(&(user, vhost, exchange)));
+        self.grants.get(found.ok()?)
+    }
+
+    /// As in Kafka, adding an ACL that exists succeeds.
+    pub(super) fn add_acl(&mut self, acl: Acl) -> Result<(), Error> {
+        acl.check()?;
+        if let Err(at) = self.acls.binary_search_by(|other| (**other).cmp(&acl)) {
+            self.resize(self.acls.len() + 1, self.bytes + size(&acl))?;
+            self.acls.insert(at, Arc::new(acl));
+        }
+        Ok(())
+    }
+
+    pub(super) fn remove_acl(&mut self, acl: &Acl) -> Result<(), Error> {
+        let absent = |_| Error::new(Code::ResourceNotFound, format!("there is no ACL to {acl}"));
+        let at = self.acls.binary_search_by(|other| (**other).cmp(acl)).map_err(absent)?;
+        if !(acl.is_deny && planted::is(Bug::RemovedDenyStays)) {
+            self.bytes = self.bytes.saturating_sub(size(&self.acls.remove(at)));
+        }
+        Ok(())
+    }
+
+    pub(super) fn put_grant(&mut self, grant: Grant) -> Result<(), Error> {
+        let is_long = grant.expressions().iter().any(|(_, expression)| expression.len() > EXPRESSION_BYTES_MAX);
+        if is_long || grant.place.exchange.as_ref().is_some_and(|exchange| exchange.len() > NAME_BYTES_MAX) {
+            let why = format!("an expression may have {EXPRESSION_BYTES_MAX} bytes, and a name {NAME_BYTES_MAX}");
+            return Err(Error::new(Code::InvalidRequest, why));
+        }
+
+        let bytes = self.bytes + size(&grant);
+        match self.grants.binary_search_by(|other| other.place.cmp(&grant.place)) {
+            Ok(at) => {
+                self.resize(self.grants.len(), bytes.saturating_sub(size(&self.grants[at])))?;
+                self.grants[at] = Arc::new(grant);
+            }
+            Err(at) => {
+                self.resize(self.grants.len() + 1, bytes)?;
+                self.grants.insert(at, Arc::new(grant));
+            }
+        }
+        Ok(())
+    }
+
+    /// Tells whether there was such a grant.
+    pub(super) fn remove_grants(&mut self, is_meant: impl Fn(&GrantPlace) -> bool) -> bool {
+        let freed: usize = self.grants.extract_if(.., |grant| is_meant(&grant.place)).map(|grant| size(&grant)).sum();
+        self.bytes = self.bytes.saturating_sub(freed);
+        freed > 0
+    }
+
+    /// Takes the new size of a list that will have `count` rules.
+    fn resize(&mut self, count: usize, bytes: usize) -> Result<(), Error> {
+        if count > RULES_MAX || bytes > RULES_BYTES_MAX {
+            let most = RULES_BYTES_MAX >> 20;
+            let why = format!("a cluster may have {RULES_MAX} ACLs and as many grants, in {most} MiB: remove some");
+            return Err(Error::new(Code::PolicyViolation, why));
+        }
+        self.bytes = bytes;
+        Ok(())
+    }
+}
+
+fn size(rule: &impl Serialize) -> usize {
+    stored(&Named(rule))
+}

@@ -1,0 +1,148 @@
+//! The one question of every door: may this caller do that? A caller remembers what it was allowed, until security
+//! changes. Invariant: no answer is older than the image of this node.
+use std::collections::BTreeSet;
+use std::fmt;
+
+use model::controller::Image;
+use model::controller::security::{Asker, Authorization, Kind, Operation, Resource, Right, Security};
+use model::planted::{self, Bug};
+
+use super::{Access, Action, Caller, Guarded, Permit, Principal, Verdict};
+
+/// What one caller may remember: some hundred names.
+const REMEMBERED_BYTES_MAX: usize = 32 << 10;
+
+/// A right that a caller lacks in a closed cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Forbidden {
+    user: String,
+    right: Box<Right<'static>>,
+}
+
+impl Forbidden {
+    pub fn kind(&self) -> Kind {
+        self.right.resource.kind
+    }
+
+    /// For people.
+    pub fn with_advice(&self) -> String {
+        format!("{self}: `flotilla acl missing` shows an administrator why, and the command that allows it")
+    }
+}
+
+/// In RabbitMQ's words.
+impl fmt::Display for Forbidden {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.kind() != Kind::Vhost {
+            write!(f, "{} ", self.right.operation.word())?;
+        }
+        write!(f, "access to {} refused for user '{}'", self.right.resource, self.user)
+    }
+}
+
+impl std::error::Error for Forbidden {}
+
+/// The rights that a caller was found to have after a number of changes of security.
+#[derive(Debug, Default)]
+pub(super) struct Remembered {
+    changes: u64,
+    rights: BTreeSet<Right<'static>>,
+    bytes: usize,
+}
+
+impl Remembered {
+    fn has(&self, right: &Right<'_>) -> bool {
+        let rights: &BTreeSet<Right<'_>> = &self.rights;
+        rights.contains(right)
+    }
+
+    fn add(&mut self, right: &Right<'_>) {
+        self.bytes += size_of::<Right<'_>>() + right.resource.bytes();
+        self.rights.insert(right.owned());
+        if self.bytes > REMEMBERED_BYTES_MAX {
+            *self = Self { changes: self.changes, ..Self::default() };
+        }
+    }
+}
+
+impl Access {
+    /// Asks whether `caller` may do `A` to `guarded`. Unless the cluster is open, a right that the caller lacks is
+    /// listed; in a closed cluster it is refused and logged too.
+    ///
+    /// # Errors
+    /// The first right that the caller lacks.
+    pub fn authorize<A: Action, T: Guarded>(
+        &self,
+        caller: &Caller,
+        _: A,
+        guarded: T,
+    ) -> Result<Permit<A, T>, Forbidden> {
+        self.demand(caller, A::OPERATION, &guarded)?;
+        Ok(Permit::node(guarded))
+    }
+
+    fn demand(&self, caller: &Caller, operation: Operation, guarded: &dyn Guarded) -> Result<(), Forbidden> {
+        let mode = self.switches().authorization;
+        if mode == Authorization::Open {
+            return Ok(());
+        }
+
+        let image = self.image();
+        for right in guarded.rights(operation, &image) {
+            let Some(verdict) = self.objection(caller, image.security(), &right) else { continue };
+            self.note_lack(caller, &right);
+            if mode == Authorization::Closed {
+                self.note_refusal(caller, "a right is missing: ", format_args!("{right}; {verdict}"));
+                return Err(Forbidden { user: caller.principal.name().to_owned(), right: Box::new(right.owned()) });
+            }
+        }
+        Ok(())
+    }
+
+    /// What speaks against the right, if anything does.
+    fn objection(&self, caller: &Caller, security: &Security, right: &Right<'_>) -> Option<Verdict> {
+        let mut remembered = caller.remembered.lock();
+        if remembered.changes != security.changes && !planted::is(Bug::AllowedOnceIsAllowed) {
+            *remembered = Remembered { changes: security.changes, ..Remembered::default() };
+        }
+        if remembered.has(right) {
+            return None;
+        }
+
+        let verdict = self.judge_caller(caller, security, right);
+        if verdict.allows() {
+            remembered.add(right);
+            return None;
+        }
+        Some(verdict)
+    }
+
+    /// Whether a list shows the caller something. Logs nothing, since the caller has not asked for it.
+    pub fn may(&self, caller: &Caller, operation: Operation, resource: Resource<'_>) -> bool {
+        self.switches().authorization != Authorization::Closed
+            || self.judge_caller(caller, self.image().security(), &operation.on(resource)).allows()
+    }
+
+    /// Whether an ACL lets the caller alter the cluster. As in Kafka, that includes its users and rules.
+    pub fn has_acl_to_alter_cluster(&self, caller: &Caller) -> bool {
+        let verdict = self.judge_caller(caller, self.image().security(), &Operation::Alter.on(Resource::CLUSTER));
+        self.switches().authorization == Authorization::Closed && matches!(verdict, Verdict::Acl(acl) if !acl.is_deny)
+    }
+
+    fn judge_caller(&self, caller: &Caller, security: &Security, right: &Right<'_>) -> Verdict {
+        match &caller.principal {
+            Principal::Owner => Verdict::Unrestricted,
+            Principal::User { name, id } if security.users.get(name).is_some_and(|user| user.id == *id) => {
+                self.judge(security, Asker { user: name, address: Some(caller.address.ip()) }, right)
+            }
+            _ => Verdict::NoUser,
+        }
+    }
+
+    /// Records in the audit log that the caller makes a change, by the rights that it takes.
+    pub fn note_permit<A: Action>(&self, caller: &Caller, request: &str, permit: &Permit<A, impl Guarded>) {
+        let image: &Image = &self.image();
+        let rights: Vec<String> = permit.rights(A::OPERATION, image).iter().map(Right::to_string).collect();
+        self.note_change(caller, format_args!("{request}: {}", rights.join(", ")));
+    }
+}

@@ -1,0 +1,219 @@
+//! The rights that each thing and each command needs, for every door.
+//! Invariant: a command that no client sends needs every right on the cluster.
+use std::sync::Arc;
+
+use model::controller::image::Configs;
+use model::controller::security::Operation::{self, *};
+use model::controller::security::{Kind, Resource, Right};
+use model::controller::topology::{ExchangeSpec, NewQueue, Queue, TopologyChange, is_topic_name};
+use model::controller::{self, ConfigResource, FeatureUpdate, Image, IncrementalChange, MorePartitions, NewTopic};
+use model::controller::{Placing, ReplicaChange, Topic, TopicRef, TopologyCommand};
+use model::coordinator::{self, Sync, Who};
+use model::exchange::{Binding, Destination, ExchangeKind};
+
+use super::Guarded;
+
+const EVERYTHING: Right<'static> = All.on(Resource::CLUSTER);
+
+/// A consumer group, by its id.
+#[derive(Clone, Copy, Debug)]
+pub struct GroupId<'a>(pub &'a str);
+
+/// Implements [`Guarded`] for types that need one right.
+macro_rules! one_right {
+    ($($type:ty: |$it:pat_param, $operation:pat_param| $right:expr;)*) => {$(
+        impl Guarded for $type {
+            fn rights<'a>(&'a self, $operation: Operation, _: &'a Image) -> Vec<Right<'a>> {
+                let $it = self;
+                vec![$right]
+            }
+        }
+    )*};
+}
+
+one_right! {
+    Resource<'_>: |resource, operation| operation.on(resource.clone());
+    Topic: |topic, operation| operation.on(Resource::topic(&topic.name));
+    GroupId<'_>: |group, operation| operation.on(Resource::group(group.0));
+    Who: |who, operation| operation.on(Resource::group(&who.group));
+    Sync: |sync, operation| operation.on(Resource::group(&sync.who.group));
+    ConfigResource: |of, operation| operation.on(configured(of));
+
+    NewTopic: |topic, _| Create.on(Resource::topic(&topic.name));
+    MorePartitions: |more, _| Alter.on(Resource::topic(&more.topic));
+    (ConfigResource, Configs): |(of, _), _| AlterConfigs.on(configured(of));
+    IncrementalChange: |change, _| AlterConfigs.on(configured(&change.resource));
+    ReplicaChange: |_, _| Alter.on(Resource::CLUSTER);
+    FeatureUpdate: |_, _| Alter.on(Resource::CLUSTER);
+}
+
+impl<T: Guarded> Guarded for &T {
+    fn rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
+        T::rights(self, operation, image)
+    }
+}
+
+impl<T: Guarded> Guarded for Arc<T> {
+    fn rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
+        T::rights(self, operation, image)
+    }
+}
+
+fn configured(resource: &ConfigResource) -> Resource<'_> {
+    match resource {
+        ConfigResource::Topic(name) => Resource::topic(name),
+        ConfigResource::Group(name) => Resource::group(name),
+        ConfigResource::Cluster | ConfigResource::Node(_) | ConfigResource::ClientMetrics(_) => Resource::CLUSTER,
+    }
+}
+
+impl Guarded for TopicRef {
+    fn rights<'a>(&'a self, _: Operation, image: &'a Image) -> Vec<Right<'a>> {
+        match self {
+            TopicRef::Name(name) => vec![Delete.on(Resource::topic(name))],
+            // The controller may know a topic that this image lacks.
+            TopicRef::Id(id) => image.topic_by_id(*id).map_or(vec![EVERYTHING], |topic| topic.rights(Delete, image)),
+        }
+    }
+}
+
+impl Guarded for controller::Command {
+    fn rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
+        fn each<'a>(parts: &'a [impl Guarded], image: &'a Image) -> Vec<Right<'a>> {
+            parts.iter().flat_map(|part| part.rights(All, image)).collect()
+        }
+        match self {
+            Self::CreateTopics(create) => each(&create.topics, image),
+            Self::DeleteTopics(delete) => each(&delete.topics, image),
+            Self::CreatePartitions(create) => each(&create.topics, image),
+            Self::AlterConfigs(alter) => each(&alter.changes, image),
+            Self::IncrementalAlterConfigs(alter) => each(&alter.changes, image),
+            Self::UpdateFeatures(update) => each(&update.updates, image),
+            Self::Place { what: Placing::AlterReplicas(alter), .. } => each(&alter.changes, image),
+            Self::Topology(command) => command.rights(operation, image),
+            _ => vec![EVERYTHING],
+        }
+    }
+}
+
+impl Guarded for coordinator::Command {
+    fn rights<'a>(&'a self, _: Operation, _: &'a Image) -> Vec<Right<'a>> {
+        let (operation, group, topics): (_, _, Vec<&String>) = match self {
+            Self::Leave { group, .. } => (Read, group, Vec::new()),
+            Self::Commit(commit) => (Read, &commit.who.group, commit.offsets.iter().map(|(_, at)| &at.name).collect()),
+            Self::DeleteGroup(group) => (Delete, group, Vec::new()),
+            Self::DeleteOffsets { group, spots } => (Delete, group, spots.iter().map(|(_, topic)| topic).collect()),
+            _ => return vec![EVERYTHING],
+        };
+        let mut rights = vec![operation.on(Resource::group(group))];
+        rights.extend(topics.into_iter().map(|topic| Read.on(Resource::topic(topic))));
+        rights
+    }
+}
+
+/// An ACL that denies the queue's topic also refuses the queue. One that allows the topic gives nothing here.
+impl Guarded for Queue {
+    fn rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
+        let on_topic = match operation {
+            Read | Write => Some(operation),
+            // A queue that exists is configured by deleting it.
+            Configure if self.made_topic => Some(Delete),
+            _ => None,
+        };
+        let mut rights = vec![operation.on(Resource::queue(&self.vhost, &self.name))];
+        rights.extend(on_topic.and_then(|operation| on_topic_of(self, operation, image)));
+        rights
+    }
+}
+
+/// `None` once the queue is deleted.
+pub fn on_topic_of<'a>(queue: &Queue, operation: Operation, image: &'a Image) -> Option<Right<'a>> {
+    image.topic_by_id(queue.topic).map(|topic| operation.on(Resource::new(Kind::TopicOfQueue, &topic.name)))
+}
+
+/// Whether topic permissions count for the routing keys of this exchange.
+pub fn has_topic_keys(image: &Image, vhost: &str, exchange: &str) -> bool {
+    let known = image.topology.vhost(vhost).and_then(|vhost| vhost.exchange(exchange));
+    // The controller may know an exchange that this image lacks.
+    known.map_or(!exchange.is_empty(), |known| known.spec.kind == ExchangeKind::Topic)
+}
+
+impl Guarded for TopologyCommand {
+    fn rights<'a>(&'a self, _: Operation, image: &'a Image) -> Vec<Right<'a>> {
+        use TopologyChange::*;
+        let vhost = self.vhost.as_str();
+        match &self.change {
+            DeclareQueueApart(new, _) => declaring_queue(image, vhost, new),
+            DeclareQueue(new) | DeclareQueueAs(new, _) => {
+                let mut rights = declaring_queue(image, vhost, new);
+                // The queue takes the records of a topic of its name.
+                if is_topic_name(vhost, &new.name) {
+                    rights.extend([Read, Write].map(|operation| operation.on(Resource::topic(&new.name))));
+                }
+                rights
+            }
+            DeleteQueue { name, .. } => on_queue(image, Configure, vhost, name),
+            DeclareExchange { name, spec } | DeclareExchangeAs(name, spec, _) => {
+                declaring_exchange(image, vhost, name, spec)
+            }
+            DeleteExchange { name, .. } => vec![Configure.on(Resource::exchange(vhost, name))],
+            Bind(binding) | Unbind(binding) => binding_rights(image, vhost, binding),
+            SetPolicy { .. } | SetPolicyAs(..) | SetPolicySparingClassic(..) | DropPolicy { .. } => {
+                vec![Alter.on(Resource::vhost(vhost))]
+            }
+            AddVhost | AddVhostAs(_) | DropVhost => vec![Alter.on(Resource::CLUSTER)],
+            DropOwned { .. } => vec![EVERYTHING],
+        }
+    }
+}
+
+fn on_queue<'a>(image: &'a Image, operation: Operation, vhost: &'a str, name: &'a str) -> Vec<Right<'a>> {
+    match image.topology.vhost(vhost).and_then(|vhost| vhost.queue(name)) {
+        Some(queue) => queue.rights(operation, image),
+        None => vec![operation.on(Resource::queue(vhost, name))],
+    }
+}
+
+/// A new way for dead letters moves messages, so it needs what moving them by hand would.
+fn declaring_queue<'a>(image: &'a Image, vhost: &'a str, new: &'a NewQueue) -> Vec<Right<'a>> {
+    let queue = |name| image.topology.vhost(vhost).and_then(|vhost| vhost.queue(name));
+    let arguments = &new.spec.arguments;
+    let is_known = queue(&new.name).is_some_and(|known| known.spec.arguments == *arguments);
+
+    let mut rights = vec![Configure.on(Resource::queue(vhost, &new.name))];
+    if let Some(exchange) = arguments.dead_letter_exchange.as_ref().filter(|_| !is_known) {
+        rights.extend([Read.on(Resource::queue(vhost, &new.name)), Write.on(Resource::exchange(vhost, exchange))]);
+        match &arguments.dead_letter_routing_key {
+            Some(key) if exchange.is_empty() => rights.extend(queue(key).and_then(|to| on_topic_of(to, Write, image))),
+            Some(key) if has_topic_keys(image, vhost, exchange) => {
+                rights.push(Write.on(Resource::exchange(vhost, exchange).with_key(key)));
+            }
+            _ => {}
+        }
+    }
+    rights
+}
+
+fn declaring_exchange<'a>(image: &Image, vhost: &'a str, name: &'a str, spec: &'a ExchangeSpec) -> Vec<Right<'a>> {
+    let known = image.topology.vhost(vhost).and_then(|vhost| vhost.exchange(name));
+    let is_known = known.is_some_and(|known| known.spec.alternate == spec.alternate);
+
+    let mut rights = vec![Configure.on(Resource::exchange(vhost, name))];
+    if let Some(alternate) = spec.alternate.as_ref().filter(|_| !is_known) {
+        rights.extend([Read.on(Resource::exchange(vhost, name)), Write.on(Resource::exchange(vhost, alternate))]);
+    }
+    rights
+}
+
+fn binding_rights<'a>(image: &'a Image, vhost: &'a str, binding: &'a Binding) -> Vec<Right<'a>> {
+    let mut rights = match &binding.destination {
+        Destination::Queue(name) => on_queue(image, Write, vhost, name),
+        Destination::Exchange(name) => vec![Write.on(Resource::exchange(vhost, name))],
+    };
+    let source = Resource::exchange(vhost, &binding.source);
+    rights.push(Read.on(source.clone()));
+    if has_topic_keys(image, vhost, &binding.source) {
+        rights.push(Read.on(source.with_key(&binding.key)));
+    }
+    rights
+}

@@ -1,0 +1,118 @@
+//! Which role or rule decides about a right, whether or not the cluster is closed.
+//! Invariant: what nothing allows is refused; only the role admin passes an ACL that denies.
+use std::fmt;
+use std::sync::Arc;
+
+use model::controller::security::Operation::{self, *};
+use model::controller::security::{Acl, Asker, CLUSTER_NAME, Grant, Kind, Right, Role, Rules, Security, User};
+
+use super::Access;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// This role of the user allows it.
+    Role(Role),
+    /// This ACL allows or denies it.
+    Acl(Arc<Acl>),
+    /// An expression of this grant matches, or the grant itself is enough.
+    Granted(Arc<Grant>),
+    NotGranted(Arc<Grant>),
+    /// It is allowed unless a rule forbids it, and none does.
+    Unrestricted,
+    NoAcl,
+    NoGrant,
+    NoUser,
+}
+
+impl Verdict {
+    pub fn allows(&self) -> bool {
+        match self {
+            Self::Role(_) | Self::Granted(_) | Self::Unrestricted => true,
+            Self::Acl(acl) => !acl.is_deny,
+            Self::NotGranted(_) | Self::NoAcl | Self::NoGrant | Self::NoUser => false,
+        }
+    }
+}
+
+impl fmt::Display for Verdict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Role(role) => write!(f, "the role {} allows it", role.name()),
+            Self::Acl(acl) => write!(f, "an ACL says: {acl}"),
+            Self::Granted(grant) => write!(f, "it is within the grant of {grant}"),
+            Self::NotGranted(grant) => write!(f, "it is outside the grant of {grant}"),
+            Self::Unrestricted => f.write_str("no rule forbids it"),
+            Self::NoAcl => f.write_str("no ACL allows it"),
+            Self::NoGrant => f.write_str("the user has no grant in this virtual host"),
+            Self::NoUser => f.write_str("the cluster has no such user"),
+        }
+    }
+}
+
+impl Access {
+    pub fn judge(&self, security: &Security, asker: Asker<'_>, right: &Right<'_>) -> Verdict {
+        let Some(user) = security.users.get(asker.user) else { return Verdict::NoUser };
+        let Right { operation, resource } = right;
+        let grant = |vhost, exchange| security.rules.grant(asker.user, vhost, exchange);
+        let vhost = resource.vhost.as_deref().unwrap_or_default();
+
+        match (resource.kind, &resource.key) {
+            (Kind::Vhost, _) => by_role(user, *operation, Kind::Vhost)
+                .or_else(|| grant(&resource.name, None).cloned().map(Verdict::Granted))
+                .unwrap_or(Verdict::NoGrant),
+            (Kind::Exchange, Some(key)) => grant(vhost, Some(&resource.name))
+                .map_or(Verdict::Unrestricted, |grant| self.by_grant(grant, *operation, key)),
+            (Kind::Queue | Kind::Exchange, _) => {
+                grant(vhost, None).map_or(Verdict::NoGrant, |grant| self.by_grant(grant, *operation, &resource.name))
+            }
+            _ if user.has(Role::Admin) => Verdict::Role(Role::Admin),
+            (Kind::TopicOfQueue, _) => match security.rules.deciding(asker, *operation, Kind::Topic, &resource.name) {
+                Some(acl) if acl.is_deny => Verdict::Acl(acl.clone()),
+                _ => Verdict::Unrestricted,
+            },
+            (kind, _) => by_acl(&security.rules, asker, right)
+                .map(|acl| Verdict::Acl(acl.clone()))
+                .or_else(|| by_role(user, *operation, kind))
+                .unwrap_or(Verdict::NoAcl),
+        }
+    }
+
+    fn by_grant(&self, grant: &Arc<Grant>, operation: Operation, name: &str) -> Verdict {
+        // Such a binding key matches an expression that leaves keys out, and would get their messages all the same.
+        let is_wildcard = grant.place.exchange.is_some()
+            && operation == Read
+            && name.split('.').any(|word| matches!(word, "*" | "#"));
+        let matches = |(of, expression): (Operation, &str)| {
+            let pattern = || self.0.expressions.compiled(expression, &grant.place);
+            (of == operation || operation == Describe)
+                && pattern().is_some_and(|pattern| pattern.is_match(name) && !(is_wildcard && pattern.excludes()))
+        };
+        if grant.expressions().into_iter().any(matches) {
+            Verdict::Granted(grant.clone())
+        } else {
+            Verdict::NotGranted(grant.clone())
+        }
+    }
+}
+
+/// Two of Kafka's rights can be had in a second way.
+fn by_acl<'a>(rules: &'a Rules, asker: Asker<'_>, right: &Right<'_>) -> Option<&'a Arc<Acl>> {
+    let Right { operation, resource } = right;
+    let own = rules.deciding(asker, *operation, resource.kind, &resource.name);
+    let other = || match (operation, resource.kind) {
+        (Create, Kind::Topic) => rules.deciding(asker, Create, Kind::Cluster, CLUSTER_NAME),
+        (IdempotentWrite, Kind::Cluster) => rules.writing_any(asker),
+        _ => None,
+    };
+    own.filter(|acl| !acl.is_deny).or_else(|| other().filter(|acl| !acl.is_deny)).or(own)
+}
+
+/// No role gives a right to messages.
+fn by_role(user: &User, operation: Operation, kind: Kind) -> Option<Verdict> {
+    let needed = match (operation, kind) {
+        (Describe | DescribeConfigs, _) => Role::Viewer,
+        (Alter | AlterConfigs, Kind::Cluster | Kind::Vhost) => Role::Operator,
+        _ => return None,
+    };
+    user.roles().next().filter(|_| user.has(needed)).map(Verdict::Role)
+}
