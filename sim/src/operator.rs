@@ -9,7 +9,8 @@ use crate::fault::Fault;
 use futures::future::{BoxFuture, FutureExt};
 use model::controller::{OperationState, STORAGE_VERSION};
 use model::{NodeId, PartitionIndex};
-use node::cluster::{FeatureChange, NotBegun};
+use node::access::Caller;
+use node::cluster::{FeatureChange, NotBegun, Operating};
 use node::rooms::Rooms;
 
 /// The request for `fault`, or `None` if it is no operator's action. `nth` looks up a partition by its number.
@@ -18,21 +19,22 @@ pub fn work(
     rooms: Rooms,
     nth: impl Fn(u32) -> Option<(String, PartitionIndex)>,
 ) -> Option<BoxFuture<'static, ()>> {
+    let cluster = Operating::node(rooms.cluster.clone());
     let asked = match *fault {
-        Fault::Rebalance => async move { rooms.cluster.rebalance(false).await.map(drop) }.boxed(),
+        Fault::Rebalance => async move { cluster.rebalance(false).await.map(drop) }.boxed(),
         Fault::Relocate { nth: number, ref to } => {
             let (topic, index) = nth(number)?;
             let to = to.iter().copied().map(NodeId).collect();
-            async move { rooms.cluster.move_partition(&topic, index, to).await.map(drop) }.boxed()
+            async move { cluster.move_partition(&topic, index, to).await.map(drop) }.boxed()
         }
-        Fault::Drain { node } => async move { rooms.cluster.drain(NodeId(node), false).await.map(drop) }.boxed(),
+        Fault::Drain { node } => async move { cluster.drain(NodeId(node), false).await.map(drop) }.boxed(),
         Fault::Decommission { node } => {
-            async move { rooms.cluster.decommission(NodeId(node), false).await.map(drop) }.boxed()
+            async move { cluster.decommission(NodeId(node), false).await.map(drop) }.boxed()
         }
-        Fault::Recommission { node } => async move { rooms.cluster.restore(NodeId(node)).await }.boxed(),
-        Fault::Halt => steer_all(rooms, OperationState::Paused).boxed(),
-        Fault::GoOn => steer_all(rooms, OperationState::Running).boxed(),
-        Fault::Cancel => steer_all(rooms, OperationState::Cancelled).boxed(),
+        Fault::Recommission { node } => async move { cluster.restore(NodeId(node)).await }.boxed(),
+        Fault::Halt => steer_all(cluster, OperationState::Paused).boxed(),
+        Fault::GoOn => steer_all(cluster, OperationState::Running).boxed(),
+        Fault::Cancel => steer_all(cluster, OperationState::Cancelled).boxed(),
         Fault::Finalize => finalize(rooms).boxed(),
         _ => return None,
     };
@@ -42,14 +44,14 @@ pub fn work(
 /// Refused while a node may not know the newest level.
 async fn finalize(rooms: Rooms) -> Result<(), NotBegun> {
     let set = BTreeMap::from([(STORAGE_VERSION.name.to_owned(), STORAGE_VERSION.max)]);
-    let _raised_or_not = rooms.cluster.change_features(FeatureChange { set, dry_run: false }).await;
+    let _raised_or_not = rooms.cluster.change_features(&Caller::owner(), FeatureChange { set, dry_run: false }).await;
     Ok(())
 }
 
-async fn steer_all(rooms: Rooms, to: OperationState) -> Result<(), NotBegun> {
-    let open: Vec<u64> = rooms.image().open_operations().map(|operation| operation.id).collect();
+async fn steer_all(cluster: Operating, to: OperationState) -> Result<(), NotBegun> {
+    let open: Vec<u64> = cluster.image().open_operations().map(|operation| operation.id).collect();
     for id in open {
-        if let Err(NotBegun::Controller(error)) = rooms.cluster.steer(id, to).await {
+        if let Err(NotBegun::Controller(error)) = cluster.steer(id, to).await {
             return Err(error.into());
         }
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use model::GroupId;
 use model::controller::NewTopic;
+use node::access::{Caller, Permit};
 use node::cluster::random_topic_id;
 use node::log::NewRecord;
 use node::rooms::Rooms;
@@ -130,15 +131,19 @@ impl World {
 
 /// Creates the topic and appends to it, until the process ends.
 async fn write(rooms: Rooms) {
-    while rooms.image().topic(TOPIC).is_none() {
+    let topic = loop {
+        if let Some(topic) = rooms.image().topic(TOPIC) {
+            break Permit::node(topic.clone());
+        }
         let topic = NewTopic { partitions: 1, replication: 3, ..NewTopic::named(TOPIC, random_topic_id()) };
-        let _created_or_not = rooms.cluster.create_topic(topic, false).await;
+        let _created_or_not = rooms.cluster.create_topic(&Caller::owner(), topic, false).await;
         tokio::time::sleep(WRITE_EVERY).await;
-    }
+    };
 
     for number in 0_u64.. {
         let value = number.to_be_bytes();
-        let record = NewRecord { topic: TOPIC, partition: None, key: None, value: Some(&value), headers: Vec::new() };
+        let record =
+            NewRecord { topic: topic.clone(), partition: None, key: None, value: Some(&value), headers: Vec::new() };
         if let Ok(admitted) = rooms.log.admit_record(&record) {
             let _stored_or_not = admitted.send().await;
         }
