@@ -1,5 +1,6 @@
-//! Real clients against a node that requires TLS and a login. `run --login` has a small program for each client, which
-//! sends one message and prints what it reads back; this file knows the words in which each client fails.
+//! Real clients against a node that requires TLS and a login, and refuses what no rule allows. `run --login` has a
+//! small program for each client, which sends one message and prints what it reads back; this file knows the words in
+//! which each client fails.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -19,7 +20,10 @@ const PLAIN: Login = Login { user: "ann", password: "ann-knows-it", mechanism: "
 const SCRAM_256: Login = Login { mechanism: "SCRAM-SHA-256", ..PLAIN };
 const SCRAM_512: Login = Login { mechanism: "SCRAM-SHA-512", ..PLAIN };
 
-/// A user from RabbitMQ's definitions. The node is given only the hash of its password.
+/// A user without a role, who may only what ACLs allow.
+const BOB: Login = Login { user: "bob", password: "bob-knows-it", ..SCRAM_512 };
+
+/// A user without a role, from RabbitMQ's definitions. The node is given only the hash of its password.
 const MOVED: Login = Login { user: "moved", password: "test12", ..PLAIN };
 const MOVED_HASH: &str = "kI3GCqW5JLMJa4iX1lo7X4D6XbYqlLgxIs30+P6tENUV2POR";
 
@@ -82,7 +86,7 @@ impl Closed {
         closed.as_owner(&["tls", "init"], "");
         std::fs::write(&closed.ca, closed.as_owner(&["tls", "ca"], "")).expect("the CA can be written");
         closed.as_owner(&["tls", "require", "--force"], "");
-        closed.as_owner(&["login", "require", "--force"], "");
+        closed.as_owner(&["acl", "mode", "closed", "--force"], "");
         closed
     }
 
@@ -99,12 +103,15 @@ impl Closed {
 
     fn import_moved_user(&self) {
         let user = json!({ "name": MOVED.user, "password_hash": MOVED_HASH, "tags": [] });
+        let own = "^(rabbitmq-java|pika|streadway|amq\\.default)$";
+        let permission = json!({ "user": MOVED.user, "vhost": "/", "configure": own, "write": own, "read": own });
         let mut curl = Command::new("curl");
         curl.args(["--silent", "--fail-with-body", "--max-time", "60", "--data-binary", "@-", "--cacert"])
             .arg(&self.ca);
         curl.arg("--user").arg(format!("{}:{}", PLAIN.user, PLAIN.password));
         curl.arg(format!("https://{}/api/definitions", self.servers.nodes[0].admin()));
-        succeeds(&mut curl, &json!({ "users": [user] }).to_string());
+        succeeds(&mut curl, &json!({ "users": [user], "permissions": [permission] }).to_string());
+        self.as_owner(&["acl", "allow", MOVED.user, "read,write", "--topic", "confluent", "--group", "confluent"], "");
     }
 
     fn client(&self, name: &str, login: Login) -> Command {
@@ -149,19 +156,47 @@ fn logs_in_and_is_refused(client: &Client, node: &Closed, other: &Closed) {
 }
 
 fn kafka_configs_manages_a_credential(node: &Closed) {
-    let bob = Login { user: "bob", password: "bob-knows-it", ..SCRAM_512 };
     let configs = |arguments: &[&str]| {
         let mut command = node.client("kafka-configs", PLAIN);
-        succeeds(command.args(["--entity-type", "users", "--entity-name", bob.user]).args(arguments), "")
+        succeeds(command.args(["--entity-type", "users", "--entity-name", BOB.user]).args(arguments), "")
     };
 
-    configs(&["--alter", "--add-config", &format!("SCRAM-SHA-512=[iterations=8192,password={}]", bob.password)]);
+    configs(&["--alter", "--add-config", &format!("SCRAM-SHA-512=[iterations=8192,password={}]", BOB.password)]);
     let described = configs(&["--describe"]);
     assert!(described.contains("SCRAM-SHA-512=iterations=8192"), "{described}");
-    assert_eq!(succeeds(&mut node.client("kcat", bob), ""), "hello\n");
+    node.as_owner(&["acl", "allow", BOB.user, "read,write", "--topic", "kcat"], "");
+    assert_eq!(succeeds(&mut node.client("kcat", BOB), ""), "hello\n");
 
     configs(&["--alter", "--delete-config", "SCRAM-SHA-512"]);
-    fails(&mut node.client("kcat", bob), "SASL authentication error");
+    fails(&mut node.client("kcat", BOB), "SASL authentication error");
+}
+
+fn kafka_acls_adds_lists_and_removes(node: &Closed) {
+    node.as_owner(&["user", "add", BOB.user, "--password-stdin"], BOB.password);
+    node.create_topic("kcat");
+    let acls = |arguments: &str| succeeds(node.client("kafka-acls", PLAIN).args(arguments.split(' ')), "");
+    let produce = || node.client("kcat-producer", BOB);
+    let consume = || node.client("kcat-member", BOB);
+    fails(&mut produce(), "Topic authorization failed");
+
+    let whose = "--allow-principal User:bob --topic kc --resource-pattern-type prefixed";
+    acls(&format!("--add --producer {whose}"));
+    succeeds(&mut produce(), "");
+    fails(&mut consume(), "Group authorization failed");
+
+    acls(&format!("--add --consumer --group kc {whose}"));
+    assert_eq!(succeeds(&mut consume(), ""), "hello\n");
+
+    // MATCH finds the rules for the prefixes of a name, and none of those that rights.py makes meanwhile.
+    let listed = acls("--list --topic kcat --resource-pattern-type match");
+    let mut rules: Vec<&str> = listed.lines().map(str::trim).filter(|line| line.starts_with("(principal=")).collect();
+    rules.sort_unstable();
+    let rule = |operation| format!("(principal=User:bob, host=*, operation={operation}, permissionType=ALLOW)");
+    assert_eq!(rules, ["CREATE", "DESCRIBE", "READ", "WRITE"].map(rule), "{listed}");
+
+    acls(&format!("--remove --force --producer --consumer --group kc {whose}"));
+    fails(&mut produce(), "Topic authorization failed");
+    fails(&mut consume(), "authorization failed");
 }
 
 #[test]
@@ -186,5 +221,19 @@ fn every_client_logs_in_over_tls_and_is_refused_in_its_own_words() {
         succeeds(other.client("confluent", SCRAM_512).arg("again"), "");
         succeeds(other.client("java", PLAIN).arg("again"), "");
         kafka_configs_manages_a_credential(node);
+    });
+}
+
+#[test]
+#[ignore = "test-all: needs java"]
+fn clients_are_served_or_refused_as_the_acls_say() {
+    let _turn = crate::turn();
+    let node = &Closed::start(&[]);
+    let often = ["group.consumer.min.heartbeat.interval.ms=200", "group.consumer.heartbeat.interval.ms=200"];
+    node.as_owner(&[&["cluster", "config", "set"], &often[..]].concat(), "");
+
+    std::thread::scope(|scope| {
+        scope.spawn(|| succeeds(&mut node.client("rights", SCRAM_256), ""));
+        kafka_acls_adds_lists_and_removes(node);
     });
 }

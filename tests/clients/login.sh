@@ -25,7 +25,7 @@ jvm() { java -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -Xmx128m -Dorg.slf4j.simpl
 tool() { jvm "$1" --bootstrap-server "$FLOTILLA_BOOTSTRAP" --command-config <(properties) "${@:2}"; }
 
 kc() {
-  kcat -b "$FLOTILLA_BOOTSTRAP" -t "$client" -X security.protocol=SASL_SSL -X ssl.ca.location="$FLOTILLA_CA" \
+  kcat -b "$FLOTILLA_BOOTSTRAP" -t kcat -X security.protocol=SASL_SSL -X ssl.ca.location="$FLOTILLA_CA" \
     -X sasl.mechanism="$FLOTILLA_MECHANISM" -X sasl.username="$FLOTILLA_USER" -X sasl.password="$FLOTILLA_PASSWORD" "$@"
 }
 
@@ -33,9 +33,12 @@ case $client in
   kcat)
     echo hello | kc -P
     kc -C -c 1 ;;
+  kcat-producer) echo hello | kc -P ;;
+  kcat-member) kc -G kcat -X auto.offset.reset=earliest -c 1 kcat ;;
   kafka-tools)
     echo hello | tool org.apache.kafka.tools.ConsoleProducer --topic "$client" --sync
     tool org.apache.kafka.tools.consumer.ConsoleConsumer --topic "$client" --partition 0 --offset 0 --max-messages 1 ;;
   kafka-configs) tool kafka.admin.ConfigCommand "$@" ;;
+  kafka-acls) tool org.apache.kafka.tools.AclCommand "$@" ;;
   *) jvm flotilla.clients.Login "$client" <(properties) "$@" ;;
 esac
