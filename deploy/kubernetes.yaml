@@ -152,7 +152,7 @@ spec:
           livenessProbe: { httpGet: { path: /livez, port: admin }, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6, terminationGracePeriodSeconds: 30 }
           readinessProbe: { httpGet: { path: /readyz, port: admin }, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 3 }
           # Waits until the cluster can spare this node. SIGTERM then drains it; unlike `node drain`, that ends with the process.
-          # `flotilla` finds the node token. wget needs none: a node that has never joined requires nothing.
+          # `flotilla` finds the node token.
           lifecycle:
             preStop:
               exec:
@@ -165,7 +165,7 @@ spec:
                     node=$((${POD##*-} + 1))
                     # Pods that wait together must not leave together, so they ask in turns: five of 3 s each, by the clock.
                     await_turn() { sleep $((14 - ($(date +%s) + 14 - 3 * node) % 15)); }
-                    is_no_member() { wget -q -Y off -O - "http://$FLOTILLA_ADMIN/metrics" | grep -q '^flotilla_node_info.*cluster_id=""'; }
+                    is_no_member() { flotilla cluster info -o json | grep -q '"cluster_id": ""'; }
                     # An uninstall deletes the Service, and no pod comes back. Only a name server that knows the cluster is believed.
                     look_up() { nslookup -type=a "$1.svc.${DOMAIN#*.*.svc.}." 2>&1; }
                     is_uninstalled() { look_up kubernetes.default > /dev/null && look_up "${POD%-*}.$NAMESPACE" | grep -q NXDOMAIN; }

@@ -151,6 +151,17 @@ def chart() -> None:
     assert (volume["name"], volume["secret"]["secretName"]) == (mount["name"], "own")
     assert [node["tls.certificate"], node["tls.key"]] == [f"{mount['mountPath']}/tls.{kind}" for kind in ("crt", "key")]
 
+    assert rendered("--set=secure=null,metrics=null") == rendered("--set-string=secure=false") == PLAIN
+    assert not succeeds(*RENDER, "--set=secure=yes")
+    for values, expected in (
+        ({}, [True, False, False]),
+        ({"secure": True}, [False, True, False]),
+        ({"secure": True, "metrics": {"public": True}}, [False, True, True]),
+    ):
+        pod = Pod(0, rendered(values=values)["StatefulSet/flotilla"])
+        node = settings(pod.command, pod.env)
+        assert [node["insecure"], node["secure"], node["metrics.public"]] == expected, values
+
 
 def install() -> None:
     """Puts the binary on the path, as the image does."""

@@ -13,7 +13,14 @@ image:
 # RabbitMQ's clients, admin.token for automation, and cluster.secret_accepted while the secret changes.
 secret: ""
 
-# The cluster is open until you close it: see docs/security.md.
+# true: the nodes require TLS and logins, and a new cluster has a CA and refuses what no rule allows: see docs/permissions.md.
+# false: the cluster is open until you close it: see docs/security.md. Close an existing one before you set this.
+secure: false
+
+metrics:
+  # Serves /metrics without TLS and login, whatever the cluster requires. A scraper that follows the pods' annotations needs that.
+  public: false
+
 tls:
   # An existing Secret with tls.crt and tls.key, mounted at /etc/flotilla/tls. Empty: the cluster's CA signs the certificates.
   secretName: ""

@@ -43,6 +43,9 @@
 {{- if and (not (hasKey $settings "admin.hosts")) (or .Values.adminHosts (not $takesAny)) }}
 {{- $_ := set $settings "admin.hosts" (concat $hosts (.Values.adminHosts | default list) | join ",") }}
 {{- end }}
+{{- with (.Values.metrics | default dict).public }}
+{{- $_ := merge $settings (dict "metrics.public" (toString .)) }}
+{{- end }}
 {{- $tls := .Values.tls | default dict }}
 {{- if $tls.secretName }}
 {{- $_ := merge $settings (dict "tls.certificate" "/etc/flotilla/tls/tls.crt" "tls.key" "/etc/flotilla/tls/tls.key") }}

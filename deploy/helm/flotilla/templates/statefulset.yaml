@@ -7,6 +7,9 @@
 {{- if not (regexMatch "^(0|[1-9][0-9]*)$" $stopWait) }}
 {{- fail (printf "stopWaitSeconds is %s. Give a whole number of seconds, such as 1800." $stopWait) }}
 {{- end }}
+{{- if not (has (toString .Values.secure) (list "true" "false" "<nil>")) }}
+{{- fail (printf "secure is %v. Give true or false." .Values.secure) }}
+{{- end }}
 {{- $seeds := list }}
 {{- range until $founders }}
 {{- $seeds = append $seeds (printf "%s-%d.$(DOMAIN):9740" $.Release.Name .) }}
@@ -68,7 +71,7 @@ spec:
             - --amqp=0.0.0.0:5672
             - --admin=0.0.0.0:9640
             - --peer=0.0.0.0:9740
-            - --insecure
+            - {{ eq (toString .Values.secure) "true" | ternary "--set=secure=true" "--insecure" }}
             - --seeds={{ join "," $seeds }}
             - --bootstrap-expect={{ $founders }}
             - --log-format=json
@@ -107,7 +110,7 @@ spec:
           readinessProbe: { httpGet: { path: /readyz, port: admin }, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 3 }
           {{- if and (eq $founders 3) (ne $stopWait "0") }}
           # Waits until the cluster can spare this node. SIGTERM then drains it; unlike `node drain`, that ends with the process.
-          # `flotilla` finds the node token. wget needs none: a node that has never joined requires nothing.
+          # `flotilla` finds the node token.
           lifecycle:
             preStop:
               exec:
@@ -120,7 +123,7 @@ spec:
                     node=$((${POD##*-} + 1))
                     # Pods that wait together must not leave together, so they ask in turns: five of 3 s each, by the clock.
                     await_turn() { sleep $((14 - ($(date +%s) + 14 - 3 * node) % 15)); }
-                    is_no_member() { wget -q -Y off -O - "http://$FLOTILLA_ADMIN/metrics" | grep -q '^flotilla_node_info.*cluster_id=""'; }
+                    is_no_member() { flotilla cluster info -o json | grep -q '"cluster_id": ""'; }
                     # An uninstall deletes the Service, and no pod comes back. Only a name server that knows the cluster is believed.
                     look_up() { nslookup -type=a "$1.svc.${DOMAIN#*.*.svc.}." 2>&1; }
                     is_uninstalled() { look_up kubernetes.default > /dev/null && look_up "${POD%-*}.$NAMESPACE" | grep -q NXDOMAIN; }
