@@ -21,9 +21,10 @@ async function connect() {
   return { admin, producer, connection, channel: await connection.createConfirmChannel() };
 }
 
-async function v1(path, body) {
-  const post = body && { method: "POST", headers: { "content-type": "application/json" }, body: JSON.stringify(body) };
-  const response = await fetch(`http://${nodes[0].admin}/v1/${path}`, post);
+async function v1(path, body, login = {}) {
+  const post = body && { method: "POST", body: JSON.stringify(body) };
+  const headers = { ...login, ...(body && { "content-type": "application/json" }) };
+  const response = await fetch(`http://${nodes[0].admin}/v1/${path}`, { ...post, headers });
   const answer = await response.json();
   assert(response.ok, JSON.stringify(answer));
   return answer;

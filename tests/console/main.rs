@@ -26,7 +26,7 @@ fn passes(script: &str, nodes: u16, settings: &[&str]) {
 #[test]
 #[ignore = "test-all: needs chromium and node"]
 fn console_pages_show_a_busy_cluster() {
-    passes("pages.js", 3, &[]);
+    passes("pages.js", 3, &["cluster.secret=the secret of the tests", "admin.token=the-token-of-the-tests"]);
 }
 
 /// Slow copying keeps a move open while it is steered.

@@ -24,6 +24,22 @@ const orders = (round) => ({
   })),
 });
 
+// The open page fits a narrow dark window and a wide light one, and shows `text` in both.
+async function fits(page, name, text) {
+  for (const [colorScheme, width] of [["dark", 375], ["light", 1280]]) {
+    await page.emulateMedia({ colorScheme });
+    await page.setViewportSize({ width, height: 800 });
+    const look = (text) => [
+      document.documentElement.scrollWidth,
+      getComputedStyle(document.body).backgroundColor.match(/\d+/) < 128 ? "dark" : "light",
+      document.body.innerText.includes(text),
+    ];
+    await becomes(() => page.evaluate(look, text), [width, colorScheme, true]);
+    const file = `${process.env.SCREENSHOTS}/${name.replace(/\W/g, "-") || "overview"}-${colorScheme}.png`;
+    if (process.env.SCREENSHOTS) await page.screenshot({ path: file, fullPage: true });
+  }
+}
+
 run({
   async "an empty cluster shows code that connects to it"({ page, open, click, sees, admin, channel }) {
     await open("");
@@ -182,18 +198,7 @@ run({
   async "every page fits a wide and a narrow window, light and dark"({ page, open }) {
     for (const path of ["", ...PAGES]) {
       await becomes(async () => (await open(path)).status(), 200);
-      for (const [colorScheme, width] of [["dark", 375], ["light", 1280]]) {
-        await page.emulateMedia({ colorScheme });
-        await page.setViewportSize({ width, height: 800 });
-        const look = () => [
-          document.documentElement.scrollWidth,
-          getComputedStyle(document.body).backgroundColor.match(/\d+/) < 128 ? "dark" : "light",
-          document.body.innerText.includes("whoever reaches this port"),
-        ];
-        await becomes(() => page.evaluate(look), [width, colorScheme, true]);
-        const file = `${process.env.SCREENSHOTS}/${path.replace(/\W/g, "-") || "overview"}-${colorScheme}.png`;
-        if (process.env.SCREENSHOTS) await page.screenshot({ path: file, fullPage: true });
-      }
+      await fits(page, path, "whoever reaches this port");
     }
   },
 
@@ -312,6 +317,43 @@ run({
     for (const [path, text] of Object.entries(words)) {
       await eventually(async () => assert.match(await (await fetch(address(path))).text(), new RegExp(text), path));
     }
+  },
+
+  async "an administrator sees a refusal with its command, and asks who may"(t) {
+    const secure = (path, body) => v1(path, body, { authorization: "Bearer the-token-of-the-tests" });
+    assert.equal((await fetch(address("access"))).status, 401);
+    await Promise.all([t.connection.close(), t.producer.disconnect(), t.admin.disconnect()]);
+    await secure("users", { name: "ann", role: "admin", password: "of-ann" });
+    await secure("users", { name: "shop", password: "of-shop" });
+    await secure("grants", { user: "shop", read: "^emails$", write: MARKUP });
+    await secure("acls", [{ principal: "User:shop", operation: "read", kind: "group", name: MARKUP }]);
+    await secure("acls/mode", { mode: "closed", force: true });
+    const shop = await amqp.connect(`amqp://shop:of-shop@${nodes[0].amqp}`);
+    const channel = async () => (await shop.createChannel()).on("error", () => {});
+    await assert.rejects((await channel()).get("blobs"), { code: 403 });
+    await assert.rejects((await channel()).deleteQueue(MARKUP), { code: 403 });
+
+    await t.page.setExtraHTTPHeaders({ authorization: `Basic ${btoa("ann:of-ann")}` });
+    await t.open("", 1);
+    await t.click("Access");
+    await t.reloading(async () => assert.deepEqual((await t.rows("Refused")).map(([user]) => user), ["shop", "shop"]));
+    await t.sees("flotilla user grant shop --vhost=/ --read='^emails$|^blobs$'", t.card("Refused"));
+    await t.sees(`configure queue '${MARKUP}'`, t.card("Refused"));
+    for (const name of ["ACLs, for topics and groups", "Grants, for queues and exchanges"]) await t.sees(MARKUP, t.card(name));
+
+    for (const [kind, name, answer] of [
+      ["topic", "orders", /^No.*flotilla acl allow shop read --topic=orders/s],
+      ["group", MARKUP, /^Yes.*allow User:shop to read group/s],
+    ]) {
+      await t.fill({ user: "shop", name });
+      await t.page.selectOption("select[name=operation]", "read");
+      await t.page.selectOption("select[name=kind]", kind);
+      await t.click("Check");
+      await eventually(async () => assert.match(await t.page.innerText("main .notice[role=status]"), answer));
+    }
+    assert.equal(await t.page.locator(".injected").count(), 0);
+    await fits(t.page, "access", "The cluster is closed");
+    await secure("acls/mode", { mode: "open" });
   },
 
   async "a page whose node dies says so and leads to the others"({ open, click, sees }) {
