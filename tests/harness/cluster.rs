@@ -17,11 +17,13 @@ pub struct Options {
     /// The data folder; `None` means `--ephemeral`.
     pub data: Option<PathBuf>,
     pub ready_within: Duration,
+    /// Each `key=value`, for every node.
+    pub settings: &'static [&'static str],
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Self { nodes: 3, data: None, ready_within: Duration::from_secs(60) }
+        Self { nodes: 3, data: None, ready_within: Duration::from_secs(60), settings: &[] }
     }
 }
 
@@ -54,6 +56,7 @@ impl Cluster {
         for (index, flag) in ["--kafka-port", "--amqp-port", "--admin-port", "--peer-port"].iter().enumerate() {
             command.arg(flag).arg((base + index as u16 * options.nodes).to_string());
         }
+        command.args(options.settings.iter().flat_map(|setting| ["--set", setting]));
         match &options.data {
             Some(data) => command.arg("--data").arg(data),
             None => command.arg("--ephemeral"),

@@ -8,8 +8,10 @@ use harness::{Cluster, Options, binary, repository};
 
 const WORKER: &str = "docs/worker.md";
 /// These pages share one cluster on separate machines, in this order.
-const ON_MACHINES: [&str; 5] =
-    ["docs/cluster.md", "docs/operations.md", "docs/runbook.md", "docs/backup.md", "docs/security.md"];
+const ON_MACHINES: [&str; 6] =
+    ["docs/cluster.md", "docs/operations.md", "docs/runbook.md", "docs/backup.md", "docs/security.md", PERMISSIONS];
+/// This page starts its dev cluster with a secret.
+const PERMISSIONS: &str = "docs/permissions.md";
 /// This section runs on a dev cluster, even in a page of `ON_MACHINES`.
 const ON_ONE_MACHINE: &str = "\n## On one machine\n";
 /// `tests/deploy` follows this page on booted systems.
@@ -26,7 +28,8 @@ fn passes(wrapper: &mut Command, script: &str, pages: &[&str]) {
 
 fn passes_on_a_new_cluster(script: &str, pages: &[&str]) {
     let data = tempfile::tempdir().expect("a temporary folder");
-    let cluster = Cluster::start(Options { data: Some(data.path().to_owned()), ..Options::default() });
+    let settings: &[&str] = if pages == [PERMISSIONS] { &["cluster.secret=the secret of the manual"] } else { &[] };
+    let cluster = Cluster::start(Options { data: Some(data.path().to_owned()), settings, ..Options::default() });
     let ready = cluster.ready.to_string();
     passes(Command::new("env").env("FLOTILLA_READY", ready).env("FLOTILLA_DEV_DATA", data.path()), script, pages);
     cluster.stop();

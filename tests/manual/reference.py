@@ -63,7 +63,8 @@ def command_section(command: str, help: str) -> str:
     about, usage = re.match(r"(.*?)\n+Usage: ([^\n]*)", help, re.S).groups()
     options = [row for row in entries(help, "Options") if not COMMON_OPTIONS.match(row[0])]
     rows = [(f"`{name}`", meaning) for name, meaning in entries(help, "Arguments") + options]
-    text += textwrap.fill(f"{about}.", COLUMNS_MAX) + f"\n\n`{usage}`\n"
+    text += textwrap.fill(f"{about}.", COLUMNS_MAX) + "\n\n"
+    text += textwrap.fill(f"`{usage}`", COLUMNS_MAX, break_on_hyphens=False) + "\n"
     if rows:
         text += "\n" + table(["argument", "meaning"], rows)
     for title, lines in re.findall(r"^(\w+):\n((?: .*\n)+)", help, re.M):

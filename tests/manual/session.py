@@ -77,7 +77,7 @@ def fits(step: Step, status: int, output: str) -> bool:
     if step.shown is None:
         return status == 0
     shown, printed = shapes(step.command, step.shown), shapes(step.command, output)
-    is_failure = re.search(r"^(error|problem)\b", step.shown, re.M) is not None
+    is_failure = re.search(r"^(error|problem|refused)\b", step.shown, re.M) is not None
     is_shortened = shown.pop("...", None)
     return (status != 0) == is_failure and (shown <= printed if is_shortened else shown == printed)
 
