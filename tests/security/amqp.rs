@@ -1,4 +1,5 @@
-//! Enough of AMQP 0-9-1 to log in, to pass one message, and to hear why a connection ends. TLS is openssl's.
+//! Enough of AMQP 0-9-1 to log in, to call single methods, and to hear why a channel or a connection ends.
+//! TLS is openssl's.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -8,14 +9,15 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use crate::PATIENCE;
+use crate::site::password_of;
 
 const METHOD: u8 = 1;
 const HEADER: u8 = 2;
 const BODY: u8 = 3;
 const HEARTBEAT: u8 = 8;
 const FRAME_END: u8 = 0xCE;
-/// Class and method of connection.close.
-const CLOSE: [u8; 4] = [0, 10, 0, 50];
+/// Class and method of connection.close and of channel.close.
+const CLOSES: [&[u8]; 2] = [&[0, 10, 0, 50], &[0, 20, 0, 40]];
 /// Why a connection ended without a connection.close.
 pub const DROPPED: &str = "closed without a word";
 
@@ -51,16 +53,21 @@ impl Amqp {
         Self { socket: Box::new(socket), openssl: Some(openssl) }
     }
 
-    /// The error is the reason for which the node ends the connection.
+    /// The error is the code and the reason with which the node ends the connection.
     pub fn log_in(self, name: &str, password: &str) -> Result<Self, String> {
-        self.open("PLAIN", &format!("\0{name}\0{password}"))
+        self.open("PLAIN", &format!("\0{name}\0{password}"), "/")
+    }
+
+    /// Logs in with the user's usual password.
+    pub fn enter(address: SocketAddr, user: &str, vhost: &str) -> Result<Self, String> {
+        Self::plain(address).open("PLAIN", &format!("\0{user}\0{}", password_of(user)), vhost)
     }
 
     pub fn log_in_by_certificate(self) -> Result<Self, String> {
-        self.open("EXTERNAL", "")
+        self.open("EXTERNAL", "", "/")
     }
 
-    fn open(mut self, mechanism: &str, response: &str) -> Result<Self, String> {
+    fn open(mut self, mechanism: &str, response: &str, vhost: &str) -> Result<Self, String> {
         self.write(b"AMQP\0\0\x09\x01");
         self.frame()?;
 
@@ -71,21 +78,13 @@ impl Amqp {
 
         // connection.tune-ok agrees to the channels and the frame size, and asks for no heartbeats.
         self.send(METHOD, 0, &[&[0, 10, 0, 31], &tune[4..10], &[0, 0]]);
-        self.call(0, &[&[0, 10, 0, 40], &short("/"), &[0, 0]])?;
+        self.call(0, &[&[0, 10, 0, 40], &short(vhost), &[0, 0]])?;
         Ok(self)
     }
 
     /// Publishes `body` to `queue`, and returns the body of the queue's first message.
     pub fn round_trip(&mut self, queue: &str, body: &str) -> Result<String, String> {
-        // channel.open and confirm.select.
-        self.call(1, &[&[0, 20, 0, 10, 0]])?;
-        self.call(1, &[&[0, 85, 0, 10, 0]])?;
-
-        // basic.publish, and its confirm.
-        self.send(METHOD, 1, &[&[0, 60, 0, 40, 0, 0, 0], &short(queue), &[0]]);
-        self.send(HEADER, 1, &[&[0, 60, 0, 0], &(body.len() as u64).to_be_bytes(), &[0, 0]]);
-        self.send(BODY, 1, &[body.as_bytes()]);
-        self.frame()?;
+        self.run(&format!("basic.publish  {queue} body={body}"))?;
 
         // basic.get without an acknowledgement, then the header and the body.
         self.call(1, &[&[0, 60, 0, 70, 0, 0], &short(queue), &[1]])?;
@@ -93,7 +92,47 @@ impl Amqp {
         Ok(String::from_utf8_lossy(&self.frame()?).into_owned())
     }
 
-    /// Waits until the node ends the connection, and returns the reason.
+    /// Opens the connection's one channel, and calls a method there. `line` is the method, its names in the order of
+    /// the protocol, and arguments or headers as `name=value`. The default exchange is `""` or the empty word.
+    pub fn run(&mut self, line: &str) -> Result<Vec<u8>, String> {
+        let (pairs, words): (Vec<&str>, Vec<&str>) = line.split(' ').partition(|word| word.contains('='));
+        let names: Vec<u8> = words[1..].iter().flat_map(|name| short(name.trim_matches('"'))).collect();
+        let pairs = pairs.iter().filter_map(|pair| pair.split_once('='));
+        let (body, pairs): (Vec<_>, Vec<_>) = pairs.partition(|(name, _)| *name == "body");
+        let table = table(&pairs);
+
+        // The flags make things durable. A consumer has no tag of its own, and nothing is acknowledged.
+        let (class, method, rest): (u8, u8, &[&[u8]]) = match words[0] {
+            "exchange.declare" => (40, 10, &[&[2], &table]),
+            "exchange.passive" => (40, 10, &[&[0, 1], &table]),
+            "exchange.delete" => (40, 20, &[&[0]]),
+            "exchange.bind" => (40, 30, &[&[0], &table]),
+            "exchange.unbind" => (40, 40, &[&[0], &table]),
+            "queue.declare" => (50, 10, &[&[2], &table]),
+            "queue.passive" => (50, 10, &[&[1], &table]),
+            "queue.bind" => (50, 20, &[&[0], &table]),
+            "queue.purge" => (50, 30, &[&[0]]),
+            "queue.delete" => (50, 40, &[&[0]]),
+            "queue.unbind" => (50, 50, &[&table]),
+            "basic.consume" => (60, 20, &[&[0, 0], &table]),
+            "basic.publish" => (60, 40, &[&[0]]),
+            "basic.get" => (60, 70, &[&[0]]),
+            other => panic!("{other} is no method of this client"),
+        };
+
+        // channel.open and confirm.select.
+        self.call(1, &[&[0, 20, 0, 10, 0]])?;
+        self.call(1, &[&[0, 85, 0, 10, 0]])?;
+        self.send(METHOD, 1, &[&[0, class, 0, method, 0, 0], &names, &rest.concat()]);
+        if words[0] == "basic.publish" {
+            let body = body.first().map_or("x", |(_, body)| body).as_bytes();
+            self.send(HEADER, 1, &[&[0, 60, 0, 0], &(body.len() as u64).to_be_bytes(), &[0x20, 0], &table]);
+            self.send(BODY, 1, &[body]);
+        }
+        self.frame()
+    }
+
+    /// Waits until the node ends the channel or the connection, and returns the code and the reason.
     pub fn end(mut self) -> String {
         self.frame().expect_err("an idle connection gets no frame")
     }
@@ -119,7 +158,10 @@ impl Amqp {
         self.read(1)?;
         match head[0] {
             HEARTBEAT => self.frame(),
-            METHOD if payload.starts_with(&CLOSE) => Err(String::from_utf8_lossy(&payload[7..]).into_owned()),
+            METHOD if CLOSES.contains(&&payload[..4]) => {
+                let code = u16::from_be_bytes([payload[4], payload[5]]);
+                Err(format!("{code} {}", String::from_utf8_lossy(&payload[7..])))
+            }
             _ => Ok(payload),
         }
     }
@@ -148,6 +190,21 @@ impl Drop for Amqp {
 #[track_caller]
 pub fn refusal(login: Result<Amqp, String>) -> String {
     login.err().expect("the login is refused")
+}
+
+/// Values are strings, except in the headers that RabbitMQ wants as arrays. That of `x-death` is a queue.
+fn table(pairs: &[(&str, &str)]) -> Vec<u8> {
+    let typed = |kind: &[u8], bytes: &[u8]| [kind, &long(bytes)].concat();
+    let entry = |(name, value): &(&str, &str)| {
+        let text = typed(b"S", value.as_bytes());
+        let value = match *name {
+            "CC" | "BCC" => typed(b"A", &text),
+            "x-death" => typed(b"A", &typed(b"F", &[short("queue"), text].concat())),
+            _ => text,
+        };
+        [short(name), value].concat()
+    };
+    long(&pairs.iter().flat_map(entry).collect::<Vec<u8>>())
 }
 
 fn short(text: &str) -> Vec<u8> {

@@ -103,7 +103,9 @@ impl Who {
         let mut lines = format!("{}url = \"{scheme}://{admin}{path}\"\nrequest = {method}\n", self.0);
         lines += &format!("noproxy = *\nmax-time = {}\nheader = \"HX-Request: true\"\n", PATIENCE.as_secs());
         if !body.is_empty() {
-            lines += &format!("header = \"Content-Type: application/json\"\ndata-raw = {body:?}\n");
+            // The console's forms are the only bodies that are not JSON.
+            let kind = if body.starts_with("step=") { "x-www-form-urlencoded" } else { "json" };
+            lines += &format!("header = \"Content-Type: application/{kind}\"\ndata-raw = {body:?}\n");
         }
         lines
     }

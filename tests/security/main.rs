@@ -1,12 +1,15 @@
-//! TLS, logins and roles of real nodes, as the command line, curl, openssl and small raw clients see them.
+//! TLS, logins, roles and rules of real nodes, as the command line, curl, openssl and small raw clients see them.
 //! The steps of Kafka's SASL are in `node/tests/kafka/login.rs`, and the clients' own logins in `tests/clients`.
 
 mod amqp;
 mod capture;
 mod certificates;
+mod closing;
 mod curl;
 mod flood;
 mod kafka;
+mod revoking;
+mod rights;
 mod roles;
 mod secrets;
 mod site;

@@ -45,6 +45,11 @@ impl Row {
         self.path.starts_with("/api/")
     }
 
+    /// Whether the route reads messages or changes something, and is open to others than administrators.
+    pub fn asks_for_rights(&self) -> bool {
+        self.is_held && self.is_in(ALL_BUT_ADMIN)
+    }
+
     fn is_in(&self, groups: &str) -> bool {
         self.group == "anybody" || groups.split(' ').any(|group| group == self.group)
     }
@@ -102,11 +107,20 @@ fn every_route_and_page_admits_exactly_the_roles_of_its_row() {
         check(&site, &Who::user(role), 403, |row| row.is_in(groups));
     }
     check(&site, &owner, 403, |row| row.is_in(ALL));
+
+    // In a closed cluster too, the role is enough for all that `rights.txt` need not list.
+    site.as_owner("acl mode closed --force");
+    let rows: Vec<Row> = table().into_iter().filter(|row| !row.asks_for_rights()).collect();
+    check_rows(&site, &rows, &Who::user("viewer"), 403, |row| row.is_in("management viewer"));
+    check_rows(&site, &rows, &Who::user("admin"), 403, |row| row.is_in(ALL));
 }
 
-/// Calls every row. As in RabbitMQ, `/api` refuses with 401 whatever the reason.
 fn check(site: &Site, who: &Who, refusal: u16, admits: impl Fn(&Row) -> bool) {
-    let rows = table();
+    check_rows(site, &table(), who, refusal, admits);
+}
+
+/// As in RabbitMQ, `/api` refuses with 401 whatever the reason.
+fn check_rows(site: &Site, rows: &[Row], who: &Who, refusal: u16, admits: impl Fn(&Row) -> bool) {
     let calls: Vec<Call> = rows.iter().map(Row::harmless_call).collect();
 
     let mut wrong = Vec::new();

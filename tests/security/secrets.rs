@@ -9,7 +9,7 @@ use harness::{feed, free_ports};
 
 use crate::amqp::{self, Amqp};
 use crate::certificates::start_with_own_certificate;
-use crate::curl::{Call, Who};
+use crate::curl::{Call, NO_ANSWER, Who};
 use crate::roles::table;
 use crate::site::{SECRET, Site, password_of, private_key, text_below};
 use crate::users::{BASIC_OF_ANN, HASH};
@@ -124,7 +124,10 @@ fn pages(site: &Site, admin: &Who) -> String {
         calls.push(Call::new("GET", &(row.path_with(value_of) + query), ""));
     }
 
-    let pages: String = admin.call_all(site.node().admin(), &calls).into_iter().map(|answer| answer.body).collect();
+    // Few at a time, since a node ends a handshake that waits too long.
+    let answers = calls.chunks(10).flat_map(|calls| admin.call_all(site.node().admin(), calls));
+    let pages: String =
+        answers.inspect(|answer| assert_ne!(answer.status, NO_ANSWER)).map(|answer| answer.body).collect();
     for part in ["flotilla_certificate_days_left", "SCRAM-SHA-512", "BEGIN CERTIFICATE", "You are <b>ann</b>"] {
         assert!(pages.contains(part), "no page has {part}");
     }
@@ -153,13 +156,20 @@ fn assert_lacks(name: &str, output: &str, secrets: &[String]) {
 }
 
 #[test]
-fn a_full_backup_restores_users_ca_and_switches_and_dev_runs_on_it() {
+fn a_full_backup_restores_users_rules_ca_and_switches_and_dev_runs_on_it() {
     let site = Site::started(&[]);
     let ann = site.add_user("ann", "admin").trusting(&site.init_tls());
     site.ok_with("topic produce orders", "order\n");
+    site.add_user("bob", "none");
+    site.as_owner("acl allow bob read --topic orders");
+    site.as_owner("user grant bob --read ^jobs$");
+    site.as_owner("user grant bob --exchange amq.topic --write ^eu");
+    let rules = site.as_owner("acl ls");
     site.ok("backup anonymous");
+    assert_lacks("the anonymous backup", &text_below(&site.path("anonymous")), &["^jobs$".into(), "User:bob".into()]);
     site.as_owner("tls require --force");
     site.as_owner("login require --force");
+    site.as_owner("acl mode closed --force");
     site.fails("backup refused --ca ca.pem");
     site.ok("backup full --ca ca.pem --user ann");
     assert_has(&site.ok("restore anonymous --dry-run"), "no users and no CA");
@@ -170,14 +180,17 @@ fn a_full_backup_restores_users_ca_and_switches_and_dev_runs_on_it() {
     assert!(!kafka::serves_strangers(closed.kafka));
     let switches = ann.call(closed.admin, Call::new("GET", "/v1/security", "")).json();
     assert!(switches["tls_required"] == true && switches["login_required"] == true, "{switches}");
-    assert_has(&site.ok(&format!("topic consume orders -e -b {} --ca ca.pem --user ann", closed.kafka)), "order\n");
+    assert_eq!(site.ok(&format!("acl ls --admin {} --ca ca.pem --user ann", closed.admin)), rules);
+    let as_bob = format!("-b {} --ca ca.pem --user bob", closed.kafka);
+    assert_has(&site.ok(&format!("topic consume orders -e {as_bob}")), "order\n");
+    assert_has(&site.fails(&format!("topic rm orders {as_bob}")), "TOPIC_AUTHORIZATION_FAILED");
     drop(closed);
 
     site.ok("restore full open --open");
     let open = Dev::start(&site, "open");
     assert!(!site.read("open.log").contains("requires"));
     assert_has(&site.ok(&format!("topic consume orders -e -b {}", open.kafka)), "order\n");
-    ann.call(open.admin, Call::new("GET", "/v1/users", "")).expect(200);
+    assert_eq!(site.ok(&format!("acl ls --admin {} --ca ca.pem --user ann", open.admin)), rules);
 }
 
 /// `flotilla dev` on a folder of one node. Its standard error goes to `FOLDER.log`. The node ends with the program.

@@ -3,6 +3,7 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
+use harness::Server;
 use serde_json::{Value, json};
 
 use crate::amqp::{self, Amqp};
@@ -65,6 +66,37 @@ fn users_come_from_the_file_from_definitions_and_from_the_management_api() {
 }
 
 #[test]
+fn only_an_administrators_import_takes_permissions() {
+    let site = Site::started(&[]);
+    let [ann, otto] = [("ann", "admin"), ("otto", "operator")].map(|(name, role)| site.add_user(name, role));
+    site.as_owner("acl mode closed --force");
+    let grant = |user| json!({ "user": user, "vhost": "shop", "configure": "^a", "write": "^b", "read": "^c" });
+    let keys = json!({ "user": "otto", "vhost": "shop", "exchange": "amq.topic", "write": "^d", "read": "" });
+    let document = json!({
+        "vhosts": [{ "name": "shop" }],
+        "permissions": [grant("otto"), grant("nobody")],
+        "topic_permissions": [keys],
+        "queues": [{ "name": "jobs", "vhost": "/", "durable": true }],
+    });
+    let import = |who| site.send(who, "POST", "/api/definitions", &document.to_string()).body;
+    let of_otto = |kind| site.get(&ann, &format!("/api/users/otto/{kind}")).json();
+
+    // The operator has no grant in `/`, and gets that of a creator in the new virtual host.
+    let report = import(&otto);
+    assert_has(&report, "only an administrator's import takes permissions");
+    assert_has(&report, "configure access to queue 'jobs' in vhost '/' refused for user 'otto'");
+    assert_eq!(of_otto("permissions")[0]["read"], ".*");
+    assert_eq!(of_otto("topic-permissions"), json!([]));
+
+    assert_has(&import(&ann), "nobody");
+    assert_eq!(of_otto("permissions"), json!([grant("otto")]));
+    assert_eq!(of_otto("topic-permissions"), json!([keys]));
+    assert_eq!(site.get(&ann, "/api/definitions").json()["topic_permissions"], json!([keys]));
+    let exported = site.get(&otto, "/api/definitions").json();
+    assert_eq!([&exported["permissions"], &exported["topic_permissions"]], [&json!([]); 2]);
+}
+
+#[test]
 fn removing_a_user_ends_its_connections_and_no_log_level_hides_that() {
     let site = Site::started(&[]);
     let node = site.node();
@@ -74,7 +106,7 @@ fn removing_a_user_ends_its_connections_and_no_log_level_hides_that() {
     site.ok("topic create orders -p 1");
     let log_in = |name| Amqp::plain(node.amqp()).log_in(name, &password_of(name));
     let [of_ann, mut of_bob] = ["ann", "bob"].map(|name| log_in(name).unwrap());
-    let mut tail = tail_of_ann(&site);
+    let mut tail = tail_of_ann(&site, node);
 
     kafka::set_log_level(node.kafka(), "FATAL");
     let silenced_at = node.log_bytes();
@@ -92,7 +124,7 @@ fn removing_a_user_ends_its_connections_and_no_log_level_hides_that() {
     site.ok("queue declare more --user bob");
     let audit = site.audit();
     for parts in [
-        ["change principal=the node token address=127.0.0.1:", "put user 'ann', tags {\"monitoring\"}"],
+        ["change principal=the node token address=127.0.0.1:", "put user 'ann', tags [\"monitoring\"]"],
         ["change principal=ANONYMOUS", "door=\"kafka\" action=IncrementalAlterConfigs"],
         ["change principal=User:bob", "remove user 'ann'"],
         ["change principal=User:bob", "POST /v1/queues"],
@@ -104,15 +136,15 @@ fn removing_a_user_ends_its_connections_and_no_log_level_hides_that() {
     assert!(audit.ends_with(&node.said(silenced_at)), "nothing else is logged:\n{}", node.said(silenced_at));
 }
 
-/// The console's stream of new records, once it has shown one.
-fn tail_of_ann(site: &Site) -> TcpStream {
-    let mut tail = TcpStream::connect(site.node().admin()).expect("the admin port");
+/// The console's stream of the new records of `orders`, once it has shown one of bob's.
+pub fn tail_of_ann(site: &Site, node: &Server) -> TcpStream {
+    let mut tail = TcpStream::connect(node.admin()).expect("the admin port");
     tail.set_read_timeout(Some(PATIENCE)).expect("a timeout");
     write!(tail, "GET /console/events?topic=orders HTTP/1.0\r\nAuthorization: Basic {BASIC_OF_ANN}\r\n\r\n").unwrap();
 
     let mut events = String::new();
     while !events.contains("before the removal") {
-        site.ok_with("topic produce orders", "before the removal\n");
+        site.ok_with("topic produce orders --user bob", "before the removal\n");
         let mut bytes = [0; 4096];
         let count = tail.read(&mut bytes).expect("an event");
         assert!(count > 0, "the tail has ended: {events}");

@@ -1,0 +1,105 @@
+//! From an open cluster to a closed one and back, and a cluster that begins closed.
+
+use std::process::Command;
+
+use harness::{binary, feed, http};
+
+use crate::amqp::Amqp;
+use crate::curl::Who;
+use crate::kafka::{self, Kafka};
+use crate::site::{OWNER, Site, printed};
+use crate::{assert_has, until};
+
+/// Names that a shell, an option parser or a regular expression would act on.
+const AWKWARD: [&str; 5] = ["a\"b", "$(>ran)", "`>ran`", "--prefix", ".*"];
+/// No command is offered for these groups: some shell would leave the quotes, or the ACL would fit every group.
+const WITHOUT_COMMAND: [&str; 4] = ["'$(>ran)'", "a\\", "a\n>ran\n", "*"];
+
+#[test]
+fn the_commands_of_acl_missing_allow_what_was_watched_and_nothing_else() {
+    let site = Site::started(&[]);
+    let node = site.node();
+    let ann = site.add_user("ann", "admin");
+    site.add_user("app", "none");
+    let finds_group = |name: &str| Kafka::log_in(node.kafka(), "app").ask(&format!("10 v0 {name}")).code_after("") == 0;
+    let declares = |name: &str| {
+        let client = Amqp::enter(node.amqp(), "app", "/");
+        client.and_then(|mut client| client.run(&format!("exchange.declare {name} direct"))).is_ok()
+    };
+    let missing = || site.get(&ann, "/v1/acls/missing").json().as_array().expect("a list").len();
+
+    assert!(finds_group("unwatched") && declares("unwatched"));
+    site.as_owner("acl mode watch");
+    assert_eq!(missing(), 0);
+    assert!(AWKWARD.into_iter().all(|name| finds_group(name) && declares(name)));
+    assert!(WITHOUT_COMMAND.into_iter().all(finds_group));
+    // Neither is one offered for this exchange, which must not cost the other exchanges theirs.
+    assert!(declares("it's"));
+    assert_has(&site.fails(&format!("acl mode closed {OWNER}")), "app may not describe group '.*'");
+    assert_has(&site.get(&ann, "/console/access").body, "flotilla acl allow app describe --group=--prefix");
+
+    run_in_a_shell(&site, &site.as_owner("acl missing"));
+    assert!(!site.path("ran").exists(), "a name was run as a command");
+    assert_eq!(missing(), WITHOUT_COMMAND.len() + 1, "{}", site.as_owner("acl missing"));
+
+    site.as_owner("acl mode closed --force");
+    assert!(AWKWARD.into_iter().all(|name| finds_group(name) && declares(name)));
+    assert!(!finds_group("unwatched") && !declares("unwatched") && !declares("--prefixed"));
+    assert!(!WITHOUT_COMMAND.into_iter().any(finds_group));
+    assert!(!kafka::serves_strangers(node.kafka()));
+    assert_has(&site.fails(&format!("acl check app describe --group unwatched {OWNER}")), "no ACL allows it");
+    assert_has(&site.as_owner("acl check app describe --group .*"), "allowed: an ACL says");
+    assert_has(&site.audit(), "describe group 'unwatched'; no ACL allows it");
+
+    site.as_owner("acl mode watch");
+    assert!(finds_group("unwatched") && declares("unwatched"));
+    site.as_owner("acl mode open");
+    assert_eq!(missing(), 0);
+    assert!(kafka::serves_strangers(node.kafka()));
+}
+
+/// In the site's folder, where `flotilla` is the node's owner.
+fn run_in_a_shell(site: &Site, script: &str) {
+    let mut shell = Command::new("sh");
+    shell.arg("-e").current_dir(site.path("")).env_clear().env("BINARY", binary());
+    shell.env("FLOTILLA_CONTEXTS", site.path("contexts.toml")).env("FLOTILLA_ADMIN", site.node().admin().to_string());
+    let output = feed(&mut shell, &format!("flotilla() {{ \"$BINARY\" \"$@\" {OWNER}; }}\n{script}"));
+    assert!(output.status.success(), "{script}\n{}", printed(&output));
+}
+
+#[test]
+fn a_secure_cluster_is_closed_from_its_first_answer_and_after_a_restart() {
+    let mut site = Site::new(&["secure=true"]);
+    start_among_strangers(&mut site);
+    site.write("ca.pem", &site.as_owner("tls ca"));
+    let ca = site.path("ca.pem");
+    let otto = site.add_user("otto", "operator").trusting(&ca);
+    let assert_closed = |site: &Site| {
+        site.get(&Who::default().trusting(&ca), "/v1/topics").expect(401);
+        site.get(&otto, "/v1/topics").expect(200);
+        site.send(&otto, "POST", "/v1/topics", r#"{"name": "orders"}"#).expect(403);
+    };
+    assert_closed(&site);
+    site.get(&Who::default().trusting(&ca), "/metrics").expect(401);
+    site.get(&Who::default(), "/metrics").expect(403);
+
+    site.servers.node(1).kill();
+    site.set("FLOTILLA__METRICS__PUBLIC", true);
+    start_among_strangers(&mut site);
+    assert_closed(&site);
+    assert_has(&site.get(&Who::default(), "/metrics").expect(200).body, "flotilla_");
+}
+
+/// Tries every door without a login, from the node's first answer until it is ready.
+fn start_among_strangers(site: &mut Site) {
+    site.servers.start(1);
+    let node = site.node();
+    http::ask(node.admin(), "/livez");
+    until("the node is ready", || {
+        let is_ready = http::ask(node.admin(), "/readyz").0 == 200;
+        assert_eq!(http::ask(node.admin(), "/v1/topics").0, 403);
+        assert!(!kafka::serves_strangers(node.kafka()));
+        assert!(Amqp::plain(node.amqp()).log_in("guest", "guest").is_err());
+        is_ready
+    });
+}
