@@ -2,11 +2,14 @@
 //! any ready node and without waiting for earlier requests. Also notes since when each node must refuse a credential.
 //! Invariant: a request without a confirmation may take effect at any later time, so its user is never changed again.
 
+mod rules;
+
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use futures::FutureExt;
-use model::controller::security::{SecurityChange, UserChange};
+use model::controller::security::{ANY, CLUSTER_NAME, Grant, Kind, Operation, SecurityChange, UserChange};
+use model::controller::topology::DEFAULT_VHOST;
 use node::access::{Caller, passwords};
 use node::cluster::{NotSecured, Switch, Throw};
 use node::config::Secret;
@@ -20,6 +23,7 @@ use crate::cluster::{State, View};
 use crate::history::History;
 use crate::history::logins::Credential;
 use crate::plan::{BEGIN_MS, GRACE, HEAL, MACHINES, OLD_SECRET, Password};
+use rules::{RuleMaker, allowing};
 
 /// Between two requests.
 const PAUSE_MS: std::ops::Range<u64> = 200..800;
@@ -60,7 +64,14 @@ impl Change {
         if let Some(new) = self.grants() {
             let password = Some(passwords::keys_of(&new.text()).await?);
             let user = UserChange { name: new.name(), password, ..UserChange::default() };
-            cluster.secure_one(&owner, SecurityChange::PutUser(user)).await?;
+            let grant = Grant::of_everything(&new.name(), DEFAULT_VHOST);
+            let mut changes = vec![SecurityChange::PutUser(user), SecurityChange::PutGrant(grant)];
+            if new == Password::WORKLOAD {
+                for (kind, name) in [(Kind::Topic, ANY), (Kind::Group, ANY), (Kind::Cluster, CLUSTER_NAME)] {
+                    changes.push(SecurityChange::AddAcl(allowing(new, Operation::All, kind, name)));
+                }
+            }
+            cluster.secure_all(&owner, changes).await?;
         } else if let Self::Remove(old) = self {
             cluster.secure_one(&owner, SecurityChange::RemoveUser(old.name())).await?;
         } else {
@@ -84,6 +95,7 @@ pub struct Administrator {
     /// The confirmed passwords of the users without a request, oldest first.
     resting: VecDeque<Password>,
     last_user: u32,
+    rule_maker: RuleMaker,
 }
 
 impl Administrator {
@@ -96,6 +108,7 @@ impl Administrator {
             requests: Vec::new(),
             resting: VecDeque::new(),
             last_user: Password::WORKLOAD.user,
+            rule_maker: RuleMaker::new(seed),
         }
     }
 
@@ -110,6 +123,7 @@ impl Administrator {
             }
         }
         note_void(at, views, history);
+        self.rule_maker.act(at, views, history);
 
         if (self.next_request..HEAL + GRACE).contains(&at) {
             self.request(at, views, history);

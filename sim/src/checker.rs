@@ -2,6 +2,7 @@
 //! run; the others read the history at the end. Each violation names its promise and gives evidence.
 
 pub mod acknowledged_stays;
+pub mod allowed_admitted;
 pub mod backup_covers;
 pub mod batches_whole;
 pub mod committed_durable;
@@ -43,6 +44,7 @@ pub mod ready;
 pub mod ready_serves;
 pub mod replicas_as_wanted;
 pub mod replicas_identical;
+pub mod revoked_refused;
 #[cfg(test)]
 pub mod sample;
 pub mod sleepers_agree;
@@ -87,10 +89,12 @@ pub const ALL: &[Checker] = &[
     ("S14 MetadataLinearizable", metadata_linearizable::check),
     ("S19 StrangersRefused", strangers_refused::check),
     ("S19 UsersKnown", users_known::check),
+    ("S20 RevokedRefused", revoked_refused::check),
     ("L1 WorksAfterHealing", works_after_healing::fresh_writes),
     ("L2 OperationsEnd", operations_end::check),
     ("L5 GroupsSettle", groups_settle::check),
     ("L7 QueuesDrain", queues_drain::check),
+    ("L9 AllowedAdmitted", allowed_admitted::check),
 ];
 
 /// Whether `with` holds for more than half of `voters`.

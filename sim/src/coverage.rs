@@ -78,6 +78,8 @@ pub const SOMETIMES: &[&str] = &[
     "replica quarantined",
     "snapshot installed",
     "static member replaced without a rebalance",
+    "tenant admitted",
+    "tenant refused",
     "user removed",
     "user served",
     "zombie commit of the consumer protocol refused",

@@ -7,6 +7,7 @@ pub mod logins;
 pub mod operation;
 pub mod probes;
 pub mod queues;
+pub mod rights;
 pub mod table;
 pub mod troubles;
 
@@ -25,6 +26,7 @@ use groups::{Groups, Outcome};
 use logins::{Attempt, Credential, Logins};
 use operation::{Action, Kind, Operation};
 use queues::{Queues, Settled, Verdict};
+use rights::{Decision, Rights};
 use table::Table;
 
 /// Identifies a record by its producer and its sequence number.
@@ -164,6 +166,7 @@ pub struct History {
     pub groups: Groups,
     pub queues: Queues,
     pub logins: Logins,
+    pub rights: Rights,
     /// Broken promises noticed on the way.
     pub violations: Vec<String>,
     /// Counts by name, for the summary.
@@ -288,6 +291,15 @@ impl History {
             _ => {}
         }
         self.logins.attempts.push(attempt);
+    }
+
+    /// Records what a node has let the tenant do.
+    pub fn decision(&mut self, decision: Decision) {
+        self.mix(decision.until, &format!("{decision:?}"));
+        if self.rights.rules_of(&decision).is_some() {
+            self.count(if decision.is_admitted { "tenant admitted" } else { "tenant refused" });
+        }
+        self.rights.decisions.push(decision);
     }
 
     /// Appends an event of a client's operation.

@@ -40,7 +40,7 @@ pub fn has_secret(seed: u64) -> bool {
     seed % 11 <= 8
 }
 
-/// Whether users change and logins become required.
+/// Whether users and rules change, and logins become required.
 pub fn is_closed(seed: u64) -> bool {
     seed % 11 == 8
 }
@@ -55,6 +55,8 @@ pub struct Password {
 impl Password {
     /// The login of the workload. It is in `amqp.users`, and in a closed run also a user of the cluster.
     pub const WORKLOAD: Self = Self { user: 0, number: 0 };
+    /// The user whose rights change in a closed run.
+    pub const TENANT: Self = Self { user: u32::MAX, number: 0 };
 
     /// The user's name.
     pub fn name(self) -> String {
@@ -98,6 +100,8 @@ pub const LEDGER_BYTES: u64 = 32 << 10;
 pub const TOMBSTONE_MS: u64 = 4_000;
 /// The dead-letter queue.
 pub const DEAD_LETTERS: &str = "graves";
+/// The queue of [`Password::TENANT`], and its topic.
+pub const GUARDED: &str = "guarded";
 
 /// A group of the workload.
 #[derive(Clone, Copy)]

@@ -15,6 +15,7 @@ pub mod produce;
 pub mod queues;
 pub mod read;
 pub mod table;
+pub mod tenant;
 pub mod trim;
 
 use std::cell::RefCell;
@@ -122,6 +123,7 @@ pub async fn run(seed: u64, nodes: u32, history: SharedHistory) -> turmoil::Resu
     }
     if is_closed(seed) {
         logins::spawn(&history, &mut rng, &mut tasks);
+        tenant::spawn(&history, &mut rng, &mut tasks).await;
     }
     tasks.spawn_local(table::follow(nodes, history.clone(), FOLLOW_FROM, WORKLOAD_END));
     tasks.spawn_local(table::everything(nodes, history.clone(), WORKLOAD_END));

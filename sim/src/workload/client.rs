@@ -15,7 +15,7 @@ use wire::kafka::messages::{self, MetadataRequest, RequestBody, SaslAuthenticate
 use wire::kafka::{ErrorCode, Str, frame};
 
 use crate::history::Partition;
-use crate::plan::{JOBS, KAFKA_PORT, Password, TABLE, TOPICS, host};
+use crate::plan::{JOBS, KAFKA_PORT, MACHINES, Password, TABLE, TOPICS, host};
 
 /// Between the requests of one pipeline, so that a node's role can change in between.
 const REQUEST_GAP: Duration = Duration::from_millis(15);
@@ -104,6 +104,8 @@ pub struct Leader {
 pub struct Client {
     nodes: u32,
     deadline: Duration,
+    /// Takes the place of [`LOGIN`].
+    login: Option<Password>,
     connections: BTreeMap<u32, Connection>,
     leaders: BTreeMap<Partition, Leader>,
     /// The newest leader epoch seen; a leader of an older epoch is stale.
@@ -118,6 +120,7 @@ impl Client {
         Self {
             nodes,
             deadline: DEADLINE,
+            login: None,
             connections: BTreeMap::new(),
             leaders: BTreeMap::new(),
             epochs: BTreeMap::new(),
@@ -128,6 +131,11 @@ impl Client {
     /// A client with the deadline [`IMPATIENT`].
     pub fn impatient(nodes: u32, turn: u32) -> Self {
         Self { deadline: IMPATIENT, ..Self::new(nodes, turn) }
+    }
+
+    /// A client of all machines with a login of its own.
+    pub fn logged_in(password: Password) -> Self {
+        Self { login: Some(password), ..Self::new(MACHINES, 0) }
     }
 
     /// Calls any node: the next one in turn.
@@ -216,7 +224,7 @@ impl Client {
     ) -> anyhow::Result<()> {
         let mut connection = match self.connections.remove(&node) {
             Some(connection) => connection,
-            None => Connection::open(node, LOGIN.get()).await?,
+            None => Connection::open(node, self.login.or(LOGIN.get())).await?,
         };
         let mut sent = Vec::with_capacity(requests.len());
         for request in requests {

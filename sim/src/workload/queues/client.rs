@@ -2,6 +2,7 @@
 //! Cancelling a read loses nothing; cancelling a write leaves the connection unusable.
 
 use std::collections::VecDeque;
+use std::fmt;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
@@ -27,6 +28,17 @@ const SILENCE: Duration = Duration::from_millis(2_000);
 const FRAME_MAX: usize = 131_072;
 const CHANNEL: u16 = 1;
 const ACCESS_REFUSED: u16 = 403;
+const NOT_ALLOWED: u16 = 530;
+
+/// The server has closed the channel or refused the virtual host, because the user lacks a right.
+#[derive(Debug)]
+pub struct Forbidden;
+
+impl fmt::Display for Forbidden {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a right is missing")
+    }
+}
 
 /// A delivered message.
 pub struct Message {
@@ -61,10 +73,14 @@ pub fn short(text: &str) -> ShortStr {
 impl Connection {
     /// Connects to a node and opens a channel.
     pub async fn open(node: u32) -> anyhow::Result<Self> {
-        timeout(DEADLINE, Self::log_in(node, Password::WORKLOAD)).await.context("connecting takes too long")?
+        Self::open_as(node, Password::WORKLOAD).await
     }
 
-    /// Like [`Self::open`], as any user and without a deadline. A final refusal is [`Refusal::WrongLogin`].
+    pub async fn open_as(node: u32, password: Password) -> anyhow::Result<Self> {
+        timeout(DEADLINE, Self::log_in(node, password)).await.context("connecting takes too long")?
+    }
+
+    /// Like [`Self::open_as`], without a deadline. A final refusal is [`Refusal::WrongLogin`].
     pub async fn log_in(node: u32, password: Password) -> anyhow::Result<Self> {
         let stream = TcpStream::connect((host(node).as_str(), AMQP_PORT)).await?;
         let mut this = Self {
@@ -210,6 +226,12 @@ impl Connection {
             Kind::Method => match Method::decode(frame.payload)? {
                 Method::Connection(connection::Method::Close(close)) if close.reply_code == ACCESS_REFUSED => {
                     return Err(Refusal::WrongLogin.into());
+                }
+                Method::Connection(connection::Method::Close(connection::Close {
+                    reply_code: NOT_ALLOWED, ..
+                }))
+                | Method::Channel(channel::Method::Close(channel::Close { reply_code: ACCESS_REFUSED, .. })) => {
+                    bail!(Forbidden)
                 }
                 method @ (Method::Connection(connection::Method::Close(_))
                 | Method::Channel(channel::Method::Close(_))

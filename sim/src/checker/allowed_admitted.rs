@@ -1,0 +1,43 @@
+//! L9: nobody who may is refused for good. No node refuses what the rules that it has applied allow, and after healing
+//! the closed cluster admits every act of the tenant, whose last rules allow them all.
+
+use model::controller::security::Authorization;
+
+use crate::history::History;
+use crate::history::rights::{Act, Decision};
+use crate::plan::{GRACE, HEAL};
+
+pub fn check(history: &History) -> Vec<String> {
+    let rights = &history.rights;
+    let mut violations = Vec::new();
+    let mut awaited = if rights.has_queue { Act::ALL.to_vec() } else { Vec::new() };
+    for decision @ &Decision { act, node, from, is_admitted, .. } in &rights.decisions {
+        let Some(rules) = rights.rules_of(decision).filter(|rules| rules.allow(act)) else { continue };
+        if !is_admitted {
+            violations.push(format!("node {node} refuses {act:?} at {from:?}, against {rules:?}"));
+        } else if from >= HEAL + GRACE && rules.mode == Authorization::Closed {
+            awaited.retain(|other| *other != act);
+        }
+    }
+    violations.extend(awaited.iter().map(|act| format!("no closed node admits {act:?} after {:?}", HEAL + GRACE)));
+    violations
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::history::rights::{Applied, Rules};
+
+    #[test]
+    fn a_refusal_and_a_lasting_silence_are_seen() {
+        let mut history = History::default();
+        history.rights.has_queue = true;
+        history.rights.applied.insert(1, vec![Applied { at: HEAL, changes: 1, rules: Rules::GENEROUS }]);
+
+        for (from, is_admitted, violations) in [(HEAL + GRACE, true, 0), (HEAL, true, 4), (HEAL + GRACE, false, 8)] {
+            let decision = |act| Decision { act, node: 1, from, until: from, is_admitted };
+            history.rights.decisions = Act::ALL.map(decision).to_vec();
+            assert_eq!(check(&history).len(), violations, "from {from:?}");
+        }
+    }
+}
