@@ -5,7 +5,7 @@ TARGET = $(or $(CARGO_TARGET_DIR),target)
 # `sim` is built by itself: cargo unifies features across a workspace build, and the simulation must not link RocksDB.
 PRODUCT = --workspace --exclude sim
 
-.PHONY: dev build package image manifests release check unit test test-rest test-all test-long verify fix bench bench-growth bench-peers sim sim-seed sim-shrink bootstrap sim-mutants
+.PHONY: dev build package image manifests release check unit test test-rest test-all test-long verify fix bench bench-growth bench-rules bench-peers sim sim-seed sim-shrink bootstrap sim-mutants
 
 # Cargo would compile RocksDB too, but without showing progress.
 bootstrap:
@@ -44,7 +44,7 @@ manifests:
 check: bootstrap
 	@deploy/bootstrap check
 	shellcheck tests/clients/login.sh $$(grep -rlE '^#!.*sh$$' deploy .ci tests/manual)
-	pyflakes3 tests/deploy tests/manual tests/security tests/baseline/client tests/clients/python/login.py
+	pyflakes3 tests/bench-rules tests/deploy tests/manual tests/security tests/baseline/client tests/clients/python/login.py tests/clients/python/rights.py
 	tests/manual/vet
 	cargo fmt --all --check
 	@cargo clippy --locked $(PRODUCT) --all-targets -- -D warnings
@@ -82,6 +82,11 @@ bench: build
 bench-growth: build
 	@deploy/bootstrap test
 	@tests/clients/run --python $(abspath tests/bench-growth/main.py) --binary $(abspath $(TARGET))/release/flotilla $(ARGS)
+
+# The instructions of a produce and a fetch, without rules and with the most that a cluster takes. Needs valgrind.
+bench-rules: build
+	@deploy/bootstrap test
+	@tests/clients/run --python $(abspath tests/bench-rules/main.py) --binary $(abspath $(TARGET))/release/flotilla
 
 # Flotilla beside Apache Kafka, NATS and RabbitMQ, in one run; rewrites the tables of docs/performance.md. About 12 minutes.
 bench-peers: build

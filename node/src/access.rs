@@ -12,6 +12,7 @@ mod need;
 pub mod passwords;
 mod permit;
 mod remedy;
+mod remembered;
 mod rights;
 mod verdict;
 mod visitors;
@@ -40,7 +41,7 @@ pub use expressions::check_expressions;
 pub use login::{Known, Scram};
 pub use need::{Act, Need};
 pub use permit::*;
-pub use remedy::remedy;
+pub use remedy::remedies;
 pub use rights::{GroupId, has_topic_keys, on_topic_of};
 pub use verdict::Verdict;
 pub use visitors::Visit;
@@ -239,7 +240,8 @@ impl Access {
         {
             return Some(NO_SECRET);
         }
-        (switches.tls_required && self.tls_server().is_none())
+        // A node that still looks for its cluster gets the CA from there.
+        (switches.tls_required && self.tls_server().is_none() && *self.membership.borrow() == Membership::Member)
             .then_some("the cluster requires TLS, and this node has no certificate: run `flotilla tls init` on it")
     }
 
@@ -250,6 +252,7 @@ impl Access {
             has_certificate: self.tls_server().is_some(),
             visitors: self.0.visitors.list(),
             lacks: self.0.lacks.list(),
+            has_forgotten_lacks: self.0.lacks.has_forgotten(),
         }
     }
 }

@@ -1,5 +1,6 @@
 //! The Kafka listener: translates requests into calls of the log, the groups and the cluster. Owns the connections and
 //! the table of APIs, with one file for each API in `api`. Never names another protocol.
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::ops::Deref;
 use std::sync::Arc;
@@ -33,6 +34,9 @@ mod view;
 
 /// The metric label of this listener.
 const LISTENER: ListenerLabel = ListenerLabel { listener: "kafka" };
+
+/// The things of one request that the audit log names.
+const AUDITED_MAX: usize = 20;
 
 /// The rooms that Kafka clients may use.
 #[derive(Clone)]
@@ -141,14 +145,19 @@ impl Call {
         })
     }
 
-    /// Records in the audit log that this request makes a change.
-    fn note<A: Action>(&self, permit: &Permit<A, impl Guarded>) {
-        self.rooms().access.note_permit(&self.caller, self.api.name(), permit);
+    /// Records in the audit log that this request changes these things, in one line of bounded length.
+    fn note_change(&self, things: impl IntoIterator<Item = impl ToString>) {
+        let things: BTreeSet<String> = things.into_iter().map(|thing| thing.to_string()).collect();
+        let mut named: Vec<String> = things.iter().take(AUDITED_MAX).map(|thing| format!("{thing:.300}")).collect();
+        if things.len() > AUDITED_MAX {
+            named.push(format!("{} more", things.len() - AUDITED_MAX));
+        }
+        self.rooms().access.note_change(&self.caller, format_args!("{}: {}", self.api.name(), named.join(", ")));
     }
 
     /// Whether a list shows the client something.
     fn may_describe(&self, resource: Resource<'_>) -> bool {
-        self.rooms().access.may(&self.caller, Operation::Describe, resource)
+        self.rooms().access.may(&self.caller, Operation::Describe, &resource)
     }
 
     /// What the client may do to a topic, a group or the cluster, as a bit for each operation (KIP-430).
@@ -156,11 +165,10 @@ impl Call {
         use Operation::*;
         let all: &[Operation] = match resource.kind {
             Kind::Topic => &[Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs],
-            Kind::Group => &[Read, Delete, Describe],
+            Kind::Group => &[Read, Delete, Describe, DescribeConfigs, AlterConfigs],
             _ => &[Create, Alter, Describe, ClusterAction, DescribeConfigs, AlterConfigs, IdempotentWrite],
         };
-        let allowed =
-            all.iter().filter(|operation| self.rooms().access.may(&self.caller, **operation, resource.clone()));
+        let allowed = all.iter().filter(|operation| self.rooms().access.may(&self.caller, **operation, &resource));
         allowed.filter_map(|operation| operation.kafka()).map(|code| 1 << code).sum()
     }
 

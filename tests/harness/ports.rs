@@ -22,8 +22,8 @@ pub fn free_ports(count: u16) -> u16 {
     panic!("no {count} consecutive free ports between {FIRST} and {LAST}");
 }
 
-/// Binds without listening. A process that another test starts at this moment gets a copy of the socket, and a copy that
-/// listened would keep the port from the test that was given it.
+/// Binds without listening. A process that another test starts at this moment gets a copy of the socket, and a copy
+/// that listened would keep the port from the test that was given it.
 fn is_free(port: u16) -> bool {
     let probe = socket(AddressFamily::INET, SocketType::STREAM, None).expect("a socket");
     sockopt::set_socket_reuseaddr(&probe, true).expect("an option of a new socket");

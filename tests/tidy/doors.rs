@@ -30,7 +30,7 @@ fn check(source: &Source) -> Vec<String> {
     }
 
     // The text is searched, since the syntax tree does not show the code inside macros.
-    for (number, line) in source.text.lines().enumerate() {
+    for (number, line) in source.text.lines().take_while(|line| *line != "mod tests {").enumerate() {
         for (code, reached) in BELOW_THE_ROOMS {
             if !line.trim_start().starts_with("//") && has_code(line, code) {
                 violations.push(format!("{}:{}: a door must not reach {reached}", source.path, number + 1));

@@ -1,6 +1,7 @@
 //! The controller machine under random commands, and its rules one by one.
 
 mod configs;
+mod rules;
 mod settings;
 
 use std::collections::{BTreeMap, BTreeSet};

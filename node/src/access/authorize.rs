@@ -1,16 +1,11 @@
-//! The one question of every door: may this caller do that? A caller remembers what it was allowed, until security
-//! changes. Invariant: no answer is older than the image of this node.
-use std::collections::BTreeSet;
+//! The one question of every door: may this caller do that?
+//! Invariant: no answer is older than the image of this node.
 use std::fmt;
 
-use model::controller::Image;
 use model::controller::security::{Asker, Authorization, Kind, Operation, Resource, Right, Security};
-use model::planted::{self, Bug};
 
+use super::lacks::shortened;
 use super::{Access, Action, Caller, Guarded, Permit, Principal, Verdict};
-
-/// What one caller may remember: some hundred names.
-const REMEMBERED_BYTES_MAX: usize = 32 << 10;
 
 /// A right that a caller lacks in a closed cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,29 +37,6 @@ impl fmt::Display for Forbidden {
 
 impl std::error::Error for Forbidden {}
 
-/// The rights that a caller was found to have after a number of changes of security.
-#[derive(Debug, Default)]
-pub(super) struct Remembered {
-    changes: u64,
-    rights: BTreeSet<Right<'static>>,
-    bytes: usize,
-}
-
-impl Remembered {
-    fn has(&self, right: &Right<'_>) -> bool {
-        let rights: &BTreeSet<Right<'_>> = &self.rights;
-        rights.contains(right)
-    }
-
-    fn add(&mut self, right: &Right<'_>) {
-        self.bytes += size_of::<Right<'_>>() + right.resource.bytes();
-        self.rights.insert(right.owned());
-        if self.bytes > REMEMBERED_BYTES_MAX {
-            *self = Self { changes: self.changes, ..Self::default() };
-        }
-    }
-}
-
 impl Access {
     /// Asks whether `caller` may do `A` to `guarded`. Unless the cluster is open, a right that the caller lacks is
     /// listed; in a closed cluster it is refused and logged too.
@@ -90,10 +62,11 @@ impl Access {
         let image = self.image();
         for right in guarded.rights(operation, &image) {
             let Some(verdict) = self.objection(caller, image.security(), &right) else { continue };
+            let right = shortened(&right);
             self.note_lack(caller, &right);
             if mode == Authorization::Closed {
                 self.note_refusal(caller, "a right is missing: ", format_args!("{right}; {verdict}"));
-                return Err(Forbidden { user: caller.principal.name().to_owned(), right: Box::new(right.owned()) });
+                return Err(Forbidden { user: caller.principal.name().to_owned(), right: Box::new(right) });
             }
         }
         Ok(())
@@ -102,9 +75,7 @@ impl Access {
     /// What speaks against the right, if anything does.
     fn objection(&self, caller: &Caller, security: &Security, right: &Right<'_>) -> Option<Verdict> {
         let mut remembered = caller.remembered.lock();
-        if remembered.changes != security.changes && !planted::is(Bug::AllowedOnceIsAllowed) {
-            *remembered = Remembered { changes: security.changes, ..Remembered::default() };
-        }
+        remembered.follow(security.changes);
         if remembered.has(right) {
             return None;
         }
@@ -117,10 +88,21 @@ impl Access {
         Some(verdict)
     }
 
-    /// Whether a list shows the caller something. Logs nothing, since the caller has not asked for it.
-    pub fn may(&self, caller: &Caller, operation: Operation, resource: Resource<'_>) -> bool {
-        self.switches().authorization != Authorization::Closed
-            || self.judge_caller(caller, self.image().security(), &operation.on(resource)).allows()
+    /// Like [`Self::authorize`] for what a page or a list shows unasked: a refusal is neither listed nor logged.
+    pub fn offer<A: Action, T: Guarded>(&self, caller: &Caller, _: A, guarded: T) -> Option<Permit<A, T>> {
+        self.may(caller, A::OPERATION, &guarded).then(|| Permit::node(guarded))
+    }
+
+    /// Whether [`Self::offer`] would give a permit.
+    pub fn may(&self, caller: &Caller, operation: Operation, guarded: &dyn Guarded) -> bool {
+        if self.switches().authorization != Authorization::Closed {
+            return true;
+        }
+        let image = self.image();
+        guarded
+            .rights(operation, &image)
+            .iter()
+            .all(|right| self.judge_caller(caller, image.security(), right).allows())
     }
 
     /// Whether an ACL lets the caller alter the cluster. As in Kafka, that includes its users and rules.
@@ -137,12 +119,5 @@ impl Access {
             }
             _ => Verdict::NoUser,
         }
-    }
-
-    /// Records in the audit log that the caller makes a change, by the rights that it takes.
-    pub fn note_permit<A: Action>(&self, caller: &Caller, request: &str, permit: &Permit<A, impl Guarded>) {
-        let image: &Image = &self.image();
-        let rights: Vec<String> = permit.rights(A::OPERATION, image).iter().map(Right::to_string).collect();
-        self.note_change(caller, format_args!("{request}: {}", rights.join(", ")));
     }
 }

@@ -10,7 +10,7 @@ use tokio::io::AsyncReadExt;
 use tokio::time::timeout;
 
 use super::Access;
-use super::authorize::Remembered;
+use super::remembered::Remembered;
 use crate::config::UserFrom;
 use crate::metrics::ListenerLabel;
 use crate::seams::Stream;

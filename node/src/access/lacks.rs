@@ -1,9 +1,9 @@
 //! The rights that users have asked this node for and lack, since the cluster was last open.
-//! Bounded: a user's newest entry pushes out its oldest, so no client crowds out another.
+//! Bounded: a full list forgets its older half, and says so.
+use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 
-use model::controller::security::{Kind, Right};
+use model::controller::security::{Kind, Resource, Right};
 use model::controller::topology::GENERATED;
 use model::limits::NAME_BYTES_MAX;
 use parking_lot::Mutex;
@@ -11,66 +11,66 @@ use parking_lot::Mutex;
 use super::{Access, Caller, Principal};
 use crate::peer::security::Lack;
 
-const OF_USER_MAX: usize = 100;
-const USERS_MAX: usize = 100;
+const LACKS_MAX: usize = 4_000;
 
 #[derive(Default)]
-pub(super) struct Lacks(Mutex<BTreeMap<String, OfUser>>);
-
-type OfUser = BTreeMap<(IpAddr, Right<'static>), Asked>;
+pub(super) struct Lacks(Mutex<Listed>);
 
 #[derive(Default)]
-struct Asked {
-    times: u64,
-    last_ms: i64,
+struct Listed {
+    by_user: BTreeMap<(String, Right<'static>), Lack>,
+    has_forgotten: bool,
 }
 
 impl Lacks {
     pub(super) fn list(&self) -> Vec<Lack> {
-        let mut all = Vec::new();
-        for (user, lacks) in self.0.lock().iter() {
-            for ((address, right), Asked { times, last_ms }) in lacks {
-                let (user, right) = (user.clone(), right.clone());
-                all.push(Lack { user, address: *address, right, times: *times, last_ms: *last_ms });
-            }
-        }
-        all
+        self.0.lock().by_user.values().cloned().collect()
+    }
+
+    pub(super) fn has_forgotten(&self) -> bool {
+        self.0.lock().has_forgotten
     }
 
     pub(super) fn clear(&self) {
-        self.0.lock().clear();
+        *self.0.lock() = Listed::default();
     }
 }
 
 impl Access {
     /// A caller without a login is among the visitors instead.
-    pub(super) fn note_lack(&self, caller: &Caller, right: &Right<'_>) {
+    pub(super) fn note_lack(&self, caller: &Caller, right: &Right<'static>) {
         let Principal::User { name, .. } = &caller.principal else { return };
-        let mut users = self.0.lacks.0.lock();
-        let lacks = users.entry(name.clone()).or_default();
-        let asked = lacks.entry((caller.address.ip().to_canonical(), listed(right))).or_default();
-        *asked = Asked { times: asked.times + 1, last_ms: self.clock().wall_ms() };
+        let key = (name.clone(), as_one(right.clone()));
+        let mut listed = self.0.lacks.0.lock();
+        let times = listed.by_user.get(&key).map_or(0, |lack| lack.times) + 1;
+        let address = caller.address.ip().to_canonical();
+        let lack = Lack { user: name.clone(), address, right: key.1.clone(), times, last_ms: self.clock().wall_ms() };
+        listed.by_user.insert(key, lack);
 
-        drop_oldest(lacks, OF_USER_MAX, |asked| asked.last_ms);
-        drop_oldest(&mut users, USERS_MAX, |lacks| lacks.values().map(|asked| asked.last_ms).max().unwrap_or(0));
+        if listed.by_user.len() > LACKS_MAX {
+            let mut all = Vec::from_iter(std::mem::take(&mut listed.by_user));
+            all.sort_by_key(|(_, lack)| lack.last_ms);
+            *listed = Listed { by_user: all.into_iter().skip(LACKS_MAX / 2).collect(), has_forgotten: true };
+        }
     }
 }
 
 /// Each name that the server gives a queue is new, so all count as one.
-/// A Kafka client can send a name of 32 KiB. One that is cut here is still too long for a rule.
-fn listed(right: &Right<'_>) -> Right<'static> {
-    let mut right = right.owned();
-    let name = &right.resource.name;
-    let is_generated = right.resource.kind == Kind::Queue && name.starts_with(GENERATED);
-    let end = if is_generated { GENERATED.len() } else { name.ceil_char_boundary(NAME_BYTES_MAX + 1) };
-    right.resource.name = name[..end].to_owned().into();
+fn as_one(mut right: Right<'static>) -> Right<'static> {
+    if right.resource.kind == Kind::Queue && right.resource.name.starts_with(GENERATED) {
+        right.resource.name = GENERATED.into();
+    }
     right
 }
 
-fn drop_oldest<K: Clone + Ord, V>(map: &mut BTreeMap<K, V>, most: usize, time: impl Fn(&V) -> i64) {
-    if map.len() > most
-        && let Some(oldest) = map.iter().min_by_key(|(_, value)| time(value)).map(|(key, _)| key.clone())
-    {
-        map.remove(&oldest);
-    }
+/// A right as it is kept and shown. A client's texts have any length; one that is cut is still too long for a rule.
+pub(super) fn shortened(right: &Right<'_>) -> Right<'static> {
+    let cut = |text: &Cow<'_, str>| Cow::Owned(text[..text.ceil_char_boundary(NAME_BYTES_MAX + 1)].to_owned());
+    let Resource { kind, name, vhost, key } = &right.resource;
+    right.operation.on(Resource {
+        kind: *kind,
+        name: cut(name),
+        vhost: vhost.as_ref().map(cut),
+        key: key.as_ref().map(cut),
+    })
 }

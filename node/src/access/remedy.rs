@@ -1,88 +1,98 @@
-//! The command that gives a user a right, and no more than that.
-//! Invariant: clients choose the names in it and an operator pastes it into a shell, so each name is quoted.
-use std::collections::BTreeSet;
+//! The commands that give a user the rights that it lacks, and no more than those.
+//! Invariant: clients choose what is in them, and an operator pastes them into a shell. So no command lifts a deny or
+//! gives power over security, and none holds a name with a sign that some shell would obey within quotes.
+use std::collections::{BTreeMap, BTreeSet};
 
-use model::controller::security::{ANY, Acl, Kind, Operation, Right, USER_TYPE};
+use model::controller::security::{ANY, Grant, GrantPlace, Kind, Operation, Resource, Right};
 use model::controller::topology::GENERATED;
-use model::limits::NAME_BYTES_MAX;
+use model::limits::{EXPRESSION_BYTES_MAX, NAME_BYTES_MAX};
 
-use super::Verdict;
+use super::{Verdict, check_expressions};
 
-/// `None` where no single rule fits. `lacked` holds all rights that the user lacks: a grant has one expression for each
-/// operation, so every command for it names them all.
-pub fn remedy(user: &str, right: &Right<'_>, verdict: &Verdict, lacked: &[&Right<'_>]) -> Option<String> {
-    let Right { operation, resource } = right;
-    let words = match verdict {
-        Verdict::Acl(acl) if acl.is_deny => removing(acl),
-        Verdict::NoAcl if resource.name == ANY || !(1..=NAME_BYTES_MAX).contains(&resource.name.len()) => return None,
-        Verdict::NoAcl => {
-            format!("acl allow {} {} {}", quoted(user), operation.word(), flag(resource.kind, &resource.name))
+/// One expression of one grant.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Slot {
+    place: GrantPlace,
+    operation: Operation,
+}
+
+/// A command for each right; `None` where no single rule fits. A grant has one expression for each operation, so the
+/// rights that it must gain share a command.
+pub fn remedies(user: &str, lacked: &[(&Right<'_>, Verdict)]) -> Vec<Option<String>> {
+    let mut wanted = BTreeMap::<Slot, (&str, BTreeSet<String>)>::new();
+    for (right, verdict) in lacked {
+        if let Some((slot, before)) = slot(user, right, verdict) {
+            wanted.entry(slot).or_insert((before, BTreeSet::new())).1.insert(exactly(&right.resource));
         }
-        Verdict::NoGrant if resource.kind == Kind::Vhost => {
-            format!("user grant {} --vhost={}", quoted(user), quoted(&resource.name))
+    }
+    let grants: BTreeMap<_, _> =
+        wanted.iter().map(|(slot, (before, names))| (slot, granting(slot, before, names))).collect();
+
+    let command = |(right, verdict): &(&Right<'_>, Verdict)| match slot(user, right, verdict) {
+        Some((slot, _)) => grants.get(&slot)?.clone(),
+        None => allowing(user, right, verdict),
+    };
+    lacked.iter().map(command).collect()
+}
+
+fn allowing(user: &str, Right { operation, resource }: &Right<'_>, verdict: &Verdict) -> Option<String> {
+    let user = quoted(user);
+    let allow = format!("flotilla acl allow {user} {}", operation.word());
+    match (verdict, resource.kind) {
+        _ if !is_plain(resource) || resource.name == ANY => None,
+        (Verdict::NoGrant, Kind::Vhost) => {
+            Some(format!("flotilla user grant {user} --vhost={}", quoted(&resource.name)))
         }
-        Verdict::NoGrant => granting(user, right, "", lacked),
-        Verdict::NotGranted(grant) => {
-            let (_, before) = grant.expressions().into_iter().find(|(of, _)| *of == granted_by(right))?;
-            granting(user, right, before, lacked)
-        }
+        (Verdict::NoAcl, Kind::Cluster) if matches!(operation, Operation::Alter | Operation::All) => None,
+        (Verdict::NoAcl, Kind::Cluster) => Some(format!("{allow} --cluster")),
+        (Verdict::NoAcl, kind) => Some(format!("{allow} --{}={}", kind.word(), quoted(&resource.name))),
+        _ => None,
+    }
+}
+
+/// The expression that lacks the right, with its present text.
+fn slot<'a>(user: &str, Right { operation, resource }: &Right<'_>, verdict: &'a Verdict) -> Option<(Slot, &'a str)> {
+    // Any one expression lets a user describe. That for writing lets it neither read nor delete.
+    let operation = if *operation == Operation::Describe { Operation::Write } else { *operation };
+    let before = match verdict {
+        Verdict::NoGrant => "",
+        Verdict::NotGranted(grant) => grant.expressions().into_iter().find(|(of, _)| *of == operation)?.1,
         _ => return None,
     };
-    Some(format!("flotilla {words}")).filter(|command| !command.contains(char::is_control))
+    let exchange = resource.key.as_ref().map(|_| resource.name.to_string());
+    let place = GrantPlace { user: user.to_owned(), vhost: resource.vhost.as_ref()?.to_string(), exchange };
+    is_plain(resource).then_some((Slot { place, operation }, before))
 }
 
-fn removing(acl: &Acl) -> String {
-    let user = quoted(acl.principal.strip_prefix(USER_TYPE).unwrap_or(&acl.principal));
-    let mut words = format!("acl rm {user} {} {} --deny", acl.operation.word(), flag(acl.kind, &acl.name));
-    if acl.is_prefix {
-        words += " --prefix";
-    }
-    if acl.host != ANY {
-        words += &format!(" --host={}", acl.host);
-    }
-    words
-}
-
-fn flag(kind: Kind, name: &str) -> String {
-    if kind == Kind::Cluster { "--cluster".to_owned() } else { format!("--{}={}", kind.word(), quoted(name)) }
-}
-
-/// Adds names to the expression `before`.
-fn granting(user: &str, right: &Right<'_>, before: &str, lacked: &[&Right<'_>]) -> String {
-    let resource = &right.resource;
-    let is_alike = |other: &&&Right<'_>| {
-        let keyed = |right: &Right<'_>| right.resource.key.as_ref().map(|_| right.resource.name.to_string());
-        other.resource.vhost == resource.vhost && keyed(other) == keyed(right) && granted_by(other) == granted_by(right)
-    };
-    let names: BTreeSet<String> = lacked.iter().filter(is_alike).chain([&right]).map(|right| exactly(right)).collect();
-    let mut parts = Vec::from_iter(names);
-    if !before.is_empty() {
-        parts.insert(0, before.to_owned());
+/// `None` if the expression would be too long, or leaves names out by a look-around, which takes no alternative.
+fn granting(Slot { place, operation }: &Slot, before: &str, names: &BTreeSet<String>) -> Option<String> {
+    let parts = Some(before).filter(|before| !before.is_empty()).into_iter().chain(names.iter().map(String::as_str));
+    let expression = Vec::from_iter(parts).join("|");
+    let trial = Grant { place: place.clone(), read: expression.clone(), ..Grant::default() };
+    if expression.len() > EXPRESSION_BYTES_MAX || check_expressions(&trial).is_err() {
+        return None;
     }
 
-    let mut words = format!("user grant {} --vhost={}", quoted(user), quoted(resource.vhost.as_deref().unwrap_or("/")));
-    if resource.key.is_some() {
-        words += &format!(" --exchange={}", quoted(&resource.name));
-    }
-    format!("{words} --{}={}", granted_by(right).word(), quoted(&parts.join("|")))
+    let exchange = place.exchange.as_deref().map(|name| format!(" --exchange={}", quoted(name))).unwrap_or_default();
+    let (user, vhost) = (quoted(&place.user), quoted(&place.vhost));
+    Some(format!("flotilla user grant {user} --vhost={vhost}{exchange} --{}={}", operation.word(), quoted(&expression)))
 }
 
-/// Any one expression lets a user describe. That for writing lets it neither read nor delete.
-fn granted_by(right: &Right<'_>) -> Operation {
-    if right.operation == Operation::Describe { Operation::Write } else { right.operation }
-}
-
-fn exactly(right: &Right<'_>) -> String {
-    let name = right.resource.key.as_ref().unwrap_or(&right.resource.name);
-    let end = if right.resource.kind == Kind::Queue && name == GENERATED { "" } else { "$" };
+fn exactly(resource: &Resource<'_>) -> String {
+    let name = resource.key.as_ref().unwrap_or(&resource.name);
+    let end = if resource.kind == Kind::Queue && name == GENERATED { "" } else { "$" };
     format!("^{}{end}", regex::escape(name))
 }
 
+/// Whether a rule can hold the resource's texts, and every shell takes them literally within single quotes.
+fn is_plain(resource: &Resource<'_>) -> bool {
+    let is_odd = |letter: char| letter.is_control() || matches!(letter, '\'' | '\\');
+    let mut texts = resource.vhost.iter().chain(&resource.key).chain([&resource.name]);
+    !resource.name.is_empty() && texts.all(|text| text.len() <= NAME_BYTES_MAX && !text.contains(is_odd))
+}
+
 fn quoted(text: &str) -> String {
-    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "._-/@".contains(letter);
-    if !text.is_empty() && text.chars().all(is_plain) {
-        text.to_owned()
-    } else {
-        format!("'{}'", text.replace('\'', r"'\''"))
-    }
+    let is_word =
+        !text.is_empty() && text.chars().all(|letter| letter.is_ascii_alphanumeric() || "._-/@".contains(letter));
+    if is_word { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }

@@ -5,13 +5,15 @@ use std::sync::Arc;
 use model::controller::image::Configs;
 use model::controller::security::Operation::{self, *};
 use model::controller::security::{Kind, Resource, Right};
-use model::controller::topology::{ExchangeSpec, NewQueue, Queue, TopologyChange, is_topic_name};
+use model::controller::topology::{Arguments, ExchangeSpec, NewQueue, Policy, Queue, TopologyChange, is_topic_name};
 use model::controller::{self, ConfigResource, FeatureUpdate, Image, IncrementalChange, MorePartitions, NewTopic};
 use model::controller::{Placing, ReplicaChange, Topic, TopicRef, TopologyCommand};
 use model::coordinator::{self, Sync, Who};
 use model::exchange::{Binding, Destination, ExchangeKind};
+use model::limits::NAME_BYTES_MAX;
 
 use super::Guarded;
+use crate::base::Pattern;
 
 const EVERYTHING: Right<'static> = All.on(Resource::CLUSTER);
 
@@ -158,9 +160,10 @@ impl Guarded for TopologyCommand {
             }
             DeleteExchange { name, .. } => vec![Configure.on(Resource::exchange(vhost, name))],
             Bind(binding) | Unbind(binding) => binding_rights(image, vhost, binding),
-            SetPolicy { .. } | SetPolicyAs(..) | SetPolicySparingClassic(..) | DropPolicy { .. } => {
-                vec![Alter.on(Resource::vhost(vhost))]
+            SetPolicy { policy, .. } | SetPolicyAs(_, policy, _) | SetPolicySparingClassic(_, policy, _) => {
+                setting_policy(image, vhost, policy)
             }
+            DropPolicy { .. } => vec![Alter.on(Resource::vhost(vhost))],
             AddVhost | AddVhostAs(_) | DropVhost => vec![Alter.on(Resource::CLUSTER)],
             DropOwned { .. } => vec![EVERYTHING],
         }
@@ -178,7 +181,9 @@ fn on_queue<'a>(image: &'a Image, operation: Operation, vhost: &'a str, name: &'
 fn declaring_queue<'a>(image: &'a Image, vhost: &'a str, new: &'a NewQueue) -> Vec<Right<'a>> {
     let queue = |name| image.topology.vhost(vhost).and_then(|vhost| vhost.queue(name));
     let arguments = &new.spec.arguments;
-    let is_known = queue(&new.name).is_some_and(|known| known.spec.arguments == *arguments);
+    let way =
+        |arguments: &Arguments| (arguments.dead_letter_exchange.clone(), arguments.dead_letter_routing_key.clone());
+    let is_known = queue(&new.name).is_some_and(|known| way(&known.spec.arguments) == way(arguments));
 
     let mut rights = vec![Configure.on(Resource::queue(vhost, &new.name))];
     if let Some(exchange) = arguments.dead_letter_exchange.as_ref().filter(|_| !is_known) {
@@ -201,6 +206,26 @@ fn declaring_exchange<'a>(image: &Image, vhost: &'a str, name: &'a str, spec: &'
     let mut rights = vec![Configure.on(Resource::exchange(vhost, name))];
     if let Some(alternate) = spec.alternate.as_ref().filter(|_| !is_known) {
         rights.extend([Read.on(Resource::exchange(vhost, name)), Write.on(Resource::exchange(vhost, alternate))]);
+    }
+    rights
+}
+
+/// A policy that sends dead letters or unroutable messages somewhere needs the same, for all that its pattern matches.
+fn setting_policy<'a>(image: &'a Image, vhost: &'a str, policy: &'a Policy) -> Vec<Right<'a>> {
+    let mut rights = vec![Alter.on(Resource::vhost(vhost))];
+    let (Some(known), Ok(pattern)) = (image.topology.vhost(vhost), Pattern::new(&policy.pattern, NAME_BYTES_MAX))
+    else {
+        return rights;
+    };
+    if let Some(exchange) = &policy.definition.dead_letter_exchange {
+        let queues = known.queues.values().filter(|queue| pattern.is_match(&queue.name));
+        rights.extend(queues.flat_map(|queue| queue.rights(Read, image)));
+        rights.push(Write.on(Resource::exchange(vhost, exchange)));
+    }
+    if let Some(alternate) = policy.alternate() {
+        let exchanges = known.exchanges.values().filter(|exchange| pattern.is_match(&exchange.name));
+        rights.extend(exchanges.map(|exchange| Read.on(Resource::exchange(vhost, &exchange.name))));
+        rights.push(Write.on(Resource::exchange(vhost, alternate)));
     }
     rights
 }

@@ -25,6 +25,10 @@ pub enum Verdict {
 }
 
 impl Verdict {
+    pub fn is_denial(&self) -> bool {
+        matches!(self, Self::Acl(acl) if acl.is_deny)
+    }
+
     pub fn allows(&self) -> bool {
         match self {
             Self::Role(_) | Self::Granted(_) | Self::Unrestricted => true,

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use axum::extract::State;
 use axum::{Extension, Json};
 use model::controller::security::{ANY, Acl, Asker, Authorization, Kind, Operation, Resource, SecurityChange};
+use model::controller::topology::DEFAULT_VHOST;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
@@ -142,7 +143,7 @@ pub async fn check(State(rooms): State<Rooms>, InQuery(asked): InQuery<Question>
     let resource = Resource::named(
         asked.kind,
         asked.name.as_deref().unwrap_or_default(),
-        asked.vhost.as_deref(),
+        asked.vhost.as_deref().unwrap_or(DEFAULT_VHOST),
         asked.key.as_deref(),
     );
     Json(rooms.cluster.decide(Asker { user: &asked.user, address: asked.host }, asked.operation, resource))

@@ -1,10 +1,8 @@
 //! The users of the cluster. No response holds a password, a hash or a key.
 
-use std::collections::BTreeSet;
-
 use axum::extract::State;
 use axum::{Extension, Json};
-use model::controller::security::{Grant, Presence, Role, SecurityChange, User, UserChange};
+use model::controller::security::{Presence, Role, SecurityChange, User, UserChange};
 use model::controller::topology::DEFAULT_VHOST;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -22,7 +20,7 @@ pub struct UserReport {
     /// `admin`, `operator`, `viewer`, or RabbitMQ's `policymaker` or `management`. Null for a user of messages only.
     pub role: Option<String>,
     /// The user's tags, as RabbitMQ's tools see them.
-    pub tags: BTreeSet<String>,
+    pub tags: Vec<String>,
     /// The SASL mechanisms that the user's password serves. PLAIN stands for AMQP and HTTP too.
     pub mechanisms: Vec<String>,
 }
@@ -78,10 +76,10 @@ pub async fn add(
     let is_admin = fields.role.as_deref() == Some(Role::Admin.name());
     let change = fields.change(&rooms, &name, Presence::Absent).await?;
     let added = make(&rooms, &caller, &name, change).await?;
-    if !is_admin {
-        return Ok(added);
+    if is_admin {
+        rooms.cluster.grant_everything(&caller, &name, DEFAULT_VHOST).await;
     }
-    make(&rooms, &caller, &name, SecurityChange::PutGrant(Grant::of_everything(&name, DEFAULT_VHOST))).await
+    Ok(added)
 }
 
 /// Changes the password or the role of a user
@@ -150,15 +148,13 @@ impl UserFields {
 }
 
 /// Replaces the tags that give a role, and keeps the others.
-fn tags_with(user: &User, role: &str) -> Result<BTreeSet<String>, Problem> {
+fn tags_with(user: &User, role: &str) -> Result<Vec<String>, Problem> {
     let mut tags = user.tags.clone();
-    for role in user.roles() {
-        tags.remove(role.tag());
-    }
+    tags.retain(|tag| user.roles().all(|role| role.tag() != tag));
     if role != "none" {
         let unknown =
             || Problem::unprocessable(format!("there is no role {role}: use admin, operator, viewer or none"));
-        tags.insert(Role::named(role).ok_or_else(unknown)?.tag().to_owned());
+        tags.push(Role::named(role).ok_or_else(unknown)?.tag().to_owned());
     }
     Ok(tags)
 }

@@ -14,7 +14,7 @@ pub struct Pattern(Vec<(Regex, bool)>);
 
 impl Pattern {
     /// # Errors
-    /// The text is no regular expression, has more than `bytes_max` bytes, or has a look-around that `FORMS` does not list.
+    /// The text is no regular expression, is longer than `bytes_max`, or has a look-around that is not in `FORMS`.
     pub fn new(text: &str, bytes_max: usize) -> Result<Self, String> {
         if text.len() > bytes_max {
             return Err(format!("a pattern may have {bytes_max} bytes"));

@@ -1,5 +1,6 @@
 //! `flotilla acl ...`: Kafka's ACLs, the switch that puts ACLs and grants in force, and what they refuse.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::process::ExitCode;
 
@@ -9,7 +10,7 @@ use model::controller::security::{ANY, Acl, Authorization, CLUSTER_NAME, Kind, O
 use serde::Serialize;
 use serde_json::json;
 
-use super::output::{Format, escape, note, print, table, warn};
+use super::output::{Format, note, print, table, warn};
 use super::security::say;
 use super::{Admin, Output, delete, get, post, segment};
 use crate::admin::{AclEntry, GrantEntry, SecurityReport};
@@ -158,6 +159,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
             print(format, &json!({ "mode": mode }), |_| format!("{mode}\n"))?;
         }
         Verb::Mode { mode: Some(mode), force } => {
+            let before = self::mode(address).await?;
             let changed = post(address, "/v1/acls/mode", &json!({ "mode": mode, "force": force })).await?.json()?;
             let words = match mode.as_str() {
                 "closed" => "the cluster refuses what no rule allows; `flotilla acl mode watch` undoes that",
@@ -165,6 +167,9 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
                 _ => "no rule is in force",
             };
             say(format, &changed, words)?;
+            if before == Authorization::Open && mode == "closed" {
+                note("nothing was watched before: `flotilla acl missing` lists what is refused from now on");
+            }
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -279,26 +284,32 @@ async fn check(address: &str, format: Format, asked: &Question) -> anyhow::Resul
     Ok(if decision.allowed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Prints a script: each command stands below comments that say what it is for.
 async fn missing(address: &str, format: Format) -> anyhow::Result<()> {
     let response = get(address, "/v1/acls/missing").await?;
     let missing: Vec<MissingRight> = response.json()?;
-    print(format, &missing, |missing| {
-        let mut script = String::new();
-        for same in missing.chunk_by(|one, next| one.command == next.command) {
-            for MissingRight { user, address, action, why, .. } in same {
-                script += &format!("# {}\n", escape::line(format!("{user} from {address} asks to {action}; {why}")));
-            }
-            script.extend(same[0].command.iter().map(|command| format!("{command}\n")));
-        }
-        script
-    })?;
+    print(format, &missing, |missing| script(missing))?;
 
     response.lacks.iter().for_each(warn);
     match mode(address).await? {
         Authorization::Open => note("an open cluster does not note what users ask for: run `flotilla acl mode watch`"),
-        _ if missing.is_empty() => note("the rules allow all that clients have asked for"),
+        _ if missing.is_empty() && response.lacks.is_none() => note("the rules allow all that clients have asked for"),
         _ => {}
     }
     Ok(())
+}
+
+/// Each command stands below comments that say what it is for. Some shells run a pasted comment, so the names in it
+/// keep only harmless signs.
+fn script(missing: &[MissingRight]) -> String {
+    let mut by_command = BTreeMap::<_, String>::new();
+    for MissingRight { user, address, action, why, command, .. } in missing {
+        let action = action.replace(|letter: char| !letter.is_alphanumeric() && !" '._-/@:*#".contains(letter), "?");
+        *by_command.entry((user, command)).or_default() +=
+            &format!("# {user} from {address} asks to {action}: {why}\n");
+    }
+    let lines = |((_, command), comments): ((_, &Option<String>), String)| match command {
+        Some(command) => format!("{comments}{command}\n"),
+        None => format!("{comments}# No command is offered for this.\n"),
+    };
+    by_command.into_iter().map(lines).collect()
 }

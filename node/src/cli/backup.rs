@@ -15,6 +15,7 @@ use anyhow::{Context, anyhow, bail, ensure};
 use clap::Args;
 use tokio::time::sleep;
 
+use super::http::NotAllowed;
 use super::{Admin, Output, output};
 use crate::backup::{Error, Folder, Manifest};
 use copy::OnLoss;
@@ -128,7 +129,7 @@ async fn begin(options: &Options) -> anyhow::Result<(Session, Plan)> {
         };
         session.end().await;
 
-        ensure!(!is_last, "no backup was made: {error:#}{}", session.nodes.silent);
+        ensure!(!is_last && !error.is::<NotAllowed>(), "no backup was made: {error:#}{}", session.nodes.silent);
         if attempt == 2 {
             output::note(format!("waiting: {}", format!("{error:#}").lines().next().unwrap_or_default()));
         }

@@ -174,6 +174,11 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
                 &delete(address, "/v1/grants", &grant).await?.json()?,
                 &format!("removed the grant of {name}"),
             )?;
+            if let Some(exchange) = exchange {
+                warn(format!(
+                    "{name} may now use every routing key of {exchange}; `user grant` with --write '' --read '' allows none"
+                ));
+            }
         }
         Verb::Adopt => {
             let adopted: Vec<String> = post(address, "/v1/login/adopt", &json!({})).await?.json()?;

@@ -20,7 +20,7 @@ pub enum Error {
     #[error("the server does not offer {0}")]
     Unsupported(&'static str),
     /// The server refused.
-    #[error("{code}{}", .message.as_deref().map(|text| format!(": {text}")).unwrap_or_default())]
+    #[error("{code}{}", explained(*.code, .message.as_deref()))]
     Code {
         /// Kafka's code.
         code: ErrorCode,
@@ -40,6 +40,18 @@ pub enum Error {
     /// A batch that came from the cluster or cannot be built.
     #[error("record batch: {0}")]
     Batch(#[from] wire::kafka::BatchError),
+}
+
+/// What to say after a code. Many of Kafka's answers have no field for a message.
+fn explained(code: ErrorCode, message: Option<&str>) -> String {
+    use ErrorCode::{ClusterAuthorizationFailed, GroupAuthorizationFailed, TopicAuthorizationFailed};
+    match (message, code) {
+        (Some(message), _) => format!(": {message}"),
+        (None, TopicAuthorizationFailed | GroupAuthorizationFailed | ClusterAuthorizationFailed) => {
+            ": this user lacks a right; `flotilla acl missing` shows an admin which".to_owned()
+        }
+        (None, _) => String::new(),
+    }
 }
 
 /// Whether a node has answered, and one side has refused the other.

@@ -223,6 +223,7 @@ impl Cluster {
         if !self.access().has_acl_to_alter_cluster(caller) {
             self.access().require(caller, Need::ADMINISTER).await?;
         }
+        self.access().await_membership().await?;
         Ok(self.require(Level::V4).await.map_err(|too_low| policy(too_low.to_string()))?)
     }
 

@@ -1,6 +1,7 @@
 //! Questions about rafts, groups, queues and connections, and their answers.
 use std::collections::BTreeMap;
 
+use model::controller::security::{Operation, Resource};
 use model::coordinator::Code;
 use model::named::Report;
 use model::{GroupId, NodeId};
@@ -14,7 +15,7 @@ use crate::peer::questions::{
     Answered, Channels, ConnectionReport, ConsumerGroup, GroupMember, GroupState, Member, NodeState, OffsetLookup,
     PartitionLag, Question, Quorum, Rebalanced,
 };
-use crate::peer::security::{NodeSecurity, Visitor};
+use crate::peer::security::{Lack, NodeSecurity, Visitor};
 use crate::peer::tools;
 
 const GROUP: GroupId = GroupId(1024);
@@ -203,5 +204,14 @@ fn connection() -> ConnectionReport {
 fn security() -> NodeSecurity {
     let (address, door, name) = ("10.0.0.1".to_owned(), "kafka".to_owned(), "ANONYMOUS".to_owned());
     let visitors = vec![Visitor { address, door, name, lacks_tls: true, lacks_login: true }];
-    NodeSecurity { is_peer_port_locked: true, is_peer_port_public: false, has_certificate: true, visitors }
+    let right = Operation::Write.on(Resource::exchange("/", "events").with_key("a.b"));
+    let lacks = vec![Lack { user: "ann".to_owned(), address: [10, 0, 0, 1].into(), right, times: 2, last_ms: 3 }];
+    NodeSecurity {
+        is_peer_port_locked: true,
+        is_peer_port_public: false,
+        has_certificate: true,
+        visitors,
+        lacks,
+        has_forgotten_lacks: true,
+    }
 }

@@ -15,12 +15,16 @@ pub struct NodeSecurity {
     pub visitors: Vec<Visitor>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub lacks: Vec<Lack>,
+    /// There were more than the list holds.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub has_forgotten_lacks: bool,
 }
 
 /// A right that a user lacked when it asked for it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lack {
     pub user: String,
+    /// Where the user last asked from.
     pub address: IpAddr,
     pub right: Right<'static>,
     pub times: u64,

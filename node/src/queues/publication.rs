@@ -182,7 +182,7 @@ impl Queues {
             Principal::User { name, .. } | Principal::Configured(name) => Some(name),
             Principal::Anonymous | Principal::Owner => None,
         };
-        let is_impersonator = || self.access().user(caller).is_some_and(|user| user.tags.contains("impersonator"));
+        let is_impersonator = || self.access().user(caller).is_some_and(|user| user.has_tag("impersonator"));
         if user.is_some_and(|user| **claimed == *user.as_bytes()) || is_impersonator() {
             return Ok(());
         }

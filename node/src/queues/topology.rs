@@ -20,7 +20,7 @@ use model::controller::{Command, TopologyCommand, TopologyError};
 use model::exchange::{Binding, Routed};
 
 use super::Queues;
-use crate::access::{Action, Caller, Configure, Forbidden, Permit, Run};
+use crate::access::{Action, Caller, Configure, Forbidden, Permit, Principal, Run};
 use crate::base::Error;
 use crate::cluster::outcome;
 use crate::cluster::random_topic_id;
@@ -174,32 +174,37 @@ impl Queues {
 
     /// Gives the version of the image that has the change. Other nodes may not have that version yet.
     async fn commit_topology(&self, caller: &Caller, command: TopologyCommand) -> Result<u64, TopologyFailure> {
-        let TopologyCommand { vhost, change } = command.clone();
-        match change {
-            // Only the controller knows for sure whether the queue would take over a topic, which needs more rights.
+        match &command.change {
             TopologyChange::DeclareQueueAs(new, declared)
                 if self.access().switches().authorization != Authorization::Open =>
             {
-                let name = new.name.clone();
-                let apart = TopologyCommand { vhost, change: TopologyChange::DeclareQueueApart(new, declared) };
-                match self.propose_topology(caller, apart).await {
-                    Err(TopologyFailure::Refused(_)) if self.image().would_take_topic(&command.vhost, &name) => {}
+                // Only the controller knows whether the queue would take over a topic, which needs more rights.
+                let change = TopologyChange::DeclareQueueApart(new.clone(), declared.clone());
+                match self.propose_topology(caller, TopologyCommand { vhost: command.vhost.clone(), change }).await {
+                    Err(TopologyFailure::Refused(_)) if self.image().would_take_topic(&command.vhost, &new.name) => {}
                     decided => return decided,
                 }
             }
-            TopologyChange::AddVhost | TopologyChange::AddVhostAs(_) if !self.has_vhost(&vhost) => {
-                // A stale image would give the caller a virtual host that somebody else has made.
-                self.refresh_topology().await?;
-                let is_new = !self.has_vhost(&vhost);
-                let version = self.propose_topology(caller, command).await?;
-                if is_new {
-                    self.0.cluster.grant_creator(caller, &vhost).await;
-                }
-                return Ok(version);
+            TopologyChange::AddVhost | TopologyChange::AddVhostAs(_)
+                if matches!(caller.principal, Principal::User { .. }) =>
+            {
+                return self.add_own_vhost(caller, command).await;
             }
             _ => {}
         }
         self.propose_topology(caller, command).await
+    }
+
+    /// As in RabbitMQ, the creator of a virtual host gets every right in it.
+    async fn add_own_vhost(&self, caller: &Caller, command: TopologyCommand) -> Result<u64, TopologyFailure> {
+        // A stale image would give the caller a virtual host that somebody else has made.
+        self.refresh_topology().await?;
+        let new = Some(command.vhost.clone()).filter(|vhost| !self.has_vhost(vhost));
+        let version = self.propose_topology(caller, command).await?;
+        if let Some(vhost) = new {
+            self.0.cluster.grant_everything(caller, caller.principal.name(), &vhost).await;
+        }
+        Ok(version)
     }
 
     async fn propose_topology(&self, caller: &Caller, command: TopologyCommand) -> Result<u64, TopologyFailure> {

@@ -12,6 +12,7 @@ use wire::compression::Compression;
 use wire::kafka::batch::BatchBuilder;
 
 use super::*;
+use crate::access::{Caller, Permit};
 use crate::base::PartitionRef;
 use crate::config::{self, Amqp, AutoCreate, Limits, Listener, Raft, Storage};
 use crate::log::AppendRequest;
@@ -69,10 +70,10 @@ async fn try_to_use(rooms: &Rooms) -> Option<()> {
     rooms.groups.coordinator("readers").await.ok()?;
     rooms.groups.read_group("readers", |_| ()).await.ok()?;
 
-    let queue = rooms.queues.declare_queue(DEFAULT_VHOST, "jobs", QueueSpec::default()).await.ok()?;
+    let queue = rooms.queues.declare_queue(&Caller::owner(), DEFAULT_VHOST, "jobs", QueueSpec::default()).await.ok()?;
     let (events, mut received) = mpsc::channel(1);
     let spec = ConsumerSpec { credit: 1, ..ConsumerSpec::default() };
-    let subscription = rooms.queues.consume(&queue, spec, events).await.ok()?;
+    let subscription = rooms.queues.consume(&Permit::node(queue.clone()), spec, events).await.ok()?;
 
     let mut batch = BatchBuilder::new(Compression::None);
     batch.push(rooms.clock().wall_ms(), None, Some(b"job"));

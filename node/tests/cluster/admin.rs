@@ -6,6 +6,7 @@ use crate::world::{World, ready, topic};
 use model::PartitionIndex;
 use model::assign::Spot;
 use model::coordinator::{Command, Commit, Offset, Reply, Who};
+use node::access::{Caller, Permit};
 use node::groups::Denied;
 use node::rooms::Rooms;
 use node::seams::formats::Formats;
@@ -181,11 +182,11 @@ async fn commit(rooms: &Rooms) {
     let who = Who { group: "g".to_owned(), generation: -1, ..Who::default() };
     rooms.groups.coordinator("g").await.unwrap();
     let commit = || Command::Commit(Commit { who: who.clone(), offsets: vec![(spot, offset.clone())] });
-    let mut committed = rooms.groups.group_command("g", commit()).await;
+    let mut committed = rooms.groups.group_command("g", Permit::node(commit())).await;
     // A new coordinator responds with `Loading` until it has loaded the committed offsets.
     while committed == Err(Denied::Loading) {
         tokio::time::sleep(Duration::from_millis(10)).await;
-        committed = rooms.groups.group_command("g", commit()).await;
+        committed = rooms.groups.group_command("g", Permit::node(commit())).await;
     }
     assert_eq!(committed, Ok(Reply::Done(Ok(()))));
 }
@@ -269,7 +270,7 @@ async fn every_answer_is_what_the_document_says() {
             seen += 1;
         }
     }
-    assert_eq!(seen, 87, "a page more or less: say so here");
+    assert_eq!(seen, 96, "a page more or less: say so here");
     node.stop().await;
 }
 
@@ -340,7 +341,10 @@ async fn a_missing_founder_is_reported_and_new_topics_wait_for_it() {
     let page = get(nodes[0].addresses().admin, "/v1/cluster").await;
     assert!(page.contains("\"founders_missing\":1"), "{page}");
     for _ in 0..20 {
-        assert_eq!(cluster.auto_create("t", &cluster.token_bucket()), node::cluster::AutoCreation::Pending);
+        assert_eq!(
+            cluster.auto_create(&Caller::owner(), "t", &cluster.token_bucket()),
+            node::cluster::AutoCreation::Pending
+        );
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }

@@ -52,7 +52,7 @@ async fn commit(nodes: &[&Rooms], topic: TopicId) {
     let until = Instant::now() + PATIENCE;
     loop {
         if let Ok(node) = nodes[0].groups.coordinator("g").await
-            && nodes[node.0 as usize - 1].groups.group_command("g", commit.clone()).await.is_ok()
+            && nodes[node.0 as usize - 1].groups.group_command("g", Permit::node(commit.clone())).await.is_ok()
         {
             return;
         }

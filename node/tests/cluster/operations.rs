@@ -8,8 +8,14 @@ use model::controller::topology::{DEFAULT_VHOST, QueueSpec};
 use model::controller::{Duty, OperationKind, OperationState};
 use model::{GroupId, NodeId, PartitionIndex};
 use node::Node;
+use node::access::Caller;
 use node::cluster::NotBegun;
+use node::cluster::{Cluster, Operating};
 use node::rooms::Rooms;
+
+fn operating(cluster: &Cluster) -> Operating {
+    Operating::node(cluster.clone())
+}
 
 fn state(rooms: &Rooms, id: u64) -> OperationState {
     rooms.image().operations[&id].state
@@ -50,7 +56,7 @@ async fn cluster(world: &World, count: u32) -> Vec<Node> {
 /// Starts a drain. Retries while it is refused as unsafe, because a replica may lag briefly on a busy machine.
 async fn drained(rooms: &Rooms, node: u32) -> u64 {
     loop {
-        match rooms.cluster.drain(NodeId(node), false).await {
+        match operating(&rooms.cluster).drain(NodeId(node), false).await {
             Ok(taken) => return taken.operation.unwrap(),
             Err(NotBegun::Quorum(_)) => tokio::time::sleep(Duration::from_millis(100)).await,
             Err(other) => panic!("{other}"),
@@ -73,12 +79,12 @@ async fn a_new_node_is_filled_while_the_controller_moves_and_nothing_is_lost() {
     eventually("node 4 lives", || rooms.is_alive(NodeId(4))).await;
     let plan = rooms.cluster.plan_rebalance(false).await;
     assert!(!plan.moves.is_empty() && plan.stays.is_empty(), "{plan:?}");
-    let id = rooms.cluster.rebalance(false).await.unwrap().unwrap();
-    assert!(matches!(rooms.cluster.rebalance(false).await, Err(NotBegun::Refused(_))), "one at a time");
+    let id = operating(&rooms.cluster).rebalance(false).await.unwrap().unwrap();
+    assert!(matches!(operating(&rooms.cluster).rebalance(false).await, Err(NotBegun::Refused(_))), "one at a time");
     let leader = rooms.controller();
     let other = [1, 2, 3].map(NodeId).into_iter().find(|node| Some(*node) != leader).unwrap();
     // On a busy machine the leader may have changed already, or the transfer may time out.
-    drop(rooms.cluster.transfer_group(GroupId::CONTROLLER, other).await);
+    drop(operating(&rooms.cluster).transfer_group(GroupId::CONTROLLER, other).await);
     finished(rooms, id).await;
     for node in 1..=4 {
         assert!((8..=10).contains(&replicas(rooms, node)), "node {node} has {}", replicas(rooms, node));
@@ -114,9 +120,9 @@ async fn a_drained_node_leads_nothing_until_it_is_restored() {
         append(&brokers, *partition, "b").await;
     }
     eventually("it is given nothing", || leads(2) == 0).await;
-    rooms.cluster.restore(NodeId(2)).await.unwrap();
+    operating(&rooms.cluster).restore(NodeId(2)).await.unwrap();
     eventually("node 2 leads again", || leads(2) > 0).await;
-    assert!(matches!(rooms.cluster.restore(NodeId(2)).await, Err(NotBegun::Refused(_))));
+    assert!(matches!(operating(&rooms.cluster).restore(NodeId(2)).await, Err(NotBegun::Refused(_))));
     nodes.pop().unwrap().kill().await;
     let rooms = nodes[0].rooms();
     eventually("node 3 is dead", || !rooms.is_alive(NodeId(3))).await;
@@ -136,7 +142,7 @@ async fn a_node_is_emptied_if_its_replicas_have_another_place() {
         append(&brokers, *partition, "kept").await;
     }
     let rooms = brokers[0];
-    let id = rooms.cluster.decommission(NodeId(2), false).await.unwrap().operation.unwrap();
+    let id = operating(&rooms.cluster).decommission(NodeId(2), false).await.unwrap().operation.unwrap();
     finished(rooms, id).await;
     assert_eq!((replicas(rooms, 2), rooms.image().duty(NodeId(2))), (0, Some(Duty::Leaving)));
     eventually("another votes in its place", || {
@@ -147,7 +153,7 @@ async fn a_node_is_emptied_if_its_replicas_have_another_place() {
     for partition in &partitions {
         assert_eq!(read_all(&brokers, *partition).await.len(), 1);
     }
-    let refused = rooms.cluster.decommission(NodeId(1), false).await;
+    let refused = operating(&rooms.cluster).decommission(NodeId(1), false).await;
     assert!(matches!(&refused, Err(NotBegun::NoPlace(stays)) if !stays.is_empty()), "{refused:?}");
 }
 
@@ -172,19 +178,19 @@ async fn a_target_node_that_dies_is_replaced_and_a_paused_move_waits() {
     let before: BTreeSet<u32> = nodes_of(&rooms, "t", 0).into_iter().collect();
     let stay: Vec<u32> = before.iter().copied().take(2).collect();
     let to = |node: u32| [stay[0], stay[1], node].map(NodeId).to_vec();
-    let refused = rooms.cluster.move_partition("t", PartitionIndex(0), to(stay[0])).await;
+    let refused = operating(&rooms.cluster).move_partition("t", PartitionIndex(0), to(stay[0])).await;
     assert!(matches!(refused, Err(NotBegun::Refused(_))), "{refused:?}");
     let outsider = (1..=5).find(|node| !before.contains(node)).unwrap();
     let other = (1..=5).rev().find(|node| !before.contains(node) && *node != outsider).unwrap();
     let dying = nodes.remove(outsider as usize - 1);
     dying.kill().await;
-    let id = rooms.cluster.move_partition("t", PartitionIndex(0), to(outsider)).await.unwrap();
-    rooms.cluster.steer(id, OperationState::Paused).await.unwrap();
+    let id = operating(&rooms.cluster).move_partition("t", PartitionIndex(0), to(outsider)).await.unwrap();
+    operating(&rooms.cluster).steer(id, OperationState::Paused).await.unwrap();
     eventually("its death is known", || !rooms.is_alive(NodeId(outsider))).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
     let paused = rooms.image().operations[&id].clone();
     assert!(paused.moves[0].to.contains(&NodeId(outsider)), "a paused one is left alone: {paused:?}");
-    rooms.cluster.steer(id, OperationState::Running).await.unwrap();
+    operating(&rooms.cluster).steer(id, OperationState::Running).await.unwrap();
     finished(&rooms, id).await;
     let now: BTreeSet<u32> = nodes_of(&rooms, "t", 0).into_iter().collect();
     assert_eq!(now, BTreeSet::from([stay[0], stay[1], other]), "{:?}", rooms.image().operations[&id]);
@@ -201,7 +207,7 @@ async fn another_order_makes_another_leader_and_what_has_ended_stays_so() {
     let rooms = brokers[0];
     append(&brokers, partition, "a").await;
     let turned: Vec<NodeId> = nodes_of(rooms, "t", 0).into_iter().rev().map(NodeId).collect();
-    let id = rooms.cluster.move_partition("t", PartitionIndex(0), turned.clone()).await.unwrap();
+    let id = operating(&rooms.cluster).move_partition("t", PartitionIndex(0), turned.clone()).await.unwrap();
     finished(rooms, id).await;
     eventually("the new preferred leader leads", || {
         let led = rooms.image().partition_of_group(GroupId::FIRST_PARTITION).is_some();
@@ -211,7 +217,10 @@ async fn another_order_makes_another_leader_and_what_has_ended_stays_so() {
     assert_eq!(rooms.image().operations[&id].kind, OperationKind::Move);
     assert_eq!(rooms.image().operations[&id].moves[0].to, turned, "an ended operation lists its moves");
     for (verb, to) in [("pause", OperationState::Paused), ("cancel", OperationState::Cancelled)] {
-        assert!(matches!(rooms.cluster.steer(id, to).await, Err(NotBegun::Refused(_))), "{verb} after the end");
+        assert!(
+            matches!(operating(&rooms.cluster).steer(id, to).await, Err(NotBegun::Refused(_))),
+            "{verb} after the end"
+        );
     }
 }
 
@@ -222,7 +231,7 @@ async fn a_decommissioned_node_is_removed_when_it_is_dead_and_only_an_empty_fold
     let brokers: Vec<&Rooms> = nodes.iter().map(Node::rooms).collect();
     topic(&brokers, "t", 4, 3).await;
     let rooms = nodes[0].rooms().clone();
-    let against = async |node: u32| match rooms.cluster.remove_node(NodeId(node), true).await {
+    let against = async |node: u32| match operating(&rooms.cluster).remove_node(NodeId(node), true).await {
         Err(NotBegun::InUse(_, against)) => against.join(", "),
         other => panic!("{other:?}"),
     };
@@ -230,12 +239,12 @@ async fn a_decommissioned_node_is_removed_when_it_is_dead_and_only_an_empty_fold
     for reason in ["it is alive", "it is not decommissioned", "replica(s)", "it votes"] {
         assert!(used.contains(reason), "{used}");
     }
-    let id = rooms.cluster.decommission(NodeId(4), false).await.unwrap().operation.unwrap();
+    let id = operating(&rooms.cluster).decommission(NodeId(4), false).await.unwrap().operation.unwrap();
     finished(&rooms, id).await;
     assert_eq!(against(4).await, "it is alive, or was until a moment ago");
     nodes.pop().unwrap().kill().await;
     eventually("all know of its death", || nodes.iter().all(|node| !node.rooms().is_alive(NodeId(4)))).await;
-    let removed = async |dry_run: bool| rooms.cluster.remove_node(NodeId(4), dry_run).await;
+    let removed = async |dry_run: bool| operating(&rooms.cluster).remove_node(NodeId(4), dry_run).await;
     let until = tokio::time::Instant::now() + Duration::from_secs(20);
     while removed(true).await.is_err() {
         assert!(tokio::time::Instant::now() < until, "{:?}", removed(true).await);
@@ -278,11 +287,11 @@ async fn a_rebalance_counts_real_leaders_and_gives_leaderships_back() {
     // On a busy machine a handover can fail, so both are repeated.
     let there_and_back = async {
         while rooms.cluster.plan_rebalance(true).await.before[&rooms.node_id()].leaders == 0 {
-            drop(rooms.cluster.transfer(partition, Some(rooms.node_id())).await);
+            drop(operating(&rooms.cluster).transfer(partition, Some(rooms.node_id())).await);
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         while rooms.leader(GroupId::FIRST_PARTITION).node != Some(preferred) {
-            if let Ok(Some(id)) = rooms.cluster.rebalance(true).await {
+            if let Ok(Some(id)) = operating(&rooms.cluster).rebalance(true).await {
                 finished(rooms, id).await;
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -297,7 +306,7 @@ async fn a_rebalance_counts_real_leaders_and_gives_leaderships_back() {
 /// Declares an exclusive queue on the node of `rooms`, and returns the name of its topic.
 async fn reply_queue(rooms: &Rooms) -> String {
     let spec = QueueSpec { exclusive: Some(rooms.queues.owner(1)), ..QueueSpec::default() };
-    let queue = rooms.queues.declare_queue(DEFAULT_VHOST, "reply", spec).await.unwrap();
+    let queue = rooms.queues.declare_queue(&Caller::owner(), DEFAULT_VHOST, "reply", spec).await.unwrap();
     rooms.image().topic_by_id(queue.topic).unwrap().name.clone()
 }
 
@@ -327,16 +336,16 @@ async fn three_founders_shrink_to_one_node_past_a_dead_node_and_an_exclusive_que
     let rooms = nodes[0].rooms().clone();
 
     nodes.pop().unwrap().kill().await;
-    let refused = rooms.cluster.decommission(NodeId(3), false).await.unwrap_err().to_string();
+    let refused = operating(&rooms.cluster).decommission(NodeId(3), false).await.unwrap_err().to_string();
     assert!(refused.contains("--force") && !refused.contains("rack"), "{refused}");
     for (node, cost) in [(3, "t-0 keeps 2 of 3 replicas"), (2, "t-0 keeps 1 of 2 replicas")] {
-        let taken = until_ok(async || rooms.cluster.decommission(NodeId(node), true).await).await;
+        let taken = until_ok(async || operating(&rooms.cluster).decommission(NodeId(node), true).await).await;
         assert_eq!(taken.costs, [cost]);
         finished(&rooms, taken.operation.unwrap()).await;
         if node == 2 {
             nodes.pop().unwrap().kill().await;
         }
-        until_ok(async || rooms.cluster.remove_node(NodeId(node), false).await).await;
+        until_ok(async || operating(&rooms.cluster).remove_node(NodeId(node), false).await).await;
     }
 
     assert_eq!(read_all(&[&rooms], partition).await.len(), 1);

@@ -63,14 +63,14 @@ async fn offsets_times_and_epochs() {
     assert_eq!(middle.batches[0].base_offset, 3, "the whole batch that holds the offset");
     let little = node::log::ReadRequest { max_bytes: 1, ..read_request(partition, 0) };
     assert_eq!(rooms.log.read(little).await.unwrap().batches.len(), 1);
-    assert_eq!(rooms.log.delete_records(partition, 4).await.unwrap(), 4);
+    assert_eq!(rooms.log.delete_records(Permit::node(partition), 4).await.unwrap(), 4);
     assert_eq!(at(Position::Earliest).await, 4);
     assert!(matches!(
         rooms.log.read(read_request(partition, 3)).await,
         Err(Error::OffsetOutOfRange { log_start: 4, .. })
     ));
-    assert!(matches!(rooms.log.delete_records(partition, 99).await, Err(Error::OffsetOutOfRange { .. })));
-    assert_eq!(rooms.log.delete_records(partition, -1).await.unwrap(), 9);
+    assert!(matches!(rooms.log.delete_records(Permit::node(partition), 99).await, Err(Error::OffsetOutOfRange { .. })));
+    assert_eq!(rooms.log.delete_records(Permit::node(partition), -1).await.unwrap(), 9);
     node.stop().await;
 }
 
@@ -176,7 +176,8 @@ async fn topics_go_and_come_again() {
     ));
     let second = topic(&brokers, "again", 2, 3).await;
     assert_eq!(append(&brokers, second[0], "new").await.base_offset, 0);
-    let ids: Vec<_> = join_all(brokers.iter().map(|rooms| rooms.cluster.producer_id())).await;
+    let ids: Vec<_> =
+        join_all(brokers.iter().map(|rooms| async { Permit::node(rooms.cluster.clone()).producer_id().await })).await;
     let mut ids: Vec<i64> = ids.into_iter().map(|id| id.unwrap().0).collect();
     ids.sort_unstable();
     ids.dedup();

@@ -6,6 +6,7 @@ use crate::world::{PATIENCE, World, append, eventually, read_all, ready, topic};
 use model::controller::TopologyError;
 use model::controller::topology::{DEFAULT_VHOST, ExchangeSpec, Queue, QueueSpec};
 use model::exchange::{Args, Binding, Destination, Routed};
+use node::access::{Caller, Permit};
 use node::base::PartitionRef;
 use node::queues::TopologyFailure;
 use node::rooms::Rooms;
@@ -16,7 +17,7 @@ fn binding(source: &str, key: &str, queue: &str) -> Binding {
 }
 
 async fn declare(rooms: &Rooms, name: &str, spec: QueueSpec) -> Arc<Queue> {
-    rooms.queues.declare_queue(DEFAULT_VHOST, name, spec).await.unwrap()
+    rooms.queues.declare_queue(&Caller::owner(), DEFAULT_VHOST, name, spec).await.unwrap()
 }
 
 fn exclusive(rooms: &Rooms) -> QueueSpec {
@@ -35,9 +36,9 @@ async fn a_topology_declared_on_one_node_routes_on_all_nodes() {
     let nodes = world.found().await;
     let brokers: Vec<&Rooms> = nodes.iter().map(node::Node::rooms).collect();
     let spec = ExchangeSpec::parse("topic", &Args::new()).unwrap();
-    brokers[0].queues.declare_exchange(DEFAULT_VHOST, "events", spec).await.unwrap();
+    brokers[0].queues.declare_exchange(&Caller::owner(), DEFAULT_VHOST, "events", spec).await.unwrap();
     let queue = declare(brokers[1], "orders", QueueSpec::default()).await;
-    brokers[2].queues.bind(DEFAULT_VHOST, binding("events", "order.#", "orders")).await.unwrap();
+    brokers[2].queues.bind(&Caller::owner(), DEFAULT_VHOST, binding("events", "order.#", "orders")).await.unwrap();
     assert_eq!(route(brokers[2], "events", "order.made"), ["orders"], "known where it was declared");
     for rooms in &brokers {
         assert_eq!(route(rooms, "events", "order.made"), ["orders"], "known everywhere when it is answered");
@@ -46,10 +47,10 @@ async fn a_topology_declared_on_one_node_routes_on_all_nodes() {
     let partition = PartitionRef { topic: queue.topic, index: model::PartitionIndex(0) };
     assert_eq!(append(&brokers, partition, "one").await.base_offset, 0);
     assert_eq!(read_all(&brokers, partition).await, [(0, "one".to_owned())], "a queue is a topic");
-    brokers[1].queues.delete_queue(DEFAULT_VHOST, "orders").await.unwrap();
+    brokers[1].queues.delete_queue(&Caller::owner(), DEFAULT_VHOST, "orders").await.unwrap();
     assert!(brokers[1].image().topic("orders").is_none());
     assert!(route(brokers[1], "events", "order.made").is_empty());
-    let none = brokers[0].queues.delete_queue(DEFAULT_VHOST, "orders").await;
+    let none = brokers[0].queues.delete_queue(&Caller::owner(), DEFAULT_VHOST, "orders").await;
     assert!(matches!(none, Err(TopologyFailure::Refused(TopologyError::NotFound { .. }))), "{none:?}");
     for node in nodes {
         node.stop().await;
@@ -65,11 +66,11 @@ async fn a_queue_of_an_older_incarnation_is_not_the_present_one() {
     topic(&[rooms], "log", 1, 1).await;
     let log = declare(rooms, "log", QueueSpec::default()).await;
     let first = declare(rooms, "q", QueueSpec::default()).await;
-    rooms.queues.delete_this_queue(&first).await.unwrap();
+    rooms.queues.delete_this_queue(&Permit::node(first.clone())).await.unwrap();
     let second = declare(rooms, "q", QueueSpec::default()).await;
-    rooms.queues.delete_this_queue(&first).await.unwrap();
+    rooms.queues.delete_this_queue(&Permit::node(first.clone())).await.unwrap();
     assert_eq!(rooms.queues.queue(DEFAULT_VHOST, "q"), Some(second));
-    rooms.queues.delete_this_queue(&log).await.unwrap();
+    rooms.queues.delete_this_queue(&Permit::node(log.clone())).await.unwrap();
     assert!(rooms.image().topic("log").is_some(), "the topic was there before the queue");
     let named = declare(rooms, "", exclusive(rooms)).await;
     assert!(named.name.starts_with("amq.gen-"), "{named:?}");

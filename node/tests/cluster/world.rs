@@ -183,7 +183,13 @@ pub async fn append(nodes: &[&Rooms], partition: PartitionRef, value: &str) -> A
 }
 
 pub fn read_request(partition: PartitionRef, offset: i64) -> ReadRequest {
-    ReadRequest { partition, offset, max_bytes: 1 << 20, leader_epoch: None, at_least_one: true }
+    ReadRequest {
+        partition: Permit::node(partition),
+        offset,
+        max_bytes: 1 << 20,
+        leader_epoch: None,
+        at_least_one: true,
+    }
 }
 
 /// Reads all values, with their offsets, from the current leader.

@@ -2,6 +2,7 @@
 use crate::node::{Node, ask_for, batch, produce, produced, start, start_three, until};
 use model::{NodeId, PartitionIndex};
 use node::base::PartitionRef;
+use node::cluster::Operating;
 use node::cluster::Unmoved;
 use wire::compression::Compression;
 use wire::kafka::batch::BatchBuilder;
@@ -54,7 +55,7 @@ async fn leader(node: &Node) -> i32 {
 /// Transfers the leadership through any node. A transfer is refused while a replica lags on a busy machine.
 async fn move_to(asked: &Node, partition: PartitionRef, to: u32) {
     until("the leadership", || async {
-        match asked.rooms().cluster.transfer(partition, Some(NodeId(to))).await {
+        match Operating::node(asked.rooms().cluster.clone()).transfer(partition, Some(NodeId(to))).await {
             Ok(node) | Err(Unmoved::NotNeeded(node)) => {
                 assert_eq!(node, NodeId(to));
                 Some(())

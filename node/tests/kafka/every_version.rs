@@ -1,4 +1,5 @@
 //! Every version of every API that is advertised answers, decodes to its last byte, and reports no error.
+use model::controller::security::{Authorization, SecurityChange};
 use wire::kafka::messages::alter_configs::{AlterConfigsResource, AlterableConfig};
 use wire::kafka::messages::alter_partition_reassignments::{ReassignablePartition, ReassignableTopic};
 use wire::kafka::messages::create_partitions::CreatePartitionsTopic;
@@ -287,6 +288,31 @@ fn codes(response: &AnyResponse) -> Vec<i16> {
         AnyResponse::DescribeLogDirs(r) => r.results.iter().map(|d| d.error_code).chain([r.error_code]).collect(),
         AnyResponse::ListConfigResources(r) => vec![r.error_code],
         of_a_group => panic!("{of_a_group:?}"),
+    }
+}
+
+#[tokio::test]
+async fn every_version_can_carry_its_refusal() {
+    let node = start().await;
+    let id = node.topic(TOPIC, 2).await;
+    let mut client = crate::acls::client_of(&node, "nobody", None).await;
+    crate::login::secure(&node, SecurityChange::Authorize(Authorization::Closed)).await;
+
+    let needs_nothing = [ApiKey::ApiVersions, ApiKey::DescribeCluster];
+    let is_tested =
+        |key| !GROUP_APIS.contains(key) && !crate::login::APIS.contains(key) && !needs_nothing.contains(key);
+    for api in versions::APIS.iter().filter(|api| is_tested(&api.key)) {
+        for version in api.min..=api.max {
+            let response = client.call_any(api.key, version, &request(api, version, id, &mut 1)).await;
+            let codes = codes(&response);
+            let is_empty_list =
+                matches!(api.key, ApiKey::DescribeTopicPartitions | ApiKey::DescribeLogDirs) && codes.len() <= 1;
+            assert!(
+                is_empty_list || codes.iter().any(|code| (29..=31).contains(code)),
+                "{} v{version}: {response:?}",
+                api.name
+            );
+        }
     }
 }
 

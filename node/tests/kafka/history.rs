@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use model::config::RECLAIM_HISTORY;
 use model::controller::topology::{Arguments, Queue};
+use node::access::{Caller, Permit};
 use node::queues::NotTrimmed;
 use tokio::time::sleep;
 use wire::kafka::Str;
@@ -28,7 +29,7 @@ async fn filled(node: &Node, name: &str, arguments: Arguments) -> Arc<Queue> {
 
 async fn purged(node: &Node, name: &str, arguments: Arguments) -> Arc<Queue> {
     let queue = filled(node, name, arguments).await;
-    node.rooms().queues.purge(&queue).await.unwrap();
+    node.rooms().queues.purge(&Permit::node(queue.clone())).await.unwrap();
     queue
 }
 
@@ -78,11 +79,21 @@ async fn only_history_that_nobody_asked_for_gives_way_and_a_trim_frees_the_rest(
     until_history_is_below(&node, &plain, 1).await;
     assert_eq!(queues.counts(&waiting).await.unwrap().ready, MESSAGES as u64);
 
-    assert!(queues.trim(&retained, false).await.unwrap().history_bytes_before > BYTES);
+    assert!(
+        queues.trim(&Caller::owner(), &Permit::node(retained.clone()), false).await.unwrap().history_bytes_before
+            > BYTES
+    );
     assert_eq!(history(&node, &retained).await, 0);
     for queue in &shared {
-        assert!(matches!(queues.trim(queue, false).await, Err(NotTrimmed::Shared(_))), "{}", queue.name);
-        let trimmed = queues.trim(queue, true).await.unwrap();
+        assert!(
+            matches!(
+                queues.trim(&Caller::owner(), &Permit::node(queue.clone()), false).await,
+                Err(NotTrimmed::Shared(_))
+            ),
+            "{}",
+            queue.name
+        );
+        let trimmed = queues.trim(&Caller::owner(), &Permit::node(queue.clone()), true).await.unwrap();
         assert!(trimmed.history_bytes_before > BYTES && trimmed.history_bytes_after == 0, "{trimmed:?}");
     }
 }
@@ -119,11 +130,19 @@ async fn a_trim_frees_the_history_behind_an_unacknowledged_message_on_a_full_dis
     let queue = filled(&node, "jobs", Arguments::default()).await;
     let mut holder = Consumer::of(node.rooms(), &queue, 1).await;
     let held = holder.next().await;
-    node.rooms().queues.purge(&queue).await.unwrap();
+    node.rooms().queues.purge(&Permit::node(queue.clone())).await.unwrap();
 
     leave_free(&node, 5);
     until("a full disk", || async { node.rooms().is_disk_full().then_some(()) }).await;
-    assert!(node.rooms().queues.trim(&queue, false).await.unwrap().history_bytes_after > BYTES / 2);
+    assert!(
+        node.rooms()
+            .queues
+            .trim(&Caller::owner(), &Permit::node(queue.clone()), false)
+            .await
+            .unwrap()
+            .history_bytes_after
+            > BYTES / 2
+    );
     until_history_is_below(&node, &queue, BYTES / 4).await;
 
     holder.settle(&held, AGAIN);
@@ -147,5 +166,8 @@ async fn a_follower_reclaims_history_but_not_while_a_coordinator_is_away() {
     leave_free(&nodes[0], 14);
     sleep(2 * A_LOOK).await;
     assert!(history(&nodes[0], &second).await > BYTES);
-    assert_eq!(nodes[0].rooms().queues.trim(&second, false).await, Err(NotTrimmed::GroupsUnknown));
+    assert_eq!(
+        nodes[0].rooms().queues.trim(&Caller::owner(), &Permit::node(second.clone()), false).await,
+        Err(NotTrimmed::GroupsUnknown)
+    );
 }

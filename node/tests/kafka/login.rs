@@ -15,12 +15,15 @@ use wire::sasl::{Hash, Salting, scram};
 use crate::client::Client;
 use crate::node::{Node, start_secured, start_three};
 
-/// This module tests them in every version.
+/// This module and `acls` test them in every version.
 pub const APIS: &[ApiKey] = &[
     ApiKey::SaslHandshake,
     ApiKey::SaslAuthenticate,
     ApiKey::DescribeUserScramCredentials,
     ApiKey::AlterUserScramCredentials,
+    ApiKey::DescribeAcls,
+    ApiKey::CreateAcls,
+    ApiKey::DeleteAcls,
 ];
 const WRONG: i16 = ErrorCode::SaslAuthenticationFailed.code();
 

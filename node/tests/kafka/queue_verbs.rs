@@ -6,6 +6,7 @@ use crate::node::{start, start_three, until};
 use crate::queues::{Consumer, content, declare, leader_and_other, numbers, publish, says, text, texts};
 use model::controller::topology::{Arguments, Queue};
 use model::cursor::ackset::{Reason, Verdict};
+use node::access::{Caller, Permit};
 use node::queues::{MessageReport, PeekState, PublishOptions, QueueCounts, SeekTo};
 use node::rooms::Rooms;
 
@@ -26,12 +27,15 @@ async fn a_look_at_messages_takes_none() {
     publish(rooms, &queue, numbers(0..4)).await;
     rooms
         .queues
-        .publish_to(&queue, says(PublishOptions { delay_ms: Some(60_000), ..PublishOptions::default() }, "late"))
+        .publish_to(
+            Permit::node(queue.clone()),
+            says(PublishOptions { delay_ms: Some(60_000), ..PublishOptions::default() }, "late"),
+        )
         .await
         .expect("confirmed");
     let mut holder = Consumer::of(rooms, &queue, 1).await;
     let held = holder.next().await;
-    let seen = rooms.queues.peek(&queue, 0, 10, true).await.expect("a look");
+    let seen = rooms.queues.peek(&Permit::node(queue.clone()), 0, 10, true).await.expect("a look");
     let states: Vec<PeekState> = seen.iter().map(|message| message.state).collect();
     use PeekState::{Delayed, Ready, Unacked};
     assert_eq!(states, [Unacked, Ready, Ready, Ready, Delayed]);
@@ -40,15 +44,17 @@ async fn a_look_at_messages_takes_none() {
     let late = &seen[4];
     assert_eq!((&*late.routing_key, late.body_bytes, late.published_ms), ("größe", 4, 1));
     assert!(late.not_before_ms.is_some() && late.body_encoding.as_deref() == Some("string"), "{late:?}");
-    let some = rooms.queues.peek(&queue, 2, 2, false).await.expect("a look");
+    let some = rooms.queues.peek(&Permit::node(queue.clone()), 2, 2, false).await.expect("a look");
     assert_eq!((offsets(&some), some[0].body.clone()), (vec![2, 3], None));
     holder.settle(&held, Verdict::Accept);
     let next = holder.next().await;
     assert!(!next.redelivered, "a look is no delivery: {next:?}");
-    let left =
-        async || Some(offsets(&rooms.queues.peek(&queue, 0, 10, false).await.ok()?)).filter(|left| left.len() < 5);
+    let left = async || {
+        Some(offsets(&rooms.queues.peek(&Permit::node(queue.clone()), 0, 10, false).await.ok()?))
+            .filter(|left| left.len() < 5)
+    };
     assert_eq!(until("the end of the first", left).await, [1, 2, 3, 4]);
-    assert!(rooms.queues.peek(&queue, 77, 10, false).await.expect("a look").is_empty());
+    assert!(rooms.queues.peek(&Permit::node(queue.clone()), 77, 10, false).await.expect("a look").is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -64,7 +70,7 @@ async fn a_seek_delivers_again_and_leaves_consumers_what_they_hold() {
     rest.iter().for_each(|delivered| consumer.settle(delivered, Verdict::Accept));
     when(rooms, &queue, |counts| counts.unacked == 1).await;
 
-    let change = rooms.queues.seek(&queue, SeekTo::Offset(2)).await.expect("a seek");
+    let change = rooms.queues.seek(&Permit::node(queue.clone()), SeekTo::Offset(2)).await.expect("a seek");
     assert_eq!((change.before.ready, change.before.unacked, change.changed), (0, 1, 7));
     let again = consumer.take(6).await;
     assert_eq!(texts(&again), ["2", "3", "4", "5", "7", "8"], "6 is with its consumer still");
@@ -77,14 +83,14 @@ async fn a_seek_delivers_again_and_leaves_consumers_what_they_hold() {
     drop(consumer);
 
     for (to, ready) in [(SeekTo::Start, 10), (SeekTo::End, 0), (SeekTo::TimeMs(1), 10), (SeekTo::TimeMs(2), 0)] {
-        let change = rooms.queues.seek(&queue, to).await.expect("a seek");
+        let change = rooms.queues.seek(&Permit::node(queue.clone()), to).await.expect("a seek");
         assert_eq!((change.after.ready, change.changed), (ready, 10), "{to:?}");
     }
-    rooms.queues.seek(&queue, SeekTo::Offset(8)).await.expect("a seek");
-    let change = rooms.queues.purge_and_report(&queue).await.expect("a purge");
+    rooms.queues.seek(&Permit::node(queue.clone()), SeekTo::Offset(8)).await.expect("a seek");
+    let change = rooms.queues.purge_and_report(&Permit::node(queue.clone())).await.expect("a purge");
     assert_eq!((change.before.ready, change.after.ready, change.changed), (2, 0, 2));
     publish(rooms, &queue, numbers(10..11)).await;
-    let got = rooms.queues.get(&queue).await.expect("an answer").expect("a message");
+    let got = rooms.queues.get(&Permit::node(queue.clone())).await.expect("an answer").expect("a message");
     assert_eq!((text(&got.delivered), got.delivered.redelivered), ("10".to_owned(), false));
 }
 
@@ -104,10 +110,15 @@ async fn dead_letters_go_back_to_where_they_died() {
     when(rooms, &graves, |counts| counts.ready == 5).await;
     publish(rooms, &graves, ["stranger".to_owned()]).await;
 
-    let first = rooms.queues.redrive(&graves, None, 3, None).await.expect("a redrive");
+    let first =
+        rooms.queues.redrive(&Caller::owner(), &Permit::node(graves.clone()), None, 3, None).await.expect("a redrive");
     assert_eq!((first.before.ready, first.after.ready, first.moved), (6, 3, 3));
     assert!(first.stayed.is_empty() && first.after.unacked == 0, "{first:?}");
-    let second = rooms.queues.redrive(&graves, None, 100, None).await.expect("a redrive");
+    let second = rooms
+        .queues
+        .redrive(&Caller::owner(), &Permit::node(graves.clone()), None, 100, None)
+        .await
+        .expect("a redrive");
     assert_eq!((second.after.ready, second.moved), (1, 2), "{second:?}");
     let stays: Vec<_> = second.stayed.iter().collect();
     assert!(matches!(stays[..], [(why, 1)] if why.contains("no dead letter")), "{stays:?}");
@@ -119,9 +130,17 @@ async fn dead_letters_go_back_to_where_they_died() {
         assert!(content.properties.read().headers.is_some_and(|headers| headers.get("x-death").is_some()));
         consumer.settle(delivered, Verdict::Accept);
     }
-    let none = rooms.queues.redrive(&graves, Some(&graves), 100, None).await.expect("a redrive");
+    let none = rooms
+        .queues
+        .redrive(&Caller::owner(), &Permit::node(graves.clone()), Some(&Permit::node(graves.clone())), 100, None)
+        .await
+        .expect("a redrive");
     assert_eq!((none.moved, none.after.ready), (0, 1), "{none:?}");
-    let other = rooms.queues.redrive(&graves, Some(&work), 100, None).await.expect("a redrive");
+    let other = rooms
+        .queues
+        .redrive(&Caller::owner(), &Permit::node(graves.clone()), Some(&Permit::node(work.clone())), 100, None)
+        .await
+        .expect("a redrive");
     assert_eq!((other.moved, other.after.ready), (1, 0), "{other:?}");
     assert_eq!(text(&consumer.next().await), "stranger");
 }

@@ -9,6 +9,7 @@ use futures::future::join_all;
 use model::controller::topology::{Arguments, ExchangeSpec, Queue, QueueSpec};
 use model::cursor::ackset::Verdict;
 use model::exchange::{Binding, Destination, ExchangeKind};
+use node::access::{Caller, Permit};
 use node::base::message::Content;
 use node::queues::{
     ConsumeError, ConsumerSpec, Delivered, Message, PublishError, PublishOptions, QueueEvent, QueueStats, Subscription,
@@ -48,11 +49,14 @@ pub fn text(delivered: &Delivered) -> String {
 
 pub async fn declare(rooms: &Rooms, name: &str, arguments: Arguments) -> Arc<Queue> {
     let spec = QueueSpec { durable: true, arguments, ..QueueSpec::default() };
-    until("the controller", || async { rooms.queues.declare_queue("/", name, spec.clone()).await.ok() }).await
+    until("the controller", || async {
+        rooms.queues.declare_queue(&Caller::owner(), "/", name, spec.clone()).await.ok()
+    })
+    .await
 }
 
 pub async fn publish(rooms: &Rooms, queue: &Arc<Queue>, texts: impl IntoIterator<Item = String>) {
-    let outcomes = texts.into_iter().map(|text| rooms.queues.publish_to(queue, message(&text)));
+    let outcomes = texts.into_iter().map(|text| rooms.queues.publish_to(Permit::node(queue.clone()), message(&text)));
     for outcome in join_all(outcomes.collect::<Vec<_>>()).await {
         outcome.expect("a confirmed message");
     }
@@ -72,7 +76,8 @@ fn spec(credit: u32) -> ConsumerSpec {
 impl Consumer {
     pub async fn of(rooms: &Rooms, queue: &Arc<Queue>, credit: u32) -> Self {
         let (told, events) = mpsc::channel(4);
-        let subscription = rooms.queues.consume(queue, spec(credit), told).await.expect("a subscription");
+        let subscription =
+            rooms.queues.consume(&Permit::node(queue.clone()), spec(credit), told).await.expect("a subscription");
         Self { subscription, events, heard: Default::default() }
     }
 
@@ -224,7 +229,7 @@ async fn messages_wait_expire_and_come_by_priority() {
     let short = says(PublishOptions { ttl_ms: Some(50), ..PublishOptions::default() }, "short");
     let high = says(PublishOptions { priority: Some(9), ..PublishOptions::default() }, "high");
     for message in [message("plain"), late, short, high] {
-        rooms.queues.publish_to(&queue, message).await.expect("confirmed");
+        rooms.queues.publish_to(Permit::node(queue.clone()), message).await.expect("confirmed");
     }
     sleep(Duration::from_millis(100)).await;
     let mut consumer = Consumer::of(rooms, &queue, 1).await;
@@ -252,14 +257,18 @@ async fn full_queues_drop_or_refuse() {
     let overflow = model::controller::topology::Overflow::RejectPublish;
     let refuses = declare(rooms, "refuses", Arguments { overflow, ..bounded }).await;
     publish(rooms, &refuses, numbers(0..3)).await;
-    assert_eq!(rooms.queues.publish_to(&refuses, message("one too many")).await, Err(PublishError::Rejected));
-    assert_eq!(rooms.queues.purge(&refuses).await, Ok(3));
+    assert_eq!(
+        rooms.queues.publish_to(Permit::node(refuses.clone()), message("one too many")).await,
+        Err(PublishError::Rejected)
+    );
+    let readable = Permit::node(refuses.clone());
+    assert_eq!(rooms.queues.purge(&readable).await, Ok(3));
     publish(rooms, &refuses, numbers(3..4)).await;
-    let got = rooms.queues.get(&refuses).await.expect("an answer").expect("a message");
+    let got = rooms.queues.get(&readable).await.expect("an answer").expect("a message");
     assert_eq!((text(&got.delivered), got.remaining), ("3".to_owned(), 0));
-    assert!(rooms.queues.get(&refuses).await.expect("an answer").is_none());
+    assert!(rooms.queues.get(&readable).await.expect("an answer").is_none());
     drop(got);
-    let again = until("it back", || async { rooms.queues.get(&refuses).await.expect("an answer") }).await;
+    let again = until("it back", || async { rooms.queues.get(&readable).await.expect("an answer") }).await;
     assert!(again.delivered.redelivered);
     again.subscription.settle(again.delivered.offset, Verdict::Accept);
     drop(again);
@@ -272,7 +281,10 @@ async fn dead_letters_arrive_once_with_their_history() {
     let nodes = start_three().await;
     let rooms = nodes[0].rooms();
     let exchange = ExchangeSpec { kind: ExchangeKind::Fanout, durable: true, ..ExchangeSpec::default() };
-    until("the controller", || async { rooms.queues.declare_exchange("/", "dlx", exchange.clone()).await.ok() }).await;
+    until("the controller", || async {
+        rooms.queues.declare_exchange(&Caller::owner(), "/", "dlx", exchange.clone()).await.ok()
+    })
+    .await;
     let graves =
         [declare(rooms, "grave-1", Arguments::default()).await, declare(rooms, "grave-2", Arguments::default()).await];
     for grave in &graves {
@@ -282,7 +294,7 @@ async fn dead_letters_arrive_once_with_their_history() {
             key: String::new(),
             arguments: Default::default(),
         };
-        rooms.queues.bind("/", binding).await.expect("bound");
+        rooms.queues.bind(&Caller::owner(), "/", binding).await.expect("bound");
     }
     let arguments =
         Arguments { dead_letter_exchange: Some("dlx".to_owned()), delivery_limit: Some(1), ..Arguments::default() };
@@ -322,7 +334,9 @@ async fn queues_end_by_their_own_rules() {
     let node = start().await;
     let rooms = node.rooms();
     let spec = QueueSpec { auto_delete: true, ..QueueSpec::default() };
-    let queue = until("one", || async { rooms.queues.declare_queue("/", "brief", spec.clone()).await.ok() }).await;
+    let queue =
+        until("one", || async { rooms.queues.declare_queue(&Caller::owner(), "/", "brief", spec.clone()).await.ok() })
+            .await;
     let first = Consumer::of(rooms, &queue, 1).await;
     let mut second = Consumer::of(rooms, &queue, 1).await;
     drop(first);
@@ -330,7 +344,7 @@ async fn queues_end_by_their_own_rules() {
     drop(second);
     until("its end", || async { rooms.queues.queue("/", "brief").is_none().then_some(()) }).await;
     let (told, _events) = mpsc::channel(1);
-    let refused = rooms.queues.consume(&queue, self::spec(1), told).await;
+    let refused = rooms.queues.consume(&Permit::node(queue.clone()), self::spec(1), told).await;
     assert_eq!(refused.err(), Some(ConsumeError::NotFound));
 
     let idle = declare(rooms, "idle", Arguments { expires_ms: Some(2_000), ..Arguments::default() }).await;
@@ -342,10 +356,10 @@ async fn queues_end_by_their_own_rules() {
 
     let gone = declare(rooms, "gone", Arguments::default()).await;
     let mut consumer = Consumer::of(rooms, &gone, 1).await;
-    rooms.queues.delete_queue("/", "gone").await.expect("deleted");
+    rooms.queues.delete_queue(&Caller::owner(), "/", "gone").await.expect("deleted");
     let heard = timeout(PATIENCE, consumer.events.recv()).await.expect("in time");
     assert!(matches!(heard, Some(QueueEvent::Cancelled(_))), "{heard:?}");
-    assert_eq!(rooms.queues.publish_to(&gone, message("late")).await, Err(PublishError::NotFound));
+    assert_eq!(rooms.queues.publish_to(Permit::node(gone.clone()), message("late")).await, Err(PublishError::NotFound));
 }
 
 /// A publish to an exchange is reported as lost only if a queue that still exists did not get the message.
@@ -357,12 +371,13 @@ async fn a_publish_during_the_deletion_of_its_queue_fails_with_not_found() {
         let queue = declare(rooms, &name, Arguments::default()).await;
         publish(rooms, &queue, ["first".to_owned()]).await;
         let refused = async |node: &Node| loop {
-            if let Err(error) = node.rooms().queues.publish_to(&queue, message("again")).await {
+            if let Err(error) = node.rooms().queues.publish_to(Permit::node(queue.clone()), message("again")).await {
                 return error;
             }
         };
         let publishing = join_all(nodes.iter().cycle().take(30).map(refused));
-        let (errors, deleted) = futures::join!(publishing, rooms.queues.delete_queue("/", &name));
+        let owner = Caller::owner();
+        let (errors, deleted) = futures::join!(publishing, rooms.queues.delete_queue(&owner, "/", &name));
         deleted.expect("deleted");
         assert!(errors.iter().all(|error| *error == PublishError::NotFound), "{errors:?}");
     }
@@ -377,7 +392,10 @@ async fn any_node_tells_how_a_queue_stands() {
     publish(&rooms, &queue, numbers(0..10)).await;
     rooms
         .queues
-        .publish_to(&queue, says(PublishOptions { delay_ms: Some(60_000), ..PublishOptions::default() }, "late"))
+        .publish_to(
+            Permit::node(queue.clone()),
+            says(PublishOptions { delay_ms: Some(60_000), ..PublishOptions::default() }, "late"),
+        )
         .await
         .expect("confirmed");
     let mut consumer = Consumer::of(&rooms, &queue, 4).await;

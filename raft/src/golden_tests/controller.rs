@@ -113,7 +113,8 @@ fn commands() {
             UpdateFeatures: Command::UpdateFeatures(UpdateFeatures { updates: vec![update], validate_only: true });
             Upgrade: Command::Upgrade(UpdateFeatures { updates: vec![upgrade], validate_only: false });
             Topology: Command::Topology(topology());
-            Begin: Command::Begin(Named(FirstLevel { level: 4, security: Vec::new() }));
+            Begin: Command::Begin(Named(FirstLevel { level: 4, security: Vec::new() })),
+                Command::Begin(Named(FirstLevel { level: 4, security: super::security::changes() }));
             Secure: Command::Secure(Named(super::security::changes()));
         });
     });

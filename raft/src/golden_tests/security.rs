@@ -1,6 +1,7 @@
 //! One of each change of security. Applied in order, they fill every field of the section.
 use model::controller::security::{
-    Algorithm, Authority, Password, Presence, SaltedHash, ScramKeys, Secret, Security, SecurityChange, UserChange,
+    Acl, Algorithm, Authority, Authorization, Grant, GrantPlace, Kind, Operation, Password, Presence, SaltedHash,
+    ScramKeys, Secret, Security, SecurityChange, UserChange,
 };
 
 fn secret(text: &str) -> Secret {
@@ -13,6 +14,19 @@ pub(super) fn changes() -> Vec<SecurityChange> {
     let password = Some(Password { scram: [(Algorithm::Sha256, keys.clone())].into(), is_one: true, imported });
     let tags = Some(["administrator".to_owned()].into());
     let authority = |name: &str| Authority { name: name.to_owned(), certificate: "c".to_owned(), key: secret("k") };
+    let (name, principal, host) = ("orders.".to_owned(), "User:ann".to_owned(), "10.0.0.1".to_owned());
+    let acl = Acl {
+        kind: Kind::Topic,
+        is_prefix: true,
+        name,
+        principal,
+        host,
+        operation: Operation::AlterConfigs,
+        is_deny: true,
+    };
+    let other = Acl { kind: Kind::Group, is_prefix: false, operation: Operation::Read, is_deny: false, ..acl.clone() };
+    let grant = Grant::of_everything("ann", "/");
+    let place = GrantPlace { exchange: Some("events".to_owned()), ..grant.place.clone() };
     vec![
         SecurityChange::PutUser(UserChange { name: "ann".to_owned(), expected: Presence::Absent, tags, password }),
         SecurityChange::SetKeys { name: "bob".to_owned(), algorithm: Algorithm::Sha512, keys: Some(keys) },
@@ -23,6 +37,14 @@ pub(super) fn changes() -> Vec<SecurityChange> {
         SecurityChange::NextAuthority(authority("c")),
         SecurityChange::RequireTls(true),
         SecurityChange::RequireLogin(true),
+        SecurityChange::Authorize(Authorization::Watch),
+        SecurityChange::Authorize(Authorization::Closed),
+        SecurityChange::AddAcl(acl),
+        SecurityChange::AddAcl(other.clone()),
+        SecurityChange::RemoveAcl(other),
+        SecurityChange::PutGrant(grant.clone()),
+        SecurityChange::RemoveGrant(grant.place.clone()),
+        SecurityChange::PutGrant(Grant { place, ..grant }),
     ]
 }
 

@@ -2,6 +2,7 @@
 //! that no command adds more bytes than the leader estimates.
 
 use super::*;
+use crate::controller::security::{Acl, Kind, Operation, SecurityChange};
 use crate::controller::topology::{DEFAULT_VHOST, ExchangeSpec};
 use crate::controller::{AlterConfigs, ControllerMachine, DeleteTopics, Reply, TopicRef};
 use crate::exchange::{ArgValue, Args, Binding, Destination};
@@ -81,6 +82,13 @@ fn a_full_image_refuses_what_grows_and_lets_the_rest_go_on() {
     assert!(
         matches!(refused, Err(Outcome::Each(each)) if each[0].as_ref().is_err_and(|e| e.code == Code::PolicyViolation))
     );
+    let (principal, host) = ("User:*".to_owned(), "*".to_owned());
+    let name = "orders".to_owned();
+    let deny =
+        Acl { kind: Kind::Topic, is_prefix: false, name, principal, host, operation: Operation::All, is_deny: true };
+    let revoke = Command::Secure(Named(vec![SecurityChange::AddAcl(deny)]));
+    assert_eq!(apply(&mut machine, revoke), Ok(Outcome::Each(vec![Ok(())])), "a full cluster can still revoke");
+
     let delete = DeleteTopics { topics: vec![TopicRef::Id(TopicId::ZERO)] };
     assert!(apply(&mut machine, Command::DeleteTopics(delete)).is_ok());
     assert_eq!(apply(&mut machine, change(TopologyChange::Unbind(binding(0)))), done);

@@ -108,8 +108,9 @@ pub(super) fn deciding<'a>(
 
     let mut allow = None;
     for (rest, is_prefix, name) in literal.into_iter().chain(prefixed) {
-        let placed = rest.iter().take_while(|acl| acl.place() == (kind, is_prefix, name));
-        for acl in placed.filter(|acl| acl.applies(asker, operation)) {
+        let placed = &rest[..rest.partition_point(|acl| acl.place() == (kind, is_prefix, name))];
+        let own = of_user(placed, asker.user).chain(of_user(placed, ANY));
+        for acl in own.filter(|acl| acl.applies(asker, operation)) {
             if acl.is_deny {
                 return Some(acl);
             }
@@ -119,10 +120,18 @@ pub(super) fn deciding<'a>(
     allow
 }
 
+/// The ACLs of one resource are sorted by principal.
+fn of_user<'a>(placed: &'a [Arc<Acl>], user: &str) -> impl Iterator<Item = &'a Arc<Acl>> {
+    let order = move |acl: &Acl| acl.principal.bytes().cmp(USER_TYPE.bytes().chain(user.bytes()));
+    placed[placed.partition_point(|acl| order(acl).is_lt())..].iter().take_while(move |acl| order(acl).is_eq())
+}
+
 /// An ACL that lets the asker write to some topic.
 pub(super) fn writing_any<'a>(acls: &'a [Arc<Acl>], asker: Asker<'_>) -> Option<&'a Arc<Acl>> {
     let writing = acls.iter().filter(|acl| acl.kind == Kind::Topic && acl.applies(asker, Operation::Write));
-    writing.filter_map(|acl| deciding(acls, asker, Operation::Write, Kind::Topic, &acl.name)).find(|acl| !acl.is_deny)
+    // A prefix stands for names that no other ACL spells out.
+    let names = writing.map(|acl| if acl.is_prefix { format!("{}\0", acl.name) } else { acl.name.clone() });
+    names.filter_map(|name| deciding(acls, asker, Operation::Write, Kind::Topic, &name)).find(|acl| !acl.is_deny)
 }
 
 impl fmt::Display for Acl {

@@ -1,6 +1,5 @@
 //! The changes of security. Each one of a command is made or refused by itself.
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
@@ -44,7 +43,7 @@ pub struct UserChange {
     #[serde(default, skip_serializing_if = "is_default")]
     pub expected: Presence,
     #[serde(default, skip_serializing_if = "is_default")]
-    pub tags: Option<BTreeSet<String>>,
+    pub tags: Option<Vec<String>>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub password: Option<Password>,
 }

@@ -5,8 +5,6 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::controller::topology::DEFAULT_VHOST;
-
 /// The name of the cluster in Kafka's ACLs.
 pub const CLUSTER_NAME: &str = "kafka-cluster";
 /// The name of the default exchange in RabbitMQ's permissions.
@@ -125,8 +123,7 @@ impl<'a> Resource<'a> {
     }
 
     /// The resource as a person names it. What its kind does not have is ignored.
-    pub fn named(kind: Kind, name: &'a str, vhost: Option<&'a str>, key: Option<&'a str>) -> Self {
-        let vhost = vhost.unwrap_or(DEFAULT_VHOST);
+    pub fn named(kind: Kind, name: &'a str, vhost: &'a str, key: Option<&'a str>) -> Self {
         match kind {
             Kind::Cluster => Self::CLUSTER,
             Kind::Queue => Self::queue(vhost, name),

@@ -1,5 +1,5 @@
 //! The two lists that say who may do what: Kafka's ACLs and RabbitMQ's grants.
-//! Invariants: both are sorted and without twins; together they keep within their limits, and a removal always succeeds.
+//! Invariants: both are sorted, without twins, and together within their limits; a removal always succeeds.
 
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 //! A user: its tags, which give it roles, and what is kept of its password.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
@@ -13,9 +13,9 @@ use crate::named::is_default;
 pub struct User {
     /// The number of the change that created the user. A user who is removed and added again is another one.
     pub id: u64,
-    /// RabbitMQ's tags, and `operator`. Unknown ones are kept, and mean nothing.
+    /// RabbitMQ's tags, and `operator`, in the order given. Unknown ones are kept, and mean nothing.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub tags: BTreeSet<String>,
+    pub tags: Vec<String>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub password: Password,
 }
@@ -74,7 +74,11 @@ impl Role {
 impl User {
     /// The roles that the user's tags name, from the strongest.
     pub fn roles(&self) -> impl Iterator<Item = Role> {
-        Role::ALL.into_iter().filter(|role| self.tags.contains(role.tag()))
+        Role::ALL.into_iter().filter(|role| self.has_tag(role.tag()))
+    }
+
+    pub fn has_tag(&self, tag: &str) -> bool {
+        self.tags.iter().any(|own| own == tag)
     }
 
     pub fn has(&self, role: Role) -> bool {

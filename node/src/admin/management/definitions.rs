@@ -17,7 +17,7 @@ use crate::rooms::Rooms;
 /// Exclusive queues and their bindings are left out: they end with their connection.
 pub async fn export(State(rooms): State<Rooms>, Extension(caller): Extension<Caller>, scope: Scope) -> Json<Value> {
     let has_users = scope.vhost.is_none() && rooms.access.allows(&caller, Need::SEE_SECURITY).is_ok();
-    let users = if has_users { users::views(&rooms) } else { json!([]) };
+    let users = if has_users { users::definitions(&rooms) } else { json!([]) };
     let grants = |of| if has_users { Which::default().views(&rooms, of) } else { Vec::new() };
     let mut queues = rooms.queues.queue_declarations();
     queues.retain(|queue| scope.has(&queue.vhost));

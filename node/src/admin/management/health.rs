@@ -1,13 +1,15 @@
 //! Health checks: 200 if all is well, 503 with why if not.
 
-use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
+use axum::{Extension, Json};
 use model::NodeId;
+use model::controller::security::{Operation, Resource};
 use serde_json::{Value, json};
 
 use super::request::Scope;
 use super::{Refusal, node_name};
+use crate::access::Caller;
 use crate::rooms::Rooms;
 
 type Answer = (StatusCode, Json<Value>);
@@ -85,20 +87,17 @@ pub async fn protocol(State(rooms): State<Rooms>, Path(protocol): Path<String>) 
 }
 
 /// Whether no partition would lose its majority if this node stopped.
-pub async fn quorum_critical(State(rooms): State<Rooms>) -> Answer {
+pub async fn quorum_critical(State(rooms): State<Rooms>, Extension(caller): Extension<Caller>, scope: Scope) -> Answer {
     let risks = rooms.cluster.stop_risks(rooms.node_id()).await;
-    let queue = |topic: &str| {
-        let image = rooms.image();
-        let queue = image.topic(topic).and_then(|topic| image.queue_of_topic(topic.id).cloned());
-        queue.map_or_else(|| (topic.to_owned(), String::new()), |queue| (queue.name.clone(), queue.vhost.clone()))
-    };
-    let rows = risks.iter().map(|risk| {
-        let (name, vhost) = queue(&risk.topic);
-        let readable = match vhost.as_str() {
-            "" => format!("partition {} of topic '{name}'", risk.index),
-            vhost => format!("queue '{name}' in vhost '{vhost}'"),
+    let image = rooms.image();
+    let rows = risks.iter().filter_map(|risk| {
+        let (name, vhost, readable) = match image.topic(&risk.topic).and_then(|topic| image.queue_of_topic(topic.id)) {
+            Some(queue) if !scope.has(&queue.vhost) => return None,
+            Some(queue) => (&queue.name, &*queue.vhost, Resource::queue(&queue.vhost, &queue.name).to_string()),
+            None if !rooms.access.may(&caller, Operation::Describe, &Resource::topic(&risk.topic)) => return None,
+            None => (&risk.topic, "", format!("partition {} of topic '{}'", risk.index, risk.topic)),
         };
-        json!({ "name": name, "readable_name": readable, "virtual_host": vhost, "partition": risk.index.0, "type": "quorum" })
+        Some(json!({ "name": name, "readable_name": readable, "virtual_host": vhost, "partition": risk.index.0, "type": "quorum" }))
     });
     let reason = "there are queues or partitions that would lose their quorum if the target node is shut down";
     let why = json!({ "reason": reason, "queues": rows.collect::<Vec<_>>() });

@@ -86,7 +86,8 @@ pub async fn post(
     let Plan { steps, users, grants, mut report } = plan(&rooms, &caller, Document::read(&body, scope.vhost)?).await?;
     if options.dry_run {
         for Step { label, command } in steps {
-            report.count(label, rooms.queues.try_drafted(&caller, &command));
+            // The document's own grants may give the caller what it lacks now.
+            report.count(label, if grants.is_empty() { rooms.queues.try_drafted(&caller, &command) } else { Ok(()) });
         }
         users.iter().chain(&grants).for_each(|(label, _)| report.count_made(label.kind));
         return Ok(Report { state: Stage::DryRun, ..report }.into_response());
@@ -209,7 +210,7 @@ async fn run(rooms: Rooms, caller: Caller, steps: Vec<Step>, grants: Vec<Secure>
     let state = match all.await {
         Ok(()) => Stage::Done,
         Err(why) => {
-            tracing::warn!(why, "the import of definitions stops, since the controller does not answer");
+            tracing::warn!(why, "the import of definitions stops");
             Stage::Interrupted
         }
     };

@@ -54,7 +54,7 @@ impl FromRequestParts<Rooms> for Scope {
             Some(vhost) => vec![vhost.clone()],
             None => rooms.queues.vhosts(),
         };
-        let is_visible = |vhost: &String| rooms.access.may(caller, Operation::Describe, Resource::vhost(vhost));
+        let is_visible = |vhost: &String| rooms.access.may(caller, Operation::Describe, &Resource::vhost(vhost));
         Ok(Self { vhost, visible: named.into_iter().filter(is_visible).collect() })
     }
 }

@@ -7,7 +7,7 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use model::controller::security::{Algorithm, Presence, SecurityChange, User, UserChange};
+use model::controller::security::{Algorithm, Password, Presence, SecurityChange, User, UserChange};
 use model::controller::{self, TopologyError};
 use serde_json::{Value, json};
 
@@ -19,13 +19,15 @@ use crate::rooms::Rooms;
 
 const SHA256: &str = "rabbit_password_hashing_sha256";
 const SHA512: &str = "rabbit_password_hashing_sha512";
+/// Stands for a hash, by which tools tell that a user has a password. Sent back, it keeps that password.
+const HIDDEN: &str = "(hidden)";
 
 pub async fn list(State(rooms): State<Rooms>) -> Json<Value> {
-    Json(views(&rooms))
+    Json(rooms.image().security().users.iter().map(|(name, user)| view(name, user)).collect())
 }
 
-pub fn views(rooms: &Rooms) -> Value {
-    rooms.image().security().users.iter().map(|(name, user)| view(name, user)).collect()
+pub fn definitions(rooms: &Rooms) -> Value {
+    rooms.image().security().users.iter().map(|(name, user)| definition(name, user)).collect()
 }
 
 pub async fn without_permissions(State(rooms): State<Rooms>) -> Json<Value> {
@@ -47,6 +49,12 @@ pub async fn one(State(rooms): State<Rooms>, Path(name): Path<String>) -> Result
 }
 
 fn view(name: &str, user: &User) -> Value {
+    let mut view = definition(name, user);
+    view["password_hash"] = if user.password == Password::default() { "" } else { HIDDEN }.into();
+    view
+}
+
+fn definition(name: &str, user: &User) -> Value {
     json!({ "name": name, "tags": user.tags, "hashing_algorithm": SHA256, "limits": {} })
 }
 
@@ -74,7 +82,7 @@ pub async fn delete(
 /// A user as a request or a document has it.
 pub struct Wanted {
     name: String,
-    tags: Option<BTreeSet<String>>,
+    tags: Option<Vec<String>>,
     password: Option<String>,
     hash: Option<(Algorithm, String)>,
 }
@@ -82,7 +90,7 @@ pub struct Wanted {
 impl Wanted {
     pub fn read(name: String, fields: &mut Fields) -> Result<Self, TopologyError> {
         let algorithm = fields.text("hashing_algorithm")?.filter(|algorithm| !algorithm.is_empty());
-        let hash = match (secret(fields, "password_hash")?, algorithm.as_deref()) {
+        let hash = match (secret(fields, "password_hash")?.filter(|hash| hash != HIDDEN), algorithm.as_deref()) {
             (None, _) => None,
             (Some(hash), None | Some(SHA256)) => Some((Algorithm::Sha256, hash)),
             (Some(hash), Some(SHA512)) => Some((Algorithm::Sha512, hash)),
@@ -118,12 +126,13 @@ fn secret(fields: &mut Fields, name: &str) -> Result<Option<String>, TopologyErr
 }
 
 /// A list, or one text with commas.
-fn tags(given: Value) -> Result<Option<BTreeSet<String>>, TopologyError> {
+fn tags(given: Value) -> Result<Option<Vec<String>>, TopologyError> {
     let texts = match given {
         Value::Null => return Ok(None),
         Value::String(text) => vec![text],
         other => serde_json::from_value(other).map_err(|_| invalid("'tags' must be a text or a list of texts"))?,
     };
     let tags = texts.iter().flat_map(|text| text.split(',')).map(str::trim).filter(|tag| !tag.is_empty());
-    Ok(Some(tags.map(str::to_owned).collect()))
+    let mut seen = BTreeSet::new();
+    Ok(Some(tags.filter(|tag| seen.insert(*tag)).map(str::to_owned).collect()))
 }

@@ -38,8 +38,9 @@ impl Publishing {
 
 impl Channel {
     pub(super) async fn publish(&mut self, publish: basic::Publish, content: Option<assembly::Content>) -> Result<()> {
-        let Some(publishing) = self.admit(publish, content)? else { return Ok(()) };
-        self.route_and_send(publishing).await
+        let Some(Publishing { publication, terms }) = self.admit(publish, content)? else { return Ok(()) };
+        self.send(publication.route().await?, terms);
+        Ok(())
     }
 
     /// For a channel that has ended, and so can wait for nothing.
@@ -82,8 +83,13 @@ impl Channel {
         transaction.publish(publishing, self.session.rooms().config()).map(|()| None)
     }
 
-    pub(super) async fn route_and_send(&mut self, Publishing { publication, terms }: Publishing) -> Result<()> {
-        self.send(publication.route().await?, terms);
+    /// Sends none unless all can be routed and are allowed.
+    pub(super) async fn route_and_send(&mut self, all: Vec<Publishing>) -> Result<()> {
+        let mut routed = Vec::with_capacity(all.len());
+        for Publishing { publication, terms } in all {
+            routed.push((publication.route().await?, terms));
+        }
+        routed.into_iter().for_each(|(routing, terms)| self.send(routing, terms));
         Ok(())
     }
 

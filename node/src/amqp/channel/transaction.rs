@@ -64,9 +64,7 @@ impl Channel {
 
     pub(super) async fn commit(&mut self) -> Result<()> {
         let Transaction { publications, settled, .. } = self.take_transaction()?;
-        for publication in publications {
-            self.route_and_send(publication).await?;
-        }
+        self.route_and_send(publications).await?;
         let mut is_safe = true;
         while !self.confirms.is_empty() {
             let sent = self.confirms.next().await;

@@ -34,9 +34,15 @@ pub struct Response {
     pub lacks: Option<String>,
 }
 
+/// The node refuses the login or the user's rights, so another try is in vain.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct NotAllowed(String);
+
 impl Response {
     /// The body as JSON, if the status is 200.
     pub fn json<T: DeserializeOwned>(&self) -> anyhow::Result<T> {
+        ensure!(!matches!(self.status, 401 | 403), NotAllowed(failure(self.status, &self.body)));
         ensure!(self.status == 200, failure(self.status, &self.body));
         serde_json::from_str(&self.body).context("the answer is not the JSON that was expected")
     }

@@ -5,9 +5,9 @@ use std::fmt::Display;
 
 use maud::{Markup, html};
 use model::controller::security::Resource;
-use model::controller::topology::TopologyChange;
+use model::controller::topology::{NewQueue, TopologyChange};
 use model::controller::{NewTopic, TopologyCommand};
-use model::exchange::Binding;
+use model::exchange::{Args, Binding};
 
 use super::Field::{self, Choice, Keys, Line, Lines};
 use super::{Action, Step, keys, paragraph};
@@ -152,8 +152,14 @@ async fn create_queue(request: &Request) -> Result<Step> {
         auto_delete: false,
         arguments: arguments(request, ArgumentsOf::Queue, |note| notes.push(note))?,
     };
-    wanted.spec()?;
-    request.authorize(Configure, Resource::queue(&wanted.vhost, &wanted.name))?;
+    let new =
+        NewQueue { name: wanted.name.clone(), spec: wanted.spec()?, topic: random_topic_id(), server_named: false };
+    let takes_topic = request.image().would_take_topic(&wanted.vhost, &wanted.name);
+    let change = match takes_topic {
+        true => TopologyChange::DeclareQueue(new),
+        false => TopologyChange::DeclareQueueApart(new, Args::default()),
+    };
+    may_change(request, change)?;
 
     let what = format!("the durable queue {} in virtual host “{}”", wanted.name, wanted.vhost);
     if !request.is_confirmed() {
@@ -192,7 +198,7 @@ async fn create_exchange(request: &Request) -> Result<Step> {
         arguments: arguments(request, ArgumentsOf::Exchange, |note| notes.push(note))?,
     };
     let spec = wanted.spec()?;
-    request.authorize(Configure, Resource::exchange(request.vhost(), name))?;
+    may_change(request, TopologyChange::DeclareExchange { name: name.to_owned(), spec: spec.clone() })?;
     let what = format!("the {} exchange {name} in virtual host “{}”", wanted.kind, wanted.vhost);
     if !request.is_confirmed() {
         return Ok(creation(&what, &wanted.arguments, &notes));
@@ -264,9 +270,13 @@ fn binding(request: &Request) -> Result<Binding> {
         key: request.text("key").to_owned(),
         arguments: arguments(request, ArgumentsOf::Binding, drop)?,
     });
-    let change = TopologyChange::Bind(binding.clone());
-    request.authorize(Run, TopologyCommand { vhost: request.vhost().to_owned(), change })?;
+    may_change(request, TopologyChange::Bind(binding.clone()))?;
     Ok(binding)
+}
+
+/// Asks before the plan is shown what the change will ask when it is made.
+fn may_change(request: &Request, change: TopologyChange) -> Result<()> {
+    request.authorize(Run, TopologyCommand { vhost: request.vhost().to_owned(), change }).map(drop)
 }
 
 pub(super) fn arguments(request: &Request, owner: ArgumentsOf, note: impl FnMut(String)) -> Result<Values> {

@@ -1,10 +1,13 @@
 //! Creates and deletes virtual hosts and policies, and closes connections.
 
 use maud::html;
+use model::controller::TopologyCommand;
+use model::controller::topology::TopologyChange;
 
 use super::Field::{Choice, Keys, Line};
 use super::topology::{NAME, VHOST, arguments, understood};
 use super::{Action, Step, paragraph};
+use crate::access::Run;
 use crate::console::failure::{Failure, Result};
 use crate::console::request::Request;
 use crate::console::settings;
@@ -93,7 +96,8 @@ async fn set_policy(request: &Request) -> Result<Step> {
         priority: request.number("priority")?.unwrap_or(0),
         definition: arguments(request, ArgumentsOf::Policy, |note| notes.push(note))?,
     };
-    wanted.policy()?;
+    let change = TopologyChange::SetPolicy { name: wanted.name.clone(), policy: wanted.policy()? };
+    request.authorize(Run, TopologyCommand { vhost: wanted.vhost.clone(), change })?;
 
     let name = wanted.name.clone();
     if !request.is_confirmed() {

@@ -15,7 +15,7 @@ const KINDS: [Kind; 6] = [Kind::Topic, Kind::Group, Kind::Cluster, Kind::Queue, 
 const DETAILS: [[&str; 3]; 4] = [
     ["name", "Name", ""],
     ["vhost", "Virtual host", "/"],
-    ["key", "Routing key", "of a topic exchange"],
+    ["key", "Routing key", "optional"],
     ["host", "From", "an IP address"],
 ];
 
@@ -44,18 +44,18 @@ pub async fn page(request: &Request) -> Result<Page> {
 fn refused(request: &Request, mut missing: Vec<MissingRight>) -> Markup {
     let matches = request.filter();
     missing.retain(|one| matches(&one.user) || matches(&one.action));
-    let mut listing = Listing::new(request, "missing", ["User", "From", "Asked to", "=Why", "#Times", "Last"]);
+    let mut listing = Listing::new(request, "missing", ["User", "Asked to", "=Why", "From", "#Times", "Last"]);
     let missing = listing.page(missing, |one| {
         let [user, address, action] = [&one.user, &one.address, &one.action].map(|text| Key::text(text));
-        [user, address, action, Key::Unknown, Key::known(one.times), Key::known(one.last_ms)]
+        [user, action, Key::Unknown, address, Key::known(one.times), Key::known(one.last_ms)]
     });
     let rows = html! {
         @for one in missing {
             tr {
-                td.name { (one.user) }
-                td { (one.address) }
+                td { (one.user) }
                 td.notes { (one.action) }
                 td.notes { (reason(&one.why, one.command.as_deref())) }
+                td { (one.address) }
                 (numbers(&[optional(one.times.map(count))]))
                 td.time { (optional(one.last_ms.map(time))) }
             }
@@ -65,7 +65,7 @@ fn refused(request: &Request, mut missing: Vec<MissingRight>) -> Markup {
 }
 
 fn reason(why: &str, command: Option<&str>) -> Markup {
-    html! { p { (sentence(why)) } @if let Some(command) = command { p { code { (command) } } } }
+    html! { p { (sentence(why)) } @if let Some(command) = command { p { code.whole { (command) } } } }
 }
 
 fn question(request: &Request) -> Markup {
@@ -103,7 +103,7 @@ fn decide(request: &Request, user: &str) -> Result<Decision> {
     let operation = Operation::named(request.text("operation")).ok_or_else(|| word("operation"))?;
     let kind = Kind::named(request.text("kind")).ok_or_else(|| word("kind"))?;
     let address = request.given("host").map(str::parse).transpose().map_err(Failure::invalid)?;
-    let resource = Resource::named(kind, request.text("name"), request.given("vhost"), request.given("key"));
+    let resource = Resource::named(kind, request.text("name"), request.vhost(), request.given("key"));
     Ok(request.cluster.decide(Asker { user, address }, operation, resource))
 }
 
@@ -116,29 +116,20 @@ fn users(request: &Request, security: &Security) -> Markup {
 }
 
 fn acls(request: &Request, security: &Security) -> Markup {
-    let rows = security.rules.acls().iter().map(|acl| {
-        let verb = if acl.is_deny { "may not" } else { "may" };
-        let pattern = if acl.is_prefix { "begins with" } else { "is" };
-        [&acl.principal, verb, acl.operation.word(), acl.kind.word(), pattern, &acl.name, &acl.host]
-    });
-    texts(
-        request,
-        "acls",
-        ["Principal", "May", "Operation", "Kind", "Whose name", "Name", "From"],
-        "No ACLs found.",
-        rows,
-    )
+    let rules: Vec<_> = security.rules.acls().iter().map(|acl| (&acl.principal, acl.to_string())).collect();
+    let rows = rules.iter().map(|(principal, rule)| [principal.as_str(), rule]);
+    texts(request, "acls", ["Principal", "Rule"], "No ACLs found.", rows)
 }
 
 fn grants(request: &Request, security: &Security) -> Markup {
     let rows = security.rules.grants().iter().map(|grant| {
         let exchange = grant.place.exchange.as_deref().unwrap_or_default();
-        [&grant.place.user, &grant.place.vhost, exchange, &grant.configure, &grant.write, &grant.read]
+        [&grant.place.user, &grant.place.vhost, &grant.configure, &grant.write, &grant.read, exchange]
     });
     texts(
         request,
         "grants",
-        ["User", "Virtual host", "Keys of", "Configure", "Write", "Read"],
+        ["User", "Virtual host", "Configure", "Write", "Read", "Keys of"],
         "No grants found.",
         rows,
     )
@@ -155,5 +146,5 @@ fn texts<'a, const COLUMNS: usize>(
     let matches = request.filter();
     let mut listing = Listing::new(request, name, heads);
     let rows = listing.page(rows.filter(|row| row.iter().any(|text| matches(text))), |row| row.map(Key::text));
-    listing.table(empty, html! { @for row in rows { tr { @for text in row { td.name { (text) } } } } })
+    listing.table(empty, html! { @for row in rows { tr { @for text in row { td { (text) } } } } })
 }

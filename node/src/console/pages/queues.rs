@@ -75,7 +75,7 @@ pub async fn list(request: &Request) -> Result<Page> {
 pub async fn one(request: &Request) -> Result<Page> {
     let queue = request.queue()?;
     let from = request.number("from")?.unwrap_or(0);
-    let permit = request.authorize(Read, queue.clone()).ok();
+    let permit = request.access.offer(&request.caller, Read, queue.clone());
     let cursor = async {
         match &permit {
             Some(queue) => request.queues.cursor_with_records(queue, from, MESSAGES + 1).await,

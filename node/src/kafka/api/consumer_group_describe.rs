@@ -57,7 +57,7 @@ async fn describe(call: &Call, group_id: Str, with_operations: bool) -> Describe
     }
 }
 
-/// As in Kafka, the client must be allowed to describe the topics that members name. Those of an expression are left out.
+/// As in Kafka, the client must be allowed to describe topics that members name. Those of an expression are left out.
 fn visible(call: &Call, mut group: DescribedGroup) -> Result<DescribedGroup, ErrorCode> {
     for member in &mut group.members {
         for name in &member.subscribed_topic_names {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use model::controller::security::SecurityChange;
+use model::controller::security::{Operation, SecurityChange};
 use model::controller::{self, Command, Outcome};
 use tokio::time::{Instant, sleep, timeout};
 use wire::kafka::ErrorCode;
@@ -33,7 +33,8 @@ pub(super) fn patience(timeout_ms: i32) -> Duration {
     }
 }
 
-/// Proposes the items that were not refused and are allowed. `command` builds the command; `results` splits its outcome by item.
+/// Proposes the items that are neither refused nor forbidden.
+/// `command` builds the command; `results` splits its outcome by item.
 pub(super) async fn each<T: Guarded, R>(
     call: &Call,
     patience: Duration,
@@ -41,11 +42,7 @@ pub(super) async fn each<T: Guarded, R>(
     command: impl FnOnce(Vec<T>) -> Command,
     results: Results<R>,
 ) -> Vec<Result<R, Refusal>> {
-    let allowed = |item: T| {
-        let permit = call.authorize(Run, item)?;
-        call.note(&permit);
-        Ok(permit.into_inner())
-    };
+    let allowed = |item: T| Ok(call.authorize(Run, item)?.into_inner());
     let items = items.into_iter().map(|item| item.and_then(allowed)).collect();
     each_by(items, |proposed| propose(call, patience, command(proposed), results)).await
 }
@@ -105,7 +102,9 @@ async fn propose<R>(
     command: Command,
     results: Results<R>,
 ) -> Result<Vec<Result<R, Refusal>>, Refusal> {
-    let reply = match timeout(patience, call.rooms().cluster.control(call.authorize(Run, command)?)).await {
+    let command = call.authorize(Run, command)?;
+    call.note_change(command.rights(Operation::All, &call.rooms().image()).iter().map(|right| &right.resource));
+    let reply = match timeout(patience, call.rooms().cluster.control(command)).await {
         Ok(reply) => reply.map_err(|error| Verb::Control.refusal(&error))?,
         Err(_elapsed) => return Err(Refusal::new(ErrorCode::RequestTimedOut, "the controller did not answer in time")),
     };

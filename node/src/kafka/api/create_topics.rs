@@ -2,7 +2,7 @@
 use std::collections::BTreeMap;
 
 use model::controller::image::Configs;
-use model::controller::security::{Operation, Resource};
+use model::controller::security::Operation;
 use model::controller::{Command, ConfigResource, CreateTopics, CreatedTopic, Image, NewTopic, Topic};
 use model::{NodeId, TopicId};
 use tokio::time::Instant;
@@ -115,7 +115,7 @@ fn success(
     validate_only: bool,
 ) -> CreatableTopicResult {
     let topic = Topic { id: created.id, name: created.name, configs, partitions: Vec::new() };
-    let shows_configs = call.rooms().access.may(&call.caller, Operation::DescribeConfigs, Resource::topic(&topic.name));
+    let shows_configs = call.rooms().access.may(&call.caller, Operation::DescribeConfigs, &topic);
     let statics = statics(call.rooms().config());
     let entry = |described: model::controller::Described<'_>| CreatableTopicConfigs {
         name: Str::from_static(described.key.name),

@@ -11,6 +11,7 @@ use crate::kafka::Call;
 
 pub(in crate::kafka) async fn answer(call: Call, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
     let results = join_all(request.groups_names.into_iter().map(|group| result(&call, group))).await;
+    call.note_change(results.iter().filter(|result| result.error_code == 0).map(|result| &result.group_id));
     DeleteGroupsResponse { results, ..Default::default() }
 }
 
@@ -21,7 +22,6 @@ async fn result(call: &Call, group_id: Str) -> DeletableGroupResult {
 
 async fn delete(call: &Call, group: &Str) -> Result<(), ErrorCode> {
     let command = call.authorize(Run, Command::DeleteGroup(group.to_string()))?;
-    call.note(&command);
     match call.rooms().groups.group_command(group.as_str(), command).await {
         Ok(Reply::Done(deleted)) => deleted.map_err(refusal),
         Ok(_) => Err(ErrorCode::UnknownServerError),

@@ -18,6 +18,9 @@ use crate::kafka::errors::Verb;
 pub(in crate::kafka) async fn answer(call: Call, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
     let patience = patience(request.timeout_ms);
     let topics = join_all(request.topics.into_iter().map(|topic| answer_topic(&call, topic, patience))).await;
+    let is_changed =
+        |topic: &&DeleteRecordsTopicResult| topic.partitions.iter().any(|partition| partition.error_code == 0);
+    call.note_change(topics.iter().filter(is_changed).map(|topic| &topic.name));
     DeleteRecordsResponse { topics, ..Default::default() }
 }
 
@@ -48,8 +51,6 @@ async fn answer_partition(
 
 async fn delete(call: &Call, topic: &Str, asked: &DeleteRecordsPartition) -> Result<i64, ErrorCode> {
     let partition = partition_of(call, Delete, topic, asked.partition_index)?;
-    let records = format!("partition {} of topic '{topic}' up to offset {}", asked.partition_index, asked.offset);
-    call.rooms().access.note_change(&call.caller, format_args!("DeleteRecords: {records}"));
     if asked.offset < -1 {
         return Err(ErrorCode::OffsetOutOfRange);
     }

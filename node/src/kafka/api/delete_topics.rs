@@ -30,7 +30,7 @@ pub(in crate::kafka) async fn answer(call: Call, request: DeleteTopicsRequest) -
         None => format!("Duplicate topic id {}.", TopicId(*id)),
     };
     let items = refuse_twice(keys.collect(), words);
-    let items = items.into_iter().map(|item| reference(&call, &item?.1)).collect();
+    let items = items.into_iter().map(|item| known(&call, reference(&item?.1)?)).collect();
     let command = |topics| Command::DeleteTopics(DeleteTopics { topics });
     let results = control::each(&call, patience(request.timeout_ms), items, command, outcome::deleted);
     let responses = asked.into_iter().zip(results.await).map(|(asked, result)| match result {
@@ -52,18 +52,24 @@ fn by_name(name: Str) -> DeleteTopicState {
     DeleteTopicState { name: Some(name), ..Default::default() }
 }
 
-fn reference(call: &Call, asked: &DeleteTopicState) -> Result<TopicRef, Refusal> {
+fn reference(asked: &DeleteTopicState) -> Result<TopicRef, Refusal> {
     let refuse = |words: &str| Err(Refusal::new(ErrorCode::InvalidRequest, words));
     match &asked.name {
         Some(_) if asked.topic_id != Uuid::ZERO => refuse("You may not specify both topic name and topic id."),
         Some(name) => Ok(TopicRef::Name(name.as_str().to_owned())),
         None if asked.topic_id == Uuid::ZERO => refuse("Neither topic name nor id were specified."),
-        None if call.rooms().access.switches().authorization == Authorization::Open => {
-            Ok(TopicRef::Id(TopicId(asked.topic_id.to_bytes())))
-        }
-        // Rules know names, so this node must know the topic.
-        None => Ok(TopicRef::Id(topic(call, Delete, &call.rooms().image(), &Str::default(), asked.topic_id)?.id)),
+        None => Ok(TopicRef::Id(TopicId(asked.topic_id.to_bytes()))),
     }
+}
+
+/// Rules know names, so under rules this node must know the topic that an id stands for.
+fn known(call: &Call, reference: TopicRef) -> Result<TopicRef, Refusal> {
+    if let TopicRef::Id(id) = reference
+        && call.rooms().access.switches().authorization != Authorization::Open
+    {
+        topic(call, Delete, &call.rooms().image(), &Str::default(), uuid(id))?;
+    }
+    Ok(reference)
 }
 
 #[cfg(test)]

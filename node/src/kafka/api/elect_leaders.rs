@@ -2,6 +2,7 @@
 //! a partition stays leaderless until a majority of its replicas is back.
 use futures::StreamExt;
 use model::controller::Image;
+use model::controller::security::Resource;
 use tokio::time::{Instant, timeout_at};
 use wire::kafka::messages::elect_leaders::{PartitionResult, ReplicaElectionResult};
 use wire::kafka::messages::{ElectLeadersRequest, ElectLeadersResponse};
@@ -23,7 +24,8 @@ const UNCLEAN: i8 = 1;
 const AT_ONCE: usize = 16;
 
 pub(in crate::kafka) async fn answer(call: Call, request: ElectLeadersRequest) -> ElectLeadersResponse {
-    let cluster = call.authorize(Alter, call.rooms().cluster.clone()).inspect(|permit| call.note(permit));
+    let cluster =
+        call.authorize(Alter, call.rooms().cluster.clone()).inspect(|_| call.note_change([Resource::CLUSTER]));
     let image = call.rooms().image();
     // When asked for all partitions, Kafka omits those that need no election.
     let all = request.topic_partitions.is_none();

@@ -29,7 +29,8 @@ pub(super) fn describe(call: &Call, node: &str) -> Result<Vec<DescribeConfigsRes
 
 /// Changes all the levels that `ops` name, or none.
 pub(super) fn alter(call: &Call, node: &str, ops: &[ConfigOp], validate_only: bool) -> Result<(), Refusal> {
-    call.note(&call.authorize(AlterConfigs, Resource::CLUSTER)?);
+    call.authorize(AlterConfigs, Resource::CLUSTER)?;
+    call.note_change(["log levels"]);
     check_node(call, node)?;
     let loggers: Vec<&str> = levels::all().into_keys().collect();
     let mut changes = Vec::new();

@@ -40,7 +40,7 @@ fn check(call: &Call, asked: &OffsetDeleteRequestTopic, spots: &mut Vec<(Spot, S
 /// Returns one code per partition, or an error that applies to the whole group.
 async fn delete(call: &Call, group: &Str, spots: Vec<(Spot, String)>) -> Result<Vec<ErrorCode>, ErrorCode> {
     let command = call.authorize(Run, Command::DeleteOffsets { group: group.to_string(), spots })?;
-    call.note(&command);
+    call.note_change([group]);
     let each = match call.rooms().groups.group_command(group.as_str(), command).await {
         Ok(Reply::Each(each)) => each,
         Ok(_) => return Err(ErrorCode::UnknownServerError),

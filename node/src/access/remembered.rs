@@ -1,0 +1,37 @@
+//! What a caller was allowed since security last changed, so that a request costs the same with any number of rules.
+use std::collections::BTreeSet;
+
+use model::controller::security::Right;
+use model::planted::{self, Bug};
+
+/// What one caller may remember: some hundred names.
+const BYTES_MAX: usize = 32 << 10;
+
+#[derive(Debug, Default)]
+pub(super) struct Remembered {
+    changes: u64,
+    rights: BTreeSet<Right<'static>>,
+    bytes: usize,
+}
+
+impl Remembered {
+    /// Forgets everything if the count of the changes of security has moved.
+    pub(super) fn follow(&mut self, changes: u64) {
+        if self.changes != changes && !planted::is(Bug::AllowedOnceIsAllowed) {
+            *self = Self { changes, ..Self::default() };
+        }
+    }
+
+    pub(super) fn has(&self, right: &Right<'_>) -> bool {
+        let rights: &BTreeSet<Right<'_>> = &self.rights;
+        rights.contains(right)
+    }
+
+    pub(super) fn add(&mut self, right: &Right<'_>) {
+        let bytes = self.bytes + size_of::<Right<'_>>() + right.resource.bytes();
+        if bytes <= BYTES_MAX {
+            self.bytes = bytes;
+            self.rights.insert(right.owned());
+        }
+    }
+}

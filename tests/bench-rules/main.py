@@ -1,0 +1,112 @@
+"""Counts the instructions of a node for a produce and a fetch, while it is open, and closed with as many users and rules
+as it takes. Needs valgrind."""
+
+import argparse
+import json
+import re
+import subprocess
+import tempfile
+import time
+import urllib.request
+from pathlib import Path
+
+from confluent_kafka import OFFSET_END, Consumer, Producer, TopicPartition
+
+USERS = 1_000
+RULES = 10_000
+ROUNDS = 1_000
+TOKEN = PASSWORD = "only-for-this-measurement"
+HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+
+
+class Node:
+    def __init__(self, binary: str, folder: Path, port: int) -> None:
+        self.folder = folder
+        self.kafka, self.admin, peer = (f"127.0.0.1:{port + step}" for step in range(3))
+        callgrind = ["valgrind", "--quiet", "--tool=callgrind", "--instr-atstart=no", f"--callgrind-out-file={folder}/count"]
+        listeners = [f"--kafka={self.kafka}", f"--admin={self.admin}", f"--peer={peer}", "--amqp="]
+        settings = [f"--data={folder}/data", f"--set=admin.token={TOKEN}", "--set=log.level=warn"]
+        self.process = subprocess.Popen([*callgrind, binary, "server", *listeners, *settings])
+
+    def ask(self, path: str, body: object = None) -> None:
+        headers = {"Authorization": f"Bearer {TOKEN}", "Content-Type": "application/json"}
+        data = None if body is None else json.dumps(body).encode()
+        HTTP.open(urllib.request.Request(f"http://{self.admin}{path}", data, headers)).close()
+
+    def wait(self) -> None:
+        while self.process.poll() is None:
+            try:
+                return self.ask("/readyz")
+            except OSError:
+                time.sleep(0.5)
+        raise RuntimeError("the node has ended")
+
+    def callgrind(self, option: str) -> None:
+        subprocess.run(["callgrind_control", option, str(self.process.pid)], check=True, capture_output=True)
+
+    def instructions(self) -> int:
+        """Since the count was set to zero."""
+        self.callgrind("--dump")
+        dump = max(self.folder.glob("count.*"), key=lambda path: int(path.suffix[1:]))
+        return int(re.findall(r"^totals: (\d+)", dump.read_text(), re.MULTILINE)[0])
+
+
+def close(node: Node) -> None:
+    """Every user may use the topic, and eight prefixes that come close to its name."""
+    rules = []
+    for user in (f"user{number}" for number in range(USERS)):
+        node.ask("/v1/users", {"name": user} | ({"password": PASSWORD} if user == "user500" else {}))
+        rule = {"principal": f"User:{user}", "kind": "topic"}
+        rules += [rule | {"operation": operation, "name": "orders"} for operation in ["read", "write"]]
+        prefixes = (f"orders.{user}.{number}" for number in range(RULES // USERS - 2))
+        rules += [rule | {"operation": "read", "name": prefix, "prefix": True} for prefix in prefixes]
+    for start in range(0, RULES, 500):
+        node.ask("/v1/acls", rules[start : start + 500])
+    node.ask("/v1/acls/mode", {"mode": "closed", "force": True})
+
+
+def cost(node: Node, login: dict[str, str]) -> float:
+    """Of one record of 100 bytes, written alone and fetched by a waiting consumer."""
+    common = {"bootstrap.servers": node.kafka, "log_level": 3} | login
+    producer = Producer(common | {"linger.ms": 0})
+    consumer = Consumer(common | {"group.id": "unused", "enable.auto.commit": False, "fetch.wait.max.ms": 10_000})
+    consumer.assign([TopicPartition("orders", 0, OFFSET_END)])
+
+    def is_delivered(patience: float) -> bool:
+        producer.produce("orders", bytes(100), partition=0)
+        message = consumer.poll(patience)
+        return message is not None and message.error() is None
+
+    assert any(is_delivered(2) for _ in range(30)), "no record arrives"
+    node.callgrind("--instr=on")
+    assert all(is_delivered(30) for _ in range(ROUNDS // 10))
+    node.callgrind("--zero")
+    assert all(is_delivered(30) for _ in range(ROUNDS))
+    instructions = node.instructions()
+    node.callgrind("--instr=off")
+    consumer.close()
+    return instructions / ROUNDS
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--binary", required=True, help="path of the flotilla to measure")
+    parser.add_argument("--port", type=int, default=19600, help="first of 3 free ports (%(default)s)")
+    options = parser.parse_args()
+    login = {"sasl.mechanism": "SCRAM-SHA-256", "sasl.username": "user500", "sasl.password": PASSWORD}
+    with tempfile.TemporaryDirectory() as folder:
+        node = Node(options.binary, Path(folder), options.port)
+        try:
+            node.wait()
+            node.ask("/v1/topics", {"name": "orders", "partitions": 1})
+            while_open = cost(node, {})
+            close(node)
+            while_closed = cost(node, login | {"security.protocol": "SASL_PLAINTEXT"})
+        finally:
+            node.process.terminate()
+            node.process.wait()
+    print(f"instructions: open {while_open:,.0f}, closed {while_closed:,.0f}, {while_closed / while_open - 1:+.1%}")
+
+
+if __name__ == "__main__":
+    main()
