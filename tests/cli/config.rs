@@ -18,7 +18,7 @@ fn all_errors_of_a_file_are_reported_at_once() {
         "3 problems in the configuration
   {path}:1: unknown setting \"node_idd\"; did you mean \"node_id\"?
   {path}:5: raft.node_heartbeat: a duration such as \"5s\" or \"250ms\" is expected, not \"soon\"
-  {path}:3: listeners.kafka: 0.0.0.0:9092 is reachable from other machines and clients need no login until the cluster requires one; bind 127.0.0.1, or set insecure = true (--insecure) on a trusted network
+  {path}:3: listeners.kafka: 0.0.0.0:9092 is reachable from other machines and clients need no login until the cluster requires one; set secure = true, bind 127.0.0.1, or set insecure = true (--insecure) on a trusted network
 "
     );
     assert_eq!(String::from_utf8_lossy(&output.stderr), expected);

@@ -15,7 +15,8 @@ async fn all_faults_are_named_at_once_and_a_dry_run_finds_the_same() {
     assert_eq!(import(&node, &json!({ "queues": [{ "name": "old" }, { "name": "other" }] })).await.0, 204);
     let document = json!({
         "rabbit_version": "3.13.7", "queus": [{ "name": "lost" }],
-        "users": [{ "name": "ann", "password_hash": "secret" }], "permissions": [{ "user": "ann", "vhost": "shop" }],
+        "users": [{ "name": "ann", "password_hash": "secret" }],
+        "permissions": [{ "user": "ann", "vhost": "shop", "configure": "", "write": "", "read": ".*" }],
         "global_parameters": [{ "name": "internal_cluster_id", "value": "x" }],
         "parameters": [{ "component": "vhost-limits", "vhost": "shop", "name": "limits" }],
         "vhosts": [{ "name": "shop" }],
@@ -40,8 +41,8 @@ async fn all_faults_are_named_at_once_and_a_dry_run_finds_the_same() {
         ("queue", "queues[4]", "shop", "`name`"),
         ("binding", "amq.topic -> bad (k)", "shop", "no queue 'bad'"),
         ("parameter", "limits", "shop", "no limits"),
-        ("permission", "ann", "shop", "no permissions"),
         ("user", "ann", "", "only an administrator"),
+        ("permission", "ann", "shop", "only an administrator"),
     ];
     assert_eq!(report["left_out_count"], faults.len(), "{report}");
     for (at, (kind, name, vhost, why)) in faults.into_iter().enumerate() {

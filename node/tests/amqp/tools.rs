@@ -172,7 +172,7 @@ async fn every_error_has_a_reason() {
         ("PUT /api/vhosts/v", r#"{"default_queue_type": "fast"}"#, 400, "fast"),
         ("GET /api/users", "", 401, "role admin"),
         ("DELETE /api/users/guest", "", 401, "role admin"),
-        ("PUT /api/permissions/%2F/ann", "{}", 400, "no permissions"),
+        ("PUT /api/permissions/%2F/ann", "{}", 401, "role admin"),
         ("PUT /api/parameters/shovel/%2F/move", "{}", 400, "shovels"),
         ("PUT /api/vhost-limits/%2F/max-queues", "{}", 400, "no limits"),
         ("PUT /api/feature-flags/khepri_db/enable", "{}", 400, "khepri_db"),

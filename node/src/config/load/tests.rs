@@ -56,7 +56,7 @@ fn all_problems_are_reported_at_once_each_with_its_source() {
   --bootstrap-expect: bootstrap_expect: a whole number of 0 or more is expected, not \"three\"
   --set auto_create.enabled: KEY=VALUE is expected
   node.toml:1: node_id: must be 1 or more
-  node.toml:5: listeners.kafka: 0.0.0.0:9092 is reachable from other machines and clients need no login until the cluster requires one; bind 127.0.0.1, or set insecure = true (--insecure) on a trusted network
+  node.toml:5: listeners.kafka: 0.0.0.0:9092 is reachable from other machines and clients need no login until the cluster requires one; set secure = true, bind 127.0.0.1, or set insecure = true (--insecure) on a trusted network
   node.toml:12: raft.node_dead_after: must be at least three times raft.node_heartbeat (100ms)";
     let problems = load(&sources).expect_err("must be refused");
     assert_eq!(problems.to_string(), expected);
