@@ -26,7 +26,7 @@ use groups::{Groups, Outcome};
 use logins::{Attempt, Credential, Logins};
 use operation::{Action, Kind, Operation};
 use queues::{Queues, Settled, Verdict};
-use rights::{Decision, Rights};
+use rights::Decision;
 use table::Table;
 
 /// Identifies a record by its producer and its sequence number.
@@ -166,7 +166,6 @@ pub struct History {
     pub groups: Groups,
     pub queues: Queues,
     pub logins: Logins,
-    pub rights: Rights,
     /// Broken promises noticed on the way.
     pub violations: Vec<String>,
     /// Counts by name, for the summary.
@@ -296,10 +295,10 @@ impl History {
     /// Records what a node has let the tenant do.
     pub fn decision(&mut self, decision: Decision) {
         self.mix(decision.until, &format!("{decision:?}"));
-        if self.rights.rules_of(&decision).is_some() {
+        if self.logins.rights.rules_of(&decision).is_some() {
             self.count(if decision.is_admitted { "tenant admitted" } else { "tenant refused" });
         }
-        self.rights.decisions.push(decision);
+        self.logins.rights.decisions.push(decision);
     }
 
     /// Appends an event of a client's operation.

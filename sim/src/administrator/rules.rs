@@ -46,7 +46,7 @@ impl RuleMaker {
         for view in views {
             self.note_applied(at, view, history);
         }
-        if !history.rights.has_queue || !(self.next_request..WORKLOAD_END).contains(&at) {
+        if !history.logins.rights.has_queue || !(self.next_request..WORKLOAD_END).contains(&at) {
             return;
         }
         let ready = views.iter().filter(|view| view.state == State::Up && view.is_ready());
@@ -83,7 +83,7 @@ impl RuleMaker {
         let Some(image) = view.rooms.as_ref().map(|rooms| rooms.image()) else { return };
         let Some(marker) = image.security().users.get(MARKER) else { return };
         let changes = image.security().changes;
-        let applied = history.rights.applied.entry(view.node).or_default();
+        let applied = history.logins.rights.applied.entry(view.node).or_default();
         if applied.last().is_none_or(|last| last.changes < changes) {
             let number: usize = marker.tags.first().and_then(|tag| tag.parse().ok()).expect("the tag is a number");
             applied.push(Applied { at, changes, rules: self.requested[number] });

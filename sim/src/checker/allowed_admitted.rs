@@ -8,7 +8,7 @@ use crate::history::rights::{Act, Decision};
 use crate::plan::{GRACE, HEAL};
 
 pub fn check(history: &History) -> Vec<String> {
-    let rights = &history.rights;
+    let rights = &history.logins.rights;
     let mut violations = Vec::new();
     let mut awaited = if rights.has_queue { Act::ALL.to_vec() } else { Vec::new() };
     for decision @ &Decision { act, node, from, is_admitted, .. } in &rights.decisions {
@@ -31,12 +31,12 @@ mod tests {
     #[test]
     fn a_refusal_and_a_lasting_silence_are_seen() {
         let mut history = History::default();
-        history.rights.has_queue = true;
-        history.rights.applied.insert(1, vec![Applied { at: HEAL, changes: 1, rules: Rules::GENEROUS }]);
+        history.logins.rights.has_queue = true;
+        history.logins.rights.applied.insert(1, vec![Applied { at: HEAL, changes: 1, rules: Rules::GENEROUS }]);
 
         for (from, is_admitted, violations) in [(HEAL + GRACE, true, 0), (HEAL, true, 4), (HEAL + GRACE, false, 8)] {
             let decision = |act| Decision { act, node: 1, from, until: from, is_admitted };
-            history.rights.decisions = Act::ALL.map(decision).to_vec();
+            history.logins.rights.decisions = Act::ALL.map(decision).to_vec();
             assert_eq!(check(&history).len(), violations, "from {from:?}");
         }
     }

@@ -5,9 +5,10 @@ use crate::history::History;
 use crate::history::rights::Decision;
 
 pub fn check(history: &History) -> Vec<String> {
+    let rights = &history.logins.rights;
     let mut violations = Vec::new();
-    for decision @ Decision { act, node, from, .. } in history.rights.decisions.iter().filter(|one| one.is_admitted) {
-        if let Some(rules) = history.rights.rules_of(decision).filter(|rules| !rules.allow(*act)) {
+    for decision @ Decision { act, node, from, .. } in rights.decisions.iter().filter(|one| one.is_admitted) {
+        if let Some(rules) = rights.rules_of(decision).filter(|rules| !rules.allow(*act)) {
             violations.push(format!("node {node} admits {act:?} at {from:?}, against {rules:?}"));
         }
     }
@@ -27,11 +28,12 @@ mod tests {
         let generous = Applied { at: at(1), changes: 1, rules: Rules::GENEROUS };
         let revoked = Applied { at: at(5), changes: 2, rules: Rules { has_grant: false, ..Rules::GENEROUS } };
         let mut history = History::default();
-        history.rights.applied = [(1, vec![generous, revoked]), (2, vec![generous])].into();
+        history.logins.rights.applied = [(1, vec![generous, revoked]), (2, vec![generous])].into();
 
         for (node, from, violations) in [(1, 2, 0), (1, 4, 0), (1, 5, 1), (2, 5, 0)] {
             let (from, until) = (at(from), at(from + 2));
-            history.rights.decisions = vec![Decision { act: Act::Consume, node, from, until, is_admitted: true }];
+            history.logins.rights.decisions =
+                vec![Decision { act: Act::Consume, node, from, until, is_admitted: true }];
             assert_eq!(check(&history).len(), violations, "node {node} from {from:?}");
         }
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::rights::Rights;
 use crate::plan::Password;
 
 /// What a caller shows.
@@ -54,6 +55,8 @@ pub struct Attempt {
 pub struct Logins {
     pub lives: BTreeMap<Credential, Life>,
     pub attempts: Vec<Attempt>,
+    /// What a user may do once it has logged in.
+    pub rights: Rights,
 }
 
 impl Logins {

@@ -32,7 +32,7 @@ pub async fn spawn(history: &SharedHistory, rng: &mut SmallRng, tasks: &mut Join
     while declare(rng.random_range(1..=NODES)).await.is_err() {
         sleep(PAUSE).await;
     }
-    history.borrow_mut().rights.has_queue = true;
+    history.borrow_mut().logins.rights.has_queue = true;
 
     for node in 1..=MACHINES {
         for act in Act::ALL {
