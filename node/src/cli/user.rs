@@ -72,7 +72,7 @@ enum Verb {
     /// Say by regular expressions what a user may do with queues and exchanges; one that is not given stays as it is
     #[command(after_help = "Examples:
   flotilla user grant billing --read '^billing$' --write '^amq\\.default$'
-  flotilla user grant shop --vhost shop --configure '.*' --write '.*' --read '.*'
+  flotilla user grant ann --vhost shop --configure '.*' --write '.*' --read '.*'
   flotilla user grant meter --exchange readings --write '^{username}\\.'")]
     Grant {
         #[command(flatten)]
