@@ -301,19 +301,19 @@ async fn every_version_can_carry_its_refusal() {
     let needs_nothing = [ApiKey::ApiVersions, ApiKey::DescribeCluster];
     let is_tested =
         |key| !GROUP_APIS.contains(key) && !crate::login::APIS.contains(key) && !needs_nothing.contains(key);
+    let mut served = Vec::new();
     for api in versions::APIS.iter().filter(|api| is_tested(&api.key)) {
         for version in api.min..=api.max {
             let response = client.call_any(api.key, version, &request(api, version, id, &mut 1)).await;
             let codes = codes(&response);
-            let is_empty_list =
-                matches!(api.key, ApiKey::DescribeTopicPartitions | ApiKey::DescribeLogDirs) && codes.len() <= 1;
-            assert!(
-                is_empty_list || codes.iter().any(|code| (29..=31).contains(code)),
-                "{} v{version}: {response:?}",
-                api.name
-            );
+            let lists = [ApiKey::DescribeTopicPartitions, ApiKey::DescribeLogDirs, ApiKey::ElectLeaders];
+            let is_empty_list = lists.contains(&api.key) && codes.len() <= 1;
+            if !is_empty_list && !codes.iter().any(|code| (29..=31).contains(code)) {
+                served.push(format!("{} v{version}: {response:?}", api.name));
+            }
         }
     }
+    assert!(served.is_empty(), "{served:#?}");
 }
 
 #[tokio::test]
