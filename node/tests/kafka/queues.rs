@@ -354,6 +354,14 @@ async fn queues_end_by_their_own_rules() {
     drop(consumer);
     until("its end", || async { rooms.queues.queue("/", "idle").is_none().then_some(()) }).await;
 
+    let limited = Arguments { expires_ms: Some(2_000), max_length_bytes: Some(100), ..Arguments::default() };
+    let fed = declare(rooms, "fed", limited).await;
+    until("its end, since publishing is no use", || async {
+        let published = rooms.queues.publish_to(Permit::node(fed.clone()), message("more")).await;
+        (published == Err(PublishError::NotFound)).then_some(())
+    })
+    .await;
+
     let gone = declare(rooms, "gone", Arguments::default()).await;
     let mut consumer = Consumer::of(rooms, &gone, 1).await;
     rooms.queues.delete_queue(&Caller::owner(), "/", "gone").await.expect("deleted");

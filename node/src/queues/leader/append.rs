@@ -148,9 +148,9 @@ impl Queues {
         let taken = self.queue_some(&handle, &mut arrivals, None);
         Box::pin(async move {
             let outcomes = committed(&handle, taken).await;
-            // The count waits until these messages are measured, so the publisher's next command sees the limit kept.
-            if handle.rules().max_length_bytes.is_some() {
-                handle.ask(Command::Count).await;
+            // The count waits for a turn with these messages, so the publisher's next command sees the limit kept.
+            if Length::max_of(&handle.rules()).is_some() {
+                handle.ask(Command::Recount).await;
             }
             Response::Published(outcomes)
         })

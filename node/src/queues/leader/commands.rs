@@ -31,7 +31,8 @@ impl Leader {
         let now = self.now();
         let handle = self.handle.clone();
         let deadline = self.deadline(now);
-        if !matches!(command, Command::Peek { .. } | Command::View { .. } | Command::Length(_) | Command::Missing(_)) {
+        let is_own = matches!(command, Command::Length(_) | Command::Missing(_) | Command::Recount(_));
+        if !is_own && !matches!(command, Command::Peek { .. } | Command::View { .. }) {
             self.timers.used = Instant::now();
         }
         // A get or a purge must not take what a waiting consumer or a rule of the queue would have taken before it.
@@ -63,7 +64,7 @@ impl Leader {
                 }
             }
             Command::Purge(responder) => self.pending.change(Change::Purge, responder),
-            Command::Count(responder) => self.ask(Question::Count(responder)),
+            Command::Count(responder) | Command::Recount(responder) => self.ask(Question::Count(responder)),
             Command::Length(responder) => self.ask(Question::Length(responder)),
             Command::Peek { from, count, responder } => {
                 let peeked = handle.cursor(|cursor| self.deliveries.peek(cursor, from, count, now));

@@ -79,6 +79,8 @@ pub(in crate::queues) enum Command {
     Missing(Vec<i64>),
     Purge(ReplySender),
     Count(ReplySender),
+    /// A count that no client has asked for, so it is no use of the queue.
+    Recount(ReplySender),
     Length(oneshot::Sender<Length>),
     Peek {
         from: i64,
@@ -250,7 +252,8 @@ impl Command {
             | Command::Peek { responder, .. }
             | Command::Seek { responder, .. }
             | Command::Purge(responder)
-            | Command::Count(responder) => drop(responder.send(Response::NotHere)),
+            | Command::Count(responder)
+            | Command::Recount(responder) => drop(responder.send(Response::NotHere)),
             Command::View { .. } | Command::Length(_) | Command::Missing(_) => {}
         }
     }
