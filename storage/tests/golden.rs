@@ -64,6 +64,8 @@ fn values_and_their_places() {
         options.create_missing_column_families(true);
         let db = DB::open_cf(&options, old.path(), FAMILIES).unwrap();
         db.put_cf(db.cf_handle("log").unwrap(), key(), place).unwrap();
+        // Without its extent the file counts as garbage, and is swept.
+        db.put_cf(db.cf_handle("default").unwrap(), held_key, &held.1).unwrap();
         drop(db);
         std::fs::copy(folder.path().join(VALUES), old.path().join(VALUES)).unwrap();
         let engine = open(old.path()).unwrap();
