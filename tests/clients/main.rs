@@ -28,10 +28,14 @@ fn runner(cluster: &Cluster, arguments: &[&str]) -> Command {
     command
 }
 
-/// Runs client programs and shows their output. The failure message repeats the lines that failed.
 fn all_pass(arguments: &[&str]) {
+    all_pass_on(Options::default(), arguments);
+}
+
+/// Runs client programs and shows their output. The failure message repeats the lines that failed.
+fn all_pass_on(options: Options, arguments: &[&str]) {
     let _turn = turn();
-    let cluster = Cluster::start(Options::default());
+    let cluster = Cluster::start(options);
     let mut programs = runner(&cluster, arguments).stdout(Stdio::piped()).spawn().expect("tests/clients/run starts");
     let output = BufReader::new(programs.stdout.take().expect("stdout is piped"));
     let mut failed = Vec::new();
@@ -85,7 +89,8 @@ fn a_rolling_restart_moves_no_partition_for_nothing() {
 #[test]
 #[ignore = "test-all: slow"]
 fn rdkafka_passes_its_own_tests() {
-    all_pass(&["rdkafka"]);
+    // One of its tests reads records of 1970, which a check of retention would delete first.
+    all_pass_on(Options { settings: &["storage.retention_check=1h"], ..Options::default() }, &["rdkafka"]);
 }
 
 #[test]
