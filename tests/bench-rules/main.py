@@ -14,7 +14,7 @@ from confluent_kafka import OFFSET_END, Consumer, Producer, TopicPartition
 
 USERS = 1_000
 RULES = 10_000
-ROUNDS = 1_000
+ROUNDS = 2_000
 TOKEN = PASSWORD = "only-for-this-measurement"
 HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
@@ -25,7 +25,7 @@ class Node:
         self.kafka, self.admin, peer = (f"127.0.0.1:{port + step}" for step in range(3))
         callgrind = ["valgrind", "--quiet", "--tool=callgrind", "--instr-atstart=no", f"--callgrind-out-file={folder}/count"]
         listeners = [f"--kafka={self.kafka}", f"--admin={self.admin}", f"--peer={peer}", "--amqp="]
-        settings = [f"--data={folder}/data", f"--set=admin.token={TOKEN}", "--set=log.level=warn"]
+        settings = [f"--data={folder}/data", f"--set=admin.token={TOKEN}", "--set=log.level=error"]
         self.process = subprocess.Popen([*callgrind, binary, "server", *listeners, *settings])
 
     def ask(self, path: str, body: object = None) -> None:
@@ -55,12 +55,12 @@ def close(node: Node) -> None:
     """Every user may use the topic, and eight prefixes that come close to its name."""
     rules = []
     for user in (f"user{number}" for number in range(USERS)):
-        node.ask("/v1/users", {"name": user} | ({"password": PASSWORD} if user == "user500" else {}))
+        node.ask("/v1/users", {"name": user} | ({"password": PASSWORD} if user == "user0" else {}))
         rule = {"principal": f"User:{user}", "kind": "topic"}
         rules += [rule | {"operation": operation, "name": "orders"} for operation in ["read", "write"]]
         prefixes = (f"orders.{user}.{number}" for number in range(RULES // USERS - 2))
         rules += [rule | {"operation": "read", "name": prefix, "prefix": True} for prefix in prefixes]
-    for start in range(0, RULES, 500):
+    for start in range(0, len(rules), 500):
         node.ask("/v1/acls", rules[start : start + 500])
     node.ask("/v1/acls/mode", {"mode": "closed", "force": True})
 
@@ -93,7 +93,7 @@ def main() -> None:
     parser.add_argument("--binary", required=True, help="path of the flotilla to measure")
     parser.add_argument("--port", type=int, default=19600, help="first of 3 free ports (%(default)s)")
     options = parser.parse_args()
-    login = {"sasl.mechanism": "SCRAM-SHA-256", "sasl.username": "user500", "sasl.password": PASSWORD}
+    login = {"sasl.mechanism": "SCRAM-SHA-256", "sasl.username": "user0", "sasl.password": PASSWORD}
     with tempfile.TemporaryDirectory() as folder:
         node = Node(options.binary, Path(folder), options.port)
         try:
