@@ -31,6 +31,8 @@ pub struct WorksAfterHealing {
     has_looked: bool,
     /// The last time at which every group had a leader.
     led_at: Duration,
+    /// The strays of the first look, which may belong to a deletion under way, and when they must be gone.
+    suspects: Option<(Duration, Vec<String>)>,
 }
 
 impl WorksAfterHealing {
@@ -47,6 +49,14 @@ impl WorksAfterHealing {
         };
         let first = !std::mem::replace(&mut self.has_looked, true);
         let mut violations = if first || last { of_all(running) } else { Vec::new() };
+        if last {
+            violations.extend(of_all(strays));
+        } else if first {
+            self.suspects = Some((at + HANDED_OVER, of_all(strays)));
+        } else if let Some((_, suspects)) = self.suspects.take_if(|suspects| at > suspects.0) {
+            violations.extend(of_all(strays).into_iter().filter(|stray| suspects.contains(stray)));
+        }
+
         let leaderless = of_all(led);
         if leaderless.is_empty() {
             self.led_at = at;
@@ -59,7 +69,7 @@ impl WorksAfterHealing {
     }
 }
 
-/// Finds replicas that are missing, stopped, behind or misplaced.
+/// Finds replicas that are missing, stopped or behind.
 fn running(group: GroupId, replicas: &Replicas) -> Vec<String> {
     let mut violations = Vec::new();
     for node in &replicas.placed {
@@ -73,9 +83,12 @@ fn running(group: GroupId, replicas: &Replicas) -> Vec<String> {
             Some(_) => {}
         }
     }
-    let strays = replicas.running.keys().filter(|node| !replicas.placed.contains(node));
-    violations.extend(strays.map(|node| format!("group {group} runs on node {node}, where nothing places it")));
     violations
+}
+
+fn strays(group: GroupId, replicas: &Replicas) -> Vec<String> {
+    let strays = replicas.running.keys().filter(|node| !replicas.placed.contains(node));
+    strays.map(|node| format!("group {group} runs on node {node}, where nothing places it")).collect()
 }
 
 /// Whether the replicas follow no leader, or several.
@@ -156,7 +169,7 @@ mod tests {
         assert_eq!(broken(|replicas| of(replicas, 1).1 = 7), (1, 0));
         assert_eq!(broken(|replicas| of(replicas, 1).0.leader = None), (0, 1));
         assert_eq!(broken(|replicas| of(replicas, 1).0.is_leader = true), (0, 1));
-        assert_eq!(broken(|replicas| replicas.placed = (1..=2).collect()), (1, 0));
+        assert_eq!(broken(|replicas| replicas.placed = (1..=2).collect()), (0, 1));
     }
 
     #[test]
