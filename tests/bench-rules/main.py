@@ -1,5 +1,6 @@
 """Counts the instructions of a node for a produce and a fetch, while it is open, and closed with as many users and rules
-as it takes. Needs valgrind."""
+as it takes. Timers and the order of wake-ups move the total by more than rules do, so the room `access` is counted by
+itself too. Needs valgrind."""
 
 import argparse
 import json
@@ -9,6 +10,7 @@ import tempfile
 import time
 import urllib.request
 from pathlib import Path
+from typing import NamedTuple
 
 from confluent_kafka import OFFSET_END, Consumer, Producer, TopicPartition
 
@@ -17,6 +19,11 @@ RULES = 10_000
 ROUNDS = 2_000
 TOKEN = PASSWORD = "only-for-this-measurement"
 HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+
+
+class Cost(NamedTuple):
+    total: float
+    access: float
 
 
 class Node:
@@ -44,11 +51,17 @@ class Node:
     def callgrind(self, option: str) -> None:
         subprocess.run(["callgrind_control", option, str(self.process.pid)], check=True, capture_output=True)
 
-    def instructions(self) -> int:
-        """Since the count was set to zero."""
+    def cost(self) -> Cost:
+        """Of one round since the count was set to zero. A request enters `access` by two functions."""
         self.callgrind("--dump")
         dump = max(self.folder.glob("count.*"), key=lambda path: int(path.suffix[1:]))
-        return int(re.findall(r"^totals: (\d+)", dump.read_text(), re.MULTILINE)[0])
+        annotate = ["callgrind_annotate", "--inclusive=yes", "--threshold=100", str(dump)]
+        table = subprocess.run(annotate, check=True, capture_output=True, text=True).stdout.replace(",", "")
+
+        def count(name: str) -> float:
+            return int(re.findall(rf"^ *(\d+) .*{name}( |$)", table, re.MULTILINE)[0][0]) / ROUNDS
+
+        return Cost(count("PROGRAM TOTALS"), count("Access::admits") + count("Access>::demand"))
 
 
 def close(node: Node) -> None:
@@ -65,7 +78,7 @@ def close(node: Node) -> None:
     node.ask("/v1/acls/mode", {"mode": "closed", "force": True})
 
 
-def cost(node: Node, login: dict[str, str]) -> float:
+def cost(node: Node, login: dict[str, str]) -> Cost:
     """Of one record of 100 bytes, written alone and fetched by a waiting consumer."""
     common = {"bootstrap.servers": node.kafka, "log_level": 3} | login
     producer = Producer(common | {"linger.ms": 0})
@@ -82,10 +95,10 @@ def cost(node: Node, login: dict[str, str]) -> float:
     assert all(is_delivered(30) for _ in range(ROUNDS // 10))
     node.callgrind("--zero")
     assert all(is_delivered(30) for _ in range(ROUNDS))
-    instructions = node.instructions()
+    counted = node.cost()
     node.callgrind("--instr=off")
     consumer.close()
-    return instructions / ROUNDS
+    return counted
 
 
 def main() -> None:
@@ -105,7 +118,9 @@ def main() -> None:
         finally:
             node.process.terminate()
             node.process.wait()
-    print(f"instructions: open {while_open:,.0f}, closed {while_closed:,.0f}, {while_closed / while_open - 1:+.1%}")
+    for mode, (total, access) in [("open", while_open), ("closed", while_closed)]:
+        print(f"{mode}: {total:,.0f} instructions, {access:,.0f} of them in access")
+    print(f"rules add {(while_closed.access - while_open.access) / while_open.total:.1%}")
 
 
 if __name__ == "__main__":
