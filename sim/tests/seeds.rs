@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 const FIRST_SEEDS: u64 = 20;
+const LAST_SEED: u64 = 500;
 
 /// Runs a command of the simulation; its output is shown if it fails.
 fn succeeds(arguments: &[&str]) -> bool {
@@ -31,7 +32,7 @@ fn the_first_seeds_keep_every_promise() {
 #[test]
 #[ignore = "test-long: slow"]
 fn further_seeds_keep_every_promise() {
-    sweep(&format!("{}..500", FIRST_SEEDS + 1));
+    sweep(&format!("{}..{LAST_SEED}", FIRST_SEEDS + 1));
 }
 
 #[test]
@@ -47,6 +48,7 @@ fn sweep(seeds: &str) {
 }
 
 /// A line begins with the seed, and then names its schedule or a planted bug; `make sim-mutants` runs those.
+/// A seed without its schedule drifts with the code and is as good as any other, so only `make test-long` runs it.
 #[test]
 #[ignore = "test-all: slow"]
 fn seeds_that_once_failed_pass() {
@@ -57,8 +59,9 @@ fn seeds_that_once_failed_pass() {
         let (seed, file) = line.trim().split_once(' ').unwrap_or((line.trim(), ""));
         let file = folder.join(file).display().to_string();
         let schedule = if file.ends_with(".jsonl") { vec!["--schedule", &file] } else { Vec::new() };
-        if schedule.is_empty() && seed.parse().is_ok_and(|seed: u64| seed <= FIRST_SEEDS) {
-            continue; // The first sweep runs it.
+        let is_swept = seed.parse().is_ok_and(|seed: u64| seed <= LAST_SEED);
+        if schedule.is_empty() && (is_swept || std::env::var_os("FLOTILLA_LONG").is_none()) {
+            continue;
         }
         assert!(succeeds(&[&["seed", seed], schedule.as_slice()].concat()), "{line} fails again");
     }
