@@ -6,6 +6,7 @@ use wire::amqp;
 use wire::compression::Compression;
 use wire::kafka::messages::{AnyRequest, AnyResponse};
 use wire::kafka::{ApiKey, batch, frame, produce_legacy};
+use wire::resp;
 use wire::sasl::{Hash, Keys, Plain, scram};
 
 /// Cap of every decompression here.
@@ -174,4 +175,33 @@ fn walk(table: &amqp::Table) {
     }
     let again = builder.build().expect("a decoded table encodes");
     assert_eq!(again.iter().count(), table.iter().count());
+}
+
+/// Bytes as a Redis connection receives them, at once and one by one: both ways give the same requests.
+pub fn resp(bytes: &[u8]) {
+    assert_eq!(resp_requests(bytes, bytes.len().max(1)), resp_requests(bytes, 1));
+}
+
+/// The words of all requests as they are encoded again, and the error that ends them.
+fn resp_requests(bytes: &[u8], step: usize) -> (Vec<u8>, Option<resp::Error>) {
+    let limits = resp::Limits { words: 1 << 16, word_bytes: 16 << 20, bytes: 17 << 20 };
+    let mut decoder = resp::Decoder::default();
+    let mut input = BytesMut::new();
+    let mut written = Vec::new();
+    for some in bytes.chunks(step) {
+        input.extend_from_slice(some);
+        while let Some(request) = decoder.next(&mut input, limits).transpose() {
+            let words = match request {
+                Ok(request) => request.words,
+                Err(error) => return (written, Some(error)),
+            };
+            assert!(resp::Command::of(&words).map_or(0, |command| command.keys_in(&words).len()) < words.len());
+
+            let start = written.len();
+            resp::Reply::array(words.clone()).put(&mut written, resp::Protocol::Resp2);
+            let again = resp::Decoder::default().next(&mut BytesMut::from(&written[start..]), limits);
+            assert_eq!(again.expect("our own request").expect("a whole request").words, words);
+        }
+    }
+    (written, None)
 }

@@ -154,6 +154,11 @@ fn decompression() {
 }
 
 #[test]
+fn resp() {
+    run("resp", targets::resp, 0, None, 0);
+}
+
+#[test]
 fn sasl() {
     run("sasl", targets::sasl, 0, None, 0);
 }
