@@ -5,7 +5,7 @@ TARGET = $(or $(CARGO_TARGET_DIR),target)
 # `sim` is built by itself: cargo unifies features across a workspace build, and the simulation must not link RocksDB.
 PRODUCT = --workspace --exclude sim
 
-.PHONY: dev build package image manifests release check unit test test-rest test-all test-long verify fix bench bench-growth bench-rules bench-peers sim sim-seed sim-shrink bootstrap sim-mutants
+.PHONY: dev build package image manifests release check unit test test-rest test-all test-long verify fix bench bench-growth bench-order bench-rules bench-peers sim sim-seed sim-shrink bootstrap sim-mutants
 
 # Cargo would compile RocksDB too, but without showing progress.
 bootstrap:
@@ -43,8 +43,9 @@ manifests:
 # The formatter, the linters and the laws of tests/tidy. Changes nothing.
 check: bootstrap
 	@deploy/bootstrap check
-	shellcheck tests/clients/login.sh $$(grep -rlE '^#!.*sh$$' deploy .ci tests/manual)
-	pyflakes3 tests/bench-rules tests/deploy tests/manual tests/security tests/baseline/client tests/clients/python/login.py tests/clients/python/rights.py
+	shellcheck tests/clients/login.sh tests/clients/redis-cli.sh $$(grep -rlE '^#!.*sh$$' deploy .ci tests/manual)
+	pyflakes3 tests/bench-rules tests/deploy tests/manual tests/security tests/baseline/client tests/clients/python/login.py tests/clients/python/rights.py \
+	  tests/bench-growth tests/bench-peers/run tests/bench-peers/*.py tests/clients/python/redis_*.py tests/clients/python/order_*.py tests/clients/python/pika_streams.py
 	tests/manual/vet
 	cargo fmt --all --check
 	@cargo clippy --locked $(PRODUCT) --all-targets -- -D warnings
@@ -83,12 +84,18 @@ bench-growth: build
 	@deploy/bootstrap test
 	@tests/clients/run --python $(abspath tests/bench-growth/main.py) --binary $(abspath $(TARGET))/release/flotilla $(ARGS)
 
+# Twenty workers with order by key beside a single active consumer, when a message takes 10 ms.
+bench-order: build
+	@deploy/bootstrap test
+	@tests/clients/run --python $(abspath tests/bench-growth/order.py) --binary $(abspath $(TARGET))/release/flotilla
+
 # The instructions of a produce and a fetch, without rules and with the most that a cluster takes. Needs valgrind.
 bench-rules: build
 	@deploy/bootstrap test
 	@tests/clients/run --python $(abspath tests/bench-rules/main.py) --binary $(abspath $(TARGET))/release/flotilla
 
-# Flotilla beside Apache Kafka, NATS and RabbitMQ, in one run; rewrites the tables of docs/performance.md. About 12 minutes.
+# Flotilla beside Apache Kafka, NATS, RabbitMQ and Valkey, in one run; rewrites the tables of docs/performance.md. About 14 minutes.
+# ARGS='--table streams' makes one table.
 bench-peers: build
 	@deploy/bootstrap peers
 	@FLOTILLA_BINARY=$(abspath $(TARGET))/release/flotilla tests/bench-peers/run $(ARGS)

@@ -142,11 +142,13 @@ groups:
           summary: "{{ $value }} internal checks have failed on {{ $labels.instance }}. That is a bug: report it with the errors in the node's log. A restart resets the count."
           runbook: docs/runbook.md#a-node-reports-a-bug
       - alert: GroupLagSeconds
-        expr: max by (cluster_id, group, topic) (flotilla_consumer_group_lag_seconds * on (job, instance) group_left (cluster_id) flotilla:node) > 300
+        expr: |
+          max by (cluster_id, group, topic) (flotilla_consumer_group_lag_seconds * on (job, instance) group_left (cluster_id) flotilla:node) > 300
+          or max by (cluster_id, cursor, topic) (flotilla_cursor_lag_seconds * on (job, instance) group_left (cluster_id) flotilla:node) > 300
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: "Group {{ $labels.group }} has left records of {{ $labels.topic }} unread for {{ $value }} s. `flotilla group describe {{ $labels.group }}` says which member reads them."
+          summary: "{{ if $labels.group }}Group {{ $labels.group }} has left records of {{ $labels.topic }} unread for {{ $value }} s. `flotilla group describe {{ $labels.group }}` says which member reads them.{{ else }}A message of {{ $labels.topic }} has waited {{ $value }} s for cursor {{ $labels.cursor }}. `flotilla cursor ls {{ $labels.topic }}` says whether it is unread or pending.{{ end }}"
           runbook: docs/runbook.md#a-group-falls-behind
       - alert: GroupLagGrowing
         expr: |
@@ -166,6 +168,20 @@ groups:
         annotations:
           summary: "Group {{ $labels.group }} has records to read and no member to read them."
           runbook: docs/runbook.md#a-group-falls-behind
+      - alert: CursorLostMessages
+        expr: sum by (cluster_id, cursor, topic) (increase(flotilla_cursor_lost_total[10m]) * on (job, instance) group_left (cluster_id) flotilla:node) > 0
+        for: 0m
+        labels: { severity: ticket }
+        annotations:
+          summary: "Retention or a trim has deleted messages of {{ $labels.topic }} that cursor {{ $labels.cursor }} had not read. `flotilla cursor ls` counts them: keep records longer, or set the rule `pins`."
+          runbook: docs/runbook.md#a-cursor-loses-messages
+      - alert: CursorDeadLettersWait
+        expr: sum by (cluster_id, cursor, topic) (flotilla_cursor_dead_letters_waiting * on (job, instance) group_left (cluster_id) flotilla:node) > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $value }} dead letters of cursor {{ $labels.cursor }} on {{ $labels.topic }} cannot leave, and keep its log from shrinking. `flotilla cursor ls` names their topic: create it, or give it a leader."
+          runbook: docs/runbook.md#dead-letters-wait
       - alert: QueueBacklog
         expr: |
           sum by (cluster_id, vhost, queue) (flotilla_queue_messages_ready * on (job, instance) group_left (cluster_id) flotilla:node) > 10000

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::record::BadBatch;
+use crate::stream::{IdRefusal, Position};
 
 /// The outcome of appending one batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,9 +21,11 @@ pub enum AppendReply {
     },
     /// Refused; the batch took no offset.
     Err(AppendError),
+    /// Takes the place of `Ok` and `Duplicate` for a writer that has asked for the id.
+    Identified { position: Position, is_new: bool },
 }
 
-/// Why a batch got no offset. The first five map to Kafka error codes; the others concern only queues.
+/// Why a batch got no offset. The first five map to Kafka error codes; the others concern only queues and streams.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum AppendError {
     /// OUT_OF_ORDER_SEQUENCE_NUMBER: a batch of this producer before this one is missing.
@@ -56,6 +59,8 @@ pub enum AppendError {
     /// An earlier dead letter is missing, or the queue has too many sources. The source must retry.
     #[error("a letter before this one is missing")]
     EarlyLetter,
+    #[error(transparent)]
+    Id(#[from] IdRefusal),
 }
 
 impl From<BadBatch> for AppendError {

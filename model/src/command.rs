@@ -23,7 +23,7 @@ pub enum Tag {
     Blank = 0,
     /// A change of the Raft group's members.
     Membership = 1,
-    /// Record batches. In version 1 a last part follows with the metadata of queue messages (`cursor::MessageMeta`).
+    /// Record batches. From version 1 on, a last part holds the metadata of queue messages (`cursor::MessageMeta`).
     Append = 2,
     /// Moves the log start offset (Kafka's DeleteRecords).
     LogStart = 3,
@@ -35,6 +35,8 @@ pub enum Tag {
     Relocate = 6,
     /// A command of a coordinator shard, encoded by `storage::codec`.
     Coordinator = 9,
+    /// Commands for the log's stream and named cursors (`stream::Batch`), encoded by `storage::codec`.
+    StreamBatch = 10,
 }
 
 impl Tag {
@@ -48,6 +50,7 @@ impl Tag {
             5 => Ok(Tag::CursorBatch),
             6 => Ok(Tag::Relocate),
             9 => Ok(Tag::Coordinator),
+            10 => Ok(Tag::StreamBatch),
             other => Err(Error::Tag(other)),
         }
     }
@@ -318,7 +321,7 @@ mod tests {
 
     #[test]
     fn entries_with_unknown_tags_are_kept_and_not_understood() {
-        for tag in (7..=255u8).filter(|tag| *tag != Tag::Coordinator as u8) {
+        for tag in (7..=255u8).filter(|tag| ![Tag::Coordinator as u8, Tag::StreamBatch as u8].contains(tag)) {
             let mut head = Payload::blank(0).head[..20].to_vec();
             head[1] = tag;
             let crc = crc32c::crc32c(&head);

@@ -66,6 +66,19 @@ pub fn held_back<'a>(
     (!machine.is_covered_by(mark)).then_some((*mark, left))
 }
 
+/// For a log with a stream or named cursors: returns the checkpoint up to which it can go once its present records are
+/// moved, and a low estimate of their bytes. That frees removed records and the commands of cursors.
+pub fn present<'a>(machine: &PartitionMachine, marks: impl Iterator<Item = &'a Mark>) -> Option<(Mark, u64)> {
+    let stream = machine.stream();
+    let mark = marks.last().filter(|mark| stream.cost_since(0) > 0 && !machine.is_covered_by(mark))?;
+    let begin = machine.log_start();
+    let offsets = u128::try_from(mark.next_offset - begin).ok().filter(|offsets| *offsets > 0)?;
+
+    let in_place = machine.in_place_bytes(Some(mark)).saturating_sub(stream.cost_since(begin.max(machine.clean().end)));
+    let left = u128::from(machine.moved_bytes() + in_place) * u128::from(stream.count(begin, mark.next_offset)) / offsets;
+    Some((*mark, u64::try_from(left).unwrap_or(u64::MAX)))
+}
+
 impl Rules {
     /// The part of the log that may be compacted at `now_ms`. `marks` are its checkpoints, oldest first.
     pub fn work<'a>(

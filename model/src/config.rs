@@ -12,7 +12,7 @@ pub use broker::BROKER_KEYS;
 pub use group::{CLIENT_METRICS_KEYS, GROUP_KEYS};
 pub use hints::{BROKER_HINTS, HOURS_KEYS, REAUTH_KEY, UNKNOWN_BROKER_KEY};
 pub use own::{OWN_KEYS, RECLAIM_HISTORY, THREE_FOR_TWO};
-pub use topic::TOPIC_KEYS;
+pub use topic::{REDIS_VALUE, TOPIC_KEYS};
 
 use crate::limits;
 

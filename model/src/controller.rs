@@ -49,6 +49,7 @@ pub use replicas::{AlterReplicas, Partition, ReplicaChange, ReportReplicas, Want
 pub use retired::Retirements;
 use security::SecurityChange;
 pub use topics::{CreateTopics, CreatedTopic, DeleteTopics, DeletedTopic, NewTopic, TopicRef};
+use topology::StreamSwitch;
 pub use topology::{TopologyCommand, TopologyError};
 
 /// A command of the controller. Variants are only ever added at the end: their order is on disk.
@@ -94,6 +95,7 @@ pub enum Command {
     Begin(Named<FirstLevel>),
     /// Users, the CA and the switches.
     Secure(Named<Vec<SecurityChange>>),
+    SwitchStreams(Named<StreamSwitch>),
 }
 
 /// The reply to the proposer of a command.
@@ -118,7 +120,7 @@ pub enum Outcome {
     /// Of DeleteTopics.
     Deleted(Vec<Result<DeletedTopic, Error>>),
     /// Of CreatePartitions, AlterConfigs, IncrementalAlterConfigs, AlterReplicas, ReportReplicas, UpdateFeatures,
-    /// Upgrade, Begin and Secure.
+    /// Upgrade, Begin, Secure and SwitchStreams.
     Each(Vec<Result<(), Error>>),
     /// Of AllocateProducerIds.
     ProducerIds(Result<ProducerIdBlock, Error>),
@@ -288,6 +290,7 @@ impl Image {
             Command::Upgrade(update) => any_ok(self.update_features(update, &FEATURES), Outcome::Each),
             Command::Begin(Named(first)) => (self.begin(first), Outcome::Each(vec![Ok(())])),
             Command::Secure(Named(changes)) => any_ok(self.secure(changes), Outcome::Each),
+            Command::SwitchStreams(Named(switch)) => (self.switch_streams(switch), Outcome::Each(vec![Ok(())])),
             Command::ReportReplicas(report) => (self.report_replicas(&report), Outcome::Each(vec![Ok(())])),
             Command::Operate(operate) => {
                 let result = self.operate(operate, now_ms);

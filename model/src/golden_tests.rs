@@ -15,6 +15,7 @@ use crate::ids::GroupId;
 use crate::partition::{MovedBatch, Out, PartitionMachine, Relocation};
 use crate::record::{NO_HORIZON, sample_batch, sample_facts, thinned_batch};
 use golden::{Golden, variants};
+use crate::stream::{Id, WantedId};
 
 const NOW: i64 = 1_700_000_000_000;
 
@@ -33,6 +34,7 @@ fn meta() -> MessageMeta {
         letter: Some(DeadLetterMeta { source, number: 9, lowest: 8 }),
         once: Some(Once { until: NOW, key: 1 << 127 | 2 }),
         surplus: true,
+        id: None,
     }
 }
 
@@ -49,7 +51,7 @@ fn entry(tag: Tag) -> Payload {
         Tag::Append => Payload::append(NOW, vec![batch(2), batch(1)]),
         Tag::LogStart => Payload::log_start(NOW, 1),
         Tag::Relocate => relocation().payload(NOW),
-        Tag::Membership | Tag::Controller | Tag::CursorBatch | Tag::Coordinator => command(),
+        Tag::Membership | Tag::Controller | Tag::CursorBatch | Tag::Coordinator | Tag::StreamBatch => command(),
     }
 }
 
@@ -80,10 +82,16 @@ fn entries() {
             CursorBatch: Tag::CursorBatch;
             Relocate: Tag::Relocate;
             Coordinator: Tag::Coordinator;
+            StreamBatch: Tag::StreamBatch;
         });
         let queue = pin_payload(golden, "Append with notes", &queue_entry());
         let appended = queue.appended(&queue.header().unwrap()).unwrap();
         assert_eq!((appended.batches, appended.metas), (&[batch(1), batch(1)][..], vec![meta()]));
+        let ids = [WantedId::Next, WantedId::InMs(300), WantedId::Exactly(Id { ms: 300, seq: 2 })];
+        let metas = Vec::from_iter((0..).zip(ids).map(|(ordinal, id)| MessageMeta { ordinal, id: Some(id), ..meta() }));
+        let with_ids = Payload::append_queue(NOW, Flags::AMQP, vec![batch(1); 3], &metas);
+        let with_ids = pin_payload(golden, "Append with ids", &with_ids);
+        assert_eq!(with_ids.appended(&with_ids.header().unwrap()).unwrap().metas, metas);
         let moved = pin_payload(golden, "Relocate of a compacted range", &relocation().payload(NOW));
         assert_eq!(Relocation::read(&moved), Some(relocation()));
     });

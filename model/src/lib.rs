@@ -28,6 +28,7 @@ pub mod record;
 pub mod retention;
 pub mod shared;
 pub mod size;
+pub mod stream;
 pub mod tally;
 
 pub use ids::{GroupId, NodeId, PartitionIndex, ReplicaId, StoreId, TopicId};

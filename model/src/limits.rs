@@ -135,8 +135,8 @@ pub const PRODUCERS_PER_PARTITION_MAX: usize = 10_000;
 /// Expired producers dropped by one apply, so that no single apply stalls.
 pub const PRODUCER_EXPIRE_PER_APPLY_MAX: usize = 64;
 
-/// Bytes of a cursor's per-message state: ten for each time. Beyond it no state is added, but
-/// messages can still be acknowledged. A checkpoint holds it all, encoded at most 1.5 times as large.
+/// Bytes of the per-message state of a log's queue, stream and named cursors together: ten for each time. Beyond it no
+/// state is added, but messages can still be acknowledged. A checkpoint holds it all, at most 1.5 times as large.
 pub const CURSOR_BYTES_MAX: usize = 80 * 1024 * 1024;
 /// Bytes of a cursor from which its leader appends no message with a time or a priority. The rest is for draining.
 pub const CURSOR_BYTES_PUBLISHED: usize = 72 * 1024 * 1024;
@@ -145,8 +145,19 @@ pub const CURSOR_BYTES_PUBLISHED: usize = 72 * 1024 * 1024;
 pub const CURSOR_BYTES_FAILED: usize = 78 * 1024 * 1024;
 /// The most that one message adds to a cursor's state: a chunk and two blocks, or a dead letter.
 pub const CURSOR_MESSAGE_BYTES: usize = 448;
-/// Cursors on one log: a queue has one. More would need checkpoints in several parts, or less memory for each cursor.
+/// Cursors without a name on one log: that of its queue.
 pub const CURSORS_PER_LOG_MAX: usize = 1;
+/// Named cursors of one log: each is a source in the inboxes of its dead letters' targets.
+pub const NAMED_CURSORS_MAX: usize = 1_024;
+/// Bytes of the name of a cursor or of its consumer.
+pub const CURSOR_NAME_BYTES_MAX: usize = 1_024;
+/// Bytes of one named cursor, about 200,000 pending messages, and of all that a log has.
+pub const NAMED_CURSOR_BYTES_MAX: usize = 16 * 1024 * 1024;
+pub const NAMED_CURSORS_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// Bytes that takes leave free, so that a new consumer can claim a full cursor's messages, and dead letters can leave.
+pub const CURSOR_BYTES_SPARE: usize = 256 * 1024;
+/// Bytes of a stream's runs of ids, removed offsets and deduplication keys: about a million ids that writers choose.
+pub const STREAM_BYTES_MAX: usize = CURSOR_BYTES_MAX - NAMED_CURSORS_BYTES_MAX;
 /// Records of one publish that carry per-message metadata: as many as fit into an entry of usual batches.
 pub const CURSOR_FACTS_MAX: usize = 64 * 1024;
 /// Messages that one settlement releases or sends to dead letters, so that no apply stalls.
@@ -160,6 +171,14 @@ pub const CONSUMER_HELD_SHARE: usize = 20_000;
 /// Unacknowledged messages of a queue from which no consumer gets more than its share. A gateway names all that it
 /// holds to a new leader in one request of 16 MiB, with up to 23 bytes for a message.
 pub const QUEUE_HELD_MAX: usize = 500_000;
+/// Unsettled messages whose keys a cursor with order by key knows, at about 100 bytes each; and those of all cursors
+/// that a node leads.
+pub const KEY_WINDOW_MAX: usize = 64 * 1024;
+pub const KEY_WINDOWS_MAX: usize = 16 * KEY_WINDOW_MAX;
+/// The messages that a window may have when the node's budget is spent, so that no cursor stops another.
+pub const KEY_WINDOW_MIN: usize = 64;
+/// The keys that a window reads at a time.
+pub const KEY_READ_MAX: usize = 1_024;
 /// Elapsed delays that one apply clears, so that no apply stalls.
 pub const CURSOR_WAKE_PER_APPLY_MAX: usize = 1_024;
 /// Virtual hosts of a cluster.
@@ -210,6 +229,7 @@ const _: () = assert!(
 );
 const _: () = assert!(CURSOR_FACTS_MAX <= CURSOR_SETTLE_MAX);
 const _: () = assert!(DEAD_TARGETS_MAX <= TARGETS_MAX);
+const _: () = assert!(KEY_WINDOW_MIN < KEY_READ_MAX && KEY_READ_MAX < KEY_WINDOW_MAX);
 const _: () = assert!(SEGMENT_BYTES_MIN < SEGMENT_BYTES_MAX);
 const _: () = assert!(AUTO_CREATED_PER_ENTRY_MAX < TOPICS_MAX);
 const _: () = assert!(OPERATIONS_KEPT > 0 && OPERATIONS_KEPT * OPERATION_MOVES_KEPT <= OPERATION_MOVES_MAX);

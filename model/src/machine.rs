@@ -6,7 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::cursor::{CursorRefusal, ackset};
-use crate::{controller, coordinator, partition};
+use crate::{controller, coordinator, partition, stream};
 
 pub use crate::append::{AppendError, AppendReply};
 pub use crate::apply::{At, Effect};
@@ -24,6 +24,7 @@ pub enum Reply {
     Dead(DeadReason),
     Relocated(bool),
     Cursors(Vec<Result<ackset::Reply, CursorRefusal>>),
+    Stream(Vec<Result<stream::Reply, stream::Refusal>>),
 }
 
 impl From<partition::Reply> for Reply {
@@ -35,6 +36,7 @@ impl From<partition::Reply> for Reply {
             partition::Reply::Dead(reason) => Reply::Dead(reason),
             partition::Reply::Relocated(took_effect) => Reply::Relocated(took_effect),
             partition::Reply::Cursors(replies) => Reply::Cursors(replies),
+            partition::Reply::Stream(replies) => Reply::Stream(replies),
         }
     }
 }

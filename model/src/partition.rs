@@ -10,12 +10,14 @@ mod moved;
 mod read;
 mod reply;
 mod rows;
+mod streams;
 mod verify;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+pub use crate::stream::Extent;
 pub use checkpoint::{Checkpoint, Mark};
-use cursors::{Cursors, Extent};
+use cursors::Cursors;
 pub use history::History;
 use moved::MovedTable;
 pub use moved::{MovedBatch, Relocation, moved_batches};
@@ -30,6 +32,7 @@ use crate::invariants::{self, InvariantId};
 use crate::planted::{self, Bug};
 use crate::producer::Producers;
 use crate::record::BATCH_HEADER_BYTES;
+use crate::stream::{self, Stream};
 use crate::{check, limits};
 
 /// The replicated machine of one topic partition.
@@ -42,6 +45,13 @@ pub struct PartitionMachine {
     producers: Producers,
     moved: MovedTable,
     cursors: Cursors,
+    stream: Stream,
+}
+
+/// The body of an entry of commands, which the host decodes.
+enum Decoded {
+    Cursors(Batch),
+    Stream(stream::Batch),
 }
 
 impl PartitionMachine {
@@ -53,8 +63,20 @@ impl PartitionMachine {
     pub fn restore(rows: impl Iterator<Item = Write>) -> Self {
         let mut machine = Self::default();
         let mut cursors = cursors::Restored::default();
-        rows.filter_map(|row| cursors.put(row)).for_each(|row| machine.put(row));
+        let mut stream = stream::Restored::default();
+        for row in rows.filter_map(|row| cursors.put(row)) {
+            match row {
+                Write::Stream(row) => stream.put(row),
+                row => machine.put(row),
+            }
+        }
+
         machine.cursors = cursors.finish();
+        match stream.finish() {
+            Ok(stream) => machine.stream = stream,
+            Err(broken) => machine.cursors.broken = Some(broken),
+        }
+        machine.cursors.reserve(machine.stream.bytes());
         machine.sparse.make_contiguous().sort_unstable_by_key(|point| point.index);
         machine
     }
@@ -67,6 +89,15 @@ impl PartitionMachine {
     /// Like [`Self::apply`], for an entry that may be a cursor batch.
     /// `batch` is its decoded body, or `None` if decoding failed.
     pub fn apply_decoded(&mut self, at: At, payload: &Payload, batch: Option<Batch>, out: &mut Out) -> Reply {
+        self.apply_entry(at, payload, batch.map(Decoded::Cursors), out)
+    }
+
+    /// Like [`Self::apply_decoded`], for a stream batch.
+    pub fn apply_stream(&mut self, at: At, payload: &Payload, batch: Option<stream::Batch>, out: &mut Out) -> Reply {
+        self.apply_entry(at, payload, batch.map(Decoded::Stream), out)
+    }
+
+    fn apply_entry(&mut self, at: At, payload: &Payload, batch: Option<Decoded>, out: &mut Out) -> Reply {
         let State { applied_index, applied_term, next_offset, log_start, .. } = self.state;
         let in_order = at.index > applied_index && at.term >= applied_term;
         if !check!(in_order, AppliedMonotonic, "{at:?} after {applied_term}/{applied_index}") {
@@ -82,6 +113,7 @@ impl PartitionMachine {
         if matches!(reply, Reply::Dead(_)) {
             invariants::count(InvariantId::DeadEntry);
         }
+        self.finish_stream(out);
         self.forget_unread(out);
         self.moved.caught_up_to(at.index, out);
         self.state.applied_index = at.index;
@@ -99,15 +131,19 @@ impl PartitionMachine {
         reply
     }
 
-    fn apply_tag(&mut self, at: At, header: Header, payload: &Payload, batch: Option<Batch>, out: &mut Out) -> Reply {
+    fn apply_tag(&mut self, at: At, header: Header, payload: &Payload, batch: Option<Decoded>, out: &mut Out) -> Reply {
         match header.tag {
             _ if usize::from(header.version) >= header.tag.levels().len() => {
                 Reply::Dead(DeadReason::Header(format!("version {}", header.version)))
             }
             Tag::Blank | Tag::Membership => Reply::None,
-            Tag::Append | Tag::CursorBatch if !payload.fits() => Reply::Dead(DeadReason::TooLarge),
+            Tag::Append | Tag::CursorBatch | Tag::StreamBatch if !payload.fits() => Reply::Dead(DeadReason::TooLarge),
             Tag::Append => self.append(at, header, payload, out),
-            Tag::CursorBatch => self.run_cursors(at, payload, batch, out),
+            Tag::CursorBatch | Tag::StreamBatch => match (header.tag, batch) {
+                (Tag::CursorBatch, Some(Decoded::Cursors(batch))) => self.run_cursors(at, payload, batch, out),
+                (Tag::StreamBatch, Some(Decoded::Stream(batch))) => self.run_stream(at, payload, batch, out),
+                _ => Reply::Dead(DeadReason::Body),
+            },
             Tag::LogStart => self.move_log_start(at, payload, out),
             Tag::Relocate if !payload.fits() => Reply::Dead(DeadReason::TooLarge),
             Tag::Relocate => self.relocate(at, payload, out),
@@ -115,13 +151,12 @@ impl PartitionMachine {
         }
     }
 
-    fn run_cursors(&mut self, at: At, payload: &Payload, batch: Option<Batch>, out: &mut Out) -> Reply {
-        let Some(batch) = batch else { return Reply::Dead(DeadReason::Body) };
+    fn run_cursors(&mut self, at: At, payload: &Payload, batch: Batch, out: &mut Out) -> Reply {
         self.state.log_bytes = self.state.log_bytes.saturating_add(payload.len() as u64);
         Reply::Cursors(self.cursors.run(at, self.extent(), batch, out))
     }
 
-    fn extent(&self) -> Extent {
+    pub fn extent(&self) -> Extent {
         Extent { start: self.state.log_start, next: self.state.next_offset }
     }
 
@@ -157,12 +192,16 @@ impl PartitionMachine {
         if asked < 0 || asked > high_watermark {
             return Reply::Dead(DeadReason::LogStartOutOfRange { asked, high_watermark });
         }
+        self.raise_log_start(at, asked, out);
+        Reply::LogStart(self.state.log_start)
+    }
+
+    fn raise_log_start(&mut self, at: At, asked: i64, out: &mut Out) {
         let before = self.state.log_start;
-        self.state.log_start = before.max(asked);
+        self.state.log_start = self.stream.move_start(before.max(asked), self.state.next_offset);
         check!(self.state.log_start >= before, LogStartMonotonic, "{before} -> {asked}");
         self.forget_epochs(out);
         self.cursors.move_start(at, self.state.log_start, out);
-        Reply::LogStart(self.state.log_start)
     }
 
     /// Drops epochs that end at or below the log start; the one that contains it begins there from now on
@@ -215,7 +254,7 @@ impl PartitionMachine {
             Write::Moved(row) => self.moved.insert(row),
             Write::MovedGone(from) => self.moved.remove(from),
             Write::Clean(clean) => self.moved.clean = clean,
-            Write::Cursor { .. } => {}
+            Write::Cursor { .. } | Write::Stream(_) => {}
             Write::Inbox { .. } | Write::InboxGone(_) | Write::Recent(_) | Write::RecentGone(_) => {}
         }
     }

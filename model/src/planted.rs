@@ -102,6 +102,15 @@ bugs! {
     StartingNodeAdmits = "a node that starts serves clients by its old image, in which the cluster is still open",
     AllowedOnceIsAllowed = "a connection keeps what it was allowed when the rules change (EMQX 10192: revoked, and still served)",
     RemovedDenyStays = "an ACL that denies is reported as removed, and stays (a client that may is refused for good)",
+    TokenIgnored = "a take that is repeated after a lost answer gets other messages (the first belong to a client that never saw them)",
+    BornIgnored = "a late command for a closed cursor reaches the next cursor of the same number",
+    StampGoesBack = "a record's id is the time of its append, though an earlier id is greater (readers pass the record over)",
+    EveryCursorPins = "retention spares what any named cursor has yet to read (one forgotten group fills the disk)",
+    CheckpointForgetsOwners = "the checkpoint that a new replica gets lacks the owners (pending messages are never delivered again)",
+    AcceptedBeforeCommit = "a named cursor's acknowledgement is answered when the leader has heard it, before it is committed",
+    KeyFreedEarly = "the next message of a key is delivered before the settlement of the last one is committed",
+    AcknowledgedUnhandled = "the library acknowledges a message before its handler has ended (auto-ack: a failed job is lost)",
+    HandlersOutliveLink = "the library lets its handlers run on after a lost connection, beside those of the next one",
 }
 
 impl Bug {

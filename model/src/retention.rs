@@ -48,6 +48,14 @@ impl Rules {
         Rules { ms, bytes, segment }
     }
 
+    /// These rules with further limits in time and in bytes. The lower limit counts.
+    #[must_use]
+    pub fn within(self, ms: Option<i64>, bytes: Option<i64>) -> Self {
+        let lower = |own: Option<i64>, other: Option<i64>| own.into_iter().chain(other).min().unwrap_or(-1);
+        let bytes = lower(self.bytes.map(u64::cast_signed), bytes);
+        Self::new(lower(self.ms, ms), bytes, self.segment.ms, self.segment.bytes.cast_signed())
+    }
+
     /// Where the log start should move to at `now_ms`, if it should: a mark's offset, or the end when everything is too
     /// old. `marks` are the checkpoints of the log, oldest first.
     pub fn log_start<'a>(

@@ -107,6 +107,7 @@ fn meta((ordinal, text): (usize, &str)) -> Option<MessageMeta> {
         letter: words.get("letter").map(letter),
         once: words.get("once").map(|key| Once { key: key.parse().unwrap(), until: words.number("until", 0) }),
         surplus: words.plain().contains(&"surplus"),
+        id: None,
     };
     (meta != MessageMeta { ordinal: ordinal as u16, ..MessageMeta::default() }).then_some(meta)
 }

@@ -7,6 +7,7 @@ mod current;
 mod error;
 pub mod message;
 mod pattern;
+mod policies;
 pub mod trace;
 
 use std::sync::Arc;
@@ -27,6 +28,7 @@ pub use ask::{AskError, Gathered};
 pub use context::Context;
 pub use error::{Error, Leader};
 pub use pattern::Pattern;
+pub use policies::Policies;
 
 /// Whether this node belongs to a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,6 +64,7 @@ pub struct Base {
     /// Whether this node belongs to a cluster.
     pub(crate) membership: watch::Receiver<Membership>,
     pub(crate) conditions: Conditions,
+    pub(crate) policies: Arc<Policies>,
     pub(crate) tasks: Tasks,
 }
 

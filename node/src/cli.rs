@@ -10,6 +10,7 @@ mod common;
 mod completion;
 mod connection;
 mod context;
+mod cursor;
 pub mod dev;
 pub mod group;
 pub mod leader;
@@ -81,6 +82,8 @@ enum Command {
     Connection(connection::Options),
     /// Consumer groups: ls, describe, reset, rebalance, remove, rm
     Group(group::Options),
+    /// Named cursors of streams and topics: ls, describe, peek, create, set, seek, redrive, rm
+    Cursor(cursor::Options),
     /// The cluster as a whole: info, health, can-stop, config, features
     Cluster(cluster::Options),
     /// Nodes: ls, describe, drain, undrain, decommission, recommission, rm
@@ -218,6 +221,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Policy(options) => on_runtime(policy::run(options)),
         Command::Connection(options) => on_runtime(connection::run(options)),
         Command::Group(options) => on_runtime(group::run(options)),
+        Command::Cursor(options) => on_runtime(cursor::run(options)),
         Command::Cluster(options) => on_runtime(cluster::run(options)),
         Command::Node(options) => on_runtime(node::run(options)),
         Command::Partition(options) => on_runtime(partition::run(options)),

@@ -19,6 +19,8 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use units::HostPort;
+
 /// A node's startup configuration.
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -74,6 +76,30 @@ pub struct Amqp {
     pub users: users::Users,
 }
 
+/// What a node can be started with besides its [`Config`]. Unlike that, this gains fields: fill it from its default.
+#[derive(Clone, Debug, Default)]
+pub struct Extras {
+    pub security: Security,
+    pub redis: Redis,
+}
+
+impl From<Security> for Extras {
+    fn from(security: Security) -> Self {
+        Self { security, ..Self::default() }
+    }
+}
+
+/// The Redis listener.
+#[derive(Clone, Debug, Default)]
+pub struct Redis {
+    /// Where to listen, if at all; port 0 takes a free port.
+    pub bind: Option<SocketAddr>,
+    /// The `host:port` to advertise instead of the bound address.
+    pub advertise: Option<String>,
+    /// Clients may delete all streams with one command.
+    pub may_flush: bool,
+}
+
 /// One listener.
 #[derive(Clone, Debug)]
 pub struct Listener {
@@ -81,6 +107,12 @@ pub struct Listener {
     pub bind: SocketAddr,
     /// The `host:port` to advertise instead of the bound address.
     pub advertise: Option<String>,
+}
+
+/// The host names and addresses by which clients reach a listener, as far as its settings tell.
+pub fn hosts_of(bind: Option<SocketAddr>, advertise: Option<&str>) -> impl Iterator<Item = String> + use<> {
+    let bound = bind.map(|bind| bind.ip()).filter(|ip| !ip.is_unspecified()).map(|ip| ip.to_string());
+    bound.into_iter().chain(advertise.and_then(|address| address.parse::<HostPort>().ok()).map(|at| at.host))
 }
 
 /// Bounds on memory and sizes; all in bytes unless the name says otherwise.
@@ -112,6 +144,8 @@ pub struct Limits {
     pub connections_max: usize,
     /// Partition replicas one node hosts at most. The controller's leader holds all nodes to its own value.
     pub partitions_max: usize,
+    /// Named cursors in the replicas of this node, a few KiB each when idle.
+    pub cursors_max: usize,
 }
 
 /// Engine settings.
@@ -197,6 +231,7 @@ impl Default for Limits {
             shard_offsets_max: model::limits::OFFSETS_PER_SHARD,
             connections_max: 10_000,
             partitions_max: 4_000,
+            cursors_max: 50_000,
         }
     }
 }

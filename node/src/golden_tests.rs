@@ -5,6 +5,7 @@ mod frames;
 mod membership;
 mod questions;
 mod queues;
+mod streams;
 mod tools;
 
 #[path = "../../tests/golden.rs"]

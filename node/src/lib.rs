@@ -18,6 +18,7 @@ pub mod client;
 pub mod cluster;
 pub mod config;
 pub mod console;
+pub mod cursors;
 #[cfg(test)]
 mod golden_tests;
 pub mod groups;
@@ -28,6 +29,7 @@ pub mod metrics;
 pub mod monitor;
 pub mod peer;
 pub mod queues;
+pub mod redis;
 pub mod rooms;
 pub mod router;
 pub mod run;

@@ -2,7 +2,9 @@
 //! Owns names, units and label bounds: a topic label takes at most `TOPICS_LABELLED_MAX` values, then `other`.
 //! Never global, never read for a decision.
 mod compaction;
+mod cursors;
 mod health;
+mod labels;
 mod queues;
 
 use std::borrow::Cow;
@@ -21,6 +23,7 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
 
 pub use self::compaction::Compaction;
+pub use self::cursors::{CursorLabel, CursorRow, Cursors};
 pub use self::health::{CertificateLabel, FindingLabel, Health, NodeLabel};
 pub use self::queues::{QueueRow, Queues};
 
@@ -133,7 +136,7 @@ pub struct Metrics {
     pub raft: Raft,
     /// Compacted topics.
     pub compaction: Compaction,
-    /// Consumer groups that are coordinated here.
+    /// Consumer groups that are coordinated here, and named cursors that are led here.
     pub lags: Lags,
     /// Queues that are led here.
     pub queues: Queues,
@@ -256,7 +259,7 @@ pub struct Storage {
     pub batches_per_entry: Histogram,
 }
 
-/// How far the consumer groups that are coordinated here are behind.
+/// How far the consumer groups that are coordinated here, and the named cursors that are led here, are behind.
 #[derive(Default)]
 pub struct Lags {
     /// Records to read.
@@ -264,10 +267,12 @@ pub struct Lags {
     /// The age of the next record to read.
     pub seconds: Family<LagLabel, Gauge<f64, AtomicU64>>,
     pub members: Family<ConsumerGroupLabel, Gauge>,
+    pub cursors: Cursors,
 }
 
 impl Lags {
     fn register(&self, registry: &mut Registry) {
+        registry.register_collector(Box::new(self.cursors.clone()));
         let registry = registry.sub_registry_with_prefix("consumer_group");
         registry.register("lag_records", "Records between the committed offset and the end", self.records.clone());
         let seconds = "Age of the oldest unconsumed record in seconds; 0 without lag";

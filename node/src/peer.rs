@@ -4,6 +4,7 @@
 pub mod channels;
 pub mod clock;
 pub mod connector;
+pub mod cursors;
 pub mod digests;
 pub mod directory;
 pub mod frame;
@@ -20,6 +21,7 @@ pub mod queues;
 pub mod refusal;
 pub mod requests;
 pub mod security;
+pub mod streams;
 pub mod tools;
 
 use std::collections::BTreeMap;

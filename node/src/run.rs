@@ -18,7 +18,7 @@ use tokio::time::sleep;
 
 use crate::actors::Tree;
 use crate::cluster::bootstrap::Ports;
-use crate::config::{Config, Security};
+use crate::config::{Config, Extras};
 use crate::peer::memory;
 use crate::rooms::Rooms;
 use crate::seams::{Seams, Stop, Stopper};
@@ -59,11 +59,12 @@ pub struct Addresses {
 }
 
 impl Addresses {
-    fn log_start(&self, config: &Config) {
+    fn log_start(&self, config: &Config, redis: Option<SocketAddr>) {
         let Self { kafka, admin, peer, amqp } = self;
         let amqp = amqp.map(tracing::field::display);
+        let redis = redis.map(tracing::field::display);
         let version = env!("CARGO_PKG_VERSION");
-        tracing::info!(version, node = config.node_id, data = ?config.data, %kafka, amqp, %admin, %peer, "flotilla starts");
+        tracing::info!(version, node = config.node_id, data = ?config.data, %kafka, amqp, redis, %admin, %peer, "flotilla starts");
     }
 
     fn ports(&self) -> Ports {
@@ -80,6 +81,7 @@ impl Addresses {
 pub struct Node {
     rooms: Rooms,
     addresses: Addresses,
+    redis_address: Option<SocketAddr>,
     /// Stops the client listeners; the peer listener must run longer.
     stopper: Stopper,
     peers_stopper: Stopper,
@@ -106,23 +108,26 @@ impl Node {
     /// # Errors
     /// The data folder or a listener cannot be used.
     pub async fn start(config: Config, seams: Seams) -> Result<Self, Error> {
-        Self::start_with(config, Security::default(), seams).await
+        Self::start_with(config, Extras::default(), seams).await
     }
 
-    /// Like [`Self::start`], with certificate files or a fixed token.
+    /// Like [`Self::start`], with certificate files, a fixed token or a Redis listener.
     ///
     /// # Errors
     /// The data folder, a listener or a certificate cannot be used.
-    pub async fn start_with(config: Config, security: Security, seams: Seams) -> Result<Self, Error> {
-        let doors::Listeners { doors, peer, addresses } = doors::bind(&config, seams.net.as_ref()).await?;
-        addresses.log_start(&config);
+    pub async fn start_with(config: Config, extras: impl Into<Extras>, seams: Seams) -> Result<Self, Error> {
+        let mut extras = extras.into();
+        let doors::Listeners { doors, peer, addresses } =
+            doors::bind(&config, &mut extras.redis, seams.net.as_ref()).await?;
+        let redis_address = extras.redis.bind;
+        addresses.log_start(&config, redis_address);
         let tasks = Tasks::default();
         let (stopper, stop) = Stop::channel();
         let (peers_stopper, peers_stop) = Stop::channel();
 
         let store = parts::open_store(&config, &seams)?;
         let peers = parts::connect_peers(&config, &seams, &store, &tasks, &peers_stop)?;
-        let parts = parts::build_rooms(config, security, &seams, store, peers, &tasks, addresses)?;
+        let parts = parts::build_rooms(config, extras, &seams, store, peers, &tasks, addresses)?;
         let background = background::spawn_tasks(&parts, peer, &stop, &peers_stop);
         let serving = doors::serve_doors(&parts.rooms, doors, &stop);
 
@@ -136,6 +141,7 @@ impl Node {
         Ok(Self {
             rooms,
             addresses,
+            redis_address,
             stopper,
             peers_stopper,
             serving,
@@ -164,6 +170,11 @@ impl Node {
             Err(_) => self.kill().await,
         }
         ended
+    }
+
+    /// Where the Redis listener is bound, if there is one.
+    pub fn redis_address(&self) -> Option<SocketAddr> {
+        self.redis_address
     }
 
     pub fn rooms(&self) -> &Rooms {

@@ -66,6 +66,11 @@ pub trait Io: AsyncRead + AsyncWrite + Send + Unpin {
     fn simulated_binding(&self) -> Option<tls::Binding> {
         None
     }
+
+    /// Whether the other end is the program that runs this node. No socket may say so: that program has all rights.
+    fn is_in_process(&self) -> bool {
+        false
+    }
 }
 
 impl<R: AsyncRead + Send + Unpin, W: AsyncWrite + Send + Unpin> Io for tokio::io::Join<R, W> {}
@@ -189,6 +194,11 @@ impl Stream {
     /// Resets the connection, discarding unsent data.
     pub fn reset(self) {
         self.io.end_by_reset(true);
+    }
+
+    /// See [`Io::is_in_process`].
+    pub fn is_in_process(&self) -> bool {
+        self.io.is_in_process()
     }
 
     /// This side's address: for an accepted connection, the one the client connected to.
@@ -395,17 +405,17 @@ impl Clock for SystemClock {
 }
 
 /// The store, within the data folder.
-#[cfg(feature = "rocks")]
+#[cfg(feature = "store")]
 const FOLDER: &str = "db";
 /// How long a store may take to close.
-#[cfg(feature = "rocks")]
+#[cfg(feature = "store")]
 const CLOSED_WITHIN: Duration = Duration::from_secs(10);
 
 /// Opens RocksDB.
-#[cfg(feature = "rocks")]
+#[cfg(feature = "store")]
 pub struct Rocks;
 
-#[cfg(feature = "rocks")]
+#[cfg(feature = "store")]
 impl Rocks {
     /// Waits, with a timeout, until a stopped node's store is closed. The process must not exit earlier.
     pub fn wait_closed(data: &Path) -> bool {
@@ -413,7 +423,7 @@ impl Rocks {
     }
 }
 
-#[cfg(feature = "rocks")]
+#[cfg(feature = "store")]
 impl EngineFactory for Rocks {
     fn open(&self, data: &Path, options: &config::Storage) -> Result<Arc<dyn storage::Engine>, storage::Error> {
         use std::os::unix::fs::PermissionsExt;
@@ -444,7 +454,7 @@ impl EngineFactory for Rocks {
     }
 }
 
-#[cfg(feature = "rocks")]
+#[cfg(feature = "store")]
 impl Seams {
     /// The real world: TCP, the machine's clocks, RocksDB.
     pub fn real() -> Self {

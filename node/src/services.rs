@@ -122,7 +122,13 @@ async fn answer(rooms: &Rooms, question: Question) -> Result<Answered, Refusal> 
         Question::Queues(only) => Answered::Queues(queues.stats_here(only)),
         Question::Channels(queue) => Answered::Channels(queues.channels_here(queue)),
         Question::HistoryBytes(queue) => Answered::HistoryBytes(queues.history_bytes_here(queue)?),
+        Question::HotKey(queue) => Answered::HotKey(Report(queues.hot_key_here(queue).await?)),
         Question::Trim(queue, before) => Answered::Trimmed(rooms.log.trim_here(queue, before).await?),
+
+        Question::NamedCursors(of) => Answered::NamedCursors(Report(queues.logs_led_here(&of.0).await)),
+        Question::CursorMessages { log, name, from, count } => {
+            Answered::CursorMessages(Report(queues.messages_here(log, &name, from, count).await?))
+        }
 
         Question::Tools(request) => Answered::Tools(answer_tools(rooms, request).await?),
     })

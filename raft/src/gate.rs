@@ -41,7 +41,7 @@ fn needed(payload: &Payload) -> Option<Level> {
         Tag::Controller => decode::<controller::Command>(&header, payload).ok()?.level(),
         Tag::Coordinator => decode::<coordinator::Command>(&header, payload).ok()?.level(),
         Tag::CursorBatch => decode::<cursor::Batch>(&header, payload).ok()?.level(),
-        Tag::Blank | Tag::Membership | Tag::Append | Tag::LogStart | Tag::Relocate => of_entry,
+        Tag::Blank | Tag::Membership | Tag::Append | Tag::LogStart | Tag::Relocate | Tag::StreamBatch => of_entry,
     };
     Some(of_entry.max(of_command))
 }

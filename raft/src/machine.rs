@@ -40,13 +40,15 @@ impl Machine {
         let at = At { index: id.index, term: id.leader_id.term, leader_ts };
         let reply = match self {
             Machine::Partition(_) if id.index == 0 => Reply::None,
-            Machine::Partition(machine) => {
-                let batch = match payload.header() {
-                    Ok(header) if header.tag == Tag::CursorBatch => decode(&header, payload).ok(),
-                    _ => None,
-                };
-                machine.apply_decoded(at, payload, batch, out).into()
-            }
+            Machine::Partition(machine) => Reply::from(match payload.header() {
+                Ok(header) if header.tag == Tag::CursorBatch => {
+                    machine.apply_decoded(at, payload, decode(&header, payload).ok(), out)
+                }
+                Ok(header) if header.tag == Tag::StreamBatch => {
+                    machine.apply_stream(at, payload, decode(&header, payload).ok(), out)
+                }
+                _ => machine.apply(at, payload, out),
+            }),
             Machine::Controller(machine) => {
                 command(payload, Tag::Controller, |command| Reply::Controller(machine.apply(at, command, out)))
             }

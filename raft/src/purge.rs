@@ -4,7 +4,7 @@
 use model::NodeId;
 use model::compaction::{self, Work};
 use model::limits::SPARSE_BYTES;
-use model::partition::History;
+use model::partition::{History, Mark};
 use model::retention::{Rules, Segment};
 
 use crate::Group;
@@ -94,6 +94,18 @@ impl Group {
                 compaction::held_back(expired, machine, checkpoints.marks())
             })
             .flatten()?;
+        self.freeing_half(&mark, left)
+    }
+
+    /// The part of a stream's log of which removed records and the commands of cursors may make up half.
+    pub fn wasteful(&self) -> Option<Work> {
+        let (mark, left) =
+            self.published().with_checkpoints(|machine, checkpoints| compaction::present(machine, checkpoints.marks()))??;
+        self.freeing_half(&mark, left)
+    }
+
+    /// The log up to `mark`, unless more than half of it would be `left` after a pass.
+    fn freeing_half(&self, mark: &Mark, left: u64) -> Option<Work> {
         let dirty_bytes = self.reader().group_bytes_upto(self.id(), mark.index);
         let work = Work { end: mark.next_offset, clean_bytes: 0, dirty_bytes, overdue: false };
         (left <= dirty_bytes / 2).then_some(work)

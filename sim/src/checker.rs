@@ -8,6 +8,9 @@ pub mod batches_whole;
 pub mod committed_durable;
 pub mod committed_stays;
 pub mod compacted_newest;
+pub mod cursor_owners;
+pub mod cursor_settled;
+pub mod cursors_apart;
 pub mod cut_link_served;
 pub mod end_linearizable;
 pub mod fork_named;
@@ -17,6 +20,7 @@ pub mod group_fenced;
 pub mod group_holds;
 pub mod group_owners;
 pub mod groups_settle;
+pub mod key_order;
 pub mod leader_per_term;
 pub mod log_start_allowed;
 pub mod members_intersect;
@@ -50,6 +54,10 @@ pub mod sample;
 pub mod sleepers_agree;
 pub mod stored_read;
 pub mod strangers_refused;
+pub mod stream_once;
+pub mod stream_order;
+pub mod streams_agree;
+pub mod streams_drain;
 pub mod users_known;
 pub mod works_after_healing;
 
@@ -90,11 +98,18 @@ pub const ALL: &[Checker] = &[
     ("S19 StrangersRefused", strangers_refused::check),
     ("S19 UsersKnown", users_known::check),
     ("S20 RevokedRefused", revoked_refused::check),
+    ("S21 StoredOnce", stream_once::check),
+    ("S21 IdsGrow", stream_order::check),
+    ("S22 CursorsApart", cursors_apart::check),
+    ("S22 AcceptedStays", cursor_settled::check),
+    ("S22 OwnersKnow", cursor_owners::check),
+    ("S23 KeysInOrder", key_order::check),
     ("L1 WorksAfterHealing", works_after_healing::fresh_writes),
     ("L2 OperationsEnd", operations_end::check),
     ("L5 GroupsSettle", groups_settle::check),
     ("L7 QueuesDrain", queues_drain::check),
     ("L9 AllowedAdmitted", allowed_admitted::check),
+    ("L10 StreamsDrain", streams_drain::check),
 ];
 
 /// Whether `with` holds for more than half of `voters`.

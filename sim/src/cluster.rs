@@ -11,7 +11,7 @@ use crate::clock::SimClock;
 use crate::disk::Disks;
 use crate::kernel::{self, Call, SimNet};
 use crate::net::Network;
-use crate::plan::{AMQP_PORT, KAFKA_PORT, NODES, PEER_PORT, Password, host};
+use crate::plan::{ADMIN_PORT, AMQP_PORT, KAFKA_PORT, NODES, PEER_PORT, Password, host};
 use crate::process::{Order, Process};
 use node::config::units::{Raw, Setting};
 use node::config::users::Users;
@@ -22,7 +22,6 @@ use node::seams::formats::Formats;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
-const ADMIN_PORT: u16 = 9640;
 /// So short that partitions fall asleep between two batches, and wake for them.
 const QUIESCE_AFTER: Duration = Duration::from_millis(150);
 /// The most system calls that queue for a kernel.

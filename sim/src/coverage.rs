@@ -43,6 +43,8 @@ pub const SOMETIMES: &[&str] = &[
     "duplicate answered with its first offset",
     "elections",
     "end refused by a leader that does not know it yet",
+    "entries claimed",
+    "entries dead-lettered",
     "former password refused",
     "group leader died between join and sync",
     "leader after all nodes were down",

@@ -8,6 +8,7 @@ pub mod operation;
 pub mod probes;
 pub mod queues;
 pub mod rights;
+pub mod streams;
 pub mod table;
 pub mod troubles;
 
@@ -27,6 +28,7 @@ use logins::{Attempt, Credential, Logins};
 use operation::{Action, Kind, Operation};
 use queues::{Queues, Settled, Verdict};
 use rights::Decision;
+use streams::Streams;
 use table::Table;
 
 /// Identifies a record by its producer and its sequence number.
@@ -124,6 +126,8 @@ impl Deleted {
 /// Every line of what happened, with its simulated time, the time of the last event, and the hash of all of it.
 #[derive(Default)]
 struct Story {
+    /// Counts by name, for the summary.
+    counts: BTreeMap<&'static str, u64>,
     lines: Vec<String>,
     elapsed: Duration,
     hash: u64,
@@ -165,11 +169,10 @@ pub struct History {
     pub table: Table,
     pub groups: Groups,
     pub queues: Queues,
+    pub streams: Streams,
     pub logins: Logins,
     /// Broken promises noticed on the way.
     pub violations: Vec<String>,
-    /// Counts by name, for the summary.
-    pub counts: BTreeMap<&'static str, u64>,
 }
 
 impl History {
@@ -354,7 +357,11 @@ impl History {
 
     /// Counts one more of `name`.
     pub fn count(&mut self, name: &'static str) {
-        *self.counts.entry(name).or_default() += 1;
+        *self.story.counts.entry(name).or_default() += 1;
+    }
+
+    pub fn counts(&self) -> &BTreeMap<&'static str, u64> {
+        &self.story.counts
     }
 
     /// The time of the last event.

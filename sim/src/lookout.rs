@@ -235,7 +235,7 @@ impl Lookout {
     }
 
     fn tell_acknowledged(&mut self, at: Duration, history: &mut History) {
-        let now = history.counts.get("records acknowledged").copied().unwrap_or_default();
+        let now = history.counts().get("records acknowledged").copied().unwrap_or_default();
         let (next, before) = self.told;
         if at >= next && now != before {
             history.tell(at, format!("{now} records are acknowledged, {} more", now - before));

@@ -26,6 +26,10 @@ pub const JOINER: u32 = 4;
 pub const KAFKA_PORT: u16 = 9092;
 /// The AMQP port of every node.
 pub const AMQP_PORT: u16 = 5672;
+/// The Redis port of every node.
+pub const REDIS_PORT: u16 = 6379;
+/// The admin port of every node.
+pub const ADMIN_PORT: u16 = 9640;
 /// The peer port of every node.
 pub const PEER_PORT: u16 = 9740;
 

@@ -2,12 +2,13 @@
 //! Dropping it kills it without a clean shutdown.
 //! Never uses turmoil: the kernel owns its sockets.
 
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
 use model::GroupId;
-use node::config::Config;
+use node::config::{Config, Extras, Redis};
 use node::rooms::Rooms;
 use node::seams::Seams;
 use parking_lot::Mutex;
@@ -15,6 +16,8 @@ use tokio::runtime::{Handle, Runtime};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
+
+use crate::plan::REDIS_PORT;
 
 /// An order from the world to a running node.
 pub enum Order {
@@ -104,7 +107,9 @@ async fn run(
     rooms: Arc<Mutex<Option<Rooms>>>,
     mut orders: mpsc::Receiver<Order>,
 ) -> Result<(), String> {
-    let mut node = node::Node::start(config, seams).await.map_err(|error| error.to_string())?;
+    let redis = Redis { bind: Some((Ipv4Addr::UNSPECIFIED, REDIS_PORT).into()), ..Redis::default() };
+    let extras = Extras { redis, ..Extras::default() };
+    let mut node = node::Node::start_with(config, extras, seams).await.map_err(|error| error.to_string())?;
     *rooms.lock() = Some(node.rooms().clone());
     let ended = loop {
         tokio::select! { biased;

@@ -1,4 +1,4 @@
-//! The simulated clients. They speak Kafka and AMQP to the real listeners, and record the results in the history.
+//! The simulated clients. They speak Kafka, AMQP and RESP to the real listeners, and record what they see.
 //! Idempotent producers fill `ledger`, which retention trims; producers that never retry fill `audit`, which
 //! DeleteRecords trims; `table` is compacted; groups read `jobs`. Readers follow and replay, monitors ask every node
 //! for end offsets, admins create, change and delete topics, and queue clients publish and consume.
@@ -14,6 +14,7 @@ pub mod process;
 pub mod produce;
 pub mod queues;
 pub mod read;
+pub mod streams;
 pub mod table;
 pub mod tenant;
 pub mod trim;
@@ -71,20 +72,19 @@ pub async fn run(seed: u64, nodes: u32, history: SharedHistory) -> turmoil::Resu
     if is_closed(seed) {
         logins::prepare(&history).await;
     }
+    let mut tasks = tokio::task::JoinSet::new();
+    // First, so that the stream is among the partitions that faults pick.
+    if streams::is_enabled(seed) {
+        tasks.spawn_local(streams::run(seed, history.clone()));
+    }
     let with_groups = groups::is_enabled(seed);
-    if with_groups {
-        groups::prepare(nodes).await;
-    }
-    for topic in TOPICS.into_iter().chain([TABLE]).chain(with_groups.then_some(JOBS)) {
-        admin::create(nodes, topic.name, topic.partitions, &configs(topic.name)).await;
-    }
+    create_topics(nodes, with_groups).await;
     let with_queues = queues::is_enabled(seed);
     if with_queues {
         queues::prepare(seed, nodes, &history).await;
     }
     history.borrow_mut().tell(now(), "the topics exist");
     let mut rng = SmallRng::seed_from_u64(seed ^ 0xC11E);
-    let mut tasks = tokio::task::JoinSet::new();
     if !with_queues {
         probes::spawn(nodes, &history, &mut rng, &mut tasks).await;
     }
@@ -135,6 +135,15 @@ pub async fn run(seed: u64, nodes: u32, history: SharedHistory) -> turmoil::Resu
     }
     read_everything(seed, nodes, history).await;
     Ok(())
+}
+
+async fn create_topics(nodes: u32, with_groups: bool) {
+    if with_groups {
+        groups::prepare(nodes).await;
+    }
+    for topic in TOPICS.into_iter().chain([TABLE]).chain(with_groups.then_some(JOBS)) {
+        admin::create(nodes, topic.name, topic.partitions, &configs(topic.name)).await;
+    }
 }
 
 async fn read_everything(seed: u64, nodes: u32, history: SharedHistory) {

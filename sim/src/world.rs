@@ -14,6 +14,7 @@ use crate::checker::backup_covers::BackupCovers;
 use crate::checker::ready::EveryNodeReady;
 use crate::checker::ready_serves::ReadyServes;
 use crate::checker::stored_read::StoredIsRead;
+use crate::checker::streams_agree::StreamsAgree;
 use crate::clock::EPOCH_MS;
 use crate::cluster::{Machine, State, View};
 use crate::disk::Disks;
@@ -135,6 +136,7 @@ impl World {
         let mut lookout = Lookout::new(EveryNodeReady::new(schedule, NODES, END));
         let mut stored = StoredIsRead::default();
         let mut backups = BackupCovers::default();
+        let mut streams = StreamsAgree::default();
         let mut ready_serves = ReadyServes::default();
         loop {
             while let Some((_, fault)) = faults.next_if(|(at, _)| *at <= self.now()) {
@@ -156,6 +158,7 @@ impl World {
             ready_serves.look(self.now(), &views, &self.network, &mut self.history.borrow_mut());
             stored.look(self.now(), &views, &mut self.history.borrow_mut());
             backups.look(self.now(), &views, &mut self.history.borrow_mut());
+            streams.look(self.now(), &views, &mut self.history.borrow_mut());
             if let Some(administrator) = &mut administrator {
                 administrator.act(self.now(), &views, &mut self.history.borrow_mut());
             }

@@ -21,7 +21,7 @@ fn succeeds(arguments: &[&str]) -> bool {
 
 #[test]
 fn a_seed_decides_everything() {
-    assert!(succeeds(&["determinism", "--seeds", "1..3"]), "a seed does not decide everything");
+    assert!(succeeds(&["determinism", "--seeds", "1..4"]), "a seed does not decide everything");
 }
 
 #[test]

@@ -11,8 +11,8 @@ mod told;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use harness::Server;
-use set::{Open, Set};
+use harness::{Server, Servers, redis};
+use set::{NODES, Open, SETTINGS, Set};
 use told::{common, lacks};
 
 const READY_WITHIN: Duration = Duration::from_secs(60);
@@ -44,9 +44,11 @@ fn open_all(ending: &str, end: fn(&mut Server)) {
     assert!(!sets.is_empty(), "no folders are stored");
     for set in sets {
         println!("{}", set.name);
-        let mut open = Open::copy(&set);
+        let mut open = Open::unpack(Servers::new(NODES, SETTINGS).with_redis(), &set.archive(), set.day());
         open.await_same(&set.told()["holds"]);
+        streams_wait_for_finalize(&open);
         open.run("go_on.py", &[]);
+        redis::run(open.servers.nodes[0].redis(), "XADD new-stream * a 1; XGROUP CREATE new-stream workers 0");
         let before = open.read();
         for id in open.servers.ids() {
             end(open.servers.node(id));
@@ -54,6 +56,14 @@ fn open_all(ending: &str, end: fn(&mut Server)) {
             open.servers.ready_within(READY_WITHIN);
         }
         open.await_same(&before);
+    }
+}
+
+/// Every stored release is below storage level 4.
+fn streams_wait_for_finalize(open: &Open) {
+    for command in ["XADD new-stream * a 1", "XGROUP CREATE new-stream workers 0 MKSTREAM"] {
+        let refusal = redis::send(&mut redis::cli(open.servers.nodes[0].redis()), command);
+        assert!(refusal.contains("flotilla cluster features finalize"), "{command}: {refusal}");
     }
 }
 

@@ -13,6 +13,7 @@ use crate::{READY_WITHIN, SAME_WITHIN};
 
 /// Nodes of every set.
 pub const NODES: u16 = 3;
+pub const SETTINGS: &[&str] = &["storage.memtable_bytes=1MiB"];
 /// The most differences that a failure shows.
 const SHOWN: usize = 40;
 
@@ -73,7 +74,7 @@ impl Open {
 
     /// Opens a copy of an archive with the clocks set to `day`.
     pub fn copy_on(archive: &Path, day: i64) -> Self {
-        Self::unpack(Servers::new(NODES, &["storage.memtable_bytes=1MiB"]), archive, day)
+        Self::unpack(Servers::new(NODES, SETTINGS), archive, day)
     }
 
     /// Like [`Self::copy_on`], with servers that the caller has prepared.

@@ -10,6 +10,7 @@ from functools import partial
 
 import backups
 import queues
+import streams
 import topics
 from cluster import GROWTH_MAX, Cluster, Cost, started
 
@@ -23,6 +24,8 @@ class Case:
     run: Callable[[Cluster, int], None]
     larger_size: int
     nodes: int = 1
+    # Earlier releases have no Redis port, and can run the other cases.
+    redis: bool = False
 
 
 CASES = {
@@ -34,6 +37,8 @@ CASES = {
     "definitions": Case(partial(queues.definitions, 1_000), 50_000),
     "declare": Case(queues.declare, 5_000),
     "unacknowledged": Case(queues.unacknowledged, 100_000),
+    "stream-groups": Case(streams.groups, 1_000, redis=True),
+    "stream-pending": Case(streams.pending, 100_000, redis=True),
     "one-group": Case(topics.one_group, 100_000),
     "members": Case(topics.members, 2_000),
     "delete-records": Case(topics.delete_records, 10_000),
@@ -43,7 +48,7 @@ CASES = {
 
 
 def measure(case: Case, size: int, options: argparse.Namespace) -> dict[str, Cost]:
-    with started(options.binary, options.port, case.nodes) as cluster:
+    with started(options.binary, options.port, case.nodes, case.redis) as cluster:
         case.run(cluster, size)
         return cluster.costs
 
@@ -79,7 +84,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("cases", nargs="*", metavar="CASE", help=f"names or their beginnings; all if none: {', '.join(CASES)}")
     parser.add_argument("--binary", required=True, help="path of the flotilla to measure")
-    parser.add_argument("--port", type=int, default=19600, help="first of 20 free ports (%(default)s)")
+    parser.add_argument("--port", type=int, default=19600, help="first of 25 free ports (%(default)s)")
     parser.add_argument("--scale", type=float, default=1.0, help="factor for all sizes, such as 0.1")
     options = parser.parse_args()
     for wanted in options.cases:

@@ -18,6 +18,8 @@ CACHE = os.path.join(os.environ.get("FLOTILLA_CACHE") or os.path.expanduser("~/.
 BINARY = os.environ.get("FLOTILLA_BINARY") or os.path.join(
     os.environ.get("CARGO_TARGET_DIR", os.path.join(ROOT, "target")), "release", "flotilla")
 LAPIN = os.path.join(CACHE, "lapin", "release", "publish-lapin")
+# deploy/bootstrap puts it there.
+VALKEY = os.path.join(os.path.dirname(CACHE), "valkey", "bin", "valkey-server")
 START_SECONDS = 90
 STOP_SECONDS = 20
 # Past the measured time: creation of topics, warm-up, the end.
@@ -101,11 +103,11 @@ class System:
                    "--bootstrap", self.bootstrap, "--replication", "3"]
         return run(command, seconds, self.environment)
 
-    def publish(self, peer, urls, window, queues, seconds):
+    def publish(self, peer, urls, window, queues, seconds, *more):
         """One run of the peers' own clients."""
         command = [os.path.join(CACHE, "publish"), peer, "--urls", ",".join(urls), "--window", str(window),
                    "--queues", str(queues), "--seconds", str(seconds), "--pids", ",".join(map(str, self.pids))]
-        return run(command, seconds, None)
+        return run([*command, *more], seconds, None)
 
     def confirmed(self, window, queues, seconds):
         """Confirmed publishes over AMQP."""
@@ -129,15 +131,15 @@ class Flotilla(System):
     """Our three processes, by `flotilla dev`."""
 
     name = "Flotilla"
+    listeners = ("kafka", "admin", "peer", "amqp")
 
     def start(self):
-        base = free_ports(12)
-        listeners = ("kafka", "admin", "peer", "amqp")
-        ports = [part for index, name in enumerate(listeners) for part in (f"--{name}-port", str(base + 3 * index))]
+        base = free_ports(3 * len(self.listeners))
+        ports = [part for index, name in enumerate(self.listeners) for part in (f"--{name}-port", str(base + 3 * index))]
         data = os.path.join(self.folder, "data")
         self.process = self.spawn([BINARY, "dev", "--plain", "--data", data, *ports], "dev.log",
                                   stdin=subprocess.PIPE, stdout=subprocess.PIPE)
-        nodes = json.loads(self.line(self.process, '{"event":"ready"'))["nodes"]
+        self.nodes = nodes = json.loads(self.line(self.process, '{"event":"ready"'))["nodes"]
         self.bootstrap = ",".join(node["kafka"] for node in nodes)
         self.urls = [f"amqp://guest:guest@{node['amqp']}/" for node in nodes]
         self.pids = [node["pid"] for node in nodes]
@@ -145,6 +147,43 @@ class Flotilla(System):
 
     def lacks(self):
         return go_programs() or lapin_program()
+
+
+class FlotillaStreams(Flotilla):
+    """The same through the Redis port of node 1, whichever node leads the stream."""
+
+    listeners = (*Flotilla.listeners, "redis")
+
+    def lacks(self) -> str:
+        return go_programs()
+
+    def stream(self, load: str, batch: int, seconds: int) -> dict[str, float]:
+        return self.publish(load, [self.nodes[0]["redis"]], 1, 1, seconds, f"--batch={batch}")
+
+
+class Valkey(System):
+    """A primary and two replicas that sync every write. Neither snapshots nor rewrites of the log slow them down."""
+
+    name = "Valkey, appendfsync always, WAITAOF 1 1"
+
+    def lacks(self) -> str:
+        return go_programs() if os.path.exists(VALKEY) else f"there is no {VALKEY}"
+
+    def start(self) -> None:
+        base = free_ports(3)
+        for node in range(3):
+            folder = os.path.join(self.folder, str(node))
+            os.mkdir(folder)
+            settings = {"bind": "127.0.0.1", "port": str(base + node), "dir": folder, "save": "", "appendonly": "yes",
+                        "appendfsync": "always", "auto-aof-rewrite-percentage": "0", "repl-diskless-sync-delay": "0"}
+            words = [word for key, value in settings.items() for word in (f"--{key}", value)]
+            role = ["--replicaof", "127.0.0.1", str(base)] if node else []
+            self.pids.append(self.spawn([VALKEY, *words, *role], f"{node}.log").pid)
+        self.urls = [f"127.0.0.1:{base}"]
+        until_it_works(lambda: self.stream("xadd", 1, 1))
+
+    def stream(self, load: str, batch: int, seconds: int) -> dict[str, float]:
+        return self.publish(load, self.urls, 1, 1, seconds, f"--batch={batch}", "--waitaof")
 
 
 class Kafka(System):
@@ -172,13 +211,14 @@ class KafkaFlush(Kafka):
     settings = ("log.flush.interval.messages=1",)
 
 
-def go_programs():
-    """The publisher and nats-server, built once; or why not."""
+def go_programs(with_nats=False):
+    """The publisher and, if wanted, nats-server, built once; or why not."""
     if not shutil.which("go"):
         return "go is not installed"
     os.makedirs(CACHE, exist_ok=True)
     module = os.path.join(HERE, "publish")
-    for program, package in (("publish", "."), ("nats-server", "github.com/nats-io/nats-server/v2")):
+    packages = {"publish": "."} | ({"nats-server": "github.com/nats-io/nats-server/v2"} if with_nats else {})
+    for program, package in packages.items():
         built = subprocess.run(["go", "build", "-o", os.path.join(CACHE, program), package], cwd=module,
                                capture_output=True, check=False)
         if built.returncode != 0:
@@ -199,7 +239,7 @@ class Nats(System):
     name = "NATS JetStream R3, sync_interval: always"
 
     def lacks(self):
-        return go_programs()
+        return go_programs(with_nats=True)
 
     def start(self):
         base = free_ports(6)
@@ -299,5 +339,6 @@ def versions():
         "Flotilla": said(BINARY, "--version").removeprefix("flotilla "),
         "Apache Kafka": kafka,
         "NATS": said(os.path.join(CACHE, "nats-server"), "--version").removeprefix("nats-server: "),
+        "Valkey": said(VALKEY, "--version").partition(" v=")[2].partition(" ")[0],
         "RabbitMQ": said("dpkg-query", "-W", "-f", "${Version}", "rabbitmq-server"),
     }

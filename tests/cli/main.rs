@@ -3,6 +3,7 @@
 mod bench;
 mod config;
 mod context;
+mod cursor;
 mod dev;
 mod escapes;
 mod group;

@@ -14,9 +14,13 @@ pub struct Shell {
 
 impl Shell {
     pub fn start(nodes: u16) -> Self {
+        Self::with(Options { nodes, ..Options::default() })
+    }
+
+    pub fn with(options: Options) -> Self {
         let folder = TempDir::new().expect("a folder");
         std::os::unix::fs::symlink(binary(), folder.path().join("flotilla")).expect("a link");
-        Self { cluster: Cluster::start(Options { nodes, ..Options::default() }), folder }
+        Self { cluster: Cluster::start(options), folder }
     }
 
     pub fn command(&self, line: &str) -> Command {

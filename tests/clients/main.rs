@@ -1,7 +1,10 @@
-//! Runs the real Kafka and AMQP clients in `tests/clients/*` against three nodes.
+//! Runs the real Kafka, AMQP and Redis clients in `tests/clients/*` against three nodes.
 //! One cluster at a time: two cores serve one cluster and one client well.
 
 mod closed;
+mod order;
+mod redis;
+mod streams;
 
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
@@ -24,7 +27,8 @@ fn turn() -> MutexGuard<'static, ()> {
 fn runner(cluster: &Cluster, arguments: &[&str]) -> Command {
     let mut command = Command::new(repository().join("tests/clients/run"));
     command.args(arguments).env("FLOTILLA_BOOTSTRAP", cluster.bootstrap()).env("FLOTILLA_RF", "3");
-    command.env("FLOTILLA_AMQP", cluster.amqp());
+    command.env("FLOTILLA_AMQP", cluster.amqp()).env("FLOTILLA_REDIS", cluster.redis());
+    command.env("FLOTILLA_ADMIN", &cluster.nodes[0].admin);
     command
 }
 
@@ -32,11 +36,16 @@ fn all_pass(arguments: &[&str]) {
     all_pass_on(Options::default(), arguments);
 }
 
-/// Runs client programs and shows their output. The failure message repeats the lines that failed.
 fn all_pass_on(options: Options, arguments: &[&str]) {
     let _turn = turn();
     let cluster = Cluster::start(options);
-    let mut programs = runner(&cluster, arguments).stdout(Stdio::piped()).spawn().expect("tests/clients/run starts");
+    assert_all_pass(&cluster, arguments);
+    cluster.stop();
+}
+
+/// Runs client programs and shows their output. The failure message repeats the lines that failed.
+fn assert_all_pass(cluster: &Cluster, arguments: &[&str]) {
+    let mut programs = runner(cluster, arguments).stdout(Stdio::piped()).spawn().expect("tests/clients/run starts");
     let output = BufReader::new(programs.stdout.take().expect("stdout is piped"));
     let mut failed = Vec::new();
     for line in output.lines().map_while(Result::ok) {
@@ -47,7 +56,6 @@ fn all_pass_on(options: Options, arguments: &[&str]) {
     }
     let status = programs.wait().expect("the programs can be waited for");
     assert!(status.success(), "tests/clients/run: {status}\n{}", failed.join("\n"));
-    cluster.stop();
 }
 
 #[test]

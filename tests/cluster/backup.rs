@@ -2,6 +2,7 @@
 //! tests/baseline shows that a backup holds every kind of stored thing.
 
 mod partial;
+mod streams;
 mod topic;
 mod troubles;
 

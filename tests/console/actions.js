@@ -199,6 +199,15 @@ run({
     await act(t, "Move", { to: "emails", count: "2" }, "Moves 2 messages", ready(t.channel, "parked"), 6, 4);
   },
 
+  async "seek and delete a named cursor"(t) {
+    await v1("cursors/parked/archive", {});
+    const unread = async () => (await v1("cursors/parked/archive")).figures.unread;
+    await t.open("cursor?stream=parked&cursor=archive");
+    await act(t, "Seek", { position: "4" }, "2 unread messages instead of 6", unread, 6, 2);
+    await act(t, "Redrive", null, "Makes 0 dead messages unread", unread, 2, 2);
+    await act(t, "Delete", null, "Deletes the cursor with 0 pending", exists("cursors", "archive"), true, false);
+  },
+
   async "drain, undrain and rebalance"(t) {
     const first = (field) => async () => (await v1("nodes"))[0][field];
     await t.open("");

@@ -10,7 +10,8 @@ const MARKUP = `"'></textarea></title><img class=injected src=x>&lt;/../?#`;
 const PAGES = `topics topic?topic=orders records?topic=orders tail?topic=orders record?topic=emails.dead groups
   group?group=billing queues queue?queue=emails queue?queue=emails.dead exchanges exchange?exchange=shop rafts operations
   connect produce?topic=orders redrive?queue=emails.dead&step=plan record?topic=blobs&offset=1 node?node=2 connections
-  channels policies vhosts configs configure-topic?topic=orders create-queue set-policy publish`.split(/\s+/);
+  channels policies vhosts configs configure-topic?topic=orders create-queue set-policy publish cursors
+  cursor?stream=emails&cursor=audit`.split(/\s+/);
 let members;
 
 // One record for each partition, ten minutes old.
@@ -83,6 +84,21 @@ run({
     await sees("order.*", card("Bindings"));
     await page.locator(".strip a").last().click();
     await becomes(async () => (await rows("Messages")).map((row) => row.slice(0, 2)), [["43", "delayed"]]);
+  },
+
+  async "a queue and its topic lead to a named cursor, which shows its messages"({ page, open, click, rows, sees, card }) {
+    await v1("cursors/emails/audit", { from: { offset: 20 } });
+    await v1("cursors/emails/audit/rules", { set: { "delivery.limit": "3" } });
+    await open("queue?queue=emails", 1);
+    await page.locator("main header").getByText("Cursors").click();
+    await becomes(async () => (await rows()).map((row) => row.toSpliced(2, 1)), [["audit", "24", "emails", "0", "24", "0", "0", "0"]]);
+    await open("topic?topic=emails", 2);
+    await click("audit");
+    await becomes(async () => (await rows("Messages"))[0]?.slice(0, 2), ["20", "unread"]);
+    await sees("user20@example.org", card("Messages"));
+    await sees("delivery.limit", card("Rules"));
+    await click("Next");
+    await becomes(async () => (await rows("Messages")).map(([offset]) => offset), range(9).map((index) => `${35 + index}`));
   },
 
   async "one click from the overview names the slow consumer"({ open, click, rows, sees, producer }) {
@@ -246,6 +262,7 @@ run({
     const messages = [{ partition: 1, key: MARKUP, value: MARKUP, headers: { [MARKUP]: MARKUP } }];
     await producer.send({ topic: "orders", messages });
     const member = fork("member.js", [MARKUP, MARKUP]);
+    await v1(`cursors/${encodeURIComponent(MARKUP)}/${encodeURIComponent(MARKUP)}`, {});
     await v1("vhosts", { name: MARKUP });
     await v1("policies", { name: MARKUP, pattern: MARKUP, definition: { "dead-letter-exchange": MARKUP } });
     const named = await amqp.connect(`amqp://${nodes[0].amqp}`, { clientProperties: { connection_name: MARKUP } });
@@ -273,6 +290,8 @@ run({
       "topic?topic=$": 1,
       "group?group=$": 14,
       "groups": 1,
+      "cursors": 2,
+      "cursor?stream=$&cursor=$": 4,
       "": 3,
     };
     for (const [path, least] of Object.entries(times)) {
@@ -288,6 +307,8 @@ run({
     const words = {
       "nothing": "There is no page",
       "group?group=%ff%00": "There is no group",
+      "cursor?stream=emails&cursor=none": "has no cursor",
+      "cursor?stream=orders&cursor=audit": "has 12 partitions",
       "queue?queue=emails&from=x": "not a valid number",
       "queue?queue=emails&from=9223372036854775807": "No messages wait here",
       "queues?page=18446744073709551615": "emails",

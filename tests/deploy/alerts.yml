@@ -298,6 +298,45 @@ tests:
         eval_time: 5m
         exp_samples: [{ labels: '{cluster_id="a", group="g", topic="t"}', value: 1 }]
 
+  - name: a cursor leaves messages waiting
+    interval: 1m
+    input_series:
+      - *a1
+      - *b1
+      - { series: 'flotilla_cursor_lag_seconds{job="pods", instance="a1", cursor="c", topic="t", partition="0"}', values: 301x9 }
+      - { series: 'flotilla_cursor_lag_seconds{job="pods", instance="b1", cursor="c", topic="t", partition="0"}', values: 300x9 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="GroupLagSeconds", alertstate="firing"}', eval_time: 4m, exp_samples: [] }
+      - expr: count by (cluster_id, cursor, topic) (ALERTS{alertname="GroupLagSeconds", alertstate="firing"})
+        eval_time: 5m
+        exp_samples: [{ labels: '{cluster_id="a", cursor="c", topic="t"}', value: 1 }]
+
+  - name: a cursor loses a message, and another lost some long ago
+    interval: 1m
+    input_series:
+      - *a1
+      - *b1
+      - { series: 'flotilla_cursor_lost_total{job="pods", instance="a1", cursor="c", topic="t", partition="0"}', values: 0x4 1x9 }
+      - { series: 'flotilla_cursor_lost_total{job="pods", instance="b1", cursor="c", topic="t", partition="0"}', values: 7x14 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="CursorLostMessages", alertstate="firing"}', eval_time: 4m, exp_samples: [] }
+      - expr: count by (cluster_id, cursor, topic) (ALERTS{alertname="CursorLostMessages", alertstate="firing"})
+        eval_time: 5m
+        exp_samples: [{ labels: '{cluster_id="a", cursor="c", topic="t"}', value: 1 }]
+
+  - name: dead letters wait, and others leave in time
+    interval: 1m
+    input_series:
+      - *a1
+      - *b1
+      - { series: 'flotilla_cursor_dead_letters_waiting{job="pods", instance="a1", cursor="c", topic="t", partition="0"}', values: 1x9 }
+      - { series: 'flotilla_cursor_dead_letters_waiting{job="pods", instance="b1", cursor="c", topic="t", partition="0"}', values: 1x3 0x5 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="CursorDeadLettersWait", alertstate="firing"}', eval_time: 4m, exp_samples: [] }
+      - expr: count by (cluster_id, cursor, topic) (ALERTS{alertname="CursorDeadLettersWait", alertstate="firing"})
+        eval_time: 5m
+        exp_samples: [{ labels: '{cluster_id="a", cursor="c", topic="t"}', value: 1 }]
+
   - name: a large lag grows, a small one grows and a large one shrinks
     interval: 1m
     input_series:

@@ -19,11 +19,13 @@ pub struct Options {
     pub ready_within: Duration,
     /// Each `key=value`, for every node.
     pub settings: &'static [&'static str],
+    /// Opens the Redis port, which a script gets only by asking.
+    pub redis: bool,
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Self { nodes: 3, data: None, ready_within: Duration::from_secs(60), settings: &[] }
+        Self { nodes: 3, data: None, ready_within: Duration::from_secs(60), settings: &[], redis: false }
     }
 }
 
@@ -36,6 +38,7 @@ pub struct Node {
     pub admin: String,
     pub peer: String,
     pub amqp: String,
+    pub redis: Option<String>,
 }
 
 /// A running cluster.
@@ -55,6 +58,9 @@ impl Cluster {
         command.args(["dev", "--plain", "--nodes", &options.nodes.to_string()]);
         for (index, flag) in ["--kafka-port", "--amqp-port", "--admin-port", "--peer-port"].iter().enumerate() {
             command.arg(flag).arg((base + index as u16 * options.nodes).to_string());
+        }
+        if options.redis {
+            command.arg("--redis-port").arg(free_ports(options.nodes).to_string());
         }
         command.args(options.settings.iter().flat_map(|setting| ["--set", setting]));
         match &options.data {
@@ -78,6 +84,11 @@ impl Cluster {
     /// `amqp://host:port` of every AMQP listener, with commas.
     pub fn amqp(&self) -> String {
         self.nodes.iter().map(|node| format!("amqp://{}", node.amqp)).collect::<Vec<_>>().join(",")
+    }
+
+    /// `host:port,...` of every Redis listener.
+    pub fn redis(&self) -> String {
+        self.nodes.iter().filter_map(|node| node.redis.as_deref()).collect::<Vec<_>>().join(",")
     }
 
     pub fn kill(&mut self, id: u32) {

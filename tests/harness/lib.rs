@@ -14,6 +14,7 @@ pub mod load;
 mod ports;
 pub mod program;
 mod proxy;
+pub mod redis;
 mod servers;
 
 pub use cluster::{Cluster, Node, Options};

@@ -16,6 +16,7 @@ use crate::{binary, free_ports, http};
 
 /// Ports per node: Kafka, admin, peer, the proxy in front of the peer port, and AMQP.
 pub const PORTS: u16 = 5;
+const REDIS_LISTENER: &str = "FLOTILLA__LISTENERS__REDIS";
 
 /// One node, running or not.
 pub struct Server {
@@ -56,6 +57,15 @@ impl Servers {
         let nodes = (1..).zip(&ports).map(node).collect();
         let proxied: Vec<(u16, u16)> = ports.iter().map(|first| (first + 3, first + 2)).collect();
         Self { nodes, proxy: Proxy::start(&proxied), home }
+    }
+
+    /// Gives every node a Redis port at its next start. Earlier releases refuse that setting.
+    #[must_use]
+    pub fn with_redis(mut self) -> Self {
+        for node in &mut self.nodes {
+            node.environment.insert(REDIS_LISTENER, format!("127.0.0.1:{}", free_ports(1)));
+        }
+        self
     }
 
     pub fn node(&mut self, id: u32) -> &mut Server {
@@ -163,6 +173,10 @@ impl Server {
 
     pub fn amqp(&self) -> SocketAddr {
         SocketAddr::from((Ipv4Addr::LOCALHOST, self.ports + 4))
+    }
+
+    pub fn redis(&self) -> SocketAddr {
+        self.environment.get(REDIS_LISTENER).expect("`with_redis` opens the port").parse().expect("an address")
     }
 
     fn start(&mut self) -> u32 {

@@ -2,13 +2,14 @@
 
 import json
 import os
+import shutil
 import sys
 from contextlib import AbstractContextManager
 
 from common import REPOSITORY, WORK
 from session import Session, terminal
 
-FIRST_PORTS = {"kafka": 9092, "amqp": 5672, "admin": 9640, "peer": 9740}
+FIRST_PORTS = {"kafka": 9092, "amqp": 5672, "redis": 6379, "admin": 9640, "peer": 9740}
 
 
 def dev_terminal() -> AbstractContextManager[Session]:
@@ -26,6 +27,12 @@ def dev_terminal() -> AbstractContextManager[Session]:
     # Commands find the node tokens there, as in the folder of `make dev`.
     (WORK / "desk").mkdir()
     (WORK / "desk/flotilla-dev").symlink_to(os.environ["FLOTILLA_DEV_DATA"])
+
+    # Without an address, redis-cli would go to the default port, where this machine may have a Redis.
+    redis_cli = WORK / "bin/redis-cli"
+    redis_cli.parent.mkdir()
+    redis_cli.write_text(f'#!/bin/sh\nexec {shutil.which("redis-cli")} --no-raw -u redis://{nodes[0]["redis"]} "$@"\n')
+    redis_cli.chmod(0o755)
     return terminal(variables, addresses)
 
 

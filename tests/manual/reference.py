@@ -28,7 +28,7 @@ RARE_METRICS = {
 # These commands cause the first event of all others.
 USE = """flotilla queue declare jobs && seq 2 | flotilla topic produce jobs &&
     flotilla topic consume jobs -e && flotilla group reset readers --topic jobs --to earliest &&
-    flotilla tls init && curl -s 127.0.0.1:9640/v1/users"""
+    flotilla cursor create jobs audit && flotilla tls init && curl -s 127.0.0.1:9640/v1/users"""
 
 
 def table(headings: list[str], rows: Iterable[Iterable[str]]) -> str:
@@ -108,7 +108,7 @@ def metrics() -> str:
             missing = [name for name in registered if not re.search(rf"_{name}(_bytes|_seconds)?\b", " ".join(found))]
             if missing:
                 print(f"waiting for {missing}; a metric with labels needs a command in USE, or a row in RARE_METRICS")
-            return not missing and "flotilla_queue_consumers" in found
+            return not missing and {"flotilla_queue_consumers", "flotilla_cursor_lag_seconds"} <= found.keys()
 
         until(is_complete, "the nodes show every metric", period=1)
 

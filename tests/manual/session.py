@@ -35,7 +35,7 @@ COMMAND = re.compile(r"^\$ (.*<< EOF\n(?s:.*?)\nEOF|(?:.*\\\n)*.*)\n((?:(?!\$ ).
 
 # A busy machine adds these lines to any output.
 DELAYS = re.compile(r"^waiting: .*(\n  .*)*|.* keeps standing still.*", re.M)
-IDS = re.compile(r"\b[0-9a-f]{16,}\b|(?<!\S)[\w-]{22}(?![\w-])")
+IDS = re.compile(r"\b[0-9a-f]{16,}\b|\b\d{13}(?=-\d)|(?<!\S)[\w-]{22}(?![\w-])")
 FIGURE = r"\d+(?:[.,]\d+)*(?: ?(?:[KMGT]i)?B\b| ?(?:ms|s|m|h)\b)?"
 FIGURES = re.compile(rf"{FIGURE}(?:{FIGURE})*|\bnull\b|(?<!\S)[?-](?!\S)")
 ROLES = re.compile(r"(?<=\d  )\s*(controller|member|leader|follower)\b")

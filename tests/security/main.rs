@@ -8,6 +8,7 @@ mod closing;
 mod curl;
 mod flood;
 mod kafka;
+mod redis;
 mod revoking;
 mod rights;
 mod roles;

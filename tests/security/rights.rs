@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use harness::feed;
+use harness::redis::send;
 use serde_json::json;
 
 use crate::amqp::Amqp;
@@ -10,7 +11,7 @@ use crate::curl::{Call, Who};
 use crate::kafka::{Kafka, LOGIN_KEYS};
 use crate::roles::{Row, table};
 use crate::site::{Site, password_of, printed};
-use crate::until;
+use crate::{redis, until};
 
 /// The body of the table's messages. No refusal may show it.
 const MESSAGE: &str = "classified";
@@ -69,7 +70,7 @@ fn every_door_of_a_closed_cluster_answers_as_the_table_says() {
     let users: BTreeSet<&str> =
         cases.iter().flat_map(|case| case.allowed.iter().chain(&case.refused)).copied().collect();
     let fixed_role = |user: &str| FIXED_ROLES.into_iter().find(|role| user.starts_with(role));
-    let site = Site::started(&[]);
+    let site = redis::site(&["redis.flush=true"]);
     site.as_owner("acl mode closed");
     post_each(&site, &users, |user| {
         let role = fixed_role(user).unwrap_or("none");
@@ -100,7 +101,8 @@ fn post_each(site: &Site, users: &BTreeSet<&str>, request: impl Fn(&str) -> (Str
     }
 }
 
-/// A Kafka API needs a case with a user without rights, and a route one with a user who is refused.
+/// A Kafka API and a command of Redis need a case with a user without rights, and a route one with a user who is
+/// refused.
 fn assert_complete(site: &Site, cases: &[Case]) {
     let tried = || cases.iter().filter(|case| !case.allowed.is_empty());
     let has_key = |key: &i16| {
@@ -110,6 +112,14 @@ fn assert_complete(site: &Site, cases: &[Case]) {
     let mut keys = Kafka::log_in(site.node().kafka(), "none").keys();
     keys.retain(|key| !LOGIN_KEYS.contains(key) && !has_key(key));
     assert!(keys.is_empty(), "tests/security/rights.txt lacks the Kafka APIs {keys:?}");
+
+    let by_none = || cases.iter().filter(|case| case.allowed.contains(&"none") || case.refused.contains(&"none"));
+    let sent = || by_none().filter(|case| case.door == "redis").flat_map(|case| case.request.split("; "));
+    let mut commands = redis::commands(site);
+    // redis-cli keeps QUIT to itself.
+    commands.retain(|name| name != "QUIT");
+    commands.retain(|name| !sent().any(|command| format!("{command} ").starts_with(&format!("{name} "))));
+    assert!(commands.is_empty(), "tests/security/rights.txt lacks Redis' commands {commands:?}");
 
     let calls: Vec<Call> = tried().filter(|case| !case.refused.is_empty()).flat_map(Case::calls).collect();
     let is_lacking = |row: &Row| row.asks_for_rights() && !calls.iter().any(|call| is_route_of(row, call));
@@ -129,7 +139,7 @@ fn is_route_of(row: &Row, call: &Call) -> bool {
 impl Case {
     fn role(&self) -> &'static str {
         match self.door {
-            "kafka" | "amqp" => "none",
+            "kafka" | "amqp" | "redis" => "none",
             _ if self.request.starts_with("/api/") => "management",
             _ => "operator",
         }
@@ -166,6 +176,7 @@ impl Case {
         match self.door {
             "kafka" => vec![self.by_kafka(site, user)],
             "amqp" => vec![self.by_amqp(site, user)],
+            "redis" => vec![self.by_redis(site, user)],
             "flotilla" => vec![self.by_command(site, user)],
             _ => self.calls().into_iter().map(|call| self.by_http(site, user, call)).collect(),
         }
@@ -202,6 +213,19 @@ impl Case {
         Outcome { is_served: answer.is_ok(), is_refused, text }
     }
 
+    /// Each command of the line must be served, or each refused.
+    fn by_redis(&self, site: &Site, user: &str) -> Outcome {
+        let text = send(&mut redis::cli_of(site, user), &format!("{}; ECHO end", self.request));
+        let errors: Vec<&str> = text.lines().filter_map(|line| Some(line.split_once("(error) ")?.1)).collect();
+        let is_given = |error: &&str| self.note("gives").is_some_and(|start| error.starts_with(start));
+        let refusals = errors.iter().filter(|error| error.starts_with("NOPERM ")).count();
+        Outcome {
+            is_served: errors.iter().all(is_given) && text.ends_with("\"end\"\n"),
+            is_refused: refusals == self.request.split("; ").count(),
+            text,
+        }
+    }
+
     fn by_command(&self, site: &Site, user: &str) -> Outcome {
         let output = feed(&mut site.command(&format!("{} --user {user}", self.request)), &format!("{MESSAGE}\n"));
         let text = printed(&output);
@@ -224,7 +248,7 @@ impl Case {
     fn calls(&self) -> Vec<Call> {
         let (path, body) = self.request.split_once(' ').unwrap_or((self.request, ""));
         match self.door {
-            "kafka" | "amqp" | "flotilla" => Vec::new(),
+            "kafka" | "amqp" | "redis" | "flotilla" => Vec::new(),
             "console" => {
                 ["step=plan", "step=do"].map(|step| Call::new("POST", &format!("/console/{path}"), step)).into()
             }

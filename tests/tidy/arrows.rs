@@ -33,20 +33,22 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("log", &["router", "peer", "base", "access"]),
     ("cluster", &["router", "peer", "base", "access"]),
     ("groups", &["router", "peer", "base", "access", "log", "cluster"]),
-    ("queues", &["router", "peer", "base", "access", "log", "cluster"]),
-    ("backup", &["peer", "access", "cluster"]),
+    ("cursors", &["router", "peer", "base", "access", "log", "cluster"]),
+    ("queues", &["router", "peer", "base", "access", "log", "cluster", "cursors"]),
+    ("backup", &["peer", "base", "access", "cluster"]),
     ("actors", &["router", "base", "log", "cluster", "groups"]),
-    ("monitor", &["peer", "base", "cluster", "groups", "queues"]),
-    ("rooms", &["backup", "base", "access", "log", "cluster", "groups", "queues", "monitor"]),
+    ("monitor", &["peer", "base", "cluster", "groups", "cursors", "queues"]),
+    ("rooms", &["backup", "base", "access", "log", "cluster", "groups", "cursors", "queues", "monitor"]),
     ("listening", &["base", "cluster"]),
     ("kafka", &["listening", "base", "access", "log", "cluster", "groups"]),
-    ("amqp", &["listening", "base", "access", "cluster", "queues"]),
-    ("admin", &["backup", "base", "access", "log", "cluster", "groups", "queues", "monitor", "rooms"]),
-    ("console", &["base", "access", "log", "cluster", "groups", "queues", "monitor", "rooms"]),
+    ("amqp", &["listening", "base", "access", "cluster", "cursors", "queues"]),
+    ("redis", &["listening", "base", "access", "cluster", "cursors", "queues"]),
+    ("admin", &["backup", "base", "access", "log", "cluster", "groups", "cursors", "queues", "monitor", "rooms"]),
+    ("console", &["base", "access", "log", "cluster", "groups", "cursors", "queues", "monitor", "rooms"]),
     ("client", &[]),
     ("bench", &["client", "cli", "cluster", "admin"]),
     // The commands read `/v1` with the types that wrote it.
-    ("cli", &["client", "bench", "backup", "base", "access", "cluster", "groups", "queues", "admin"]),
+    ("cli", &["client", "bench", "backup", "base", "access", "cluster", "groups", "cursors", "queues", "admin"]),
 ];
 
 /// A dependency, and the only places that may name it.
@@ -120,9 +122,12 @@ pub fn owners(tree: &Tree) -> Vec<String> {
 
 pub fn linked(tree: &Tree) -> Vec<String> {
     let mut violations = Vec::new();
-    for (package, banned) in
-        [("sim", "librocksdb-sys"), ("sim", "ring"), ("flotilla", "turmoil"), ("flotilla", "amq-protocol")]
-    {
+    for (package, banned) in [
+        ("sim", "librocksdb-sys"),
+        ("sim", "ring"),
+        ("flotilla", "turmoil"),
+        ("flotilla", "amq-protocol"),
+    ] {
         let listed = Command::new(env!("CARGO"))
             .args(["tree", "--locked", "--offline", "--edges", "normal", "--prefix", "none", "-p", package])
             .current_dir(&tree.root)

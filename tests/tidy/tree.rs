@@ -46,7 +46,8 @@ impl Source {
 
     /// The crate and the modules that lead to this file: `model/src/cursor/meta.rs` is `model`, `cursor`, `meta`.
     pub fn module(&self) -> Vec<String> {
-        let names = self.path.trim_end_matches(".rs").split('/');
+        let path = self.path.replace("node/embedded/", "embedded/");
+        let names = path.trim_end_matches(".rs").split('/');
         names.filter(|name| !["src", "lib", "mod"].contains(name)).map(str::to_owned).collect()
     }
 

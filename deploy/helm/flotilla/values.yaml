@@ -17,6 +17,10 @@ secret: ""
 # false: the cluster is open until you close it: see docs/security.md. Close an existing one before you set this.
 secure: false
 
+redis:
+  # Serves clients of Redis Streams on port 6379: see docs/redis.md.
+  enabled: false
+
 metrics:
   # Serves /metrics without TLS and login, whatever the cluster requires. A scraper that follows the pods' annotations needs that.
   public: false

@@ -12,6 +12,9 @@ const ALWAYS_SYNCED: &str = "every record is synced on a majority before it is a
 const NO_REPLICA_THROTTLE: &str = "the throttle of a node holds for all its new replicas, and only for them.";
 const LEVEL: &str = "the producer's compression is kept as it is.";
 
+/// Needs storage level 4.
+pub const REDIS_VALUE: &str = "flotilla.redis.value";
+
 /// Every topic config key.
 pub const TOPIC_KEYS: &[Key] = &[
     Key {
@@ -76,6 +79,15 @@ pub const TOPIC_KEYS: &[Key] = &[
         support: Kept(NO_SEGMENTS),
         broker_name: "log.segment.delete.delay.ms",
         doc: "How long a segment file stays after its deletion, ms.",
+    },
+    Key {
+        name: REDIS_VALUE,
+        kind: String,
+        default: Some(""),
+        rule: Any,
+        support: Honoured,
+        broker_name: "",
+        doc: "The field of a Redis entry that becomes the record's value. Empty: the field of an entry that has only one.",
     },
     Key {
         name: "flotilla.trace",

@@ -163,7 +163,11 @@ impl Image {
         if let Some(value) = topic.configs.get(name) {
             return value;
         }
-        self.default_value(config::topic_key(name), node)
+        let is_own_stream = || self.queue_of_topic(topic.id).is_some_and(|queue| queue.is_own_stream());
+        match super::topology::STREAM_CONFIGS.into_iter().find(|(key, _)| *key == name) {
+            Some((_, value)) if is_own_stream() => value,
+            _ => self.default_value(config::topic_key(name), node),
+        }
     }
 
     /// The value of a group key on `node`; empty for a key that does not exist.
@@ -189,7 +193,8 @@ impl Image {
 
     /// Whether records of a topic get the time of append.
     pub fn is_log_append_time(&self, topic: &Topic, node: Option<NodeId>) -> bool {
-        self.topic_value(topic, "message.timestamp.type", node) == "LogAppendTime"
+        self.queue_of_topic(topic.id).is_some_and(|queue| queue.is_own_stream())
+            || self.topic_value(topic, "message.timestamp.type", node) == "LogAppendTime"
     }
 
     /// Whether `cleanup.policy` of a topic names `policy`.

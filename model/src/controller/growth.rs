@@ -9,7 +9,7 @@ use super::{
 use crate::balance::Move;
 use crate::config::{RECLAIM_HISTORY, RETENTION_KEYS};
 use crate::controller::internal::is_internal;
-use crate::controller::topology::{Policy, TopologyChange, Vhost};
+use crate::controller::topology::{NewStream, Policy, TopologyChange, Vhost};
 use crate::exchange::Args;
 use crate::ids::{GroupId, NodeId};
 use crate::limits::{IMAGE_BYTES_LAST, IMAGE_BYTES_MAX, NAME_BYTES_MAX};
@@ -21,6 +21,9 @@ use crate::tally::Tally;
 const FRAME_BYTES: usize = 256;
 /// Bytes of a replica, in the three sets that it may be in while replicas change.
 const REPLICA_BYTES: usize = 3 * 9;
+
+/// What a stream adds to a queue: the configs of its topic, and its place in the sections.
+const STREAM_BYTES: usize = 128;
 
 impl Image {
     /// Admits a command for proposal. Returns an upper bound of the bytes that it adds.
@@ -109,7 +112,9 @@ impl Image {
             }
             Command::Operate(Operate::Steer { note, .. }) => stored(note),
             Command::Operate(Operate::Drain(_)) => FRAME_BYTES,
-            Command::Operate(Operate::Restore(_) | Operate::ForgetFounders) => NAME_BYTES_MAX,
+            Command::Operate(Operate::Restore(_) | Operate::ForgetFounders) | Command::SwitchStreams(_) => {
+                NAME_BYTES_MAX
+            }
             Command::Found { cluster_id, .. } => cluster_id.len(),
             // The cluster cannot work without these commands, and limits on counts bound their size.
             Command::RegisterNode(_)
@@ -203,13 +208,16 @@ impl Image {
             (
                 TopologyChange::DeclareQueue(new)
                 | TopologyChange::DeclareQueueAs(new, _)
-                | TopologyChange::DeclareQueueApart(new, _),
+                | TopologyChange::DeclareQueueApart(new, _)
+                | TopologyChange::DeclareStream(NewStream { queue: new, .. }),
                 Some(vhost),
             ) if vhost.queue(&new.name).is_none() => {
                 let topic = NewTopic::named(String::new(), new.topic);
                 let topic = NewTopic { partitions: 1, ..topic };
                 let names = stored(&new.name) + NAME_BYTES_MAX;
-                FRAME_BYTES + stored(command) + names + self.topic_growth(&topic)
+                let as_stream =
+                    if matches!(command.change, TopologyChange::DeclareStream(_)) { STREAM_BYTES } else { 0 };
+                FRAME_BYTES + stored(command) + names + as_stream + self.topic_growth(&topic)
             }
             (
                 TopologyChange::DeclareExchange { name, .. } | TopologyChange::DeclareExchangeAs(name, ..),
@@ -299,7 +307,7 @@ impl Command {
             },
             Command::AlterConfigs(alter) => each(alter.changes.len()),
             Command::IncrementalAlterConfigs(alter) => each(alter.changes.len()),
-            Command::ReportReplicas(_) | Command::Begin(_) => each(1),
+            Command::ReportReplicas(_) | Command::Begin(_) | Command::SwitchStreams(_) => each(1),
             Command::Secure(Named(changes)) => each(changes.len()),
             Command::UpdateFeatures(update) | Command::Upgrade(update) => each(update.updates.len()),
             Command::DeleteTopics(delete) => Outcome::Deleted(delete.topics.iter().map(|_| Err(error())).collect()),

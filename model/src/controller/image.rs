@@ -323,6 +323,7 @@ impl Image {
     }
 
     pub(super) fn restore(mut snapshot: Snapshot) -> Self {
+        snapshot.settings.sections.mark_streams(&mut snapshot.topology);
         if let Some(annotations) = &snapshot.annotations {
             annotations.declared.fill(&mut snapshot.topology);
         }

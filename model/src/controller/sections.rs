@@ -1,12 +1,13 @@
 //! The part of the image that is stored with field names, so that it can grow (ADR 019).
 //! Invariant: only commands of storage level 4 or above change it, so the snapshots of lower levels lose nothing.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use super::security::Security;
+use super::topology::Origin;
 use crate::named::is_default;
 
 /// One field for each subject. Snapshots, backups, digests and the size of the image include every field.
@@ -20,4 +21,10 @@ pub struct Sections {
     pub policies_sparing_classic: BTreeSet<(String, String)>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub security: Arc<Security>,
+    /// The queues that are streams, by the number of their Raft group.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub streams: Arc<BTreeMap<u32, Origin>>,
+    /// Whether a new queue of the type `stream` is a stream.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub streams_enabled: bool,
 }

@@ -7,10 +7,13 @@ mod declared;
 mod error;
 mod exchanges;
 mod name;
+mod order;
 mod policies;
 mod queues;
 mod retry;
 mod route;
+mod stream_arguments;
+mod streams;
 #[cfg(test)]
 mod tests;
 mod vhosts;
@@ -35,6 +38,9 @@ pub use policies::{AppliesTo, Policy};
 pub(super) use queues::refuse_growth;
 pub use retry::TypedRetry;
 pub use route::{NoExchange, Route};
+pub use stream_arguments::{StreamLimits, age_ms};
+pub(super) use streams::TOPIC_CONFIGS as STREAM_CONFIGS;
+pub use streams::{NewStream, Origin, StreamSwitch};
 pub use vhosts::VhostMetadata;
 
 /// The virtual host that is always there.
@@ -99,6 +105,8 @@ pub enum TopologyChange {
     SetPolicySparingClassic(String, Policy, Args),
     /// [`TopologyChange::DeclareQueueAs`] that is refused where the queue would take over a topic. Storage level 4.
     DeclareQueueApart(NewQueue, Args),
+    /// Storage level 4.
+    DeclareStream(NewStream),
 }
 
 /// A queue to create unless it exists.
@@ -126,6 +134,9 @@ pub struct QueueSpec {
     /// `None` if it was declared below storage level 3.
     #[serde(skip)]
     pub declared: Option<Args>,
+    /// Set for a stream: a queue without a cursor, whose consumers only read. Never compared.
+    #[serde(skip)]
+    pub stream: Option<Origin>,
 }
 
 /// The connection that owns an exclusive queue.
@@ -361,6 +372,7 @@ impl Image {
                 new.spec.declared = Some(declared);
                 self.declare_queue(&vhost, new, terms)
             }
+            TopologyChange::DeclareStream(new) => self.declare_stream(&vhost, new, terms),
             TopologyChange::DeclareExchangeAs(name, spec, declared) => {
                 self.declare_exchange(&vhost, &name, ExchangeSpec { declared: Some(declared), ..spec })
             }

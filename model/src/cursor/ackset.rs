@@ -4,6 +4,7 @@
 
 pub mod command;
 mod dispatch;
+pub mod keys;
 mod outbox;
 mod rows;
 mod set;
@@ -41,6 +42,8 @@ pub struct AckSet {
     expiry: Times,
     outbox: outbox::Outbox,
     touched: BTreeSet<Key>,
+    /// Bytes of the log's budget that its stream and named cursors take.
+    reserved: usize,
 }
 
 impl AckSet {
@@ -54,6 +57,21 @@ impl AckSet {
         self.raise_floor();
         self.take_rows(rows);
         result
+    }
+
+    /// Makes settled messages ready again, and adds the changed rows to `rows`.
+    pub(crate) fn revive(&mut self, offsets: &[i64], rows: &mut Vec<Row>) {
+        let State { start, next, .. } = self.state;
+        for offset in offsets.iter().copied().filter(|offset| (start..next).contains(offset)) {
+            self.done.insert(offset, self.state.floor);
+            self.done.remove(offset, offset + 1);
+            self.state.floor = self.state.floor.min(offset);
+        }
+        self.take_rows(rows);
+    }
+
+    pub(crate) fn reserve(&mut self, bytes: usize) {
+        self.reserved = bytes;
     }
 
     fn command(&mut self, at: At, command: Command) -> Result<Reply, Refusal> {

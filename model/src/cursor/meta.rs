@@ -1,7 +1,8 @@
-//! The metadata of queue messages: the last part of an append entry of version 1.
+//! The metadata of queue messages: the last part of an append entry of version 1 or 2.
 //! Layout of each item, little endian: ordinal u16, fields u8, then those that `fields` names among priority u8,
 //! not_before i64, expires_at i64, letter (group u32, queue u32, number u64, lowest u64) and once (until i64, key
-//! u128). Invariant: at most one item per batch, in batch order. Any malformed item makes the whole part invalid.
+//! u128); from version 2 on also id (kind u8, then ms u64 from kind 1 on and seq u64 in kind 2).
+//! Invariant: at most one item per batch, in batch order. Any malformed item makes the whole part invalid.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -9,16 +10,20 @@ use super::Once;
 use super::ackset::{CursorId, Fact};
 use crate::command::{Flags, Header, Payload, Tag};
 use crate::ids::GroupId;
+use crate::stream::{Id, WantedId};
 
 /// The version of an append entry whose last part is metadata.
 const WITH_META: u16 = 1;
+/// The version whose metadata may ask for ids.
+const WITH_IDS: u16 = 2;
 const PRIORITY: u8 = 1;
 const NOT_BEFORE: u8 = 2;
 const EXPIRES_AT: u8 = 4;
 const LETTER: u8 = 8;
 const ONCE: u8 = 16;
 const SURPLUS: u8 = 32;
-const ALL: u8 = PRIORITY | NOT_BEFORE | EXPIRES_AT | LETTER | ONCE | SURPLUS;
+const ID: u8 = 64;
+const ALL: u8 = PRIORITY | NOT_BEFORE | EXPIRES_AT | LETTER | ONCE | SURPLUS | ID;
 
 /// The metadata of a batch's first record. Each message of a queue is a batch of its own.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -37,6 +42,8 @@ pub struct MessageMeta {
     pub once: Option<Once>,
     /// The message overflows its queue, and is dead as soon as it is appended.
     pub surplus: bool,
+    /// Set if the writer wants to learn the record's id, or chooses it.
+    pub id: Option<WantedId>,
 }
 
 /// The source of a dead letter, and the numbers of its `ackset::Sending`.
@@ -77,7 +84,8 @@ impl MessageMeta {
             | field(EXPIRES_AT, self.expires_at.is_some())
             | field(LETTER, self.letter.is_some())
             | field(ONCE, self.once.is_some())
-            | field(SURPLUS, self.surplus);
+            | field(SURPLUS, self.surplus)
+            | field(ID, self.id.is_some());
         out.put_u16_le(self.ordinal);
         out.put_u8(fields);
         self.priority.into_iter().for_each(|priority| out.put_u8(priority));
@@ -92,6 +100,19 @@ impl MessageMeta {
         if let Some(Once { until, key }) = self.once {
             out.put_i64_le(until);
             out.put_u128_le(key);
+        }
+        match self.id {
+            None => {}
+            Some(WantedId::Next) => out.put_u8(0),
+            Some(WantedId::InMs(ms)) => {
+                out.put_u8(1);
+                out.put_u64_le(ms);
+            }
+            Some(WantedId::Exactly(Id { ms, seq })) => {
+                out.put_u8(2);
+                out.put_u64_le(ms);
+                out.put_u64_le(seq);
+            }
         }
     }
 
@@ -122,6 +143,16 @@ impl MessageMeta {
             let until = i64::from_le_bytes(take(bytes)?);
             meta.once = Some(Once { until, key: u128::from_le_bytes(take(bytes)?) });
         }
+        if fields & ID != 0 {
+            let kind = take(bytes)?;
+            let mut number = || take(bytes).map(u64::from_le_bytes);
+            meta.id = Some(match kind {
+                [0] => WantedId::Next,
+                [1] => WantedId::InMs(number()?),
+                [2] => WantedId::Exactly(Id { ms: number()?, seq: number()? }),
+                _ => return None,
+            });
+        }
         Some(meta)
     }
 }
@@ -146,6 +177,10 @@ fn read_all(mut bytes: &[u8], batches: usize) -> Option<Vec<MessageMeta>> {
     Some(metas)
 }
 
+fn version_of(metas: &[MessageMeta]) -> u16 {
+    if metas.iter().any(|meta| meta.id.is_some()) { WITH_IDS } else { WITH_META }
+}
+
 impl Payload {
     /// An entry of queue messages, one batch each. `metas` is in batch order, with at most one item per batch. It takes
     /// one part of the entry, so there must be fewer batches than [`crate::limits::BATCHES_PER_ENTRY_MAX`].
@@ -154,16 +189,17 @@ impl Payload {
         let mut part = BytesMut::new();
         metas.iter().for_each(|meta| meta.write(&mut part));
         batches.push(part.freeze());
-        Self::encode_version(Tag::Append, WITH_META, flags, leader_ts, batches)
+        Self::encode_version(Tag::Append, version_of(metas), flags, leader_ts, batches)
     }
 
     /// Decodes an append entry, given its own header; `None` if the entry is malformed or of another tag or version.
     pub(crate) fn appended(&self, header: &Header) -> Option<Appended<'_>> {
         match (header.tag, header.version) {
             (Tag::Append, 0) => Some(Appended { batches: &self.body, metas: Vec::new() }),
-            (Tag::Append, WITH_META) => {
+            (Tag::Append, WITH_META | WITH_IDS) => {
                 let (metas, batches) = self.body.split_last()?;
-                Some(Appended { batches, metas: read_all(metas, batches.len())? })
+                let metas = read_all(metas, batches.len()).filter(|metas| version_of(metas) <= header.version)?;
+                Some(Appended { batches, metas })
             }
             _ => None,
         }
@@ -198,6 +234,7 @@ mod tests {
             letter: Some(letter()),
             once: Some(Once { until: 259, key: 1 << 127 | 2 }),
             surplus: true,
+            id: None,
         };
         let payload = payload(2, &[all]);
         let want = "0100 3f 03 0201000000000000 ffffffffffffffff 06040000 07000000 0900000000000000 0800000000000000 \
@@ -227,7 +264,8 @@ mod tests {
         assert_eq!(with(&[0, 0, PRIORITY, 4]).map(|metas| metas[0].priority), Some(Some(4)));
         assert_eq!(with(&[0, 0, PRIORITY]), None, "cut");
         assert_eq!(with(&[0, 0, PRIORITY, 4, 0]), None, "longer");
-        assert_eq!(with(&[0, 0, 64]), None, "an unknown field");
+        assert_eq!(with(&[0, 0, 128]), None, "an unknown field");
+        assert_eq!(with(&[0, 0, ID, 0]), None, "a field of a later version");
         assert_eq!(with(&[1, 0, 0]), None, "of a batch that is not there");
         assert_eq!(with(&[0, 0, 0, 0, 0, 0]), None, "two of one batch");
     }

@@ -20,7 +20,8 @@ impl Tag {
     /// The level of each version of the tag's body, from version 0 on. A command in the body may need a higher level.
     pub const fn levels(self) -> &'static [Level] {
         match self {
-            Self::Append => &[V1, V1],
+            Self::Append => &[V1, V1, V4],
+            Self::StreamBatch => &[V4],
             Self::Blank
             | Self::Membership
             | Self::LogStart
@@ -48,7 +49,7 @@ impl controller::Command {
             Self::Upgrade(_) => V1,
             // The founders' data folders are at the level already, so they refuse the nodes of older builds.
             Self::Begin(_) => V1,
-            Self::Secure(_) => V4,
+            Self::Secure(_) | Self::SwitchStreams(_) => V4,
             Self::AlterConfigs(alter) => highest(alter.changes.iter().map(|(resource, _)| resource.level())),
             Self::IncrementalAlterConfigs(alter) => highest(alter.changes.iter().map(|change| change.resource.level())),
             Self::Place { what, .. } => what.level(),
@@ -120,7 +121,7 @@ impl TopologyChange {
             Self::DeclareExchangeAs(_, spec, _) => spec.kind.level().max(V3),
             Self::SetPolicy { policy, .. } => policy.level(),
             Self::SetPolicyAs(_, policy, _) => policy.level().max(V3),
-            Self::SetPolicySparingClassic(..) | Self::DeclareQueueApart(..) => V4,
+            Self::SetPolicySparingClassic(..) | Self::DeclareQueueApart(..) | Self::DeclareStream(_) => V4,
         }
     }
 }

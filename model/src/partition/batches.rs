@@ -13,10 +13,11 @@ use crate::invariants::{self, InvariantId};
 use crate::planted::{self, Bug};
 use crate::producer::Verdict;
 use crate::record::BatchFacts;
+use crate::stream::{IdRefusal, Position, Run, WantedId};
 use crate::{check, limits};
 
 enum Judgement {
-    New(BatchFacts),
+    New(BatchFacts, Run),
     Duplicate { base_offset: i64 },
 }
 
@@ -44,12 +45,19 @@ impl PartitionMachine {
         for (ordinal, batch) in appended.batches.iter().enumerate() {
             let meta = metas.next_if(|meta| meta.ordinal as usize == ordinal);
             let reply = match self.judge(at, batch, meta, &entry) {
-                Ok(Judgement::New(facts)) => self.accept(at, &facts, meta, &mut entry, out),
-                Ok(Judgement::Duplicate { base_offset }) => self.duplicate_of(base_offset),
+                Ok(Judgement::New(facts, ids)) => {
+                    self.stream.append(ids, &facts);
+                    self.accept(at, &facts, meta, &mut entry, out);
+                    self.identify(ids.first, meta)
+                }
+                Ok(Judgement::Duplicate { base_offset }) => self.duplicate_of(base_offset, meta),
                 Err(error) => AppendReply::Err(error),
             };
-            if !matches!(reply, AppendReply::Ok { .. }) {
+            if !matches!(reply, AppendReply::Ok { .. } | AppendReply::Identified { is_new: true, .. }) {
                 self.record_dead(DeadBatch { index: at.index, ordinal: ordinal as u16 }, out);
+                if self.stream.has_head() {
+                    self.stream.count_entry(batch.len() as u64, self.state.log_start, self.state.next_offset);
+                }
             }
             replies.push(reply);
         }
@@ -90,19 +98,18 @@ impl PartitionMachine {
         {
             return Ok(Judgement::Duplicate { base_offset: -1 });
         }
-        Ok(Judgement::New(facts))
+
+        if meta.is_some_and(|meta| meta.id.is_some() && meta.once.is_some()) && self.room() == 0 {
+            return Err(IdRefusal::StreamFull.into());
+        }
+        let wanted = meta.and_then(|meta| meta.id).unwrap_or(WantedId::Next);
+        let ids = self.stream.choose(wanted, &facts, self.state.next_offset, self.state.max_timestamp)?;
+        Ok(Judgement::New(facts, ids))
     }
 
     /// Gives a new batch its offsets, updates the index and the producer, and collects in `entry` what the cursors must
     /// learn.
-    fn accept(
-        &mut self,
-        at: At,
-        facts: &BatchFacts,
-        meta: Option<&MessageMeta>,
-        entry: &mut Appending,
-        out: &mut Out,
-    ) -> AppendReply {
+    fn accept(&mut self, at: At, facts: &BatchFacts, meta: Option<&MessageMeta>, entry: &mut Appending, out: &mut Out) {
         // An index point describes the log before a whole entry, so only the entry's first accepted batch can add one.
         let is_first = self.state.next_offset == entry.base_offset;
         if is_first {
@@ -113,16 +120,32 @@ impl PartitionMachine {
         }
         let base_offset = self.take_offsets(facts, at.leader_ts);
         if let Some(meta) = meta {
-            self.cursors.take(at, meta, out);
+            for key in self.cursors.take(at, meta, out) {
+                self.stream.set_original(key, None);
+            }
             entry.facts.extend(meta.fact(base_offset));
             if meta.surplus {
                 entry.surplus.push((base_offset, base_offset + 1));
             }
         }
-        AppendReply::Ok { base_offset }
     }
 
-    fn duplicate_of(&self, original: i64) -> AppendReply {
+    /// The reply for a new batch. If its writer asks for the id, a duplicate will get the same one.
+    fn identify(&mut self, position: Position, meta: Option<&MessageMeta>) -> AppendReply {
+        let Some(meta) = meta.filter(|meta| meta.id.is_some()) else {
+            return AppendReply::Ok { base_offset: position.offset };
+        };
+        if let Some(once) = meta.once.filter(|once| self.knows(once.key, i64::MIN)) {
+            self.stream.set_original(once.key, Some(position));
+        }
+        AppendReply::Identified { position, is_new: true }
+    }
+
+    fn duplicate_of(&self, original: i64, meta: Option<&MessageMeta>) -> AppendReply {
+        let key = meta.filter(|meta| meta.id.is_some()).and_then(|meta| meta.once);
+        if let Some(position) = key.and_then(|once| self.stream.original(once.key)) {
+            return AppendReply::Identified { position, is_new: false };
+        }
         let base_offset = if planted::is(Bug::DuplicateWrongOffset) { self.state.next_offset } else { original };
         AppendReply::Duplicate { base_offset }
     }

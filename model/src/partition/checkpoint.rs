@@ -9,6 +9,7 @@ use super::{Clean, NO_TIMESTAMP, Out, PartitionMachine, Sparse, State, Write};
 use crate::check;
 use crate::invariants::InvariantId;
 use crate::planted::{self, Bug};
+use crate::stream::{Key, Part, Row};
 
 /// The state of a partition just after the entry that its counters name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -88,6 +89,9 @@ impl PartitionMachine {
             rows.extend(self.clean_row(None));
         }
         rows.extend(self.cursors.rows());
+        let is_forgotten =
+            |row: &Row| planted::is(Bug::CheckpointForgetsOwners) && matches!(row.key, Key::Cursor(_, Part::Owner(_)));
+        rows.extend(self.stream.rows().filter(|row| !is_forgotten(row)).map(Write::Stream));
         Checkpoint { leader_ts, rows }
     }
 
@@ -118,6 +122,7 @@ impl PartitionMachine {
         rows.extend(self.moved.rows().copied().map(Write::Moved));
         rows.extend(self.clean_row(self.moved.clean.missing));
         rows.extend(self.cursors.rows());
+        rows.extend(self.stream.rows().map(Write::Stream));
         rows
     }
 }

@@ -14,6 +14,7 @@ use crate::cursor::ackset::{
 use crate::cursor::{Batch, CursorCommand, CursorRefusal, DeadLetterMeta, MessageMeta, Once, Recent};
 use crate::invariants::InvariantId;
 use crate::planted::{self, Bug};
+use crate::stream::Extent;
 use crate::{check, limits};
 
 /// The outcome of one command.
@@ -26,14 +27,7 @@ pub(super) struct Cursors {
     inbox: Inbox,
     recent: Recent,
     /// The invariant that the restored rows broke, if any.
-    broken: Option<InvariantId>,
-}
-
-/// Where a log begins and ends.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Extent {
-    pub(super) start: i64,
-    pub(super) next: i64,
+    pub(super) broken: Option<InvariantId>,
 }
 
 fn written(cursor: u32, rows: Vec<Row>, out: &mut Out) {
@@ -59,8 +53,9 @@ impl Cursors {
         if full { Err(AppendError::QueueFull) } else { Ok(false) }
     }
 
-    /// Records the dead-letter number and the deduplication key of an appended message.
-    pub(super) fn take(&mut self, at: At, meta: &MessageMeta, out: &mut Out) {
+    /// Records the dead-letter number and the deduplication key of an appended message. Returns the keys that are
+    /// forgotten for it.
+    pub(super) fn take(&mut self, at: At, meta: &MessageMeta, out: &mut Out) -> Vec<u128> {
         if let Some(letter) = meta.letter {
             let DeadLetterMeta { source, number, lowest } = letter;
             let taking = self.inbox.take(source, number, lowest);
@@ -69,11 +64,15 @@ impl Cursors {
             out.writes.push(Write::Inbox { source, number });
         }
         // A message that overflowed may be published again, so its key is not recorded.
-        if let Some(once) = meta.once.filter(|_| !meta.surplus) {
-            let gone = self.recent.take(once, at.leader_ts);
-            out.writes.push(Write::Recent(once));
-            out.writes.extend(gone.into_iter().map(Write::RecentGone));
-        }
+        let Some(once) = meta.once.filter(|_| !meta.surplus) else { return Vec::new() };
+        let gone = self.recent.take(once, at.leader_ts);
+        out.writes.push(Write::Recent(once));
+        out.writes.extend(gone.iter().copied().map(Write::RecentGone));
+        gone
+    }
+
+    pub(super) fn reserve(&mut self, bytes: usize) {
+        self.open.values_mut().for_each(|cursor| cursor.reserve(bytes));
     }
 
     /// Tells every cursor that the log has grown to `next`. [`Self::is_known`] has checked that `facts` fit.
@@ -263,18 +262,28 @@ impl PartitionMachine {
     }
 
     /// The lowest offset whose record some cursor still needs: age and size do not move the log start beyond it.
-    /// None without cursors.
+    /// None without a queue, unless a named cursor pins a record.
     pub fn needed_from(&self) -> Option<i64> {
-        self.cursors.open.values().map(AckSet::needed_from).min()
+        let named = self.stream.pinned(self.extent()).map(|(from, _)| from);
+        self.cursors.open.values().map(AckSet::needed_from).chain(named).min()
     }
 
-    /// The records of from..to that a cursor still needs, in order; and the last one of the log, so that a reader's
-    /// position can reach its end.
+    /// The records of from..to that a relocation must keep for the cursors.
     pub fn needed(&self, from: i64, to: i64) -> Vec<(i64, i64)> {
+        let pinned = self.cursors.open.values().flat_map(|cursor| cursor.pinned(from, to));
+        self.with_last(from, to, pinned.chain(self.pinned_by_name(from, to)))
+    }
+
+    /// The records of from..to that a relocation must keep in a stream.
+    pub fn present(&self, from: i64, to: i64) -> Vec<(i64, i64)> {
+        self.with_last(from, to, self.stream.present(from, to))
+    }
+
+    /// The ranges in order; and the last record of the log, so that a reader's position can reach its end.
+    fn with_last(&self, from: i64, to: i64, ranges: impl Iterator<Item = (i64, i64)>) -> Vec<(i64, i64)> {
         let last = self.state.next_offset - 1;
         let last = (from..to).contains(&last).then_some((last, last + 1));
-        let pinned = self.cursors.open.values().flat_map(|cursor| cursor.pinned(from, to));
-        let mut all: Vec<(i64, i64)> = pinned.chain(last).collect();
+        let mut all: Vec<(i64, i64)> = ranges.chain(last).collect();
         all.sort_unstable();
         all.dedup_by(|next, before| {
             let joined = next.0 <= before.1;
@@ -286,7 +295,13 @@ impl PartitionMachine {
 
     /// How many records of from..to are needed, those that two cursors need counted twice.
     pub fn needed_in(&self, from: i64, to: i64) -> u64 {
-        self.cursors.open.values().map(|cursor| cursor.needed_in(from, to)).sum()
+        let named = self.pinned_by_name(from, to).map(|(from, to)| from.abs_diff(to));
+        self.cursors.open.values().map(|cursor| cursor.needed_in(from, to)).chain(named).sum()
+    }
+
+    fn pinned_by_name(&self, from: i64, to: i64) -> impl Iterator<Item = (i64, i64)> + '_ {
+        let within = self.stream.pinned(self.extent()).map(move |(first, end)| (first.max(from), end.min(to)));
+        within.filter(|(first, end)| first < end)
     }
 }
 

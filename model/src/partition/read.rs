@@ -62,6 +62,7 @@ impl PartitionMachine {
         let is_passed = |moved: &Moved| moved.to <= self.state.log_start;
         self.moved.rows().next().is_some_and(is_passed)
             || self.sparse.get(1).is_some_and(|second| second.base_offset <= self.first_in_place())
+            || self.stream.has_passed_runs(self.state.log_start)
     }
 
     /// How far compaction has come.
@@ -109,7 +110,10 @@ impl PartitionMachine {
             all.push(Mark { next_offset: row.to, max_timestamp, position, leader_ts, ..Mark::default() });
         }
         all.extend(marks.filter(|mark| mark.next_offset > self.moved.clean.end));
-        all.iter().map(|mark| self.dated(mark)).collect()
+
+        // Commands of named cursors are no records, so they count as written before the mark.
+        let before = |mark: &Mark| mark.position.saturating_add(self.stream.cost_since(mark.next_offset));
+        all.iter().map(|mark| Mark { position: before(mark), ..self.dated(mark) }).collect()
     }
 
     /// Caps the timestamp of `mark` at the leader's clock once the record with the largest timestamp is deleted. Marks

@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::append::AppendReply;
-use crate::command;
 use crate::cursor::{CursorRefusal, ackset};
+use crate::{command, stream};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
@@ -20,6 +20,8 @@ pub enum Reply {
     Relocated(bool),
     /// One reply per command of a cursor batch, in order.
     Cursors(Vec<Result<ackset::Reply, CursorRefusal>>),
+    /// One reply per command of a stream batch, in order.
+    Stream(Vec<Result<stream::Reply, stream::Refusal>>),
 }
 
 /// Why a whole entry has no effect. A healthy cluster should see none of these.

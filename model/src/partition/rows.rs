@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::apply::Effect;
 use crate::cursor::{Once, ackset};
 use crate::producer::Producer;
+use crate::stream;
 
 /// Kafka's "no timestamp".
 pub const NO_TIMESTAMP: i64 = -1;
@@ -57,6 +58,8 @@ pub enum Write {
     Recent(Once),
     /// This key is forgotten.
     RecentGone(u128),
+    /// A row of the stream or of a named cursor, or its deletion.
+    Stream(stream::Row),
 }
 
 /// Which table of a partition a [`Write`] belongs to.
@@ -76,7 +79,7 @@ pub enum WriteKind {
     Moved,
     /// One row per partition, or none.
     Clean,
-    /// Keyed by cursor, and its own keys.
+    /// Keyed by cursor, and its own keys. The stream stands under a number that no cursor has.
     Cursor,
     /// Keyed by source.
     Inbox,
@@ -112,6 +115,11 @@ impl Write {
                 row.key.write(&mut key);
                 (WriteKind::Cursor, key)
             }
+            Write::Stream(row) => {
+                let mut key = u32::MAX.to_be_bytes().to_vec();
+                row.key.write(&mut key);
+                (WriteKind::Cursor, key)
+            }
             Write::Inbox { source, .. } | Write::InboxGone(source) => (WriteKind::Inbox, source.to_be_bytes().to_vec()),
             Write::Recent(Once { key, .. }) | Write::RecentGone(key) => (WriteKind::Recent, key.to_be_bytes().to_vec()),
         }
@@ -124,6 +132,7 @@ impl Write {
             SparseGone(_) | EpochGone(_) | DeadGone(_) | ProducerGone(_) | MovedGone(_) => true,
             InboxGone(_) | RecentGone(_) => true,
             Cursor { row, .. } => row.value.is_none(),
+            Write::Stream(row) => row.value.is_none(),
             _ => false,
         }
     }

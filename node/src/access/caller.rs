@@ -29,7 +29,7 @@ pub enum Principal {
         name: String,
         id: u64,
     },
-    /// Whoever has the node token.
+    /// Whoever has the node token, or runs the node in its own process.
     Owner,
 }
 
@@ -103,11 +103,15 @@ impl Caller {
 }
 
 impl Access {
-    /// Waits for the client's first bytes, and runs the TLS handshake if they begin one. The caller is anonymous.
+    /// Waits for the client's first bytes, and runs the TLS handshake if they begin one. The caller is anonymous,
+    /// unless it is the program that runs this node.
     ///
     /// # Errors
     /// The connection or the handshake fails.
     pub async fn open(&self, mut stream: Stream, door: ListenerLabel) -> io::Result<(Stream, Caller)> {
+        if stream.is_in_process() {
+            return Ok((stream, Caller { door, ..Caller::owner() }));
+        }
         let address = stream.peer_addr();
         let is_local = address.ip().to_canonical().is_loopback() || address.ip() == stream.local_addr().ip();
         let plain = Caller {

@@ -8,7 +8,6 @@ use parking_lot::Mutex;
 
 use super::Access;
 use crate::config::Security;
-use crate::config::units::HostPort;
 use crate::metrics::CertificateLabel;
 use crate::seams::tls::{self, Identity, Server};
 use crate::throttle::Throttle;
@@ -158,8 +157,7 @@ impl Access {
 
         let usual = [&listeners.kafka, &listeners.admin, &listeners.peer].map(|one| (Some(one.bind), &one.advertise));
         for (bind, advertise) in usual.into_iter().chain([(listeners.amqp.bind, &listeners.amqp.advertise)]) {
-            names.extend(bind.map(|bind| bind.ip()).filter(|ip| !ip.is_unspecified()).map(|ip| ip.to_string()));
-            names.extend(advertise.as_ref().and_then(|address| address.parse::<HostPort>().ok()).map(|at| at.host));
+            names.extend(crate::config::hosts_of(bind, advertise.as_deref()));
         }
         names.into_iter().collect()
     }

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use model::controller::image::Configs;
 use model::controller::security::Operation::{self, *};
 use model::controller::security::{Kind, Resource, Right};
-use model::controller::topology::{Arguments, ExchangeSpec, NewQueue, Policy, Queue, TopologyChange, is_topic_name};
+use model::controller::topology::{
+    Arguments, ExchangeSpec, NewQueue, NewStream, Policy, Queue, TopologyChange, is_topic_name,
+};
 use model::controller::{self, ConfigResource, FeatureUpdate, Image, IncrementalChange, MorePartitions, NewTopic};
 use model::controller::{Placing, ReplicaChange, Topic, TopicRef, TopologyCommand};
 use model::coordinator::{self, Sync, Who};
@@ -93,6 +95,7 @@ impl Guarded for controller::Command {
             Self::UpdateFeatures(update) => each(&update.updates, image),
             Self::Place { what: Placing::AlterReplicas(alter), .. } => each(&alter.changes, image),
             Self::Topology(command) => command.rights(operation, image),
+            Self::SwitchStreams(_) => vec![Alter.on(Resource::CLUSTER)],
             _ => vec![EVERYTHING],
         }
     }
@@ -146,7 +149,8 @@ impl Guarded for TopologyCommand {
         let vhost = self.vhost.as_str();
         match &self.change {
             DeclareQueueApart(new, _) => declaring_queue(image, vhost, new),
-            DeclareQueue(new) | DeclareQueueAs(new, _) => {
+            DeclareStream(NewStream { queue: new, may_take_topic: false, .. }) => declaring_queue(image, vhost, new),
+            DeclareQueue(new) | DeclareQueueAs(new, _) | DeclareStream(NewStream { queue: new, .. }) => {
                 let mut rights = declaring_queue(image, vhost, new);
                 // The queue takes the records of a topic of its name.
                 if is_topic_name(vhost, &new.name) {

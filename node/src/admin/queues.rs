@@ -14,8 +14,8 @@ use crate::access::{Action, Caller, Permit, Read, Write};
 use crate::queues::{ConsumeError, MessageReport, NotSought, NotTrimmed, QueueChange, Redriven, SeekTo, Trimmed};
 use crate::rooms::Rooms;
 
-const PEEK_DEFAULT: usize = 10;
-const REDRIVE_DEFAULT: u64 = 1_000;
+pub const PEEK_DEFAULT: usize = 10;
+pub const REDRIVE_DEFAULT: u64 = 1_000;
 
 /// Which messages to look at.
 #[derive(Debug, Default, Deserialize, IntoParams)]
@@ -46,7 +46,7 @@ pub struct Purge {
 pub struct Trim {
     /// The virtual host. The default is `/`.
     vhost: Option<String>,
-    /// Also trim a stream, a topic that is older than its queue, or one that consumer groups may read.
+    /// Also trim a queue of the type `stream`, a topic that is older than its queue, or one that groups may read.
     force: bool,
 }
 
@@ -186,7 +186,7 @@ impl From<NotTrimmed> for Problem {
     fn from(error: NotTrimmed) -> Self {
         match error {
             NotTrimmed::Forbidden(forbidden) => forbidden.into(),
-            NotTrimmed::Shared(_) => Self::conflict(error.to_string()),
+            NotTrimmed::Shared(_) | NotTrimmed::Stream => Self::conflict(error.to_string()),
             NotTrimmed::GroupsUnknown | NotTrimmed::Leader(_) => Self::unavailable(error.to_string()),
         }
     }
@@ -196,7 +196,7 @@ impl From<ConsumeError> for Problem {
     fn from(error: ConsumeError) -> Self {
         match error {
             ConsumeError::NotFound => Self::not_found(error.to_string()),
-            ConsumeError::Exclusive => Self::conflict(error.to_string()),
+            ConsumeError::Exclusive | ConsumeError::Stream => Self::conflict(error.to_string()),
             ConsumeError::Unavailable(_) => Self::unavailable(error.to_string()),
         }
     }

@@ -12,10 +12,10 @@ use utoipa_axum::routes;
 
 use super::guard::{self, Guard};
 use super::problem::Problem;
+use super::{acls, backups, configs, describe, foreign, grants, groups, leaders, listener, management, monitor, nodes};
 use super::{
-    acls, backups, configs, cursors, describe, foreign, grants, groups, leaders, listener, management, monitor, nodes,
+    named_cursors, operations, queue_cursor, queues, records, security, send, status, topics, topology, users,
 };
-use super::{operations, queues, records, security, send, status, topics, topology, users};
 use crate::access::{Act, Need};
 use crate::rooms::Rooms;
 
@@ -102,11 +102,14 @@ fn viewing() -> Group {
         .routes(routes!(topics::topic_configs))
         .routes(routes!(records::logs))
         .routes(routes!(topology::queues))
+        .routes(routes!(topology::streams))
         .routes(routes!(topology::vhosts))
         .routes(routes!(topology::policies))
         .routes(routes!(topology::exchanges))
         .routes(routes!(topology::bindings))
-        .routes(routes!(cursors::dead_letters))
+        .routes(routes!(queue_cursor::dead_letters))
+        .routes(routes!(named_cursors::list_cursors))
+        .routes(routes!(named_cursors::describe_cursor))
         .routes(routes!(leaders::quorum))
         .routes(routes!(nodes::can_stop))
         .routes(routes!(operations::plan))
@@ -122,7 +125,8 @@ fn reading_messages() -> Group {
         .routes(routes!(records::tail))
         .routes(routes!(records::record))
         .routes(routes!(queues::peek))
-        .routes(routes!(cursors::cursor))
+        .routes(routes!(queue_cursor::cursor))
+        .routes(routes!(named_cursors::peek_cursor))
 }
 
 fn sending_messages() -> Group {
@@ -139,12 +143,18 @@ fn operating() -> Group {
         .routes(routes!(topics::create_topic))
         .routes(routes!(topics::delete_topic))
         .routes(routes!(topics::change_topic_configs))
+        .routes(routes!(topology::switch_streams))
         .routes(routes!(topology::declare_queue))
         .routes(routes!(topology::delete_queue))
         .routes(routes!(queues::purge))
         .routes(routes!(queues::redrive))
         .routes(routes!(queues::seek))
         .routes(routes!(queues::trim))
+        .routes(routes!(named_cursors::create_cursor))
+        .routes(routes!(named_cursors::set_cursor_rules))
+        .routes(routes!(named_cursors::seek_cursor))
+        .routes(routes!(named_cursors::redrive_cursor))
+        .routes(routes!(named_cursors::delete_cursor))
         .routes(routes!(topology::add_vhost))
         .routes(routes!(topology::delete_vhost))
         .routes(routes!(topology::set_policy))

@@ -7,7 +7,8 @@ use axum::response::{IntoResponse, Response};
 use model::invariants::{self, InvariantId};
 use tokio::time::Instant;
 
-use crate::metrics::{ApiLabel, ConsumerGroupLabel, GroupLabel, LagLabel, QueueRow};
+use crate::cursors::{CursorFigures, NamedCursorReport};
+use crate::metrics::{ApiLabel, ConsumerGroupLabel, CursorLabel, CursorRow, GroupLabel, LagLabel, QueueRow};
 use crate::queues::QueueStats;
 use crate::rooms::Rooms;
 
@@ -49,7 +50,7 @@ pub async fn metrics(State(rooms): State<Rooms>) -> Response {
     rooms.monitor.show_health();
     rooms.access.show_days_left();
     refresh_rafts(&rooms);
-    refresh_lags(&rooms).await;
+    tokio::join!(refresh_lags(&rooms), refresh_cursors(&rooms));
     refresh_queues(&rooms);
     let kind = [(header::CONTENT_TYPE, "application/openmetrics-text; version=1.0.0; charset=utf-8")];
     (kind, rooms.metrics().encode()).into_response()
@@ -74,7 +75,18 @@ async fn refresh_lags(rooms: &Rooms) {
     }
 }
 
-/// Each node reports the queues that it leads.
+/// Each node reports the named cursors of the logs that it leads.
+async fn refresh_cursors(rooms: &Rooms) {
+    let row = |cursor: NamedCursorReport| {
+        let CursorFigures { unread, pending, lost, dead, dead_waiting, consumers, lag_seconds, .. } = cursor.figures?;
+        let label = CursorLabel { cursor: cursor.name, topic: cursor.topic, partition: cursor.partition };
+        Some((label, CursorRow { unread, pending, lost, dead, dead_waiting, consumers, lag_seconds }))
+    };
+    let led = rooms.queues.cursors_led_here().await;
+    rooms.metrics().lags.cursors.show(&led.into_iter().filter_map(row).collect());
+}
+
+/// Each node reports the queues that it leads. What a stream retains is no backlog, so streams are left out.
 fn refresh_queues(rooms: &Rooms) {
     let row = |stats: QueueStats| {
         let QueueStats { counts, dead, traffic } = stats;
@@ -90,7 +102,7 @@ fn refresh_queues(rooms: &Rooms) {
             dead: dead.by_reason(),
         }
     };
-    let led = rooms.queues.queues_led_here(None).into_iter();
+    let led = rooms.queues.queues_led_here(None).into_iter().filter(|(queue, _)| !queue.is_stream());
     rooms
         .metrics()
         .queues

@@ -11,7 +11,7 @@ use super::problem::{InBody, InPath, InQuery, Problem};
 use crate::access::Caller;
 use crate::queues::{
     BindingReport, ExchangeDeclaration, ExchangeReport, PolicyDeclaration, PolicyReport, QueueDeclaration, QueueReport,
-    VhostReport,
+    Streams, VhostReport,
 };
 use crate::rooms::Rooms;
 
@@ -84,6 +84,25 @@ pub async fn delete_queue(
 ) -> Result<Json<Nothing>, Problem> {
     rooms.queues.delete_queue(&caller, deletion.vhost(), &queue).await?;
     Ok(Json(Nothing {}))
+}
+
+/// Whether the queue type `stream` makes streams
+#[utoipa::path(get, path = "/v1/cluster/streams", tag = "queues", responses((status = 200, description = "The switch", body = Streams)))]
+pub async fn streams(State(rooms): State<Rooms>) -> Json<Streams> {
+    Json(Streams { enabled: rooms.image().streams_enabled() })
+}
+
+/// Sets whether the queue type `stream` makes streams
+#[utoipa::path(post, path = "/v1/cluster/streams", tag = "queues", request_body = Streams,
+    responses((status = 200, description = "The switch is set", body = Streams),
+        (status = "default", description = "The cluster's upgrade is not finalized, or the controller does not answer", body = Problem, content_type = "application/problem+json")))]
+pub async fn switch_streams(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InBody(wanted): InBody<Streams>,
+) -> Result<Json<Streams>, Problem> {
+    rooms.queues.switch_streams(&caller, wanted).await?;
+    Ok(Json(wanted))
 }
 
 /// The virtual hosts

@@ -11,6 +11,7 @@ mod exchanges;
 mod publish;
 mod queues;
 mod replies;
+mod streams;
 mod transaction;
 
 use std::ops::ControlFlow;

@@ -118,13 +118,13 @@ async fn live(
         }
         Err(_elapsed) => return End::Dropped("the handshake takes too long".to_owned()),
     };
-    let Agreed { caller, vhost, channel_max, cancels_notified, blocks_notified, client } = agreed;
+    let Agreed { caller, vhost, channel_max, cancels_notified, blocks_notified, full_notified, client } = agreed;
     let access = &shared.rooms.access;
     let _visit = access.visit(&caller);
     let user = caller.principal.name().to_owned();
     let connected = Connected { peer: caller.address, local, user, vhost: vhost.clone(), client };
     let connection = Connection {
-        session: Arc::new(Session::new(shared.clone(), outbox.clone(), caller, vhost, cancels_notified)),
+        session: Arc::new(Session::new(shared.clone(), outbox.clone(), caller, vhost, cancels_notified, full_notified)),
         registered: shared.rooms.cluster.register_connection(connected),
         input,
         channels: BTreeMap::new(),

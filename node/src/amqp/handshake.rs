@@ -48,6 +48,8 @@ pub struct Agreed {
     pub cancels_notified: bool,
     /// The client has the capability `connection.blocked`.
     pub blocks_notified: bool,
+    /// The client has the capability `flotilla.nack_full`.
+    pub full_notified: bool,
     /// The client properties that operators see, shortened.
     pub client: BTreeMap<String, String>,
 }
@@ -76,6 +78,7 @@ impl<R: AsyncRead + Unpin> Handshake<'_, R> {
         let capable = |name| is_capable(&start_ok.client_properties, name);
         let cancels_notified = capable("consumer_cancel_notify");
         let blocks_notified = capable("connection.blocked");
+        let full_notified = capable("flotilla.nack_full");
         let tune = connection::Tune { channel_max: CHANNEL_MAX, frame_max: FRAME_MAX, heartbeat: HEARTBEAT };
         self.outbox.put_method(0, tune);
         let connection::Method::TuneOk(tune_ok) = self.method().await? else { return Err(out_of_order("tune-ok")) };
@@ -98,7 +101,7 @@ impl<R: AsyncRead + Unpin> Handshake<'_, R> {
         if caller.is_encrypted() {
             client.insert("tls".to_owned(), "yes".to_owned());
         }
-        Ok(Agreed { caller, vhost, channel_max, cancels_notified, blocks_notified, client })
+        Ok(Agreed { caller, vhost, channel_max, cancels_notified, blocks_notified, full_notified, client })
     }
 
     /// The next method of class connection.

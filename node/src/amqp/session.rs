@@ -24,6 +24,8 @@ pub struct Session {
     pub vhost: Arc<str>,
     /// The client has the capability `consumer_cancel_notify`.
     pub cancels_notified: bool,
+    /// The client wants the bit `requeue` set in the nack of a message whose only queue is full.
+    pub full_notified: bool,
     /// The owner that marks this connection's exclusive queues.
     pub owner: Owner,
     exclusive: Mutex<BTreeMap<TopicId, Arc<Queue>>>,
@@ -36,6 +38,7 @@ impl Session {
         caller: Caller,
         vhost: String,
         cancels_notified: bool,
+        full_notified: bool,
     ) -> Self {
         let owner = shared.rooms.queues.owner(shared.next_connection());
         Self {
@@ -44,6 +47,7 @@ impl Session {
             caller: Arc::new(caller),
             vhost: vhost.into(),
             cancels_notified,
+            full_notified,
             owner,
             exclusive: Mutex::default(),
         }

@@ -11,8 +11,9 @@ use model::record::BatchFacts;
 use serde::Serialize;
 
 use super::folder::{Error, Folder, Manifest};
+use crate::base::Policies;
 
-/// The records of one topic that are older than its `retention.ms`.
+/// The records of one topic that are older than its `retention.ms`, or than its stream's `x-max-age`.
 #[derive(Debug, Serialize)]
 pub struct Expired {
     pub topic: String,
@@ -32,7 +33,7 @@ impl Folder {
         topic: &Topic,
         at_ms: i64,
     ) -> Result<Option<Expired>, Error> {
-        let Some(retention_ms) = image.retention(topic, None).ms else { return Ok(None) };
+        let Some(retention_ms) = Policies::default().retention(image, topic, None).ms else { return Ok(None) };
 
         let mut records = 0;
         for partition in topic.partitions.iter().filter(|partition| manifest.parts.contains_key(&partition.group)) {
@@ -40,7 +41,7 @@ impl Folder {
             records += older.map_err(Error::at(&self.path_of(partition.group)))?;
         }
 
-        let has_queue = image.queue_of_topic(topic.id).is_some();
+        let has_queue = image.queue_of_topic(topic.id).is_some_and(|queue| !queue.is_stream());
         Ok((records > 0).then(|| Expired { topic: topic.name.clone(), retention_ms, records, has_queue }))
     }
 

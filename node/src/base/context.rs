@@ -5,6 +5,7 @@ use model::controller::Image;
 use model::{NodeId, StoreId};
 use tokio::sync::{Semaphore, watch};
 
+use super::policies::Policies;
 use crate::metrics::Metrics;
 use crate::peer::Peers;
 use crate::router::{AppendBudget, Router};
@@ -33,5 +34,6 @@ pub struct Context {
     pub openings: Arc<Semaphore>,
     /// Where the controller actor publishes the image.
     pub image: watch::Sender<Arc<Image>>,
+    pub policies: Arc<Policies>,
     pub tasks: Tasks,
 }

@@ -26,8 +26,27 @@ impl Base {
         controller.image()
     }
 
+    /// Whether the controller's leader runs a build that cannot confirm an image.
+    pub(crate) fn has_older_controller(&self) -> bool {
+        let format = self.controller().and_then(|leader| self.peers.format(leader));
+        format.is_some_and(|format| format < LastIndex { group: GroupId::CONTROLLER }.question().since())
+    }
+
     /// Brings this node's image up to date, unless that was just tried. False if no controller's leader confirms it.
     pub async fn check_image(&self) -> bool {
+        self.check_image_by(async {
+            loop {
+                match self.confirmed_image().await {
+                    Some(image) => return self.catch_up(image.version, Instant::now() + CHECK_WITHIN).await.is_ok(),
+                    None => sleep(RETRY).await,
+                }
+            }
+        })
+        .await
+    }
+
+    /// Like [`Self::check_image`], with another way to catch up.
+    pub(crate) async fn check_image_by(&self, caught_up: impl Future<Output = bool>) -> bool {
         let called = Instant::now();
         let mut checked = self.conditions.image_checked.lock().await;
         if let Some((at, is_current)) = *checked
@@ -37,16 +56,7 @@ impl Base {
         }
 
         let began = Instant::now();
-        let deadline = began + CHECK_WITHIN;
-        let caught_up = async {
-            loop {
-                match self.confirmed_image().await {
-                    Some(image) => return self.catch_up(image.version, deadline).await,
-                    None => sleep(RETRY).await,
-                }
-            }
-        };
-        let is_current = matches!(timeout_at(deadline, caught_up).await, Ok(Ok(())));
+        let is_current = timeout(CHECK_WITHIN, caught_up).await.unwrap_or(false);
         // A confirmation vouches for the moment at which it was asked, however long it took.
         *checked = Some((if is_current { began } else { Instant::now() }, is_current));
         is_current

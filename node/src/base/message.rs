@@ -22,12 +22,14 @@ pub const EXCHANGE: &[u8] = b"amqp.exchange";
 pub const ROUTING_KEY: &[u8] = b"amqp.routing-key";
 /// Record header: its properties, byte by byte.
 pub const PROPERTIES: &[u8] = b"amqp.properties";
+/// Record header: the name of the field of a Redis entry that is the record's value.
+pub const REDIS_VALUE: &[u8] = b"redis.value";
 /// How many leading entries of `x-death` the cluster added. Set only if the message was published with that header.
 const NEW_DEATHS: &[u8] = b"amqp.new-deaths";
 /// Record header, once for each key in the header BCC.
 const BLIND_KEY: &[u8] = b"amqp.bcc";
 /// The prefix of Flotilla's record headers. An application header with this prefix is kept only in the properties.
-const RESERVED: &[u8] = b"amqp.";
+pub const RESERVED: &[u8] = b"amqp.";
 /// Message header: the key of a record that a Kafka client made.
 const KAFKA_KEY: &str = "kafka.key";
 /// Decompressed bytes of one batch, for producers and for every reader alike. Clients limit a batch by its bytes before
@@ -71,11 +73,7 @@ impl Content {
         headers.extend(new_deaths.as_ref().map(|new| (NEW_DEATHS, Some(new.as_bytes()))));
         headers.extend(self.blind_keys.iter().map(|key| (BLIND_KEY, Some(&**key))));
         headers.extend(application.iter().map(|(name, text)| (&**name, text.as_deref())));
-        // Kafka clients ignore epoch and sequence without a producer id.
-        // Queue leaders use them to recognise a resent message.
-        let high = rand::random::<u16>() >> 1;
-        let low = rand::random::<u32>() >> 1;
-        let mut batch = BatchBuilder::new(Compression::None).producer(-1, high.cast_signed(), low.cast_signed());
+        let mut batch = marked(BatchBuilder::new(Compression::None));
         batch.push_with_headers(timestamp_ms, None, Some(&self.body), &headers);
         batch.build()
     }
@@ -113,6 +111,14 @@ impl Content {
         keys.extend(keys_in(&self.properties.read(), "CC"));
         keys
     }
+}
+
+/// Marks a batch, so that its log's next leader recognises it when it is resent. Kafka clients ignore epoch and
+/// sequence without a producer id.
+pub fn marked(batch: BatchBuilder) -> BatchBuilder {
+    let high = rand::random::<u16>() >> 1;
+    let low = rand::random::<u32>() >> 1;
+    batch.producer(-1, high.cast_signed(), low.cast_signed())
 }
 
 /// The routing keys that the header CC or BCC lists.

@@ -1,9 +1,10 @@
-//! `flotilla cluster info|health|can-stop|config|features`: one answer about all nodes.
+//! `flotilla cluster info|health|can-stop|config|features|streams`: one answer about all nodes.
 
 mod can_stop;
 mod config;
 mod features;
 mod health;
+mod streams;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -54,6 +55,12 @@ enum Verb {
         #[command(subcommand)]
         verb: features::Verb,
     },
+    /// Show or set whether new queues of the type stream are streams; existing ones stay what they are
+    #[command(after_help = "Examples:\n  flotilla cluster streams\n  flotilla cluster streams on")]
+    Streams {
+        /// The new state
+        state: Option<streams::State>,
+    },
 }
 
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
@@ -63,6 +70,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
         Verb::Info => info(address, format).await,
         Verb::Config { verb } => config::run(address, verb, format).await,
         Verb::Features { verb } => features::run(address, verb, format).await,
+        Verb::Streams { state } => streams::run(address, state, format).await,
         Verb::CanStop(options) => can_stop::run(address, &options, format).await,
         Verb::Health { wait, timeout } => {
             health::run(address, if wait { timeout } else { Duration::ZERO }, format).await

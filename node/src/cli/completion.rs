@@ -124,6 +124,7 @@ impl<'a> Cursor<'a> {
             ([_, "create" | "declare" | "add"], _) => return None,
             (_, "topic") => (vec!["topic", "ls"], "name"),
             (_, "group" | "groups") => (vec!["group", "ls"], "group"),
+            (["cursor", _], "stream") => (vec!["cursor", "ls"], "stream"),
             (_, "source") => (vec!["exchange", "ls"], "name"),
             (_, "node") | (["leader" | "raft", _], "to") => (vec!["node", "ls"], "id"),
             (["operation", _], "id") => (vec!["operation", "ls"], "id"),

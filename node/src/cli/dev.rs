@@ -29,6 +29,14 @@ pub use ports::owner as port_owner;
 
 const NODES_DEFAULT: u16 = 3;
 const NODES_MAX: u16 = 5;
+const KAFKA_PORT: u16 = 9092;
+const AMQP_PORT: u16 = 5672;
+const ADMIN_PORT: u16 = 9640;
+const PEER_PORT: u16 = 9740;
+const REDIS_PORT: u16 = 6379;
+/// How many sets of ports are tried for Redis, and how far apart they are.
+const REDIS_TRIES: u16 = 20;
+const REDIS_STEP: u16 = 10;
 
 #[derive(Clone, Debug, Args)]
 pub struct Options {
@@ -42,16 +50,19 @@ pub struct Options {
     #[arg(long)]
     pub ephemeral: bool,
     /// Kafka port of node 1; the other nodes use the following ports
-    #[arg(long, default_value_t = 9092)]
+    #[arg(long, default_value_t = KAFKA_PORT)]
     pub kafka_port: u16,
     /// AMQP port of node 1
-    #[arg(long, default_value_t = 5672)]
+    #[arg(long, default_value_t = AMQP_PORT)]
     pub amqp_port: u16,
+    /// Redis port of node 1 [default: 6379 or a free one in the live view with the default ports, else none]
+    #[arg(long)]
+    pub redis_port: Option<u16>,
     /// HTTP port of node 1
-    #[arg(long, default_value_t = 9640)]
+    #[arg(long, default_value_t = ADMIN_PORT)]
     pub admin_port: u16,
     /// Peer port of node 1
-    #[arg(long, default_value_t = 9740)]
+    #[arg(long, default_value_t = PEER_PORT)]
     pub peer_port: u16,
     /// Events as JSON lines instead of the live view; commands `kill ID`, `restart ID`, `stop` on standard input
     #[arg(long)]
@@ -64,6 +75,14 @@ pub struct Options {
 impl Options {
     fn nodes(&self) -> u16 {
         self.nodes.unwrap_or(NODES_DEFAULT)
+    }
+
+    fn names_no_port(&self) -> bool {
+        let usual = [KAFKA_PORT, AMQP_PORT, ADMIN_PORT, PEER_PORT];
+        let sets_redis = self.set.iter().any(|setting| setting.starts_with("listeners.redis"));
+        [self.kafka_port, self.amqp_port, self.admin_port, self.peer_port] == usual
+            && self.redis_port.is_none()
+            && !sets_redis
     }
 }
 
@@ -80,11 +99,23 @@ pub async fn run(mut options: Options) -> anyhow::Result<ExitCode> {
         bail!("{busy}");
     }
     let home = Home::open(&options)?;
-    let mut fleet = Fleet::new(&options, home.path())?;
-    let result = if plain { plain::run(&mut fleet).await } else { view::run(&mut fleet, &options, &home).await };
-    stop(fleet).await;
-    drop(home);
-    result.map(|()| ExitCode::SUCCESS)
+
+    // A person gets the Redis port unasked, so it must never be why the cluster does not start.
+    let picks_redis = !plain && options.names_no_port();
+    let mut candidates = (0..REDIS_TRIES).map(|turn| REDIS_PORT + turn * REDIS_STEP);
+    loop {
+        if picks_redis {
+            options.redis_port = candidates.find(|first| ports::are_free(*first, options.nodes()));
+        }
+        let mut fleet = Fleet::new(&options, home.path())?;
+        let result = if plain { plain::run(&mut fleet).await } else { view::run(&mut fleet, &options, &home).await };
+        stop(fleet).await;
+
+        let is_taken = |first| picks_redis && !ports::are_free(first, options.nodes());
+        if result.is_ok() || !options.redis_port.is_some_and(is_taken) {
+            return result.map(|()| ExitCode::SUCCESS);
+        }
+    }
 }
 
 /// As many nodes as the user asks for, else as an earlier run or a restore has left in the data folder.

@@ -15,9 +15,6 @@ use crate::client::Client;
 use crate::config::units::{SeekTo, Whence};
 use crate::groups::{ConsumerGroup, GroupState, OffsetMove, PartitionLag, Rebalanced, ShownGroup, ensure_no_members};
 
-/// The exit code of a list that may lack groups.
-const INCOMPLETE: u8 = 3;
-
 #[derive(Debug, Args)]
 pub struct Options {
     #[command(flatten)]
@@ -205,9 +202,7 @@ async fn ls(admin: &str, format: Format) -> anyhow::Result<ExitCode> {
     })?;
 
     warn_of_unknown_lags(&groups);
-    let Some(lacks) = response.lacks else { return Ok(ExitCode::SUCCESS) };
-    warn(format!("{lacks}; see `flotilla cluster health`"));
-    Ok(ExitCode::from(INCOMPLETE))
+    Ok(response.warn_of_lack())
 }
 
 fn describe(format: Format, shown: &ShownGroup) -> anyhow::Result<()> {

@@ -14,7 +14,8 @@ use super::output::{Format, UNKNOWN, bytes, counted, note, pairs, print, table, 
 use super::quantity::{argument, arguments};
 use super::{Admin, Output, delete, get, post, segment};
 use crate::queues::{
-    ArgumentsOf, BindingReport, DestinationKind, QueueCounts, QueueReport, QueueStats, QueueTraffic, Values,
+    ArgumentsOf, BindingReport, DestinationKind, QueueCounts, QueueKind, QueueReport, QueueStats, QueueTraffic,
+    STREAM_IN_NAME_ONLY, Values,
 };
 
 #[derive(Debug, Args)]
@@ -84,7 +85,7 @@ enum Verb {
     Trim {
         /// Queue name
         name: String,
-        /// Also trim a stream, a topic that is older than its queue, or one that consumer groups may read
+        /// Also trim a queue of the type stream, a topic that is older than its queue, or one that groups may read
         #[arg(long)]
         force: bool,
     },
@@ -133,6 +134,9 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
             });
             let queue: QueueReport = post(at.address, "/v1/queues", &wanted).await?.json()?;
             print(at.format, &queue, |queue| format!("queue {} is there, in topic {}\n", queue.name, queue.topic))?;
+            if queue.kind == QueueKind::StreamInNameOnly {
+                warn(STREAM_IN_NAME_ONLY);
+            }
             absent::exchanges(at.address, at.vhost, &arguments).await;
         }
         Verb::Bind(binding) => bind(at, binding, DestinationKind::Queue).await?,
@@ -214,7 +218,11 @@ fn policy(queue: &QueueReport) -> String {
 }
 
 fn marks(queue: &QueueReport) -> String {
-    features(queue.durable, &[("exclusive", queue.exclusive), ("auto-delete", queue.auto_delete)])
+    let is_stream = queue.kind == QueueKind::Stream;
+    features(
+        queue.durable,
+        &[("exclusive", queue.exclusive), ("auto-delete", queue.auto_delete), ("stream", is_stream)],
+    )
 }
 
 async fn ls(at: At<'_>) -> anyhow::Result<()> {
@@ -297,6 +305,27 @@ fn traffic(stats: &QueueStats) -> String {
     )
 }
 
+/// What the leader counts. Of a stream it knows no deliveries.
+fn contents(queue: &QueueReport) -> Vec<(&'static str, String)> {
+    if queue.kind == QueueKind::Stream {
+        let published =
+            |stats: &QueueStats| format!("{} published ({:.1}/s)", stats.traffic.published, stats.traffic.publish_rate);
+        let retained = |stats: &QueueStats| format!("{} retained", stats.counts.ready);
+        return vec![("messages", known(queue, retained)), ("traffic", known(queue, published))];
+    }
+    let mut rows = vec![
+        ("messages", known(queue, messages)),
+        ("history", queue.history_bytes.map_or_else(|| UNKNOWN.to_owned(), history)),
+        ("oldest unacked", known(queue, oldest)),
+        ("dead", known(queue, deaths)),
+        ("traffic", known(queue, traffic)),
+    ];
+    if let Some(hot) = &queue.hot_key {
+        rows.push(("hot key", format!("{} fills the look-ahead with {} messages", hot.key, hot.messages)));
+    }
+    rows
+}
+
 /// Narrows a list to one queue. An older node ignores the query and lists everything.
 fn query(vhost: &str, name: &str) -> String {
     format!("vhost={}&queue={}", segment(vhost), segment(name))
@@ -315,21 +344,24 @@ async fn describe(at: At<'_>, name: &str) -> anyhow::Result<()> {
     let is_its = |kind, vhost: &str, to: &str| kind == DestinationKind::Queue && vhost == at.vhost && to == name;
     bindings.retain(|binding| is_its(binding.destination_type, &binding.vhost, &binding.destination));
     print(at.format, &json!({ "queue": queue, "bindings": bindings }), |_| {
-        let head = pairs(&[
+        let mut fields = vec![
             ("queue", queue.name.clone()),
             ("topic", queue.topic.clone()),
             ("group", queue.group.to_string()),
             ("leader", leader(&queue)),
-            ("messages", known(&queue, messages)),
-            ("history", queue.history_bytes.map_or_else(|| UNKNOWN.to_owned(), history)),
-            ("oldest unacked", known(&queue, oldest)),
-            ("dead", known(&queue, deaths)),
-            ("traffic", known(&queue, traffic)),
+        ];
+        fields.extend(contents(&queue));
+        fields.extend([
             ("consumers", known(&queue, |stats| stats.counts.consumers.to_string())),
             ("kind", marks(&queue)),
             ("arguments", shown(&queue.arguments)),
             ("policy", policy(&queue)),
         ]);
+        if queue.kind == QueueKind::StreamInNameOnly {
+            fields.push(("note", STREAM_IN_NAME_ONLY.to_owned()));
+        }
+
+        let head = pairs(&fields);
         let row = |binding: &BindingReport| [binding.source.clone(), binding.key.clone(), shown(&binding.arguments)];
         let rows: Vec<_> = bindings.iter().map(row).collect();
         format!("{head}\n{}", table(["EXCHANGE", "KEY", "ARGUMENTS"], &rows))

@@ -13,7 +13,7 @@ use crate::config::keys::PREFIX;
 use crate::config::load::{Loaded, Sources, load};
 use crate::config::settings::Settings;
 use crate::config::units::Raw;
-use crate::config::{Config, Limits, Security};
+use crate::config::{Config, Extras, Limits};
 use crate::seams::files::Files;
 use crate::seams::{Rocks, Seams, Stop};
 use crate::{Error, Node, telemetry};
@@ -45,6 +45,9 @@ pub struct Options {
     /// AMQP listener; an empty value disables it
     #[arg(long, value_name = "ADDR")]
     amqp: Option<String>,
+    /// Redis listener; there is none unless it is set
+    #[arg(long, value_name = "ADDR")]
+    redis: Option<String>,
     /// Peer addresses for finding the cluster, comma-separated
     #[arg(long)]
     seeds: Option<String>,
@@ -79,6 +82,7 @@ impl Options {
             ("--peer", "listeners.peer", &self.peer),
             ("--admin", "listeners.admin", &self.admin),
             ("--amqp", "listeners.amqp", &self.amqp),
+            ("--redis", "listeners.redis", &self.redis),
             ("--seeds", "seeds", &self.seeds),
             ("--bootstrap-expect", "bootstrap_expect", &self.bootstrap_expect),
             ("--log-format", "log.format", &self.log_format),
@@ -114,7 +118,7 @@ pub fn run(options: Options) -> anyhow::Result<ExitCode> {
     let warnings = loaded.warnings();
     let mut settings = loaded.settings;
     settings.read_secret_files()?;
-    let Settings { mut node, security, log_format, log_level, workers, .. } = settings;
+    let Settings { mut node, security, redis, log_format, log_level, workers, .. } = settings;
     telemetry::start(log_format, &log_level);
     for warning in warnings {
         tracing::warn!("{warning}");
@@ -129,7 +133,7 @@ pub fn run(options: Options) -> anyhow::Result<ExitCode> {
             tracing::info!(reason, "stopping");
             stopper.stop();
         });
-        let result = Box::pin(serve(node, security, &stop)).await;
+        let result = Box::pin(serve(node, Extras { security, redis }, &stop)).await;
         watch.abort();
         result
     });
@@ -147,9 +151,9 @@ pub fn run(options: Options) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-async fn serve(config: Config, security: Security, stop: &Stop) -> Result<(), Error> {
+async fn serve(config: Config, extras: Extras, stop: &Stop) -> Result<(), Error> {
     let data = config.data.clone();
-    let node = Node::start_with(config, security, Seams::real()).await?;
+    let node = Node::start_with(config, extras, Seams::real()).await?;
     // The node holds the folder's lock, so the file is no other process's.
     if let Err(error) = credentials::write_token(&data, node.addresses().admin, node.rooms().access.node_token()) {
         tracing::warn!(%error, "admin.token cannot be written, so this node's token is not known to any command");

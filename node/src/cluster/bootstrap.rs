@@ -17,7 +17,7 @@ use tokio::sync::{Notify, watch};
 
 use super::Cluster;
 use crate::base::Membership;
-use crate::config::{Config, Listeners};
+use crate::config::{Config, Listeners, Redis};
 use crate::peer::Peers;
 use crate::peer::directory::{Directory, Member};
 use crate::peer::messages::Seen;
@@ -60,6 +60,8 @@ pub struct Ports {
 /// Founds or joins a cluster for one node.
 pub struct Bootstrap {
     config: Config,
+    /// With the port that is bound.
+    redis: Redis,
     ports: Ports,
     peers: Arc<Peers>,
     engine: Arc<dyn storage::Engine>,
@@ -85,6 +87,7 @@ impl Bootstrap {
     /// The storage engine fails.
     pub fn new(
         config: Config,
+        redis: Redis,
         ports: Ports,
         peers: Arc<Peers>,
         engine: Arc<dyn storage::Engine>,
@@ -100,7 +103,7 @@ impl Bootstrap {
         let state = Mutex::new(State { roster, ..State::default() });
         let decided = Notify::new();
         let cluster = OnceLock::new();
-        let bootstrap = Self { config, ports, peers, engine, membership, state, decided, cluster };
+        let bootstrap = Self { config, redis, ports, peers, engine, membership, state, decided, cluster };
         bootstrap.tell_address();
         Ok(bootstrap)
     }
@@ -157,6 +160,9 @@ impl Bootstrap {
         ];
         if let (Some(bind), Some(port)) = (amqp.bind, self.ports.amqp) {
             listeners.push(("amqp", endpoint(&amqp.advertise, bind.ip(), port)));
+        }
+        if let Some(bind) = self.redis.bind {
+            listeners.push(("redis", endpoint(&self.redis.advertise, bind.ip(), bind.port())));
         }
         let endpoint = |(host, port)| model::controller::Endpoint { host, port };
         Registration {

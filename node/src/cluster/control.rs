@@ -220,6 +220,7 @@ fn may_repeat(command: &Command) -> bool {
         | Command::UpdateFeatures(_)
         | Command::Upgrade(_)
         | Command::Begin(_)
+        | Command::SwitchStreams(_)
         | Command::Operate(_)
         | Command::Place { what: Placing::AlterReplicas(_) | Placing::ReplaceStore(_), .. } => true,
         Command::DeleteTopics(_)

@@ -89,6 +89,11 @@ impl Cluster {
         }
     }
 
+    /// Waits briefly until the image of a node that starts has the level of its data folder.
+    pub async fn await_level(&self) {
+        let _or_lower = self.require(Level::V4).await;
+    }
+
     /// Checks that the cluster stores at `level` or above. The image of a new cluster, or of a node that starts,
     /// reaches the level of the data folder a moment late: a refusal waits for that.
     pub(crate) async fn require(&self, level: Level) -> Result<(), LevelTooLow> {

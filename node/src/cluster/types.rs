@@ -8,6 +8,7 @@ pub enum ListenerKind {
     Admin,
     Peer,
     Amqp,
+    Redis,
 }
 
 /// One Raft group, as its replica on this node sees it.

@@ -17,6 +17,7 @@ impl ListenerKind {
             ListenerKind::Admin => "admin",
             ListenerKind::Peer => "peer",
             ListenerKind::Amqp => "amqp",
+            ListenerKind::Redis => "redis",
         }
     }
 }

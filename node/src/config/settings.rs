@@ -6,13 +6,14 @@ use std::path::PathBuf;
 
 use super::text;
 use super::units::LogFormat;
-use super::{Amqp, AutoCreate, Config, Limits, Listener, Listeners, Raft, Secret, Security, Storage};
+use super::{Amqp, AutoCreate, Config, Limits, Listener, Listeners, Raft, Redis, Secret, Security, Storage};
 
 /// Everything that can be set.
 #[derive(Clone, Debug)]
 pub struct Settings {
     pub node: Config,
     pub security: Security,
+    pub redis: Redis,
     /// Files that hold `cluster.secret` and `admin.token`.
     pub secret_file: Option<PathBuf>,
     pub token_file: Option<PathBuf>,
@@ -49,6 +50,7 @@ impl Default for Settings {
         Self {
             node,
             security: Security::default(),
+            redis: Redis::default(),
             secret_file: None,
             token_file: None,
             log_format: LogFormat::Human,

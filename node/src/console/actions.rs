@@ -3,6 +3,7 @@
 
 mod cluster;
 mod configs;
+mod cursors;
 mod groups;
 mod keys;
 mod messages;
@@ -54,6 +55,7 @@ pub fn find(name: &str) -> Option<&'static Action> {
     let all = [
         cluster::ACTIONS,
         configs::ACTIONS,
+        cursors::ACTIONS,
         groups::ACTIONS,
         messages::ACTIONS,
         queues::ACTIONS,
@@ -90,7 +92,7 @@ impl Action {
                 hx-select=".action" hx-swap="outerHTML" { (content) }
         };
 
-        let subject = ["vhost", "queue", "group", "topic", "exchange", "policy", "connection"]
+        let subject = ["vhost", "queue", "stream", "cursor", "group", "topic", "exchange", "policy", "connection"]
             .into_iter()
             .filter_map(|name| request.query.get(name));
         let mut title = subject.fold(self.title.to_owned(), |title, name| format!("{title} · {name}"));

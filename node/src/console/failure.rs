@@ -10,6 +10,7 @@ use model::controller::{self, Code, TopologyError};
 use crate::access::{Forbidden, Refusal};
 use crate::base::{self, AskError};
 use crate::cluster::{NotBegun, NotSet};
+use crate::cursors::CursorError;
 use crate::groups::{NotChanged, NotRebalanced, NotReported};
 use crate::log::{ProduceError, SearchError};
 use crate::queues::publication::{NotConfirmed, Unpublishable};
@@ -164,6 +165,19 @@ impl From<NotChanged> for Failure {
     }
 }
 
+impl From<CursorError> for Failure {
+    fn from(error: CursorError) -> Self {
+        let status = match error {
+            CursorError::Forbidden(forbidden) => return forbidden.into(),
+            CursorError::Missing(_) => MISSING,
+            CursorError::Invalid(_) => INVALID,
+            CursorError::Refused(_) => REFUSED,
+            CursorError::Unavailable(_) => UNAVAILABLE,
+        };
+        Self::new(status, error)
+    }
+}
+
 impl From<TopologyError> for Failure {
     fn from(error: TopologyError) -> Self {
         let status = match error {
@@ -189,7 +203,7 @@ impl From<ConsumeError> for Failure {
     fn from(error: ConsumeError) -> Self {
         let status = match error {
             ConsumeError::NotFound => MISSING,
-            ConsumeError::Exclusive => REFUSED,
+            ConsumeError::Exclusive | ConsumeError::Stream => REFUSED,
             ConsumeError::Unavailable(_) => UNAVAILABLE,
         };
         Self::new(status, error)

@@ -15,10 +15,11 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 const HTMX_CONFIG: &str = r#"{"history":false,"includeIndicatorCSS":false,"morphIgnore":["data-htmx-powered","open"]}"#;
 
 /// Page, label, and the path of the icon.
-const SECTIONS: [(&str, &str, &str); 13] = [
+const SECTIONS: [(&str, &str, &str); 14] = [
     ("", "Overview", "M1 9h3l2-6 4 10 2-4h3"),
     ("topics", "Topics", "M2 3.5h12M2 8h8M2 12.5h10"),
     ("groups", "Groups", "M2 2h4v4H2zM10 2h4v4h-4zM2 10h4v4H2zM10 10h4v4h-4z"),
+    ("cursors", "Cursors", "M1 13h14M5 10L2.5 6h5zM11.5 10L9 6h5z"),
     ("queues", "Queues", "M2 4v8M5 4v8M8 4v8M12 5l3 3-3 3"),
     ("exchanges", "Exchanges", "M1 8h14M4 8c5 0 4-5 11-5M4 8c5 0 4 5 11 5"),
     ("connections", "Connections", "M6 1v4M10 1v4M4 5h8v3a4 4 0 0 1-8 0zM8 12v3"),

@@ -6,6 +6,7 @@ mod cluster;
 mod configs;
 mod connect;
 mod connections;
+mod cursors;
 mod exchanges;
 mod findings;
 mod groups;
@@ -47,6 +48,8 @@ const ALL: &[Listed] = &[
     page("download", Need::READ_MESSAGES, |request| record::download(request).boxed()),
     page("groups", Need::VIEW, |request| groups::list(request).boxed()),
     page("group", Need::VIEW, |request| groups::one(request).boxed()),
+    page("cursors", Need::VIEW, |request| cursors::list(request).boxed()),
+    page("cursor", Need::READ_MESSAGES, |request| cursors::one(request).boxed()),
     page("queues", Need::VIEW, |request| queues::list(request).boxed()),
     page("queue", Need::READ_MESSAGES, |request| queues::one(request).boxed()),
     page("rafts", Need::VIEW, |request| cluster::rafts(request).boxed()),

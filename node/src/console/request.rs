@@ -18,6 +18,7 @@ use super::text::url;
 use crate::access::{Action, Caller, Guarded, Need, Permit, Read, Refusal};
 use crate::cluster::{ConnectionReport, ListenerKind, NodeReport, Operating};
 use crate::config::units::Whence;
+use crate::cursors::{Address, NamedCursor};
 use crate::groups::ConsumerGroup;
 use crate::log::Tail;
 use crate::rooms::Rooms;
@@ -191,6 +192,16 @@ impl Request {
 
     pub fn queue_named(&self, name: &str) -> Result<Arc<Queue>> {
         self.queues.queue(self.vhost(), name).ok_or_else(|| Failure::missing("queue", name))
+    }
+
+    pub fn cursor<A: Action>(&self, action: A) -> Result<Permit<A, NamedCursor>> {
+        let address = Address {
+            vhost: self.vhost(),
+            stream: self.text("stream"),
+            partition: self.number("partition")?,
+            name: self.text("cursor"),
+        };
+        Ok(self.queues.cursor_for(&self.caller, action, address)?)
     }
 
     pub async fn group(&self) -> Result<ConsumerGroup> {

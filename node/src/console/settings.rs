@@ -48,12 +48,14 @@ const QUEUE: &[Words] = &[
     ("x-consumer-timeout", "How long a consumer may hold a message.", &[]),
     ("x-max-rate", "The most deliveries in a second.", &[]),
     ("x-dedup-window", "How long a repeated message counts as a duplicate.", &[]),
+    ("x-max-age", "How long a stream keeps a message, such as 7D or 12h.", &[]),
 ];
 
 /// What only a declaration sets.
 const DECLARED: &[Words] = &[
     ("x-max-priority", "The highest priority, up to 255.", &[]),
     ("x-single-active-consumer", "Whether one consumer at a time gets messages.", BOOLEAN),
+    ("x-ordered-by", "Messages that agree in this go one at a time; also header:NAME.", &["routing-key", "key"]),
     ("x-queue-type", "Must match what clients declare.", &["classic", "quorum", "stream"]),
 ];
 

@@ -7,6 +7,7 @@ use model::controller::topology::{DEFAULT_VHOST, Queue};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 pub use crate::config::units::rounded_bytes as bytes;
+use crate::cursors::NamedCursorReport;
 use crate::monitor::Lag;
 
 /// Stands for a figure that is not known.
@@ -28,6 +29,11 @@ pub fn url(page: &str, query: &[(&str, &str)]) -> String {
 
 pub fn queue_url(page: &str, queue: &Queue) -> String {
     url(page, &[("vhost", &queue.vhost), ("queue", &queue.name)])
+}
+
+pub fn cursor_url(page: &str, cursor: &NamedCursorReport) -> String {
+    let NamedCursorReport { vhost, stream, partition, name, .. } = cursor;
+    url(page, &[("vhost", vhost), ("stream", stream), ("partition", &partition.to_string()), ("cursor", name)])
 }
 
 pub fn node_url(page: &str, node: impl Display) -> String {

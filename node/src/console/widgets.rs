@@ -8,7 +8,8 @@ use model::balance::Move;
 use model::controller::topology::{DEFAULT_VHOST, Queue};
 
 use super::request::Request;
-use super::text::{bytes, count, lag_records, lag_time, nodes, queue_url, sentence, url};
+use super::text::{bytes, count, cursor_url, lag_records, lag_time, nodes, queue_url, sentence, url};
+use crate::cursors::NamedCursorReport;
 use crate::monitor::Lag;
 
 /// The rows of one page of a table.
@@ -112,6 +113,10 @@ pub fn queue_link(queue: &Queue) -> Markup {
         a.name href=(queue_url("queue", queue)) { (queue.name) }
         @if queue.vhost != DEFAULT_VHOST { span.faint { " in " (queue.vhost) } }
     }
+}
+
+pub fn cursor_link(cursor: &NamedCursorReport) -> Markup {
+    html! { a.name href=(cursor_url("cursor", cursor)) { (cursor.name) } }
 }
 
 pub fn leader(node: Option<NodeId>) -> Markup {

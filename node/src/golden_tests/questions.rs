@@ -3,13 +3,14 @@ use std::collections::BTreeMap;
 
 use model::controller::security::{Operation, Resource};
 use model::coordinator::Code;
-use model::named::Report;
+use model::named::{Named, Report};
 use model::{GroupId, NodeId};
 use raft::StateDigest;
 
 use super::queues::stats;
 use super::{check, pin, variants};
 use crate::peer::channels::{ChannelReport, ChannelState, ConsumerKey, ConsumerReport};
+use crate::peer::cursors::{CursorFigures, CursorMessage, CursorMessageState, LedLog, LogCursor, Selection};
 use crate::peer::digests::{NodeDigests, ReplicaDigests};
 use crate::peer::questions::{
     Answered, Channels, ConnectionReport, ConsumerGroup, GroupMember, GroupState, Member, NodeState, OffsetLookup,
@@ -45,6 +46,9 @@ fn questions() {
             Trim: Question::Trim(GROUP, 300);
             Publishers: Question::Publishers;
             Security: Question::Security;
+            NamedCursors: Question::NamedCursors(Named(Selection::default())), Question::NamedCursors(Named(selection()));
+            CursorMessages: Question::CursorMessages { log: GROUP, name: "billing".to_owned(), from: 300, count: 10 };
+            HotKey: Question::HotKey(GROUP);
         });
     });
 }
@@ -76,6 +80,9 @@ fn answers() {
             Trimmed: Answered::Trimmed(300);
             Publishers: Answered::Publishers(vec!["a:1 -> b:2".to_owned()]);
             Security: Answered::Security(Report(security()));
+            NamedCursors: Answered::NamedCursors(Report(vec![led_log()]));
+            CursorMessages: Answered::CursorMessages(Report(None)), Answered::CursorMessages(Report(Some(messages())));
+            HotKey: Answered::HotKey(Report(Some(tools::HotKey { key: "k".to_owned(), messages: 300 })));
         });
     });
 }
@@ -214,4 +221,38 @@ fn security() -> NodeSecurity {
         lacks,
         has_forgotten_lacks: true,
     }
+}
+
+fn selection() -> Selection {
+    Selection { topic: Some(model::TopicId([7; 16])), name: Some("billing".to_owned()) }
+}
+
+fn led_log() -> LedLog {
+    let figures = CursorFigures {
+        unread: 1,
+        pending: 2,
+        pending_without_record: 3,
+        lost: 4,
+        dead: 5,
+        dead_waiting: 6,
+        revivable: 7,
+        dead_without_record: 8,
+        consumers: 9,
+        lag_seconds: Some(1.5),
+    };
+    let rules = BTreeMap::from([("pins".to_owned(), "true".to_owned())]);
+    LedLog { log: GROUP, cursors: vec![LogCursor { name: "billing".to_owned(), rules, figures: Some(figures) }] }
+}
+
+fn messages() -> Vec<CursorMessage> {
+    let message = |state| CursorMessage {
+        offset: 300,
+        id: "1700000000000-301".to_owned(),
+        state,
+        consumer: Some("worker".to_owned()),
+        deliveries: Some(2),
+        delivered_ms: Some(1_700_000_000_001),
+        record: Some(tools::RecordView::default()),
+    };
+    [CursorMessageState::Unread, CursorMessageState::Pending, CursorMessageState::Dead].map(message).into()
 }

@@ -3,14 +3,17 @@ use std::fmt::Debug;
 
 use model::GroupId;
 use model::cursor::ackset::{CursorId, Reason, Verdict};
+use model::stream::{IdRefusal, WantedId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::streams::AT;
 use super::{Golden, check, variants};
 use crate::peer::queues::{
     Attachment, ConsumerRefused, ConsumerState, DeadLetter, Deaths, Hold, Item, PeekState, Peeked, PublishOptions,
     QueueCounts, QueueStats, QueueTraffic, Request, Response, SeekTo, Settled, Unpublished,
 };
+use crate::peer::streams::{Call, Outcome, Unserved};
 
 const ATTACHMENT: Attachment = Attachment { session: u64::MAX / 3, number: 2 };
 const ITEM: Item = Item { consumer: 4, offset: 300, failures: 2, redelivered: true, part: 1 };
@@ -57,6 +60,7 @@ fn requests() {
             consumers: vec![ConsumerState { max_rate, ..consumer_state() }],
             gone: vec![3, 1_000],
         };
+        let ids = [None, Some(WantedId::Next), Some(WantedId::InMs(300)), Some(WantedId::Exactly(AT.id))];
         variants!(golden, Request {
             Publish: Request::Publish(vec![PublishOptions::default(), OPTIONS]);
             Letters: Request::Letters(vec![letter()]);
@@ -70,6 +74,8 @@ fn requests() {
             Deliver: Request::Deliver { attachment: ATTACHMENT, push: 1, items: vec![ITEM] };
             ReportConsumers: Request::ReportConsumers;
             Reply: Request::Reply(1 << 127 | 3);
+            Append: Request::Append(ids.map(|id| (OPTIONS, id)).into());
+            Stream: Request::Stream(Call::Describe);
         });
         variants!(golden, SeekTo {
             Start: SeekTo::Start;
@@ -109,12 +115,15 @@ fn responses() {
             Sought: Response::Sought(300);
             NotHere: Response::NotHere;
             Full: Response::Full;
+            Appended: Response::Appended(vec![Ok(Some(AT)), Ok(None), Err(Unpublished::Full)]);
+            Stream: Response::Stream(Ok(Outcome::Changed(1))), Response::Stream(Err(Unserved::Again));
         });
         variants!(golden, Unpublished {
             Full: Unpublished::Full;
             NotHere: Unpublished::NotHere;
             Early: Unpublished::Early;
             Failed: Unpublished::Failed("the disk is full".to_owned());
+            Id: Unpublished::Id(IdRefusal::NotGreater);
         });
         variants!(golden, ConsumerRefused {
             Exclusive: ConsumerRefused::Exclusive;

@@ -115,6 +115,7 @@ fn append_code(error: AppendError) -> ErrorCode {
         AppendError::InvalidRecord => ErrorCode::InvalidRecord,
         AppendError::Transactional => ErrorCode::InvalidTxnState,
         AppendError::OffsetsExhausted => ErrorCode::KafkaStorageError,
+        AppendError::Id(_) => ErrorCode::InvalidRecord,
         AppendError::QueueFull | AppendError::EarlyLetter => ErrorCode::NotEnoughReplicas,
     }
 }

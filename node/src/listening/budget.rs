@@ -18,7 +18,7 @@ pub struct Budget {
     small: Share,
     large: Share,
     fetch: Share,
-    /// A single permit for fetching an oversized batch.
+    /// A single permit for fetching an oversized batch, or for finishing a request whose length is not known ahead.
     whole: Share,
 }
 
@@ -43,6 +43,11 @@ impl Budget {
     pub async fn frame(&self, bytes: usize) -> Taken {
         let share = if bytes <= SMALL_BYTES { &self.small } else { &self.large };
         share.take(bytes).await
+    }
+
+    /// Waits for the single permit to exceed the budget.
+    pub async fn beyond(&self) -> Taken {
+        self.whole.take(UNIT_BYTES).await
     }
 
     /// The allowance of one connection, whose requests are answered in order.

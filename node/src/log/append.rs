@@ -105,6 +105,6 @@ fn records_in(batch: &Bytes) -> u64 {
 
 fn appended(local: &LocalPartition, committed: Committed) -> Appended {
     let log_start = local.raft().partition(|machine| machine.log_start()).unwrap_or(-1);
-    let Committed { base_offset, stamped_ms: log_append_time_ms } = committed;
+    let Committed { base_offset, stamped_ms: log_append_time_ms, .. } = committed;
     Appended { base_offset, log_append_time_ms, log_start }
 }

@@ -1,7 +1,7 @@
 //! Compaction of the logs led here. In compacted topics it drops superseded records; in other topics it drops the
-//! expired or trimmed records around those that a cursor still needs. One pass at a time, dirtiest log first, at a
-//! bounded rate. A pass may stop anywhere. It moves more bytes than it frees only if `min.cleanable.dirty.ratio` or
-//! `max.compaction.lag.ms` demands it, or the new keys do not fit into memory.
+//! expired or trimmed records around those that a cursor still needs, or a stream's removed records. One pass at a
+//! time, dirtiest log first, at a bounded rate. A pass may stop anywhere. It moves more bytes than it frees only if
+//! `min.cleanable.dirty.ratio` or `max.compaction.lag.ms` demands it, or the new keys do not fit into memory.
 mod keys;
 mod pass;
 
@@ -63,7 +63,8 @@ impl Log {
         }
     }
 
-    /// The job for a partition led here, if its topic is compacted or a cursor holds back its retention or a trim.
+    /// The job for a partition led here, if its topic is compacted, a cursor holds back its retention or a trim, or it
+    /// is a stream with much to free.
     fn job(&self, local: Arc<LocalPartition>, trims: &BTreeMap<GroupId, i64>) -> Option<Job> {
         let (raft, now_ms) = (local.raft(), self.clock.wall_ms());
         if !raft.knows_end() || !local.role().leads {
@@ -72,8 +73,12 @@ impl Log {
         let (task, work) = match self.compaction_of(&local) {
             Some(rules) => (Task::Newest(rules), raft.compactable(&rules, now_ms)?),
             None => {
-                let rules = self.of_topic(&local, |image, topic| image.retention(topic, Some(self.node_id())))?;
-                (Task::Needed, raft.held_back(&rules, now_ms, trims.get(&local.group()).copied())?)
+                let node = Some(self.node_id());
+                let rules = self.of_topic(&local, |image, topic| self.policies.retention(image, topic, node))?;
+                match raft.held_back(&rules, now_ms, trims.get(&local.group()).copied()) {
+                    Some(work) => (Task::Needed, work),
+                    None => (Task::Present, raft.wasteful()?),
+                }
             }
         };
         let log_bytes = raft.partition(|machine| machine.state().log_bytes)?;
@@ -81,7 +86,7 @@ impl Log {
     }
 
     /// The compaction rules of a partition's topic. A queue is never compacted by key, whatever its configs say: every
-    /// message must be delivered.
+    /// message must be delivered. Nor is a stream, whose writers may give no keys.
     fn compaction_of(&self, local: &LocalPartition) -> Option<Rules> {
         let rules = |image: &Image, topic: &Topic| {
             let is_queue = image.queue_of_topic(topic.id).is_some();

@@ -115,16 +115,21 @@ pub fn answer(jobs: Packed, outcome: Result<Proposed, ProposeError>) {
 /// One job's outcome from the replies to its batches: the first refusal, else the first offset.
 fn verdict(replies: &[AppendReply], stamped_ms: Option<i64>) -> Result<Committed, Refused> {
     let mut first = None;
+    let mut id = None;
     for reply in replies {
         match *reply {
             AppendReply::Ok { base_offset } | AppendReply::Duplicate { base_offset } => {
                 first.get_or_insert(base_offset);
             }
+            AppendReply::Identified { position, .. } => {
+                first.get_or_insert(position.offset);
+                id.get_or_insert(position.id);
+            }
             AppendReply::Err(error) => return Err(Refused::Rejected(error)),
         }
     }
     let base_offset = first.ok_or_else(|| Refused::Stopped("no reply for this job's batches".to_owned()))?;
-    Ok(Committed { base_offset, stamped_ms })
+    Ok(Committed { base_offset, stamped_ms, id })
 }
 
 #[cfg(test)]
@@ -185,7 +190,7 @@ mod tests {
                 AppendReply::Err(refused),
             ]),
         );
-        let committed = |base_offset| Ok(Ok(Committed { base_offset, stamped_ms: None }));
+        let committed = |base_offset| Ok(Ok(Committed { base_offset, stamped_ms: None, id: None }));
         assert_eq!(first_outcome.try_recv(), committed(3));
         assert_eq!(second_outcome.try_recv(), committed(10));
         assert_eq!(third_outcome.try_recv(), Ok(Err(Refused::Rejected(refused))));

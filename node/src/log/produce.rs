@@ -103,6 +103,14 @@ impl Log {
         Ok(AdmittedRecord { log: self.clone(), partition, group, batch })
     }
 
+    /// Checks a batch against the configs of its topic, on any node.
+    pub(crate) fn check_batch(&self, group: GroupId, batch: Bytes) -> Result<Bytes, InvalidBatch> {
+        let image = self.image();
+        let Some((topic, _)) = image.partition_of_group(group) else { return Ok(batch) };
+        let rules = self.0.rules.rules(&image, topic, self.node_id());
+        Admission::new(self.clock.wall_ms(), batch.len()).check(batch, rules)
+    }
+
     /// Appends the batch that [`AdmittedRecord::send`] sent to this node, and returns its offset.
     pub(crate) async fn append_here(&self, group: GroupId, batch: Vec<u8>) -> Result<i64, ProduceError> {
         let image = self.image();

@@ -44,7 +44,7 @@ pub async fn run(context: Arc<Context>, every: Duration) {
 /// takes few checkpoints, and its log cannot be purged or compacted.
 pub fn space_checkpoints(context: &Context, image: &Image, placement: &Placement, raft: &raft::Group) -> Option<Rules> {
     let topic = image.topic(&placement.topic).filter(|topic| topic.id == placement.id)?;
-    let rules = image.retention(topic, Some(context.node));
+    let rules = context.policies.retention(image, topic, Some(context.node));
     raft.set_segment(rules.segment);
     Some(rules)
 }

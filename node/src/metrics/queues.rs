@@ -1,6 +1,6 @@
 //! Metrics of the queues that this node leads, collected at each scrape. Each queue appears on one node only, and a
-//! deleted queue disappears. Bounded: `QUEUES_LABELLED_MAX` queues get their own label, the rest share one.
-use std::collections::{BTreeMap, BTreeSet};
+//! deleted queue disappears. Bounded as `labels` says.
+use std::collections::BTreeMap;
 use std::fmt::Error;
 use std::sync::Arc;
 
@@ -12,9 +12,7 @@ use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::{Registry, Unit};
 
-/// Queues that get a label of their own.
-pub const QUEUES_LABELLED_MAX: usize = 200;
-const OTHERS: &str = "other";
+use super::labels::{self, OTHERS};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct QueueRow {
@@ -68,18 +66,7 @@ pub struct Queues {
 impl Queues {
     /// Replaces all rows. Queues keep their labels, and new queues get one up to the limit.
     pub fn show(&self, all: BTreeMap<QueueLabel, QueueRow>) {
-        let mut rows = self.rows.lock();
-        let others = (String::new(), OTHERS.to_owned());
-        let kept: BTreeSet<&QueueLabel> = all.keys().filter(|queue| rows.contains_key(*queue)).collect();
-        let mut room = QUEUES_LABELLED_MAX.saturating_sub(kept.len());
-        let mut next = Rows::new();
-        for (queue, row) in &all {
-            let has_row = kept.contains(queue) || (room > 0 && *queue != others);
-            room -= usize::from(has_row && !kept.contains(queue));
-            let label = if has_row { queue } else { &others };
-            next.entry(label.clone()).or_default().add(row);
-        }
-        *rows = next;
+        labels::replace(&mut self.rows.lock(), &all, &(String::new(), OTHERS.to_owned()), QueueRow::add);
     }
 
     pub(super) fn register(&self, registry: &mut Registry) {
@@ -136,6 +123,7 @@ impl Collector for Page {
 
 #[cfg(test)]
 mod tests {
+    use super::labels::LABELLED_MAX;
     use super::*;
 
     fn of(queue: &str) -> QueueLabel {
@@ -151,19 +139,15 @@ mod tests {
         let queues = Queues::default();
         let row = QueueRow { ready: 2, oldest_unacked_seconds: 7.0, dead: [("a", 1); 4], ..QueueRow::default() };
         let named = |names: std::ops::Range<usize>| names.map(|name| (of(&format!("q{name:03}")), row)).collect();
-        queues.show(named(0..QUEUES_LABELLED_MAX + 50));
-        assert_eq!(rows(&queues).len(), QUEUES_LABELLED_MAX + 1);
+        queues.show(named(0..LABELLED_MAX + 50));
+        assert_eq!(rows(&queues).len(), LABELLED_MAX + 1);
         let label = (String::new(), OTHERS.to_owned());
         let others = rows(&queues)[&label];
         assert_eq!((others.ready, others.oldest_unacked_seconds, others.dead), (100, 7.0, [("a", 50); 4]));
-        queues.show(named(100..QUEUES_LABELLED_MAX + 50));
+        queues.show(named(100..LABELLED_MAX + 50));
         let now = rows(&queues);
-        assert_eq!(
-            (now.len(), now.contains_key(&label)),
-            (QUEUES_LABELLED_MAX - 50, false),
-            "those that went made room"
-        );
-        queues.show(named(0..QUEUES_LABELLED_MAX + 50));
+        assert_eq!((now.len(), now.contains_key(&label)), (LABELLED_MAX - 50, false), "those that went made room");
+        queues.show(named(0..LABELLED_MAX + 50));
         assert!(rows(&queues).contains_key(&of("q249")), "who has a row keeps it");
         queues.show(BTreeMap::from([(of(OTHERS), row)]));
         assert_eq!(rows(&queues)[&of(OTHERS)], row);

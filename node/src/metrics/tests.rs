@@ -41,6 +41,22 @@ fn queues_are_written_by_name_and_reason() {
     }
 }
 
+#[test]
+fn the_cursors_beyond_the_labels_share_their_greatest_lag() {
+    let metrics = Metrics::new();
+    let row = |number: usize| {
+        let label = CursorLabel { cursor: format!("c{number:03}"), topic: "t".to_owned(), partition: 1 };
+        (label, CursorRow { lost: 2, lag_seconds: (number > 0).then_some(number as f64), ..CursorRow::default() })
+    };
+    metrics.lags.cursors.show(&(0..labels::LABELLED_MAX + 3).map(row).collect());
+
+    let page = metrics.encode();
+    let others = "{cursor=\"other\",topic=\"\",partition=\"0\"}";
+    assert!(page.contains(&format!("\nflotilla_cursor_lost_total{others} 6\n")), "{page}");
+    assert!(page.contains(&format!("\nflotilla_cursor_lag_seconds{others} 202.0\n")), "{page}");
+    assert!(!page.contains("flotilla_cursor_lag_seconds{cursor=\"c000\""), "an unknown lag is not zero");
+}
+
 /// The word at the beginning of `text`.
 fn word(text: &str) -> &str {
     text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').next().unwrap_or_default()

@@ -1,10 +1,11 @@
-//! The lag of a group or a member, summed over its partitions.
+//! The lag of a named cursor, and that of a group or a member, summed over its partitions.
 
 use std::collections::BTreeMap;
 
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use crate::cursors::NamedCursorReport;
 use crate::groups::{ConsumerGroup, GroupMember, PartitionLag};
 
 /// A consumer is slow once a record has waited for it this long.
@@ -24,6 +25,13 @@ pub struct Lag {
 impl Lag {
     pub fn of(rows: &[PartitionLag]) -> Self {
         rows.iter().fold(Self::default(), Self::with)
+    }
+
+    /// Pending messages count, as the records of a group do until it commits.
+    pub fn of_cursor(cursor: &NamedCursorReport) -> Self {
+        let figures = cursor.figures.unwrap_or_default();
+        let ms = (figures.lag_seconds.unwrap_or(0.0) * 1_000.0) as u64;
+        Self { ms, records: figures.unread + figures.pending, partial: figures.lag_seconds.is_none() }
     }
 
     pub fn is_slow(self) -> bool {

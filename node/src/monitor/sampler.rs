@@ -163,7 +163,7 @@ impl Monitor {
 
         for (queue, stats) in self.queues.queues_led_here(None) {
             let log = queue.partition_group;
-            if !self.leads(log) {
+            if !self.leads(log) || queue.is_stream() {
                 continue;
             }
             sample.now.delivered.insert(log, stats.traffic.delivered);

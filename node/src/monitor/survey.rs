@@ -40,6 +40,8 @@ impl Monitor {
         let mut unknown = 0;
         for queue in image.topology.vhosts.values().flat_map(|vhost| vhost.queues.values()) {
             match all_stats.get(&queue.partition_group) {
+                // What a stream retains waits for nobody.
+                Some(_) if queue.is_stream() => {}
                 Some(stats) => queues.push((queue.clone(), stats.counts)),
                 None => unknown += 1,
             }

@@ -5,11 +5,12 @@ use std::io;
 
 use bytes::Bytes;
 use model::coordinator::Code;
-use model::named::Report;
+use model::named::{Named, Report};
 use model::{GroupId, NodeId, TopicId};
 use serde::{Deserialize, Serialize};
 
 use super::channels::{ChannelReport, ConsumerKey};
+use super::cursors::{CursorMessage, LedLog, Selection};
 use super::digests::NodeDigests;
 use super::queues::QueueStats;
 use super::security::NodeSecurity;
@@ -78,6 +79,17 @@ pub enum Question {
     Publishers,
     /// What closing the cluster further needs to know of the receiver.
     Security,
+    /// The named cursors of the logs that the receiver leads.
+    NamedCursors(Named<Selection>),
+    /// Up to `count` messages from the offset `from` on, of a named cursor whose log the receiver leads.
+    CursorMessages {
+        log: GroupId,
+        name: String,
+        from: i64,
+        count: usize,
+    },
+    /// The key that fills the look-ahead of an ordered queue that the receiver leads.
+    HotKey(GroupId),
 }
 
 /// The answer to the [`Question`] of the same name.
@@ -114,6 +126,10 @@ pub enum Answered {
     Trimmed(u64),
     Publishers(Vec<String>),
     Security(Report<NodeSecurity>),
+    NamedCursors(Report<Vec<LedLog>>),
+    /// `None` if there is no such cursor.
+    CursorMessages(Report<Option<Vec<CursorMessage>>>),
+    HotKey(Report<Option<tools::HotKey>>),
 }
 
 /// The version of a node and what it uses of its machine. A figure that the system does not give is null.
@@ -314,8 +330,9 @@ impl Question {
             | Self::CloseConnection { .. }
             | Self::Image(_) => BASELINE,
             Self::State | Self::Channels(_) | Self::ConsumerGroup(_) => NODE_STATE,
-            Self::CommittedTopics(_) | Self::HistoryBytes(_) | Self::Trim(..) => NAMED,
+            Self::CommittedTopics(_) | Self::HistoryBytes(_) | Self::Trim(..) | Self::HotKey(_) => NAMED,
             Self::Digests | Self::LastIndex(_) | Self::Publishers | Self::Security => NAMED,
+            Self::NamedCursors(_) | Self::CursorMessages { .. } => NAMED,
             Self::Tools(request) => match request {
                 tools::Request::Logs(..)
                 | tools::Request::Scan(_)

@@ -4,8 +4,10 @@ use std::io;
 
 use bytes::Bytes;
 use model::cursor::ackset::{CursorId, Verdict};
+use model::stream::{IdRefusal, Position, WantedId};
 use serde::{Deserialize, Serialize};
 
+use super::streams::{Call, Outcome, Unserved};
 pub use crate::config::units::SeekTo;
 
 /// A head must have room for all settlements and holds of one gateway.
@@ -58,10 +60,14 @@ pub enum Request {
         /// In the order of delivery.
         items: Vec<Item>,
     },
-    /// Leader to gateway: sync your consumers, if you have any. `queues::answers` reads and writes the response.
+    /// Leader to gateway: sync your consumers, if you have any. `cursors::answers` reads and writes the response.
     ReportConsumers,
     /// Puts the part into the mailbox with this secret. Without a part it only checks that the mailbox exists.
     Reply(u128),
+    /// Gateway to leader: as `Publish`, with the ids that the writers want. From storage level 4 on.
+    Append(Vec<(PublishOptions, Option<WantedId>)>),
+    /// Gateway to leader, from storage level 4 on.
+    Stream(Call),
 }
 
 /// How the queue treats one message. Times are durations, which the leader applies to its own clock.
@@ -154,11 +160,13 @@ pub enum Unpublished {
     Early,
     /// The append failed, or its outcome is unknown.
     Failed(String),
+    /// Only for a writer that has asked for an id.
+    Id(IdRefusal),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ConsumerRefused {
-    /// Stands for both reasons of `queues::answers::NotAdmitted`.
+    /// Stands for both reasons of `cursors::answers::NotAdmitted`.
     Exclusive,
 }
 
@@ -282,7 +290,13 @@ pub enum Response {
     NotHere,
     /// To Reply: the mailbox is full.
     Full,
+    /// To Append.
+    Appended(Vec<Appended>),
+    Stream(Result<Outcome, Unserved>),
 }
+
+/// The outcome of one message, with its position if its writer has asked for an id.
+pub type Appended = Result<Option<Position>, Unpublished>;
 
 impl Request {
     pub fn encode(&self) -> Bytes {
@@ -295,6 +309,10 @@ impl Request {
 }
 
 impl Response {
+    pub fn published(outcomes: Vec<Appended>) -> Self {
+        Self::Published(outcomes.into_iter().map(|outcome| outcome.map(drop)).collect())
+    }
+
     pub fn encode(&self) -> Bytes {
         storage::codec::encode(self)
     }

@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use model::assign::Spot;
 use model::coordinator::{Code, Offset};
+use model::named::Named;
 use model::{GroupId, NodeId, TopicId};
 
+use super::cursors::{CursorMessage, LedLog, Selection};
 use super::digests::NodeDigests;
 use super::questions::{self, Answered, ConnectionReport, NodeState, OffsetLookup, Question, Rebalanced};
 use super::queues::{QueueStats, SeekTo};
@@ -185,6 +187,10 @@ requests! {
         Question::HistoryBytes(queue);
         Answered::HistoryBytes(bytes) => bytes
     }
+    HotKey { queue: GroupId } -> Option<tools::HotKey>, Reads within 2_000 ms {
+        Question::HotKey(queue);
+        Answered::HotKey(hot) => hot.0
+    }
     Trim { queue: GroupId, before: i64 } -> u64, Changes within 6_000 ms {
         Question::Trim(queue, before);
         Answered::Trimmed(offsets) => offsets
@@ -192,5 +198,19 @@ requests! {
     DeadLetterRoutes {} -> Vec<DeadLetterRoute>, Reads within 3_000 ms {
         Question::Tools(tools::Request::DeadLetterRoutes);
         Answered::Tools(Response::DeadLetterRoutes(routes)) => routes
+    }
+}
+
+// Named cursors.
+requests! {
+    NamedCursors { of: Selection } -> Vec<LedLog>, Reads within 4_000 ms {
+        Question::NamedCursors(Named(of));
+        Answered::NamedCursors(logs) => logs.0
+    }
+    CursorMessages {
+        log: GroupId, name: String, from: i64, count: usize
+    } -> Option<Vec<CursorMessage>>, Reads within 3_000 ms {
+        Question::CursorMessages { log, name, from, count };
+        Answered::CursorMessages(messages) => messages.0
     }
 }

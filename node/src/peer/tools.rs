@@ -198,6 +198,15 @@ pub struct MessageView {
     pub record: Option<RecordView>,
 }
 
+/// A key whose messages fill what an ordered queue looks ahead, so that later messages of other keys wait.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct HotKey {
+    /// The first 160 bytes of the key.
+    pub key: String,
+    /// How many of the messages in the look-ahead have this key.
+    pub messages: u64,
+}
+
 /// The queue `target` has taken dead letters from the queue `source`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeadLetterRoute {

@@ -13,8 +13,12 @@ use crate::peer::tools::DeadLetterRoute;
 
 impl Queues {
     /// Counts the first ready messages, at most `count`, by the queue that they died in. `None` counts those that never
-    /// died.
+    /// died. A stream has nothing to redrive.
     pub async fn origins(&self, queue: &Arc<Queue>, count: usize) -> Result<BTreeMap<Option<String>, u64>, AskError> {
+        if queue.is_stream() {
+            return Ok(BTreeMap::new());
+        }
+
         let messages = self.cursor_with_records(&Permit::node(queue.clone()), 0, PEEK_MAX).await?.messages.into_iter();
         let ready = messages.filter(|message| message.peeked.state == PeekState::Ready);
 

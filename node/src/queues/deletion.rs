@@ -42,7 +42,7 @@ impl Queues {
         conditions: DeleteIf,
     ) -> Result<u64, NotDeleted> {
         let counts = self.counts_after_letters(queue).await?;
-        if conditions.unused && counts.consumers > 0 {
+        if conditions.unused && (counts.consumers > 0 || !self.readers(Some(queue.partition_group)).await.is_empty()) {
             return Err(NotDeleted::InUse(Arc::clone(queue)));
         }
         if conditions.empty && counts.ready + counts.delayed + counts.dead_pending > 0 {

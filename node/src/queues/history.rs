@@ -20,6 +20,7 @@ use utoipa::ToSchema;
 use super::Queues;
 use crate::access::{Caller, Delete, Forbidden, Permit, Read};
 use crate::base::AskError;
+use crate::cursors::{Stream, StreamError};
 use crate::peer::refusal::Refusal;
 use crate::peer::requests::{CommittedTopics, HistoryBytes, Trim};
 use crate::throttle::Throttle;
@@ -45,6 +46,8 @@ pub struct Trimmed {
 pub enum NotTrimmed {
     #[error("others may still read the settled messages, since {0}: force the trim to delete them anyway")]
     Shared(&'static str),
+    #[error("a stream has no settled messages: bound it by a policy with max-age or max-length-bytes")]
+    Stream,
     #[error("it is not known whether consumer groups read the queue's topic: try again, or force the trim")]
     GroupsUnknown,
     #[error(transparent)]
@@ -54,8 +57,11 @@ pub enum NotTrimmed {
 }
 
 impl Queues {
-    /// The bytes of a queue's history on each replica.
+    /// The bytes of a queue's history on each replica. A stream settles nothing, and so has none.
     pub async fn history_bytes(&self, queue: &Queue) -> Result<u64, AskError> {
+        if queue.is_stream() {
+            return Ok(0);
+        }
         self.ask_leader(queue.partition_group, HistoryBytes { queue: queue.partition_group }).await
     }
 
@@ -70,6 +76,10 @@ impl Queues {
         queue: &Permit<Read, Arc<Queue>>,
         force: bool,
     ) -> Result<Trimmed, NotTrimmed> {
+        if queue.is_stream() {
+            return Err(NotTrimmed::Stream);
+        }
+
         if force {
             if let Some(topic) = self.image().topic_by_id(queue.topic) {
                 self.access().authorize(caller, Delete, topic)?;
@@ -81,6 +91,11 @@ impl Queues {
             let image = self.0.cluster.confirmed_image().await.ok_or(NotTrimmed::GroupsUnknown)?;
             if self.committed_topics(&image).await.ok_or(NotTrimmed::GroupsUnknown)?.contains(&queue.topic) {
                 return Err(NotTrimmed::Shared("a consumer group has committed offsets on the queue's topic"));
+            }
+            match self.cursors_of(&Permit::node(Stream::of_queue(Arc::clone(queue)))).await {
+                Ok(cursors) if !cursors.is_empty() => return Err(NotTrimmed::Shared("the queue has named cursors")),
+                Ok(_) | Err(StreamError::Level(_)) => {}
+                Err(_) => return Err(NotTrimmed::GroupsUnknown),
             }
         }
 
@@ -148,7 +163,8 @@ impl Queues {
 
         for local in self.router.locals() {
             let Some(queue) = image.queue_of_topic(local.placement().id) else { continue };
-            if why_shared(queue).is_none() && !has_chosen_retention(image, queue.topic) {
+            let has_cursors = local.raft().partition(|machine| machine.stream().cursor_count()) != Some(0);
+            if why_shared(queue).is_none() && !has_cursors && !has_chosen_retention(image, queue.topic) {
                 stretches.extend(local.raft().history().into_iter().map(|stretch| (queue.topic, stretch)));
             }
         }
@@ -168,7 +184,7 @@ fn why_shared(queue: &Queue) -> Option<&'static str> {
     if !queue.made_topic {
         return Some("the topic is older than the queue");
     }
-    (queue.spec.arguments.queue_type.as_deref() == Some("stream")).then_some("the queue is a stream")
+    (queue.spec.arguments.queue_type.as_deref() == Some("stream")).then_some("the queue has the type stream")
 }
 
 /// Whether an operator has said how much the topic keeps: for the topic, the cluster or any node.

@@ -5,12 +5,11 @@ use model::controller::topology::Queue;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::Queues;
-use super::leader::{Command, Handle};
-use super::types::{ConsumeError, QueueCounts};
+use super::{ConsumeError, QueueCounts, Queues};
 use crate::access::{Permit, Read};
 use crate::base::AskError;
 use crate::config::units::{PastEnd, Whence};
+use crate::cursors::require_cursor;
 use crate::log::LogState;
 use crate::peer::queues::{Request, Response, SeekTo};
 
@@ -39,6 +38,7 @@ pub enum NotSought {
 impl Queues {
     /// Drops the ready messages of a queue.
     pub async fn purge_and_report(&self, queue: &Permit<Read, Arc<Queue>>) -> Result<QueueChange, ConsumeError> {
+        require_cursor(queue)?;
         let before = self.counts(queue).await?;
         let changed = self.purge(queue).await?;
         Ok(QueueChange { before, after: self.counts(queue).await?, changed })
@@ -46,6 +46,7 @@ impl Queues {
 
     /// Checks a seek, and returns the queue's log with the offset that the cursor would move to.
     pub async fn plan_seek(&self, queue: &Queue, to: SeekTo) -> Result<LogState, NotSought> {
+        require_cursor(queue)?;
         let position = Whence::At(to);
         let log = self.0.log.state(queue.partition_group, position).await?;
         position.check_end("queue", &queue.name, log.end)?;
@@ -54,6 +55,7 @@ impl Queues {
 
     /// Moves the cursor: earlier messages count as settled, and later ones are delivered again.
     pub async fn seek(&self, queue: &Permit<Read, Arc<Queue>>, to: SeekTo) -> Result<QueueChange, NotSought> {
+        require_cursor(queue)?;
         // Asking for the counts waits until the queue has a leader.
         let before = self.counts(queue).await?;
         // The leader would move an offset that lies past the end to the end. Other positions cannot lie there.
@@ -65,11 +67,5 @@ impl Queues {
             Response::Sought(changed) => Ok(QueueChange { before, after: self.counts(queue).await?, changed }),
             other => Err(ConsumeError::unexpected(&other).into()),
         }
-    }
-
-    /// Resolves the offset on the leader and passes it to the loop.
-    pub(super) async fn seek_here(&self, handle: &Handle, to: SeekTo) -> Response {
-        let Ok(to) = self.0.log.offset_of(&handle.local, to).await else { return Response::NotHere };
-        handle.ask(|responder| Command::Seek { to, responder }).await
     }
 }

@@ -1,5 +1,5 @@
 //! Shows messages to operators without consuming them: properties and headers as JSON, the body on request. Bounded:
-//! `PEEK_MAX` messages per request, about `PEEK_BYTES` as they are stored, and the budget of an `Unpacker`.
+//! `PEEK_MAX` messages per request, about a MiB as they are stored, and the budget of an `Unpacker`.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -11,19 +11,13 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use utoipa::ToSchema;
 
-use super::Queues;
-use super::leader::Handle;
-use super::types::ConsumeError;
+use super::{ConsumeError, PEEK_MAX, Queues};
 use crate::access::{Permit, Read};
 use crate::base::message::fields::properties_view;
 use crate::base::message::unpacker::Unpacker;
 use crate::base::message::{Content, view};
+use crate::cursors::{Entry, Mark, Span};
 use crate::peer::queues::{PeekState, Peeked, Request, Response};
-
-/// Messages per request.
-pub const PEEK_MAX: usize = 1_000;
-/// Bytes of batches per request, unless one message is larger.
-const PEEK_BYTES: usize = 1 << 20;
 
 /// A message in a queue.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
@@ -64,9 +58,7 @@ impl Queues {
         count: usize,
         with_body: bool,
     ) -> Result<Vec<MessageReport>, ConsumeError> {
-        let count = u32::try_from(count).unwrap_or(u32::MAX);
-        let (response, parts) = self.ask_queue(queue, Request::Peek { from, count }).await?;
-        let Response::Peeked(peeked) = response else { return Err(ConsumeError::unexpected(&response)) };
+        let (peeked, parts) = self.peeked(queue, from, count.min(PEEK_MAX)).await?;
 
         let mut unpacker = Unpacker::default();
         let mut reports = Vec::new();
@@ -84,24 +76,29 @@ impl Queues {
         Ok(reports)
     }
 
-    /// Adds the batches to a peek's response, and drops messages that the log does not have.
-    pub(super) async fn with_records(&self, handle: &Handle, response: Response) -> (Response, Vec<Bytes>) {
-        let Response::Peeked(mut peeked) = response else { return (response, Vec::new()) };
-        let offsets: Vec<i64> = peeked.iter().map(|peeked| peeked.offset).collect();
-        let Ok(found) = self.records(&handle.local, &offsets, PEEK_BYTES).await else {
-            return (Response::NotHere, Vec::new());
-        };
-        let mut parts = Vec::new();
-        let mut places = BTreeMap::new();
-        peeked.retain_mut(|peeked| {
-            let Some((base, batch)) = found.batches.get(&peeked.offset) else { return false };
-            peeked.part = *places.entry(*base).or_insert_with(|| {
-                parts.push(batch.clone());
-                parts.len() as u32 - 1
-            });
-            true
-        });
-        (Response::Peeked(peeked), parts)
+    /// The messages, and the batches that they name. Every message of a stream is ready.
+    async fn peeked(
+        &self,
+        queue: &Permit<Read, Arc<Queue>>,
+        from: i64,
+        count: usize,
+    ) -> Result<(Vec<Peeked>, Vec<Bytes>), ConsumeError> {
+        if queue.is_stream() {
+            let page = self.look(queue, Span::tail(Mark::Offset(from), count)).await?;
+            let ready = |(part, Entry { position, batch, .. })| {
+                let offset = position.offset;
+                (
+                    Peeked { offset, state: PeekState::Ready, failures: 0, not_before: None, expires_at: None, part },
+                    batch,
+                )
+            };
+            return Ok((0..).zip(page.entries).map(ready).unzip());
+        }
+
+        match self.ask_queue(queue, Request::Peek { from, count: count as u32 }).await? {
+            (Response::Peeked(peeked), parts) => Ok((peeked, parts)),
+            (other, _) => Err(ConsumeError::unexpected(&other)),
+        }
     }
 }
 

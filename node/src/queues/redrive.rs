@@ -14,14 +14,14 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use utoipa::ToSchema;
 use wire::kafka::batch::{BatchError, Record};
 
-use super::Queues;
-use super::gateway::Subscription;
-use super::types::{
-    ConsumeError, ConsumerSpec, Delivered, Message, PublishError, PublishOptions, QueueCounts, QueueEvent,
+use super::{
+    ConsumeError, ConsumerSpec, Delivered, Message, PublishError, PublishOptions, QueueCounts, QueueEvent, Queues,
+    Subscription,
 };
 use crate::access::{Caller, Forbidden, Permit, Read, Write};
 use crate::base::message::unpacker::Unpacker;
 use crate::base::message::{Content, view};
+use crate::cursors::require_cursor;
 
 /// Messages held at a time. Those that cannot be moved stay held until the redrive ends.
 const HELD_MAX: u64 = 256;
@@ -86,6 +86,7 @@ impl Queues {
         limit: u64,
         max_rate: Option<u32>,
     ) -> Result<Redriven, ConsumeError> {
+        require_cursor(from)?;
         let before = self.counts(from).await?;
         let mut redrive =
             Redrive { queues: self, caller, from, to: to.map(|to| &**to), moved: 0, stayed: BTreeMap::new() };

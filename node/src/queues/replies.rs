@@ -128,6 +128,16 @@ impl Drop for Mailbox {
     }
 }
 
+impl Replied {
+    fn of(response: &Response) -> Self {
+        match response {
+            Response::Done => Self::Taken,
+            Response::Full => Self::Full,
+            _ => Self::Gone,
+        }
+    }
+}
+
 impl Queues {
     /// Opens a mailbox on this node.
     pub fn open_mailbox(&self) -> Mailbox {
@@ -144,6 +154,9 @@ impl Queues {
         if !self.is_alive(to.node) {
             return ready(Replied::Gone).boxed();
         }
+        if to.node == self.node_id() {
+            return ready(Replied::of(&self.0.replies.put(to.secret, batch))).boxed();
+        }
         let queues = self.clone();
         let since = Instant::now();
         // A reply belongs to no queue, so the receiver ignores the group.
@@ -154,10 +167,9 @@ impl Queues {
         async move {
             loop {
                 match answer.await {
-                    Ok((Response::Done, _)) => return Replied::Taken,
-                    Ok((Response::Full, _)) => return Replied::Full,
+                    Ok((response, _)) => return Replied::of(&response),
                     Err(Failure::Unreachable(_)) if since.elapsed() < CONNECTED => sleep(AGAIN).await,
-                    _ => return Replied::Gone,
+                    Err(_) => return Replied::Gone,
                 }
                 answer = send();
             }

@@ -1,15 +1,10 @@
-//! Finds the policy of a queue or exchange, and merges it with a queue's arguments. Owns this node's compiled patterns,
-//! and refreshes them when the image has other policies.
-use std::cmp::Reverse;
-use std::collections::BTreeMap;
+//! Merges a queue's arguments with its policy's.
 use std::sync::Arc;
 
 use model::controller::Image;
-use model::controller::topology::{Arguments, Policy, Queue, Topology, TypedRetry};
-use model::limits::NAME_BYTES_MAX;
-use parking_lot::Mutex;
+use model::controller::topology::{Arguments, Policy, Queue, TypedRetry};
 
-use crate::base::Pattern;
+use crate::base::Policies;
 
 /// The effective arguments of a queue: its own merged with its policy's.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -23,21 +18,10 @@ pub struct Rules {
     pub typed_retry: Option<TypedRetry>,
 }
 
-/// The compiled policies of each virtual host, in the order of their names.
-#[derive(Default)]
-pub struct Policies(Mutex<BTreeMap<String, Arc<[Compiled]>>>);
-
-struct Compiled {
-    /// `None` matches nothing: another build accepted the pattern, but this build cannot compile it.
-    pattern: Option<Pattern>,
-    name: Arc<str>,
-    policy: Arc<Policy>,
-}
-
 impl Policies {
     /// The effective arguments of a queue: its own merged with its policy's.
     pub fn rules(&self, image: &Image, queue: &Queue) -> Rules {
-        let found = self.find(&image.topology, &queue.vhost, &queue.name, |policy| policy.takes(&queue.spec));
+        let found = self.of_queue(&image.topology, queue);
         let policy = found.as_ref().map(|(_, policy)| &**policy);
         let own = &queue.spec.arguments;
         let mut arguments = policy.map_or_else(|| own.clone(), |policy| own.with(&policy.definition));
@@ -51,48 +35,6 @@ impl Policies {
             arguments.retry = None;
         }
         Rules { policy: found, arguments, typed_retry }
-    }
-
-    /// The policy of an exchange, with its name.
-    pub fn of_exchange(&self, topology: &Topology, vhost: &str, exchange: &str) -> Option<(Arc<str>, Arc<Policy>)> {
-        self.find(topology, vhost, exchange, Policy::takes_exchanges)
-    }
-
-    /// Of the policies that apply and match the name, the one of highest priority; of these the first by name.
-    pub fn find(
-        &self,
-        topology: &Topology,
-        vhost: &str,
-        name: &str,
-        applies: impl Fn(&Policy) -> bool,
-    ) -> Option<(Arc<str>, Arc<Policy>)> {
-        let compiled = self.compiled(topology, vhost)?;
-        let fits = |one: &&Compiled| {
-            applies(&one.policy) && one.pattern.as_ref().is_some_and(|pattern| pattern.is_match(name))
-        };
-        let found = compiled.iter().filter(fits).min_by_key(|one| Reverse(one.policy.priority))?;
-        Some((found.name.clone(), found.policy.clone()))
-    }
-
-    fn compiled(&self, topology: &Topology, vhost: &str) -> Option<Arc<[Compiled]>> {
-        let policies_of =
-            |vhost: &str| topology.vhost(vhost).map(|known| &known.policies).filter(|all| !all.is_empty());
-        let policies = policies_of(vhost)?;
-        let mut cache = self.0.lock();
-        let known = cache.get(vhost).cloned().unwrap_or_default();
-        if known.iter().map(|one| Arc::as_ptr(&one.policy)).eq(policies.values().map(Arc::as_ptr)) {
-            return Some(known);
-        }
-        let compile = |(name, policy): (&Arc<str>, &Arc<Policy>)| {
-            let same = known.iter().find(|one| one.policy.pattern == policy.pattern);
-            let pattern =
-                same.map_or_else(|| Pattern::new(&policy.pattern, NAME_BYTES_MAX).ok(), |same| same.pattern.clone());
-            Compiled { pattern, name: name.clone(), policy: policy.clone() }
-        };
-        let compiled: Arc<[Compiled]> = policies.iter().map(compile).collect();
-        cache.retain(|vhost, _| policies_of(vhost).is_some());
-        cache.insert(vhost.to_owned(), compiled.clone());
-        Some(compiled)
     }
 }
 

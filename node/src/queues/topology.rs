@@ -6,6 +6,7 @@ mod draft;
 mod owners;
 mod policies;
 mod report;
+mod switch;
 mod values;
 
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use model::controller::topology::{
 };
 use model::controller::{Command, TopologyCommand, TopologyError};
 use model::exchange::{Binding, Routed};
+use model::level::Level;
 
 use super::Queues;
 use crate::access::{Action, Caller, Configure, Forbidden, Permit, Principal, Run};
@@ -31,6 +33,7 @@ pub use policies::{PolicyDeclaration, PolicyReport};
 pub use report::{
     BindingReport, DestinationKind, ExchangeDeclaration, ExchangeReport, QueueDeclaration, QueueReport, VhostReport,
 };
+pub use switch::{QueueKind, STREAM_IN_NAME_ONLY, Streams};
 pub use values::{Scalar, Values};
 
 /// Queues of a virtual host that are deleted at a time.
@@ -84,10 +87,22 @@ impl Queues {
         let server_named = name.is_empty();
         let topic = random_topic_id();
         let name = if server_named { format!("{GENERATED}{topic}") } else { name.to_owned() };
-        let new = NewQueue { name: name.clone(), spec, topic, server_named };
+        // Whether this makes a stream is decided here and for good, so the switch must not be stale.
+        let may_be_stream = self.image().has_stream_type(vhost, &spec) && self.image().require(Level::V4).is_ok();
+        if may_be_stream && self.queue(vhost, &name).is_none() {
+            self.access().authorize(caller, Configure, Resource::queue(vhost, &name))?;
+            if !self.check_image().await {
+                return Err(TopologyFailure::Unavailable("this node reaches no controller".to_owned()));
+            }
+        }
+
+        let new = NewQueue { name: name.clone(), spec: spec.clone(), topic, server_named };
         self.change_topology(caller, vhost, TopologyChange::DeclareQueue(new)).await?;
         let gone = || TopologyFailure::Unavailable(format!("queue '{name}' was deleted while it was declared"));
-        self.queue(vhost, &name).ok_or_else(gone)
+        let queue = self.queue(vhost, &name).inspect(|queue| self.warn_unless_stream(queue)).ok_or_else(gone)?;
+        // Apply does not compare the order, and another declaration may have come first.
+        queue.check_same_order(&spec)?;
+        Ok(queue)
     }
 
     /// Deletes the queue of this name, its bindings, and its topic if that was made for it.
@@ -150,16 +165,27 @@ impl Queues {
         self.change_topology(caller, vhost, TopologyChange::Unbind(binding)).await
     }
 
-    async fn change_topology(
+    pub(super) async fn change_topology(
         &self,
         caller: &Caller,
         vhost: &str,
         change: TopologyChange,
     ) -> Result<(), TopologyFailure> {
         let change = if self.0.cluster.has_level3().await { change.at_level3() } else { change };
+        self.image().check_order(vhost, &change)?;
+        let change = self.image().with_streams(vhost, change)?;
         let version = self.commit_topology(caller, TopologyCommand { vhost: vhost.to_owned(), change }).await?;
         self.0.cluster.spread(version).await;
         Ok(())
+    }
+
+    /// Brings this node's image up to date, also during an upgrade. False if no controller's leader confirms it.
+    pub(super) async fn check_topology(&self) -> bool {
+        if self.has_older_controller() {
+            self.check_image_by(async { self.refresh_topology().await.is_ok() }).await
+        } else {
+            self.check_image().await
+        }
     }
 
     /// Brings this node's image up to date, by a command that changes nothing.
@@ -174,25 +200,30 @@ impl Queues {
 
     /// Gives the version of the image that has the change. Other nodes may not have that version yet.
     async fn commit_topology(&self, caller: &Caller, command: TopologyCommand) -> Result<u64, TopologyFailure> {
-        match &command.change {
-            TopologyChange::DeclareQueueAs(new, declared)
-                if self.access().switches().authorization != Authorization::Open =>
-            {
-                // Only the controller knows whether the queue would take over a topic, which needs more rights.
-                let change = TopologyChange::DeclareQueueApart(new.clone(), declared.clone());
-                match self.propose_topology(caller, TopologyCommand { vhost: command.vhost.clone(), change }).await {
-                    Err(TopologyFailure::Refused(_)) if self.image().would_take_topic(&command.vhost, &new.name) => {}
-                    decided => return decided,
-                }
+        let adds_vhost = matches!(command.change, TopologyChange::AddVhost | TopologyChange::AddVhostAs(_));
+        if adds_vhost && matches!(caller.principal, Principal::User { .. }) {
+            return self.add_own_vhost(caller, command).await;
+        }
+
+        // Only the controller knows whether a queue would take over a topic, which needs more rights.
+        if self.access().switches().authorization != Authorization::Open
+            && let Some(change) = command.change.apart()
+        {
+            match self.propose_topology(caller, TopologyCommand { vhost: command.vhost.clone(), change }).await {
+                Err(TopologyFailure::Refused(_)) if self.takes_topic(&command.vhost, &command.change) => {}
+                decided => return decided,
             }
-            TopologyChange::AddVhost | TopologyChange::AddVhostAs(_)
-                if matches!(caller.principal, Principal::User { .. }) =>
-            {
-                return self.add_own_vhost(caller, command).await;
-            }
-            _ => {}
         }
         self.propose_topology(caller, command).await
+    }
+
+    /// The form in which `commit_topology` would make a change, by this node's image. For previews of its rights.
+    fn as_committed(&self, vhost: &str, change: TopologyChange) -> TopologyChange {
+        if self.takes_topic(vhost, &change) { change } else { change.apart().unwrap_or(change) }
+    }
+
+    fn takes_topic(&self, vhost: &str, change: &TopologyChange) -> bool {
+        change.new_queue().is_some_and(|new| self.image().would_take_topic(vhost, &new.name))
     }
 
     /// As in RabbitMQ, the creator of a virtual host gets every right in it.
@@ -296,7 +327,7 @@ impl Queues {
     pub fn route(&self, vhost: &str, exchange: &str, message: &Routed<'_>) -> Result<Route, NoExchange> {
         let topology = self.image.borrow().topology.clone();
         let by_policy = |exchange: &Exchange| {
-            let (_, policy) = self.0.policies.of_exchange(&topology, vhost, &exchange.name)?;
+            let (_, policy) = self.policies.of_exchange(&topology, vhost, &exchange.name)?;
             policy.alternate().map(str::to_owned)
         };
         topology.vhost(vhost).ok_or(NoExchange)?.route(exchange, message, by_policy)

@@ -34,6 +34,8 @@ pub struct Committed {
     pub base_offset: i64,
     /// Time stamped on it, if any.
     pub stamped_ms: Option<i64>,
+    /// The id of that record, if the job has asked for it.
+    pub id: Option<model::stream::Id>,
 }
 
 /// Why a job did not commit.

@@ -4,11 +4,11 @@ use std::net::SocketAddr;
 use tokio::task::JoinSet;
 
 use super::{Addresses, Error};
-use crate::config::Config;
+use crate::config::{Config, Redis};
 use crate::listening::Budget;
 use crate::rooms::Rooms;
 use crate::seams::{Listener, Net, Stop};
-use crate::{admin, amqp, console, kafka};
+use crate::{admin, amqp, console, kafka, redis};
 
 pub(super) struct Listeners {
     pub doors: Doors,
@@ -21,9 +21,11 @@ pub(super) struct Doors {
     kafka: Box<dyn Listener>,
     admin: Box<dyn Listener>,
     amqp: Option<Box<dyn Listener>>,
+    redis: Option<(Box<dyn Listener>, Redis)>,
 }
 
-pub(super) async fn bind(config: &Config, net: &dyn Net) -> Result<Listeners, Error> {
+/// `for_redis` gets the address that is bound.
+pub(super) async fn bind(config: &Config, for_redis: &mut Redis, net: &dyn Net) -> Result<Listeners, Error> {
     let (kafka, kafka_at) = bind_one(net, "kafka clients", config.listeners.kafka.bind).await?;
     let (admin, admin_at) = bind_one(net, "http", config.listeners.admin.bind).await?;
     let (peer, peer_at) = bind_one(net, "other nodes", config.listeners.peer.bind).await?;
@@ -32,9 +34,15 @@ pub(super) async fn bind(config: &Config, net: &dyn Net) -> Result<Listeners, Er
         None => None,
     };
     let (amqp, amqp_at) = amqp.unzip();
+    let mut redis = None;
+    if let Some(address) = for_redis.bind {
+        let (listener, bound_to) = bind_one(net, "redis clients", address).await?;
+        for_redis.bind = Some(bound_to);
+        redis = Some((listener, for_redis.clone()));
+    }
 
     let addresses = Addresses { kafka: kafka_at, admin: admin_at, peer: peer_at, amqp: amqp_at };
-    Ok(Listeners { doors: Doors { kafka, admin, amqp }, peer, addresses })
+    Ok(Listeners { doors: Doors { kafka, admin, amqp, redis }, peer, addresses })
 }
 
 async fn bind_one(
@@ -66,6 +74,11 @@ pub(super) fn serve_doors(rooms: &Rooms, doors: Doors, stop: &Stop) -> JoinSet<(
     let for_kafka = kafka::Rooms { access: access.clone(), log, groups, cluster: cluster.clone() };
     serving.spawn(tasks.endless("kafka listener", kafka::serve(for_kafka, budget(), doors.kafka, stop.clone())));
 
+    if let Some((listener, config)) = doors.redis {
+        let for_redis = redis::Rooms { access: access.clone(), queues: queues.clone(), cluster: cluster.clone() };
+        let door = redis::serve(for_redis, config, budget(), listener, stop.clone());
+        serving.spawn(tasks.endless("redis listener", door));
+    }
     if let Some(listener) = doors.amqp {
         let for_amqp = amqp::Rooms { access, queues, cluster };
         serving.spawn(tasks.endless("amqp listener", amqp::serve(for_amqp, budget(), listener, stop.clone())));

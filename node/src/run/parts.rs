@@ -12,7 +12,7 @@ use crate::access::Access;
 use crate::actors::OPENINGS;
 use crate::base::{Base, Context, Membership};
 use crate::cluster::bootstrap::Bootstrap;
-use crate::config::{Config, Security};
+use crate::config::{Config, Extras, hosts_of};
 use crate::metrics::Metrics;
 use crate::peer::Peers;
 use crate::peer::clock::SharedClock;
@@ -84,7 +84,7 @@ pub(super) fn connect_peers(
 
 pub(super) fn build_rooms(
     config: Config,
-    security: Security,
+    extras: Extras,
     seams: &Seams,
     store: Store,
     peers: Arc<Peers>,
@@ -114,6 +114,7 @@ pub(super) fn build_rooms(
         shard_bounds: Bounds { groups: config.limits.shard_groups_max, offsets: config.limits.shard_offsets_max },
         clock: clock.clone(),
         image: watch::Sender::new(Arc::<Image>::default()),
+        policies: Arc::default(),
         tasks: tasks.clone(),
     });
 
@@ -129,12 +130,16 @@ pub(super) fn build_rooms(
         image: context.image.subscribe(),
         membership: membership.subscribe(),
         conditions: Default::default(),
+        policies: context.policies.clone(),
         tasks: tasks.clone(),
     });
+    let Extras { mut security, redis } = extras;
+    security.names.extend(hosts_of(redis.bind, redis.advertise.as_deref()));
     let access = Access::new(base.clone(), security, storage::switches::read(engine.as_ref())?)?;
     let rooms = Rooms::new(base, access);
 
-    let bootstrap = Arc::new(Bootstrap::new(config, addresses.ports(), peers, engine.clone(), membership.clone())?);
+    let bootstrap =
+        Arc::new(Bootstrap::new(config, redis, addresses.ports(), peers, engine.clone(), membership.clone())?);
     bootstrap.attach(rooms.cluster.clone());
     Ok(Parts { rooms, context, clock, bootstrap, engine, closed, membership })
 }

@@ -3,7 +3,7 @@
 use std::fs;
 
 /// The simulation, which is built without RocksDB, must not see the real process: the figures travel between nodes.
-const IS_REAL: bool = cfg!(feature = "rocks");
+const IS_REAL: bool = cfg!(feature = "store");
 
 /// Resident memory of this process.
 pub fn memory_bytes() -> Option<u64> {

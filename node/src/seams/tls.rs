@@ -17,7 +17,7 @@ mod server;
 use std::path::{Path, PathBuf};
 
 #[cfg(not(feature = "tls"))]
-pub use absent::{Server, between_nodes, certificate_der, issue, new_authority};
+pub use absent::{Client, Server, between_nodes, certificate_der, issue, new_authority};
 #[cfg(feature = "tls")]
 pub use {
     client::Client,

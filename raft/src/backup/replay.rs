@@ -60,9 +60,13 @@ impl<R: BufRead + Seek> Replay<R> {
         Ok(replay)
     }
 
-    /// The first batch may hold records below this offset, which are deleted.
     pub fn log_start(&self) -> i64 {
         self.machine.log_start()
+    }
+
+    /// A batch may hold records that are deleted: below the log start, or removed from a stream.
+    pub fn has(&self, offset: i64) -> bool {
+        self.machine.stream().has(offset, self.machine.extent())
     }
 
     /// The next batch; `None` after the last.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use model::balance::Move;
-use model::controller::topology::{ExchangeSpec, TopologyChange};
+use model::controller::topology::{ExchangeSpec, StreamSwitch, TopologyChange};
 use model::controller::{
     AllocateProducerIds, AlterConfigs, AlterReplicas, Command, ConfigOp, ConfigResource, CreatePartitions,
     CreateTopics, DeleteTopics, Endpoint, FeatureUpdate, FirstLevel, IncrementalAlterConfigs, IncrementalChange,
@@ -116,6 +116,7 @@ fn commands() {
             Begin: Command::Begin(Named(FirstLevel { level: 4, security: Vec::new() })),
                 Command::Begin(Named(FirstLevel { level: 4, security: super::security::changes() }));
             Secure: Command::Secure(Named(super::security::changes()));
+            SwitchStreams: Command::SwitchStreams(Named(StreamSwitch { enabled: true }));
         });
     });
 }

@@ -5,6 +5,7 @@ use model::cursor::ackset::{self, Block, Chunk, Dead, DeadLetter, Key, Reason, V
 use model::machine::{DeadBatch, Write};
 use model::partition::{Checkpoint, Clean, Epoch, Moved, Sparse, State};
 use model::producer::{Producer, ProducerBatch};
+use model::stream;
 use storage::codec;
 
 use super::cursors::{PLACE, config};
@@ -70,6 +71,7 @@ fn rows() {
             InboxGone: Write::InboxGone(PLACE);
             Recent: Write::Recent(Once { until: NOW, key: 1 << 127 | 2 });
             RecentGone: Write::RecentGone(1 << 127 | 2);
+            Stream: Write::Stream(stream::Row { key: stream::Key::Cost, value: Some(stream::Value::Bytes(300)) });
         });
         pin(
             golden,

@@ -7,6 +7,7 @@ use model::controller::configs::ConfigChange;
 use model::controller::image::{Node, Settings, Snapshot, Topic};
 use model::controller::retired::Retired;
 use model::controller::sections::Sections;
+use model::controller::topology::Origin;
 use model::controller::topology::{Queue, VhostSnapshot};
 use model::controller::{
     ConfigResource, ControllerMachine, CreatedTopic, Duty, Operation, OperationKind, OperationState, Partition,
@@ -192,6 +193,19 @@ fn policies_that_spare_classic_queues() {
     let mut sections = Sections::default();
     sections.policies_sparing_classic.insert(("/".to_owned(), "limit".to_owned()));
     check("4/policies-sparing-classic", |golden| golden.value("Snapshot", &at_level4(sections), encode, decode));
+}
+
+#[test]
+fn streams_enabled() {
+    let sections = Sections { streams_enabled: true, ..Sections::default() };
+    check("4/streams-enabled", |golden| golden.value("Snapshot", &at_level4(sections), encode, decode));
+}
+
+#[test]
+fn streams() {
+    let streams = BTreeMap::from([(70_000, Origin::Amqp), (70_001, Origin::Redis)]).into();
+    let sections = Sections { streams, ..Sections::default() };
+    check("4/streams", |golden| golden.value("Snapshot", &at_level4(sections), encode, decode));
 }
 
 #[test]

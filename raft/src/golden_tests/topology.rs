@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use model::NodeId;
 use model::controller::TopologyCommand;
 use model::controller::topology::{
-    AppliesTo, Arguments, ExchangeSpec, NewQueue, Overflow, Owner, Policy, QueueSpec, TopologyChange, VhostMetadata,
+    AppliesTo, Arguments, ExchangeSpec, NewQueue, NewStream, Origin, Overflow, Owner, Policy, QueueSpec,
+    TopologyChange, VhostMetadata,
 };
 use model::cursor::ackset::Backoff;
 use model::exchange::{ArgValue, Binding, Destination, ExchangeKind, HashOn};
@@ -35,7 +36,7 @@ pub(super) fn arguments() -> Arguments {
 
 pub(super) fn queue_spec() -> QueueSpec {
     let exclusive = Some(Owner { node: NodeId(2), boot: u64::MAX / 3, connection: 7 });
-    QueueSpec { durable: true, exclusive, auto_delete: true, arguments: arguments(), declared: None }
+    QueueSpec { durable: true, exclusive, auto_delete: true, arguments: arguments(), declared: None, stream: None }
 }
 
 pub(super) fn exchange_spec() -> ExchangeSpec {
@@ -85,6 +86,10 @@ fn changes() {
         let name = || "orders".to_owned();
         let new = NewQueue { name: name(), spec: queue_spec(), topic: TOPIC, server_named: true };
         let plain = NewQueue { spec: QueueSpec::default(), server_named: false, ..new.clone() };
+        let stream = |origin| {
+            let declared = binding().arguments;
+            TopologyChange::DeclareStream(NewStream { queue: new.clone(), declared, origin, may_take_topic: true })
+        };
         variants!(golden, TopologyChange {
             DeclareQueue: TopologyChange::DeclareQueue(new.clone()), TopologyChange::DeclareQueue(plain);
             DeleteQueue: TopologyChange::DeleteQueue { name: name(), topic: Some(TOPIC) };
@@ -102,7 +107,8 @@ fn changes() {
             DeclareExchangeAs: TopologyChange::DeclareExchangeAs(name(), exchange_spec(), binding().arguments);
             SetPolicyAs: TopologyChange::SetPolicyAs(name(), policy(), binding().arguments);
             AddVhostAs: TopologyChange::AddVhostAs(vhost_metadata());
-            DeclareQueueApart: TopologyChange::DeclareQueueApart(new, binding().arguments);
+            DeclareStream: stream(Origin::Amqp), stream(Origin::Redis);
+            DeclareQueueApart: TopologyChange::DeclareQueueApart(new.clone(), binding().arguments);
             SetPolicySparingClassic: TopologyChange::SetPolicySparingClassic(name(), policy(), binding().arguments);
         });
     });

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use model::command::{Flags, Payload, Tag};
+use model::level::Level;
 use raft::{Error, Kind};
 use storage::RowKind;
 use tokio::time::timeout;
@@ -29,6 +30,7 @@ fn of_version(version: u8, entry: Payload) -> Payload {
 async fn stopped_by(kind: Kind, entry: Payload) -> String {
     let mut cluster = Cluster::new(1, 1, kind).await;
     cluster.leader().await;
+    cluster.nodes[&1].raise_level(Level::NEWEST.number());
     let group = cluster.group(1);
     let outcome = group.propose(vec![entry]).await.remove(0);
     assert!(outcome.is_err(), "the entry is not reported as applied: {outcome:?}");
@@ -65,6 +67,7 @@ async fn commands_that_do_not_decode_stop_the_replica() {
         (Kind::Controller, Tag::Controller),
         (Kind::Coordinator, Tag::Coordinator),
         (Kind::Partition, Tag::CursorBatch),
+        (Kind::Partition, Tag::StreamBatch),
     ] {
         let words = stopped_by(kind, unreadable(tag)).await;
         assert!(words.contains(&format!("{tag:?}, version 0, encoding 2")), "{words}");
@@ -80,7 +83,7 @@ async fn later_versions_stop_the_replica() {
     let found = model::controller::Command::Found { cluster_id: "c".to_owned(), founders: 1 };
     let found = Payload::command(Tag::Controller, 1, storage::codec::encode(&found));
     for (kind, entry, version) in
-        [(Kind::Partition, settled, 1), (Kind::Partition, append, 2), (Kind::Controller, found, 1)]
+        [(Kind::Partition, settled, 1), (Kind::Partition, append, 3), (Kind::Controller, found, 1)]
     {
         let words = stopped_by(kind, of_version(version, entry)).await;
         assert!(words.contains(&format!("version {version}")), "{words}");

@@ -5,7 +5,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use model::command::Payload;
+use model::command::{Payload, Tag};
+use model::limits::ENTRY_BYTES_MAX;
 use model::partition::PartitionMachine;
 use model::{At, Out};
 
@@ -47,7 +48,11 @@ fn replay<'a>(
     for (index, (term, bytes)) in committed.filter(|(index, _)| *index > 0) {
         let payload = Payload::from_bytes(Bytes::clone(bytes)).unwrap_or_default();
         let leader_ts = payload.header().map_or(0, |header| header.leader_ts);
-        machine.apply(At { index, term: *term, leader_ts }, &payload, &mut Out::default());
+        // The commands of a stream move the log start too.
+        let is_of_stream = payload.header().is_ok_and(|header| header.tag == Tag::StreamBatch);
+        let body = payload.body.first().filter(|_| is_of_stream);
+        let batch = body.and_then(|body| storage::codec::decode(body, ENTRY_BYTES_MAX).ok());
+        machine.apply_stream(At { index, term: *term, leader_ts }, &payload, batch, &mut Out::default());
         look(index, &machine);
     }
     machine

@@ -2,9 +2,12 @@
 
 use std::time::Duration;
 
+use model::stream::Id;
+
 use crate::history::groups::{Assignment, Fetch, Join, Outcome, Who};
 use crate::history::operation::Kind;
 use crate::history::queues::{self, Consumer, Delivery, Logged, Publication, Settled, Verdict};
+use crate::history::streams::{self, Acknowledgement, Entry};
 use crate::history::{History, Partition, Place, Serial};
 use crate::plan::LEDGER;
 use crate::workload::produce::sending;
@@ -30,6 +33,31 @@ pub fn ledger() -> History {
 
 pub fn at(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
+}
+
+/// A stream of so many entries of one key. Each is sent and confirmed at the second of its number.
+pub fn stream(length: usize) -> History {
+    let entry = |number: usize| {
+        let sent = at(number as u64);
+        Entry { sent, confirmed: Some(sent), ids: [id(number)].into(), ..Entry::default() }
+    };
+    let mut history = History::default();
+    history.streams.stream.entries = (0..length).map(entry).collect();
+    history.streams.remaining = Some((0..length).collect());
+    history.streams.is_played = true;
+    history
+}
+
+pub fn id(number: usize) -> Id {
+    Id { ms: 1, seq: number as u64 }
+}
+
+pub fn delivery(group: &'static str, number: usize, seconds: u64) -> streams::Delivery {
+    streams::Delivery { group, consumer: "c".to_owned(), number, id: id(number), asked: at(seconds), at: at(seconds) }
+}
+
+pub fn acknowledgement(group: &'static str, number: usize, seconds: u64) -> Acknowledgement {
+    Acknowledgement { group, number, sent: at(seconds), confirmed: Some(at(seconds)) }
 }
 
 /// A history of one group, with times in seconds.

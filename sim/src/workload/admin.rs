@@ -41,12 +41,21 @@ const UNKNOWN_MAX: u32 = 2;
 
 /// Sets broker keys for the whole cluster, until that succeeds.
 pub async fn configure_cluster(nodes: u32, configs: &[(&str, String)]) {
+    configure(nodes, AlterConfigsResource::default().with_resource_type(BROKER), configs).await;
+}
+
+/// Sets keys of a topic, until that succeeds.
+pub async fn configure_topic(nodes: u32, topic: &str, configs: &[(&str, String)]) {
+    let topic = AlterConfigsResource::default().with_resource_type(TOPIC).with_resource_name(topic.to_owned().into());
+    configure(nodes, topic, configs).await;
+}
+
+async fn configure(nodes: u32, resource: AlterConfigsResource, configs: &[(&str, String)]) {
     let config = |(name, value): &(&str, String)| {
         AlterableConfig::default().with_name((*name).to_owned().into()).with_value(Some(value.clone().into()))
     };
-    let broker =
-        AlterConfigsResource::default().with_resource_type(BROKER).with_configs(configs.iter().map(config).collect());
-    let alter = IncrementalAlterConfigsRequest::default().with_resources(vec![broker]);
+    let resource = resource.with_configs(configs.iter().map(config).collect());
+    let alter = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
 
     let mut client = Client::new(nodes, 0);
     loop {

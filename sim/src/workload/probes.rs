@@ -3,6 +3,7 @@
 
 mod bounded;
 mod hung;
+pub mod ordered;
 mod single;
 mod unconfirmed;
 
@@ -73,7 +74,16 @@ async fn count(connection: &mut Connection, queue: &str) -> anyhow::Result<usize
 
 /// Publishes a message, and fails unless it is confirmed.
 async fn publish(connection: &mut Connection, queue: &str, body: &[u8]) -> anyhow::Result<()> {
-    connection.publish("", queue, &Properties::default(), body).await?;
+    publish_with(connection, queue, &Properties::default(), body).await
+}
+
+async fn publish_with(
+    connection: &mut Connection,
+    queue: &str,
+    properties: &Properties,
+    body: &[u8],
+) -> anyhow::Result<()> {
+    connection.publish("", queue, properties, body).await?;
     let answer = connection.answered().await?;
     anyhow::ensure!(matches!(answer, Method::Basic(basic::Method::Ack(_))), "{answer:?}");
     Ok(())

@@ -4,7 +4,7 @@
 
 pub mod client;
 mod consume;
-mod log;
+pub mod log;
 mod publish;
 
 use std::time::Duration;

@@ -1,4 +1,5 @@
-// Measures confirmed publishes to queues: `publish nats` and `publish amqp`.
+// Measures confirmed publishes to queues: `publish nats` and `publish amqp`. `publish xadd` and `publish xreadgroup` measure
+// a stream of Redis' protocol, where a batch of entries stands for one message.
 // A window of messages is on the way at once, spread over the queues, each with a connection of its own. Prints one JSON
 // object with the names of `flotilla bench`; CPU, memory and written bytes are those of --pids.
 
@@ -30,13 +31,15 @@ type options struct {
 	size, replicas  int
 	seconds, warmUp time.Duration
 	pids            []string
+	batch           int
+	waitAOF         bool
 }
 
 func main() {
 	if len(os.Args) < 2 {
-		fail("usage: publish nats|amqp --urls URL,... [--window N] [--queues N] [--size BYTES] [--seconds N] [--pids PID,...]")
+		fail("usage: publish nats|amqp|xadd|xreadgroup --urls URL,... [--batch N] [--waitaof] [--window N] [--queues N] [--size BYTES] [--seconds N] [--pids PID,...]")
 	}
-	open := map[string]func(options, int) (Queue, error){"nats": openNats, "amqp": openAmqp}[os.Args[1]]
+	open := map[string]func(options, int) (Queue, error){"nats": openNats, "amqp": openAmqp, "xadd": openWriter, "xreadgroup": openGroup}[os.Args[1]]
 	if open == nil {
 		fail("no peer " + os.Args[1])
 	}
@@ -53,9 +56,11 @@ func parse(arguments []string) options {
 	window, queues := flags.Int("window", 1, ""), flags.Int("queues", 1, "")
 	size, replicas := flags.Int("size", 1024, ""), flags.Int("replicas", 3, "")
 	seconds, warmUp := flags.Int("seconds", 10, ""), flags.Int("warm-up", 1, "")
+	batch, waitAOF := flags.Int("batch", 1, ""), flags.Bool("waitaof", false, "")
 	flags.Parse(arguments)
 	o := options{urls: strings.Split(*urls, ","), window: *window, queues: min(*queues, *window), size: *size, replicas: *replicas}
 	o.seconds, o.warmUp = time.Duration(*seconds)*time.Second, time.Duration(*warmUp)*time.Second
+	o.batch, o.waitAOF = *batch, *waitAOF
 	if *pids != "" {
 		o.pids = strings.Split(*pids, ",")
 	}
@@ -162,9 +167,10 @@ func report(o options, latencies []time.Duration, before, after usage) map[strin
 		}
 		return float64(latencies[int(share*float64(len(latencies)-1))].Microseconds()) / 1000
 	}
-	bytes := float64(len(latencies) * o.size)
+	records := len(latencies) * o.batch
+	bytes := float64(records * o.size)
 	return map[string]any{
-		"records_per_s":    float64(len(latencies)) / o.seconds.Seconds(),
+		"records_per_s":    float64(records) / o.seconds.Seconds(),
 		"mb_per_s":         bytes / 1e6 / o.seconds.Seconds(),
 		"p50_ms":           quantile(0.5),
 		"p99_ms":           quantile(0.99),

@@ -64,3 +64,8 @@
 {{- toJson .Values.storage }}
 {{- end }}
 {{- end }}
+
+{{- /* Not empty if the Redis listener is open. An upgrade with --reuse-values may lack the value. */}}
+{{- define "flotilla.redis" -}}
+{{- if eq (toString (.Values.redis | default dict).enabled) "true" }}true{{ end }}
+{{- end }}

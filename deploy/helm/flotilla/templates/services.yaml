@@ -10,6 +10,9 @@ spec:
     - { name: kafka, port: 9092 }
     - { name: amqp, port: 5672 }
     - { name: admin, port: 9640 }
+    {{- if include "flotilla.redis" . }}
+    - { name: redis, port: 6379 }
+    {{- end }}
 ---
 # A name for each pod. Nodes must find each other to become ready.
 apiVersion: v1

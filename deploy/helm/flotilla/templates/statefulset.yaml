@@ -80,6 +80,10 @@ spec:
             - --set=advertise.amqp=$(POD).$(DOMAIN):5672
             - --set=advertise.admin=$(POD).$(DOMAIN):9640
             - --set=advertise.peer=$(POD).$(DOMAIN):9740
+            {{- if include "flotilla.redis" . }}
+            - --redis=0.0.0.0:6379
+            - --set=advertise.redis=$(POD).$(DOMAIN):6379
+            {{- end }}
             {{- range $key, $value := include "flotilla.settings" . | fromJson }}
             - {{ printf "--set=%s=%s" $key $value | quote }}
             {{- end }}
@@ -101,6 +105,9 @@ spec:
           ports:
             - { name: kafka, containerPort: 9092 }
             - { name: amqp, containerPort: 5672 }
+            {{- if include "flotilla.redis" . }}
+            - { name: redis, containerPort: 6379 }
+            {{- end }}
             - { name: admin, containerPort: 9640 }
             - { name: peer, containerPort: 9740 }
           # /livez answers once the store is open. /readyz needs a majority, so it must never restart a pod.

@@ -13,9 +13,12 @@ const HEARTBEAT: &str = "consumer.heartbeat.interval.ms";
 
 impl Image {
     /// The key that `name` stands for at the cluster's storage level.
-    pub(super) fn config_key(&self, resource: &ConfigResource, name: &str) -> Result<&'static Key, Error> {
+    pub(in crate::controller) fn config_key(&self, resource: &ConfigResource, name: &str) -> Result<&'static Key, Error> {
         if !(1..=NAME_BYTES_MAX).contains(&name.len()) {
             return Err(invalid(format!("The name of a config has 1 to {NAME_BYTES_MAX} bytes, not {}.", name.len())));
+        }
+        if name == config::REDIS_VALUE && matches!(resource, ConfigResource::Topic(_)) {
+            self.require_for_config(Level::V4, &format!("The topic config {name}"))?;
         }
         if !resource.is_broker() {
             return resource

@@ -98,6 +98,14 @@ fn flotillas_own_keys_are_unknown_names_to_apply_below_level_4() {
     assert_eq!(last_change(&machine).unwrap(), "true");
 }
 
+#[test]
+fn the_field_that_is_the_value_needs_level_4() {
+    let key = crate::config::REDIS_VALUE;
+    let topic = ConfigResource::Topic("t".to_owned());
+    assert!(upgraded().image().config_key(&topic, key).is_err());
+    assert!(begun(cluster(1)).image().config_key(&topic, key).is_ok());
+}
+
 fn begun(mut machine: ControllerMachine) -> ControllerMachine {
     let at = At { index: 1, term: 1, leader_ts: 0 };
     machine.apply(at, Command::Begin(Named(FirstLevel { level: 4, security: Vec::new() })), &mut Out::default());

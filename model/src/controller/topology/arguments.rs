@@ -198,7 +198,7 @@ pub fn max_rate(name: &str, value: &ArgValue) -> Result<u32, TopologyError> {
     number(name, value, 1, 1_000_000).map(|rate| rate as u32)
 }
 
-fn refused(name: &str, why: impl std::fmt::Display) -> TopologyError {
+pub(super) fn refused(name: &str, why: impl std::fmt::Display) -> TopologyError {
     TopologyError::Precondition(format!("invalid arg '{name}': {why}"))
 }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{ExchangeSpec, Policy, QueueSpec, Topology, TopologyChange, VhostSnapshot};
+use super::{ExchangeSpec, NewQueue, NewStream, Policy, QueueSpec, Topology, TopologyChange, VhostSnapshot};
 use crate::exchange::Args;
 
 /// The declared arguments of the whole topology, by virtual host.
@@ -68,6 +68,29 @@ impl TopologyChange {
                 Self::SetPolicyAs(name, policy, declared)
             }
             other => other,
+        }
+    }
+
+    /// The queue or stream that this change declares.
+    pub fn new_queue(&self) -> Option<&NewQueue> {
+        match self {
+            Self::DeclareQueue(new)
+            | Self::DeclareQueueAs(new, _)
+            | Self::DeclareQueueApart(new, _)
+            | Self::DeclareStream(NewStream { queue: new, .. }) => Some(new),
+            _ => None,
+        }
+    }
+
+    /// The form of a declaration that is refused where it would take over a topic, and so needs no rights on topics.
+    /// `None` if this change has no other such form.
+    pub fn apart(&self) -> Option<Self> {
+        match self {
+            Self::DeclareQueueAs(new, declared) => Some(Self::DeclareQueueApart(new.clone(), declared.clone())),
+            Self::DeclareStream(new) if new.may_take_topic => {
+                Some(Self::DeclareStream(NewStream { may_take_topic: false, ..new.clone() }))
+            }
+            _ => None,
         }
     }
 

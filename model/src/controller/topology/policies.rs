@@ -14,13 +14,13 @@ use crate::exchange::Args;
 use crate::limits;
 
 /// The keys that cannot change while a queue exists.
-const FIXED: [&str; 3] = ["max-priority", "single-active-consumer", "queue-type"];
+const FIXED: [&str; 4] = ["max-priority", "ordered-by", "single-active-consumer", "queue-type"];
 
 /// The only key for exchanges.
 const ALTERNATE: &str = "alternate-exchange";
 
 /// RabbitMQ's keys for placing and storing its replicas.
-/// No message is lost by ignoring them, so they are kept without effect.
+/// No message is lost by ignoring them, so they are kept without effect. Only streams heed `max-age`.
 const WITHOUT_EFFECT: [&str; 24] = [
     "cancel-on-ha-failover",
     "consumer-disconnected-timeout",
@@ -104,6 +104,10 @@ pub struct Policy {
 impl Policy {
     /// Whether the policy applies to a queue of this kind, provided that the queue's name matches.
     pub fn takes(&self, spec: &QueueSpec) -> bool {
+        if spec.stream.is_some() && !self.suits_streams() {
+            return false;
+        }
+
         // A queue without a type is classic, as in RabbitMQ. An older policy keeps its queues until it is set again.
         let untyped = if self.declared.is_some() { "classic" } else { "quorum" };
         let kind = spec.arguments.queue_type.as_deref().unwrap_or(untyped);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::error::quoted;
 use super::name::{check_name, check_reserved, derived_topic_name, is_topic_name};
+use super::streams::TOPIC_CONFIGS;
 use super::{EntityKind, NewQueue, Queue, QueueSpec, TopologyError, Vhost, size_of};
 use crate::check;
 use crate::controller::placement::Terms;
@@ -39,10 +40,10 @@ impl QueueSpec {
     }
 
     /// A queue that was declared below storage level 3 keeps its order: its log does not note the priorities of its
-    /// messages.
+    /// messages. Order by key excludes priorities.
     fn has_quorum_priorities(&self) -> bool {
         let is_quorum = self.arguments.queue_type.as_deref() == Some("quorum");
-        is_quorum && self.arguments.max_priority.is_none() && self.declared.is_some()
+        is_quorum && self.arguments.max_priority.is_none() && self.declared.is_some() && self.ordered_by().is_none()
     }
 
     fn check_same(&self, wanted: &QueueSpec, name: &str, vhost: &str) -> Result<(), TopologyError> {
@@ -129,6 +130,7 @@ impl Image {
 
     fn put_queue(&mut self, queue: Queue) {
         self.record_change(queue.partition_group);
+        self.note_stream(&queue, true);
         let topology = Arc::make_mut(&mut self.topology);
         let queue = Arc::new(queue);
         let other = topology.by_topic.get(&queue.topic);
@@ -187,6 +189,9 @@ impl Image {
     /// An exclusive queue ends with its connection, so its only replica is on that connection's node.
     fn make_topic(&mut self, name: String, id: TopicId, spec: &QueueSpec, terms: &Terms) -> Result<Arc<Topic>, Error> {
         let mut topic = NewTopic::named(name, id);
+        if spec.stream.is_some() {
+            topic.configs.extend(TOPIC_CONFIGS.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        }
         let here = spec.exclusive.map(|owner| owner.node);
         match here.filter(|node| self.nodes.contains_key(node) && self.duty(*node) != Some(Duty::Leaving)) {
             Some(node) => drop(topic.assignments.insert(0, vec![node])),
@@ -220,6 +225,7 @@ impl Image {
     /// Removes a queue and its bindings, but not its topic.
     fn forget_queue(&mut self, queue: &Queue) {
         self.record_change(queue.partition_group);
+        self.note_stream(queue, false);
         let topology = Arc::make_mut(&mut self.topology);
         topology.by_topic.remove(&queue.topic);
         if let Ok(vhost) = topology.vhost_mut(&queue.vhost) {

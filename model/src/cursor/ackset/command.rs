@@ -45,6 +45,12 @@ pub enum Command {
     Configure(Config),
 }
 
+impl Command {
+    pub(crate) fn is_about_letters(&self) -> bool {
+        matches!(self, Self::Resolve { .. } | Self::Sent { .. } | Self::ForgetTarget(_))
+    }
+}
+
 /// The rules of a cursor.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Config {

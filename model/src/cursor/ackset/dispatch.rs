@@ -4,11 +4,15 @@
 //! offset; a requeued message keeps its position; consumers with credit take turns; every delivery has a deadline, so
 //! none is orphaned.
 
+mod ordered;
+
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::keys::{Status, Window};
 use super::{AckSet, OffsetSet, Ranges};
 use crate::check;
 use crate::limits::{CONSUMER_HELD_SHARE, QUEUE_HELD_MAX};
+use crate::planted::{self, Bug};
 
 /// A consumer of the cursor, numbered by the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -56,6 +60,8 @@ pub struct Dispatch {
     unoffered: Option<i64>,
     /// Whether a consumer may hold more than [`CONSUMER_HELD_SHARE`].
     beyond_share: bool,
+    /// Only with order by key.
+    keys: Option<Box<Window>>,
 }
 
 impl Dispatch {
@@ -107,19 +113,24 @@ impl Dispatch {
         if let Some(offset) = unoffered {
             self.offered_below(offset);
             self.rewind(offset);
+            self.touch(offset, i64::MAX);
         }
         delivery
     }
 
     fn deliver_next(&mut self, consumer: ConsumerId, cursor: &AckSet, now: i64, deadline: i64) -> Option<Delivery> {
+        let offset = if self.keys.is_some() { self.next_free(cursor, now) } else { self.next_ready(cursor, now) }?;
+        self.claim(consumer, offset, deadline);
+        Some(Delivery { consumer, offset, failures: cursor.exception(offset).failures })
+    }
+
+    fn next_ready(&mut self, cursor: &AckSet, now: i64) -> Option<i64> {
         if self.due_at.is_some_and(|due| due <= now) {
             self.positions.clear();
         }
         let offset = cursor.priorities().iter().find_map(|priority| self.next_offset(cursor, *priority, now));
         self.due_at = cursor.due_after(now);
-        let offset = offset?;
-        self.claim(consumer, offset, deadline);
-        Some(Delivery { consumer, offset, failures: cursor.exception(offset).failures })
+        offset
     }
 
     /// The next consumer in turn that has credit.
@@ -160,6 +171,9 @@ impl Dispatch {
         let before = self.in_flight.insert(offset, InFlight { consumer, deadline });
         check!(before.is_none(), CursorIndexes, "{offset} was in flight to {before:?}");
         self.deadlines.insert((deadline, offset));
+        if let Some(keys) = self.keys() {
+            keys.hold(offset);
+        }
         true
     }
 
@@ -167,6 +181,9 @@ impl Dispatch {
     /// until the settlement is applied.
     pub fn settle(&mut self, consumer: ConsumerId, offset: i64) -> bool {
         let holds = self.in_flight.get(&offset).is_some_and(|flight| flight.consumer == consumer);
+        if let Some(keys) = self.keys().filter(|_| holds && planted::is(Bug::KeyFreedEarly)) {
+            keys.check(offset, Status::Over);
+        }
         holds && self.land(offset)
     }
 
@@ -203,6 +220,7 @@ impl Dispatch {
         self.land_all(&held);
         self.taken.remove(from, to);
         self.taken.take_dirty();
+        self.touch(from, to);
     }
 
     /// Resumes the search at `offset` or before.

@@ -271,7 +271,7 @@ impl OffsetSet {
     }
 
     /// Restores a chunk. Returns false if the key is in use or out of range, or the chunk is not canonical.
-    pub(super) fn put(&mut self, key: i64, chunk: Chunk) -> bool {
+    pub(crate) fn put(&mut self, key: i64, chunk: Chunk) -> bool {
         let free = !self.chunks.contains_key(&key);
         // `i64::MAX` is no valid offset: the end of its run would overflow.
         let last = i64::MAX >> CHUNK_BITS;
@@ -285,7 +285,7 @@ impl OffsetSet {
     }
 
     /// Numbers of the chunks that changed since the last call.
-    pub(super) fn take_dirty(&mut self) -> BTreeSet<i64> {
+    pub(crate) fn take_dirty(&mut self) -> BTreeSet<i64> {
         std::mem::take(&mut self.dirty)
     }
 

@@ -196,8 +196,13 @@ impl AckSet {
         limits::CURSOR_BYTES_MAX.saturating_sub(self.bytes()) / limits::CURSOR_MESSAGE_BYTES
     }
 
-    /// Estimated memory use, from the sizes of the structures.
+    /// How much of the log's budget is taken.
     pub fn bytes(&self) -> usize {
+        self.own_bytes() + self.reserved
+    }
+
+    /// Estimated memory use, from the sizes of the structures.
+    pub(crate) fn own_bytes(&self) -> usize {
         let sets = self.priorities.values().map(super::set::OffsetSet::bytes).sum::<usize>();
         let failures = self.failures.len() * super::FAILURE_BYTES;
         self.done.bytes() + sets + self.due.bytes() + self.expiry.bytes() + failures + self.outbox.bytes()

@@ -235,7 +235,7 @@ fn an_undecodable_entry_changes_nothing() {
     };
     assert_eq!(log.apply(hostile(&[0, 0], 1)).0, Replied::Dead(DeadReason::Body));
     assert_eq!(log.apply(hostile(&[9, 0, 0], 1)).0, Replied::Dead(DeadReason::Body));
-    assert_eq!(log.apply(hostile(&[], 2)).0, Replied::Dead(DeadReason::Header("version 2".into())));
+    assert_eq!(log.apply(hostile(&[], 3)).0, Replied::Dead(DeadReason::Header("version 3".into())));
     let undecoded = Payload::command(Tag::CursorBatch, 0, Bytes::from_static(b"junk"));
     assert_eq!(log.apply(undecoded).0, Replied::Dead(DeadReason::Body));
     assert_eq!((log.machine.next_offset(), log.machine.cursor(0).cloned()), (0, before));
@@ -379,7 +379,8 @@ impl World {
             let ordinal = ordinal as u16;
             let priority = say.priority;
             let surplus_one = say.surplus;
-            let meta = MessageMeta { ordinal, priority, not_before, expires_at, letter, once, surplus: surplus_one };
+            let meta =
+                MessageMeta { ordinal, priority, not_before, expires_at, letter, once, surplus: surplus_one, id: None };
             metas.push(meta);
             if !sound {
                 expected.push(AppendReply::Err(AppendError::InvalidRecord));

@@ -123,7 +123,12 @@ async fn plan(rooms: &Rooms, caller: &Caller, document: Document) -> Result<Plan
         }
         match wanted {
             Ok(Wanted::Declaration(wanted)) => match draft.declare(wanted) {
-                Ok(Some(command)) => steps.push(Step { label, command }),
+                Ok(Some(command)) => {
+                    if draft.is_stream_in_name_only(&command) {
+                        report.note_ordinary(label.clone());
+                    }
+                    steps.push(Step { label, command });
+                }
                 Ok(None) => report.count_taken(label.kind),
                 Err(error) => report.leave_out(label, error),
             },

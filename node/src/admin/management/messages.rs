@@ -178,7 +178,7 @@ pub async fn purge(
 fn refused(error: ConsumeError) -> Refusal {
     match error {
         ConsumeError::NotFound => Refusal::not_found(),
-        ConsumeError::Exclusive => Refusal::bad_request(error.to_string()),
+        ConsumeError::Exclusive | ConsumeError::Stream => Refusal::bad_request(error.to_string()),
         ConsumeError::Unavailable(why) => Refusal::unavailable(why),
     }
 }

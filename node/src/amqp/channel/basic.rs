@@ -97,7 +97,14 @@ impl Channel {
         };
         let ConsumerSpec { priority, exclusive, max_rate, .. } = spec;
         let (events, inbox) = mpsc::channel(EVENTS);
-        let subscribed = self.session.rooms().queues.consume(&queue, spec, events).await;
+        let queues = &self.session.rooms().queues;
+        queues.warn_unless_stream(&queue);
+        let subscribed = if queue.is_stream() {
+            let reader = self.following(&queue, &consume.arguments, consume.no_ack)?;
+            queues.follow(&queue, reader, events).await
+        } else {
+            queues.consume(&queue, spec, events).await
+        };
         let subscription = Arc::new(subscribed.map_err(|error| unanswered(&queue, error))?);
         let backlog = VecDeque::new();
         let no_ack = consume.no_ack;

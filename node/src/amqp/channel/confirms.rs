@@ -29,6 +29,8 @@ pub struct Sent {
     pub since: Instant,
     /// All its queues have it, on a majority.
     pub is_safe: bool,
+    /// Its only queue is full, and has not stored it.
+    pub is_full: bool,
     /// The message, if it is mandatory and unroutable.
     pub returned: Option<Content>,
 }
@@ -120,7 +122,7 @@ impl Channel {
         let errors = metrics.request_errors.get_or_create_owned(&PUBLISH);
         let mut acknowledged = Vec::new();
         let mut all = Vec::new();
-        for Sent { number, since, is_safe, returned, .. } in sent {
+        for Sent { number, since, is_safe, is_full, returned, .. } in sent {
             returned.iter().for_each(|content| self.give_back(content));
             latency.observe(since.elapsed().as_secs_f64());
             all.extend(number);
@@ -128,7 +130,8 @@ impl Channel {
                 _ if !is_safe => {
                     errors.inc();
                     if let Some(delivery_tag) = number {
-                        self.put(basic::Nack { delivery_tag, multiple: false, requeue: false });
+                        let requeue = is_full && self.session.full_notified;
+                        self.put(basic::Nack { delivery_tag, multiple: false, requeue });
                     }
                 }
                 Some(number) => acknowledged.push(number),
@@ -165,7 +168,8 @@ mod tests {
     #[tokio::test]
     async fn a_channel_waits_when_too_much_is_on_its_way() {
         let mut confirms = Confirms::default();
-        let sent = |bytes| Sent { number: None, bytes, since: Instant::now(), is_safe: true, returned: None };
+        let since = Instant::now();
+        let sent = move |bytes| Sent { number: None, bytes, since, is_safe: true, is_full: false, returned: None };
         let (tell, told) = tokio::sync::oneshot::channel::<()>();
         confirms.push(BYTES_MAX, async move { told.await.map(|()| sent(BYTES_MAX)).expect("told") }.boxed());
         assert!(!confirms.has_room());

@@ -12,8 +12,8 @@ use tokio::sync::mpsc;
 use wire::amqp::method::basic;
 use wire::amqp::{Properties, RawProperties, ShortStr, TableBuilder, Value};
 
-use super::Channel;
 use super::acknowledge::{GIVEN_BACK, Held};
+use super::{Channel, streams};
 use crate::access::Read;
 use crate::amqp::Rooms;
 use crate::amqp::failure::Result;
@@ -250,17 +250,18 @@ pub(super) fn readable(message: &Delivered, queue: &Queue) -> Option<(Content, R
     }
     let content = content?;
     let properties = match message.failures {
+        _ if queue.is_stream() => with_header(&content.properties.read(), streams::OFFSET, message.offset),
         0 => content.properties.clone(),
-        failures => counted(&content.properties.read(), failures),
+        failures => with_header(&content.properties.read(), "x-delivery-count", failures.into()),
     };
     Some((content, properties))
 }
 
-/// Adds the header that counts the message's failed deliveries.
-fn counted(properties: &Properties, failures: u32) -> RawProperties {
+/// Sets a header, in place of the publisher's of that name.
+fn with_header(properties: &Properties, header: &str, number: i64) -> RawProperties {
     let headers = properties.headers.clone().unwrap_or_default();
-    let kept = headers.iter().filter(|(name, _)| **name != *b"x-delivery-count");
+    let kept = headers.iter().filter(|(name, _)| **name != *header.as_bytes());
     let kept = kept.fold(TableBuilder::default(), |table, (name, value)| table.put(&*name, &value));
-    let headers = kept.put("x-delivery-count", &Value::I64(failures.into())).build().unwrap_or(headers);
+    let headers = kept.put(header, &Value::I64(number)).build().unwrap_or(headers);
     Properties { headers: Some(headers), ..properties.clone() }.to_raw()
 }

@@ -12,7 +12,7 @@ use crate::amqp::failure::{Failure, Result, failure};
 use crate::amqp::{assembly, outbox};
 use crate::base::message::Content;
 use crate::listening::Held;
-use crate::queues::publication::{Publication, PublishRequest, Published, Routing, Unpublishable};
+use crate::queues::publication::{NotConfirmed, Publication, PublishRequest, Published, Routing, Unpublishable};
 
 /// A checked message that is not sent yet.
 pub(super) struct Publishing {
@@ -105,11 +105,12 @@ impl Channel {
         let sent = routing.send().map(move |outcome| {
             drop(held);
             let is_safe = outcome.is_ok();
+            let is_full = outcome.as_ref().is_err_and(NotConfirmed::is_full);
             let returned = match outcome {
                 Ok(Published::Unroutable(content)) if mandatory => Some(content),
                 _ => None,
             };
-            Sent { number, bytes, since, is_safe, returned }
+            Sent { number, bytes, since, is_safe, is_full, returned }
         });
         self.confirms.push(bytes, sent.boxed());
     }

@@ -173,6 +173,9 @@ pub(super) fn unanswered(queue: &Queue, error: ConsumeError) -> Failure {
     match error {
         ConsumeError::NotFound => failure!(NotFound, "no queue '{name}' in vhost '{vhost}'"),
         ConsumeError::Exclusive => failure!(AccessRefused, "queue '{name}' in vhost '{vhost}' in exclusive use"),
+        ConsumeError::Stream => {
+            failure!(NotImplemented, "not supported by stream '{name}' in vhost '{vhost}': {error}")
+        }
         ConsumeError::Unavailable(why) => {
             failure!(NotFound, "queue '{name}' in vhost '{vhost}' does not answer: {why}")
         }

@@ -27,7 +27,7 @@ impl Unpacker {
     /// The record at `offset`; `None` if it is compacted away or unreadable. Ascending offsets of one batch decompress
     /// it once.
     pub fn record(&mut self, batch: &Bytes, offset: i64) -> Option<Record> {
-        if offset < self.next || *batch != self.batch {
+        if offset < self.next || (batch.as_ptr() != self.batch.as_ptr() && *batch != self.batch) {
             // Frees the previous batch before the next one is decompressed.
             self.records = None;
             let records = view::records(batch.clone()).ok();

@@ -10,6 +10,7 @@ use crate::peer::tools::{LastDeath, RecordField, RecordView};
 
 /// The bytes shown of a key or value in a list.
 const BRIEF_BYTES: usize = 160;
+const BRIEF_HEADERS_MAX: usize = 8;
 /// The bytes shown of a key or value in detail.
 const VALUE_BYTES: usize = 64 << 10;
 const HEADER_BYTES: usize = 2 << 10;
@@ -54,12 +55,25 @@ pub fn brief(record: &Record) -> RecordView {
     RecordView {
         offset: record.offset,
         timestamp_ms: record.timestamp_ms,
-        key: record.key.as_ref().map(|key| excerpt(key, BRIEF_BYTES)),
-        value: record.value.as_ref().map(|value| excerpt(value, BRIEF_BYTES)),
+        key: record.key.as_deref().map(brief_text),
+        value: record.value.as_deref().map(brief_text),
         value_bytes: record.value.as_ref().map_or(0, |value| value.len() as u64),
         death: death.map(|[queue, reason]| LastDeath { queue, reason }),
         ..RecordView::default()
     }
+}
+
+/// For a list of records whose content may lie in their headers.
+pub fn brief_with_headers(record: &Record) -> RecordView {
+    let headers = record.headers.clone().take(BRIEF_HEADERS_MAX).map(|header| RecordField {
+        name: excerpt(&header.key, BRIEF_BYTES),
+        value: excerpt(header.value.as_deref().unwrap_or(b"null"), BRIEF_BYTES),
+    });
+    RecordView { headers: headers.collect(), ..brief(record) }
+}
+
+pub fn brief_text(bytes: &[u8]) -> String {
+    excerpt(bytes, BRIEF_BYTES)
 }
 
 /// `queue` is the routing key that a Kafka client's record gets.

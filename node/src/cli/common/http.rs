@@ -1,6 +1,7 @@
 //! HTTP requests to the admin port, of the first node in a list that serves. Bodies are bounded; no redirects.
 //! Invariant: a request is sent to one node only, so a change is never made twice.
 
+use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
@@ -13,11 +14,13 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::credentials;
+use super::{credentials, output};
 use crate::admin::{INCOMPLETE, Problem};
 use crate::client::connect_hint;
 
 const LOGIN_HINT: &str = "log in with --user, or with --token-file and the admin.token in a node's data folder";
+/// The exit code of a list that may lack rows.
+const EXIT_INCOMPLETE: u8 = 3;
 const DEFAULT_PORT: u16 = 9640;
 const DEADLINE: Duration = Duration::from_secs(5);
 /// A change may wait for an election.
@@ -45,6 +48,13 @@ impl Response {
         ensure!(!matches!(self.status, 401 | 403), NotAllowed(failure(self.status, &self.body)));
         ensure!(self.status == 200, failure(self.status, &self.body));
         serde_json::from_str(&self.body).context("the answer is not the JSON that was expected")
+    }
+
+    /// Says what the list lacks, if anything, and returns the exit code of its command.
+    pub fn warn_of_lack(&self) -> ExitCode {
+        let Some(lacks) = &self.lacks else { return ExitCode::SUCCESS };
+        output::warn(format!("{lacks}; see `flotilla cluster health`"));
+        ExitCode::from(EXIT_INCOMPLETE)
     }
 }
 

@@ -18,7 +18,7 @@ pub fn check(options: &Options) -> Result<(), String> {
     ];
     let mut text = String::new();
     let mut taken = BTreeMap::new();
-    for (flag, first) in uses {
+    for (flag, first) in uses.into_iter().chain(options.redis_port.map(|first| ("--redis-port", first))) {
         for index in 0..options.nodes() {
             let Some(port) = first.checked_add(index) else {
                 return Err(format!("{flag} {first} leaves no room for {} nodes", options.nodes()));
@@ -45,6 +45,10 @@ pub fn check(options: &Options) -> Result<(), String> {
     } else {
         Err(format!("ports are busy; stop the programs that use them, or choose other ports:{text}"))
     }
+}
+
+pub fn are_free(first: u16, count: u16) -> bool {
+    (first..first + count).all(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok())
 }
 
 /// The id and name of the local process that listens on a TCP port.

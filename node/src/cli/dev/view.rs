@@ -249,6 +249,9 @@ impl Screen {
             Some(member) if has_majority => {
                 text += &format!("try:  echo hi | flotilla topic produce hello -b {}\n", member.kafka);
                 text += &format!("      kcat -b {} -L  ·  {}\n", member.kafka, member.admin);
+                if let Some((_, port)) = member.redis.as_ref().and_then(|address| address.rsplit_once(':')) {
+                    text += &format!("      redis-cli -p {port} XADD jobs '*' task hi\n");
+                }
             }
             _ if self.quitting => {}
             _ => {

@@ -271,7 +271,7 @@ impl Loader<'_> {
             for record in batch.records(UNPACKED_BYTES_MAX)? {
                 let record = record?;
                 let offset = live.base_offset + record.offset.wrapping_sub(batch.header().base_offset);
-                if offset < replay.log_start() {
+                if !replay.has(offset) {
                     continue;
                 }
 

@@ -100,6 +100,8 @@ impl Findings<'_> {
             ("listeners.admin", "advertise.admin", admin.bind, &admin.advertise),
         ];
         all.extend(amqp.bind.map(|bind| ("listeners.amqp", "advertise.amqp", bind, &amqp.advertise)));
+        let redis = &self.loaded.settings.redis;
+        all.extend(redis.bind.map(|bind| ("listeners.redis", "advertise.redis", bind, &redis.advertise)));
         for (i, &(key, advertise_key, address, advertise)) in all.iter().enumerate() {
             let known = match key {
                 "listeners.peer" => self.loaded.has_secret(),

@@ -67,6 +67,11 @@ impl Whence {
         }
     }
 
+    /// The position for a named cursor, whose log may have removed records.
+    pub fn in_cursor(self) -> Result<SeekTo, &'static str> {
+        self.in_queue().map_err(|_| "a cursor does not count from its end: give an offset, or a time such as 5m")
+    }
+
     /// Refuses an offset beyond `end`, the highest end among the logs of the topic or queue `name`.
     pub fn check_end(self, kind: &'static str, name: &str, end: i64) -> Result<(), PastEnd> {
         match self {

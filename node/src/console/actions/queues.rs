@@ -13,6 +13,7 @@ use crate::console::failure::{Failure, Result};
 use crate::console::request::{POSITIONS, Request};
 use crate::console::text::{count, counted, duration, queue_url};
 use crate::console::widgets::{numbers, queue_link, table};
+use crate::cursors::require_cursor;
 
 /// Messages per second.
 const RATE_DEFAULT: u32 = 100;
@@ -49,6 +50,7 @@ pub(super) const ACTIONS: &[Action] = &[
 
 async fn redrive(request: &Request) -> Result<Step> {
     let queue = request.authorize(Read, request.queue()?)?;
+    require_cursor(&queue)?;
     let to = request.given("to").map(|name| request.authorize(Write, request.queue_named(name)?)).transpose()?;
     let rate = request.number("rate")?.map_or(RATE_DEFAULT, NonZeroU32::get);
     let wanted = request.number("count")?.unwrap_or(u64::MAX);
@@ -137,6 +139,7 @@ async fn seek(request: &Request) -> Result<Step> {
 
 async fn purge(request: &Request) -> Result<Step> {
     let queue = request.authorize(Read, request.queue()?)?;
+    require_cursor(&queue)?;
     if !request.is_confirmed() {
         let counts = request.queues.counts(&queue).await?;
         let dropped = counted(counts.ready + counts.delayed, "message");

@@ -5,9 +5,9 @@ use std::fmt::Display;
 
 use maud::{Markup, html};
 use model::controller::security::Resource;
-use model::controller::topology::{NewQueue, TopologyChange};
+use model::controller::topology::TopologyChange;
 use model::controller::{NewTopic, TopologyCommand};
-use model::exchange::{Args, Binding};
+use model::exchange::Binding;
 
 use super::Field::{self, Choice, Keys, Line, Lines};
 use super::{Action, Step, keys, paragraph};
@@ -152,14 +152,7 @@ async fn create_queue(request: &Request) -> Result<Step> {
         auto_delete: false,
         arguments: arguments(request, ArgumentsOf::Queue, |note| notes.push(note))?,
     };
-    let new =
-        NewQueue { name: wanted.name.clone(), spec: wanted.spec()?, topic: random_topic_id(), server_named: false };
-    let takes_topic = request.image().would_take_topic(&wanted.vhost, &wanted.name);
-    let change = match takes_topic {
-        true => TopologyChange::DeclareQueue(new),
-        false => TopologyChange::DeclareQueueApart(new, Args::default()),
-    };
-    may_change(request, change)?;
+    may_change(request, request.queues.preview_queue(&wanted)?)?;
 
     let what = format!("the durable queue {} in virtual host “{}”", wanted.name, wanted.vhost);
     if !request.is_confirmed() {

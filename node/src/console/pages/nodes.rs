@@ -109,6 +109,7 @@ fn membership(request: &Request, node: &NodeReport) -> Markup {
         ("rack", optional(node.rack.clone())),
         ("Kafka", address(ListenerKind::Kafka)),
         ("AMQP", address(ListenerKind::Amqp)),
+        ("Redis", address(ListenerKind::Redis)),
         ("admin", address(ListenerKind::Admin)),
         ("peer", address(ListenerKind::Peer)),
         ("formats", known(formats)),

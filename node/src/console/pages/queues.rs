@@ -20,7 +20,9 @@ use crate::console::widgets::{
     ROWS, badge, button, card, fields, figures, filter, narrowed, numbers, paged, problem, queue_link, table,
 };
 use crate::monitor::Subject;
-use crate::queues::{ArgumentsOf, CursorView, MessageView, PeekState, QueueConsumer, QueueReport, QueueStats};
+use crate::queues::{
+    ArgumentsOf, CursorView, MessageView, PeekState, QueueConsumer, QueueReport, QueueStats, STREAM_IN_NAME_ONLY,
+};
 
 /// The messages of one page.
 const MESSAGES: usize = 15;
@@ -52,6 +54,7 @@ pub async fn list(request: &Request) -> Result<Page> {
             tr {
                 td {
                     (queue_link(queue))
+                    @if queue.is_stream() { " " (badge("plain", "stream")) }
                     @if stats(queue).is_none() { " " (badge("bad", "the leader does not answer")) }
                 }
                 @for (label, number) in counts(stats(queue)) {
@@ -74,6 +77,10 @@ pub async fn list(request: &Request) -> Result<Page> {
 
 pub async fn one(request: &Request) -> Result<Page> {
     let queue = request.queue()?;
+    if queue.is_stream() {
+        return Ok(stream(request, &queue).await);
+    }
+
     let from = request.number("from")?.unwrap_or(0);
     let permit = request.access.offer(&request.caller, Read, queue.clone());
     let cursor = async {
@@ -97,6 +104,7 @@ pub async fn one(request: &Request) -> Result<Page> {
     let deaths = deaths(request, &queue, &report, &targets);
 
     let body = html! {
+        @if queue.is_stream_in_name_only() { p.notice.plain { "This is no stream: " (STREAM_IN_NAME_ONLY) "." } }
         (dead_letters)
         (figures(&counts(report.stats.as_ref()).map(|(label, number)| (label, known(number.map(count))))))
         @match &cursor {
@@ -118,11 +126,35 @@ pub async fn one(request: &Request) -> Result<Page> {
         }
         (button(&url("publish", &[("vhost", &queue.vhost), ("key", &queue.name)]), "Publish"))
         (button(&url("records", &[("topic", &report.topic)]), "Browse"))
+        (button(&url("cursors", &[("topic", &report.topic)]), "Cursors"))
         @for (page, label) in [("move", "Move"), ("seek", "Seek"), ("purge", "Purge"), ("delete-queue", "Delete")] {
             (button(&queue_url(page, &queue), label))
         }
     };
     Ok(Page::live("queues", &queue.name, controls, body))
+}
+
+/// A stream has no cursor, so its messages are shown as the records of its topic.
+async fn stream(request: &Request, queue: &Queue) -> Page {
+    let (report, consumers, charts) = tokio::join!(
+        request.queues.queue_report(queue),
+        request.queues.consumers(queue),
+        history(request, Subject::Queue(queue.partition_group), "Backlog"),
+    );
+    let figure = |of: fn(QueueStats) -> u64| known(report.stats.map(of).map(count));
+    let body = html! {
+        (figures(&[("Retained", figure(|stats| stats.counts.ready)), ("Consumers", figure(|stats| stats.counts.consumers))]))
+        p.notice.plain { "This is a stream: each consumer reads from an offset of its own, and reading deletes nothing." }
+        (charts)
+        (consumer_table(request, None, &consumers))
+        div.pair { (sources(request, queue)) (settings(&report)) }
+    };
+    let controls = html! {
+        (button(&url("publish", &[("vhost", &queue.vhost), ("key", &queue.name)]), "Publish"))
+        (button(&url("records", &[("topic", &report.topic)]), "Browse"))
+        @for (page, label) in [("move", "Move"), ("delete-queue", "Delete")] { (button(&queue_url(page, queue), label)) }
+    };
+    Page::live("queues", &queue.name, controls, body)
 }
 
 fn counts(stats: Option<&QueueStats>) -> [(&'static str, Option<u64>); 5] {
@@ -144,7 +176,7 @@ async fn dead_letters(request: &Request, targets: &[Arc<Queue>]) -> Markup {
     let stats = join_all(targets.iter().map(|target| request.queues.queue_stats(target))).await;
     html! {
         @for (target, stats) in targets.iter().zip(stats) {
-            @if let Some(ready @ 1..) = stats.map(|stats| stats.counts.ready) {
+            @if let Some(ready @ 1..) = stats.filter(|_| !target.is_stream()).map(|stats| stats.counts.ready) {
                 div.notice.bad.letters {
                     p { b { (counted(ready, "message")) } " in the dead-letter queue " (queue_link(target)) }
                     div.controls { (button(&queue_url("queue", target), "See why")) (redrive(target)) }

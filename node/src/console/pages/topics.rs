@@ -15,7 +15,7 @@ use crate::console::request::Request;
 use crate::console::settings;
 use crate::console::text::{ABSENT, bytes, count, known, lag_records, optional, url};
 use crate::console::widgets::{
-    badge, button, card, fields, filter, incomplete, lag_cells, leader, link, numbers, queue_link,
+    ROWS, badge, button, card, cursor_link, fields, filter, incomplete, lag_cells, leader, link, numbers, queue_link,
 };
 use crate::groups::ConsumerGroup;
 use crate::log::LogState;
@@ -102,10 +102,11 @@ pub async fn one(request: &Request) -> Result<Page> {
     let topic = request.topic()?;
     let image = request.image();
     let queue = image.queue_of_topic(topic.id);
-    let (charts, partitions, groups, stats) = tokio::join!(
+    let (charts, partitions, groups, named, stats) = tokio::join!(
         history(request, Subject::of_topic(&image, topic.id), "Backlog"),
         partitions(request, &topic),
         request.groups.gather_groups(),
+        request.queues.gather_cursors(&request.caller, Some(&topic)),
         async { request.queues.queue_stats(queue?).await },
     );
     let mut listing = Listing::new(request, "readers", ["Cursor", "#Lag", "#Behind"]);
@@ -114,13 +115,20 @@ pub async fn one(request: &Request) -> Result<Page> {
         [Key::text(group), records, age]
     });
     let cursors = html! {
-        @if let Some(queue) = queue {
+        @if let Some(queue) = queue.filter(|queue| !queue.is_stream()) {
             @let waiting = stats.map(|it| count(it.counts.ready + it.counts.unacked + it.counts.delayed));
             tr { td { "queue " (queue_link(queue)) } (numbers(&[known(waiting), ABSENT.to_owned()])) }
         }
         @for (group, lag) in &readers { tr { td { "group " (link("group", group)) } (lag_cells(*lag)) } }
+        @for cursor in named.rows.iter().take(ROWS) {
+            tr {
+                td { "cursor " (cursor_link(cursor)) span.faint { " of partition " (cursor.partition) } }
+                (lag_cells(Lag::of_cursor(cursor)))
+            }
+        }
     };
-    let empty = if groups.lacks.is_some() { "No reader is known." } else { "No group or queue reads this topic." };
+    let is_whole = groups.lacks.is_none() && named.lacks.is_none();
+    let empty = if is_whole { "No group, cursor or queue reads this topic." } else { "No reader is known." };
     let body = html! {
         (incomplete(groups.lacks.as_deref()))
         (charts)
@@ -130,6 +138,7 @@ pub async fn one(request: &Request) -> Result<Page> {
     let pages = [
         ("records", "Browse"),
         ("tail", "Live tail"),
+        ("cursors", "Cursors"),
         ("produce", "Produce"),
         ("configure-topic", "Configure"),
         ("delete-topic", "Delete"),

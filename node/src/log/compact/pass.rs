@@ -71,6 +71,8 @@ pub(super) enum Task {
     Newest(Rules),
     /// The records that a cursor still needs. The others are past their retention, or trimmed.
     Needed,
+    /// The records of a stream that are not removed.
+    Present,
 }
 
 impl Task {
@@ -78,7 +80,7 @@ impl Task {
     pub(super) fn is_due(&self, work: &Work) -> bool {
         match self {
             Task::Newest(rules) => rules.is_due(work),
-            Task::Needed => true,
+            Task::Needed | Task::Present => true,
         }
     }
 
@@ -86,7 +88,7 @@ impl Task {
     pub(super) fn freed_share_min(&self) -> f64 {
         match self {
             Task::Newest(rules) => rules.freed_share_min(),
-            Task::Needed => 0.5,
+            Task::Needed | Task::Present => 0.5,
         }
     }
 }
@@ -105,7 +107,7 @@ pub(super) struct Pass<'a> {
     work: Work,
     end: i64,
     keys: Keys,
-    /// Ranges of the chunk at hand that cursors need.
+    /// The ranges of the chunk at hand that stay, unless keys decide.
     needed: Vec<(i64, i64)>,
     chunk_bytes: usize,
     /// Whether the pass moves so little, and frees so much, that it may run on a full disk.
@@ -209,7 +211,7 @@ impl<'a> Pass<'a> {
         // A queue's log also holds the entries that settle messages, and these are freed too.
         Ok(match self.task {
             Task::Newest(rules) => rules.is_worth_it(before, left),
-            Task::Needed => 2 * left <= self.work.bytes(),
+            Task::Needed | Task::Present => 2 * left <= self.work.bytes(),
         })
     }
 
@@ -297,18 +299,21 @@ impl<'a> Pass<'a> {
             Step::Next
         };
         self.log.scan_kept(self.local, from, bounds.applied, self.chunk_bytes, take).await?;
-        if let Task::Needed = self.task {
-            let begin = chunk.batches.first().map_or(from, |first| first.base_offset);
-            let needed = self.local.raft().partition(|machine| machine.needed(begin, chunk.to));
-            self.needed = needed.ok_or(Error::UnknownPartition)?;
-        }
+
+        let begin = chunk.batches.first().map_or(from, |first| first.base_offset);
+        let needed = self.local.raft().partition(|machine| match self.task {
+            Task::Newest(_) => Vec::new(),
+            Task::Needed => machine.needed(begin, chunk.to),
+            Task::Present => machine.present(begin, chunk.to),
+        });
+        self.needed = needed.ok_or(Error::UnknownPartition)?;
         Ok(chunk)
     }
 
     /// Whether a record is kept: a cursor needs it, or it is the newest of its key and not an expired tombstone.
     /// Compaction by key drops records without a key, as in Kafka.
     fn keeps(&self, record: &Record, horizon_ms: i64, now_ms: i64) -> bool {
-        if let Task::Needed = self.task {
+        if let Task::Needed | Task::Present = self.task {
             let after = self.needed.partition_point(|(from, _)| *from <= record.offset);
             return after.checked_sub(1).is_some_and(|place| record.offset < self.needed[place].1);
         }
@@ -338,7 +343,7 @@ impl<'a> Pass<'a> {
         let horizon_ms = match batch.horizon_ms {
             NO_HORIZON if tombstones => match self.task {
                 Task::Newest(rules) => now_ms.saturating_add(rules.tombstone_ms),
-                Task::Needed => NO_HORIZON,
+                Task::Needed | Task::Present => NO_HORIZON,
             },
             known => known,
         };

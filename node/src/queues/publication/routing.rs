@@ -56,6 +56,11 @@ impl NotConfirmed {
     pub fn is_unavailable(&self) -> bool {
         matches!(self, Self::Queue { error: PublishError::Unavailable(_), .. } | Self::Doubtful)
     }
+
+    /// Whether the message had one queue, which is full.
+    pub fn is_full(&self) -> bool {
+        matches!(self, Self::Queue { error: PublishError::Rejected, all: 1, .. })
+    }
 }
 
 impl Publication {
@@ -67,7 +72,7 @@ impl Publication {
             return Ok(routing);
         }
 
-        let is_doubtful = !routing.publication.queues.0.cluster.check_image().await;
+        let is_doubtful = !Box::pin(routing.publication.queues.check_topology()).await;
         Ok(Routing { is_doubtful, ..routing.publication.route_at_once()? })
     }
 

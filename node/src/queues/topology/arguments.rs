@@ -29,8 +29,10 @@ const QUEUE: &[(&str, Kind)] = &[
     ("x-delivery-limit", Kind::Literal),
     ("x-single-active-consumer", Kind::Literal),
     ("x-delayed-retry-type", Kind::Text),
+    ("x-ordered-by", Kind::Text),
     ("x-overflow", Kind::Text),
     ("x-queue-type", Kind::Text),
+    ("x-max-age", Kind::Text),
     ("x-dead-letter-exchange", Kind::Text),
     ("x-dead-letter-routing-key", Kind::Text),
 ];

@@ -12,8 +12,9 @@ use tokio::time::{Instant, sleep};
 
 use super::{BindingReport, ExchangeDeclaration, PolicyDeclaration, QueueDeclaration, TopologyFailure};
 use crate::access::{Caller, Forbidden, Run};
+use crate::base::Policies;
 use crate::cluster::random_topic_id;
-use crate::queues::{Policies, Queues};
+use crate::queues::Queues;
 
 /// How often one change is proposed, each time with the deadline of a controller command.
 const ATTEMPTS: usize = 6;
@@ -56,10 +57,7 @@ impl Draft {
             Declaration::Policy(one) => {
                 (TopologyChange::SetPolicy { policy: one.policy()?, name: one.name }, one.vhost)
             }
-            Declaration::Queue(one) => {
-                let new = NewQueue { spec: one.spec()?, name: one.name, topic: random_topic_id(), server_named: false };
-                (TopologyChange::DeclareQueue(new), one.vhost)
-            }
+            Declaration::Queue(one) => (one.change()?, one.vhost),
             Declaration::Exchange(one) => {
                 (TopologyChange::DeclareExchange { spec: one.spec()?, name: one.name }, one.vhost)
             }
@@ -67,8 +65,21 @@ impl Draft {
         };
         let change = if self.has_level3 { change.at_level3() } else { change };
         let change = if self.image.require(Level::V4).is_ok() { change.at_level4() } else { change };
+        self.image.check_order(&vhost, &change)?;
+        if let Some(new) = change.new_queue()
+            && let Some(known) = self.image.topology.vhost(&vhost).and_then(|vhost| vhost.queue(&new.name))
+        {
+            known.check_same_order(&new.spec)?;
+        }
+        let change = self.image.with_streams(&vhost, change)?;
         let command = TopologyCommand { vhost, change };
         Ok(self.image.try_topology(command.clone(), &self.terms)?.then_some(command))
+    }
+
+    /// Whether a command of this draft makes an ordinary queue of the type `stream`.
+    pub fn is_stream_in_name_only(&self, command: &TopologyCommand) -> bool {
+        let queue = |new: &NewQueue| self.image.topology.vhost(&command.vhost)?.queue(&new.name).cloned();
+        command.change.new_queue().and_then(queue).is_some_and(|queue| queue.is_stream_in_name_only())
     }
 
     /// The queues without a type that get a delivery limit from a policy, and have none in `before`. In RabbitMQ they
@@ -93,7 +104,26 @@ impl Draft {
     }
 }
 
+impl QueueDeclaration {
+    fn change(&self) -> Result<TopologyChange, TopologyError> {
+        let new =
+            NewQueue { name: self.name.clone(), spec: self.spec()?, topic: random_topic_id(), server_named: false };
+        Ok(TopologyChange::DeclareQueue(new))
+    }
+}
+
 impl Queues {
+    /// The change that declaring this queue would make, so that a form can check it and its rights beforehand.
+    ///
+    /// # Errors
+    /// An argument is refused.
+    pub fn preview_queue(&self, wanted: &QueueDeclaration) -> Result<TopologyChange, TopologyError> {
+        let change = wanted.change()?.at_level3();
+        self.image().check_order(&wanted.vhost, &change)?;
+        let change = self.image().with_streams(&wanted.vhost, change)?;
+        Ok(self.as_committed(&wanted.vhost, change))
+    }
+
     /// A draft that starts from everything that the controller has committed.
     ///
     /// # Errors
@@ -111,14 +141,7 @@ impl Queues {
     /// # Errors
     /// The right that the caller lacks.
     pub fn try_drafted(&self, caller: &Caller, command: &TopologyCommand) -> Result<(), Forbidden> {
-        let change = match command.change.clone() {
-            TopologyChange::DeclareQueueAs(new, declared)
-                if !self.image().would_take_topic(&command.vhost, &new.name) =>
-            {
-                TopologyChange::DeclareQueueApart(new, declared)
-            }
-            change => change,
-        };
+        let change = self.as_committed(&command.vhost, command.change.clone());
         if self.has_vhost(&command.vhost) {
             self.access().authorize(caller, Run, TopologyCommand { vhost: command.vhost.clone(), change })?;
         }
@@ -138,7 +161,7 @@ impl Queues {
                 Err(failure) => return Err(failure),
             }
         }
-        if let TopologyChange::DeclareQueue(new) | TopologyChange::DeclareQueueAs(new, _) = &command.change
+        if let Some(new) = command.change.new_queue()
             && let Some(queue) = self.queue(&command.vhost, &new.name)
         {
             let deadline = Instant::now() + LED_WITHIN;

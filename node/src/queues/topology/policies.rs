@@ -107,7 +107,7 @@ impl Queues {
     /// comes first.
     fn changes_if_set_again(&self, image: &Image, policy: &Arc<Policy>, queue: &Queue) -> bool {
         let applies = |other: &Policy| std::ptr::eq(other, &**policy) || other.takes(&queue.spec);
-        let first = || self.0.policies.find(&image.topology, &queue.vhost, &queue.name, applies);
+        let first = || self.policies.find(&image.topology, &queue.vhost, &queue.name, applies);
         policy.changes_if_set_again(&queue.spec) && first().is_some_and(|(_, first)| Arc::ptr_eq(&first, policy))
     }
 
@@ -131,7 +131,7 @@ impl Queues {
 
     /// The effective arguments of a queue: its own merged with its policy's.
     pub fn rules(&self, queue: &Queue) -> Rules {
-        self.0.policies.rules(&self.image(), queue)
+        self.policies.rules(&self.image(), queue)
     }
 
     /// Whether any of these queues may deduplicate.

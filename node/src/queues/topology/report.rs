@@ -8,8 +8,9 @@ use utoipa::ToSchema;
 
 use super::policies::definition;
 use super::values::{Values, read, shown};
-use super::{TopologyFailure, default_vhost};
+use super::{QueueKind, TopologyFailure, default_vhost};
 use crate::access::Caller;
+use crate::peer::tools::HotKey;
 use crate::queues::{QueueStats, Queues, Rules};
 
 /// A virtual host.
@@ -55,6 +56,12 @@ pub struct QueueReport {
     /// of all queues.
     #[serde(default)]
     pub history_bytes: Option<u64>,
+    /// Whether it is a queue or a stream.
+    #[serde(default)]
+    pub kind: QueueKind,
+    /// The key that holds up a queue with `x-ordered-by`. Absent if its leader names none, and in a list.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hot_key: Option<HotKey>,
 }
 
 /// An exchange.
@@ -260,8 +267,9 @@ impl Queues {
 
     /// One queue.
     pub async fn queue_report(&self, queue: &Queue) -> QueueReport {
-        let (stats, history_bytes) = tokio::join!(self.queue_stats(queue), self.history_bytes(queue));
-        QueueReport { history_bytes: history_bytes.ok(), ..self.queue_row(queue, self.rules(queue), stats) }
+        let (stats, history_bytes, hot_key) =
+            tokio::join!(self.queue_stats(queue), self.history_bytes(queue), self.hot_key(queue));
+        QueueReport { history_bytes: history_bytes.ok(), hot_key, ..self.queue_row(queue, self.rules(queue), stats) }
     }
 
     fn queue_row(&self, queue: &Queue, rules: Rules, stats: Option<QueueStats>) -> QueueReport {
@@ -283,6 +291,8 @@ impl Queues {
             policy_definition,
             stats,
             history_bytes: None,
+            hot_key: None,
+            kind: QueueKind::of(queue),
         }
     }
 

@@ -20,6 +20,19 @@ impl Server {
     }
 }
 
+#[derive(Clone)]
+pub struct Client(());
+
+impl Client {
+    pub fn new(_ca: &[u8], _: Option<&Identity>) -> Result<Self, Error> {
+        Err(Error::NotBuilt)
+    }
+
+    pub async fn connect(&self, _: Stream, _address: &str) -> io::Result<Stream> {
+        Err(io::Error::other(Error::NotBuilt))
+    }
+}
+
 pub async fn between_nodes(_: Stream, _: Side) -> io::Result<(Stream, Binding)> {
     Err(io::Error::other(Error::NotBuilt))
 }

@@ -11,25 +11,30 @@ use crate::workload::client::Client;
 use crate::workload::read::{FETCH_VERSION, fetch_request, fetched_partition};
 use crate::workload::{SharedHistory, now};
 
-/// Reads each queue's topic from its beginning to its end. Retries until it succeeds.
+/// Reads the log of each queue of the workload.
 pub async fn read(nodes: u32, history: SharedHistory) {
     let names: Vec<&'static str> = history.borrow().queues.kinds.iter().map(|kind| kind.name).collect();
     let mut client = Client::new(nodes, 1);
     for name in names {
-        let mut found: Vec<Logged> = Vec::new();
-        loop {
-            let next = found.last().map_or(0, |last| last.offset + 1);
-            match read_on(&mut client, name, next).await {
-                Ok((more, high_watermark)) if more.is_empty() && next >= high_watermark => break,
-                Ok((more, _)) => found.extend(more),
-                Err(_) => {
-                    client.forget_leaders();
-                    publish::pause().await;
-                }
-            }
-        }
+        let found = whole(&mut client, name).await;
         history.borrow_mut().tell(now(), format!("{} messages in the log of {name}", found.len()));
         history.borrow_mut().queues.logs.insert(name, found);
+    }
+}
+
+/// Reads a queue's topic from its beginning to its end. Retries until it succeeds.
+pub async fn whole(client: &mut Client, name: &'static str) -> Vec<Logged> {
+    let mut found: Vec<Logged> = Vec::new();
+    loop {
+        let next = found.last().map_or(0, |last| last.offset + 1);
+        match read_on(client, name, next).await {
+            Ok((more, high_watermark)) if more.is_empty() && next >= high_watermark => return found,
+            Ok((more, _)) => found.extend(more),
+            Err(_) => {
+                client.forget_leaders();
+                publish::pause().await;
+            }
+        }
     }
 }
 

@@ -10,6 +10,8 @@ use axum::response::{IntoResponse, Response};
 use serde::{Serialize, Serializer};
 use serde_json::json;
 
+use crate::queues::STREAM_IN_NAME_ONLY;
+
 const LISTED_MAX: usize = 10_000;
 /// Rows that the log and the `reason` of an error name.
 const SPELLED_OUT_MAX: usize = 50;
@@ -105,6 +107,9 @@ pub struct Report {
     /// Queues without a type that get a policy's `delivery-limit`, which they did not have in RabbitMQ.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub delivery_limited: Vec<Label>,
+    /// New queues of the type `stream` that are ordinary queues, since the cluster's switch is off.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub not_streams: Vec<LeftOut>,
 }
 
 impl Report {
@@ -137,6 +142,12 @@ impl Report {
         }
     }
 
+    pub fn note_ordinary(&mut self, label: Label) {
+        if self.not_streams.len() < LISTED_MAX {
+            self.not_streams.push(LeftOut { label, reason: STREAM_IN_NAME_ONLY.to_owned() });
+        }
+    }
+
     /// rabbitmqadmin shows no report, and refers its user to the server's log.
     pub fn log(&self) {
         for row in self.left_out.iter().take(SPELLED_OUT_MAX) {
@@ -148,6 +159,9 @@ impl Report {
                 vhost,
                 "a queue without a type gets a policy's delivery limit; one declared classic would not"
             );
+        }
+        if let Some(first) = self.not_streams.first() {
+            tracing::warn!(queues = self.not_streams.len(), first = first.label.name, "{STREAM_IN_NAME_ONLY}");
         }
         let made: usize = self.made.values().sum();
         let found = self.taken.values().sum::<usize>() - made;
@@ -175,7 +189,8 @@ impl IntoResponse for Report {
             let rows: Vec<String> = self.left_out.iter().take(SPELLED_OUT_MAX).map(LeftOut::to_string).collect();
             return self.failed(StatusCode::BAD_REQUEST, "bad_request", rows.join("\n"));
         }
-        if self.left_out.is_empty() && self.delivery_limited.is_empty() && self.state == Stage::Done {
+        let has_notes = !self.delivery_limited.is_empty() || !self.not_streams.is_empty();
+        if self.left_out.is_empty() && !has_notes && self.state == Stage::Done {
             return StatusCode::NO_CONTENT.into_response();
         }
         Json(self).into_response()

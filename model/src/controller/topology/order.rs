@@ -1,0 +1,100 @@
+//! Order by key, for queues whose declared arguments name `x-ordered-by`. Proposers check the argument, and the queue's
+//! leader heeds it; apply never reads it.
+
+use super::arguments::refused;
+use super::error::quoted;
+use super::{EntityKind, Queue, QueueSpec, TopologyChange, TopologyError};
+use crate::controller::Image;
+use crate::exchange::ArgValue;
+use crate::level::Level;
+use crate::stream::OrderedBy;
+
+const ORDERED_BY: &str = "x-ordered-by";
+
+impl QueueSpec {
+    /// `None` also for a value that a declaration would be refused for, which an earlier release may have stored.
+    pub fn ordered_by(&self) -> Option<OrderedBy> {
+        self.order(self.order_argument()?).ok()
+    }
+
+    fn order_argument(&self) -> Option<&ArgValue> {
+        self.declared.as_ref()?.get(ORDERED_BY)
+    }
+
+    fn order(&self, value: &ArgValue) -> Result<OrderedBy, TopologyError> {
+        if self.arguments.max_priority.is_some() {
+            return Err(refused(ORDERED_BY, "cannot be given with x-max-priority, which lets messages overtake"));
+        }
+        if self.stream.is_some() || self.arguments.queue_type.as_deref() == Some("stream") {
+            return Err(refused(ORDERED_BY, "cannot be given for a queue of the type stream"));
+        }
+        let text = value.as_text().unwrap_or_default();
+        text.parse().map_err(|expected| refused(ORDERED_BY, format!("{expected} is expected, not '{value}'")))
+    }
+}
+
+impl Queue {
+    /// Compares the order of a queue with that of a further declaration.
+    ///
+    /// # Errors
+    /// The two differ.
+    pub fn check_same_order(&self, wanted: &QueueSpec) -> Result<(), TopologyError> {
+        if self.spec.order_argument() == wanted.order_argument() || self.spec.ordered_by() == wanted.ordered_by() {
+            return Ok(());
+        }
+        let [has, wants] = [&self.spec, wanted].map(|spec| quoted(spec.order_argument()));
+        Err(TopologyError::not_equal(EntityKind::Queue, &self.name, &self.vhost, ORDERED_BY, has, wants))
+    }
+}
+
+impl Image {
+    /// Checks the order that a declaration asks for. A queue may always be declared again with the value that it has.
+    ///
+    /// # Errors
+    /// The value is wrong or does not fit the other arguments, or the cluster is below storage level 4.
+    pub fn check_order(&self, vhost: &str, change: &TopologyChange) -> Result<(), TopologyError> {
+        let Some(new) = change.new_queue() else { return Ok(()) };
+        let Some((value, vhost)) = new.spec.order_argument().zip(self.topology.vhost(vhost)) else { return Ok(()) };
+        if vhost.queue(&new.name).is_some_and(|known| known.spec.order_argument() == Some(value)) {
+            return Ok(());
+        }
+        vhost.metadata.typed(new.spec.clone()).order(value)?;
+        // A leader of an older build would deliver in no order.
+        self.require(Level::V4).map_err(|too_low| refused(ORDERED_BY, too_low))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::controller::ControllerMachine;
+    use crate::controller::topology::{DEFAULT_VHOST, NewQueue};
+    use crate::{GroupId, TopicId};
+
+    fn spec(value: &str) -> QueueSpec {
+        QueueSpec::parse([(ORDERED_BY.to_owned(), ArgValue::text(value))].into_iter().collect()).unwrap()
+    }
+
+    #[test]
+    fn a_stored_value_without_sense_orders_nothing_and_may_be_repeated() {
+        let queue = Queue {
+            vhost: DEFAULT_VHOST.to_owned(),
+            name: "old".to_owned(),
+            spec: spec("date"),
+            topic: TopicId([1; 16]),
+            partition_group: GroupId(1),
+            made_topic: true,
+        };
+        assert_eq!(queue.spec.ordered_by(), None);
+        assert_eq!([spec("date"), QueueSpec::default()].map(|again| queue.check_same_order(&again)), [Ok(()), Ok(())]);
+        assert!(matches!(queue.check_same_order(&spec("key")), Err(TopologyError::NotEqual { .. })));
+    }
+
+    #[test]
+    fn order_is_refused_below_level_4() {
+        let new = NewQueue { name: "jobs".to_owned(), spec: spec("key"), topic: TopicId([1; 16]), server_named: false };
+        let change = TopologyChange::DeclareQueue(new);
+        let refusal = ControllerMachine::new().image().check_order(DEFAULT_VHOST, &change).unwrap_err();
+        assert!(refusal.to_string().contains("flotilla cluster features finalize"), "{refusal}");
+    }
+}

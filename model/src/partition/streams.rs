@@ -1,0 +1,76 @@
+//! Applies the commands of a log's stream and named cursors, which may move the log start.
+//! Invariant: the queue's cursor and the stream share one budget, so that a checkpoint holds both.
+
+use super::{Out, PartitionMachine, Reply, Write};
+use crate::apply::At;
+use crate::command::Payload;
+use crate::cursor::ackset;
+use crate::limits;
+use crate::named::Named;
+use crate::stream::{self, Batch, Command, Identity, Refusal, Row, Scene, Stream};
+
+impl PartitionMachine {
+    pub fn stream(&self) -> &Stream {
+        &self.stream
+    }
+
+    pub(super) fn run_stream(&mut self, at: At, payload: &Payload, batch: Batch, out: &mut Out) -> Reply {
+        self.state.log_bytes = self.state.log_bytes.saturating_add(payload.len() as u64);
+        self.stream.count_entry(payload.len() as u64, self.state.log_start, self.state.next_offset);
+
+        let mut rows = Vec::new();
+        let replies = batch.0.into_iter().map(|command| self.stream_command(at, command, &mut rows, out)).collect();
+        out.writes.extend(rows.into_iter().map(Write::Stream));
+        Reply::Stream(replies)
+    }
+
+    fn stream_command(
+        &mut self,
+        at: At,
+        command: Command,
+        rows: &mut Vec<Row>,
+        out: &mut Out,
+    ) -> Result<stream::Reply, Refusal> {
+        let extent = self.extent();
+        let scene = Scene { at, extent, room: self.room() };
+        let changed = match command {
+            Command::Begin => {
+                self.stream.begin(extent);
+                0
+            }
+            Command::SetHead { head, checked } => self.stream.replace_head(head, checked, extent).map(|()| 0)?,
+            Command::Trim { .. } if !self.stream.has_head() => return Err(Refusal::NotOwnTopic),
+            Command::Trim { before } if before > extent.next => return Err(ackset::Refusal::OutOfRange.into()),
+            Command::Trim { before } => {
+                let trimmed = self.stream.count(extent.start, before.max(0));
+                self.raise_log_start(at, before, out);
+                trimmed
+            }
+            Command::Remove(positions) => {
+                let removed = self.stream.remove(&positions, extent)?;
+                self.raise_log_start(at, extent.start, out);
+                removed
+            }
+            Command::Open { name, token, start, rules: Named(rules) } => {
+                return self.stream.open(Identity { name, born: at.index, token, rules }, start, scene, rows);
+            }
+            Command::Change(cursor, change) => return self.stream.change(cursor, change, scene, rows),
+        };
+        Ok(stream::Reply::Changed(changed))
+    }
+
+    /// What is left of the log's budget.
+    pub(super) fn room(&self) -> usize {
+        let of_queue: usize = self.cursors().map(|(_, cursor)| cursor.own_bytes()).sum();
+        limits::CURSOR_BYTES_MAX.saturating_sub(of_queue + self.stream.bytes())
+    }
+
+    /// Ends every apply: writes the stream's changed rows, and tells the queue's cursor what the stream takes.
+    pub(super) fn finish_stream(&mut self, out: &mut Out) {
+        self.stream.forget_runs(self.state.log_start);
+        let mut rows = Vec::new();
+        self.stream.take_rows(&mut rows);
+        out.writes.extend(rows.into_iter().map(Write::Stream));
+        self.cursors.reserve(self.stream.bytes());
+    }
+}

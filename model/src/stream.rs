@@ -1,0 +1,138 @@
+//! What a log holds for its readers and named cursors (ADR 022): the ids of its records, the records that are removed,
+//! and the cursors. Replicated, from storage level 4 on. `partition/streams` applies it together with the log's start.
+//! Invariants: ids grow with offsets; an append writes no row for a named cursor, and no cursor refuses one.
+
+mod claim;
+mod command;
+mod cost;
+mod cursor;
+mod cursors;
+mod id;
+mod ids;
+mod key;
+mod owners;
+mod rows;
+mod rules;
+#[cfg(test)]
+mod tests;
+mod view;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+pub use command::{Batch, Change, Claim, Claimed, Command, Count, CursorRef, Refusal, Reply, Start, Take, Terms, When};
+pub use cursor::{Cursor, Identity, Progress};
+pub(crate) use cursors::Scene;
+pub use id::{Extent, Head, Id, IdRefusal, Position, WantedId};
+pub use ids::{Place, Run};
+pub use key::{Key, Part};
+pub use owners::{Consumer, Owner};
+pub(crate) use rows::Restored;
+pub use rows::{Row, Value};
+pub use rules::{OrderedBy, Rules, RulesError};
+pub use view::{ConsumerView, CursorView, Pending, StreamView};
+
+use crate::cursor::ackset::OffsetSet;
+use crate::limits;
+
+/// The memory of a run of ids, and of the position that a deduplication key stands for.
+const RUN_BYTES: usize = 48;
+const ORIGINAL_BYTES: usize = 64;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Stream {
+    /// Set if the log has a topic of its own, which gives records ids by their time.
+    head: Option<Head>,
+    ids: ids::Ids,
+    /// The removed records above the log start.
+    gone: OffsetSet,
+    /// Where the record of each deduplication key went.
+    originals: BTreeMap<u128, Position>,
+    cursors: cursors::Cursors,
+    cost: cost::Cost,
+    touched: BTreeSet<Key>,
+}
+
+impl Stream {
+    /// Estimated memory use.
+    pub fn bytes(&self) -> usize {
+        self.own_bytes() + self.cursors.bytes()
+    }
+
+    fn own_bytes(&self) -> usize {
+        self.ids.len() * RUN_BYTES + self.originals.len() * ORIGINAL_BYTES + self.gone.bytes()
+    }
+
+    fn is_full(&self) -> bool {
+        self.own_bytes() >= limits::STREAM_BYTES_MAX
+    }
+
+    /// Whether the record at `offset` is in the log and not removed. Compaction may have dropped it all the same.
+    pub fn has(&self, offset: i64, extent: Extent) -> bool {
+        (extent.start..extent.next).contains(&offset) && !self.gone.contains(offset)
+    }
+
+    /// The ranges of `from..to` that are not removed.
+    pub fn present(&self, from: i64, to: i64) -> impl Iterator<Item = (i64, i64)> + '_ {
+        self.gone.gaps(from, to)
+    }
+
+    /// How many records of `from..to` are not removed.
+    pub fn count(&self, from: i64, to: i64) -> u64 {
+        (to - from).max(0) as u64 - self.gone.count(from, to)
+    }
+
+    /// The offset from which `count` records are present below `to`, or the log start if there are fewer.
+    pub fn back_from(&self, to: i64, count: u64, extent: Extent) -> i64 {
+        let count_max = (to - extent.start).max(0);
+        let (mut low, mut high) = (extent.start, to - count.min(count_max as u64) as i64);
+        while low < high {
+            let middle = low + (high - low + 1) / 2;
+            if self.count(middle, to) >= count {
+                low = middle;
+            } else {
+                high = middle - 1;
+            }
+        }
+        low
+    }
+
+    pub(crate) fn original(&self, key: u128) -> Option<Position> {
+        self.originals.get(&key).copied()
+    }
+
+    /// Notes the record of a deduplication key, or with `None` that the key is forgotten.
+    pub(crate) fn set_original(&mut self, key: u128, position: Option<Position>) {
+        let before = match position {
+            Some(position) => self.originals.insert(key, position),
+            None => self.originals.remove(&key),
+        };
+        if before != position {
+            self.touched.insert(Key::Original(key));
+        }
+    }
+
+    /// Removes records, and returns how many of them were present.
+    pub(crate) fn remove(&mut self, positions: &[Position], extent: Extent) -> Result<u64, Refusal> {
+        let mut head = self.head.ok_or(Refusal::NotOwnTopic)?;
+        if self.is_full() {
+            return Err(Refusal::StreamFull);
+        }
+
+        let mut removed = 0;
+        for Position { offset, id } in positions {
+            if self.has(*offset, extent) {
+                removed += self.gone.insert(*offset, offset + 1);
+                head.last_removed = head.last_removed.max(*id);
+            }
+        }
+        self.set_head(head);
+        Ok(removed)
+    }
+
+    /// Where the log starts if it is cut at `start`: behind the removed records that follow.
+    pub(crate) fn move_start(&mut self, start: i64, next: i64) -> i64 {
+        let start = self.gone.gaps(start, next).next().map_or(next, |(first, _)| first);
+        self.gone.remove(0, start);
+        start
+    }
+}

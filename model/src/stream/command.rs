@@ -1,0 +1,168 @@
+//! The commands of a stream and of its named cursors, and their replies. The order of variants is on disk.
+//! Invariant: the leader plans a command on what it has applied, so apply checks every offset and id again.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Head, Id, IdRefusal, Position, Rules};
+use crate::cursor::ackset::{self, Ranges};
+use crate::limits;
+use crate::named::Named;
+
+/// The body of a `Tag::StreamBatch` entry: commands that are applied in order.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Batch(pub Vec<Command>);
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Command {
+    /// The log has a topic of its own: its further records get ids by their time.
+    Begin,
+    /// Replaces the counters. The proposer has compared the last id with the records below the offset `checked`.
+    SetHead {
+        head: Head,
+        checked: i64,
+    },
+    /// Moves the log start.
+    Trim {
+        before: i64,
+    },
+    Remove(Vec<Position>),
+    /// Creates a cursor. A repetition has the same token, and succeeds again.
+    Open {
+        name: String,
+        token: u64,
+        start: Start,
+        rules: Named<Rules>,
+    },
+    Change(CursorRef, Change),
+}
+
+/// A named cursor of a log. Numbers are reused; `born` keeps a late command away from a successor.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct CursorRef {
+    /// From 1 on, since the queue's cursor is number 0.
+    pub number: u32,
+    /// The Raft index of the entry that created the cursor.
+    pub born: u64,
+}
+
+/// Where a cursor begins or goes on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Start {
+    pub offset: i64,
+    /// Records up to this id are passed over, even if they are appended later.
+    pub after: Id,
+    /// See [`super::Progress::read`].
+    pub read: Option<u64>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Change {
+    Close,
+    Configure(Named<Rules>),
+    /// Owners keep their messages, until a take hands those out again.
+    Seek(Start),
+    AddConsumer(String),
+    /// The consumer's messages count as acknowledged.
+    RemoveConsumer(String),
+    Take(Take),
+    Claim(Claim),
+    /// Acknowledges messages, whoever owns them.
+    Accept(Vec<Id>),
+    /// Makes up to so many dead messages unread again, the oldest first.
+    Revive(u64),
+    /// A step of sending dead letters.
+    Letters(ackset::Command),
+}
+
+/// Hands unread messages to a consumer, which owns them until they are acknowledged.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Take {
+    pub consumer: String,
+    /// Drawn for each request, so that its repetition gets the same messages.
+    pub token: u64,
+    /// Offsets that have no record, or whose record is passed over.
+    pub skipped: Ranges,
+    pub messages: Vec<Position>,
+}
+
+/// Gives owned messages to a consumer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Claim {
+    pub consumer: String,
+    /// As in [`Take`].
+    pub token: u64,
+    pub messages: Vec<Position>,
+    pub terms: Terms,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Terms {
+    /// A message that was delivered less long ago stays with its owner.
+    pub min_idle_ms: i64,
+    /// When the claimed messages count as delivered.
+    pub delivered: When,
+    pub count: Count,
+    /// A message without an owner is claimed too, if its record is there.
+    pub force: bool,
+    /// The consumer reads its own messages again: it gets no others, and keeps those whose record is gone.
+    pub own_only: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum When {
+    #[default]
+    Now,
+    MsAgo(i64),
+    /// In ms since 1970. A time in the future counts as now.
+    At(i64),
+}
+
+/// What a claim does to a message's count of deliveries.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Count {
+    #[default]
+    Add,
+    Keep,
+    Set(u64),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Reply {
+    /// How many records, messages or consumers the command has changed.
+    Changed(u64),
+    /// To a take and to a claim.
+    Claimed(Claimed),
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Claimed {
+    /// The messages that the consumer gets.
+    pub messages: Vec<Position>,
+    /// The messages that have lost their owner, because their record is gone.
+    pub dropped: Vec<Id>,
+}
+
+/// Why a command has changed nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum Refusal {
+    #[error("there is no such cursor")]
+    NoCursor,
+    #[error("a cursor of this name exists already")]
+    Exists,
+    #[error("the log has {} cursors already: remove one first", limits::NAMED_CURSORS_MAX)]
+    TooManyCursors,
+    #[error("the name of a cursor or of a consumer may have {} bytes", limits::CURSOR_NAME_BYTES_MAX)]
+    LongName,
+    #[error("the cursor holds as many pending messages and consumers as it may: acknowledge some first")]
+    CursorFull,
+    #[error("the cursors of this log hold as many pending messages as they may: acknowledge some first")]
+    LogFull,
+    #[error("the stream holds as many chosen ids and removed records as it may: trim it first")]
+    StreamFull,
+    #[error("only a stream with a topic of its own can be changed so, since other consumers would lose messages")]
+    NotOwnTopic,
+    #[error(transparent)]
+    Id(IdRefusal),
+    #[error(transparent)]
+    Invalid(#[from] ackset::Refusal),
+}

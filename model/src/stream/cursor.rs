@@ -1,0 +1,235 @@
+//! One named cursor: an ack-set of the messages that are left to hand out, and the owners of those that are handed out
+//! and not acknowledged. The ack-set learns of the log's start and end only with the cursor's next command.
+//! Invariant: an acknowledgement is never refused, so a full cursor can be drained.
+
+use serde::{Deserialize, Serialize};
+
+use super::owners::{CONSUMER_BYTES, OWNER_BYTES, Owners};
+use super::{Change, Claimed, Extent, Id, Owner, Part, Position, Refusal, Reply, Rules, Start, Stream, Take};
+use crate::apply::At;
+use crate::cursor::ackset::{self, AckSet, Config, OffsetSet, Ranges, Settlement, Verdict};
+use crate::limits;
+use crate::named::Named;
+
+/// What a cursor counts besides its name, its owners and its sets.
+pub(super) const CURSOR_BYTES: usize = 2_048;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Identity {
+    pub name: String,
+    pub born: u64,
+    /// The token of the command that created the cursor.
+    pub token: u64,
+    pub rules: Rules,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Progress {
+    /// Records up to this id are passed over, from the offset `sought` on. Earlier ones are unread only if revived.
+    pub after: Id,
+    pub sought: i64,
+    /// The greatest id that was handed out since the last seek, or else `after`.
+    pub last: Id,
+    /// How many records were ever added up to `last`. Unknown while removed records lie ahead.
+    pub read: Option<u64>,
+    /// Messages that were ever acknowledged.
+    pub acknowledged: u64,
+    /// Messages that the log start passed before they were handed out.
+    pub lost: u64,
+    /// Dead messages that became unread again.
+    pub revived: u64,
+}
+
+impl Progress {
+    pub fn passes_over(&self, record: Position) -> bool {
+        record.id <= self.after && record.offset >= self.sought
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Cursor {
+    pub(super) identity: Identity,
+    pub(super) progress: Progress,
+    pub(super) set: AckSet,
+    pub(super) owners: Owners,
+    /// The dead messages whose records are still in the log.
+    pub(super) died: OffsetSet,
+    /// The rows of `set` that have changed.
+    pub(super) set_rows: Vec<ackset::Row>,
+}
+
+/// What a command sees around its cursor.
+#[derive(Clone, Copy)]
+pub(super) struct Around<'a> {
+    pub(super) at: At,
+    pub(super) extent: Extent,
+    /// Without its cursors.
+    pub(super) stream: &'a Stream,
+    /// Bytes that the log's cursors may still take.
+    pub(super) room: usize,
+}
+
+impl Cursor {
+    pub(super) fn open(identity: Identity, start: Start, around: Around<'_>) -> Result<Self, Refusal> {
+        let rules = identity.rules.clone();
+        let mut cursor = Cursor { identity, ..Cursor::default() };
+        cursor.configure(rules, around)?;
+        cursor.follow_log(around)?;
+        cursor.progress.lost = 0;
+        cursor.seek(start, around)?;
+        Ok(cursor)
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        CURSOR_BYTES + 2 * self.identity.name.len() + self.set.bytes() + self.owners.bytes() + self.died.bytes()
+    }
+
+    pub(super) fn change(&mut self, change: Change, around: Around<'_>) -> Result<Reply, Refusal> {
+        self.follow_log(around)?;
+        let changed = match change {
+            // The cursor's log removes it.
+            Change::Close => 0,
+            Change::Configure(Named(rules)) => self.configure(rules, around)?,
+            Change::Seek(start) => self.seek(start, around)?,
+            Change::AddConsumer(name) if self.owners.numbers.contains_key(&name) => 0,
+            Change::AddConsumer(name) => {
+                self.admit(&name, limits::CURSOR_BYTES_SPARE, around)?;
+                self.owners.see(&name, around.at.leader_ts, false);
+                1
+            }
+            Change::RemoveConsumer(name) => self.owners.remove_consumer(&name),
+            Change::Take(take) => return self.take(take, around).map(Reply::Claimed),
+            Change::Claim(claim) => return self.claim(claim, around).map(Reply::Claimed),
+            Change::Accept(ids) => {
+                let accepted = ids.into_iter().filter_map(|id| self.owners.remove(id)).count() as u64;
+                self.progress.acknowledged += accepted;
+                accepted
+            }
+            Change::Revive(count) => self.revive(count, around),
+            Change::Letters(command) if command.is_about_letters() => self.run(command, around)?,
+            Change::Letters(_) => return Err(ackset::Refusal::NotDead.into()),
+        };
+        Ok(Reply::Changed(changed))
+    }
+
+    /// Applies a command to the ack-set, and returns the number of changed messages.
+    fn run(&mut self, command: ackset::Command, around: Around<'_>) -> Result<u64, Refusal> {
+        Ok(match self.set.apply(around.at, command, &mut self.set_rows)? {
+            ackset::Reply::Changed(count) => count,
+            ackset::Reply::Settled(each) => each.into_iter().sum::<Result<u64, _>>()?,
+            ackset::Reply::Resolved(letters) => letters.len() as u64,
+        })
+    }
+
+    pub(super) fn settle(&mut self, verdict: Verdict, ranges: Ranges, around: Around<'_>) -> Result<u64, Refusal> {
+        self.run(ackset::Command::Settle(vec![Settlement { verdict, ranges }]), around)
+    }
+
+    fn follow_log(&mut self, around: Around<'_>) -> Result<(), Refusal> {
+        let Extent { start, next } = around.extent;
+        if self.set.state().next < next {
+            self.run(ackset::Command::Publish { next, facts: Vec::new() }, around)?;
+        }
+        if self.set.state().start < start {
+            self.progress.lost += self.run(ackset::Command::LogStart(start), around)?;
+            self.died.remove(0, start);
+        }
+        Ok(())
+    }
+
+    fn configure(&mut self, rules: Rules, around: Around<'_>) -> Result<u64, Refusal> {
+        let config = Config { dead_letters: rules.dead_letter_topic.is_some(), ..Config::default() };
+        self.identity.rules = rules;
+        self.owners.touched.insert(Part::Identity);
+        self.run(ackset::Command::Configure(config), around)
+    }
+
+    fn seek(&mut self, start: Start, around: Around<'_>) -> Result<u64, Refusal> {
+        let changed = self.run(ackset::Command::Seek { to: start.offset }, around)?;
+        let Start { offset: sought, after, read } = start;
+
+        // The dead messages ahead are unread again, but for those whose dead letter has yet to leave.
+        let mut revived = self.progress.revived + self.died.remove(sought, i64::MAX);
+        for offset in self.set.withheld(i64::MAX) {
+            revived = revived.saturating_sub(self.died.insert(offset, offset + 1));
+        }
+        self.progress = Progress { after, sought, last: after, read, revived, ..self.progress };
+        Ok(changed)
+    }
+
+    /// Checks that there is room for `bytes` more.
+    pub(super) fn has_room(&self, bytes: usize, around: Around<'_>) -> Result<(), Refusal> {
+        if self.bytes() + bytes > limits::NAMED_CURSOR_BYTES_MAX {
+            return Err(Refusal::CursorFull);
+        }
+        if bytes > around.room { Err(Refusal::LogFull) } else { Ok(()) }
+    }
+
+    /// Checks that the consumer is known, or can be added with `spare` bytes left.
+    pub(super) fn admit(&self, consumer: &str, spare: usize, around: Around<'_>) -> Result<(), Refusal> {
+        if consumer.len() > limits::CURSOR_NAME_BYTES_MAX {
+            return Err(Refusal::LongName);
+        }
+        if self.owners.numbers.contains_key(consumer) {
+            return Ok(());
+        }
+        self.has_room(CONSUMER_BYTES + 2 * consumer.len() + spare, around)
+    }
+
+    fn take(&mut self, take: Take, around: Around<'_>) -> Result<Claimed, Refusal> {
+        let Take { consumer, token, skipped, messages: planned } = take;
+        let mut messages = self.owners.with_token(token);
+        if !messages.is_empty() {
+            return Ok(Claimed { messages, dropped: Vec::new() });
+        }
+        self.admit(&consumer, limits::CURSOR_BYTES_SPARE, around)?;
+        if !planned.is_empty() {
+            self.has_room(planned.len() * OWNER_BYTES + limits::CURSOR_BYTES_SPARE, around)?;
+        }
+
+        self.settle(Verdict::Accept, skipped, around)?;
+        for message in planned {
+            let ascends = messages.last().is_none_or(|last| last.offset < message.offset);
+            if ascends && self.set.is_live(message.offset) && around.stream.has(message.offset, around.extent) {
+                messages.push(message);
+            }
+        }
+        self.settle(Verdict::Accept, Ranges::of(messages.iter().map(|one| (one.offset, one.offset + 1))), around)?;
+
+        let now = around.at.leader_ts;
+        let consumer = self.owners.see(&consumer, now, !messages.is_empty());
+        for Position { offset, id } in messages.iter().copied() {
+            self.owners.put(id, Owner { offset, consumer, token, delivered_ms: now, deliveries: 1 });
+        }
+        if let Some(last) = messages.last() {
+            self.advance(*last, around);
+        }
+        Ok(Claimed { messages, dropped: Vec::new() })
+    }
+
+    fn advance(&mut self, to: Position, around: Around<'_>) {
+        if to.id <= self.progress.last {
+            return;
+        }
+        let Around { stream, extent, .. } = around;
+        let ahead = (extent.next - to.offset - 1) as u64;
+        let is_whole_ahead = stream.count(to.offset + 1, extent.next) == ahead;
+        let is_known = ahead == 0 || stream.gone.is_empty() || (self.progress.read.is_some() && is_whole_ahead);
+        self.progress.last = to.id;
+        self.progress.read = is_known.then(|| stream.added(extent).saturating_sub(ahead));
+    }
+
+    /// A message whose dead letter has yet to leave stays dead.
+    fn revive(&mut self, count: u64, around: Around<'_>) -> u64 {
+        let count = count.min(limits::CURSOR_SETTLE_MAX as u64) as usize;
+        let dead =
+            self.died.runs().flat_map(|(from, to)| around.stream.present(from, to)).flat_map(|(from, to)| from..to);
+        let dead: Vec<i64> = dead.filter(|offset| self.set.exception(*offset).dead.is_none()).take(count).collect();
+        for offset in &dead {
+            self.died.remove(*offset, offset + 1);
+        }
+        self.set.revive(&dead, &mut self.set_rows);
+        self.progress.revived += dead.len() as u64;
+        dead.len() as u64
+    }
+}

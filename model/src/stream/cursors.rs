@@ -1,0 +1,122 @@
+//! The named cursors of one log: opens, changes and closes them, and keeps them within their common budget.
+//! Invariant: a command changes no other cursor, and no later cursor of the same number.
+
+use std::collections::BTreeMap;
+
+use super::cursor::{Around, CURSOR_BYTES, Identity};
+use super::{Change, Cursor, CursorRef, Extent, Refusal, Reply, Row, Start, Stream};
+use crate::apply::At;
+use crate::limits;
+use crate::planted::{self, Bug};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Cursors {
+    pub(super) open: BTreeMap<u32, Cursor>,
+    numbers: BTreeMap<String, u32>,
+    bytes: usize,
+}
+
+/// The entry and the log, as a command for a cursor finds them.
+#[derive(Clone, Copy)]
+pub(crate) struct Scene {
+    pub(crate) at: At,
+    pub(crate) extent: Extent,
+    /// What is left of the log's budget, which its queue shares.
+    pub(crate) room: usize,
+}
+
+impl Cursors {
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn insert(&mut self, number: u32, cursor: Cursor) {
+        self.bytes += cursor.bytes();
+        self.numbers.insert(cursor.identity.name.clone(), number);
+        self.open.insert(number, cursor);
+    }
+
+    fn get(&self, which: CursorRef) -> Option<&Cursor> {
+        let cursor = self.open.get(&which.number)?;
+        (cursor.identity.born == which.born || planted::is(Bug::BornIgnored)).then_some(cursor)
+    }
+
+    fn remove(&mut self, which: CursorRef) -> Option<Cursor> {
+        self.get(which)?;
+        let cursor = self.open.remove(&which.number)?;
+        self.bytes -= cursor.bytes();
+        self.numbers.remove(&cursor.identity.name);
+        Some(cursor)
+    }
+}
+
+impl Stream {
+    pub fn cursor(&self, name: &str) -> Option<(CursorRef, &Cursor)> {
+        let number = *self.cursors.numbers.get(name)?;
+        self.cursors.open.get(&number).map(|cursor| (CursorRef { number, born: cursor.identity.born }, cursor))
+    }
+
+    /// In the order of their names.
+    pub fn cursors(&self) -> impl Iterator<Item = (CursorRef, &Cursor)> {
+        self.cursors.numbers.keys().filter_map(|name| self.cursor(name))
+    }
+
+    pub fn cursor_count(&self) -> usize {
+        self.cursors.open.len()
+    }
+
+    pub fn cursor_at(&self, which: CursorRef) -> Option<&Cursor> {
+        self.cursors.get(which)
+    }
+
+    fn room(&self, scene: Scene) -> usize {
+        limits::NAMED_CURSORS_BYTES_MAX.saturating_sub(self.cursors.bytes).min(scene.room)
+    }
+
+    pub(crate) fn open(
+        &mut self,
+        identity: Identity,
+        start: Start,
+        scene: Scene,
+        rows: &mut Vec<Row>,
+    ) -> Result<Reply, Refusal> {
+        if let Some((_, known)) = self.cursor(&identity.name) {
+            return if known.identity.token == identity.token { Ok(Reply::Changed(0)) } else { Err(Refusal::Exists) };
+        }
+        if identity.name.len() > limits::CURSOR_NAME_BYTES_MAX {
+            return Err(Refusal::LongName);
+        }
+        let mut numbers = 1..=limits::NAMED_CURSORS_MAX as u32;
+        let number = numbers.find(|number| !self.cursors.open.contains_key(number)).ok_or(Refusal::TooManyCursors)?;
+        let room = self.room(scene);
+        if room < CURSOR_BYTES + 2 * identity.name.len() + limits::CURSOR_BYTES_SPARE {
+            return Err(Refusal::LogFull);
+        }
+
+        let mut cursor =
+            Cursor::open(identity, start, Around { at: scene.at, extent: scene.extent, stream: self, room })?;
+        cursor.take_rows(number, rows);
+        self.cursors.insert(number, cursor);
+        Ok(Reply::Changed(1))
+    }
+
+    pub(crate) fn change(
+        &mut self,
+        which: CursorRef,
+        change: Change,
+        scene: Scene,
+        rows: &mut Vec<Row>,
+    ) -> Result<Reply, Refusal> {
+        let room = self.room(scene);
+        let mut cursor = self.cursors.remove(which).ok_or(Refusal::NoCursor)?;
+        if change == Change::Close {
+            rows.extend(cursor.rows(which.number).map(|row| Row { value: None, ..row }));
+            return Ok(Reply::Changed(1));
+        }
+
+        let reply = cursor.change(change, Around { at: scene.at, extent: scene.extent, stream: self, room });
+        cursor.take_rows(which.number, rows);
+        self.cursors.insert(which.number, cursor);
+        reply
+    }
+}

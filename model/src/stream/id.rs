@@ -1,0 +1,96 @@
+//! The id of a record: a time and a sequence number. Ids grow with offsets, and writers may choose them.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Id {
+    pub ms: u64,
+    pub seq: u64,
+}
+
+/// A record's place in its log, by both of its names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Position {
+    pub offset: i64,
+    pub id: Id,
+}
+
+/// Where a log begins and ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Extent {
+    pub start: i64,
+    pub next: i64,
+}
+
+/// The counters of a stream with a topic of its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Head {
+    /// The next record gets a greater id.
+    pub last: Id,
+    /// The greatest id that was removed singly.
+    pub last_removed: Id,
+    /// How many more records were ever added than the log's offsets say, as after a migration.
+    pub added_before: i64,
+}
+
+/// The id that a writer wants for a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum WantedId {
+    Next,
+    /// The next id with this time.
+    InMs(u64),
+    Exactly(Id),
+}
+
+/// Why a record gets no id, and is not appended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum IdRefusal {
+    #[error("the id is not greater than the last id of the stream")]
+    NotGreater,
+    #[error("the stream has used the last possible id")]
+    Exhausted,
+    #[error("only a stream with a topic of its own takes ids that its writers choose")]
+    NotOwnTopic,
+    #[error("the stream holds as many chosen ids and deduplication keys as it may: trim it, or let it choose the ids")]
+    StreamFull,
+}
+
+impl Id {
+    /// Below the id of every record.
+    pub const ZERO: Id = Id { ms: 0, seq: 0 };
+    pub const MAX: Id = Id { ms: u64::MAX, seq: u64::MAX };
+
+    /// The id that the log gives the record at `offset`, which was appended at `time_ms`.
+    pub(super) fn stamped(time_ms: i64, offset: i64) -> Id {
+        Id { ms: time_ms.max(0) as u64, seq: offset as u64 + 1 }
+    }
+
+    pub(super) fn number(self) -> u128 {
+        u128::from(self.ms) << 64 | u128::from(self.seq)
+    }
+
+    fn of(number: u128) -> Id {
+        Id { ms: (number >> 64) as u64, seq: number as u64 }
+    }
+
+    /// The id that comes `count` places later, if there is one.
+    pub(super) fn plus(self, count: u64) -> Option<Id> {
+        self.number().checked_add(count.into()).map(Id::of)
+    }
+
+    pub fn next(self) -> Option<Id> {
+        self.plus(1)
+    }
+
+    pub fn previous(self) -> Option<Id> {
+        self.number().checked_sub(1).map(Id::of)
+    }
+}
+
+impl fmt::Display for Id {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.ms, self.seq)
+    }
+}

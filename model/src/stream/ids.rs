@@ -1,0 +1,188 @@
+//! Gives records their ids, and finds them by id. The usual id is the time of the append and the offset plus one, and
+//! costs nothing to keep. Each stretch of other ids costs one run. A log without a head has the ids `0-1`, `0-2`, ...
+//! Invariant: from the run that holds the log start on, runs ascend by offset and by id.
+
+use std::collections::VecDeque;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Extent, Head, Id, IdRefusal, Key, Position, Refusal, Stream, WantedId};
+use crate::limits;
+use crate::planted::{self, Bug};
+use crate::record::BatchFacts;
+
+/// The ids of the records from `first` up to the next run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Run {
+    pub first: Position,
+    /// Each id follows from its record's time and offset. Otherwise the ids count up from the first.
+    pub is_stamped: bool,
+}
+
+/// Where the first record is whose id is not below a given one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Place {
+    At(i64),
+    /// Within these offsets, or just behind them. Their times ascend, and tell where.
+    ByTime {
+        from: i64,
+        to: i64,
+    },
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Ids(VecDeque<Run>);
+
+/// The run of the records before all other runs.
+const PLAIN: Run = Run { first: Position { offset: 0, id: Id { ms: 0, seq: 1 } }, is_stamped: false };
+
+impl Run {
+    fn id_at(self, offset: i64, time_ms: i64) -> Option<Id> {
+        match self.is_stamped {
+            true => Some(Id::stamped(time_ms, offset)),
+            false => self.first.id.plus(offset.abs_diff(self.first.offset)),
+        }
+    }
+}
+
+impl Ids {
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// The number of runs that begin at `offset` or before.
+    fn upto(&self, offset: i64) -> usize {
+        self.0.partition_point(|run| run.first.offset <= offset)
+    }
+
+    /// The run before the one at `index`.
+    fn before(&self, index: usize) -> Run {
+        index.checked_sub(1).map_or(PLAIN, |index| self.0[index])
+    }
+
+    pub(super) fn get(&self, offset: i64) -> Option<Run> {
+        self.0.get(self.upto(offset).checked_sub(1)?).copied().filter(|run| run.first.offset == offset)
+    }
+
+    pub(super) fn runs(&self) -> impl Iterator<Item = &Run> {
+        self.0.iter()
+    }
+
+    pub(super) fn push(&mut self, run: Run) {
+        self.0.push_back(run);
+    }
+}
+
+impl Stream {
+    pub fn has_head(&self) -> bool {
+        self.head.is_some()
+    }
+
+    /// The id of the record at `offset`, whose batch has the largest timestamp `time_ms`.
+    pub fn id_of(&self, offset: i64, time_ms: i64) -> Id {
+        self.ids.before(self.ids.upto(offset)).id_at(offset, time_ms).unwrap_or(Id::MAX)
+    }
+
+    /// No record has a greater id.
+    pub fn last_id(&self, extent: Extent) -> Id {
+        self.head.map_or(Id { ms: 0, seq: extent.next as u64 }, |head| head.last)
+    }
+
+    pub fn place(&self, id: Id, extent: Extent) -> Place {
+        if id > self.last_id(extent) {
+            return Place::At(extent.next);
+        }
+
+        let index = self.ids.0.partition_point(|run| run.first.offset <= extent.start || run.first.id <= id);
+        let run = self.ids.before(index);
+        let from = run.first.offset.max(extent.start);
+        let to = self.ids.0.get(index).map_or(extent.next, |later| later.first.offset);
+        if run.is_stamped && id > run.first.id {
+            return Place::ByTime { from, to };
+        }
+        let ahead = i64::try_from(id.number().saturating_sub(run.first.id.number())).unwrap_or(i64::MAX);
+        Place::At(run.first.offset.saturating_add(ahead).min(to).max(from))
+    }
+
+    /// The ids for a batch that is about to get the offsets from `offset` on. `newest_ms` is the largest timestamp
+    /// before it: a record that is older, because a clock went back, cannot be found by its time.
+    pub(crate) fn choose(
+        &self,
+        wanted: WantedId,
+        batch: &BatchFacts,
+        offset: i64,
+        newest_ms: i64,
+    ) -> Result<Run, IdRefusal> {
+        let Some(Head { last, .. }) = self.head else {
+            let first = Position { offset, id: Id::stamped(0, offset) };
+            return if wanted == WantedId::Next { Ok(Run { first, ..PLAIN }) } else { Err(IdRefusal::NotOwnTopic) };
+        };
+        if planted::is(Bug::StampGoesBack) && wanted == WantedId::Next {
+            let first = Position { offset, id: Id::stamped(batch.max_timestamp, offset) };
+            return Ok(Run { first, is_stamped: true });
+        }
+        let next = last.next().ok_or(IdRefusal::Exhausted)?;
+
+        let by_time = Id::stamped(batch.max_timestamp.max(newest_ms), offset);
+        let id = match wanted {
+            WantedId::Next => next.max(by_time),
+            WantedId::InMs(ms) if ms == next.ms => next,
+            WantedId::InMs(ms) => Id { ms, seq: 0 },
+            WantedId::Exactly(id) => id,
+        };
+        if id < next {
+            return Err(IdRefusal::NotGreater);
+        }
+        id.plus(batch.record_count as u64 - 1).ok_or(IdRefusal::Exhausted)?;
+        if wanted != WantedId::Next && self.is_full() {
+            return Err(IdRefusal::StreamFull);
+        }
+
+        let is_stamped = id == by_time && batch.max_timestamp >= newest_ms;
+        Ok(Run { first: Position { offset, id }, is_stamped })
+    }
+
+    /// Notes the ids that [`Self::choose`] has chosen for an appended batch.
+    pub(crate) fn append(&mut self, run: Run, batch: &BatchFacts) {
+        let Some(head) = self.head else { return };
+        let Position { offset, id } = run.first;
+        self.set_head(Head { last: id.plus(batch.record_count as u64 - 1).unwrap_or(Id::MAX), ..head });
+
+        let before = self.ids.before(self.ids.len());
+        if before.is_stamped != run.is_stamped || before.id_at(offset, batch.max_timestamp) != Some(id) {
+            self.ids.push(run);
+            self.touched.insert(Key::Run(offset));
+        }
+    }
+
+    pub(crate) fn begin(&mut self, extent: Extent) {
+        let begun = Head { last: self.last_id(extent), last_removed: Id::ZERO, added_before: 0 };
+        self.set_head(self.head.unwrap_or(begun));
+    }
+
+    /// Replaces the counters. The proposer has compared `head.last` with the records below `checked`.
+    pub(crate) fn replace_head(&mut self, head: Head, checked: i64, extent: Extent) -> Result<(), Refusal> {
+        let before = self.head.ok_or(Refusal::NotOwnTopic)?;
+        if extent.next > checked && head.last < before.last {
+            return Err(Refusal::Id(IdRefusal::NotGreater));
+        }
+        self.set_head(head);
+        Ok(())
+    }
+
+    pub(super) fn set_head(&mut self, head: Head) {
+        self.head = Some(head);
+        self.touched.insert(Key::Head);
+    }
+
+    /// Whether runs are left whose records are all below `start`.
+    pub(crate) fn has_passed_runs(&self, start: i64) -> bool {
+        self.ids.0.get(1).is_some_and(|second| second.first.offset <= start)
+    }
+
+    /// Drops those runs, a bounded number for each apply.
+    pub(crate) fn forget_runs(&mut self, start: i64) {
+        let passed = self.ids.upto(start).saturating_sub(1).min(limits::FORGET_PER_APPLY_MAX);
+        self.touched.extend(self.ids.0.drain(..passed).map(|run| Key::Run(run.first.offset)));
+    }
+}

@@ -1,0 +1,66 @@
+//! The keys of the rows of a stream and its named cursors. The order of variants is on disk.
+
+use serde::{Deserialize, Serialize};
+
+use super::Id;
+use crate::cursor::ackset;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Key {
+    Head,
+    /// The run of ids that begins at this offset.
+    Run(i64),
+    /// A chunk of removed offsets.
+    Gone(i64),
+    /// The record of a deduplication key.
+    Original(u128),
+    /// The bytes of all entries of commands.
+    Cost,
+    /// Those bytes when the log ended at this offset.
+    Sample(i64),
+    /// A part of the cursor with this number.
+    Cursor(u32, Part),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Part {
+    Identity,
+    Progress,
+    Consumer(u64),
+    Owner(Id),
+    /// A chunk of dead offsets.
+    Died(i64),
+    Set(ackset::Key),
+}
+
+impl Key {
+    /// Appends the key's unique encoding to `out`. The kind numbers are on disk and never change meaning.
+    pub(crate) fn write(&self, out: &mut Vec<u8>) {
+        let mut of = |kind: u8, bytes: &[u8]| {
+            out.push(kind);
+            out.extend(bytes);
+        };
+        match *self {
+            Key::Head => of(0, &[]),
+            Key::Run(offset) => of(1, &offset.to_be_bytes()),
+            Key::Gone(chunk) => of(2, &chunk.to_be_bytes()),
+            Key::Original(key) => of(3, &key.to_be_bytes()),
+            Key::Cost => of(4, &[]),
+            Key::Sample(offset) => of(5, &offset.to_be_bytes()),
+            Key::Cursor(number, part) => {
+                of(6, &number.to_be_bytes());
+                match part {
+                    Part::Identity => of(0, &[]),
+                    Part::Progress => of(1, &[]),
+                    Part::Consumer(number) => of(2, &number.to_be_bytes()),
+                    Part::Owner(id) => of(3, &id.number().to_be_bytes()),
+                    Part::Died(chunk) => of(4, &chunk.to_be_bytes()),
+                    Part::Set(key) => {
+                        of(5, &[]);
+                        key.write(out);
+                    }
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,176 @@
+//! The rows in which a stream and its named cursors are stored. The order of variants is on disk.
+//! Invariant: the stream restored from the last row of each key equals the stream that wrote them.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::cursor::Identity;
+use super::{Consumer, Cursor, Extent, Head, Key, Owner, Part, Position, Progress, Run, Stream};
+use crate::cursor::ackset::{self, AckSet, Chunk};
+use crate::invariants::InvariantId;
+use crate::named::Named;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Value {
+    Head(Head),
+    Run(Run),
+    /// Of `Gone` and `Died`.
+    Chunk(Chunk),
+    Original(Position),
+    /// Of `Cost` and `Sample`.
+    Bytes(u64),
+    Identity(Box<Named<Identity>>),
+    Progress(Progress),
+    Consumer(Consumer),
+    Owner(Owner),
+    Set(ackset::Value),
+}
+
+/// A row to write, or without a value to delete.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Row {
+    pub key: Key,
+    pub value: Option<Value>,
+}
+
+impl Stream {
+    /// The rows outside of cursors that have changed since the last call.
+    pub(crate) fn take_rows(&mut self, rows: &mut Vec<Row>) {
+        let gone = self.gone.take_dirty().into_iter().map(Key::Gone);
+        rows.extend(std::mem::take(&mut self.touched).into_iter().chain(gone).map(|key| self.row(key)));
+    }
+
+    fn row(&self, key: Key) -> Row {
+        let value = match key {
+            Key::Head => self.head.map(Value::Head),
+            Key::Run(offset) => self.ids.get(offset).map(Value::Run),
+            Key::Gone(chunk) => self.gone.chunks().get(&chunk).cloned().map(Value::Chunk),
+            Key::Original(key) => self.original(key).map(Value::Original),
+            Key::Cost => Some(self.cost.total).filter(|total| *total > 0).map(Value::Bytes),
+            Key::Sample(offset) => self.cost.samples.get(&offset).copied().map(Value::Bytes),
+            Key::Cursor(..) => None,
+        };
+        Row { key, value }
+    }
+
+    /// Every row as it is.
+    pub(crate) fn rows(&self) -> impl Iterator<Item = Row> + '_ {
+        let keys = [Key::Head, Key::Cost]
+            .into_iter()
+            .chain(self.ids.runs().map(|run| Key::Run(run.first.offset)))
+            .chain(self.gone.chunks().keys().copied().map(Key::Gone))
+            .chain(self.originals.keys().copied().map(Key::Original))
+            .chain(self.cost.samples.keys().copied().map(Key::Sample));
+        let own = keys.map(|key| self.row(key)).filter(|row| row.value.is_some());
+        own.chain(self.cursors.open.iter().flat_map(|(number, cursor)| cursor.rows(*number)))
+    }
+
+    /// Restores one row, in the order of the keys. Returns false if the value is malformed or does not fit the key.
+    fn put(&mut self, key: Key, value: Value) -> bool {
+        match (key, value) {
+            (Key::Head, Value::Head(head)) => self.head = Some(head),
+            (Key::Run(offset), Value::Run(run)) if run.first.offset == offset => self.ids.push(run),
+            (Key::Gone(at), Value::Chunk(chunk)) => return self.gone.put(at, chunk),
+            (Key::Original(key), Value::Original(position)) => _ = self.originals.insert(key, position),
+            (Key::Cost, Value::Bytes(total)) => self.cost.total = total,
+            (Key::Sample(offset), Value::Bytes(total)) => _ = self.cost.samples.insert(offset, total),
+            _ => return false,
+        }
+        true
+    }
+
+    /// Whether the stream fits a log of this extent.
+    pub(crate) fn fits(&self, Extent { start, next }: Extent) -> bool {
+        let is_behind = |cursor: &Cursor| cursor.set.state().next <= next && cursor.set.state().start <= start;
+        self.gone.count(0, i64::MAX) == self.gone.count(start, next)
+            && self.ids.runs().all(|run| run.first.offset < next)
+            && self.cursors.open.values().all(is_behind)
+    }
+}
+
+impl Cursor {
+    /// The rows that have changed since the last call.
+    pub(super) fn take_rows(&mut self, number: u32, rows: &mut Vec<Row>) {
+        self.owners.offsets.take_dirty();
+        let died = self.died.take_dirty().into_iter().map(Part::Died);
+        let parts = std::mem::take(&mut self.owners.touched).into_iter().chain(died).chain([Part::Progress]);
+        rows.extend(parts.map(|part| self.row(number, part)));
+
+        let last: BTreeMap<_, _> = self.set_rows.drain(..).map(|row| (row.key, row)).collect();
+        rows.extend(last.into_values().map(|row| of_set(number, row)));
+    }
+
+    fn row(&self, number: u32, part: Part) -> Row {
+        let value = match part {
+            Part::Identity => Some(Value::Identity(Box::new(Named(self.identity.clone())))),
+            Part::Progress => Some(Value::Progress(self.progress)),
+            Part::Consumer(number) => self.owners.consumers.get(&number).cloned().map(Value::Consumer),
+            Part::Owner(id) => self.owners.by_id.get(&id).copied().map(Value::Owner),
+            Part::Died(chunk) => self.died.chunks().get(&chunk).cloned().map(Value::Chunk),
+            Part::Set(_) => None,
+        };
+        Row { key: Key::Cursor(number, part), value }
+    }
+
+    pub(super) fn rows(&self, number: u32) -> impl Iterator<Item = Row> + '_ {
+        let parts = [Part::Identity, Part::Progress]
+            .into_iter()
+            .chain(self.owners.consumers.keys().copied().map(Part::Consumer))
+            .chain(self.owners.by_id.keys().copied().map(Part::Owner))
+            .chain(self.died.chunks().keys().copied().map(Part::Died));
+        let own = parts.map(move |part| self.row(number, part));
+        own.chain(self.set.rows().into_iter().map(move |row| of_set(number, row)))
+    }
+
+    fn from_rows(rows: Vec<(Part, Value)>) -> Result<Self, InvariantId> {
+        let mut cursor = Cursor::default();
+        let mut of_set = Vec::new();
+        for row in rows {
+            match row {
+                (Part::Identity, Value::Identity(identity)) => cursor.identity = identity.0,
+                (Part::Progress, Value::Progress(progress)) => cursor.progress = progress,
+                (Part::Consumer(number), Value::Consumer(consumer)) => cursor.owners.put_consumer(number, consumer),
+                (Part::Owner(id), Value::Owner(owner)) if owner.offset >= 0 => cursor.owners.put(id, owner),
+                (Part::Died(at), Value::Chunk(chunk)) if cursor.died.put(at, chunk.clone()) => {}
+                (Part::Set(key), Value::Set(value)) => of_set.push(ackset::Row { key, value: Some(value) }),
+                _ => return Err(InvariantId::CursorIndexes),
+            }
+        }
+
+        cursor.set = AckSet::from_rows(of_set)?;
+        cursor.take_rows(0, &mut Vec::new());
+        if cursor.identity.born > 0 && cursor.owners.is_sound() { Ok(cursor) } else { Err(InvariantId::CursorIndexes) }
+    }
+}
+
+fn of_set(number: u32, row: ackset::Row) -> Row {
+    Row { key: Key::Cursor(number, Part::Set(row.key)), value: row.value.map(Value::Set) }
+}
+
+/// Collects the rows to restore a stream from. The last row of each key counts.
+#[derive(Debug, Default)]
+pub(crate) struct Restored(BTreeMap<Key, Option<Value>>);
+
+impl Restored {
+    pub(crate) fn put(&mut self, row: Row) {
+        self.0.insert(row.key, row.value);
+    }
+
+    pub(crate) fn finish(self) -> Result<Stream, InvariantId> {
+        let mut stream = Stream::default();
+        let mut of_each: BTreeMap<u32, Vec<(Part, Value)>> = BTreeMap::new();
+        for (key, value) in self.0.into_iter().filter_map(|(key, value)| Some((key, value?))) {
+            if let Key::Cursor(number, part) = key {
+                of_each.entry(number).or_default().push((part, value));
+            } else if !stream.put(key, value) {
+                return Err(InvariantId::CursorIndexes);
+            }
+        }
+
+        for (number, rows) in of_each {
+            stream.cursors.insert(number, Cursor::from_rows(rows)?);
+        }
+        Ok(stream)
+    }
+}

@@ -1,0 +1,206 @@
+//! Queries of a stream and its named cursors, for the leader's plans, for clients and for operators.
+//! Nothing here changes the state. Each query takes the log's extent, of which a cursor may not have heard yet.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Cursor, Extent, Id, Owner, Position, Progress, Rules, Stream};
+use crate::cursor::ackset::AckSet;
+use crate::planted::{self, Bug};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StreamView {
+    /// The log start, and the offset of the next record.
+    pub start: i64,
+    pub next: i64,
+    /// The number of records; of a compacted topic, an upper bound.
+    pub length: u64,
+    /// The next record gets a greater id.
+    pub last: Id,
+    /// The greatest id that was removed singly.
+    pub last_removed: Id,
+    /// Records that were ever added.
+    pub added: u64,
+    pub cursors: usize,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CursorView {
+    pub name: String,
+    pub born: u64,
+    pub rules: Rules,
+    pub progress: Progress,
+    /// Messages that are left to hand out.
+    pub unread: u64,
+    /// The offset of the oldest message that is unread, or pending with its record.
+    pub oldest: Option<i64>,
+    /// Messages that are handed out and not acknowledged.
+    pub pending: u64,
+    /// Those of them whose record is gone.
+    pub pending_without_record: u64,
+    /// The least and the greatest of their ids.
+    pub pending_ids: Option<(Id, Id)>,
+    /// Messages that ever died.
+    pub dead: u64,
+    /// Those of them whose dead letter has yet to leave.
+    pub dead_pending: u64,
+    /// Those of them that can be revived, since their dead letter has left and their record is still there.
+    pub revivable: u64,
+    pub consumers: usize,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConsumerView {
+    pub name: String,
+    pub pending: u64,
+    /// When the consumer last asked for messages, and when it last got one; ms since 1970.
+    pub seen_ms: i64,
+    pub active_ms: Option<i64>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Pending {
+    pub position: Position,
+    pub consumer: String,
+    /// In ms since 1970.
+    pub delivered_ms: i64,
+    pub deliveries: u64,
+}
+
+impl Stream {
+    pub(super) fn added(&self, extent: Extent) -> u64 {
+        extent.next.saturating_add(self.head.map_or(0, |head| head.added_before)).max(0) as u64
+    }
+
+    pub fn view(&self, extent: Extent) -> StreamView {
+        StreamView {
+            start: extent.start,
+            next: extent.next,
+            length: self.count(extent.start, extent.next),
+            last: self.last_id(extent),
+            last_removed: self.head.map_or(Id::ZERO, |head| head.last_removed),
+            added: self.added(extent),
+            cursors: self.cursor_count(),
+        }
+    }
+
+    /// The ranges of records that retention must spare for the named cursors, in no order.
+    pub(crate) fn pinned(&self, extent: Extent) -> impl Iterator<Item = (i64, i64)> + '_ {
+        let all = self.cursors.open.values().flat_map(move |cursor| {
+            let dead = cursor.set.withheld(i64::MAX).map(|offset| (offset, offset + 1));
+            let pins = cursor.identity.rules.pins || planted::is(Bug::EveryCursorPins);
+            dead.chain(pins.then(|| cursor.unread(extent).chain(cursor.owners.offsets.runs())).into_iter().flatten())
+        });
+        all.map(move |(from, to)| (from.max(extent.start), to)).filter(|(from, to)| from < to)
+    }
+}
+
+impl Cursor {
+    pub fn name(&self) -> &str {
+        &self.identity.name
+    }
+
+    pub fn rules(&self) -> &Rules {
+        &self.identity.rules
+    }
+
+    pub fn progress(&self) -> Progress {
+        self.progress
+    }
+
+    /// The ack-set, whose outbox holds the dead letters.
+    pub fn set(&self) -> &AckSet {
+        &self.set
+    }
+
+    /// The ranges of offsets that are left to hand out, ascending. Removed records are among them.
+    pub fn unread(&self, extent: Extent) -> impl Iterator<Item = (i64, i64)> + '_ {
+        let ready = |from| self.set.next_ready(0, from, 0);
+        let known = std::iter::successors(ready(extent.start), move |(_, end)| ready(*end));
+        let new = self.set.state().next.max(extent.start);
+        known.chain((new < extent.next).then_some((new, extent.next)))
+    }
+
+    /// The ranges of dead messages that were not revived, ascending. Removed records are among them.
+    pub fn died(&self) -> impl Iterator<Item = (i64, i64)> + '_ {
+        self.died.runs()
+    }
+
+    pub fn is_unread(&self, offset: i64, extent: Extent) -> bool {
+        (extent.start..extent.next).contains(&offset) && (offset >= self.set.state().next || self.set.is_live(offset))
+    }
+
+    pub fn is_owned(&self, offset: i64) -> bool {
+        self.owners.offsets.contains(offset)
+    }
+
+    pub fn owner(&self, id: Id) -> Option<&Owner> {
+        self.owners.by_id.get(&id)
+    }
+
+    pub fn has_consumer(&self, name: &str) -> bool {
+        self.owners.numbers.contains_key(name)
+    }
+
+    /// Whether a take or a claim with this token has delivered messages that are still pending.
+    pub fn knows(&self, token: u64) -> bool {
+        !self.owners.with_token(token).is_empty()
+    }
+
+    /// The pending messages from the id `from` on: all, or those of one consumer.
+    pub fn owners<'a>(&'a self, consumer: Option<&str>, from: Id) -> Box<dyn Iterator<Item = (Id, &'a Owner)> + 'a> {
+        let Some(name) = consumer else {
+            return Box::new(self.owners.by_id.range(from..).map(|(id, owner)| (*id, owner)));
+        };
+        let owned = self.owners.numbers.get(name).and_then(|number| self.owners.of_consumer(*number));
+        let ids = owned.into_iter().flat_map(move |ids| ids.range(from..));
+        Box::new(ids.filter_map(|id| Some((*id, self.owner(*id)?))))
+    }
+
+    pub fn pending(&self, id: Id, owner: &Owner) -> Pending {
+        let Owner { offset, consumer, delivered_ms, deliveries, .. } = *owner;
+        let consumer = self.owners.consumers.get(&consumer).map(|known| known.name.clone()).unwrap_or_default();
+        Pending { position: Position { offset, id }, consumer, delivered_ms, deliveries }
+    }
+
+    /// In the order of their names.
+    pub fn consumers(&self) -> impl Iterator<Item = ConsumerView> + '_ {
+        self.owners.numbers.values().filter_map(|number| {
+            let consumer = self.owners.consumers.get(number)?;
+            let pending = self.owners.of_consumer(*number).map_or(0, |owned| owned.len() as u64);
+            let name = consumer.name.clone();
+            Some(ConsumerView { name, pending, seen_ms: consumer.seen_ms, active_ms: consumer.active_ms })
+        })
+    }
+
+    pub fn view(&self, stream: &Stream, extent: Extent) -> CursorView {
+        let present = |(from, to): (i64, i64)| stream.present(from.max(extent.start), to);
+        let count = |(from, to): (i64, i64)| stream.count(from.max(extent.start), to);
+        let first_unread = self.unread(extent).flat_map(present).next();
+        let first_pending = self.owners.offsets.runs().flat_map(present).next();
+
+        let pending = self.owners.by_id.len() as u64;
+        let with_record: u64 = self.owners.offsets.runs().map(count).sum();
+        let mut ids = self.owners.by_id.keys().copied();
+        let pending_ids = ids.next().map(|first| (first, ids.next_back().unwrap_or(first)));
+
+        let known = self.set.state().next;
+        let passed = self.set.needed_in(0, extent.start) + (extent.start - known).max(0) as u64;
+        let counts = self.set.counts(0);
+        let waiting = self.set.withheld(i64::MAX).filter(|offset| stream.has(*offset, extent)).count() as u64;
+        CursorView {
+            name: self.identity.name.clone(),
+            born: self.identity.born,
+            rules: self.identity.rules.clone(),
+            progress: Progress { lost: self.progress.lost + passed, ..self.progress },
+            unread: self.unread(extent).map(count).sum(),
+            oldest: first_unread.into_iter().chain(first_pending).map(|(first, _)| first).min(),
+            pending,
+            pending_without_record: pending.saturating_sub(with_record),
+            pending_ids,
+            dead: counts.dead.iter().sum(),
+            dead_pending: counts.dead_pending,
+            revivable: self.died.runs().map(count).sum::<u64>().saturating_sub(waiting),
+            consumers: self.owners.consumers.len(),
+        }
+    }
+}

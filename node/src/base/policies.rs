@@ -1,0 +1,83 @@
+//! Finds the policy of a queue or an exchange, and what a topic retains under the policy of its stream. Owns this
+//! node's compiled patterns, and refreshes them when the image has other policies.
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use model::NodeId;
+use model::controller::topology::{Policy, Queue, StreamLimits, Topology};
+use model::controller::{Image, Topic};
+use model::limits::NAME_BYTES_MAX;
+use model::retention;
+use parking_lot::Mutex;
+
+use super::pattern::Pattern;
+
+/// The compiled policies of each virtual host, in the order of their names.
+#[derive(Default)]
+pub struct Policies(Mutex<BTreeMap<String, Arc<[Compiled]>>>);
+
+struct Compiled {
+    /// `None` matches nothing: another build accepted the pattern, but this build cannot compile it.
+    pattern: Option<Pattern>,
+    name: Arc<str>,
+    policy: Arc<Policy>,
+}
+
+impl Policies {
+    /// How long a topic keeps records: by its configs, and by the limits of the stream that it was made for.
+    pub fn retention(&self, image: &Image, topic: &Topic, node: Option<NodeId>) -> retention::Rules {
+        let rules = image.retention(topic, node);
+        let Some(stream) = image.queue_of_topic(topic.id).filter(|queue| queue.is_own_stream()) else { return rules };
+        let policy = self.of_queue(&image.topology, stream);
+        let StreamLimits { age_ms, bytes } = stream.stream_limits(policy.as_ref().map(|(_, policy)| &**policy));
+        rules.within(age_ms, bytes)
+    }
+
+    /// The policy of a queue, with its name.
+    pub fn of_queue(&self, topology: &Topology, queue: &Queue) -> Option<(Arc<str>, Arc<Policy>)> {
+        self.find(topology, &queue.vhost, &queue.name, |policy| policy.takes(&queue.spec))
+    }
+
+    /// The policy of an exchange, with its name.
+    pub fn of_exchange(&self, topology: &Topology, vhost: &str, exchange: &str) -> Option<(Arc<str>, Arc<Policy>)> {
+        self.find(topology, vhost, exchange, Policy::takes_exchanges)
+    }
+
+    /// Of the policies that apply and match the name, the one of highest priority; of these the first by name.
+    pub fn find(
+        &self,
+        topology: &Topology,
+        vhost: &str,
+        name: &str,
+        applies: impl Fn(&Policy) -> bool,
+    ) -> Option<(Arc<str>, Arc<Policy>)> {
+        let compiled = self.compiled(topology, vhost)?;
+        let fits = |one: &&Compiled| {
+            applies(&one.policy) && one.pattern.as_ref().is_some_and(|pattern| pattern.is_match(name))
+        };
+        let found = compiled.iter().filter(fits).min_by_key(|one| Reverse(one.policy.priority))?;
+        Some((found.name.clone(), found.policy.clone()))
+    }
+
+    fn compiled(&self, topology: &Topology, vhost: &str) -> Option<Arc<[Compiled]>> {
+        let policies_of =
+            |vhost: &str| topology.vhost(vhost).map(|known| &known.policies).filter(|all| !all.is_empty());
+        let policies = policies_of(vhost)?;
+        let mut cache = self.0.lock();
+        let known = cache.get(vhost).cloned().unwrap_or_default();
+        if known.iter().map(|one| Arc::as_ptr(&one.policy)).eq(policies.values().map(Arc::as_ptr)) {
+            return Some(known);
+        }
+        let compile = |(name, policy): (&Arc<str>, &Arc<Policy>)| {
+            let same = known.iter().find(|one| one.policy.pattern == policy.pattern);
+            let pattern =
+                same.map_or_else(|| Pattern::new(&policy.pattern, NAME_BYTES_MAX).ok(), |same| same.pattern.clone());
+            Compiled { pattern, name: name.clone(), policy: policy.clone() }
+        };
+        let compiled: Arc<[Compiled]> = policies.iter().map(compile).collect();
+        cache.retain(|vhost, _| policies_of(vhost).is_some());
+        cache.insert(vhost.to_owned(), compiled.clone());
+        Some(compiled)
+    }
+}

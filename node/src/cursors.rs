@@ -1,0 +1,144 @@
+//! The one engine that delivers messages, for every door (ADR 022). A log is consumed in three ways: its queue's cursor
+//! pushes to consumers (`leader`), readers keep their own position, and named cursors note who owns what (`named`).
+//! The node of a client is its gateway to the log's leader (`gateway`, `calls`). Never names a protocol.
+mod answers;
+mod calls;
+mod gateway;
+mod handle;
+mod keeper;
+mod keys;
+mod leader;
+mod letters;
+mod named;
+mod now;
+mod operate;
+mod page;
+mod peek;
+mod reader;
+mod records;
+mod report;
+mod serve;
+mod standing;
+mod stats;
+mod stream;
+mod types;
+mod view;
+
+use std::collections::BTreeMap;
+use std::ops::Deref;
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use model::GroupId;
+use model::controller::topology::{Arguments, Queue};
+use model::cursor::ackset::AckSet;
+use parking_lot::Mutex;
+use tokio::sync::mpsc;
+
+use self::gateway::{Link, LinkKey};
+use self::handle::{CURSOR, Handle};
+use crate::base::Base;
+use crate::base::message::{Content, Death};
+use crate::cluster::Cluster;
+use crate::log::Log;
+
+pub use crate::peer::cursors::{CursorFigures, CursorMessage, CursorMessageState};
+pub use crate::peer::streams::{Claim, Claimable, Keep, Last, Mark, PendingQuery, Seen, Span, Start, Take, Trim};
+pub use calls::{NewEntry, StreamError};
+pub use gateway::{Got, Subscription, require_cursor};
+pub use operate::{Address, CursorConsumer, CursorError, CursorMove, CursorRedriven, NamedCursorDetail};
+pub use page::{Entry, Page};
+pub use reader::{HeaderFilter, ReaderSpec, ReaderStart};
+pub use report::NamedCursorReport;
+pub use stream::{NamedCursor, Stream};
+pub use types::*;
+pub use view::QueueConsumer;
+
+/// A queue that is missing from the image for this long counts as deleted: the image is assumed to lag less.
+const STRAY: Duration = Duration::from_secs(10);
+
+/// What the leader of a queue needs to know of exchanges and policies. The room `queues` supplies it.
+pub trait Topology: Send + Sync {
+    /// The queue's own arguments, merged with its policy's.
+    fn arguments(&self, queue: &Queue) -> Arguments;
+
+    /// The queues that get a dead message, by this node's image.
+    fn route_letter(&self, queue: &Queue, rules: &Arguments, death: &Death<'_>, content: &Content) -> Vec<Arc<Queue>>;
+
+    /// Brings this node's image up to date. Returns whether it is.
+    fn refresh(&self) -> BoxFuture<'_, bool>;
+
+    /// Deletes a queue that is not used any more. Returns whether it is gone.
+    fn delete(&self, queue: Arc<Queue>) -> BoxFuture<'_, bool>;
+}
+
+/// What the keeper is asked to do.
+enum Work {
+    Run(BoxFuture<'static, ()>),
+    /// Serve a partition that has no queue, since a gateway has asked for it.
+    Serve(GroupId),
+}
+
+/// A handle on the engine; cheap to clone.
+#[derive(Clone)]
+pub struct Cursors(Arc<Inner>);
+
+/// This node's links and leader loops.
+struct Inner {
+    log: Log,
+    cluster: Cluster,
+    session: u64,
+    links: Mutex<BTreeMap<LinkKey, Arc<Link>>>,
+    leaders: Mutex<BTreeMap<GroupId, Arc<Handle>>>,
+    times: Mutex<report::Times>,
+    /// The messages in all windows of order by key.
+    keys_known: Arc<AtomicUsize>,
+    lines: calls::lines::Lines,
+    work: mpsc::UnboundedSender<Work>,
+    begun: Mutex<Option<mpsc::UnboundedReceiver<Work>>>,
+}
+
+impl Deref for Cursors {
+    type Target = Base;
+
+    fn deref(&self) -> &Base {
+        &self.0.log
+    }
+}
+
+impl Cursors {
+    pub(crate) fn new(log: Log, cluster: Cluster) -> Self {
+        let (work, begun) = mpsc::unbounded_channel();
+        Self(Arc::new(Inner {
+            log,
+            cluster,
+            session: rand::random(),
+            links: Mutex::default(),
+            leaders: Mutex::default(),
+            keys_known: Arc::default(),
+            times: Mutex::default(),
+            lines: calls::lines::Lines::default(),
+            work,
+            begun: Mutex::new(Some(begun)),
+        }))
+    }
+
+    /// Hands a task to the keeper, which aborts it when the node stops. A panic ends the node: a link that started
+    /// again would repeat the numbers of its publishes, and the leader would take new messages for repeats.
+    pub(crate) fn work(&self, name: &'static str, work: impl Future<Output = ()> + Send + 'static) {
+        let _stopping = self.0.work.send(Work::Run(Box::pin(self.tasks.finite(name, work))));
+    }
+
+    /// Waits for publishes whose publisher has gone, so that they keep their share of the budget until they are done.
+    pub fn finish_publishes(&self, publishes: impl Future<Output = ()> + Send + 'static) {
+        self.work("orphaned publishes", publishes);
+    }
+
+    /// Reads the cursor of a queue as its replica here has it, for operators.
+    pub fn read_cursor<R>(&self, group: GroupId, read: impl FnOnce(&AckSet) -> R) -> Option<R> {
+        let local = self.router.local(group)?;
+        local.raft().partition(|machine| machine.cursor(CURSOR).map(read)).flatten()
+    }
+}

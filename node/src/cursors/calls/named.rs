@@ -1,0 +1,192 @@
+//! The gateway's side of named cursors. Invariant: a take, a claim and an opening keep one token through all their
+//! repetitions, so that a leader's death leaves no message with a consumer that never saw it.
+use model::controller::security::Resource;
+use model::controller::topology::{DEFAULT_VHOST, is_topic_name};
+use model::stream::{Claimed, ConsumerView, CursorView, Id, Pending, Refusal, Rules, RulesError};
+
+use super::{LOOKUPS_MAX, StreamError, unexpected};
+use crate::access::{AlterConfigs, Caller, Delete, Describe, Permit, Read, Write};
+use crate::cursors::letters::keeps_letters;
+use crate::cursors::page::PAGE_MAX;
+use crate::cursors::{Claim, Claimable, Cursors, NamedCursor, Page, PendingQuery, Seen, Start, Stream, Take};
+use crate::peer::streams::{Call, CursorCall, Outcome};
+
+impl NamedCursor {
+    fn call(&self, call: CursorCall) -> Call {
+        Call::Cursor(self.name.clone(), call)
+    }
+}
+
+impl Cursors {
+    /// Creates the cursor, unless one of its name exists.
+    pub async fn open(&self, cursor: &Permit<Read, NamedCursor>, from: Start) -> Result<(), StreamError> {
+        let open = Call::Open { name: cursor.name.clone(), token: rand::random(), from };
+        self.change(&cursor.stream, open).await.map(drop)
+    }
+
+    /// Removes the cursor with its pending messages.
+    pub async fn close(&self, cursor: &Permit<Delete, NamedCursor>) -> Result<(), StreamError> {
+        let born = self.view_of(cursor).await?.born;
+        match self.change(&cursor.stream, cursor.call(CursorCall::Close { born })).await {
+            // An attempt whose response was lost may have closed it.
+            Err(StreamError::Refused(Refusal::NoCursor)) => Ok(()),
+            closed => closed.map(drop),
+        }
+    }
+
+    /// Moves the cursor forward or back. Pending messages stay pending.
+    pub async fn seek_cursor(&self, cursor: &Permit<Read, NamedCursor>, to: Start) -> Result<(), StreamError> {
+        self.change(&cursor.stream, cursor.call(CursorCall::Seek(to))).await.map(drop)
+    }
+
+    /// Sets rules by name, as [`Rules::set`] takes them. The caller must be allowed to write to a dead-letter topic.
+    pub async fn configure(
+        &self,
+        caller: &Caller,
+        cursor: &Permit<AlterConfigs, NamedCursor>,
+        changes: Vec<(String, String)>,
+    ) -> Result<(), StreamError> {
+        let mut rules = Rules::default();
+        changes.iter().try_for_each(|(name, value)| rules.set(name, value))?;
+        if let Some(target) = rules.dead_letter_topic {
+            self.0.cluster.access().authorize(caller, Write, Resource::topic(&target))?;
+            let image = self.image();
+            let own = cursor.stream.queue().topic;
+            let is_unfit = image.topic(&target).is_some_and(|topic| topic.id == own || !keeps_letters(&image, topic));
+            if is_unfit || !is_topic_name(DEFAULT_VHOST, &target) {
+                let expected = "the name of another topic than the cursor's own, and neither internal nor compacted";
+                return Err(RulesError::Value { name: "dead.letter.topic".to_owned(), value: target, expected }.into());
+            }
+        }
+        self.change(&cursor.stream, cursor.call(CursorCall::Configure(changes))).await.map(drop)
+    }
+
+    /// Hands unread messages to a consumer, which is added if it is new. Never waits; the page is empty only if no
+    /// message can be handed out. Dropping the future takes nothing back.
+    pub async fn take(&self, cursor: &Permit<Read, NamedCursor>, take: Take) -> Result<Page, StreamError> {
+        let call = cursor.call(CursorCall::Take { take, token: rand::random() });
+        loop {
+            let page = self.page(&cursor.stream, call.clone()).await?;
+            if !page.entries.is_empty() || page.left == 0 {
+                return Ok(page);
+            }
+        }
+    }
+
+    /// Waits until a take may find what an empty one has not, through any elections. Fails once the cursor or its log
+    /// is gone. Writes nothing; cancel safe.
+    pub async fn wait_unread(&self, cursor: &Permit<Read, NamedCursor>, seen: Seen) -> Result<(), StreamError> {
+        let _first = self.0.lines.first(cursor.stream.group(), &cursor.name).await;
+        self.wait_for(&cursor.stream, Call::Wait { cursor: Some(cursor.name.clone()), seen }).await
+    }
+
+    /// Acknowledges messages, whoever owns them, and returns how many were pending.
+    pub async fn accept(&self, cursor: &Permit<Read, NamedCursor>, ids: &[Id]) -> Result<u64, StreamError> {
+        let mut accepted = 0;
+        for some in ids.chunks(PAGE_MAX) {
+            accepted += self.change(&cursor.stream, cursor.call(CursorCall::Accept(some.to_vec()))).await?;
+        }
+        Ok(accepted)
+    }
+
+    /// Gives pending messages to a consumer; [`Self::fetch`] has their records. Also returns the id at which a scan
+    /// goes on, unless it has reached the last pending message.
+    pub async fn claim(
+        &self,
+        cursor: &Permit<Read, NamedCursor>,
+        claim: Claim,
+    ) -> Result<(Claimed, Option<Id>), StreamError> {
+        let parts = match &claim.of {
+            Claimable::Ids(ids) if ids.len() > LOOKUPS_MAX => {
+                ids.chunks(LOOKUPS_MAX).map(|some| Claimable::Ids(some.to_vec())).collect()
+            }
+            whole => vec![whole.clone()],
+        };
+
+        let mut all = Claimed::default();
+        let mut goes_on = None;
+        for of in parts {
+            let claim = Claim { consumer: claim.consumer.clone(), of, terms: claim.terms };
+            match self.call(&cursor.stream, cursor.call(CursorCall::Claim { claim, token: rand::random() })).await?.0 {
+                Outcome::Claimed(claimed, next) => {
+                    all.messages.extend(claimed.messages);
+                    all.dropped.extend(claimed.dropped);
+                    goes_on = next;
+                }
+                other => return Err(unexpected(&other)),
+            }
+        }
+        Ok((all, goes_on))
+    }
+
+    /// Makes up to `count` dead messages unread again, in this cursor alone, and returns their number.
+    pub async fn revive(&self, cursor: &Permit<Read, NamedCursor>, count: u64) -> Result<u64, StreamError> {
+        self.change(&cursor.stream, cursor.call(CursorCall::Revive(count))).await
+    }
+
+    /// Returns whether the consumer is new.
+    pub async fn add_consumer(&self, cursor: &Permit<Read, NamedCursor>, name: &str) -> Result<bool, StreamError> {
+        Ok(self.change(&cursor.stream, cursor.call(CursorCall::AddConsumer(name.to_owned()))).await? > 0)
+    }
+
+    /// Returns how many messages the consumer owned. They are pending no more.
+    pub async fn remove_consumer(&self, cursor: &Permit<Read, NamedCursor>, name: &str) -> Result<u64, StreamError> {
+        self.change(&cursor.stream, cursor.call(CursorCall::RemoveConsumer(name.to_owned()))).await
+    }
+
+    /// All cursors of a log, by name. The caller shows those that its client may see.
+    pub async fn cursors_of(&self, stream: &Permit<Describe, Stream>) -> Result<Vec<CursorView>, StreamError> {
+        self.views(stream, Call::Cursors).await
+    }
+
+    pub async fn describe_cursor(&self, cursor: &Permit<Describe, NamedCursor>) -> Result<CursorView, StreamError> {
+        self.view_of(cursor).await
+    }
+
+    async fn view_of(&self, cursor: &NamedCursor) -> Result<CursorView, StreamError> {
+        let mut views = self.views(&cursor.stream, cursor.call(CursorCall::Describe)).await?;
+        views.pop().ok_or(Refusal::NoCursor.into())
+    }
+
+    async fn views(&self, stream: &Stream, call: Call) -> Result<Vec<CursorView>, StreamError> {
+        match self.call(stream, call).await?.0 {
+            Outcome::Cursors(views) => Ok(views.0),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// By name.
+    pub async fn consumers_of(&self, cursor: &Permit<Describe, NamedCursor>) -> Result<Vec<ConsumerView>, StreamError> {
+        let mut all: Vec<ConsumerView> = Vec::new();
+        loop {
+            let after = all.last().map(|last| last.name.clone());
+            let outcome = self.call(&cursor.stream, cursor.call(CursorCall::Consumers { after })).await?.0;
+            let Outcome::Consumers(some) = outcome else { return Err(unexpected(&outcome)) };
+            let is_last = some.len() < PAGE_MAX;
+            all.extend(some);
+            if is_last {
+                return Ok(all);
+            }
+        }
+    }
+
+    /// The pending messages that match, by id.
+    pub async fn pending(
+        &self,
+        cursor: &Permit<Describe, NamedCursor>,
+        mut query: PendingQuery,
+    ) -> Result<Vec<Pending>, StreamError> {
+        let mut all = Vec::new();
+        loop {
+            let outcome = self.call(&cursor.stream, cursor.call(CursorCall::Pending(query.clone()))).await?.0;
+            let Outcome::Pending(some) = outcome else { return Err(unexpected(&outcome)) };
+            let next = some.last().filter(|_| some.len() == PAGE_MAX).and_then(|last| last.position.id.next());
+            query.count = query.count.saturating_sub(some.len());
+            all.extend(some);
+            match next {
+                Some(next) => query.from = next,
+                None => return Ok(all),
+            }
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! What a link keeps and reports while consumers come and go, and leaders change.
+
+use super::*;
+use crate::peer::queues::Hold;
+
+/// A state with a consumer that holds offset 7.
+fn holding() -> (State, u64) {
+    let mut state = State::default();
+    state.attach(NodeId(1), 1, None);
+    let spec = ConsumerSpec { credit: 1, ..ConsumerSpec::default() };
+    let (number, _unread) = state.join(&spec, mpsc::unbounded_channel().0, oneshot::channel().0);
+    assert_eq!(state.take_changes().0.len(), 1);
+    let item = Item { consumer: number, offset: 7, failures: 0, redelivered: false, part: 0 };
+    assert!(state.hold(&item, &Bytes::new()).is_some());
+    (state, number)
+}
+
+/// A report of this attachment that lists no consumer.
+fn report(attachment: u64) -> Report {
+    Report { number: 0, attachment, consumers: Vec::new(), finished: Vec::new() }
+}
+
+#[test]
+fn a_departure_completes_when_the_last_settlement_is_committed_and_the_leader_has_synced() {
+    let (mut state, number) = holding();
+    let item = Item { consumer: number, offset: 8, failures: 0, redelivered: false, part: 0 };
+    state.hold(&item, &Bytes::new());
+    let mut back = state.watch_departure(number).expect("the first watcher");
+    assert!(state.watch_departure(number).is_none());
+    state.settle(number, 7, Verdict::Accept);
+    state.leave(number);
+    let settling = state.take_settlements();
+    assert_eq!((state.take_changes().1, state.report(&[]).finished), (vec![], vec![]));
+    state.settled(&settling);
+    let (gone, finished) = (state.take_changes().1, state.report(&[]).finished);
+    assert_eq!((&gone[..], &finished[..]), (&[number][..], &[number][..]));
+    assert!(back.try_recv().is_err());
+    state.synced(&Report { finished, ..report(1) }, None);
+    assert_eq!(back.try_recv(), Ok(()));
+}
+
+#[test]
+fn a_refusal_reports_a_loss_to_a_joined_consumer_and_exclusivity_to_a_joining_one() {
+    let (mut state, number) = holding();
+    state.synced(&Report { consumers: vec![number], ..report(1) }, None);
+    let mut lost = state.watch_loss(number);
+    let (joined, mut outcome) = oneshot::channel();
+    let (late, _unread) = state.join(&ConsumerSpec::default(), mpsc::unbounded_channel().0, joined);
+    assert!(!state.refused(&[(late, ConsumerRefused::Exclusive)], "jobs"));
+    assert_eq!(outcome.try_recv(), Ok(Err(ConsumeError::Exclusive)));
+    assert!(state.refused(&[(number, ConsumerRefused::Exclusive)], "jobs"));
+    assert_eq!(lost.try_recv(), Ok(MessagesLost { queue: "jobs".to_owned() }));
+}
+
+#[test]
+fn a_consumer_that_the_leader_leaves_undecided_is_reported_again_and_then_keeps_its_place() {
+    let (mut state, number) = holding();
+    let listed = Report { consumers: vec![number], ..report(1) };
+    assert!(!state.synced(&listed, Some(&Places::new())));
+    let (changed, _) = state.take_changes();
+    assert!(state.standings(&changed, false)[&number].joins);
+
+    assert!(state.synced(&listed, Some(&Places::from([(number, 5)]))));
+    let standing = state.standings(&changed, true)[&number];
+    assert_eq!((standing.joins, standing.place), (false, Some(5)));
+}
+
+#[test]
+fn only_a_publish_whose_publisher_hears_of_it_or_has_gone_expires() {
+    let mut state = State::default();
+    let mut publish = |unconfirmed| {
+        let (responder, outcome) = oneshot::channel();
+        let message = Message { batch: Bytes::from_static(b"x"), options: Default::default(), unconfirmed };
+        state.publish(Waiting { message, id: None, since: Instant::now(), responder, doubt: None }, 0).unwrap();
+        outcome
+    };
+    let (awaited, _confirmed) = (publish(true), publish(false));
+
+    let expired = |state: &mut State| {
+        let late = state.take_expired(Instant::now(), Duration::ZERO);
+        Vec::from_iter(late.iter().map(|waiting| waiting.message.unconfirmed))
+    };
+    assert_eq!(expired(&mut state), [false]);
+    drop(awaited);
+    assert_eq!((expired(&mut state), state.publish_bytes), (vec![true], 0));
+}
+
+#[test]
+fn a_consumer_that_settles_and_leaves_is_gone_once_the_settlement_is_committed() {
+    let (mut state, number) = holding();
+    state.settle(number, 7, Verdict::Accept);
+    let settling = state.take_settlements();
+    state.attach(NodeId(2), 2, None);
+    state.leave(number);
+    let (changed, gone) = state.take_changes();
+    assert_eq!(changed.iter().map(|who| (who.consumer, who.credit)).collect::<Vec<_>>(), [(number, 0)]);
+    assert!(gone.is_empty(), "the leader of before was told");
+    state.settled(&settling);
+    assert_eq!(state.take_changes().1, [number]);
+}
+
+#[test]
+fn a_new_leader_learns_of_a_departed_consumer_until_its_settlements_are_committed() {
+    let (mut state, number) = holding();
+    state.settle(number, 7, Verdict::Accept);
+    state.leave(number);
+    let settling = state.take_settlements();
+    state.attach(NodeId(2), 2, None);
+    let [ConsumerState { consumer, credit: 0, gets: true, holds, .. }] = &state.all_consumers()[..] else { panic!() };
+    assert_eq!((*consumer, &holds[..]), (number, &[Hold { first: 7, end: 8, failures: 0 }][..]));
+    assert!(state.is_needed());
+    state.settled(&settling);
+    assert!(state.all_consumers().is_empty());
+    assert_eq!(state.take_changes().1, [number]);
+    assert!(!state.is_needed());
+}
+
+#[test]
+fn a_detached_link_is_needed_until_the_leader_learns_that_no_consumer_is_left() {
+    let (mut state, number) = holding();
+    state.leave(number);
+    assert_eq!(state.take_changes().1, [number]);
+    assert!(!state.is_needed());
+    state.detach(1);
+    assert!(state.is_needed(), "the leader may think that the consumer is there");
+    state.attach(NodeId(1), 1, None);
+    state.synced(&report(1), None);
+    assert!(state.is_needed(), "an answer of before says nothing");
+    state.synced(&report(2), None);
+    assert!(!state.is_needed());
+}
+
+#[test]
+fn a_leader_of_an_earlier_term_is_not_followed_even_if_the_later_one_is_gone() {
+    let (mut state, _number) = holding();
+    state.attach(NodeId(2), 2, None);
+    state.detach(2);
+    assert!(!state.may_follow(1));
+    assert!(state.may_follow(2) && state.may_follow(3));
+}
+
+#[test]
+fn a_message_released_uncounted_is_no_longer_claimed_as_held() {
+    let (mut state, number) = holding();
+    assert_eq!(state.all_consumers()[0].holds.len(), 1);
+    state.settle(number, 7, Verdict::Release { counted: false, delay_ms: None });
+    assert!(state.all_consumers()[0].holds.is_empty());
+}

@@ -1,0 +1,125 @@
+//! The look-ahead of order by key, for queues and named cursors alike: reads records, and hashes their keys for a
+//! window. Bounded: the windows of a node share `KEY_WINDOWS_MAX`, and each reads a page at a time.
+use std::hash::{DefaultHasher, Hasher};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use bytes::Bytes;
+use model::GroupId;
+use model::controller::topology::Queue;
+use model::cursor::ackset::keys::{Read, Wanted};
+use model::limits::KEY_WINDOWS_MAX;
+use model::stream::OrderedBy;
+use wire::kafka::batch::Record;
+
+use super::Cursors;
+use super::page::PAGE_BYTES;
+use crate::base::Error;
+use crate::base::message::unpacker::Unpacker;
+use crate::base::message::{REDIS_VALUE, ROUTING_KEY, view};
+use crate::peer::refusal::Refusal;
+use crate::peer::requests;
+use crate::peer::tools::HotKey;
+use crate::router::LocalPartition;
+
+/// One window's part of the node's budget, until it is dropped.
+pub(super) struct Share {
+    all: Arc<AtomicUsize>,
+    own: usize,
+}
+
+impl Share {
+    /// Counts `messages` for this window, and returns how many the node has left.
+    pub(super) fn count(&mut self, messages: usize) -> usize {
+        self.all.fetch_add(messages, Ordering::Relaxed);
+        let all = self.all.fetch_sub(self.own, Ordering::Relaxed) - self.own;
+        self.own = messages;
+        KEY_WINDOWS_MAX.saturating_sub(all)
+    }
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        self.count(0);
+    }
+}
+
+impl Cursors {
+    pub(super) fn key_share(&self) -> Share {
+        Share { all: self.0.keys_known.clone(), own: 0 }
+    }
+
+    /// Reads the keys of the first wanted records. A record that is gone or unreadable has no key.
+    pub(super) async fn read_keys(
+        &self,
+        local: &LocalPartition,
+        by: &OrderedBy,
+        wanted: Wanted,
+    ) -> Result<Read, Error> {
+        let found = self.records(local, &wanted.offsets, PAGE_BYTES).await?;
+        let mut unpacker = Unpacker::default();
+        let mut last_base = None;
+
+        let mut keys = Vec::new();
+        for offset in wanted.offsets {
+            let batch = found.batches.get(&offset);
+            let begins_batch = batch.is_some_and(|(base, _)| last_base.replace(*base) != Some(*base));
+            if offset >= found.upto || (begins_batch && unpacker.is_spent()) {
+                return Ok(Read { keys, upto: wanted.upto.min(offset) });
+            }
+            let key = batch.and_then(|(_, batch)| key_of(unpacker.record(batch, offset)?, by));
+            keys.push((offset, key.as_deref().map(hash)));
+        }
+        Ok(Read { keys, upto: wanted.upto })
+    }
+
+    /// The key that keeps an ordered queue from looking further ahead, if its leader answers and knows of one.
+    pub async fn hot_key(&self, queue: &Queue) -> Option<HotKey> {
+        queue.spec.ordered_by()?;
+        self.ask_leader(queue.partition_group, requests::HotKey { queue: queue.partition_group }).await.ok()?
+    }
+
+    pub(crate) async fn hot_key_here(&self, queue: GroupId) -> Result<Option<HotKey>, Refusal> {
+        let handle = self.0.leaders.lock().get(&queue).cloned().ok_or(Refusal::NotLeader)?;
+        let hot = handle.hot_key().await?;
+        let Some(((offset, messages), by)) = hot.zip(handle.queue.spec.ordered_by()) else { return Ok(None) };
+
+        let fetched = self.entries(&handle.local, &[offset], PAGE_BYTES).await.map_err(Refusal::failed)?;
+        let key = fetched.entries.into_iter().find_map(|entry| key_of(entry.record, &by));
+        Ok(key.map(|key| HotKey { key: view::brief_text(&key), messages: messages as u64 }))
+    }
+}
+
+fn key_of(record: Record, by: &OrderedBy) -> Option<Bytes> {
+    let header = |name: &[u8]| record.headers.clone().find(|header| header.key == name)?.value;
+    match by {
+        OrderedBy::Key => record.key,
+        OrderedBy::RoutingKey => header(ROUTING_KEY),
+        OrderedBy::Header(name) => match header(name.as_bytes()) {
+            None if header(REDIS_VALUE)? == name.as_bytes() => record.value,
+            key => key,
+        },
+    }
+}
+
+/// A collision only makes two keys wait for each other.
+fn hash(key: &[u8]) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    hasher.write(key);
+    hasher.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn windows_share_one_budget_and_give_it_back() {
+        let all = Arc::new(AtomicUsize::new(0));
+        let [mut one, mut other] = [0, 0].map(|own| Share { all: all.clone(), own });
+        assert_eq!(one.count(KEY_WINDOWS_MAX - 10), 10);
+        assert_eq!([other.count(64), other.count(4)], [0, 6]);
+        drop(one);
+        assert_eq!(other.count(4), KEY_WINDOWS_MAX - 4);
+    }
+}

@@ -1,0 +1,133 @@
+//! The dead letters of named cursors: copies in the cursor's dead-letter topic, with Kafka's headers (KIP-1191).
+//! While that topic is missing or compacted, the letters wait.
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use model::controller::{Image, Topic};
+use model::cursor::ackset::{AckSet, CursorId};
+use model::stream::{Change, Command, Cursor, CursorRef};
+use tokio::time::sleep;
+use wire::compression::Compression;
+use wire::kafka::batch::BatchBuilder;
+
+use super::{Outbox, PAUSES};
+use crate::base::message::record;
+use crate::cursors::{CURSOR, Cursors, Handle, PublishOptions};
+
+/// How the names of a dead letter's own headers begin.
+const PREFIX: &str = "__dlq.errors.";
+
+struct OfNamed<'a> {
+    cursors: &'a Cursors,
+    handle: &'a Handle,
+    which: CursorRef,
+}
+
+impl OfNamed<'_> {
+    fn cursor<R>(&self, read: impl FnOnce(&Cursor) -> R) -> Option<R> {
+        self.handle.local.raft().partition(|machine| machine.stream().cursor_at(self.which).map(read)).flatten()
+    }
+
+    /// Empty without a dead-letter topic, and `None` while it cannot take letters. The letters of one partition go to
+    /// one partition, so they keep their order.
+    fn target(&self) -> Option<Vec<CursorId>> {
+        let Some(name) = self.cursor(|cursor| cursor.rules().dead_letter_topic.clone())? else {
+            return Some(Vec::new());
+        };
+        let image = self.cursors.image();
+        let topic = image.topic(&name).filter(|topic| keeps_letters(&image, topic))?;
+        let index = self.handle.local.placement().index.0.unsigned_abs() as usize;
+        let partition = topic.partitions.get(index.checked_rem(topic.partitions.len())?)?;
+        Some(vec![CursorId { group: partition.group, queue: CURSOR }])
+    }
+}
+
+/// Compaction would drop the letters without a key, and all but the last of each key.
+pub(in crate::cursors) fn keeps_letters(image: &Image, topic: &Topic) -> bool {
+    !topic.is_internal() && (image.queue_of_topic(topic.id).is_some() || image.compaction(topic, None).is_none())
+}
+
+impl Outbox for OfNamed<'_> {
+    fn number(&self) -> u32 {
+        self.which.number
+    }
+
+    fn set<R>(&self, read: impl FnOnce(&AckSet) -> R) -> Option<R> {
+        self.cursor(|cursor| read(cursor.set()))
+    }
+
+    fn can_address(&self) -> bool {
+        self.target().is_some()
+    }
+
+    async fn targets(&mut self, _: &Bytes, _: i64) -> Option<Vec<CursorId>> {
+        self.target()
+    }
+
+    fn letter(&self, batch: &Bytes, offset: i64) -> Option<(Bytes, PublishOptions)> {
+        let record = record(batch, offset)?;
+        let placement = self.handle.local.placement();
+        let (group, limit) = self.cursor(|cursor| (cursor.name().to_owned(), cursor.rules().delivery_limit))?;
+        let own = [
+            ("topic", placement.topic.to_string()),
+            ("partition", placement.index.to_string()),
+            ("offset", offset.to_string()),
+            ("group", group),
+            ("delivery.count", limit.unwrap_or_default().to_string()),
+            ("message", "the message has reached its delivery limit".to_owned()),
+        ];
+        let own = own.map(|(name, value)| (format!("{PREFIX}{name}"), value));
+
+        let kept: Vec<_> = record.headers.filter(|header| !header.key.starts_with(PREFIX.as_bytes())).collect();
+        let mut headers: Vec<_> = kept.iter().map(|header| (&header.key[..], header.value.as_deref())).collect();
+        headers.extend(own.iter().map(|(name, value)| (name.as_bytes(), Some(value.as_bytes()))));
+        let mut letter = BatchBuilder::new(Compression::None);
+        letter.push_with_headers(
+            self.cursors.clock().wall_ms(),
+            record.key.as_deref(),
+            record.value.as_deref(),
+            &headers,
+        );
+        Some((letter.build().ok()?, PublishOptions::default()))
+    }
+}
+
+impl Handle {
+    /// The named cursors that have dead letters to send, if the log is led here.
+    pub(in crate::cursors) fn with_letters(&self) -> Vec<CursorRef> {
+        let with_letters = self.local.raft().partition(|machine| {
+            let dead = machine.stream().cursors().filter(|(_, cursor)| cursor.set().counts(0).dead_pending > 0);
+            dead.map(|(which, _)| which).collect()
+        });
+        with_letters.filter(|_| self.is_open()).unwrap_or_default()
+    }
+}
+
+impl Cursors {
+    /// Never returns. A claim that kills a message wakes this loop, and the keeper does so for a new leader.
+    pub(in crate::cursors) async fn send_named_letters(self, handle: Arc<Handle>) {
+        let mut pauses = PAUSES;
+        loop {
+            let sources = handle.with_letters();
+            if sources.is_empty() {
+                handle.has_letters.notified().await;
+                continue;
+            }
+
+            let rounds = sources.into_iter().map(|which| self.named_round(&handle, which));
+            if join_all(rounds).await.contains(&true) {
+                pauses.reset();
+            } else {
+                sleep(pauses.take()).await;
+            }
+        }
+    }
+
+    /// Returns whether the round has got further.
+    async fn named_round(&self, handle: &Handle, which: CursorRef) -> bool {
+        let round = self.round(handle, OfNamed { cursors: self, handle, which }).await;
+        let commands = round.commands.into_iter().map(|command| Command::Change(which, Change::Letters(command)));
+        join_all(commands.map(|command| handle.turns.run(command))).await.iter().any(Result::is_ok)
+    }
+}

@@ -1,0 +1,87 @@
+//! The calls that wait for a turn of their log's loop. Bounded by `WAITING_MAX`; beyond that a gateway asks again.
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use model::stream::{Command, CursorRef, Reply};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, oneshot};
+
+use super::Result;
+use crate::cursors::{Page, Take};
+use crate::peer::streams::Unserved;
+
+const WAITING_MAX: usize = 4_096;
+/// The calls of one entry. Each names a page of messages at most, so the entry stays within its limit.
+const TURN_MAX: usize = 512;
+
+type Responder<T> = oneshot::Sender<Result<T>>;
+
+pub(super) struct Waiting {
+    pub(super) take: Take,
+    pub(super) token: u64,
+    pub(super) responder: Responder<Page>,
+}
+
+pub(super) enum Job {
+    Run(Command, Responder<Reply>),
+    Take(CursorRef, Waiting),
+    Configure(CursorRef, Vec<(String, String)>, Responder<Reply>),
+}
+
+#[derive(Default)]
+pub(in crate::cursors) struct Turns {
+    jobs: Mutex<VecDeque<Job>>,
+    /// The loop has ended. Read and written under the lock of `jobs`.
+    is_over: AtomicBool,
+    has_jobs: Notify,
+}
+
+impl Turns {
+    /// Returns the command's reply after its commit.
+    pub(in crate::cursors) async fn run(&self, command: Command) -> Result<Reply> {
+        self.ask(|responder| Job::Run(command, responder)).await
+    }
+
+    pub(super) async fn take(&self, which: CursorRef, take: Take, token: u64) -> Result<Page> {
+        self.ask(|responder| Job::Take(which, Waiting { take, token, responder })).await
+    }
+
+    /// Sets rules by name. The command holds all rules, so only the loop can make it without undoing another one.
+    pub(super) async fn configure(&self, which: CursorRef, changes: Vec<(String, String)>) -> Result<Reply> {
+        self.ask(|responder| Job::Configure(which, changes, responder)).await
+    }
+
+    async fn ask<T>(&self, job: impl FnOnce(Responder<T>) -> Job) -> Result<T> {
+        let (responder, answer) = oneshot::channel();
+        {
+            let mut jobs = self.jobs.lock();
+            if jobs.len() >= WAITING_MAX || self.is_over.load(Ordering::Relaxed) {
+                return Err(Unserved::Again);
+            }
+            jobs.push_back(job(responder));
+        }
+        self.has_jobs.notify_one();
+        answer.await.unwrap_or(Err(Unserved::Again))
+    }
+
+    pub(super) async fn next(&self) -> Vec<Job> {
+        loop {
+            let some: Vec<Job> = {
+                let mut jobs = self.jobs.lock();
+                let count = jobs.len().min(TURN_MAX);
+                jobs.drain(..count).collect()
+            };
+            if !some.is_empty() {
+                return some;
+            }
+            self.has_jobs.notified().await;
+        }
+    }
+
+    /// Makes the waiting and all later callers ask again.
+    pub(in crate::cursors) fn dismiss(&self) {
+        let mut jobs = self.jobs.lock();
+        self.is_over.store(true, Ordering::Relaxed);
+        jobs.clear();
+    }
+}

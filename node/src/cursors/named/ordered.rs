@@ -1,0 +1,127 @@
+//! Order by key for named cursors: a key is busy while a message of it is owned, or an earlier one is unread.
+//! Invariant: a plan sees every committed command, since the one loop that proposes them also owns the windows. So a
+//! take that finds nothing need only wait for the log's next entry, or for room in the node's budget.
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use model::cursor::ackset::keys::{Status, Wanted, Window};
+use model::partition::{Extent, PartitionMachine};
+use model::stream::{Change, Command, Cursor, CursorRef, Id};
+use tokio::time::Instant;
+
+use super::Result;
+use crate::cursors::keys::Share;
+use crate::cursors::{Cursors, Handle};
+use crate::peer::streams::Unserved;
+
+/// A window that no take has used for this long returns its share of the node's budget.
+pub(super) const UNUSED: Duration = Duration::from_secs(60);
+
+/// The windows of a log's ordered cursors, within one term, each with the time of its last take.
+#[derive(Default)]
+pub(super) struct Windows(BTreeMap<CursorRef, (Window, Share, Instant)>);
+
+impl Windows {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.0.clear();
+    }
+
+    pub(super) fn drop_unused(&mut self) {
+        self.0.retain(|_, (.., used)| used.elapsed() < UNUSED);
+    }
+
+    /// `None` unless the cursor is ordered, and [`Cursors::read_ahead`] has made its window.
+    pub(super) fn of(&mut self, which: CursorRef) -> Option<&mut Window> {
+        self.0.get_mut(&which).map(|(window, ..)| window)
+    }
+
+    /// Notes what a command is about to change. The next plan asks the cursor what has come of it.
+    pub(super) fn expect(&mut self, handle: &Handle, command: &Command) {
+        match command {
+            Command::Change(which, change) => self.expect_change(handle, *which, change),
+            Command::Remove(positions) => {
+                for (window, ..) in self.0.values_mut() {
+                    positions.iter().for_each(|removed| window.touch(removed.offset, removed.offset + 1));
+                }
+            }
+            Command::Begin | Command::SetHead { .. } | Command::Trim { .. } | Command::Open { .. } => {}
+        }
+    }
+
+    fn expect_change(&mut self, handle: &Handle, which: CursorRef, change: &Change) {
+        let Some(window) = self.of(which) else { return };
+        let mut touch = |offset: i64| window.touch(offset, offset + 1);
+        match change {
+            Change::Accept(ids) => {
+                let _closed = handle.named(which, |cursor, _| {
+                    ids.iter().filter_map(|id| cursor.owner(*id)).for_each(|owner| touch(owner.offset));
+                });
+            }
+            Change::Claim(claim) if !claim.terms.force => claim.messages.iter().for_each(|one| touch(one.offset)),
+            Change::RemoveConsumer(_) => window.touch(0, i64::MAX),
+            // These may bring back messages that the window has passed, or end the order.
+            Change::Claim(_) | Change::Seek(_) | Change::Revive(_) | Change::Configure(_) | Change::Close => {
+                self.0.remove(&which);
+            }
+            Change::Take(_) | Change::AddConsumer(_) | Change::Letters(_) => {}
+        }
+    }
+}
+
+/// Up to `count` offsets that may be handed out, ascending.
+pub(super) fn free(window: &mut Window, cursor: &Cursor, machine: &PartitionMachine, count: usize) -> Vec<i64> {
+    let extent = machine.extent();
+    window.follow(extent.start);
+    window.free(count, 0, |offset| {
+        if cursor.is_owned(offset) {
+            Status::Held
+        } else if cursor.is_unread(offset, extent) && machine.stream().has(offset, extent) {
+            Status::Ready
+        } else {
+            Status::Over
+        }
+    })
+}
+
+fn wanted(window: &Window, cursor: &Cursor, machine: &PartitionMachine) -> Wanted {
+    let Extent { start, next } = machine.extent();
+    window.wanted(next, |from| {
+        let unread = cursor.unread(Extent { start: start.max(from), next });
+        unread.flat_map(|(from, to)| machine.stream().present(from, to))
+    })
+}
+
+impl Cursors {
+    /// Reads further keys once, if the cursor is ordered and has fewer than `count` free messages.
+    pub(super) async fn read_ahead(
+        &self,
+        handle: &Handle,
+        windows: &mut Windows,
+        which: CursorRef,
+        count: usize,
+    ) -> Result<()> {
+        let next = handle.named(which, |cursor, machine| {
+            let by = cursor.rules().ordered_by.as_ref()?;
+            let owned = || cursor.owners(None, Id::ZERO).map(|(_, owner)| owner.offset);
+            let new = || (Window::new(owned()), self.key_share(), Instant::now());
+            let (window, share, used) = windows.0.entry(which).or_insert_with(new);
+            *used = Instant::now();
+
+            let is_short = free(window, cursor, machine, count).len() < count;
+            window.allow(share.count(window.size()));
+            let wanted =
+                (is_short && window.can_read(machine.next_offset())).then(|| wanted(window, cursor, machine))?;
+            share.count(window.size() + wanted.offsets.len());
+            Some((by.clone(), wanted))
+        })?;
+
+        if let Some(((by, wanted), window)) = next.zip(windows.of(which)) {
+            window.learn(self.read_keys(&handle.local, &by, wanted).await.map_err(|_| Unserved::Again)?);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,24 @@
+//! What the leader of a stream remembers besides the log. The next leader does without it.
+use std::collections::BTreeMap;
+
+use model::stream::{Id, Position};
+
+/// The positions that a leader keeps of the pages that it has sent.
+const RECALLED_MAX: usize = 256;
+
+#[derive(Default)]
+pub(in crate::cursors) struct Recall {
+    /// The offsets of the records that pages have ended with, where their readers go on.
+    pub(super) ends: BTreeMap<Id, i64>,
+    /// When consumers last asked and got nothing, which is not written; by their cursor's birth and their name.
+    pub(super) seen_ms: BTreeMap<(u64, String), i64>,
+}
+
+impl Recall {
+    pub(super) fn note_end(&mut self, end: Position) {
+        if self.ends.len() >= RECALLED_MAX {
+            self.ends.clear();
+        }
+        self.ends.insert(end.id, end.offset);
+    }
+}

@@ -1,0 +1,169 @@
+//! Plans the takes that wait for one cursor: reads its next unread records, and shares them out in order.
+//! Invariant: a take is answered with the messages that apply has given it, whatever the plan was.
+use model::cursor::ackset::Ranges;
+use model::cursor::ackset::keys::Window;
+use model::partition::PartitionMachine;
+use model::stream::{self, Change, Command, Cursor, CursorRef, Refusal, Reply};
+
+use super::jobs::Waiting;
+use super::ordered::{self, Windows};
+use super::{Result, seen};
+use crate::cursors::page::{Fetched, PAGE_BYTES, PAGE_MAX};
+use crate::cursors::{Cursors, Entry, Handle, Page, Seen, Take};
+use crate::peer::streams::Unserved;
+
+pub(super) struct Planned {
+    which: CursorRef,
+    waiting: Waiting,
+    entries: Vec<Entry>,
+    skipped: Ranges,
+    seen: Seen,
+    /// The plan has left messages that could be handed out.
+    has_more: bool,
+}
+
+/// The next unread offsets of a cursor.
+#[derive(Default)]
+struct Unread {
+    /// Ascending.
+    offsets: Vec<i64>,
+    /// The ranges of removed records among them.
+    removed: Vec<(i64, i64)>,
+    has_more: bool,
+}
+
+impl Planned {
+    pub(super) fn command(&self) -> Command {
+        let Waiting { take: Take { consumer, .. }, token, .. } = &self.waiting;
+        let messages = self.entries.iter().map(|entry| entry.position).collect();
+        let take = stream::Take { consumer: consumer.clone(), token: *token, skipped: self.skipped.clone(), messages };
+        Command::Change(self.which, Change::Take(take))
+    }
+
+    fn page(&self, entries: Vec<Entry>) -> Page {
+        // A take that has lost its messages to a trim looks again.
+        let left = self.has_more || (entries.is_empty() && !self.entries.is_empty());
+        Page { entries, rest: 0..0, left: left.into(), seen: self.seen }
+    }
+}
+
+impl Unread {
+    fn of(cursor: &Cursor, machine: &PartitionMachine, count: usize) -> Self {
+        let mut unread = Unread::default();
+        for (mut from, to) in cursor.unread(machine.extent()) {
+            for (first, end) in machine.stream().present(from, to).chain([(to, to)]) {
+                if from < first {
+                    unread.removed.push((from, first));
+                }
+                let room = count - unread.offsets.len();
+                unread.offsets.extend((first..end).take(room));
+                if end - first > room as i64 || unread.removed.len() >= PAGE_MAX {
+                    return Unread { has_more: true, ..unread };
+                }
+                from = end;
+            }
+        }
+        unread
+    }
+
+    /// With order by key. Removed records are passed once no unread one is before them.
+    fn free(window: &mut Window, cursor: &Cursor, machine: &PartitionMachine, count: usize) -> Self {
+        let mut offsets = ordered::free(window, cursor, machine, count + 1);
+        let has_more = offsets.len() > count || window.can_read(machine.next_offset());
+        offsets.truncate(count);
+        Unread { offsets, has_more, ..Unread::of(cursor, machine, 0) }
+    }
+}
+
+impl Cursors {
+    /// The next `count` unread offsets, and those of their records that can be handed out.
+    async fn read_unread(
+        &self,
+        handle: &Handle,
+        windows: &mut Windows,
+        which: CursorRef,
+        count: usize,
+    ) -> Result<(Unread, Fetched)> {
+        let (unread, progress) = handle.named(which, |cursor, machine| {
+            let unread = match windows.of(which) {
+                Some(window) => Unread::free(window, cursor, machine, count),
+                None => Unread::of(cursor, machine, count),
+            };
+            (unread, cursor.progress())
+        })?;
+        let mut fetched = self.entries(&handle.local, &unread.offsets, PAGE_BYTES).await?;
+        fetched.entries.retain(|entry| !progress.passes_over(entry.position));
+        Ok((unread, fetched))
+    }
+
+    /// Answers at once the takes that would change nothing, and returns the others.
+    pub(super) async fn plan(
+        &self,
+        handle: &Handle,
+        windows: &mut Windows,
+        which: CursorRef,
+        takes: Vec<Waiting>,
+    ) -> Result<Vec<Planned>> {
+        let count = takes.iter().map(|waiting| waiting.take.count.clamp(1, PAGE_MAX)).sum::<usize>().min(PAGE_MAX);
+        let seen = handle.machine(seen)?;
+        self.read_ahead(handle, windows, which, count).await?;
+        let (mut unread, mut fetched) = self.read_unread(handle, windows, which, count).await?;
+        // Compaction has left a gap, which may be wide.
+        if fetched.entries.is_empty() && !unread.offsets.is_empty() {
+            (unread, fetched) = self.read_unread(handle, windows, which, PAGE_MAX).await?;
+        }
+
+        let read = unread.offsets.iter().take_while(|offset| fetched.stopped_at.is_none_or(|stop| **offset < stop));
+        let passed =
+            read.filter(|offset| fetched.entries.binary_search_by_key(*offset, |entry| entry.position.offset).is_err());
+        let mut skipped: Vec<(i64, i64)> = passed.map(|offset| (*offset, offset + 1)).chain(unread.removed).collect();
+        skipped.sort_unstable();
+
+        // A skipped message may free its key.
+        let has_more = unread.has_more || fetched.stopped_at.is_some() || !skipped.is_empty();
+        let mut entries = fetched.entries.into_iter();
+        let mut planned = Vec::new();
+        for waiting in takes {
+            let entries: Vec<Entry> = entries.by_ref().take(waiting.take.count.max(1)).collect();
+            let is_known =
+                |cursor: &Cursor| cursor.has_consumer(&waiting.take.consumer) && !cursor.knows(waiting.token);
+            let is_idle =
+                entries.is_empty() && skipped.is_empty() && handle.named(which, |cursor, _| is_known(cursor))?;
+
+            let skipped = Ranges::of(std::mem::take(&mut skipped));
+            let one = Planned { which, waiting, entries, skipped, seen, has_more };
+            if is_idle {
+                let page = one.page(Vec::new());
+                handle.see(which, one.waiting.take.consumer, self.clock().wall_ms());
+                let _gone = one.waiting.responder.send(Ok(page));
+            } else {
+                planned.push(one);
+            }
+        }
+        Ok(planned)
+    }
+
+    pub(super) async fn answer(
+        &self,
+        handle: &Handle,
+        mut planned: Planned,
+        reply: std::result::Result<Reply, Refusal>,
+    ) {
+        let entries = match reply {
+            Ok(Reply::Claimed(taken))
+                if taken.messages.iter().eq(planned.entries.iter().map(|entry| &entry.position)) =>
+            {
+                Ok(std::mem::take(&mut planned.entries))
+            }
+            // A repeated take gets the messages of its first attempt, which fitted into one page.
+            Ok(Reply::Claimed(taken)) => {
+                let offsets: Vec<i64> = taken.messages.iter().map(|message| message.offset).collect();
+                self.entries(&handle.local, &offsets, usize::MAX).await.map(|fetched| fetched.entries)
+            }
+            Ok(Reply::Changed(_)) => Err(Unserved::Again),
+            Err(refusal) => Err(refusal.into()),
+        };
+        let page = entries.map(|entries| planned.page(entries));
+        let _gone = planned.waiting.responder.send(page);
+    }
+}

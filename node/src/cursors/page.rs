@@ -1,0 +1,118 @@
+//! Pages of records with their ids: read on the leader, packed for the way, and unpacked at the gateway.
+//! Bounded by `PAGE_MAX` records, `PAGE_BYTES` of batches, and the budget of an `Unpacker`.
+use std::ops::Range;
+
+use bytes::Bytes;
+use model::record::BatchFacts;
+use model::stream::Position;
+use wire::kafka::batch::Record;
+
+use super::{Cursors, Seen};
+use crate::base::message::unpacker::Unpacker;
+use crate::peer::streams::{Packed, Unserved};
+use crate::router::LocalPartition;
+
+/// The records of one page, and the bytes of its batches unless the first is larger.
+pub(super) const PAGE_MAX: usize = 4_096;
+pub(super) const PAGE_BYTES: usize = 1 << 20;
+
+#[derive(Clone, Debug)]
+pub struct Entry {
+    pub position: Position,
+    pub record: Record,
+    /// The batch that holds the record.
+    pub batch: Bytes,
+}
+
+#[derive(Clone, Debug)]
+pub struct Page {
+    pub entries: Vec<Entry>,
+    /// The offsets of the span that the page has left out. A reader goes on at their start, even if there are none.
+    pub rest: Range<i64>,
+    /// The number of records among them; of a compacted topic, an upper bound.
+    pub left: u64,
+    /// For [`Cursors::wait`].
+    pub seen: Seen,
+}
+
+/// The result of reading wanted offsets.
+#[derive(Default)]
+pub(super) struct Fetched {
+    /// Ascending, and without the offsets that have no record.
+    pub(super) entries: Vec<Entry>,
+    /// The first wanted offset that did not fit; `None` if all did.
+    pub(super) stopped_at: Option<i64>,
+}
+
+impl Cursors {
+    /// Reads the records at these ascending offsets: about `bytes_max` bytes, and at least one batch.
+    pub(super) async fn entries(
+        &self,
+        local: &LocalPartition,
+        wanted: &[i64],
+        bytes_max: usize,
+    ) -> Result<Fetched, Unserved> {
+        let found = self.records(local, wanted, bytes_max).await.map_err(|_| Unserved::Again)?;
+        let mut stopped_at = Some(found.upto).filter(|upto| *upto < i64::MAX);
+
+        let mut unpacker = Unpacker::default();
+        let mut records = Vec::with_capacity(found.batches.len());
+        let mut last_base = None;
+        for (offset, (base, batch)) in found.batches {
+            if last_base.replace(base) != Some(base) && unpacker.is_spent() {
+                stopped_at = Some(offset);
+                break;
+            }
+            let time_ms = BatchFacts::read_thinned(&batch).map_or(0, |facts| facts.max_timestamp);
+            records.extend(unpacker.record(&batch, offset).map(|record| (record, time_ms, batch)));
+        }
+
+        // The ids of records that were trimmed or removed during the read are forgotten.
+        let entries = local.raft().partition(|machine| {
+            let stream = machine.stream();
+            let present = records.into_iter().filter(|(record, ..)| stream.has(record.offset, machine.extent()));
+            let identified = present.map(|(record, time_ms, batch)| {
+                let position = Position { offset: record.offset, id: stream.id_of(record.offset, time_ms) };
+                Entry { position, record, batch }
+            });
+            identified.collect()
+        });
+        Ok(Fetched { entries: entries.ok_or(Unserved::Again)?, stopped_at })
+    }
+}
+
+impl Page {
+    /// Puts the ascending records of a leader's page into the reader's order, and leaves `count` of them.
+    pub(super) fn cut(mut self, count: usize, backwards: bool) -> Self {
+        if backwards {
+            self.entries.reverse();
+        }
+        if let Some(next) = self.entries.get(count).map(|entry| entry.position.offset) {
+            self.rest = if backwards { self.rest.start..next + 1 } else { next..self.rest.end };
+            self.left += self.entries.drain(count..).len() as u64;
+        }
+        self
+    }
+
+    /// The page, and each of its batches once.
+    pub(super) fn pack(self) -> (Packed, Vec<Bytes>) {
+        let mut parts: Vec<Bytes> = Vec::new();
+        let mut records = Vec::with_capacity(self.entries.len());
+        for Entry { position, batch, .. } in self.entries {
+            if parts.last().is_none_or(|last| last.as_ptr() != batch.as_ptr()) {
+                parts.push(batch);
+            }
+            records.push((position, parts.len() as u32 - 1));
+        }
+        (Packed { records, rest: self.rest, left: self.left, seen: self.seen }, parts)
+    }
+
+    pub(super) fn unpack(packed: Packed, parts: &[Bytes]) -> Self {
+        let mut unpacker = Unpacker::default();
+        let entries = packed.records.into_iter().filter_map(|(position, part)| {
+            let batch = parts.get(part as usize)?.clone();
+            Some(Entry { position, record: unpacker.record(&batch, position.offset)?, batch })
+        });
+        Self { entries: entries.collect(), rest: packed.rest, left: packed.left, seen: packed.seen }
+    }
+}

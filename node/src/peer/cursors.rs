@@ -1,0 +1,96 @@
+//! What the leader of a log tells operators about its named cursors. Plain data; the answers travel as `Report`s.
+use std::collections::BTreeMap;
+
+use model::{GroupId, TopicId};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::tools::RecordView;
+
+/// Which cursors to report; by default all.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Selection {
+    pub topic: Option<TopicId>,
+    pub name: Option<String>,
+}
+
+/// A log whose leader has a majority. It is reported without cursors too, so that none is missed in silence.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct LedLog {
+    pub log: GroupId,
+    pub cursors: Vec<LogCursor>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct LogCursor {
+    pub name: String,
+    pub rules: BTreeMap<String, String>,
+    /// Only a leader has them.
+    pub figures: Option<CursorFigures>,
+}
+
+/// Where a named cursor stands.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct CursorFigures {
+    /// Messages that are left to hand out; of a compacted topic, an upper bound.
+    pub unread: u64,
+    /// Messages that a consumer has, and has not acknowledged.
+    pub pending: u64,
+    /// The pending messages whose record has left the log.
+    pub pending_without_record: u64,
+    /// Messages that retention or a trim has ever taken before they were handed out.
+    pub lost: u64,
+    /// How often a message has reached the delivery limit.
+    pub dead: u64,
+    /// Dead messages whose dead letter has yet to reach the dead-letter topic.
+    pub dead_waiting: u64,
+    /// Dead messages that a redrive makes unread again.
+    pub revivable: u64,
+    /// Dead messages whose record has left the log, so that only the dead-letter topic can have them.
+    pub dead_without_record: u64,
+    /// The number of consumers that the cursor knows, connected or not.
+    pub consumers: u64,
+    /// The age of the oldest unread or pending message in seconds, or 0. Null if its time could not be read.
+    pub lag_seconds: Option<f64>,
+}
+
+/// A message that a named cursor is not done with.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct CursorMessage {
+    /// The offset of the message's record.
+    pub offset: i64,
+    /// The id of the message in its stream.
+    pub id: String,
+    /// The state of the message in this cursor.
+    pub state: CursorMessageState,
+    /// The consumer that has a pending message.
+    pub consumer: Option<String>,
+    /// How often a pending message was delivered.
+    pub deliveries: Option<u64>,
+    /// When a pending message was last delivered, in ms since 1970.
+    pub delivered_ms: Option<i64>,
+    /// The record with its first 8 headers, each text cut at 160 bytes. Null if it has left the log.
+    pub record: Option<RecordView>,
+}
+
+/// The state of a message in a named cursor.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum CursorMessageState {
+    /// No consumer has the message yet.
+    Unread,
+    /// A consumer has the message, and has not acknowledged it.
+    Pending,
+    /// The message has reached the delivery limit.
+    Dead,
+}
+
+impl CursorMessageState {
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::Unread => "unread",
+            Self::Pending => "pending",
+            Self::Dead => "dead",
+        }
+    }
+}

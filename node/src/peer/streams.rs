@@ -1,0 +1,249 @@
+//! What a gateway asks of a log's leader for readers and named cursors. These travel inside the requests of
+//! `peer::queues`, from storage level 4 on. Invariant: repeating a call after a lost response loses nothing.
+use std::ops::Range;
+
+use model::named::Report;
+use model::stream::{Claimed, ConsumerView, CursorView, Id, Pending, Position, Refusal, StreamView, Terms};
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Call {
+    Describe,
+    /// Answered by a page, whose batches are the parts of the response.
+    Read(Span),
+    /// The records at these ascending offsets, as a page.
+    Fetch(Vec<i64>),
+    /// Answered within a short time, with whether a read or a take of this cursor may find more than it has seen.
+    Wait {
+        cursor: Option<String>,
+        seen: Seen,
+    },
+    Trim(Trim),
+    Remove(Vec<Id>),
+    SetLast(Last),
+    Cursors,
+    Open {
+        name: String,
+        token: u64,
+        from: Start,
+    },
+    Cursor(String, CursorCall),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CursorCall {
+    Describe,
+    /// The consumers whose names follow this one.
+    Consumers {
+        after: Option<String>,
+    },
+    Pending(PendingQuery),
+    Take {
+        take: Take,
+        token: u64,
+    },
+    Claim {
+        claim: Claim,
+        token: u64,
+    },
+    Accept(Vec<Id>),
+    Seek(Start),
+    /// Rules by name and value.
+    Configure(Vec<(String, String)>),
+    AddConsumer(String),
+    RemoveConsumer(String),
+    Revive(u64),
+    /// Closes the cursor, but no successor of its name.
+    Close {
+        born: u64,
+    },
+}
+
+/// A place between two records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Mark {
+    /// Before this offset, or at the nearer end of the log.
+    Offset(i64),
+    /// Before the first record whose id is this one or greater.
+    Id(Id),
+    /// Before the first record of this time or later, in ms since 1970.
+    TimeMs(i64),
+}
+
+/// The records between two marks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Span {
+    pub from: Mark,
+    pub to: Mark,
+    /// The most records of the page. It may have fewer, though more are left.
+    pub count: usize,
+    /// The page begins with the last record.
+    pub backwards: bool,
+    /// The leader asks its quorum first. A reader that would only wait for more can do without.
+    pub confirmed: bool,
+}
+
+/// How far a log was when a read or a take looked at it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Seen {
+    /// The offset of the next record.
+    pub next: i64,
+    /// The Raft index.
+    pub applied: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Trim {
+    pub keep: Keep,
+    /// The trim acts on the log as it was when it ended before this offset.
+    pub as_of: Option<i64>,
+    /// The log start moves to a multiple of this, unless every record goes.
+    pub block: u64,
+    /// The most offsets to trim.
+    pub limit: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Keep {
+    Newest(u64),
+    From(Id),
+}
+
+/// New counters for a stream; see `StreamView`. `id` must not be below the id of a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Last {
+    pub id: Id,
+    pub added: Option<u64>,
+    pub removed: Option<Id>,
+}
+
+/// Where a cursor begins or goes on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Start {
+    /// Behind this id, which may lie beyond the log's end. `read` is `Progress::read`.
+    After {
+        id: Id,
+        read: Option<u64>,
+    },
+    Offset(i64),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PendingQuery {
+    /// Both ends are included.
+    pub from: Id,
+    pub to: Id,
+    pub consumer: Option<String>,
+    pub min_idle_ms: i64,
+    pub count: usize,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Take {
+    pub consumer: String,
+    /// The most messages. The take may give fewer, though more are unread.
+    pub count: usize,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Claim {
+    pub consumer: String,
+    pub of: Claimable,
+    pub terms: Terms,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Claimable {
+    Ids(Vec<Id>),
+    /// Up to `count` messages from the id `from` on, among the next `looks` pending ones.
+    Scan {
+        from: Id,
+        count: usize,
+        looks: usize,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Outcome {
+    Stream(StreamView),
+    /// To Read, Fetch and Take.
+    Page(Packed),
+    Woken(bool),
+    Changed(u64),
+    /// To Cursors, and with one element to a cursor's Describe.
+    Cursors(Report<Vec<CursorView>>),
+    Consumers(Vec<ConsumerView>),
+    Pending(Vec<Pending>),
+    /// With the id at which a scan goes on.
+    Claimed(Claimed, Option<Id>),
+}
+
+/// A page on its way.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Packed {
+    /// Each with the index of the part that holds its batch.
+    pub records: Vec<(Position, u32)>,
+    /// The offsets that the page has left out.
+    pub rest: Range<i64>,
+    /// The most records among them.
+    pub left: u64,
+    pub seen: Seen,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum Unserved {
+    /// Nothing was done, or the outcome is unknown: ask again.
+    #[error("the log's leader is changing")]
+    Again,
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    #[error("the log's leader has {0} cursors already: remove one, or raise limits.cursors_max")]
+    CursorsMax(usize),
+}
+
+impl Call {
+    /// Whether the call names a cursor or a consumer that cannot exist.
+    pub fn has_long_name(&self) -> bool {
+        let (cursor, consumer) = match self {
+            Self::Open { name, .. } | Self::Wait { cursor: Some(name), .. } => (name, None),
+            Self::Cursor(name, call) => (name, call.consumer()),
+            _ => return false,
+        };
+        consumer.into_iter().chain([cursor]).any(|name| name.len() > model::limits::CURSOR_NAME_BYTES_MAX)
+    }
+}
+
+impl CursorCall {
+    fn consumer(&self) -> Option<&String> {
+        match self {
+            Self::Take { take, .. } => Some(&take.consumer),
+            Self::Claim { claim, .. } => Some(&claim.consumer),
+            Self::Pending(query) => query.consumer.as_ref(),
+            Self::AddConsumer(name) | Self::RemoveConsumer(name) => Some(name),
+            _ => None,
+        }
+    }
+}
+
+impl Mark {
+    pub const START: Mark = Mark::Offset(0);
+    pub const END: Mark = Mark::Offset(i64::MAX);
+
+    /// Behind the record with this id.
+    pub fn after(id: Id) -> Mark {
+        id.next().map_or(Mark::END, Mark::Id)
+    }
+}
+
+impl Span {
+    /// Up to `count` records from a mark on, for a reader that waits if there are none.
+    pub fn tail(from: Mark, count: usize) -> Span {
+        Span { from, to: Mark::END, count, backwards: false, confirmed: false }
+    }
+
+    /// The same span for the next page, given the `rest` of the last.
+    #[must_use]
+    pub fn within(self, rest: &Range<i64>) -> Span {
+        Span { from: Mark::Offset(rest.start), to: Mark::Offset(rest.end), confirmed: false, ..self }
+    }
+}

@@ -1,0 +1,82 @@
+//! What the room `cursors` needs to know of exchanges and policies, and the requests that other nodes send it.
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::future::{BoxFuture, ready};
+use model::controller::topology::{Arguments, Queue};
+use model::exchange::Routed;
+use model::{GroupId, NodeId};
+
+use super::Queues;
+use super::headers::MessageHeaders;
+use crate::access::Permit;
+use crate::base::message::{Content, Death, key_text};
+use crate::cursors::Topology;
+use crate::peer::queues::Request;
+use crate::peer::refusal::Refusal;
+
+impl Topology for Queues {
+    fn arguments(&self, queue: &Queue) -> Arguments {
+        self.rules(queue).arguments
+    }
+
+    /// Leaves out the queues that would close a cycle. Empty if the exchange is missing.
+    fn route_letter(&self, queue: &Queue, rules: &Arguments, death: &Death<'_>, content: &Content) -> Vec<Arc<Queue>> {
+        let Some(exchange) = &rules.dead_letter_exchange else { return Vec::new() };
+        let own = content.routing_keys();
+        let own: Vec<_> = own.iter().map(key_text).collect();
+        let keys: Vec<&str> = match &rules.dead_letter_routing_key {
+            Some(key) => vec![key],
+            None => own.iter().map(AsRef::as_ref).collect(),
+        };
+
+        let headers = MessageHeaders(content.properties.read());
+        let route = self.route(&queue.vhost, exchange, &Routed { keys: &keys, headers: &headers, waits: false });
+        let mut targets = route.unwrap_or_default().queues;
+        targets.sort_by_key(|target| target.partition_group);
+        targets.retain(|target| !content.goes_in_a_circle(death, &target.name));
+        targets
+    }
+
+    fn refresh(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async { self.refresh_topology().await.is_ok() })
+    }
+
+    fn delete(&self, queue: Arc<Queue>) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            let deleted = self.delete_this_queue(&Permit::node(queue.clone())).await;
+            if let Err(error) = &deleted {
+                tracing::debug!(queue = queue.name, ?error, "a queue that is over is not deleted yet");
+            }
+            deleted.is_ok()
+        })
+    }
+}
+
+impl Queues {
+    /// Runs the engine's loops until the node stops.
+    pub async fn keep_queues(self) {
+        self.0.cursors.clone().keep(Arc::new(self)).await;
+    }
+
+    /// Serves a request from another node.
+    pub fn serve_queue(
+        &self,
+        from: NodeId,
+        group: GroupId,
+        head: Bytes,
+        parts: Vec<Bytes>,
+    ) -> BoxFuture<'static, Result<(Bytes, Vec<Bytes>), Refusal>> {
+        let response = match Request::decode(&head) {
+            Ok(Request::Reply(secret)) => {
+                Box::pin(ready((self.0.replies.put(secret, parts.into_iter().next()), Vec::new())))
+            }
+            Ok(request) => self.serve_request(from, group, request, parts),
+            Err(error) => return Box::pin(ready(Err(Refusal::failed(error)))),
+        };
+        Box::pin(async move {
+            let (response, parts) = response.await;
+            Ok((response.encode(), parts))
+        })
+    }
+}

@@ -1,0 +1,85 @@
+//! Streams by key, for doors that have no virtual hosts and check Kafka's rights. A key names a stream or a queue of
+//! the virtual host `/`, or else a topic of one partition.
+use model::PartitionIndex;
+use model::controller::security::Resource;
+use model::controller::topology::{DEFAULT_VHOST, NewQueue, NewStream, Origin, QueueSpec, TopologyChange};
+use model::exchange::Args;
+use model::level::Level;
+
+use super::{Queues, TopologyFailure};
+use crate::access::{Action, Caller, Create, Delete, Forbidden, Permit};
+use crate::cluster::random_topic_id;
+use crate::cursors::{Stream, StreamError};
+
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
+pub enum KeyError {
+    #[error("topic {0} has several partitions, or is internal; only a topic of one partition can be used as a stream")]
+    NoStream(String),
+    #[error(transparent)]
+    Forbidden(#[from] Forbidden),
+    #[error(transparent)]
+    Stream(#[from] StreamError),
+    #[error(transparent)]
+    Topology(#[from] TopologyFailure),
+}
+
+impl Queues {
+    /// The stream of a key, for a caller that may do `action` to it. A caller that may not never learns whether the key
+    /// exists.
+    pub fn stream_for<A: Action>(
+        &self,
+        caller: &Caller,
+        action: A,
+        key: &str,
+    ) -> Result<Option<Permit<A, Stream>>, KeyError> {
+        match self.stream(key) {
+            Ok(Some(stream)) => Ok(Some(self.access().authorize(caller, action, stream)?)),
+            absent => {
+                self.access().authorize(caller, action, Resource::topic(key))?;
+                absent.map(|_| None)
+            }
+        }
+    }
+
+    /// The stream of a key, in this node's image.
+    pub fn stream(&self, key: &str) -> Result<Option<Stream>, KeyError> {
+        if let Some(queue) = self.queue(DEFAULT_VHOST, key) {
+            return Ok(Some(Stream::of_queue(queue)));
+        }
+        let image = self.image();
+        let Some(topic) = image.topic(key) else { return Ok(None) };
+        let stream = Stream::of_partition(&image, topic, PartitionIndex(0)).filter(|_| topic.partitions.len() == 1);
+        stream.map(Some).ok_or_else(|| KeyError::NoStream(key.to_owned()))
+    }
+
+    /// The streams and queues of the virtual host `/`, and the other topics of one partition.
+    pub fn streams(&self) -> Vec<Stream> {
+        let image = self.image();
+        let single = image.topics.values().filter(|topic| topic.partitions.len() == 1);
+        let streams = single.filter_map(|topic| Stream::of_partition(&image, topic, PartitionIndex(0)));
+        streams.filter(|stream| stream.queue().vhost == DEFAULT_VHOST).collect()
+    }
+
+    /// Creates a stream, unless the key names something already.
+    pub async fn create_stream(&self, caller: &Caller, key: &str) -> Result<(), KeyError> {
+        self.access().authorize(caller, Create, Resource::topic(key))?;
+        self.0.cluster.require(Level::V4).await.map_err(StreamError::Level)?;
+
+        let declared = Args::from([("x-queue-type".to_owned(), model::exchange::ArgValue::text("stream"))]);
+        let spec = QueueSpec { durable: true, ..QueueSpec::parse(declared.clone()).map_err(TopologyFailure::Refused)? };
+        let queue = NewQueue { name: key.to_owned(), spec, topic: random_topic_id(), server_named: false };
+        let new = NewStream { queue, declared, origin: Origin::Redis, may_take_topic: false };
+        match self.change_topology(&Caller::owner(), DEFAULT_VHOST, TopologyChange::DeclareStream(new)).await {
+            Err(TopologyFailure::Refused(_)) if !matches!(self.stream(key), Ok(None)) => Ok(()),
+            created => Ok(created?),
+        }
+    }
+
+    /// Deletes a stream with its topic and its cursors, but not a later one of the same name.
+    pub async fn delete_stream(&self, stream: &Permit<Delete, Stream>) -> Result<(), KeyError> {
+        if !stream.queue().is_own_stream() {
+            return Err(StreamError::Refused(model::stream::Refusal::NotOwnTopic).into());
+        }
+        Ok(self.delete_this_queue(&Permit::node(stream.queue().clone())).await?)
+    }
+}

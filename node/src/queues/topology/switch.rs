@@ -1,0 +1,68 @@
+//! The cluster's switch for streams, and the words for queues that have the type `stream` without being one.
+
+use model::controller::Command;
+use model::controller::topology::{Queue, StreamSwitch};
+use model::named::Named;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::access::{Caller, Run};
+use crate::cluster::{NotSet, outcome};
+use crate::queues::Queues;
+
+/// What an operator is told about a queue of the kind [`QueueKind::StreamInNameOnly`].
+pub const STREAM_IN_NAME_ONLY: &str = "the type stream makes an ordinary queue while streams are off, so consumers \
+    compete and x-stream-offset and x-max-age have no effect; queues declared after `flotilla cluster streams on` are \
+    streams";
+
+/// The cluster's switch for streams.
+#[derive(Clone, Copy, Debug, Deserialize, Serialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Streams {
+    /// Whether a new queue of the type `stream` is a stream. Existing queues and streams stay what they are.
+    pub enabled: bool,
+}
+
+/// How a queue delivers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum QueueKind {
+    /// Consumers compete for the messages, and settle them.
+    #[default]
+    Queue,
+    /// Each consumer reads from an offset of its own. The ready messages are those that the stream retains.
+    Stream,
+    /// An ordinary queue of the type `stream`, which was declared while streams were off.
+    StreamInNameOnly,
+}
+
+impl QueueKind {
+    pub fn of(queue: &Queue) -> Self {
+        if queue.is_stream() {
+            Self::Stream
+        } else if queue.is_stream_in_name_only() {
+            Self::StreamInNameOnly
+        } else {
+            Self::Queue
+        }
+    }
+}
+
+impl Queues {
+    pub async fn switch_streams(&self, caller: &Caller, wanted: Streams) -> Result<(), NotSet> {
+        let command = Command::SwitchStreams(Named(StreamSwitch { enabled: wanted.enabled }));
+        let reply = self.0.cluster.control(self.access().authorize(caller, Run, command)?).await?;
+        for result in outcome::each(reply.outcome)? {
+            result?;
+        }
+        self.0.cluster.spread(reply.version).await;
+        Ok(())
+    }
+
+    /// Logs once in a while that a client may take this queue for a stream, if it is none.
+    pub fn warn_unless_stream(&self, queue: &Queue) {
+        if queue.is_stream_in_name_only() && self.0.mistaken_streams.count("").is_some() {
+            tracing::warn!(vhost = queue.vhost, queue = queue.name, "{STREAM_IN_NAME_ONLY}");
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! Hands each command to the function that carries it out, and knows its reply when its key or group does not exist.
+pub mod append;
+mod claims;
+mod cluster;
+mod groups;
+mod inspect;
+mod keys;
+mod range;
+mod read;
+mod server;
+mod session;
+mod table;
+
+use futures::FutureExt;
+use futures::future::{BoxFuture, ready};
+use wire::resp::{Command, Reply, Verb, shown, slot};
+
+use super::client::Client;
+use super::failure::{Failure, Result};
+use super::words::Words;
+
+/// The result of a command that has sent its reply piece by piece.
+pub const SENT: Reply = Reply::Encoded(Vec::new());
+
+/// The number of `words` fits the table.
+pub fn run<'a>(
+    client: &'a Client,
+    command: &Command,
+    words: Words<'a>,
+    may_block: bool,
+) -> BoxFuture<'a, Result<Reply>> {
+    match command.verb {
+        Verb::XAdd => append::add(client, words).boxed(),
+        Verb::XTrim => append::trim(client, words).boxed(),
+        Verb::XDel => append::delete(client, words).boxed(),
+        Verb::XSetId => append::set_id(client, words).boxed(),
+        Verb::XRange | Verb::XRevRange => range::range(client, words, command.verb == Verb::XRevRange).boxed(),
+        Verb::XRead | Verb::XReadGroup => read::read(client, words, command.verb, may_block).boxed(),
+
+        Verb::XGroupCreate => groups::create(client, words).boxed(),
+        Verb::XGroupSetId => groups::set_id(client, words).boxed(),
+        Verb::XGroupDestroy => groups::destroy(client, words).boxed(),
+        Verb::XGroupCreateConsumer => groups::create_consumer(client, words).boxed(),
+        Verb::XGroupDelConsumer => groups::delete_consumer(client, words).boxed(),
+        Verb::XAck => groups::acknowledge(client, words).boxed(),
+        Verb::XPending => claims::pending(client, words).boxed(),
+        Verb::XClaim => claims::claim(client, words).boxed(),
+        Verb::XAutoClaim => claims::auto_claim(client, words).boxed(),
+
+        Verb::XLen => inspect::length(client, words).boxed(),
+        Verb::XInfoStream => inspect::stream(client, words).boxed(),
+        Verb::XInfoGroups => inspect::groups(client, words).boxed(),
+        Verb::XInfoConsumers => inspect::consumers(client, words).boxed(),
+
+        Verb::Del | Verb::Unlink => keys::delete(client, words).boxed(),
+        Verb::FlushAll | Verb::FlushDb => keys::flush(client, words).boxed(),
+        Verb::Hello => session::hello(client, words).boxed(),
+        Verb::Auth => session::auth(client, words).boxed(),
+        _ => ready(run_here(client, command, words)).boxed(),
+    }
+}
+
+/// The commands that this node answers by itself.
+fn run_here(client: &Client, command: &Command, mut words: Words<'_>) -> Result<Reply> {
+    Ok(match command.verb {
+        Verb::Exists => keys::count(client, words)?.into(),
+        Verb::Type => Reply::Status(if keys::count(client, words)? > 0 { "stream" } else { "none" }),
+        // No key expires.
+        Verb::Ttl | Verb::PTtl => Reply::Integer(if keys::count(client, words)? > 0 { -1 } else { -2 }),
+        Verb::Persist => keys::count(client, words).map(|_| Reply::Integer(0))?,
+        Verb::Scan => keys::scan(client, words)?,
+        Verb::Keys => Reply::array(keys::matching(client, words.name()?)?),
+        Verb::DbSize => keys::matching(client, "*")?.len().into(),
+        Verb::FunctionFlush => keys::may_flush(client, words).map(|()| Reply::OK)?,
+
+        Verb::Ping => session::ping(words)?,
+        Verb::Echo => words.word()?.clone().into(),
+        Verb::Select if words.integer()? == 0 => Reply::OK,
+        Verb::Select => return Err(Failure::err("DB index is out of range")),
+        Verb::Reset => {
+            client.reset();
+            Reply::Status("RESET")
+        }
+        Verb::ClientSetName => session::set_name(client, words.word()?).map(|()| Reply::OK)?,
+        Verb::ClientGetName => client.name.lock().clone().into(),
+        Verb::ClientId => client.id.into(),
+        Verb::ClientSetInfo | Verb::ClientNoEvict | Verb::ClientNoTouch => Reply::OK,
+        Verb::Quit | Verb::ReadOnly | Verb::ReadWrite => Reply::OK,
+        Verb::Exec | Verb::Discard => return Err(Failure::err(command.name.to_uppercase() + " without MULTI")),
+
+        Verb::Info => server::info(client, words),
+        Verb::ConfigGet => server::config_get(client, words)?,
+        Verb::ConfigSet => server::config_set(client, words)?,
+        Verb::ConfigResetStat => server::reset_stats(client)?,
+        Verb::Command | Verb::CommandInfo => table::info(words),
+        Verb::CommandCount => table::names().len().into(),
+        Verb::CommandGetKeys => table::keys(words)?,
+        Verb::CommandDocs => Reply::Map(Vec::new()),
+        Verb::XGroupHelp | Verb::XInfoHelp => table::help(command),
+
+        Verb::ClusterSlots => cluster::slots(client),
+        Verb::ClusterShards => cluster::shards(client),
+        Verb::ClusterNodes => cluster::nodes(client),
+        Verb::ClusterInfo => cluster::info(client),
+        Verb::ClusterMyId => cluster::name(client.node_id()).into(),
+        Verb::ClusterKeySlot => Reply::Integer(slot(words.word()?).into()),
+        _ => return Err(Failure::err(command.name.to_uppercase() + " is not supported")),
+    })
+}
+
+/// The result of a command that has met `NoKey` or `NoGroup`. Its arguments begin with the key and the group.
+pub fn absent(verb: Verb, words: Words<'_>, failure: &Failure) -> Result<Reply> {
+    let [key, group] = [0, 1].map(|index| words.0.get(index).map(|word| shown(word)).unwrap_or_default());
+    let has_key = *failure == Failure::NoGroup;
+    Err(match verb {
+        Verb::XLen | Verb::XDel | Verb::XTrim | Verb::XAck => return Ok(Reply::Integer(0)),
+        Verb::XGroupDestroy if has_key => return Ok(Reply::Integer(0)),
+        Verb::XRange | Verb::XRevRange => return Ok(Reply::ArrayOf(0)),
+
+        Verb::XPending | Verb::XClaim | Verb::XAutoClaim => {
+            Failure::Refused(format!("NOGROUP No such key '{key}' or consumer group '{group}'"))
+        }
+        _ if has_key => Failure::Refused(format!("NOGROUP No such consumer group '{group}' for key name '{key}'")),
+        Verb::XGroupCreate
+        | Verb::XGroupSetId
+        | Verb::XGroupDestroy
+        | Verb::XGroupCreateConsumer
+        | Verb::XGroupDelConsumer => {
+            Failure::err("The XGROUP subcommand requires the key to exist. CREATE makes an empty stream with MKSTREAM.")
+        }
+        _ => Failure::NoKey,
+    })
+}

@@ -1,0 +1,34 @@
+//! S22: once a group's acknowledgement is confirmed, no later request gets the entry, whatever fails.
+
+use crate::history::History;
+use crate::history::streams::Delivery;
+
+pub fn check(history: &History) -> Vec<String> {
+    let log = &history.streams.stream;
+    let mut violations = Vec::new();
+    for done in log.acknowledgements.iter().filter(|done| log.entries[done.number].ids.len() == 1) {
+        let Some(confirmed) = done.confirmed else { continue };
+        let is_again = |one: &&Delivery| one.number == done.number && one.group == done.group && one.asked > confirmed;
+        violations.extend(log.deliveries.iter().find(is_again).map(|again| format!("{done:?}, but then {again:?}")));
+    }
+    violations
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::checker::sample::{acknowledgement, delivery, stream};
+    use crate::history::streams::{KEYED, LIMITED};
+
+    #[test]
+    fn a_delivery_after_a_confirmed_acknowledgement_is_seen() {
+        let mut history = stream(1);
+        history.streams.stream.acknowledgements.push(acknowledgement(LIMITED, 0, 5));
+        history.streams.stream.deliveries = vec![delivery(LIMITED, 0, 4), delivery(KEYED, 0, 6)];
+        assert!(check(&history).is_empty());
+        history.streams.stream.deliveries.push(delivery(LIMITED, 0, 6));
+        assert_eq!(check(&history).len(), 1);
+        history.streams.stream.acknowledgements[0].confirmed = None;
+        assert!(check(&history).is_empty(), "the acknowledgement may be lost");
+    }
+}

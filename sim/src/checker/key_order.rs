@@ -1,0 +1,50 @@
+//! S23: the messages of a key start in order, one at a time, in a queue and in a group. No consumer gets a message
+//! before each earlier one of its key is acknowledged or deleted, and no later leader goes back to the earlier one.
+
+use crate::history::History;
+use crate::history::streams::{Delivery, KEYED, Log};
+
+pub fn check(history: &History) -> Vec<String> {
+    let logs = [&history.streams.stream, &history.streams.queue];
+    logs.into_iter().filter_map(overtaking).collect()
+}
+
+fn overtaking(log: &Log) -> Option<String> {
+    let deliveries: Vec<&Delivery> = log.deliveries.iter().filter(|delivery| delivery.group == KEYED).collect();
+    for later in &deliveries {
+        let entry = &log.entries[later.number];
+        let is_earlier = |number: usize| {
+            let other = &log.entries[number];
+            other.key == entry.key && other.is_stored_by(entry.sent)
+        };
+
+        let is_open = |number| !log.is_done(KEYED, number, later.at) && !log.may_be_gone(number, later.at);
+        if let Some(open) = log.confirmed().find(|number| is_earlier(*number) && is_open(*number)) {
+            return Some(format!("{later:?}, while message {open} of its key is not acknowledged"));
+        }
+        if let Some(again) = deliveries.iter().find(|one| one.asked > later.at && is_earlier(one.number)) {
+            return Some(format!("{later:?}, and then an earlier message of its key: {again:?}"));
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::checker::sample::{acknowledgement, delivery, stream};
+
+    #[test]
+    fn a_message_that_overtakes_its_key_is_seen() {
+        let mut history = stream(2);
+        history.streams.stream.deliveries = vec![delivery(KEYED, 0, 3), delivery(KEYED, 1, 5)];
+        assert_eq!(check(&history).len(), 1, "two at a time");
+        history.streams.stream.acknowledgements.push(acknowledgement(KEYED, 0, 4));
+        assert!(check(&history).is_empty());
+
+        history.streams.stream.deliveries.push(delivery(KEYED, 0, 6));
+        assert_eq!(check(&history).len(), 1, "the first comes again");
+        history.streams.stream.entries[1].key = 1;
+        assert!(check(&history).is_empty());
+    }
+}

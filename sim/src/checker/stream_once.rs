@@ -1,0 +1,54 @@
+//! S21: a confirmed entry is stored once and stays until a limit or a removal deletes it, though gateways resend it and
+//! clients do with IDMP. An entry whose id was refused is not stored, and a dead entry has one dead letter.
+//! A leader knows a gateway's resend by the first copy, so a deleted copy excuses a second. IDMP keys expire by the
+//! leader's clock, so a clock's jump excuses a client's repeat.
+
+use std::time::Duration;
+
+use crate::history::History;
+
+pub fn check(history: &History) -> Vec<String> {
+    let (streams, log) = (&history.streams, &history.streams.stream);
+    let mut violations = Vec::new();
+    for (number, entry) in log.entries.iter().enumerate() {
+        let answered = entry.confirmed.or(entry.refused).unwrap_or(Duration::MAX);
+        let may_expire = entry.is_repeated && history.queues.troubles.may_change_clocks(Duration::ZERO, answered);
+        let may_double = may_expire || log.may_be_gone(number, answered);
+        if entry.ids.len() > usize::from(entry.refused.is_none()) && !may_double {
+            violations.push(format!("entry {number} is stored too often: {entry:?}"));
+        }
+
+        let is_lost = streams.remaining.as_ref().is_some_and(|remaining| !remaining.contains(&number));
+        if entry.confirmed.is_some() && is_lost && !log.may_be_gone(number, Duration::MAX) {
+            violations.push(format!("entry {number} is lost: {entry:?}"));
+        }
+
+        let letters = streams.dead.iter().filter(|dead| **dead == number).count();
+        if letters > 1 && !may_double {
+            violations.push(format!("entry {number} has {letters} dead letters"));
+        }
+    }
+    violations
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::checker::sample::{at, id, stream};
+
+    #[test]
+    fn doubled_lost_and_refused_entries_are_seen() {
+        let mut history = stream(4);
+        history.streams.dead = vec![3];
+        assert!(check(&history).is_empty());
+
+        history.streams.stream.entries[0].ids.insert(id(9));
+        history.streams.stream.entries[1].refused = Some(at(1));
+        history.streams.remaining = Some(vec![0, 1, 3]);
+        history.streams.dead.push(3);
+        assert_eq!(check(&history).len(), 4);
+
+        history.streams.stream.entries[2].removed = Some(at(8));
+        assert_eq!(check(&history).len(), 3, "a removed entry is not lost");
+    }
+}

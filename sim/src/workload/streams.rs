@@ -1,0 +1,146 @@
+//! The workload of streams, over the Redis door: two writers, a reader, a group with a delivery limit and dead letters,
+//! a group that is ordered by key, a group that nobody reads, and two that come and go. The seed picks the stream's
+//! limit. On a cluster that begins with an older release, the clients wait until the upgrade is finalized.
+
+mod client;
+mod consume;
+mod write;
+
+use std::time::Duration;
+
+use futures::future::{FutureExt, join_all};
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt};
+use tokio::time::timeout;
+
+use super::{SharedHistory, admin, now, probes};
+use crate::checker::streams_drain;
+use crate::history::streams::{KEYED, LIMITED};
+use crate::plan::{ADMIN_PORT, NODES, is_closed};
+use client::Client;
+
+const STREAM: &str = "events";
+const DEAD_LETTERS: &str = "rejects";
+const KEYS: u32 = 6;
+/// When the writers end, and when the clients stop waiting for the groups to finish.
+const UNTIL: Duration = Duration::from_secs(31);
+const GIVE_UP: Duration = Duration::from_secs(46);
+/// Each limit is twice as much as these entries need, since a duplicate takes bytes too.
+const SPARED: usize = 12;
+const PADDING_BYTES: usize = 400;
+const RETENTION_BYTES: usize = 13 << 10;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Limit {
+    None,
+    /// `MAXLEN` in every XADD.
+    Length,
+    /// `retention.bytes` of the stream's topic.
+    Bytes,
+}
+
+/// Whether the run of `seed` has streams: every second one that has `probes`, unless it requires logins.
+pub fn is_enabled(seed: u64) -> bool {
+    seed % 6 == 1 && !is_closed(seed)
+}
+
+pub async fn run(seed: u64, history: SharedHistory) {
+    let limit = [Limit::None, Limit::Length, Limit::Bytes, Limit::None][(seed / 6 % 4) as usize];
+    history.borrow_mut().streams.stream.spared = (limit != Limit::None).then_some(SPARED);
+    history.borrow_mut().streams.is_played = true;
+    let _judged_by_the_checkers = timeout(GIVE_UP.saturating_sub(now()), Box::pin(play(seed, limit, history))).await;
+}
+
+async fn play(seed: u64, limit: Limit, history: SharedHistory) {
+    let mut rng = SmallRng::seed_from_u64(seed ^ 0x57E4);
+    let of_queue = SmallRng::seed_from_u64(rng.random());
+    let mut client = || Client::new(history.clone(), SmallRng::seed_from_u64(rng.random()));
+    if !prepare(client(), limit).await {
+        history.borrow_mut().streams.is_played = false;
+        return;
+    }
+    history.borrow_mut().tell(now(), format!("the stream exists, with the limit {limit:?}"));
+
+    let mut endless = vec![
+        consume::read(client()).boxed_local(),
+        consume::replace([client(), client(), client()]).boxed_local(),
+        probes::ordered::run(history.clone(), of_queue).boxed_local(),
+    ];
+    endless.extend([LIMITED, LIMITED, KEYED, KEYED].map(|group| consume::consume(client(), group).boxed_local()));
+    let finishing = async {
+        join_all([client(), client()].map(|writer| write::run(writer, limit))).await;
+        drain(client()).await;
+    };
+    tokio::select! {
+        biased;
+        () = finishing => history.borrow_mut().tell(now(), "every group of the stream has finished"),
+        _ = join_all(endless) => {}
+    }
+}
+
+/// Returns false if the upgrade is never finalized, as when a node is lost before it.
+async fn prepare(mut client: Client, limit: Limit) -> bool {
+    admin::create(NODES, DEAD_LETTERS, 1, &[("retention.ms", "-1".to_owned())]).await;
+    for group in [LIMITED, KEYED, "abandoned"] {
+        let create = format!("XGROUP CREATE {STREAM} {group} 0 MKSTREAM");
+        while let Err(error) = client.call(&create).await
+            && !error.starts_with("BUSYGROUP")
+        {
+            if now() >= UNTIL && error.contains("finalize") {
+                return false;
+            }
+            client.pause(100..300).await;
+        }
+    }
+
+    let mut configs = vec![("segment.bytes", "4096".to_owned())];
+    if limit == Limit::Bytes {
+        configs.push(("retention.bytes", RETENTION_BYTES.to_string()));
+    }
+    admin::configure_topic(NODES, STREAM, &configs).await;
+
+    let limited = serde_json::json!({"delivery.limit": "2", "dead.letter.topic": DEAD_LETTERS});
+    for (group, rules) in [(LIMITED, limited), (KEYED, serde_json::json!({"ordered.by": "header:lane"}))] {
+        let patience = Duration::from_secs(3);
+        while !matches!(timeout(patience, set_rules(&mut client, group, &rules)).await, Ok(Ok(true))) {
+            client.pause(100..300).await;
+        }
+    }
+    true
+}
+
+/// Returns whether the admin port confirms the rules.
+async fn set_rules(client: &mut Client, group: &str, rules: &serde_json::Value) -> std::io::Result<bool> {
+    let body = serde_json::json!({"set": rules}).to_string();
+    let request = format!(
+        "POST /v1/cursors/{STREAM}/{group}/rules HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n\
+         Content-Length: {}\r\n\r\n{body}",
+        body.len()
+    );
+    let mut connection = client.connect(ADMIN_PORT).await?;
+    connection.write_all(request.as_bytes()).await?;
+
+    let mut status = String::new();
+    connection.read_line(&mut status).await?;
+    Ok(status.starts_with("HTTP/1.1 2"))
+}
+
+/// Reads the stream and its dead letters until nothing is left to do.
+async fn drain(mut client: Client) {
+    let numbers = |entries: Vec<_>| entries.into_iter().map(|(_, number)| number).collect::<Vec<usize>>();
+    loop {
+        client.pause(500..700).await;
+        let Ok(remaining) = client.entries(&format!("XRANGE {STREAM} - +")).await else { continue };
+        let Ok(dead) = client.call(&format!("XRANGE {DEAD_LETTERS} - +")).await else { continue };
+
+        let mut history = client.history.borrow_mut();
+        history.streams.remaining = Some(numbers(remaining));
+        history.streams.dead = numbers(dead.entries());
+        if streams_drain::check(&history).is_empty() {
+            let dead = history.streams.dead.len();
+            (0..dead).for_each(|_| history.count("entries dead-lettered"));
+            return;
+        }
+    }
+}

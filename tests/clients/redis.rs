@@ -1,0 +1,44 @@
+//! Redis' clients against the Redis port, beside Kafka's and AMQP's, and while the leader of their stream is killed.
+
+use harness::program::{Program, field};
+use harness::{Cluster, Options, repository};
+
+use crate::{all_pass_on, assert_all_pass, runner, turn};
+
+fn with_hasty_retention() -> Options {
+    Options { redis: true, settings: &["storage.retention_check=200ms"], ..Options::default() }
+}
+
+#[test]
+fn redis_py_and_redis_cli_work_with_streams_and_go_on_after_a_kill() {
+    let _turn = turn();
+    let mut cluster = Cluster::start(with_hasty_retention());
+    assert_all_pass(&cluster, &["--streams", "redis-py", "redis-cli", "redis-doors"]);
+
+    let failover = repository().join("tests/clients/python/redis_failover.py");
+    let mut clients = Program::start(runner(&cluster, &["--python"]).arg(failover));
+    let leader = clients.line().expect("the clients work");
+    cluster.kill(field(&leader, "leader=").parse().expect("a node"));
+    assert_eq!(clients.ask("killed"), "ok");
+    clients.finish();
+    cluster.stop();
+}
+
+#[test]
+#[ignore = "test-all: needs go and node"]
+fn every_other_client_works_with_streams() {
+    all_pass_on(Options { redis: true, ..Options::default() }, &["--except", "redis-py redis-cli", "--streams"]);
+}
+
+#[test]
+#[ignore = "test-long: slow"]
+fn reads_and_groups_cross_the_gaps_that_xdel_and_compaction_leave() {
+    all_pass_on(with_hasty_retention(), &["--streams", "redis-gaps"]);
+}
+
+#[test]
+#[ignore = "test-long: slow"]
+fn the_bounds_of_groups_are_refused_in_words_and_a_full_group_drains() {
+    let options = Options { nodes: 1, redis: true, settings: &["limits.cursors_max=1030"], ..Options::default() };
+    all_pass_on(options, &["--streams", "redis-bounds"]);
+}

@@ -1,0 +1,106 @@
+//! Logins, TLS and revocations at the Redis port, as redis-cli sees them. `rights.txt` has what each command needs.
+
+use std::process::Command;
+
+use harness::Servers;
+use harness::program::Program;
+use harness::redis::{cli, send};
+use serde_json::Value;
+
+use crate::site::{OWNER, Site, password_of};
+use crate::{assert_has, until};
+
+/// One node with a Redis port, which is ready.
+pub fn site(settings: &[&str]) -> Site {
+    let mut site = Site { servers: Servers::new(1, settings).with_redis() };
+    site.restart();
+    site
+}
+
+/// redis-cli, which logs in with the user's usual password.
+pub fn cli_of(site: &Site, user: &str) -> Command {
+    let mut command = cli(site.node().redis());
+    command.args(["--user", user, "--pass", &password_of(user)]);
+    command
+}
+
+/// The names of all commands and subcommands that the node serves, in upper case.
+pub fn commands(site: &Site) -> Vec<String> {
+    let table: Vec<Value> = serde_json::from_str(&send(cli_of(site, "none").arg("--json"), "COMMAND")).expect("JSON");
+    let subcommands = table.iter().flat_map(|row| row[9].as_array().expect("a list of subcommands"));
+    let name = |row: &Value| row[0].as_str().expect("a name").to_uppercase().replace('|', " ");
+    table.iter().chain(subcommands).map(name).collect()
+}
+
+#[test]
+fn the_redis_port_obeys_the_switches_for_logins_and_tls() {
+    let site = site(&[]);
+    let ca = site.init_tls();
+    site.add_user("ann", "none");
+    site.add_user("default", "none");
+    let stranger = |commands: &str| send(&mut cli(site.node().redis()), commands);
+
+    assert_eq!(stranger("XLEN feed"), "(integer) 0\n");
+    assert_has(&stranger("FLUSHALL"), "flushing is turned off");
+    for switch in ["tls", "login"] {
+        let listed = site.fails(&format!("{switch} require --dry-run {OWNER}"));
+        assert_has(&listed, "ANONYMOUS from 127.0.0.1, at the redis port of node 1");
+    }
+
+    site.as_owner("login require --force");
+    let refused = stranger("XLEN feed; HELLO 3; AUTH ann wrong; KEYS *");
+    let codes: Vec<&str> =
+        refused.lines().filter_map(|line| line.strip_prefix("(error) ")?.split(' ').next()).collect();
+    assert_eq!(codes, ["NOAUTH", "NOAUTH", "WRONGPASS", "NOAUTH"], "{refused}");
+    for login in ["AUTH ann password-of-ann", "HELLO 3 AUTH ann password-of-ann", "AUTH password-of-default"] {
+        assert_has(&stranger(&format!("{login}; XLEN feed")), "(integer) 0");
+    }
+    assert_has(&stranger("AUTH ann password-of-ann; RESET; XLEN feed"), "NOAUTH");
+
+    // Only a user may send long commands.
+    for long in [format!("EXISTS{}", " feed".repeat(10)), format!("ECHO {}", "x".repeat(16 * 1024 + 1))] {
+        assert_has(&stranger(&long), "Protocol error");
+        assert!(!send(&mut cli_of(&site, "ann"), &long).contains("error"));
+    }
+
+    let encrypted = || send(cli_of(&site, "ann").arg("--tls").arg("--cacert").arg(&ca), "XLEN feed");
+    assert_eq!(encrypted(), "(integer) 0\n");
+    site.as_owner("tls require --force");
+    assert_eq!(encrypted(), "(integer) 0\n");
+    assert!(!send(&mut cli_of(&site, "ann"), "XLEN feed").contains("(integer)"));
+    assert_has(&site.audit(), "door=\"redis\"");
+}
+
+#[test]
+fn a_revocation_ends_blocked_reads_and_refuses_queued_commands() {
+    let site = site(&[]);
+    site.add_user("ann", "none");
+    site.add_user("bob", "admin");
+    site.as_owner("acl allow ann read,write --topic feed --group workers");
+    site.as_owner("acl mode closed");
+    let as_bob = |commands: &str| send(&mut cli_of(&site, "bob"), commands);
+    assert_eq!(as_bob("XGROUP CREATE feed workers 0 MKSTREAM"), "OK\n");
+
+    let mut writer = Program::start(&mut cli_of(&site, "ann"));
+    assert_eq!([writer.ask("MULTI"), writer.ask("XADD feed * a 1")], ["OK", "QUEUED"]);
+
+    std::thread::scope(|scope| {
+        let block = |read: &'static str| {
+            let mut reader = cli_of(&site, "ann");
+            scope.spawn(move || send(&mut reader, read))
+        };
+        let of_group = block("XREADGROUP GROUP workers ann BLOCK 0 STREAMS feed >");
+        let of_stream = block("XREAD BLOCK 0 STREAMS feed $");
+        until("both reads are blocked", || as_bob("INFO clients").contains("blocked_clients:2"));
+
+        site.as_owner("acl rm ann read --group workers");
+        assert_has(&of_group.join().expect("a thread"), "NOPERM");
+        assert!(!of_stream.is_finished());
+        site.as_owner("acl rm ann read,write --topic feed");
+        assert_has(&of_stream.join().expect("a thread"), "NOPERM");
+    });
+
+    assert_has(&writer.ask("EXEC"), "NOPERM");
+    assert_eq!(as_bob("XLEN feed; DEL feed"), "(integer) 0\n(integer) 1\n");
+    assert_has(&site.audit(), "door=\"redis\" action=DEL feed");
+}
