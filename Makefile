@@ -5,7 +5,7 @@ TARGET = $(or $(CARGO_TARGET_DIR),target)
 # `sim` is built by itself: cargo unifies features across a workspace build, and the simulation must not link RocksDB.
 PRODUCT = --workspace --exclude sim
 
-.PHONY: dev build package image manifests release check unit test test-rest test-all test-long verify fix bench bench-growth bench-order bench-rules bench-peers sim sim-seed sim-shrink bootstrap sim-mutants
+.PHONY: dev build package image manifests release check unit test test-rest test-all test-long verify fix bench bench-embedded bench-growth bench-order bench-rules bench-peers sim sim-seed sim-shrink bootstrap sim-mutants
 
 # Cargo would compile RocksDB too, but without showing progress.
 bootstrap:
@@ -43,13 +43,13 @@ manifests:
 # The formatter, the linters and the laws of tests/tidy. Changes nothing.
 check: bootstrap
 	@deploy/bootstrap check
-	shellcheck tests/clients/login.sh tests/clients/redis-cli.sh $$(grep -rlE '^#!.*sh$$' deploy .ci tests/manual)
+	shellcheck tests/clients/login.sh tests/clients/redis-cli.sh node/embedded/tests/outside/run $$(grep -rlE '^#!.*sh$$' deploy .ci tests/manual)
 	pyflakes3 tests/bench-rules tests/deploy tests/manual tests/security tests/baseline/client tests/clients/python/login.py tests/clients/python/rights.py \
 	  tests/bench-growth tests/bench-peers/run tests/bench-peers/*.py tests/clients/python/redis_*.py tests/clients/python/order_*.py tests/clients/python/pika_streams.py
 	tests/manual/vet
 	cargo fmt --all --check
 	@cargo clippy --locked $(PRODUCT) --all-targets -- -D warnings
-	cargo clippy --locked -p sim --all-targets -- -D warnings
+	cargo clippy --locked -p sim -p flotilla-embedded --no-default-features --features flotilla-embedded/temporary --all-targets -- -D warnings
 	tests/console/run --lint
 	cargo test --locked --quiet $(PRODUCT) --test tidy
 
@@ -78,6 +78,13 @@ fix:
 
 bench: build
 	@$(TARGET)/release/flotilla bench produce --dev --seconds 10 --batch 16KiB --acks all -o json
+
+# The library beside a tokio channel and apalis. With `node/default`, its crates are those that `make build` has compiled.
+APALIS = --locked --quiet --release --manifest-path tests/bench-peers/embedded/Cargo.toml --target-dir $(TARGET)/apalis
+bench-embedded: build
+	@cargo build $(APALIS)
+	@cargo bench --locked --quiet -p flotilla-embedded --features node/default --bench speed
+	@cargo run $(APALIS)
 
 # What one operation costs at two sizes, ten times apart; fails where that cost grows. ARGS=--help names the cases.
 bench-growth: build

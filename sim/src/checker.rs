@@ -22,6 +22,9 @@ pub mod group_owners;
 pub mod groups_settle;
 pub mod key_order;
 pub mod leader_per_term;
+pub mod library_cancels;
+pub mod library_finishes;
+pub mod library_once;
 pub mod log_start_allowed;
 pub mod members_intersect;
 pub mod metadata_linearizable;
@@ -87,6 +90,7 @@ pub const ALL: &[Checker] = &[
     ("S9 SettledStays", queue_settled::check),
     ("S9 SurplusOnly", queue_bytes::check),
     ("S9 UnconfirmedArrive", queue_unconfirmed::check),
+    ("S9 JobsOnce", library_once::check),
     ("S10 HungUnfed", queue_hung::check),
     ("S10 ActiveStays", queue_active::check),
     ("S10 CountsKnown", queue_counts::check),
@@ -104,10 +108,12 @@ pub const ALL: &[Checker] = &[
     ("S22 AcceptedStays", cursor_settled::check),
     ("S22 OwnersKnow", cursor_owners::check),
     ("S23 KeysInOrder", key_order::check),
+    ("S23 HandlersEnd", library_cancels::check),
     ("L1 WorksAfterHealing", works_after_healing::fresh_writes),
     ("L2 OperationsEnd", operations_end::check),
     ("L5 GroupsSettle", groups_settle::check),
     ("L7 QueuesDrain", queues_drain::check),
+    ("L7 JobsFinish", library_finishes::check),
     ("L9 AllowedAdmitted", allowed_admitted::check),
     ("L10 StreamsDrain", streams_drain::check),
 ];

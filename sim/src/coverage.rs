@@ -47,6 +47,7 @@ pub const SOMETIMES: &[&str] = &[
     "entries dead-lettered",
     "former password refused",
     "group leader died between join and sync",
+    "job of the library dead-lettered",
     "leader after all nodes were down",
     "leader after all nodes lost power",
     "leader replaced before its lease was over",

@@ -3,6 +3,7 @@
 //! The `Debug` text of events enters the hash, so renaming their types or fields changes the hash of a seed.
 
 pub mod groups;
+pub mod library;
 pub mod logins;
 pub mod operation;
 pub mod probes;

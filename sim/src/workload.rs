@@ -6,6 +6,7 @@
 pub mod admin;
 pub mod client;
 pub mod groups;
+pub mod library;
 pub mod logins;
 pub mod loose;
 pub mod monitor;
@@ -87,6 +88,9 @@ pub async fn run(seed: u64, nodes: u32, history: SharedHistory) -> turmoil::Resu
     let mut rng = SmallRng::seed_from_u64(seed ^ 0xC11E);
     if !with_queues {
         probes::spawn(nodes, &history, &mut rng, &mut tasks).await;
+    }
+    if library::is_enabled(seed) {
+        tasks.spawn_local(library::run(seed, history.clone()));
     }
     for number in 0..PRODUCERS {
         let history = history.clone();

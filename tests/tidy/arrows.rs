@@ -11,7 +11,8 @@ const CRATES: &[(&str, &[&str])] = &[
     ("storage", &["model"]),
     ("raft", &["model", "storage"]),
     ("node", &["model", "wire", "storage", "raft"]),
-    ("sim", &["model", "wire", "storage", "raft", "node"]),
+    ("node/embedded", &["model", "wire", "storage", "node"]),
+    ("sim", &["model", "wire", "storage", "raft", "node", "node/embedded"]),
     ("tests", &[]),
 ];
 
@@ -127,6 +128,9 @@ pub fn linked(tree: &Tree) -> Vec<String> {
         ("sim", "ring"),
         ("flotilla", "turmoil"),
         ("flotilla", "amq-protocol"),
+        ("flotilla-embedded", "tikv-jemalloc"),
+        ("flotilla-embedded", "clap"),
+        ("flotilla-embedded", "rustls"),
     ] {
         let listed = Command::new(env!("CARGO"))
             .args(["tree", "--locked", "--offline", "--edges", "normal", "--prefix", "none", "-p", package])

@@ -5,7 +5,7 @@ use crate::history::History;
 use crate::history::streams::{Delivery, KEYED, Log};
 
 pub fn check(history: &History) -> Vec<String> {
-    let logs = [&history.streams.stream, &history.streams.queue];
+    let logs = [&history.streams.stream, &history.streams.queue, &history.queues.library.log];
     logs.into_iter().filter_map(overtaking).collect()
 }
 

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::library::Library;
 use super::probes::Probes;
 use super::troubles::Troubles;
 
@@ -139,6 +140,7 @@ pub struct Queues {
     pub troubles: Troubles,
     /// For the runs without the workload of queues.
     pub probes: Probes,
+    pub library: Library,
 }
 
 impl Queues {

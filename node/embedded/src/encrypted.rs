@@ -1,0 +1,33 @@
+//! The transport of `amqps://`: the TLS client of `node`, which names its own crypto provider.
+
+use std::io::ErrorKind;
+use std::path::Path;
+
+use node::seams::{Net, TcpNet, tls};
+
+use crate::dialer::Transport;
+use crate::error::{Error, Result};
+use crate::link::Io;
+
+/// TLS to `address`, whose certificate the CA in the file `ca` must have signed.
+pub fn transport(address: String, ca: &Path) -> Result<Transport> {
+    let client = tls::read(ca).and_then(|ca| tls::Client::new(&ca, None)).map_err(|error| match error {
+        tls::Error::NotBuilt => Error::Invalid("amqps:// needs the feature `tls`".to_owned()),
+        error => Error::Invalid(format!("cacertfile: {error}")),
+    })?;
+
+    Ok(Box::new(move || {
+        let client = client.clone();
+        let address = address.clone();
+        Box::pin(async move {
+            let connected = async { client.connect(TcpNet.connect(&address).await?, &address).await };
+            match connected.await {
+                Ok(stream) => Ok(Box::new(stream) as Box<dyn Io>),
+                Err(error) if error.kind() == ErrorKind::InvalidData => {
+                    Err(Error::Refused(format!("{address}: {error}")))
+                }
+                Err(error) => Err(Error::lost(format!("{address}: {error}"))),
+            }
+        })
+    }))
+}

@@ -1,0 +1,114 @@
+//! Opens a data folder: turns the server's settings into those of an embedded node, and starts it.
+//! Invariant: a node that other nodes know never runs without its listeners.
+
+use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
+use std::path::Path;
+use std::sync::Arc;
+
+use node::config::load::{Loaded, Source, Sources, load};
+use node::config::settings::Settings;
+use node::rooms::Rooms;
+use node::seams::{Rocks, Seams};
+use wire::amqp::ShortStr;
+
+use crate::dialer::Dialer;
+use crate::error::{Error, Result};
+use crate::host::{Host, Plan};
+use crate::link::Login;
+use crate::pipe::{self, HostNet};
+
+/// The addresses of listeners without a socket. They differ, so that the network knows where the pipes go.
+const NOWHERE: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 0));
+const PIPES_ONLY: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::new(127, 0, 0, 2), 0));
+/// The default size of each cache and memtable; a server's are four to eight times as large.
+const CACHE_BYTES: usize = 8 << 20;
+
+pub async fn open(folder: &Path, text: &str) -> Result<(Host, Dialer)> {
+    let settings = settings(folder, text)?;
+    let listeners = &settings.node.listeners;
+    let (net, pipes) = HostNet::new(listeners.amqp.bind.unwrap_or(PIPES_ONLY), listeners.peer.bind != NOWHERE);
+    let seams = Seams { net: Arc::new(net), ..Seams::real() };
+    let plan = Plan { settings, seams, check: refuse_member_without_listeners, wait_closed, cluster_settings: &[] };
+    let (host, _) = Host::start(plan).await?;
+
+    // The node takes a pipe for its owner's, and ignores the name and the password.
+    let vhost = ShortStr::shortened("/");
+    let login = Login { user: String::new(), password: String::new(), vhost, heartbeat_seconds: 0 };
+    let dialer = Dialer::new(vec![pipe::transport(pipes, host.ended.clone())], login);
+    Ok((host, dialer))
+}
+
+fn settings(folder: &Path, text: &str) -> Result<Settings> {
+    if folder.as_os_str().is_empty() {
+        return Err(Error::Invalid("the name of the folder is empty".to_owned()));
+    }
+    let file = (!text.trim().is_empty()).then(|| ("settings".to_owned(), text.to_owned()));
+    let loaded = load(&Sources { file, ..Sources::default() }).map_err(|error| Error::Invalid(error.to_string()))?;
+    check_membership(&loaded)?;
+    loaded.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
+
+    let mut settings = loaded.settings.clone();
+    settings.read_secret_files().map_err(|error| Error::Invalid(error.to_string()))?;
+    let config = &mut settings.node;
+    config.data = folder.to_owned();
+
+    let listeners = &mut config.listeners;
+    let is_amqp_off = listeners.amqp.bind.is_none();
+    for (key, bind, otherwise) in [
+        ("listeners.kafka", &mut listeners.kafka.bind, NOWHERE),
+        ("listeners.admin", &mut listeners.admin.bind, NOWHERE),
+        ("listeners.peer", &mut listeners.peer.bind, NOWHERE),
+        ("listeners.amqp", listeners.amqp.bind.get_or_insert(PIPES_ONLY), PIPES_ONLY),
+    ] {
+        if !is_set(&loaded, key) || (key == "listeners.amqp" && is_amqp_off) {
+            *bind = otherwise;
+        } else if bind.port() == 0 {
+            return Err(Error::Invalid(format!("{key}: name a port other than 0, or leave the setting out")));
+        }
+    }
+
+    for (key, bytes) in [
+        ("limits.tail_cache_bytes", &mut config.limits.tail_cache_bytes),
+        ("storage.memtable_bytes", &mut config.storage.memtable_bytes),
+        ("storage.block_cache_bytes", &mut config.storage.block_cache_bytes),
+    ] {
+        if !is_set(&loaded, key) {
+            *bytes = CACHE_BYTES;
+        }
+    }
+    Ok(settings)
+}
+
+fn is_set(loaded: &Loaded, key: &str) -> bool {
+    loaded.source(key) != Source::Default
+}
+
+fn check_membership(loaded: &Loaded) -> Result<()> {
+    let config = &loaded.settings.node;
+    let has_seeds = !config.seeds.is_empty();
+    let has_listeners = ["listeners.peer", "listeners.kafka", "listeners.admin"].iter().all(|key| is_set(loaded, key));
+
+    let why = if (has_seeds || is_set(loaded, "listeners.peer")) && !has_listeners {
+        "a member of a cluster needs listeners.peer, listeners.kafka and listeners.admin, since clients are sent to it"
+    } else if has_seeds && config.cluster_id.is_none() {
+        "seeds needs cluster_id, since a folder that has founded a cluster of its own would go on alone"
+    } else {
+        return Ok(());
+    };
+    Err(Error::Invalid(why.to_owned()))
+}
+
+fn refuse_member_without_listeners(rooms: &Rooms) -> Result<()> {
+    let has_others = || rooms.image().nodes.len() > 1 || rooms.cluster.missing_majority().is_some();
+    if rooms.config().listeners.peer.bind == NOWHERE && has_others() {
+        let why = "the folder belongs to a cluster of several nodes: use `connect`, or give `open_with` its listeners";
+        return Err(Error::Folder(why.to_owned()));
+    }
+    Ok(())
+}
+
+fn wait_closed(folder: &Path) {
+    if !Rocks::wait_closed(folder) {
+        tracing::warn!(?folder, "the store is still open after its node has ended");
+    }
+}

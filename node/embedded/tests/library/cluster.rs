@@ -1,0 +1,108 @@
+//! The library beside real server processes: nodes that are killed, and a folder that grows into three nodes.
+
+use std::time::Duration;
+
+use flotilla::{Error, Flotilla};
+use harness::Servers;
+
+use crate::suite;
+use crate::support::{MOMENT, PATIENCE, Pool, command, drain, numbers, run, soon};
+
+fn url(servers: &Servers) -> String {
+    format!("amqp://{}", servers.amqp().replace("amqp://", ""))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_suite_passes_on_three_nodes_that_are_killed_in_turn() {
+    let mut servers = Servers::new(3, &[]);
+    servers.start_all();
+    servers.ready_within(PATIENCE);
+    let flotilla = Flotilla::connect(&url(&servers)).await.unwrap();
+
+    // One queue carries load across all kills.
+    let steady = flotilla.queue("steady").await.unwrap();
+    let mut pool = Pool::accepting(steady.workers(8));
+    let (stop, mut stopped) = tokio::sync::oneshot::channel::<()>();
+    let publishing = tokio::spawn(async move {
+        let mut confirmed = Vec::new();
+        while stopped.try_recv().is_err() {
+            let job = confirmed.len().to_string();
+            steady.publish(job.clone()).await.unwrap();
+            confirmed.push(job);
+            tokio::time::sleep(MOMENT).await;
+        }
+        confirmed
+    });
+
+    // Each round begins with another node, and at another moment of the scenarios.
+    for round in 0..harness::count(1, 12) {
+        let scenarios = tokio::spawn({
+            let flotilla = flotilla.clone();
+            async move { suite::failures(&flotilla, round, false).await }
+        });
+        for id in (round..round + 3).map(|turn| turn as u32 % 3 + 1) {
+            tokio::time::sleep(Duration::from_millis(250) * (round as u32 % 4 + 1)).await;
+            servers.node(id).kill();
+            tokio::time::sleep(Duration::from_millis(700)).await;
+            servers.start(id);
+            servers.ready_within(PATIENCE);
+        }
+        assert_eq!(scenarios.await.unwrap(), [""; 0], "round {round}");
+    }
+
+    stop.send(()).unwrap();
+    pool.until_all(&soon(publishing).await.unwrap()).await;
+    soon(flotilla.close()).await.unwrap();
+    assert_eq!(pool.ended().await, Ok(()));
+}
+
+/// Follows docs/embedded.md#growing.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "test-long: slow"]
+async fn a_folder_grows_into_three_nodes() {
+    let mut servers = Servers::at(harness::free_ports(harness::PORTS * 3), 3, 1, &[]);
+    let folder = servers.node(1).data.clone();
+    let [kafka, admin] = [servers.node(1).kafka(), servers.node(1).admin()];
+    let embedded = Flotilla::open_with(&folder, &format!("listeners.admin = '{admin}'")).await.unwrap();
+    embedded.queue("jobs").await.unwrap().publish_all(numbers(100)).await.unwrap();
+    assert_eq!(harness::http::ask(admin, "/").0, 200, "the console is there");
+    assert!(command(&admin.to_string(), &["queue", "ls"]).contains("jobs.dead"));
+    embedded.close().await.unwrap();
+    assert!(matches!(Flotilla::connect(&url(&servers)).await, Err(Error::Failed(_))));
+
+    // A server on the same folder, which goes away and returns while a publish waits.
+    servers.start(1);
+    soon(async {
+        while harness::http::get(admin, "/readyz").is_none_or(|(status, _)| status != 200) {
+            tokio::time::sleep(MOMENT).await;
+        }
+    })
+    .await;
+    let flotilla = Flotilla::connect(&url(&servers)).await.unwrap();
+    let jobs = flotilla.queue("jobs").await.unwrap();
+    servers.node(1).kill();
+    let patient = jobs.clone();
+    let publishing = tokio::spawn(async move { patient.publish("patient").await });
+    assert!(matches!(jobs.publish_within("hasty", Duration::ZERO).await, Err(Error::Unconfirmed(_))));
+    servers.start_all();
+    assert_eq!(soon(publishing).await.unwrap(), Ok(()));
+
+    servers.ready_within(PATIENCE);
+    for topic in ["jobs", "jobs.dead"] {
+        run(&["topic", "alter", topic, "--replication", "3", "--wait", "--bootstrap", &kafka.to_string()]);
+    }
+    command(&admin.to_string(), &["cluster", "can-stop", "1", "--wait"]);
+    servers.node(1).stop();
+    assert_eq!(soon(jobs.depth()).await, Ok(101));
+
+    // The folder is a member's now, and opens only as one.
+    let alone = Flotilla::open(&folder).await;
+    assert!(matches!(&alone, Err(Error::Folder(why)) if why.contains("several nodes")), "{alone:?}");
+    let [peer, proxy] = [2, 3].map(|index| format!("127.0.0.1:{}", kafka.port() + index));
+    let member =
+        format!("advertise.peer = '{proxy}'\n[listeners]\nkafka = '{kafka}'\nadmin = '{admin}'\npeer = '{peer}'");
+    servers.proxy.process(1, std::process::id());
+    let member = Flotilla::open_with(&folder, &member).await.unwrap();
+    drain(&member.queue("jobs").await.unwrap(), &numbers(100)).await;
+    member.close().await.unwrap();
+}

@@ -1,0 +1,118 @@
+//! `open`, and what can be wrong with a folder or its settings.
+
+use std::time::Duration;
+
+use flotilla::{Error, Flotilla};
+use node::seams::{EngineFactory, Rocks};
+
+use crate::suite;
+use crate::support::{MOMENT, Pool, drain, numbers, soon};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_suite_passes_on_a_folder() {
+    let folder = tempfile::tempdir().unwrap();
+    let flotilla = Flotilla::open(&folder).await.unwrap();
+    assert_eq!(suite::failures(&flotilla, 0, true).await, [""; 0]);
+    flotilla.close().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_folder_is_locked_until_a_drop_or_a_close_and_keeps_its_messages() {
+    let home = tempfile::tempdir().unwrap();
+    let folder = home.path().join("not/there/yet");
+    let jobs = Flotilla::open(&folder).await.unwrap().queue("jobs").await.unwrap();
+    jobs.publish_all(numbers(100)).await.unwrap();
+    assert!(matches!(Flotilla::open(&folder).await, Err(Error::Locked(_))));
+    drop(jobs);
+
+    let flotilla = Flotilla::open(&folder).await.unwrap();
+    let jobs = flotilla.queue("jobs").await.unwrap();
+    assert_eq!(drain(&jobs, &numbers(100)).await, numbers(100));
+
+    // `close` waits for a handler, which can still publish.
+    jobs.publish("first half").await.unwrap();
+    let next = flotilla.queue("next").await.unwrap();
+    let mut pool = Pool::start(jobs.workers(1), move |_| {
+        let next = next.clone();
+        async move {
+            tokio::time::sleep(MOMENT * 5).await;
+            Ok(next.publish("second half").await?)
+        }
+    });
+    pool.next().await;
+    soon(flotilla.close()).await.unwrap();
+    assert_eq!(pool.ended().await, Ok(()));
+    assert_eq!(jobs.publish("late").await, Err(Error::Closed));
+    assert_eq!(jobs.depth().await, Err(Error::Closed));
+    assert_eq!(jobs.workers(1).run(async |_| Ok(())).await, Err(Error::Closed));
+    assert_eq!(flotilla.close().await, Ok(()));
+
+    let again = Flotilla::open(&folder).await.unwrap();
+    assert_eq!(again.queue("jobs").await.unwrap().depth().await, Ok(0));
+    assert_eq!(again.queue("next").await.unwrap().depth().await, Ok(1));
+}
+
+#[tokio::test]
+async fn a_newer_or_damaged_folder_is_refused() {
+    let folder = tempfile::tempdir().unwrap();
+    let is_refused = async |path: &std::path::Path, word: &str| {
+        let opened = Flotilla::open(path).await;
+        assert!(matches!(&opened, Err(Error::Folder(why)) if why.contains(word)), "{word}: {opened:?}");
+    };
+    Flotilla::open(&folder).await.unwrap().close().await.unwrap();
+
+    let engine = Rocks.open(folder.path(), &node::config::Storage::default()).unwrap();
+    storage::identity::raise(engine.as_ref(), storage::identity::FORMAT + 1).unwrap();
+    drop(engine);
+    assert!(Rocks::wait_closed(folder.path()));
+    is_refused(folder.path(), "newer").await;
+
+    let file = folder.path().join("db/CURRENT");
+    std::fs::write(&file, "damaged").unwrap();
+    is_refused(folder.path(), "CURRENT").await;
+    is_refused(&file, "CURRENT").await;
+}
+
+#[tokio::test]
+async fn a_full_disk_confirms_nothing_and_still_delivers() {
+    let folder = tempfile::tempdir().unwrap();
+    Flotilla::open(&folder).await.unwrap().queue("jobs").await.unwrap().publish("early").await.unwrap();
+
+    let flotilla = Flotilla::open_with(&folder, "storage.disk_free_bytes_min = '1000000GiB'").await.unwrap();
+    let jobs = flotilla.queue("jobs").await.unwrap();
+    // A node looks at its disk once a second.
+    let refused = soon(async {
+        loop {
+            match jobs.publish_within("late", Duration::ZERO).await {
+                Ok(()) => tokio::time::sleep(MOMENT).await,
+                Err(error) => return error,
+            }
+        }
+    });
+    assert!(matches!(refused.await, Error::Unconfirmed(_)));
+    drain(&jobs, &["early"]).await;
+    flotilla.close().await.unwrap();
+}
+
+#[tokio::test]
+async fn wrong_settings_are_named_before_the_folder_is_touched() {
+    let home = tempfile::tempdir().unwrap();
+    let folder = home.path().join("data");
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let taken = taken.local_addr().unwrap();
+    let member = format!("[listeners]\npeer = '{taken}'\nkafka = '127.0.0.1:1'\nadmin = '127.0.0.1:2'");
+
+    for (settings, word) in [
+        ("storage.memtable_byte = 1".to_owned(), "did you mean"),
+        ("no toml".to_owned(), "settings:1"),
+        ("listeners.admin = '127.0.0.1:0'".to_owned(), "other than 0"),
+        (format!("seeds = ['{taken}']"), "listeners.peer"),
+        (format!("seeds = ['{taken}']\n{member}"), "cluster_id"),
+    ] {
+        let opened = Flotilla::open_with(&folder, &settings).await;
+        assert!(matches!(&opened, Err(Error::Invalid(why)) if why.contains(word)), "{settings}: {opened:?}");
+    }
+    let opened = Flotilla::open_with(&folder, &format!("listeners.admin = '{taken}'")).await;
+    assert!(matches!(&opened, Err(Error::Failed(why)) if why.contains("cannot listen")), "{opened:?}");
+    assert!(!folder.exists());
+}

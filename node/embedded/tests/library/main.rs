@@ -1,0 +1,10 @@
+//! The library as its users see it: one suite on a folder, a throw-away broker and a cluster whose nodes are killed,
+//! and the faults that only one of these can have.
+
+mod cluster;
+mod folder;
+mod host;
+mod outside;
+mod suite;
+mod support;
+mod temporary;
