@@ -58,7 +58,7 @@ unit: bootstrap
 	@cargo test --locked --quiet $(PRODUCT) --lib -- $(T)
 
 # Each of these ends with what it ran and what it left out. T=groups:: runs only the tests whose names contain that text.
-# test: units, three real nodes with Kafka and AMQP clients, a rebalance, kills under load, old data folders, 20 seeds.
+# test: units, three real nodes with Kafka and AMQP clients, a rebalance, kills under load, old data folders, 12 seeds.
 # test-rest: the client matrix, the browser, the previous release, slow scenarios, more seeds. test-all: both.
 test test-rest test-all: bootstrap
 	@deploy/bootstrap test

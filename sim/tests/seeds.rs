@@ -5,7 +5,7 @@
 use std::path::Path;
 use std::process::Command;
 
-const FIRST_SEEDS: u64 = 20;
+const FIRST_SEEDS: u64 = 12;
 const LAST_SEED: u64 = 500;
 
 /// Runs a command of the simulation; its output is shown if it fails.
