@@ -75,7 +75,8 @@ pub fn present<'a>(machine: &PartitionMachine, marks: impl Iterator<Item = &'a M
     let offsets = u128::try_from(mark.next_offset - begin).ok().filter(|offsets| *offsets > 0)?;
 
     let in_place = machine.in_place_bytes(Some(mark)).saturating_sub(stream.cost_since(begin.max(machine.clean().end)));
-    let left = u128::from(machine.moved_bytes() + in_place) * u128::from(stream.count(begin, mark.next_offset)) / offsets;
+    let left =
+        u128::from(machine.moved_bytes() + in_place) * u128::from(stream.count(begin, mark.next_offset)) / offsets;
     Some((*mark, u64::try_from(left).unwrap_or(u64::MAX)))
 }
 

@@ -14,8 +14,8 @@ use crate::cursor::{Batch, CursorCommand, DeadLetterMeta, MessageMeta, Once};
 use crate::ids::GroupId;
 use crate::partition::{MovedBatch, Out, PartitionMachine, Relocation};
 use crate::record::{NO_HORIZON, sample_batch, sample_facts, thinned_batch};
-use golden::{Golden, variants};
 use crate::stream::{Id, WantedId};
+use golden::{Golden, variants};
 
 const NOW: i64 = 1_700_000_000_000;
 

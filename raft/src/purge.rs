@@ -99,8 +99,9 @@ impl Group {
 
     /// The part of a stream's log of which removed records and the commands of cursors may make up half.
     pub fn wasteful(&self) -> Option<Work> {
-        let (mark, left) =
-            self.published().with_checkpoints(|machine, checkpoints| compaction::present(machine, checkpoints.marks()))??;
+        let (mark, left) = self
+            .published()
+            .with_checkpoints(|machine, checkpoints| compaction::present(machine, checkpoints.marks()))??;
         self.freeing_half(&mark, left)
     }
 

@@ -38,7 +38,8 @@ fn calls() {
             Cursor: Call::Cursor(name(), CursorCall::Describe);
         });
 
-        let claim = |of| CursorCall::Claim { claim: Claim { consumer: name(), of, terms: Terms::default() }, token: TOKEN };
+        let claim =
+            |of| CursorCall::Claim { claim: Claim { consumer: name(), of, terms: Terms::default() }, token: TOKEN };
         let pending = PendingQuery { from: ID, to: Id::MAX, consumer: Some(name()), min_idle_ms: 60_000, count: 10 };
         variants!(golden, CursorCall {
             Describe: CursorCall::Describe;
@@ -62,7 +63,15 @@ fn cursor() -> CursorView {
         name: name(),
         born: 70_000,
         rules: Rules { pins: true, ..Rules::default() },
-        progress: Progress { after: Id::ZERO, sought: 5, last: ID, read: Some(301), acknowledged: 250, lost: 3, revived: 4 },
+        progress: Progress {
+            after: Id::ZERO,
+            sought: 5,
+            last: ID,
+            read: Some(301),
+            acknowledged: 250,
+            lost: 3,
+            revived: 4,
+        },
         unread: 1,
         oldest: Some(5),
         pending: 2,
@@ -78,7 +87,8 @@ fn cursor() -> CursorView {
 #[test]
 fn outcomes() {
     check("17/stream-outcomes", |golden| {
-        let stream = StreamView { start: 5, next: 301, length: 290, last: ID, last_removed: Id::ZERO, added: 301, cursors: 2 };
+        let stream =
+            StreamView { start: 5, next: 301, length: 290, last: ID, last_removed: Id::ZERO, added: 301, cursors: 2 };
         variants!(golden, Outcome {
             Stream: Outcome::Stream(stream);
             Page: Outcome::Page(Packed { records: vec![(AT, 1)], rest: 301..400, left: 98, seen: SEEN });

@@ -13,7 +13,11 @@ const HEARTBEAT: &str = "consumer.heartbeat.interval.ms";
 
 impl Image {
     /// The key that `name` stands for at the cluster's storage level.
-    pub(in crate::controller) fn config_key(&self, resource: &ConfigResource, name: &str) -> Result<&'static Key, Error> {
+    pub(in crate::controller) fn config_key(
+        &self,
+        resource: &ConfigResource,
+        name: &str,
+    ) -> Result<&'static Key, Error> {
         if !(1..=NAME_BYTES_MAX).contains(&name.len()) {
             return Err(invalid(format!("The name of a config has 1 to {NAME_BYTES_MAX} bytes, not {}.", name.len())));
         }
