@@ -14,7 +14,7 @@ use crate::cursor::{Batch, CursorCommand, DeadLetterMeta, MessageMeta, Once};
 use crate::ids::GroupId;
 use crate::partition::{MovedBatch, Out, PartitionMachine, Relocation};
 use crate::record::{NO_HORIZON, sample_batch, sample_facts, thinned_batch};
-use crate::stream::{Id, WantedId};
+use crate::stream::{Condition, Id, KeyEnd, Replaces, WantedId};
 use golden::{Golden, variants};
 
 const NOW: i64 = 1_700_000_000_000;
@@ -92,6 +92,13 @@ fn entries() {
         let with_ids = Payload::append_queue(NOW, Flags::AMQP, vec![batch(1); 3], &metas);
         let with_ids = pin_payload(golden, "Append with ids", &with_ids);
         assert_eq!(with_ids.appended(&with_ids.header().unwrap()).unwrap().metas, metas);
+        let of_key = Some(KeyEnd { next: 300, checked: 301 });
+        let all = Condition { key: Some(1 << 127 | 2), replaces: Replaces::Key, next: Some(5), once: Some(7), of_key };
+        let ids = [Condition::default(), all, Condition { replaces: Replaces::All, ..all }].map(WantedId::NextIf);
+        let metas = Vec::from_iter((0..).zip(ids).map(|(ordinal, id)| MessageMeta { ordinal, id: Some(id), ..meta() }));
+        let with_conditions = Payload::append_queue(NOW, Flags::AMQP, vec![batch(1); 3], &metas);
+        let with_conditions = pin_payload(golden, "Append with conditions", &with_conditions);
+        assert_eq!(with_conditions.appended(&with_conditions.header().unwrap()).unwrap().metas, metas);
         let moved = pin_payload(golden, "Relocate of a compacted range", &relocation().payload(NOW));
         assert_eq!(Relocation::read(&moved), Some(relocation()));
     });

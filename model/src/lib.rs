@@ -29,6 +29,7 @@ pub mod retention;
 pub mod shared;
 pub mod size;
 pub mod stream;
+pub mod subject;
 pub mod tally;
 
 pub use ids::{GroupId, NodeId, PartitionIndex, ReplicaId, StoreId, TopicId};

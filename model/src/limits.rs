@@ -158,6 +158,12 @@ pub const NAMED_CURSORS_BYTES_MAX: usize = 32 * 1024 * 1024;
 pub const CURSOR_BYTES_SPARE: usize = 256 * 1024;
 /// Bytes of a stream's runs of ids, removed offsets and deduplication keys: about a million ids that writers choose.
 pub const STREAM_BYTES_MAX: usize = CURSOR_BYTES_MAX - NAMED_CURSORS_BYTES_MAX;
+/// Bytes of that state which new keys leave free, so that a full stream's keys can be replaced and removed.
+pub const STREAM_BYTES_SPARE: usize = 4 * 1024 * 1024;
+/// The newest records whose keys a stream without an index knows, if their writers expect something of those keys.
+pub const KEYS_EXPECTED_MAX: usize = 64 * 1024;
+/// Words of a subject.
+pub const SUBJECT_WORDS_MAX: usize = 64;
 /// Records of one publish that carry per-message metadata: as many as fit into an entry of usual batches.
 pub const CURSOR_FACTS_MAX: usize = 64 * 1024;
 /// Messages that one settlement releases or sends to dead letters, so that no apply stalls.

@@ -198,7 +198,7 @@ impl PartitionMachine {
 
     fn raise_log_start(&mut self, at: At, asked: i64, out: &mut Out) {
         let before = self.state.log_start;
-        self.state.log_start = self.stream.move_start(before.max(asked), self.state.next_offset);
+        self.state.log_start = self.stream.move_start(before.max(asked), self.extent());
         check!(self.state.log_start >= before, LogStartMonotonic, "{before} -> {asked}");
         self.forget_epochs(out);
         self.cursors.move_start(at, self.state.log_start, out);

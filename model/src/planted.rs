@@ -109,6 +109,8 @@ bugs! {
     CheckpointForgetsOwners = "the checkpoint that a new replica gets lacks the owners (pending messages are never delivered again)",
     AcceptedBeforeCommit = "a named cursor's acknowledgement is answered when the leader has heard it, before it is committed",
     KeyFreedEarly = "the next message of a key is delivered before the settlement of the last one is committed",
+    ExpectationIgnored = "an append passes whatever it expects of its key's last record (both writers of a compare-and-set win)",
+    SkipRemoves = "a work queue removes the messages that one consumer's filter passes over",
     AcknowledgedUnhandled = "the library acknowledges a message before its handler has ended (auto-ack: a failed job is lost)",
     HandlersOutliveLink = "the library lets its handlers run on after a lost connection, beside those of the next one",
 }

@@ -1,18 +1,24 @@
 //! What a log holds for its readers and named cursors (ADR 022): the ids of its records, the records that are removed,
-//! and the cursors. Replicated, from storage level 4 on. `partition/streams` applies it together with the log's start.
+//! the rules by which it keeps them (ADR 024), and the cursors. Replicated, from storage level 4 on.
+//! `partition/streams` applies it together with the log's start.
 //! Invariants: ids grow with offsets; an append writes no row for a named cursor, and no cursor refuses one.
 
 mod claim;
 mod command;
+mod condition;
 mod cost;
 mod cursor;
 mod cursors;
 mod id;
 mod ids;
+mod index;
+mod keeping;
 mod key;
+mod leases;
 mod owners;
 mod rows;
 mod rules;
+mod sizes;
 #[cfg(test)]
 mod tests;
 mod view;
@@ -20,16 +26,21 @@ mod view;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use command::{Batch, Change, Claim, Claimed, Command, Count, CursorRef, Refusal, Reply, Start, Take, Terms, When};
+pub use condition::{Condition, KeyEnd, Replaces, Unmet};
 pub use cursor::{Cursor, Identity, Progress};
 pub(crate) use cursors::Scene;
 pub use id::{Extent, Head, Id, IdRefusal, Position, WantedId};
 pub use ids::{Place, Run};
+pub use index::Indexed;
+pub use keeping::{Discard, Keeping, Until};
 pub use key::{Key, Part};
+pub use leases::{Delivered, Lease, Leases, Receipt, Verdict};
 pub use owners::{Consumer, Owner};
 pub(crate) use rows::Restored;
 pub use rows::{Row, Value};
 pub use rules::{OrderedBy, Rules, RulesError};
-pub use view::{ConsumerView, CursorView, Pending, StreamView};
+pub use sizes::Block;
+pub use view::{ConsumerView, CursorView, LeasesView, Pending, StreamView, Usage};
 
 use crate::cursor::ackset::OffsetSet;
 use crate::limits;
@@ -47,6 +58,10 @@ pub struct Stream {
     gone: OffsetSet,
     /// Where the record of each deduplication key went.
     originals: BTreeMap<u128, Position>,
+    keeping: Keeping,
+    /// This and the index are empty without rules.
+    sizes: sizes::Sizes,
+    index: index::Index,
     cursors: cursors::Cursors,
     cost: cost::Cost,
     touched: BTreeSet<Key>,
@@ -59,7 +74,8 @@ impl Stream {
     }
 
     fn own_bytes(&self) -> usize {
-        self.ids.len() * RUN_BYTES + self.originals.len() * ORIGINAL_BYTES + self.gone.bytes()
+        let kept = self.gone.bytes() + self.sizes.bytes() + self.index.bytes();
+        self.ids.len() * RUN_BYTES + self.originals.len() * ORIGINAL_BYTES + kept
     }
 
     fn is_full(&self) -> bool {
@@ -121,7 +137,8 @@ impl Stream {
         let mut removed = 0;
         for Position { offset, id } in positions {
             if self.has(*offset, extent) {
-                removed += self.gone.insert(*offset, offset + 1);
+                self.erase(*offset, offset + 1);
+                removed += 1;
                 head.last_removed = head.last_removed.max(*id);
             }
         }
@@ -130,8 +147,11 @@ impl Stream {
     }
 
     /// Where the log starts if it is cut at `start`: behind the removed records that follow.
-    pub(crate) fn move_start(&mut self, start: i64, next: i64) -> i64 {
-        let start = self.gone.gaps(start, next).next().map_or(next, |(first, _)| first);
+    pub(crate) fn move_start(&mut self, start: i64, extent: Extent) -> i64 {
+        let start = self.gone.gaps(start, extent.next).next().map_or(extent.next, |(first, _)| first);
+        if start > extent.start {
+            self.forget(extent.start, start);
+        }
         self.gone.remove(0, start);
         start
     }

@@ -144,6 +144,11 @@ impl Access {
         }
     }
 
+    /// Whether this node can take TLS.
+    pub fn has_certificate(&self) -> bool {
+        self.tls_server().is_some()
+    }
+
     /// How many changes of security this node has applied.
     pub fn changes(&self) -> u64 {
         self.image.borrow().security().changes

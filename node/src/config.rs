@@ -15,6 +15,7 @@ pub mod users;
 pub use secret::Secret;
 pub use security::{Security, UserFrom};
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -81,6 +82,19 @@ pub struct Amqp {
 pub struct Extras {
     pub security: Security,
     pub redis: Redis,
+    pub nats: Nats,
+}
+
+impl Extras {
+    /// The listeners that are set, by the names under which a node registers them.
+    pub fn listeners(&self) -> BTreeMap<&'static str, Listener> {
+        let Self { redis, nats, .. } = self;
+        let all = [("redis", redis.bind, &redis.advertise), ("nats", nats.bind, &nats.advertise)];
+        let set = |(name, bind, advertise): (_, Option<_>, &Option<String>)| {
+            Some((name, Listener { bind: bind?, advertise: advertise.clone() }))
+        };
+        all.into_iter().filter_map(set).collect()
+    }
 }
 
 impl From<Security> for Extras {
@@ -98,6 +112,23 @@ pub struct Redis {
     pub advertise: Option<String>,
     /// Clients may delete all streams with one command.
     pub may_flush: bool,
+}
+
+/// The NATS listener.
+#[derive(Clone, Debug)]
+pub struct Nats {
+    /// Where to listen, if at all; port 0 takes a free port.
+    pub bind: Option<SocketAddr>,
+    /// The `host:port` to advertise instead of the bound address.
+    pub advertise: Option<String>,
+    /// The most bytes of a message's headers and payload.
+    pub payload_bytes_max: usize,
+}
+
+impl Default for Nats {
+    fn default() -> Self {
+        Self { bind: None, advertise: None, payload_bytes_max: 1 << 20 }
+    }
 }
 
 /// One listener.

@@ -35,7 +35,7 @@ use model::GroupId;
 use model::controller::topology::{Arguments, Queue};
 use model::cursor::ackset::AckSet;
 use parking_lot::Mutex;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 use self::gateway::{Link, LinkKey};
 use self::handle::{CURSOR, Handle};
@@ -45,9 +45,12 @@ use crate::cluster::Cluster;
 use crate::log::Log;
 
 pub use crate::peer::cursors::{CursorFigures, CursorMessage, CursorMessageState};
-pub use crate::peer::streams::{Claim, Claimable, Keep, Last, Mark, PendingQuery, Seen, Span, Start, Take, Trim};
-pub use calls::{NewEntry, StreamError};
+pub use crate::peer::streams::{
+    Claim, Claimable, Delivery, Fit, Keep, Last, Leased, Mark, NotPulled, PendingQuery, Seen, Span, Start, Take, Trim,
+};
+pub use calls::{NewEntry, StreamError, digest};
 pub use gateway::{Got, Subscription, require_cursor};
+pub use named::chores::Offers;
 pub use operate::{Address, CursorConsumer, CursorError, CursorMove, CursorRedriven, NamedCursorDetail};
 pub use page::{Entry, Page};
 pub use reader::{HeaderFilter, ReaderSpec, ReaderStart};
@@ -96,6 +99,7 @@ struct Inner {
     /// The messages in all windows of order by key.
     keys_known: Arc<AtomicUsize>,
     lines: calls::lines::Lines,
+    offers: watch::Sender<Offers>,
     work: mpsc::UnboundedSender<Work>,
     begun: Mutex<Option<mpsc::UnboundedReceiver<Work>>>,
 }
@@ -120,6 +124,7 @@ impl Cursors {
             keys_known: Arc::default(),
             times: Mutex::default(),
             lines: calls::lines::Lines::default(),
+            offers: watch::Sender::default(),
             work,
             begun: Mutex::new(Some(begun)),
         }))

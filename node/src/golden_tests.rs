@@ -6,6 +6,7 @@ mod membership;
 mod questions;
 mod queues;
 mod streams;
+mod subjects;
 mod tools;
 
 #[path = "../../tests/golden.rs"]

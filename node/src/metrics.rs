@@ -6,6 +6,7 @@ mod cursors;
 mod health;
 mod labels;
 mod queues;
+mod subjects;
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -26,6 +27,7 @@ pub use self::compaction::Compaction;
 pub use self::cursors::{CursorLabel, CursorRow, Cursors};
 pub use self::health::{CertificateLabel, FindingLabel, Health, NodeLabel};
 pub use self::queues::{QueueRow, Queues};
+pub use self::subjects::Subjects;
 
 /// Topics that get a label of their own; a scrape stays small whatever clients create.
 pub const TOPICS_LABELLED_MAX: usize = 200;
@@ -143,7 +145,7 @@ pub struct Metrics {
     pub health: Health,
 }
 
-/// Bytes and records through the node, by topic.
+/// Bytes and records through the node, by topic; and messages by subject.
 #[derive(Default)]
 pub struct Traffic {
     /// Bytes of committed batches appended through this node.
@@ -154,6 +156,7 @@ pub struct Traffic {
     pub fetched_bytes: Family<TopicLabel, Counter>,
     /// Batches read from this node.
     pub fetched_batches: Family<TopicLabel, Counter>,
+    pub subjects: Subjects,
 }
 
 /// Fetch sessions (KIP-227). Clones are the same metrics.
@@ -335,6 +338,7 @@ impl Metrics {
         metrics.register_requests();
         metrics.register_traffic();
         metrics.sessions.register(&mut metrics.registry);
+        metrics.traffic.subjects.register(&mut metrics.registry);
         metrics.compaction.register(&mut metrics.registry);
         metrics.lags.register(&mut metrics.registry);
         metrics.queues.register(&mut metrics.registry);

@@ -1,4 +1,4 @@
-//! Communication between nodes: one listener, up to four outgoing connections (lanes) per node, heartbeats, and
+//! Communication between nodes: one listener, up to five outgoing connections (lanes) per node, heartbeats, and
 //! bootstrap requests, which found or join a cluster, each on its own connection. Owns the connections and the
 //! directory of members. Implements `raft::Transport`; never decodes or retries its messages.
 pub mod channels;
@@ -22,6 +22,7 @@ pub mod refusal;
 pub mod requests;
 pub mod security;
 pub mod streams;
+pub mod subjects;
 pub mod tools;
 
 use std::collections::BTreeMap;
@@ -65,9 +66,10 @@ pub struct Peers {
 struct Pair {
     append: Link,
     control: Link,
-    /// This lane and the next are created on first use.
+    /// This lane and those that follow are created on first use.
     queue: OnceLock<Link>,
     snapshot: OnceLock<Link>,
+    subjects: OnceLock<Link>,
 }
 
 impl Peers {
@@ -99,7 +101,13 @@ impl Peers {
         let make = || {
             let append = start(hello::Lane::Append);
             let control = start(hello::Lane::Control);
-            Arc::new(Pair { append, control, queue: OnceLock::new(), snapshot: OnceLock::new() })
+            Arc::new(Pair {
+                append,
+                control,
+                queue: OnceLock::new(),
+                snapshot: OnceLock::new(),
+                subjects: OnceLock::new(),
+            })
         };
         links.entry(to).or_insert_with(make).clone()
     }
@@ -158,6 +166,15 @@ impl Peers {
         let pair = self.pair(to);
         let answer = pair.queue.get_or_init(|| self.link(to, hello::Lane::Queue)).request(request);
         Box::pin(async move { answer.await.map(|frame| (frame.head, frame.body)) })
+    }
+
+    /// Sends a batch of interests and messages to `to`, whose format must have that lane.
+    pub fn subjects(&self, to: NodeId, head: Bytes, part: Bytes) -> BoxFuture<'static, Result<Bytes, Failure>> {
+        let request =
+            Frame { kind: Kind::Request, service: Service::Subjects, id: 0, group: 0, head, body: vec![part] };
+        let pair = self.pair(to);
+        let answer = pair.subjects.get_or_init(|| self.link(to, hello::Lane::Subjects)).request(request);
+        Box::pin(async move { answer.await.map(|frame| frame.head) })
     }
 
     /// Sends one bootstrap request to `address` on a new connection. Also returns that connection's local address.

@@ -10,6 +10,7 @@ use crate::groups::Groups;
 use crate::log::Log;
 use crate::monitor::Monitor;
 use crate::queues::Queues;
+use crate::subjects::Subjects;
 
 /// Cheap to clone.
 #[derive(Clone)]
@@ -21,6 +22,7 @@ pub struct Rooms {
     pub cluster: Cluster,
     pub backups: Backups,
     pub monitor: Monitor,
+    pub subjects: Subjects,
 }
 
 impl Rooms {
@@ -31,7 +33,8 @@ impl Rooms {
         let queues = Queues::new(log.clone(), cluster.clone());
         let backups = Backups::new(cluster.clone());
         let monitor = Monitor::new(cluster.clone(), groups.clone(), queues.clone());
-        Self { access, log, groups, queues, cluster, backups, monitor }
+        let subjects = Subjects::new(queues.clone(), access.clone());
+        Self { access, log, groups, queues, cluster, backups, monitor, subjects }
     }
 }
 

@@ -59,12 +59,13 @@ pub struct Addresses {
 }
 
 impl Addresses {
-    fn log_start(&self, config: &Config, redis: Option<SocketAddr>) {
+    fn log_start(&self, config: &Config, extras: &Extras) {
         let Self { kafka, admin, peer, amqp } = self;
         let amqp = amqp.map(tracing::field::display);
-        let redis = redis.map(tracing::field::display);
+        let redis = extras.redis.bind.map(tracing::field::display);
+        let nats = extras.nats.bind.map(tracing::field::display);
         let version = env!("CARGO_PKG_VERSION");
-        tracing::info!(version, node = config.node_id, data = ?config.data, %kafka, amqp, redis, %admin, %peer, "flotilla starts");
+        tracing::info!(version, node = config.node_id, data = ?config.data, %kafka, amqp, redis, nats, %admin, %peer, "flotilla starts");
     }
 
     fn ports(&self) -> Ports {
@@ -82,6 +83,7 @@ pub struct Node {
     rooms: Rooms,
     addresses: Addresses,
     redis_address: Option<SocketAddr>,
+    nats_address: Option<SocketAddr>,
     /// Stops the client listeners; the peer listener must run longer.
     stopper: Stopper,
     peers_stopper: Stopper,
@@ -111,16 +113,16 @@ impl Node {
         Self::start_with(config, Extras::default(), seams).await
     }
 
-    /// Like [`Self::start`], with certificate files, a fixed token or a Redis listener.
+    /// Like [`Self::start`], with certificate files, a fixed token, or listeners for Redis and NATS.
     ///
     /// # Errors
     /// The data folder, a listener or a certificate cannot be used.
     pub async fn start_with(config: Config, extras: impl Into<Extras>, seams: Seams) -> Result<Self, Error> {
         let mut extras = extras.into();
-        let doors::Listeners { doors, peer, addresses } =
-            doors::bind(&config, &mut extras.redis, seams.net.as_ref()).await?;
+        let doors::Listeners { doors, peer, addresses } = doors::bind(&config, &mut extras, seams.net.as_ref()).await?;
         let redis_address = extras.redis.bind;
-        addresses.log_start(&config, redis_address);
+        let nats_address = extras.nats.bind;
+        addresses.log_start(&config, &extras);
         let tasks = Tasks::default();
         let (stopper, stop) = Stop::channel();
         let (peers_stopper, peers_stop) = Stop::channel();
@@ -142,6 +144,7 @@ impl Node {
             rooms,
             addresses,
             redis_address,
+            nats_address,
             stopper,
             peers_stopper,
             serving,
@@ -175,6 +178,11 @@ impl Node {
     /// Where the Redis listener is bound, if there is one.
     pub fn redis_address(&self) -> Option<SocketAddr> {
         self.redis_address
+    }
+
+    /// Where the NATS listener is bound, if there is one.
+    pub fn nats_address(&self) -> Option<SocketAddr> {
+        self.nats_address
     }
 
     pub fn rooms(&self) -> &Rooms {

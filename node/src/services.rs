@@ -13,6 +13,7 @@ use crate::peer::listener::Services;
 use crate::peer::messages::{BootstrapRequest, BootstrapResponse, Heartbeat, Outlook};
 use crate::peer::questions::{Answered, Question};
 use crate::peer::refusal::Refusal;
+use crate::peer::subjects;
 use crate::peer::tools::{Request, Response};
 use crate::rooms::Rooms;
 use crate::router::{PeerState, Router};
@@ -60,6 +61,10 @@ impl Services for NodeServices {
         body: Vec<Bytes>,
     ) -> BoxFuture<'static, Result<(Bytes, Vec<Bytes>), Refusal>> {
         self.rooms.queues.serve_queue(from, group, head, body)
+    }
+
+    fn subjects(&self, from: NodeId, batch: subjects::Batch, part: &[u8]) -> subjects::Taken {
+        self.rooms.subjects.receive(from, batch, part)
     }
 
     fn heartbeat(&self, from: NodeId, heartbeat: Heartbeat, outlook: Option<Outlook>) {

@@ -3,7 +3,7 @@
 
 use crate::tree::{Source, Tree};
 
-const DOORS: &[&str] = &["kafka", "amqp", "redis", "admin", "console"];
+const DOORS: &[&str] = &["kafka", "amqp", "redis", "nats", "admin", "console"];
 
 /// Code that no door may contain, and what that code would reach.
 const BELOW_THE_ROOMS: &[(&str, &str)] = &[

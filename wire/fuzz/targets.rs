@@ -205,3 +205,19 @@ fn resp_requests(bytes: &[u8], step: usize) -> (Vec<u8>, Option<resp::Error>) {
     }
     (written, None)
 }
+
+/// Bytes as a NATS connection receives them: an operation needs all of its bytes, and its headers survive a new block.
+pub fn nats(mut bytes: &[u8]) {
+    use wire::nats::{Headers, Next, Operation, fields, next};
+    while let Ok(Next::Whole(operation, length)) = next(bytes, 1 << 20) {
+        assert_eq!(next(&bytes[..length], 1 << 20), Ok(Next::Whole(operation, length)));
+        assert_eq!(next(&bytes[..length - 1], 1 << 20), Ok(Next::Needs(length)));
+        if let Operation::Publish(message) = operation {
+            let block =
+                fields(message.headers).fold(Headers::default(), |block, (name, value)| block.with(name, value));
+            assert!(fields(&block.build()).count() <= fields(message.headers).count());
+            message.put(&mut Vec::new(), "1");
+        }
+        bytes = &bytes[length..];
+    }
+}

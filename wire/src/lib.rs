@@ -47,6 +47,7 @@ mod codes;
 pub mod compression;
 mod error;
 pub mod kafka;
+pub mod nats;
 pub mod resp;
 pub mod sasl;
 #[cfg(test)]

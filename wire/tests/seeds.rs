@@ -159,6 +159,11 @@ fn resp() {
 }
 
 #[test]
+fn nats() {
+    run("nats", targets::nats, 0, None, 0);
+}
+
+#[test]
 fn sasl() {
     run("sasl", targets::sasl, 0, None, 0);
 }

@@ -223,6 +223,12 @@ impl Image {
                 TopologyChange::DeclareExchange { name, .. } | TopologyChange::DeclareExchangeAs(name, ..),
                 Some(vhost),
             ) if vhost.exchange(name).is_none() => FRAME_BYTES + stored(name) + stored(&command.change),
+            (TopologyChange::PutStream(Named(put)), Some(_)) => {
+                let topic = NewTopic { partitions: 1, ..NewTopic::named(String::new(), put.topic) };
+                let bindings = put.stream.subjects.len() * (FRAME_BYTES + stored(&put.name));
+                3 * (FRAME_BYTES + stored(command)) + STREAM_BYTES + bindings + self.topic_growth(&topic)
+            }
+            (TopologyChange::AddSubjectsExchange, Some(_)) => FRAME_BYTES,
             (TopologyChange::Bind(binding), Some(vhost)) => {
                 let has = vhost.exchange(&binding.source).is_some_and(|source| source.bindings.has(binding));
                 if has { 0 } else { stored(binding) }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::security::Security;
-use super::topology::Origin;
+use super::topology::{Origin, SubjectStream};
 use crate::named::is_default;
 
 /// One field for each subject. Snapshots, backups, digests and the size of the image include every field.
@@ -27,4 +27,7 @@ pub struct Sections {
     /// Whether a new queue of the type `stream` is a stream.
     #[serde(default, skip_serializing_if = "is_default")]
     pub streams_enabled: bool,
+    /// The streams that listen to subjects, by the number of their Raft group.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub subject_streams: Arc<BTreeMap<u32, Arc<SubjectStream>>>,
 }

@@ -14,6 +14,7 @@ mod retry;
 mod route;
 mod stream_arguments;
 mod streams;
+mod subjects;
 #[cfg(test)]
 mod tests;
 mod vhosts;
@@ -28,12 +29,13 @@ use crate::controller::placement::Terms;
 use crate::controller::{Image, Outcome};
 use crate::exchange::{Args, Binding, Destination, ExchangeKind, HashOn, Table};
 use crate::ids::{GroupId, NodeId, TopicId};
+use crate::named::Named;
 use crate::shared::{SharedMap, SharedMultiMap};
 
 pub use arguments::{Arguments, Overflow, Requeue, max_rate};
 pub use declared::Declared;
 pub use error::{EntityKind, TopologyError};
-pub use name::is_topic_name;
+pub use name::{is_topic_name, topic_name};
 pub use policies::{AppliesTo, Policy};
 pub(super) use queues::refuse_growth;
 pub use retry::TypedRetry;
@@ -41,6 +43,7 @@ pub use route::{NoExchange, Route};
 pub use stream_arguments::{StreamLimits, age_ms};
 pub(super) use streams::TOPIC_CONFIGS as STREAM_CONFIGS;
 pub use streams::{NewStream, Origin, StreamSwitch};
+pub use subjects::{PutStream, SUBJECTS_EXCHANGE, SubjectStream};
 pub use vhosts::VhostMetadata;
 
 /// The virtual host that is always there.
@@ -107,6 +110,10 @@ pub enum TopologyChange {
     DeclareQueueApart(NewQueue, Args),
     /// Storage level 4.
     DeclareStream(NewStream),
+    /// Storage level 4.
+    PutStream(Named<PutStream>),
+    /// Makes [`SUBJECTS_EXCHANGE`] if it is missing. Storage level 4.
+    AddSubjectsExchange,
 }
 
 /// A queue to create unless it exists.
@@ -373,6 +380,10 @@ impl Image {
                 self.declare_queue(&vhost, new, terms)
             }
             TopologyChange::DeclareStream(new) => self.declare_stream(&vhost, new, terms),
+            TopologyChange::PutStream(Named(put)) => self.put_stream(&vhost, put, terms),
+            TopologyChange::AddSubjectsExchange => {
+                Arc::make_mut(&mut self.topology).vhost_mut(&vhost).map(Vhost::add_subjects_exchange)
+            }
             TopologyChange::DeclareExchangeAs(name, spec, declared) => {
                 self.declare_exchange(&vhost, &name, ExchangeSpec { declared: Some(declared), ..spec })
             }

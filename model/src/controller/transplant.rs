@@ -3,6 +3,7 @@
 //! alone.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use super::placement::{Loads, Terms};
 use super::{Error, Image, Node, Partition, Retirements, Snapshot};
@@ -54,6 +55,10 @@ impl Snapshot {
             if !topic.is_internal() && image.cleans_up_by("delete", topic, None) {
                 topic.configs.insert("retention.ms".to_owned(), "-1".to_owned());
             }
+        }
+
+        for stream in Arc::make_mut(&mut Arc::make_mut(&mut self.settings.sections).subject_streams).values_mut() {
+            Arc::make_mut(stream).keeping.age_ms = None;
         }
 
         let offsets_retention = "offsets.retention.minutes";

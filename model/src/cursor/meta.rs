@@ -1,7 +1,8 @@
 //! The metadata of queue messages: the last part of an append entry of version 1 or 2.
 //! Layout of each item, little endian: ordinal u16, fields u8, then those that `fields` names among priority u8,
 //! not_before i64, expires_at i64, letter (group u32, queue u32, number u64, lowest u64) and once (until i64, key
-//! u128); from version 2 on also id (kind u8, then ms u64 from kind 1 on and seq u64 in kind 2).
+//! u128); from version 2 on also id (kind u8, then ms u64 from kind 1 on and seq u64 in kind 2; in kind 3 a
+//! `Condition` instead).
 //! Invariant: at most one item per batch, in batch order. Any malformed item makes the whole part invalid.
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -10,7 +11,7 @@ use super::Once;
 use super::ackset::{CursorId, Fact};
 use crate::command::{Flags, Header, Payload, Tag};
 use crate::ids::GroupId;
-use crate::stream::{Id, WantedId};
+use crate::stream::{Condition, Id, WantedId};
 
 /// The version of an append entry whose last part is metadata.
 const WITH_META: u16 = 1;
@@ -65,6 +66,13 @@ pub(crate) struct Appended<'a> {
 }
 
 impl MessageMeta {
+    pub fn condition(&self) -> Option<Condition> {
+        match self.id {
+            Some(WantedId::NextIf(condition)) => Some(condition),
+            _ => None,
+        }
+    }
+
     /// Whether the message takes memory in a cursor.
     pub fn needs_room(&self) -> bool {
         self.surplus || self.fact(0).is_some()
@@ -113,6 +121,10 @@ impl MessageMeta {
                 out.put_u64_le(ms);
                 out.put_u64_le(seq);
             }
+            Some(WantedId::NextIf(condition)) => {
+                out.put_u8(3);
+                condition.write(out);
+            }
         }
     }
 
@@ -150,6 +162,7 @@ impl MessageMeta {
                 [0] => WantedId::Next,
                 [1] => WantedId::InMs(number()?),
                 [2] => WantedId::Exactly(Id { ms: number()?, seq: number()? }),
+                [3] => WantedId::NextIf(Condition::read(bytes)?),
                 _ => return None,
             });
         }

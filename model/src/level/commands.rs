@@ -121,7 +121,11 @@ impl TopologyChange {
             Self::DeclareExchangeAs(_, spec, _) => spec.kind.level().max(V3),
             Self::SetPolicy { policy, .. } => policy.level(),
             Self::SetPolicyAs(_, policy, _) => policy.level().max(V3),
-            Self::SetPolicySparingClassic(..) | Self::DeclareQueueApart(..) | Self::DeclareStream(_) => V4,
+            Self::SetPolicySparingClassic(..)
+            | Self::DeclareQueueApart(..)
+            | Self::DeclareStream(_)
+            | Self::PutStream(_)
+            | Self::AddSubjectsExchange => V4,
         }
     }
 }

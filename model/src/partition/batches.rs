@@ -13,7 +13,7 @@ use crate::invariants::{self, InvariantId};
 use crate::planted::{self, Bug};
 use crate::producer::Verdict;
 use crate::record::BatchFacts;
-use crate::stream::{IdRefusal, Position, Run, WantedId};
+use crate::stream::{Block, IdRefusal, Position, Run, Unmet, WantedId};
 use crate::{check, limits};
 
 enum Judgement {
@@ -46,6 +46,8 @@ impl PartitionMachine {
             let meta = metas.next_if(|meta| meta.ordinal as usize == ordinal);
             let reply = match self.judge(at, batch, meta, &entry) {
                 Ok(Judgement::New(facts, ids)) => {
+                    let condition = meta.and_then(MessageMeta::condition).unwrap_or_default();
+                    self.stream.note(Block::of_batch(batch, facts.record_count), &condition, self.extent());
                     self.stream.append(ids, &facts);
                     self.accept(at, &facts, meta, &mut entry, out);
                     self.identify(ids.first, meta)
@@ -102,6 +104,10 @@ impl PartitionMachine {
         if meta.is_some_and(|meta| meta.id.is_some() && meta.once.is_some()) && self.room() == 0 {
             return Err(IdRefusal::StreamFull.into());
         }
+        let condition = meta.and_then(MessageMeta::condition).unwrap_or_default();
+        self.stream
+            .admit(Block::of_batch(batch, facts.record_count), &condition, self.extent())
+            .map_err(IdRefusal::Unmet)?;
         let wanted = meta.and_then(|meta| meta.id).unwrap_or(WantedId::Next);
         let ids = self.stream.choose(wanted, &facts, self.state.next_offset, self.state.max_timestamp)?;
         Ok(Judgement::New(facts, ids))
@@ -144,7 +150,10 @@ impl PartitionMachine {
     fn duplicate_of(&self, original: i64, meta: Option<&MessageMeta>) -> AppendReply {
         let key = meta.filter(|meta| meta.id.is_some()).and_then(|meta| meta.once);
         if let Some(position) = key.and_then(|once| self.stream.original(once.key)) {
-            return AppendReply::Identified { position, is_new: false };
+            return match meta.and_then(MessageMeta::condition) {
+                Some(_) => AppendReply::Err(IdRefusal::Unmet(Unmet::Duplicate(position.offset)).into()),
+                None => AppendReply::Identified { position, is_new: false },
+            };
         }
         let base_offset = if planted::is(Bug::DuplicateWrongOffset) { self.state.next_offset } else { original };
         AppendReply::Duplicate { base_offset }
@@ -159,6 +168,7 @@ impl PartitionMachine {
         if self.state.next_offset > entry.base_offset {
             self.cursors.publish(at, self.state.next_offset, &entry.facts, out);
             self.cursors.reject_surplus(at, entry.surplus, out);
+            self.trim_to_rules(at, out);
         }
     }
 

@@ -54,9 +54,30 @@ impl PartitionMachine {
             Command::Open { name, token, start, rules: Named(rules) } => {
                 return self.stream.open(Identity { name, born: at.index, token, rules }, start, scene, rows);
             }
-            Command::Change(cursor, change) => return self.stream.change(cursor, change, scene, rows),
+            Command::Change(cursor, change) => {
+                let reply = self.stream.change(cursor, change, scene, rows);
+                self.trim_to_rules(at, out);
+                return reply;
+            }
+            Command::Keep(Named(keeping)) => {
+                self.stream.keep(keeping, extent);
+                self.trim_to_rules(at, out);
+                0
+            }
         };
         Ok(stream::Reply::Changed(changed))
+    }
+
+    /// Moves the log start behind what the stream's rules do not keep.
+    pub(super) fn trim_to_rules(&mut self, at: At, out: &mut Out) {
+        let extent = self.extent();
+        if self.stream.keeping().version == 0 || extent.start == extent.next {
+            return;
+        }
+        let start = self.stream.kept_from(extent);
+        if start > extent.start || !self.stream.has(extent.start, extent) {
+            self.raise_log_start(at, start, out);
+        }
     }
 
     /// What is left of the log's budget.

@@ -52,7 +52,7 @@ impl Cursor {
                         Count::Keep => before,
                         Count::Set(count) => count,
                     };
-                    self.owners.put(id, Owner { offset, consumer, token, delivered_ms, deliveries });
+                    self.deliver(id, Owner { offset, consumer, token, delivered_ms, deliveries });
                     claimed.messages.push(message);
                 }
             }
@@ -76,16 +76,15 @@ impl Cursor {
         }
 
         let idle_ms = owner.idle_ms(around.at.leader_ts);
-        let is_spent = self.identity.rules.delivery_limit.is_some_and(|limit| owner.deliveries >= limit.into());
         match terms.count {
             _ if idle_ms < terms.min_idle_ms => Fate::Stays,
-            Count::Add if is_spent => Fate::Dead,
+            Count::Add if self.is_spent(owner) => Fate::Dead,
             _ => Fate::Claimed(owner.deliveries),
         }
     }
 
     /// Messages for which there is no room keep their owners, until a later claim finds room.
-    fn kill(&mut self, mut messages: Vec<Position>, around: Around<'_>) -> Result<(), Refusal> {
+    pub(super) fn kill(&mut self, mut messages: Vec<Position>, around: Around<'_>) -> Result<(), Refusal> {
         while !messages.is_empty() && self.has_room(messages.len() * limits::CURSOR_MESSAGE_BYTES, around).is_err() {
             messages.truncate(messages.len() / 2);
         }

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Head, Id, IdRefusal, Position, Rules};
+use super::{Head, Id, IdRefusal, Keeping, Position, Receipt, Rules};
 use crate::cursor::ackset::{self, Ranges};
 use crate::limits;
 use crate::named::Named;
@@ -34,6 +34,8 @@ pub enum Command {
         rules: Named<Rules>,
     },
     Change(CursorRef, Change),
+    /// Gives a log with a topic of its own its rules, unless it has newer ones.
+    Keep(Named<Keeping>),
 }
 
 /// A named cursor of a log. Numbers are reused; `born` keeps a late command away from a successor.
@@ -72,9 +74,13 @@ pub enum Change {
     Revive(u64),
     /// A step of sending dead letters.
     Letters(ackset::Command),
+    /// Verdicts on messages with leases. The reply names those that have died for their deliveries.
+    Settle(Vec<Receipt>),
+    /// Passes over unread messages.
+    Skip(Ranges),
 }
 
-/// Hands unread messages to a consumer, which owns them until they are acknowledged.
+/// Hands unread and due messages to a consumer, which owns them until they are acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Take {
     pub consumer: String,

@@ -5,14 +5,16 @@
 use serde::{Deserialize, Serialize};
 
 use super::owners::{CONSUMER_BYTES, OWNER_BYTES, Owners};
-use super::{Change, Claimed, Extent, Id, Owner, Part, Position, Refusal, Reply, Rules, Start, Stream, Take};
+use super::{
+    Change, Claimed, Delivered, Extent, Id, Owner, Part, Position, Refusal, Reply, Rules, Start, Stream, Take,
+};
 use crate::apply::At;
 use crate::cursor::ackset::{self, AckSet, Config, OffsetSet, Ranges, Settlement, Verdict};
 use crate::limits;
 use crate::named::Named;
 
-/// What a cursor counts besides its name, its owners and its sets.
-pub(super) const CURSOR_BYTES: usize = 2_048;
+/// What a cursor counts besides its texts, its owners and its sets.
+const CURSOR_BYTES: usize = 2_048;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
@@ -40,6 +42,12 @@ pub struct Progress {
     pub revived: u64,
 }
 
+impl Identity {
+    pub(super) fn bytes(&self) -> usize {
+        CURSOR_BYTES + 2 * self.name.len() + self.rules.leases.as_ref().map_or(0, |leases| leases.bytes())
+    }
+}
+
 impl Progress {
     pub fn passes_over(&self, record: Position) -> bool {
         record.id <= self.after && record.offset >= self.sought
@@ -54,8 +62,11 @@ pub struct Cursor {
     pub(super) owners: Owners,
     /// The dead messages whose records are still in the log.
     pub(super) died: OffsetSet,
+    pub(super) delivered: Delivered,
     /// The rows of `set` that have changed.
     pub(super) set_rows: Vec<ackset::Row>,
+    /// The offsets that the running command has acknowledged.
+    pub(super) accepted: Vec<i64>,
 }
 
 /// What a command sees around its cursor.
@@ -81,7 +92,7 @@ impl Cursor {
     }
 
     pub(super) fn bytes(&self) -> usize {
-        CURSOR_BYTES + 2 * self.identity.name.len() + self.set.bytes() + self.owners.bytes() + self.died.bytes()
+        self.identity.bytes() + self.set.bytes() + self.owners.bytes() + self.died.bytes()
     }
 
     pub(super) fn change(&mut self, change: Change, around: Around<'_>) -> Result<Reply, Refusal> {
@@ -100,10 +111,11 @@ impl Cursor {
             Change::RemoveConsumer(name) => self.owners.remove_consumer(&name),
             Change::Take(take) => return self.take(take, around).map(Reply::Claimed),
             Change::Claim(claim) => return self.claim(claim, around).map(Reply::Claimed),
-            Change::Accept(ids) => {
-                let accepted = ids.into_iter().filter_map(|id| self.owners.remove(id)).count() as u64;
-                self.progress.acknowledged += accepted;
-                accepted
+            Change::Accept(ids) => ids.into_iter().map(|id| self.accept(id)).sum(),
+            Change::Settle(receipts) => return self.take_receipts(receipts, around).map(Reply::Claimed),
+            Change::Skip(ranges) => {
+                self.has_room(limits::CURSOR_BYTES_SPARE, around)?;
+                self.settle(Verdict::Accept, ranges, around)?
             }
             Change::Revive(count) => self.revive(count, around),
             Change::Letters(command) if command.is_about_letters() => self.run(command, around)?,
@@ -131,13 +143,18 @@ impl Cursor {
             self.run(ackset::Command::Publish { next, facts: Vec::new() }, around)?;
         }
         if self.set.state().start < start {
-            self.progress.lost += self.run(ackset::Command::LogStart(start), around)?;
+            let passed = self.run(ackset::Command::LogStart(start), around)?;
+            self.progress.lost += if around.stream.keeping.can_lose() { passed } else { 0 };
             self.died.remove(0, start);
         }
         Ok(())
     }
 
     fn configure(&mut self, rules: Rules, around: Around<'_>) -> Result<u64, Refusal> {
+        let bytes = |rules: &Rules| rules.leases.as_ref().map_or(0, |leases| leases.bytes());
+        if bytes(&rules) > bytes(&self.identity.rules) {
+            self.has_room(bytes(&rules), around)?;
+        }
         let config = Config { dead_letters: rules.dead_letter_topic.is_some(), ..Config::default() };
         self.identity.rules = rules;
         self.owners.touched.insert(Part::Identity);
@@ -183,28 +200,40 @@ impl Cursor {
             return Ok(Claimed { messages, dropped: Vec::new() });
         }
         self.admit(&consumer, limits::CURSOR_BYTES_SPARE, around)?;
-        if !planned.is_empty() {
-            self.has_room(planned.len() * OWNER_BYTES + limits::CURSOR_BYTES_SPARE, around)?;
+        let new = planned.iter().filter(|message| self.lease(message.offset).is_none()).count();
+        if new > 0 {
+            self.has_room(new * OWNER_BYTES + limits::CURSOR_BYTES_SPARE, around)?;
         }
 
-        self.settle(Verdict::Accept, skipped, around)?;
-        for message in planned {
-            let ascends = messages.last().is_none_or(|last| last.offset < message.offset);
-            if ascends && self.set.is_live(message.offset) && around.stream.has(message.offset, around.extent) {
+        let now = around.at.leader_ts;
+        self.pass(skipped, around)?;
+        for message @ Position { offset, .. } in planned {
+            let ascends = messages.last().is_none_or(|last| last.offset < offset);
+            let is_ready = self.set.is_live(offset) || self.repeatable(offset, now).is_some();
+            if ascends && is_ready && around.stream.has(offset, around.extent) {
                 messages.push(message);
             }
         }
         self.settle(Verdict::Accept, Ranges::of(messages.iter().map(|one| (one.offset, one.offset + 1))), around)?;
 
-        let now = around.at.leader_ts;
         let consumer = self.owners.see(&consumer, now, !messages.is_empty());
         for Position { offset, id } in messages.iter().copied() {
-            self.owners.put(id, Owner { offset, consumer, token, delivered_ms: now, deliveries: 1 });
+            let deliveries = self.repeatable(offset, now).unwrap_or(0) + 1;
+            self.deliver(id, Owner { offset, consumer, token, delivered_ms: now, deliveries });
         }
         if let Some(last) = messages.last() {
             self.advance(*last, around);
         }
         Ok(Claimed { messages, dropped: Vec::new() })
+    }
+
+    /// Passes over offsets that cannot be handed out, whether they are unread or have a lease.
+    fn pass(&mut self, skipped: Ranges, around: Around<'_>) -> Result<u64, Refusal> {
+        for (from, to) in skipped.within(around.extent.next).unwrap_or_default() {
+            let leased: Vec<Id> = self.owners.leases.range(from..to).map(|(_, (id, _))| *id).collect();
+            leased.into_iter().for_each(|id| _ = self.owners.remove(id));
+        }
+        self.settle(Verdict::Accept, skipped, around)
     }
 
     fn advance(&mut self, to: Position, around: Around<'_>) {

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use super::cursor::{Around, CURSOR_BYTES, Identity};
-use super::{Change, Cursor, CursorRef, Extent, Refusal, Reply, Row, Start, Stream};
+use super::cursor::{Around, Identity};
+use super::{Change, Cursor, CursorRef, Extent, Refusal, Reply, Row, Start, Stream, Take, Until};
 use crate::apply::At;
 use crate::limits;
 use crate::planted::{self, Bug};
@@ -89,7 +89,7 @@ impl Stream {
         let mut numbers = 1..=limits::NAMED_CURSORS_MAX as u32;
         let number = numbers.find(|number| !self.cursors.open.contains_key(number)).ok_or(Refusal::TooManyCursors)?;
         let room = self.room(scene);
-        if room < CURSOR_BYTES + 2 * identity.name.len() + limits::CURSOR_BYTES_SPARE {
+        if room < identity.bytes() + limits::CURSOR_BYTES_SPARE {
             return Err(Refusal::LogFull);
         }
 
@@ -109,14 +109,41 @@ impl Stream {
     ) -> Result<Reply, Refusal> {
         let room = self.room(scene);
         let mut cursor = self.cursors.remove(which).ok_or(Refusal::NoCursor)?;
+        let passed = passed_by(&change, scene.extent);
         if change == Change::Close {
             rows.extend(cursor.rows(which.number).map(|row| Row { value: None, ..row }));
+            self.erase_settled(passed, &[], scene.extent);
             return Ok(Reply::Changed(1));
         }
 
         let reply = cursor.change(change, Around { at: scene.at, extent: scene.extent, stream: self, room });
+        let mut accepted = std::mem::take(&mut cursor.accepted);
+        // A cursor that only looks into a work queue takes nothing away from its workers.
+        if self.keeping.until == Until::Accepted && cursor.leases().is_none() {
+            accepted.clear();
+        }
         cursor.take_rows(which.number, rows);
         self.cursors.insert(which.number, cursor);
+        self.erase_settled(passed, &accepted, scene.extent);
         reply
+    }
+
+    fn erase_settled(&mut self, passed: Vec<(i64, i64)>, accepted: &[i64], extent: Extent) {
+        let accepted = accepted.iter().filter(|offset| **offset >= extent.start).map(|offset| (*offset, offset + 1));
+        match self.keeping.until {
+            Until::Limits => {}
+            Until::Accepted if !planted::is(Bug::SkipRemoves) => accepted.for_each(|(from, to)| self.erase(from, to)),
+            Until::Accepted => accepted.chain(passed).for_each(|(from, to)| self.erase(from.max(extent.start), to)),
+            Until::Unwanted => self.erase_unwanted(&accepted.chain(passed).collect::<Vec<_>>(), extent),
+        }
+    }
+}
+
+/// The offsets that a cursor may stop needing by a change, without acknowledging them.
+fn passed_by(change: &Change, extent: Extent) -> Vec<(i64, i64)> {
+    match change {
+        Change::Take(Take { skipped, .. }) | Change::Skip(skipped) => skipped.within(extent.next).unwrap_or_default(),
+        Change::Close | Change::Seek(_) | Change::RemoveConsumer(_) => vec![(extent.start, extent.next)],
+        _ => Vec::new(),
     }
 }

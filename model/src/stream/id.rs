@@ -4,6 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::{Condition, Unmet};
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Id {
     pub ms: u64,
@@ -42,6 +44,8 @@ pub enum WantedId {
     /// The next id with this time.
     InMs(u64),
     Exactly(Id),
+    /// The next id, if the condition holds. A duplicate is refused, so that its writer can tell.
+    NextIf(Condition),
 }
 
 /// Why a record gets no id, and is not appended.
@@ -55,6 +59,8 @@ pub enum IdRefusal {
     NotOwnTopic,
     #[error("the stream holds as many chosen ids and deduplication keys as it may: trim it, or let it choose the ids")]
     StreamFull,
+    #[error(transparent)]
+    Unmet(#[from] Unmet),
 }
 
 impl Id {

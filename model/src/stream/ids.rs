@@ -113,6 +113,7 @@ impl Stream {
         offset: i64,
         newest_ms: i64,
     ) -> Result<Run, IdRefusal> {
+        let wanted = if matches!(wanted, WantedId::NextIf(_)) { WantedId::Next } else { wanted };
         let Some(Head { last, .. }) = self.head else {
             let first = Position { offset, id: Id::stamped(0, offset) };
             return if wanted == WantedId::Next { Ok(Run { first, ..PLAIN }) } else { Err(IdRefusal::NotOwnTopic) };
@@ -125,7 +126,7 @@ impl Stream {
 
         let by_time = Id::stamped(batch.max_timestamp.max(newest_ms), offset);
         let id = match wanted {
-            WantedId::Next => next.max(by_time),
+            WantedId::Next | WantedId::NextIf(_) => next.max(by_time),
             WantedId::InMs(ms) if ms == next.ms => next,
             WantedId::InMs(ms) => Id { ms, seq: 0 },
             WantedId::Exactly(id) => id,

@@ -20,6 +20,11 @@ pub enum Key {
     Sample(i64),
     /// A part of the cursor with this number.
     Cursor(u32, Part),
+    Keeping,
+    /// The block of sizes that begins at this offset.
+    Block(i64),
+    /// The key of the record at this offset.
+    Indexed(i64),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -31,6 +36,7 @@ pub enum Part {
     /// A chunk of dead offsets.
     Died(i64),
     Set(ackset::Key),
+    Delivered,
 }
 
 impl Key {
@@ -59,8 +65,12 @@ impl Key {
                         of(5, &[]);
                         key.write(out);
                     }
+                    Part::Delivered => of(6, &[]),
                 }
             }
+            Key::Keeping => of(7, &[]),
+            Key::Block(offset) => of(8, &offset.to_be_bytes()),
+            Key::Indexed(offset) => of(9, &offset.to_be_bytes()),
         }
     }
 }

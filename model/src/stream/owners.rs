@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Id, Part, Position};
+use super::{Id, Lease, Part, Position};
 use crate::cursor::ackset::OffsetSet;
 use crate::planted::{self, Bug};
 
-/// What an owner counts, and a consumer besides its name.
+/// What an owner counts, its lease, and a consumer besides its name.
 pub(super) const OWNER_BYTES: usize = 80;
+const LEASE_BYTES: usize = 64;
 pub(super) const CONSUMER_BYTES: usize = 128;
 
 /// A message that is delivered and not acknowledged. It outlives its record.
@@ -40,6 +41,9 @@ pub(super) struct Owners {
     pub(super) consumers: BTreeMap<u64, Consumer>,
     pub(super) numbers: BTreeMap<String, u64>,
     pub(super) offsets: OffsetSet,
+    /// The leases by offset, and their offsets by the time at which they end.
+    pub(super) leases: BTreeMap<i64, (Id, Lease)>,
+    pub(super) by_due: BTreeSet<(i64, i64)>,
     by_consumer: BTreeMap<u64, BTreeSet<Id>>,
     by_token: BTreeSet<(u64, Id)>,
     names_bytes: usize,
@@ -55,7 +59,8 @@ impl Owner {
 
 impl Owners {
     pub(super) fn bytes(&self) -> usize {
-        self.by_id.len() * OWNER_BYTES + self.consumers.len() * CONSUMER_BYTES + self.names_bytes
+        let owners = self.by_id.len() * OWNER_BYTES + self.leases.len() * LEASE_BYTES;
+        owners + self.consumers.len() * CONSUMER_BYTES + self.names_bytes
     }
 
     /// Notes that a consumer asks at `now`, adds the consumer if it is new, and returns its number.
@@ -98,8 +103,23 @@ impl Owners {
         self.touched.insert(Part::Owner(id));
     }
 
+    /// Gives an owned message a lease, or another one.
+    pub(super) fn lease(&mut self, message: Position, lease: Lease) {
+        self.end_lease(message.offset);
+        self.leases.insert(message.offset, (message.id, lease));
+        self.by_due.insert((lease.due_ms, message.offset));
+        self.touched.insert(Part::Owner(message.id));
+    }
+
+    fn end_lease(&mut self, offset: i64) {
+        if let Some((_, lease)) = self.leases.remove(&offset) {
+            self.by_due.remove(&(lease.due_ms, offset));
+        }
+    }
+
     pub(super) fn remove(&mut self, id: Id) -> Option<Owner> {
         let owner = self.by_id.remove(&id)?;
+        self.end_lease(owner.offset);
         self.offsets.remove(owner.offset, owner.offset.saturating_add(1));
         self.by_token.remove(&(owner.token, id));
         if let Some(owned) = self.by_consumer.get_mut(&owner.consumer) {

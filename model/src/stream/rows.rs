@@ -6,7 +6,10 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::cursor::Identity;
-use super::{Consumer, Cursor, Extent, Head, Key, Owner, Part, Position, Progress, Run, Stream};
+use super::{
+    Block, Consumer, Cursor, Delivered, Extent, Head, Indexed, Keeping, Key, Lease, Owner, Part, Position, Progress,
+    Run, Stream,
+};
 use crate::cursor::ackset::{self, AckSet, Chunk};
 use crate::invariants::InvariantId;
 use crate::named::Named;
@@ -25,6 +28,12 @@ pub enum Value {
     Consumer(Consumer),
     Owner(Owner),
     Set(ackset::Value),
+    Keeping(Box<Named<Keeping>>),
+    Block(Block),
+    Indexed(Indexed),
+    /// Of `Owner`.
+    Leased(Owner, Lease),
+    Delivered(Delivered),
 }
 
 /// A row to write, or without a value to delete.
@@ -50,18 +59,23 @@ impl Stream {
             Key::Cost => Some(self.cost.total).filter(|total| *total > 0).map(Value::Bytes),
             Key::Sample(offset) => self.cost.samples.get(&offset).copied().map(Value::Bytes),
             Key::Cursor(..) => None,
+            Key::Keeping => (self.keeping.version > 0).then(|| Value::Keeping(Box::new(Named(self.keeping)))),
+            Key::Block(offset) => self.sizes.blocks.get(&offset).copied().map(Value::Block),
+            Key::Indexed(offset) => self.index.by_offset.get(&offset).copied().map(Value::Indexed),
         };
         Row { key, value }
     }
 
     /// Every row as it is.
     pub(crate) fn rows(&self) -> impl Iterator<Item = Row> + '_ {
-        let keys = [Key::Head, Key::Cost]
+        let keys = [Key::Head, Key::Cost, Key::Keeping]
             .into_iter()
             .chain(self.ids.runs().map(|run| Key::Run(run.first.offset)))
             .chain(self.gone.chunks().keys().copied().map(Key::Gone))
             .chain(self.originals.keys().copied().map(Key::Original))
-            .chain(self.cost.samples.keys().copied().map(Key::Sample));
+            .chain(self.cost.samples.keys().copied().map(Key::Sample))
+            .chain(self.sizes.blocks.keys().copied().map(Key::Block))
+            .chain(self.index.by_offset.keys().copied().map(Key::Indexed));
         let own = keys.map(|key| self.row(key)).filter(|row| row.value.is_some());
         own.chain(self.cursors.open.iter().flat_map(|(number, cursor)| cursor.rows(*number)))
     }
@@ -75,6 +89,12 @@ impl Stream {
             (Key::Original(key), Value::Original(position)) => _ = self.originals.insert(key, position),
             (Key::Cost, Value::Bytes(total)) => self.cost.total = total,
             (Key::Sample(offset), Value::Bytes(total)) => _ = self.cost.samples.insert(offset, total),
+            (Key::Keeping, Value::Keeping(keeping)) => self.keeping = keeping.0,
+            (Key::Block(offset), Value::Block(block)) => {
+                self.sizes.total = self.sizes.total.saturating_add(block.bytes);
+                self.sizes.blocks.insert(offset, block);
+            }
+            (Key::Indexed(offset), Value::Indexed(indexed)) => self.index.push(offset, indexed),
             _ => return false,
         }
         true
@@ -85,6 +105,7 @@ impl Stream {
         let is_behind = |cursor: &Cursor| cursor.set.state().next <= next && cursor.set.state().start <= start;
         self.gone.count(0, i64::MAX) == self.gone.count(start, next)
             && self.ids.runs().all(|run| run.first.offset < next)
+            && self.index.by_offset.range(start..next).count() == self.index.by_offset.len()
             && self.cursors.open.values().all(is_behind)
     }
 }
@@ -106,9 +127,13 @@ impl Cursor {
             Part::Identity => Some(Value::Identity(Box::new(Named(self.identity.clone())))),
             Part::Progress => Some(Value::Progress(self.progress)),
             Part::Consumer(number) => self.owners.consumers.get(&number).cloned().map(Value::Consumer),
-            Part::Owner(id) => self.owners.by_id.get(&id).copied().map(Value::Owner),
+            Part::Owner(id) => self.owners.by_id.get(&id).map(|owner| match self.lease(owner.offset) {
+                Some(lease) => Value::Leased(*owner, lease),
+                None => Value::Owner(*owner),
+            }),
             Part::Died(chunk) => self.died.chunks().get(&chunk).cloned().map(Value::Chunk),
             Part::Set(_) => None,
+            Part::Delivered => Some(Value::Delivered(self.delivered)),
         };
         Row { key: Key::Cursor(number, part), value }
     }
@@ -116,6 +141,7 @@ impl Cursor {
     pub(super) fn rows(&self, number: u32) -> impl Iterator<Item = Row> + '_ {
         let parts = [Part::Identity, Part::Progress]
             .into_iter()
+            .chain(Some(Part::Delivered).filter(|_| self.delivered.sequence > 0))
             .chain(self.owners.consumers.keys().copied().map(Part::Consumer))
             .chain(self.owners.by_id.keys().copied().map(Part::Owner))
             .chain(self.died.chunks().keys().copied().map(Part::Died));
@@ -132,6 +158,11 @@ impl Cursor {
                 (Part::Progress, Value::Progress(progress)) => cursor.progress = progress,
                 (Part::Consumer(number), Value::Consumer(consumer)) => cursor.owners.put_consumer(number, consumer),
                 (Part::Owner(id), Value::Owner(owner)) if owner.offset >= 0 => cursor.owners.put(id, owner),
+                (Part::Owner(id), Value::Leased(owner, lease)) if owner.offset >= 0 => {
+                    cursor.owners.put(id, owner);
+                    cursor.owners.lease(Position { offset: owner.offset, id }, lease);
+                }
+                (Part::Delivered, Value::Delivered(delivered)) => cursor.delivered = delivered,
                 (Part::Died(at), Value::Chunk(chunk)) if cursor.died.put(at, chunk.clone()) => {}
                 (Part::Set(key), Value::Set(value)) => of_set.push(ackset::Row { key, value: Some(value) }),
                 _ => return Err(InvariantId::CursorIndexes),

@@ -6,6 +6,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+use super::Leases;
 use crate::limits::NAME_BYTES_MAX;
 use crate::named::is_default;
 
@@ -22,6 +23,9 @@ pub struct Rules {
     /// Retention spares the messages that are not acknowledged.
     #[serde(default, skip_serializing_if = "is_default")]
     pub pins: bool,
+    /// Without leases, a pending message stays with its consumer until it is claimed. People do not set these by name.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub leases: Option<Box<Leases>>,
 }
 
 /// Which messages are delivered one at a time and in order: those that agree in this.

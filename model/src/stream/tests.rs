@@ -1,6 +1,8 @@
 //! A stream and its named cursors, driven through the partition's machine: against a naive model, against their own
 //! rows and checkpoints, and at their bounds.
 
+mod keeping;
+mod leases;
 mod naive;
 
 use std::collections::BTreeMap;

@@ -3,8 +3,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Cursor, Extent, Id, Owner, Position, Progress, Rules, Stream};
-use crate::cursor::ackset::AckSet;
+use super::{Cursor, Delivered, Extent, Id, Owner, Position, Progress, Rules, Stream};
+use crate::cursor::ackset::{AckSet, OffsetSet};
+use crate::named::is_default;
 use crate::planted::{self, Bug};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,6 +22,21 @@ pub struct StreamView {
     /// Records that were ever added.
     pub added: u64,
     pub cursors: usize,
+}
+
+/// A stream, with what its rules have it count.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Usage {
+    pub view: StreamView,
+    /// The version of the rules that the log obeys.
+    pub version: u64,
+    /// At least so many; 0 without rules.
+    pub bytes: u64,
+    /// The number of keys, if the index has every record.
+    pub keys: Option<u64>,
+    /// The times of the first and the last record, in ms since 1970. Only the log knows them.
+    pub first_ms: Option<i64>,
+    pub last_ms: Option<i64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,6 +62,19 @@ pub struct CursorView {
     /// Those of them that can be revived, since their dead letter has left and their record is still there.
     pub revivable: u64,
     pub consumers: usize,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub leases: LeasesView,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeasesView {
+    pub delivered: Delivered,
+    /// What was delivered before the oldest pending message.
+    pub floor: Delivered,
+    /// Pending messages that were delivered more than once.
+    pub redelivered: u64,
+    /// When a message was last delivered, in ms since 1970.
+    pub active_ms: Option<i64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,6 +109,17 @@ impl Stream {
             last_removed: self.head.map_or(Id::ZERO, |head| head.last_removed),
             added: self.added(extent),
             cursors: self.cursor_count(),
+        }
+    }
+
+    pub fn usage(&self, extent: Extent) -> Usage {
+        Usage {
+            view: self.view(extent),
+            version: self.keeping.version,
+            bytes: self.sizes.total,
+            keys: self.keys(extent),
+            first_ms: None,
+            last_ms: None,
         }
     }
 
@@ -118,6 +158,24 @@ impl Cursor {
         let known = std::iter::successors(ready(extent.start), move |(_, end)| ready(*end));
         let new = self.set.state().next.max(extent.start);
         known.chain((new < extent.next).then_some((new, extent.next)))
+    }
+
+    /// The ranges that are unread, pending or dead and reach into `span`, in no order.
+    pub(super) fn needed(&self, span: Extent) -> impl Iterator<Item = (i64, i64)> + '_ {
+        let begins_within = move |(from, _): &(i64, i64)| *from < span.next;
+        let runs = move |set| {
+            let first = OffsetSet::next_run(set, span.start);
+            std::iter::successors(first, move |(_, end)| set.next_run(*end)).take_while(begins_within)
+        };
+        self.unread(span).take_while(begins_within).chain(runs(&self.owners.offsets)).chain(runs(&self.died))
+    }
+
+    /// The number of unread messages below the offset `end`. Of very scattered ones it is an upper bound.
+    pub fn unread_before(&self, end: i64, stream: &Stream, extent: Extent) -> u64 {
+        const RANGES_MAX: usize = 4_096;
+        let mut ranges = self.unread(extent).take_while(|(from, _)| *from < end);
+        let exact: u64 = ranges.by_ref().take(RANGES_MAX).map(|(from, to)| stream.count(from, to.min(end))).sum();
+        exact + ranges.next().map_or(0, |(from, _)| stream.count(from, end))
     }
 
     /// The ranges of dead messages that were not revived, ascending. Removed records are among them.
@@ -185,6 +243,7 @@ impl Cursor {
 
         let known = self.set.state().next;
         let passed = self.set.needed_in(0, extent.start) + (extent.start - known).max(0) as u64;
+        let passed = if stream.keeping.can_lose() { passed } else { 0 };
         let counts = self.set.counts(0);
         let waiting = self.set.withheld(i64::MAX).filter(|offset| stream.has(*offset, extent)).count() as u64;
         CursorView {
@@ -201,6 +260,19 @@ impl Cursor {
             dead_pending: counts.dead_pending,
             revivable: self.died.runs().map(count).sum::<u64>().saturating_sub(waiting),
             consumers: self.owners.consumers.len(),
+            leases: self.leases().map(|_| self.leases_view(extent)).unwrap_or_default(),
+        }
+    }
+
+    fn leases_view(&self, extent: Extent) -> LeasesView {
+        let delivered = Delivered { next: self.delivered.next.max(self.progress.sought), ..self.delivered };
+        let oldest = self.owners.leases.range(extent.start..).next();
+        let before = oldest.map(|(offset, (_, lease))| Delivered { sequence: lease.first_sequence - 1, next: *offset });
+        LeasesView {
+            delivered,
+            floor: before.unwrap_or(delivered),
+            redelivered: self.owners.by_id.values().filter(|owner| owner.deliveries > 1).count() as u64,
+            active_ms: self.owners.consumers.values().filter_map(|consumer| consumer.active_ms).max(),
         }
     }
 }

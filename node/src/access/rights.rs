@@ -6,13 +6,16 @@ use model::controller::image::Configs;
 use model::controller::security::Operation::{self, *};
 use model::controller::security::{Kind, Resource, Right};
 use model::controller::topology::{
-    Arguments, ExchangeSpec, NewQueue, NewStream, Policy, Queue, TopologyChange, is_topic_name,
+    Arguments, ExchangeSpec, NewQueue, NewStream, Policy, PutStream, Queue, SUBJECTS_EXCHANGE, TopologyChange,
+    is_topic_name, topic_name,
 };
 use model::controller::{self, ConfigResource, FeatureUpdate, Image, IncrementalChange, MorePartitions, NewTopic};
 use model::controller::{Placing, ReplicaChange, Topic, TopicRef, TopologyCommand};
 use model::coordinator::{self, Sync, Who};
 use model::exchange::{Binding, Destination, ExchangeKind};
 use model::limits::NAME_BYTES_MAX;
+use model::named::Named;
+use model::subject::binding_key;
 
 use super::Guarded;
 use crate::base::Pattern;
@@ -169,9 +172,23 @@ impl Guarded for TopologyCommand {
             }
             DropPolicy { .. } => vec![Alter.on(Resource::vhost(vhost))],
             AddVhost | AddVhostAs(_) | DropVhost => vec![Alter.on(Resource::CLUSTER)],
+            AddSubjectsExchange => vec![Read.on(Resource::exchange(vhost, SUBJECTS_EXCHANGE))],
+            PutStream(Named(put)) => putting_stream(image, vhost, put),
             DropOwned { .. } => vec![EVERYTHING],
         }
     }
+}
+
+/// A stream gets what a subscriber of its subjects would.
+fn putting_stream<'a>(image: &'a Image, vhost: &'a str, put: &'a PutStream) -> Vec<Right<'a>> {
+    let name = image.topic_by_id(put.topic).map_or_else(|| topic_name(vhost, &put.name), |topic| topic.name.clone());
+    let topic = Resource { name: name.into(), ..Resource::topic("") };
+    let operation = if put.stream.keeping.version == 1 { Create } else { AlterConfigs };
+
+    let exchange = Resource::exchange(vhost, SUBJECTS_EXCHANGE);
+    let mut rights = vec![operation.on(topic), Read.on(exchange.clone())];
+    rights.extend(put.stream.subjects.iter().map(|pattern| Read.on(exchange.clone().with_key(binding_key(pattern)))));
+    rights
 }
 
 fn on_queue<'a>(image: &'a Image, operation: Operation, vhost: &'a str, name: &'a str) -> Vec<Right<'a>> {

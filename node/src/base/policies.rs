@@ -29,6 +29,10 @@ impl Policies {
     pub fn retention(&self, image: &Image, topic: &Topic, node: Option<NodeId>) -> retention::Rules {
         let rules = image.retention(topic, node);
         let Some(stream) = image.queue_of_topic(topic.id).filter(|queue| queue.is_own_stream()) else { return rules };
+        // No policy for queues takes messages from a stream that has rules of its own.
+        if let Some(own) = image.subject_stream(stream) {
+            return rules.within(own.keeping.age_ms, None);
+        }
         let policy = self.of_queue(&image.topology, stream);
         let StreamLimits { age_ms, bytes } = stream.stream_limits(policy.as_ref().map(|(_, policy)| &**policy));
         rules.within(age_ms, bytes)

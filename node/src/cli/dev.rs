@@ -34,9 +34,10 @@ const AMQP_PORT: u16 = 5672;
 const ADMIN_PORT: u16 = 9640;
 const PEER_PORT: u16 = 9740;
 const REDIS_PORT: u16 = 6379;
-/// How many sets of ports are tried for Redis, and how far apart they are.
-const REDIS_TRIES: u16 = 20;
-const REDIS_STEP: u16 = 10;
+const NATS_PORT: u16 = 4222;
+/// How many sets of ports are tried for Redis and for NATS, and how far apart they are.
+const PORT_TRIES: u16 = 20;
+const PORT_STEP: u16 = 10;
 
 #[derive(Clone, Debug, Args)]
 pub struct Options {
@@ -58,6 +59,9 @@ pub struct Options {
     /// Redis port of node 1 [default: 6379 or a free one in the live view with the default ports, else none]
     #[arg(long)]
     pub redis_port: Option<u16>,
+    /// NATS port of node 1 [default: 4222 or a free one in the live view with the default ports, else none]
+    #[arg(long)]
+    pub nats_port: Option<u16>,
     /// HTTP port of node 1
     #[arg(long, default_value_t = ADMIN_PORT)]
     pub admin_port: u16,
@@ -79,10 +83,10 @@ impl Options {
 
     fn names_no_port(&self) -> bool {
         let usual = [KAFKA_PORT, AMQP_PORT, ADMIN_PORT, PEER_PORT];
-        let sets_redis = self.set.iter().any(|setting| setting.starts_with("listeners.redis"));
+        let sets_one = self.set.iter().any(|it| it.starts_with("listeners.redis") || it.starts_with("listeners.nats"));
         [self.kafka_port, self.amqp_port, self.admin_port, self.peer_port] == usual
-            && self.redis_port.is_none()
-            && !sets_redis
+            && self.redis_port.or(self.nats_port).is_none()
+            && !sets_one
     }
 }
 
@@ -100,19 +104,21 @@ pub async fn run(mut options: Options) -> anyhow::Result<ExitCode> {
     }
     let home = Home::open(&options)?;
 
-    // A person gets the Redis port unasked, so it must never be why the cluster does not start.
-    let picks_redis = !plain && options.names_no_port();
-    let mut candidates = (0..REDIS_TRIES).map(|turn| REDIS_PORT + turn * REDIS_STEP);
+    // A person gets the ports of Redis and NATS unasked, so they must never be why the cluster does not start.
+    let picks_ports = !plain && options.names_no_port();
+    let nodes = options.nodes();
+    let mut candidates = [REDIS_PORT, NATS_PORT].map(|usual| (0..PORT_TRIES).map(move |turn| usual + turn * PORT_STEP));
     loop {
-        if picks_redis {
-            options.redis_port = candidates.find(|first| ports::are_free(*first, options.nodes()));
+        if picks_ports {
+            [options.redis_port, options.nats_port] =
+                candidates.each_mut().map(|ports| ports.find(|first| ports::are_free(*first, nodes)));
         }
         let mut fleet = Fleet::new(&options, home.path())?;
         let result = if plain { plain::run(&mut fleet).await } else { view::run(&mut fleet, &options, &home).await };
         stop(fleet).await;
 
-        let is_taken = |first| picks_redis && !ports::are_free(first, options.nodes());
-        if result.is_ok() || !options.redis_port.is_some_and(is_taken) {
+        let is_taken = |first| picks_ports && !ports::are_free(first, nodes);
+        if result.is_ok() || !options.redis_port.into_iter().chain(options.nats_port).any(is_taken) {
             return result.map(|()| ExitCode::SUCCESS);
         }
     }

@@ -48,6 +48,9 @@ pub struct Options {
     /// Redis listener; there is none unless it is set
     #[arg(long, value_name = "ADDR")]
     redis: Option<String>,
+    /// NATS listener; there is none unless it is set
+    #[arg(long, value_name = "ADDR")]
+    nats: Option<String>,
     /// Peer addresses for finding the cluster, comma-separated
     #[arg(long)]
     seeds: Option<String>,
@@ -83,6 +86,7 @@ impl Options {
             ("--admin", "listeners.admin", &self.admin),
             ("--amqp", "listeners.amqp", &self.amqp),
             ("--redis", "listeners.redis", &self.redis),
+            ("--nats", "listeners.nats", &self.nats),
             ("--seeds", "seeds", &self.seeds),
             ("--bootstrap-expect", "bootstrap_expect", &self.bootstrap_expect),
             ("--log-format", "log.format", &self.log_format),
@@ -118,7 +122,7 @@ pub fn run(options: Options) -> anyhow::Result<ExitCode> {
     let warnings = loaded.warnings();
     let mut settings = loaded.settings;
     settings.read_secret_files()?;
-    let Settings { mut node, security, redis, log_format, log_level, workers, .. } = settings;
+    let Settings { mut node, security, redis, nats, log_format, log_level, workers, .. } = settings;
     telemetry::start(log_format, &log_level);
     for warning in warnings {
         tracing::warn!("{warning}");
@@ -133,7 +137,7 @@ pub fn run(options: Options) -> anyhow::Result<ExitCode> {
             tracing::info!(reason, "stopping");
             stopper.stop();
         });
-        let result = Box::pin(serve(node, Extras { security, redis }, &stop)).await;
+        let result = Box::pin(serve(node, Extras { security, redis, nats }, &stop)).await;
         watch.abort();
         result
     });

@@ -17,7 +17,7 @@ use tokio::sync::{Notify, watch};
 
 use super::Cluster;
 use crate::base::Membership;
-use crate::config::{Config, Listeners, Redis};
+use crate::config::{Config, Listener, Listeners};
 use crate::peer::Peers;
 use crate::peer::directory::{Directory, Member};
 use crate::peer::messages::Seen;
@@ -60,8 +60,8 @@ pub struct Ports {
 /// Founds or joins a cluster for one node.
 pub struct Bootstrap {
     config: Config,
-    /// With the port that is bound.
-    redis: Redis,
+    /// The further listeners by their names, with the ports that are bound.
+    optional: BTreeMap<&'static str, Listener>,
     ports: Ports,
     peers: Arc<Peers>,
     engine: Arc<dyn storage::Engine>,
@@ -87,7 +87,7 @@ impl Bootstrap {
     /// The storage engine fails.
     pub fn new(
         config: Config,
-        redis: Redis,
+        optional: BTreeMap<&'static str, Listener>,
         ports: Ports,
         peers: Arc<Peers>,
         engine: Arc<dyn storage::Engine>,
@@ -103,7 +103,7 @@ impl Bootstrap {
         let state = Mutex::new(State { roster, ..State::default() });
         let decided = Notify::new();
         let cluster = OnceLock::new();
-        let bootstrap = Self { config, redis, ports, peers, engine, membership, state, decided, cluster };
+        let bootstrap = Self { config, optional, ports, peers, engine, membership, state, decided, cluster };
         bootstrap.tell_address();
         Ok(bootstrap)
     }
@@ -161,8 +161,8 @@ impl Bootstrap {
         if let (Some(bind), Some(port)) = (amqp.bind, self.ports.amqp) {
             listeners.push(("amqp", endpoint(&amqp.advertise, bind.ip(), port)));
         }
-        if let Some(bind) = self.redis.bind {
-            listeners.push(("redis", endpoint(&self.redis.advertise, bind.ip(), bind.port())));
+        for (name, Listener { bind, advertise }) in &self.optional {
+            listeners.push((name, endpoint(advertise, bind.ip(), bind.port())));
         }
         let endpoint = |(host, port)| model::controller::Endpoint { host, port };
         Registration {

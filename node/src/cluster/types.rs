@@ -9,6 +9,7 @@ pub enum ListenerKind {
     Peer,
     Amqp,
     Redis,
+    Nats,
 }
 
 /// One Raft group, as its replica on this node sees it.

@@ -18,6 +18,7 @@ impl ListenerKind {
             ListenerKind::Peer => "peer",
             ListenerKind::Amqp => "amqp",
             ListenerKind::Redis => "redis",
+            ListenerKind::Nats => "nats",
         }
     }
 }

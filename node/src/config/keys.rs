@@ -56,10 +56,12 @@ keys! {
     "listeners.admin" node.listeners.admin.bind: "address for HTTP: the console, /v1, /api, /metrics, /livez, /readyz";
     "listeners.amqp" node.listeners.amqp.bind: "address for AMQP 0-9-1 clients; empty = none";
     "listeners.redis" redis.bind: "address for clients of Redis Streams; empty = none";
+    "listeners.nats" nats.bind: "address for NATS clients; empty = none";
     "advertise.kafka" node.listeners.kafka.advertise: "host:port advertised to clients; empty = the address that the client connected to";
     "advertise.peer" node.listeners.peer.advertise: "host:port advertised to the other nodes; empty = listeners.peer";
     "advertise.amqp" node.listeners.amqp.advertise: "AMQP host:port shown to operators; empty = listeners.amqp";
     "advertise.redis" redis.advertise: "host:port advertised to Redis cluster clients; empty = the address that the client connected to";
+    "advertise.nats" nats.advertise: "host:port advertised to NATS clients; empty = the address that the client connected to";
     "advertise.admin" node.listeners.admin.advertise: "HTTP host:port shown to operators; empty = listeners.admin";
     "admin.hosts" node.admin_hosts: "names by which proxies and browsers reach the HTTP listener; empty = localhost if it is on loopback, else any";
     "admin.token" security.token: "a fixed token with all rights on the HTTP listener, for automation; never printed";
@@ -73,10 +75,11 @@ keys! {
     "metrics.public" security.has_public_metrics: "serve /metrics without TLS and login, whatever the cluster requires";
     "amqp.users" node.listeners.amqp.users: "users of AMQP and /api until logins are required, each name:password; empty = guest:guest from this machine; never printed";
     "redis.flush" redis.may_flush: "let FLUSHALL and FLUSHDB delete all streams; for tests";
+    "nats.payload_bytes_max" nats.payload_bytes_max as ByteSize: "largest message of a NATS client, at most 16MiB";
     "auto_create.enabled" node.auto_create.enabled: "create an unknown topic when a client asks for it";
     "limits.connections_max" node.limits.connections_max: "client connections at once, all protocols together; fewer where the process may not open so many files";
     "limits.partitions_max" node.limits.partitions_max: "partition replicas on one node, at most 20,000; the value on the controller's leader applies to all nodes";
-    "limits.cursors_max" node.limits.cursors_max: "named cursors, such as Redis groups, in the replicas of one node; the value on a partition's leader applies";
+    "limits.cursors_max" node.limits.cursors_max: "named cursors, such as Redis groups and NATS consumers, in the replicas of one node; the value on a partition's leader applies";
     "limits.request_bytes_max" node.limits.request_bytes_max as ByteSize: "largest request";
     "limits.request_memory_bytes" node.limits.request_memory_bytes as ByteSize: "memory for requests in progress, per protocol; a connection reads ahead up to an eighth of what is free; a request longer than half of this is taken one at a time, beyond the limit";
     "limits.fetch_bytes_max" node.limits.fetch_bytes_max as ByteSize: "largest fetch response";

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use super::text;
 use super::units::LogFormat;
-use super::{Amqp, AutoCreate, Config, Limits, Listener, Listeners, Raft, Redis, Secret, Security, Storage};
+use super::{Amqp, AutoCreate, Config, Limits, Listener, Listeners, Nats, Raft, Redis, Secret, Security, Storage};
 
 /// Everything that can be set.
 #[derive(Clone, Debug)]
@@ -14,6 +14,7 @@ pub struct Settings {
     pub node: Config,
     pub security: Security,
     pub redis: Redis,
+    pub nats: Nats,
     /// Files that hold `cluster.secret` and `admin.token`.
     pub secret_file: Option<PathBuf>,
     pub token_file: Option<PathBuf>,
@@ -51,6 +52,7 @@ impl Default for Settings {
             node,
             security: Security::default(),
             redis: Redis::default(),
+            nats: Nats::default(),
             secret_file: None,
             token_file: None,
             log_format: LogFormat::Human,

@@ -1,5 +1,7 @@
 //! The gateway's side of streams: appending, reading, waiting and trimming, through any node. `calls/named` has the
-//! named cursors. Invariant: a call is repeated, with later leaders too, until one answers or `PATIENCE` is over.
+//! named cursors, and `calls/leases` what those with leases add.
+//! Invariant: a call is repeated, with later leaders too, until one answers or `PATIENCE` is over.
+mod leases;
 pub(super) mod lines;
 mod named;
 
@@ -9,7 +11,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use model::NodeId;
 use model::level::{Level, LevelTooLow};
-use model::stream::{Id, Position, Refusal, RulesError, StreamView, WantedId};
+use model::stream::{Id, Position, Refusal, RulesError, StreamView, Usage, WantedId};
 use sha2::{Digest, Sha256};
 use tokio::time::{Instant, sleep, timeout};
 use wire::compression::Compression;
@@ -17,7 +19,9 @@ use wire::kafka::batch::BatchBuilder;
 
 use super::gateway::{NEWS, PATIENCE, PAUSES};
 use super::page::PAGE_MAX;
-use super::{Cursors, Entry, Last, Message, NamedCursor, Page, PublishError, PublishOptions, Seen, Span, Stream, Trim};
+use super::{
+    Cursors, Entry, Last, Message, NamedCursor, NotPulled, Page, PublishError, PublishOptions, Seen, Span, Stream, Trim,
+};
 use crate::access::{Delete, Describe, Forbidden, Permit, Read, Write};
 use crate::base::message::marked;
 use crate::log::InvalidBatch;
@@ -45,6 +49,8 @@ pub enum StreamError {
     /// A record does not fit the configs of its topic.
     #[error(transparent)]
     Invalid(#[from] InvalidBatch),
+    #[error(transparent)]
+    NotPulled(#[from] NotPulled),
     /// A limit of the queue or of the node refuses; nothing has changed.
     #[error("{0}")]
     Limit(String),
@@ -55,6 +61,7 @@ pub enum StreamError {
 
 /// A record to append.
 pub struct NewEntry<'a> {
+    pub key: Option<&'a [u8]>,
     pub value: Option<&'a [u8]>,
     pub headers: &'a [(&'a [u8], Option<&'a [u8]>)],
     pub id: WantedId,
@@ -75,7 +82,7 @@ impl Cursors {
         let queue = stream.queue().clone();
 
         let mut batch = marked(BatchBuilder::new(Compression::None));
-        batch.push_with_headers(self.clock().wall_ms(), None, entry.value, entry.headers);
+        batch.push_with_headers(self.clock().wall_ms(), entry.key, entry.value, entry.headers);
         let mut batch = batch.build().map_err(InvalidBatch::Format)?;
         if queue.is_partition() {
             batch = self.0.log.check_batch(queue.partition_group, batch)?;
@@ -113,6 +120,30 @@ impl Cursors {
         match self.call(stream, Call::Describe).await?.0 {
             Outcome::Stream(view) => Ok(view),
             other => Err(unexpected(&other)),
+        }
+    }
+
+    pub async fn usage(&self, stream: &Permit<Describe, Stream>) -> Result<Usage, StreamError> {
+        match self.call(stream, Call::Usage).await?.0 {
+            Outcome::Usage(usage) => Ok(usage.0),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// One page of those records of a span whose subject matches the pattern. It is empty only if none does. Pages may
+    /// be longer than the span's count.
+    pub async fn search(
+        &self,
+        stream: &Permit<Read, Stream>,
+        mut span: Span,
+        pattern: &str,
+    ) -> Result<Page, StreamError> {
+        loop {
+            let page = self.page(stream, Call::Search(span, pattern.to_owned())).await?;
+            if !page.entries.is_empty() || page.left == 0 {
+                return Ok(page.cut(usize::MAX, span.backwards));
+            }
+            span = Span { count: span.count.saturating_mul(16).min(PAGE_MAX), ..span.within(&page.rest) };
         }
     }
 
@@ -172,6 +203,11 @@ impl Cursors {
         Ok(removed)
     }
 
+    /// As [`Self::remove`], for up to a page of records that were read.
+    pub async fn erase(&self, stream: &Permit<Delete, Stream>, records: Vec<Position>) -> Result<u64, StreamError> {
+        self.change(stream, Call::Erase(records)).await
+    }
+
     pub async fn set_last(&self, stream: &Permit<Write, Stream>, last: Last) -> Result<(), StreamError> {
         self.change(stream, Call::SetLast(last)).await.map(drop)
     }
@@ -204,10 +240,12 @@ impl Cursors {
                 let answer = self.send_request(leader, stream.group(), Request::Stream(call.clone()), Vec::new());
                 match timeout(ATTEMPT, answer).await {
                     Ok(Ok((Response::Stream(Ok(outcome)), parts))) => return Ok((outcome, parts)),
-                    Ok(Ok((Response::Stream(Err(Unserved::Refused(refusal))), _))) => return Err(refusal.into()),
-                    Ok(Ok((Response::Stream(Err(full @ Unserved::CursorsMax(_))), _))) => {
-                        return Err(StreamError::Limit(full.to_string()));
-                    }
+                    Ok(Ok((Response::Stream(Err(unserved)), _))) => match unserved {
+                        Unserved::Again => {}
+                        Unserved::Refused(refusal) => return Err(refusal.into()),
+                        Unserved::NotPulled(why) => return Err(why.into()),
+                        Unserved::CursorsMax(_) => return Err(StreamError::Limit(unserved.to_string())),
+                    },
                     _ => {}
                 }
             }
@@ -225,7 +263,7 @@ impl Cursors {
 }
 
 /// Half a SHA-256. Each word comes with its length, so that no two lists of words have the same bytes.
-fn digest(words: &[&[u8]]) -> u128 {
+pub fn digest(words: &[&[u8]]) -> u128 {
     let mut hash = Sha256::new();
     for word in words {
         hash.update((word.len() as u64).to_be_bytes());

@@ -52,6 +52,8 @@ pub(super) struct Handle {
     recall: Mutex<Recall>,
     /// Notified when a named cursor may have dead letters to send.
     pub(super) has_letters: Notify,
+    /// Notified when the log may need other chores.
+    pub(super) has_chores: Notify,
 }
 
 pub(super) type ReplySender = oneshot::Sender<Response>;
@@ -133,6 +135,7 @@ impl Handle {
             turns: Turns::default(),
             recall: Mutex::default(),
             has_letters: Notify::new(),
+            has_chores: Notify::new(),
         };
         (Arc::new(handle), taken)
     }

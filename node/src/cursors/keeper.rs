@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::join;
+use futures::future::join3;
 use model::GroupId;
 use model::command::{Payload, Tag};
 use model::controller::topology::{Arguments, Queue};
@@ -153,13 +153,20 @@ impl Cursors {
             && Arc::ptr_eq(&handle.local, &local)
             && !task.is_finished()
         {
+            if handle.is_open() && self.newer_rules(handle).is_some() {
+                handle.has_chores.notify_one();
+            }
             return handle.follow(rules);
         }
         self.end_leader(group, kept);
         let (handle, commands) = Handle::new(queue, rules, local);
         // The next scan finds a loop that has panicked, and replaces it.
         let leader = Leader::new(self.clone(), kept.topology.clone(), handle.clone()).run(commands);
-        let named = join(self.clone().take_turns(handle.clone()), self.clone().send_named_letters(handle.clone()));
+        let named = join3(
+            self.clone().take_turns(handle.clone()),
+            self.clone().send_named_letters(handle.clone()),
+            self.clone().do_chores(handle.clone()),
+        );
         let leading = async move {
             tokio::select! {
                 biased;

@@ -1,7 +1,9 @@
 //! The leader's side of streams and named cursors: answers the calls of gateways. What a call changes goes through
 //! `turns`, and is answered after its commit. Nothing here outlives a call but what `Recall` may forget.
+pub(super) mod chores;
 mod cursor;
 pub(super) mod jobs;
+mod leases;
 mod locate;
 mod ordered;
 mod read;
@@ -14,11 +16,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use model::named::{Named, Report};
 use model::partition::PartitionMachine;
-use model::stream::{Command, Head, IdRefusal, Refusal, Reply, Rules};
+use model::stream::{Command, Head, IdRefusal, Refusal, Reply, Rules, Usage};
 use tokio::time::timeout;
 
 use super::{Cursors, Handle, Keep, Last, Mark, Page, Seen, Span, Start, Trim};
 use crate::peer::streams::{Call, Outcome, Unserved};
+use crate::seams::Clock;
 
 /// How long a wait lasts at the leader: a link gives up on a peer that answers nothing for 5 s.
 const WAIT: Duration = Duration::from_secs(2);
@@ -47,21 +50,30 @@ impl Handle {
         }
     }
 
-    /// Waits until the log has grown since `seen`, or the cursor has unread messages and something has happened since.
-    async fn wait(&self, cursor: Option<&str>, seen: Seen) -> Result<Outcome> {
-        let has_news = |machine: &PartitionMachine| {
-            let Some(name) = cursor else { return Some(machine.next_offset() > seen.next) };
+    /// Waits until the log has grown since `seen`; or until the cursor has a due message, or unread ones and something
+    /// has happened since.
+    async fn wait(&self, cursor: Option<&str>, seen: Seen, clock: &dyn Clock) -> Result<Outcome> {
+        let until_news = |machine: &PartitionMachine| {
+            let Some(name) = cursor else {
+                return Some(if machine.next_offset() > seen.next { Duration::ZERO } else { WAIT });
+            };
             let (_, cursor) = machine.stream().cursor(name)?;
-            Some(machine.applied().0 > seen.applied && cursor.unread(machine.extent()).next().is_some())
+            let has_unread = cursor.credit() > 0 && cursor.unread(machine.extent()).next().is_some();
+            if machine.applied().0 > seen.applied && has_unread {
+                return Some(Duration::ZERO);
+            }
+            Some(leases::until_due(cursor, machine, clock.wall_ms()).unwrap_or(WAIT))
         };
 
         let mut news = self.local.news();
         let waiting = async {
             while self.is_open() {
-                match self.machine(has_news)? {
-                    Some(true) => return Ok(()),
-                    Some(false) => news.changed().await.map_err(|_| Unserved::Again)?,
-                    None => return self.confirmed(has_news).await?.map(drop).ok_or(Refusal::NoCursor.into()),
+                match self.machine(until_news)? {
+                    Some(Duration::ZERO) => return Ok(()),
+                    Some(pause) => {
+                        timeout(pause, news.changed()).await.unwrap_or(Ok(())).map_err(|_| Unserved::Again)?
+                    }
+                    None => return self.confirmed(until_news).await?.map(drop).ok_or(Refusal::NoCursor.into()),
                 }
             }
             Err(Unserved::Again)
@@ -97,11 +109,13 @@ impl Cursors {
         let outcome = match call {
             Call::Read(span) => return self.read_here(handle, span).await.map(packed),
             Call::Fetch(offsets) => return self.fetch_here(handle, &offsets).await.map(packed),
+            Call::Search(span, pattern) => return self.search_here(handle, span, &pattern).await.map(packed),
             Call::Cursor(name, call) => return self.serve_cursor(handle, &name, call).await,
 
             Call::Describe => {
                 Outcome::Stream(handle.confirmed(|machine| machine.stream().view(machine.extent())).await?)
             }
+            Call::Usage => Outcome::Usage(Report(self.usage_here(handle).await?)),
             Call::Cursors => {
                 let views = handle.confirmed(|machine| {
                     let stream = machine.stream();
@@ -109,14 +123,27 @@ impl Cursors {
                 });
                 Outcome::Cursors(Report(views.await?))
             }
-            Call::Wait { cursor, seen } => handle.wait(cursor.as_deref(), seen).await?,
+            Call::Wait { cursor, seen } => {
+                cursor.iter().for_each(|name| handle.note_use(name, WAIT));
+                handle.wait(cursor.as_deref(), seen, self.clock().as_ref()).await?
+            }
 
             Call::Trim(trim) => self.trim_here(handle, trim).await?,
             Call::Remove(ids) => handle.change(Command::Remove(self.positions(handle, &ids).await?)).await?,
+            Call::Erase(records) => handle.change(Command::Remove(records)).await?,
             Call::SetLast(last) => self.set_last_here(handle, last).await?,
-            Call::Open { name, token, from } => self.open_here(handle, name, token, from).await?,
+            Call::Open { name, token, from } => self.open_here(handle, name, token, from, Rules::default()).await?,
+            Call::OpenWith { name, token, from, rules } => self.open_here(handle, name, token, from, rules.0).await?,
         };
         Ok((outcome, Vec::new()))
+    }
+
+    async fn usage_here(&self, handle: &Handle) -> Result<Usage> {
+        let read = |machine: &PartitionMachine| (machine.stream().usage(machine.extent()), machine.max_timestamp().0);
+        let (usage, newest_ms) = handle.confirmed(read).await?;
+        // A busy stream may be trimmed faster than its first record is read.
+        let first_ms = self.0.log.timestamp_at(&handle.local, usage.view.start).await.unwrap_or_default();
+        Ok(Usage { first_ms, last_ms: Some(newest_ms).filter(|ms| *ms >= 0), ..usage })
     }
 
     async fn trim_here(&self, handle: &Handle, trim: Trim) -> Result<Outcome> {
@@ -151,7 +178,7 @@ impl Cursors {
         handle.change(Command::SetHead { head, checked: view.next }).await
     }
 
-    async fn open_here(&self, handle: &Handle, name: String, token: u64, from: Start) -> Result<Outcome> {
+    async fn open_here(&self, handle: &Handle, name: String, token: u64, from: Start, rules: Rules) -> Result<Outcome> {
         let max = self.config().limits.cursors_max;
         let of =
             |local: &crate::router::LocalPartition| local.raft().partition(|machine| machine.stream().cursor_count());
@@ -161,6 +188,6 @@ impl Cursors {
         }
 
         let start = self.start_at(handle, from).await?;
-        handle.change(Command::Open { name, token, start, rules: Named(Rules::default()) }).await
+        handle.change(Command::Open { name, token, start, rules: Named(rules) }).await
     }
 }

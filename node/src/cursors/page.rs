@@ -1,13 +1,16 @@
 //! Pages of records with their ids: read on the leader, packed for the way, and unpacked at the gateway.
 //! Bounded by `PAGE_MAX` records, `PAGE_BYTES` of batches, and the budget of an `Unpacker`.
+use std::borrow::Cow;
 use std::ops::Range;
 
 use bytes::Bytes;
 use model::record::BatchFacts;
 use model::stream::Position;
+use model::subject;
 use wire::kafka::batch::Record;
 
 use super::{Cursors, Seen};
+use crate::base::message::ROUTING_KEY;
 use crate::base::message::unpacker::Unpacker;
 use crate::peer::streams::{Packed, Unserved};
 use crate::router::LocalPartition;
@@ -15,6 +18,8 @@ use crate::router::LocalPartition;
 /// The records of one page, and the bytes of its batches unless the first is larger.
 pub(super) const PAGE_MAX: usize = 4_096;
 pub(super) const PAGE_BYTES: usize = 1 << 20;
+/// A longer key is no subject, since it would not fit into a line of the protocol.
+const SUBJECT_BYTES_MAX: usize = wire::nats::LINE_BYTES_MAX;
 
 #[derive(Clone, Debug)]
 pub struct Entry {
@@ -42,6 +47,21 @@ pub(super) struct Fetched {
     pub(super) entries: Vec<Entry>,
     /// The first wanted offset that did not fit; `None` if all did.
     pub(super) stopped_at: Option<i64>,
+}
+
+impl Entry {
+    /// The record's key or else its routing key, if that can be a subject. Otherwise the name of its stream and `.kafka`.
+    pub fn subject(&self, stream: &str) -> Cow<'_, str> {
+        fn valid(bytes: &[u8]) -> Option<&str> {
+            str::from_utf8(bytes).ok().filter(|text| text.len() <= SUBJECT_BYTES_MAX && subject::is_valid(text))
+        }
+        if let Some(key) = self.record.key.as_deref().and_then(valid) {
+            return key.into();
+        }
+        let routing_key = self.record.headers.clone().find(|header| header.key == ROUTING_KEY);
+        let routing_key = routing_key.and_then(|header| Some(valid(&header.value?)?.to_owned()));
+        routing_key.unwrap_or_else(|| format!("{stream}.kafka")).into()
+    }
 }
 
 impl Cursors {

@@ -49,6 +49,7 @@ fn every_kind_and_service() {
             Bootstrap: Service::Bootstrap;
             Ask: Service::Ask;
             Queue: Service::Queue;
+            Subjects: Service::Subjects;
         });
     });
 }

@@ -46,6 +46,8 @@ pub enum Service {
     Ask,
     /// Requests between a queue's gateways and its leader.
     Queue,
+    /// Interests in subjects, and their messages.
+    Subjects,
 }
 
 /// One frame.
@@ -124,7 +126,8 @@ fn kind(byte: u8) -> io::Result<Kind> {
 }
 
 fn service(byte: u8) -> io::Result<Service> {
-    [Service::Raft, Service::Control, Service::Heartbeat, Service::Bootstrap, Service::Ask, Service::Queue]
+    use Service::*;
+    [Raft, Control, Heartbeat, Bootstrap, Ask, Queue, Subjects]
         .into_iter()
         .find(|service| *service as u8 == byte)
         .ok_or_else(|| bad("unknown service"))

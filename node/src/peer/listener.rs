@@ -23,6 +23,7 @@ use super::hello::{self, Hello, Lane};
 use super::messages::{BootstrapRequest, BootstrapResponse, Heartbeat, Outlook};
 use super::questions::{Answered, Question};
 use super::refusal::Refusal;
+use super::subjects;
 use crate::metrics::{ListenerLabel, Metrics};
 use crate::seams::files::Files;
 use crate::seams::{Listener, Stop, Stream};
@@ -56,6 +57,8 @@ pub trait Services: Send + Sync + 'static {
         head: Bytes,
         body: Vec<Bytes>,
     ) -> BoxFuture<'static, Result<(Bytes, Vec<Bytes>), Refusal>>;
+    /// Takes the interests and delivers the messages of a batch, whose bytes are in `part`.
+    fn subjects(&self, from: NodeId, batch: subjects::Batch, part: &[u8]) -> subjects::Taken;
     fn heartbeat(&self, from: NodeId, heartbeat: Heartbeat, outlook: Option<Outlook>);
     /// A request to found or join the cluster.
     fn bootstrap(
@@ -136,7 +139,7 @@ async fn connection(server: Arc<Server>, newest: Arc<Newest>, refusals: Arc<Thro
             };
             tokio::time::timeout(BOOTSTRAP_TIME_MAX, converse(server, hello, stream)).await.unwrap_or(Ok(()))
         }
-        Lane::Append | Lane::Control | Lane::Queue | Lane::Snapshot => {
+        Lane::Append | Lane::Control | Lane::Queue | Lane::Snapshot | Lane::Subjects => {
             let (place, replaced) = oneshot::channel();
             newest.lock().insert((node, lane), place);
             tokio::select! {
@@ -186,7 +189,7 @@ async fn read_requests(
 ) -> io::Result<()> {
     let (max, buffer) = match hello.lane {
         Lane::Bootstrap => (BOOTSTRAP_FRAME_BYTES_MAX, 4 << 10),
-        Lane::Append | Lane::Control | Lane::Queue | Lane::Snapshot => (FRAME_BYTES_MAX, 64 << 10),
+        Lane::Append | Lane::Control | Lane::Queue | Lane::Snapshot | Lane::Subjects => (FRAME_BYTES_MAX, 64 << 10),
     };
     let mut reader = BufReader::with_capacity(buffer, reader);
     while let Some(length) = read_length(&mut reader, max).await? {
@@ -194,7 +197,7 @@ async fn read_requests(
             Lane::Append => server.take_budget(&server.append_budget, length).await,
             Lane::Queue => server.take_budget(&server.queue_budget, length).await,
             Lane::Snapshot => server.take_budget(&server.snapshot_budget, length).await,
-            Lane::Control | Lane::Bootstrap => None,
+            Lane::Control | Lane::Bootstrap | Lane::Subjects => None,
         };
         let frame = read_rest(&mut reader, length).await?;
         let Some(mut job) = server.begin(hello, frame, permit)? else { continue };
@@ -252,6 +255,11 @@ impl Server {
             }
             (Service::Queue, Kind::Request) if member => {
                 services.queue(from, GroupId(frame.group), frame.head, frame.body)
+            }
+            (Service::Subjects, Kind::Request) if member => {
+                let part = frame.body.first().ok_or_else(unexpected)?;
+                let taken = services.subjects(from, subjects::Batch::decode(&frame.head)?, part);
+                Box::pin(std::future::ready(Ok((storage::codec::encode(&taken), Vec::new()))))
             }
             (Service::Heartbeat, Kind::Notice) if member => {
                 let heartbeat = Heartbeat::decode(&frame.head)?;

@@ -17,6 +17,8 @@ pub enum Lane {
     Queue,
     /// Snapshots, which may take minutes. Since peer format 15.
     Snapshot,
+    /// Interests in subjects and their messages, one request at a time. Since peer format 17.
+    Subjects,
 }
 
 /// The identity of one side of a connection.

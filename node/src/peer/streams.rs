@@ -2,8 +2,11 @@
 //! `peer::queues`, from storage level 4 on. Invariant: repeating a call after a lost response loses nothing.
 use std::ops::Range;
 
-use model::named::Report;
-use model::stream::{Claimed, ConsumerView, CursorView, Id, Pending, Position, Refusal, StreamView, Terms};
+use model::cursor::ackset::Ranges;
+use model::named::{Named, Report};
+use model::stream::{
+    Claimed, ConsumerView, CursorView, Id, Pending, Position, Receipt, Refusal, Rules, StreamView, Terms, Usage,
+};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,6 +31,18 @@ pub enum Call {
         from: Start,
     },
     Cursor(String, CursorCall),
+    Usage,
+    /// A page of those records of the span whose subject matches this pattern. It may be empty, though more are left.
+    Search(Span, String),
+    /// As `Remove`, for records that the gateway has read.
+    Erase(Vec<Position>),
+    /// As `Open`.
+    OpenWith {
+        name: String,
+        token: u64,
+        from: Start,
+        rules: Named<Rules>,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,6 +71,19 @@ pub enum CursorCall {
     /// Closes the cursor, but no successor of its name.
     Close {
         born: u64,
+    },
+    /// A take from a cursor with leases.
+    Pull {
+        pull: Pull,
+        token: u64,
+    },
+    /// Even without receipts it counts as a use of the cursor.
+    Settle(Vec<Receipt>),
+    Skip(Ranges),
+    /// Replaces all rules of the cursor, but not those of a successor.
+    SetRules {
+        born: u64,
+        rules: Named<Rules>,
     },
 }
 
@@ -146,6 +174,51 @@ pub struct Take {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Pull {
+    pub take: Take,
+    pub fit: Fit,
+    /// A digest of the cursor's note, as the gateway knows it.
+    pub note: u128,
+}
+
+/// How many bytes a take may have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Fit {
+    pub bytes: usize,
+    /// What a message counts besides its record.
+    pub overhead: usize,
+    /// Otherwise the first message passes whatever its size.
+    pub is_strict: bool,
+}
+
+/// What a pull has got besides its page.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Leased {
+    /// One for each record of the page.
+    pub deliveries: Vec<Delivery>,
+    /// The messages that are left unread. With a filter it is an upper bound, and 0 exactly if none matches.
+    pub unread: u64,
+    /// The offsets of the messages that have died, because they were due after their last delivery.
+    pub dead: Vec<i64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Delivery {
+    /// Which delivery of its message this is, and which of its cursor; both from 1 on.
+    pub count: u64,
+    pub sequence: u64,
+}
+
+/// Why a pull gets nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum NotPulled {
+    #[error("the cursor was configured anew")]
+    Reconfigured,
+    #[error("the next message has more bytes than were asked for")]
+    TooLarge,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claim {
     pub consumer: String,
     pub of: Claimable,
@@ -176,6 +249,8 @@ pub enum Outcome {
     Pending(Vec<Pending>),
     /// With the id at which a scan goes on.
     Claimed(Claimed, Option<Id>),
+    Usage(Report<Usage>),
+    Pulled(Packed, Leased),
 }
 
 /// A page on its way.
@@ -199,13 +274,17 @@ pub enum Unserved {
     Refused(#[from] Refusal),
     #[error("the log's leader has {0} cursors already: remove one, or raise limits.cursors_max")]
     CursorsMax(usize),
+    #[error(transparent)]
+    NotPulled(#[from] NotPulled),
 }
 
 impl Call {
     /// Whether the call names a cursor or a consumer that cannot exist.
     pub fn has_long_name(&self) -> bool {
         let (cursor, consumer) = match self {
-            Self::Open { name, .. } | Self::Wait { cursor: Some(name), .. } => (name, None),
+            Self::Open { name, .. } | Self::OpenWith { name, .. } | Self::Wait { cursor: Some(name), .. } => {
+                (name, None)
+            }
             Self::Cursor(name, call) => (name, call.consumer()),
             _ => return false,
         };
@@ -216,7 +295,7 @@ impl Call {
 impl CursorCall {
     fn consumer(&self) -> Option<&String> {
         match self {
-            Self::Take { take, .. } => Some(&take.consumer),
+            Self::Take { take, .. } | Self::Pull { pull: Pull { take, .. }, .. } => Some(&take.consumer),
             Self::Claim { claim, .. } => Some(&claim.consumer),
             Self::Pending(query) => query.consumer.as_ref(),
             Self::AddConsumer(name) | Self::RemoveConsumer(name) => Some(name),

@@ -2,8 +2,7 @@
 //! the virtual host `/`, or else a topic of one partition.
 use model::PartitionIndex;
 use model::controller::security::Resource;
-use model::controller::topology::{DEFAULT_VHOST, NewQueue, NewStream, Origin, QueueSpec, TopologyChange};
-use model::exchange::Args;
+use model::controller::topology::{DEFAULT_VHOST, NewStream, Origin, TopologyChange};
 use model::level::Level;
 
 use super::{Queues, TopologyFailure};
@@ -65,10 +64,7 @@ impl Queues {
         self.access().authorize(caller, Create, Resource::topic(key))?;
         self.0.cluster.require(Level::V4).await.map_err(StreamError::Level)?;
 
-        let declared = Args::from([("x-queue-type".to_owned(), model::exchange::ArgValue::text("stream"))]);
-        let spec = QueueSpec { durable: true, ..QueueSpec::parse(declared.clone()).map_err(TopologyFailure::Refused)? };
-        let queue = NewQueue { name: key.to_owned(), spec, topic: random_topic_id(), server_named: false };
-        let new = NewStream { queue, declared, origin: Origin::Redis, may_take_topic: false };
+        let new = NewStream::of_own_topic(key, random_topic_id(), Origin::Redis);
         match self.change_topology(&Caller::owner(), DEFAULT_VHOST, TopologyChange::DeclareStream(new)).await {
             Err(TopologyFailure::Refused(_)) if !matches!(self.stream(key), Ok(None)) => Ok(()),
             created => Ok(created?),

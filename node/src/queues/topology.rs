@@ -15,7 +15,7 @@ use futures::stream::{self, StreamExt, TryStreamExt};
 use model::controller::security::{Authorization, Resource};
 use model::controller::topology::{
     DEFAULT_VHOST, Exchange, ExchangeSpec, GENERATED, NewQueue, NoExchange, Owner, Queue, QueueSpec, Route,
-    TopologyChange, VhostMetadata,
+    SUBJECTS_EXCHANGE, TopologyChange, VhostMetadata,
 };
 use model::controller::{Command, TopologyCommand, TopologyError};
 use model::exchange::{Binding, Routed};
@@ -157,6 +157,10 @@ impl Queues {
     /// # Errors
     /// Refused, or the controller cannot be reached.
     pub async fn bind(&self, caller: &Caller, vhost: &str, binding: Binding) -> Result<(), TopologyFailure> {
+        let is_first_use = binding.source == SUBJECTS_EXCHANGE && self.exchange(vhost, SUBJECTS_EXCHANGE).is_none();
+        if is_first_use && self.image().require(Level::V4).is_ok() {
+            self.change_topology(caller, vhost, TopologyChange::AddSubjectsExchange).await?;
+        }
         self.change_topology(caller, vhost, TopologyChange::Bind(binding)).await
     }
 
@@ -165,7 +169,7 @@ impl Queues {
         self.change_topology(caller, vhost, TopologyChange::Unbind(binding)).await
     }
 
-    pub(super) async fn change_topology(
+    pub(crate) async fn change_topology(
         &self,
         caller: &Caller,
         vhost: &str,

@@ -53,6 +53,7 @@ pub(super) fn spawn_tasks(parts: &Parts, peer: Box<dyn Listener>, stop: &Stop, p
     running.spawn(tasks.endless("queue history", queues.clone().reclaim_history()));
     running.spawn(tasks.endless("switches", rooms.access.clone().follow(engine.clone())));
     running.spawn(tasks.endless("certificate", rooms.access.clone().keep_certificate()));
+    running.spawn(tasks.endless("subject links", rooms.subjects.clone().keep_links()));
     running
 }
 

@@ -4,11 +4,11 @@ use std::net::SocketAddr;
 use tokio::task::JoinSet;
 
 use super::{Addresses, Error};
-use crate::config::{Config, Redis};
+use crate::config::{Config, Extras, Nats, Redis};
 use crate::listening::Budget;
 use crate::rooms::Rooms;
 use crate::seams::{Listener, Net, Stop};
-use crate::{admin, amqp, console, kafka, redis};
+use crate::{admin, amqp, console, kafka, nats, redis};
 
 pub(super) struct Listeners {
     pub doors: Doors,
@@ -22,27 +22,33 @@ pub(super) struct Doors {
     admin: Box<dyn Listener>,
     amqp: Option<Box<dyn Listener>>,
     redis: Option<(Box<dyn Listener>, Redis)>,
+    nats: Option<(Box<dyn Listener>, Nats)>,
 }
 
-/// `for_redis` gets the address that is bound.
-pub(super) async fn bind(config: &Config, for_redis: &mut Redis, net: &dyn Net) -> Result<Listeners, Error> {
+/// `extras` gets the addresses that are bound.
+pub(super) async fn bind(config: &Config, extras: &mut Extras, net: &dyn Net) -> Result<Listeners, Error> {
     let (kafka, kafka_at) = bind_one(net, "kafka clients", config.listeners.kafka.bind).await?;
     let (admin, admin_at) = bind_one(net, "http", config.listeners.admin.bind).await?;
     let (peer, peer_at) = bind_one(net, "other nodes", config.listeners.peer.bind).await?;
-    let amqp = match config.listeners.amqp.bind {
-        Some(address) => Some(bind_one(net, "amqp clients", address).await?),
-        None => None,
-    };
-    let (amqp, amqp_at) = amqp.unzip();
-    let mut redis = None;
-    if let Some(address) = for_redis.bind {
-        let (listener, bound_to) = bind_one(net, "redis clients", address).await?;
-        for_redis.bind = Some(bound_to);
-        redis = Some((listener, for_redis.clone()));
-    }
+    let mut amqp_at = config.listeners.amqp.bind;
+    let amqp = bind_if_set(net, "amqp clients", &mut amqp_at).await?;
+    let redis = bind_if_set(net, "redis clients", &mut extras.redis.bind).await?.map(|it| (it, extras.redis.clone()));
+    let nats = bind_if_set(net, "nats clients", &mut extras.nats.bind).await?.map(|it| (it, extras.nats.clone()));
 
     let addresses = Addresses { kafka: kafka_at, admin: admin_at, peer: peer_at, amqp: amqp_at };
-    Ok(Listeners { doors: Doors { kafka, admin, amqp, redis }, peer, addresses })
+    Ok(Listeners { doors: Doors { kafka, admin, amqp, redis, nats }, peer, addresses })
+}
+
+/// `address` becomes the one that is bound.
+async fn bind_if_set(
+    net: &dyn Net,
+    what: &'static str,
+    address: &mut Option<SocketAddr>,
+) -> Result<Option<Box<dyn Listener>>, Error> {
+    let Some(wanted) = *address else { return Ok(None) };
+    let (listener, bound_to) = bind_one(net, what, wanted).await?;
+    *address = Some(bound_to);
+    Ok(Some(listener))
 }
 
 async fn bind_one(
@@ -78,6 +84,10 @@ pub(super) fn serve_doors(rooms: &Rooms, doors: Doors, stop: &Stop) -> JoinSet<(
         let for_redis = redis::Rooms { access: access.clone(), queues: queues.clone(), cluster: cluster.clone() };
         let door = redis::serve(for_redis, config, budget(), listener, stop.clone());
         serving.spawn(tasks.endless("redis listener", door));
+    }
+    if let Some((listener, config)) = doors.nats {
+        let for_nats = nats::Rooms { subjects: rooms.subjects.clone(), cluster: cluster.clone() };
+        serving.spawn(tasks.endless("nats listener", nats::serve(for_nats, config, budget(), listener, stop.clone())));
     }
     if let Some(listener) = doors.amqp {
         let for_amqp = amqp::Rooms { access, queues, cluster };

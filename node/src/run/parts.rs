@@ -133,13 +133,14 @@ pub(super) fn build_rooms(
         policies: context.policies.clone(),
         tasks: tasks.clone(),
     });
-    let Extras { mut security, redis } = extras;
-    security.names.extend(hosts_of(redis.bind, redis.advertise.as_deref()));
+    let optional = extras.listeners();
+    let mut security = extras.security;
+    security.names.extend(optional.values().flat_map(|it| hosts_of(Some(it.bind), it.advertise.as_deref())));
     let access = Access::new(base.clone(), security, storage::switches::read(engine.as_ref())?)?;
     let rooms = Rooms::new(base, access);
 
     let bootstrap =
-        Arc::new(Bootstrap::new(config, redis, addresses.ports(), peers, engine.clone(), membership.clone())?);
+        Arc::new(Bootstrap::new(config, optional, addresses.ports(), peers, engine.clone(), membership.clone())?);
     bootstrap.attach(rooms.cluster.clone());
     Ok(Parts { rooms, context, clock, bootstrap, engine, closed, membership })
 }

@@ -55,6 +55,9 @@ impl Services for Echo {
     ) -> BoxFuture<'static, Result<(Bytes, Vec<Bytes>), Refusal>> {
         Box::pin(async { Ok((head, body)) })
     }
+    fn subjects(&self, _: NodeId, _: node::peer::subjects::Batch, _: &[u8]) -> node::peer::subjects::Taken {
+        node::peer::subjects::Taken { knows_sender: true }
+    }
     fn heartbeat(&self, _: NodeId, _: Heartbeat, _: Option<node::peer::messages::Outlook>) {}
     fn bootstrap(&self, _: Hello, _: BootstrapRequest) -> BoxFuture<'static, Result<BootstrapResponse, Refusal>> {
         Box::pin(async { Ok(BootstrapResponse::Founded) })

@@ -209,6 +209,14 @@ fn streams() {
 }
 
 #[test]
+fn subject_streams() {
+    let streams = BTreeMap::from([(70_000, Origin::Nats)]).into();
+    let subject_streams = BTreeMap::from([(70_000, super::topology::subject_stream().into())]).into();
+    let sections = Sections { streams, subject_streams, ..Sections::default() };
+    check("4/subject-streams", |golden| golden.value("Snapshot", &at_level4(sections), encode, decode));
+}
+
+#[test]
 fn security() {
     let sections = Sections { security: super::security::section().into(), ..Sections::default() };
     check("4/security", |golden| golden.value("Snapshot", &at_level4(sections), encode, decode));

@@ -4,8 +4,9 @@ use model::cursor::ackset::{self, Chunk, Ranges};
 use model::machine::Write;
 use model::named::Named;
 use model::stream::{
-    Batch, Change, Claim, Command, Consumer, Count, CursorRef, Head, Id, Identity, Key, OrderedBy, Owner, Part,
-    Position, Progress, Row, Rules, Run, Start, Take, Terms, Value, When,
+    Batch, Block, Change, Claim, Command, Consumer, Count, CursorRef, Delivered, Discard, Head, Id, Identity, Indexed,
+    Keeping, Key, Lease, Leases, OrderedBy, Owner, Part, Position, Progress, Receipt, Row, Rules, Run, Start, Take,
+    Terms, Until, Value, Verdict, When,
 };
 
 use super::cursors::PLACE;
@@ -28,6 +29,35 @@ fn rules(ordered_by: OrderedBy) -> Rules {
         dead_letter_topic: Some("dead".to_owned()),
         ordered_by: Some(ordered_by),
         pins: true,
+        leases: None,
+    }
+}
+
+fn with_leases() -> Rules {
+    let leases = Leases {
+        times_ms: vec![1_000, 30_000],
+        pending_max: 300,
+        subjects: vec!["orders.>".to_owned()],
+        is_cumulative: true,
+        expires_ms: Some(5_000),
+        pushes_to: Some("inbox.7".to_owned()),
+        note: "note".to_owned(),
+    };
+    Rules { leases: Some(Box::new(leases)), ..Rules::default() }
+}
+
+pub(super) fn keeping(discard: Discard, until: Until) -> Keeping {
+    Keeping {
+        version: 2,
+        messages: Some(300),
+        bytes: Some(1 << 40),
+        per_key: Some(5),
+        age_ms: Some(60_000),
+        window_ms: 120_000,
+        discard,
+        until,
+        is_indexed: true,
+        is_sealed: true,
     }
 }
 
@@ -40,6 +70,7 @@ fn claim(delivered: When, count: Count) -> Change {
 fn commands() {
     check("4/stream-commands", |golden| {
         pin(golden, "Batch", &Batch(vec![Command::Begin, Command::Begin]));
+        let keep = |discard, until| Command::Keep(Named(keeping(discard, until)));
         variants!(golden, Command {
             Begin: Command::Begin;
             SetHead: Command::SetHead { head: HEAD, checked: 300 };
@@ -47,13 +78,17 @@ fn commands() {
             Remove: Command::Remove(vec![AT]);
             Open: Command::Open { name: name(), token: TOKEN, start: START, rules: Named(Rules::default()) };
             Change: Command::Change(CursorRef { number: 2, born: 70_000 }, Change::Close);
+            Keep: keep(Discard::Old, Until::Limits), keep(Discard::New, Until::Accepted), keep(Discard::NewPerKey, Until::Unwanted);
         });
 
         let take = Take { consumer: name(), token: TOKEN, skipped: Ranges::of([(5, 300)]), messages: vec![AT] };
         let configure = |ordered_by| Change::Configure(Named(rules(ordered_by)));
+        let verdicts =
+            [Verdict::Accept, Verdict::Reject, Verdict::Release { delay_ms: 300 }, Verdict::Renew, Verdict::Retire];
         variants!(golden, Change {
             Close: Change::Close;
-            Configure: configure(OrderedBy::Key), configure(OrderedBy::RoutingKey), configure(OrderedBy::Header(name()));
+            Configure: configure(OrderedBy::Key), configure(OrderedBy::RoutingKey), configure(OrderedBy::Header(name())),
+                Change::Configure(Named(with_leases()));
             Seek: Change::Seek(START);
             AddConsumer: Change::AddConsumer(name());
             RemoveConsumer: Change::RemoveConsumer(name());
@@ -62,6 +97,8 @@ fn commands() {
             Accept: Change::Accept(vec![ID]);
             Revive: Change::Revive(300);
             Letters: Change::Letters(ackset::Command::Sent { target: PLACE, through: 9 });
+            Settle: Change::Settle(verdicts.map(|verdict| Receipt { offset: 300, deliveries: 2, verdict }).to_vec());
+            Skip: Change::Skip(Ranges::of([(5, 300)]));
         });
     });
 }
@@ -84,7 +121,10 @@ fn keys() {
             Cost: Key::Cost;
             Sample: Key::Sample(300);
             Cursor: of(Part::Identity), of(Part::Progress), of(Part::Consumer(3)), of(Part::Owner(ID)), of(Part::Died(2)),
-                of(Part::Set(ackset::Key::Dead(300)));
+                of(Part::Set(ackset::Key::Dead(300))), of(Part::Delivered);
+            Keeping: Key::Keeping;
+            Block: Key::Block(300);
+            Indexed: Key::Indexed(300);
         });
     });
 }
@@ -93,6 +133,7 @@ fn keys() {
 fn values() {
     check("4/stream-values", |golden| {
         let identity = Identity { name: name(), born: 70_000, token: TOKEN, rules: rules(OrderedBy::Key) };
+        let owner = Owner { offset: 300, consumer: 3, token: TOKEN, delivered_ms: NOW, deliveries: 2 };
         variants!(golden, Value {
             Head: Value::Head(HEAD);
             Run: Value::Run(Run { first: AT, is_stamped: true });
@@ -102,8 +143,13 @@ fn values() {
             Identity: Value::Identity(Box::new(Named(identity)));
             Progress: Value::Progress(Progress { after: Id::ZERO, sought: 5, last: ID, read: Some(301), acknowledged: 250, lost: 3, revived: 4 });
             Consumer: Value::Consumer(Consumer { name: name(), seen_ms: NOW, active_ms: Some(NOW - 1) });
-            Owner: Value::Owner(Owner { offset: 300, consumer: 3, token: TOKEN, delivered_ms: NOW, deliveries: 2 });
+            Owner: Value::Owner(owner);
             Set: Value::Set(ackset::Value::Number(300));
+            Keeping: Value::Keeping(Box::new(Named(keeping(Discard::Old, Until::Limits))));
+            Block: Value::Block(Block { records: 3, bytes: 300, largest: 200 });
+            Indexed: Value::Indexed(Indexed { key: 1 << 127 | 2, bytes: 300 });
+            Leased: Value::Leased(owner, Lease { due_ms: NOW + 1, first_sequence: 5, sequence: 301 });
+            Delivered: Value::Delivered(Delivered { sequence: 301, next: 300 });
         });
     });
 }

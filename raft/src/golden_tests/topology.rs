@@ -5,11 +5,13 @@ use std::collections::BTreeMap;
 use model::NodeId;
 use model::controller::TopologyCommand;
 use model::controller::topology::{
-    AppliesTo, Arguments, ExchangeSpec, NewQueue, NewStream, Origin, Overflow, Owner, Policy, QueueSpec,
-    TopologyChange, VhostMetadata,
+    AppliesTo, Arguments, ExchangeSpec, NewQueue, NewStream, Origin, Overflow, Owner, Policy, PutStream, QueueSpec,
+    SubjectStream, TopologyChange, VhostMetadata,
 };
 use model::cursor::ackset::Backoff;
 use model::exchange::{ArgValue, Binding, Destination, ExchangeKind, HashOn};
+use model::named::Named;
+use model::stream::{Discard, Until};
 
 use super::controller::TOPIC;
 use super::{Golden, check, pin, variants};
@@ -76,6 +78,11 @@ pub(super) fn vhost_metadata() -> VhostMetadata {
     }
 }
 
+pub(super) fn subject_stream() -> SubjectStream {
+    let keeping = super::streams::keeping(Discard::Old, Until::Limits);
+    SubjectStream { subjects: vec!["orders.>".to_owned()], keeping, note: "note".to_owned() }
+}
+
 #[test]
 fn changes() {
     /// Pins the change with its virtual host, as it is proposed.
@@ -107,9 +114,11 @@ fn changes() {
             DeclareExchangeAs: TopologyChange::DeclareExchangeAs(name(), exchange_spec(), binding().arguments);
             SetPolicyAs: TopologyChange::SetPolicyAs(name(), policy(), binding().arguments);
             AddVhostAs: TopologyChange::AddVhostAs(vhost_metadata());
-            DeclareStream: stream(Origin::Amqp), stream(Origin::Redis);
+            DeclareStream: stream(Origin::Amqp), stream(Origin::Redis), stream(Origin::Nats);
             DeclareQueueApart: TopologyChange::DeclareQueueApart(new.clone(), binding().arguments);
             SetPolicySparingClassic: TopologyChange::SetPolicySparingClassic(name(), policy(), binding().arguments);
+            PutStream: TopologyChange::PutStream(Named(PutStream { name: name(), topic: TOPIC, stream: subject_stream() }));
+            AddSubjectsExchange: TopologyChange::AddSubjectsExchange;
         });
     });
 }

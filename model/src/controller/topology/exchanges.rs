@@ -118,7 +118,7 @@ impl Vhost {
     }
 
     /// Removes a binding, and an auto-delete exchange with its last one.
-    fn unbind(&mut self, binding: &Binding) -> bool {
+    pub(super) fn unbind(&mut self, binding: &Binding) -> bool {
         if !self.has_binding(binding) {
             return false;
         }
@@ -211,6 +211,9 @@ impl Image {
     }
 
     pub(super) fn bind(&mut self, vhost: &str, binding: &Binding) -> Result<bool, TopologyError> {
+        if !self.topology.vhost(vhost).is_some_and(|known| known.has_binding(binding)) {
+            self.check_not_subject(vhost, binding)?;
+        }
         let known = Arc::make_mut(&mut self.topology).vhost_mut(vhost)?;
         if binding.source.is_empty() || *binding.destination.name() == *"" {
             return Err(default_exchange());
@@ -233,6 +236,7 @@ impl Image {
 
     /// Removes a binding. Succeeds if it does not exist, as in RabbitMQ.
     pub(super) fn unbind(&mut self, vhost: &str, binding: &Binding) -> Result<bool, TopologyError> {
+        self.check_not_subject(vhost, binding)?;
         let known = Arc::make_mut(&mut self.topology).vhost_mut(vhost)?;
         if binding.source.is_empty() {
             return Err(default_exchange());

@@ -30,6 +30,11 @@ pub fn is_topic_name(vhost: &str, queue: &str) -> bool {
     vhost == DEFAULT_VHOST && check_topic_name(queue).is_ok() && !is_internal(queue)
 }
 
+/// The name that the topic of a new queue gets, unless another topic's name collides with it.
+pub fn topic_name(vhost: &str, queue: &str) -> String {
+    if is_topic_name(vhost, queue) { queue.to_owned() } else { derived_topic_name(vhost, queue) }
+}
+
 /// The topic name for a queue whose own name cannot be used: `queue-`, the queue's name with `-` for each character
 /// that is not alphanumeric, and a hash of virtual host and name in 16 hex digits. It has neither `.` nor `_`, so it
 /// collides with no other topic name.

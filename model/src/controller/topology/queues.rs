@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::error::quoted;
-use super::name::{check_name, check_reserved, derived_topic_name, is_topic_name};
+use super::name::{check_name, check_reserved, derived_topic_name, is_topic_name, topic_name};
 use super::streams::TOPIC_CONFIGS;
 use super::{EntityKind, NewQueue, Queue, QueueSpec, TopologyError, Vhost, size_of};
 use crate::check;
@@ -160,8 +160,7 @@ impl Image {
         if let Some(topic) = self.topic(queue).filter(|_| own) {
             return self.check_topic(topic).map(|()| (false, topic.clone()));
         }
-        let named = if own { queue.to_owned() } else { derived_topic_name(vhost, queue) };
-        match self.make_topic(named, id, spec, terms) {
+        match self.make_topic(topic_name(vhost, queue), id, spec, terms) {
             // Topic names that differ only in '.' and '_' collide, but such queue names must both work.
             Err(error) if own && error.code == Code::InvalidTopic => {
                 self.make_topic(derived_topic_name(vhost, queue), id, spec, terms)

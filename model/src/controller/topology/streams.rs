@@ -8,12 +8,14 @@ use serde::{Deserialize, Serialize};
 
 use super::error::quoted;
 use super::stream_arguments::{MAX_AGE, check_age, check_stream};
-use super::{DEFAULT_VHOST, EntityKind, NewQueue, Queue, QueueSpec, TopologyChange, TopologyError, VhostSnapshot};
+use super::{
+    Arguments, DEFAULT_VHOST, EntityKind, NewQueue, Queue, QueueSpec, TopologyChange, TopologyError, VhostSnapshot,
+};
 use crate::controller::placement::Terms;
 use crate::controller::sections::Sections;
 use crate::controller::{Image, Topic};
 use crate::exchange::{ArgValue, Args};
-use crate::ids::PartitionIndex;
+use crate::ids::{PartitionIndex, TopicId};
 
 /// The configs of a topic that is made for a stream: only the stream's own limits delete, and ids follow the leader's
 /// time. They are its defaults too, since Kafka's AlterConfigs erases the keys that it does not name.
@@ -36,6 +38,7 @@ pub enum Origin {
     Redis,
     /// Never stored: see [`Queue::of_partition`].
     Partition,
+    Nats,
 }
 
 /// A stream to create, unless a queue or a stream of its name exists.
@@ -46,6 +49,17 @@ pub struct NewStream {
     pub origin: Origin,
     /// Otherwise the declaration is refused where a topic has the stream's name.
     pub may_take_topic: bool,
+}
+
+impl NewStream {
+    /// A stream without arguments, which takes over no topic.
+    pub fn of_own_topic(name: &str, topic: TopicId, origin: Origin) -> Self {
+        let declared = Args::from([("x-queue-type".to_owned(), ArgValue::text(TYPE))]);
+        let arguments = Arguments { queue_type: Some(TYPE.to_owned()), ..Arguments::default() };
+        let spec = QueueSpec { durable: true, arguments, ..QueueSpec::default() };
+        let queue = NewQueue { name: name.to_owned(), spec, topic, server_named: false };
+        Self { queue, declared, origin, may_take_topic: false }
+    }
 }
 
 impl Queue {
@@ -146,7 +160,7 @@ impl Image {
         self.declare_queue(vhost, NewQueue { spec, ..queue }, terms)
     }
 
-    /// Keeps the section in step with a queue that comes or goes.
+    /// Keeps the sections in step with a queue that comes or goes.
     pub(super) fn note_stream(&mut self, queue: &Queue, exists: bool) {
         let Some(origin) = queue.spec.stream else { return };
         let sections = Arc::make_mut(&mut Arc::make_mut(&mut self.settings).sections);
@@ -155,6 +169,7 @@ impl Image {
             streams.insert(queue.partition_group.0, origin);
         } else {
             streams.remove(&queue.partition_group.0);
+            Arc::make_mut(&mut sections.subject_streams).remove(&queue.partition_group.0);
         }
     }
 }

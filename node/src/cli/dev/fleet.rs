@@ -34,6 +34,9 @@ pub struct Member {
     /// Redis address, if that listener is open.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub redis: Option<String>,
+    /// NATS address, if that listener is open.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub nats: Option<String>,
 }
 
 /// What happened. Its JSON form is the contract of `--plain`.
@@ -330,6 +333,7 @@ fn describe(options: &Options, home: &Path, number: u16) -> Node {
     let peer = address(options.peer_port, number);
     let amqp = address(options.amqp_port, number);
     let redis = options.redis_port.map(|first| address(first, number));
+    let nats = options.nats_port.map(|first| address(first, number));
     let seeds: Vec<String> = (1..=options.nodes()).map(|other| address(options.peer_port, other)).collect();
     let joins = number > options.nodes();
     let seeds = if options.nodes() == 1 && !joins { String::new() } else { seeds.join(",") };
@@ -349,8 +353,9 @@ fn describe(options: &Options, home: &Path, number: u16) -> Node {
     let mut arguments = vec!["server".to_owned(), "--parent-pipe".to_owned()];
     arguments.extend(flags.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value]));
     arguments.extend(redis.iter().flat_map(|address| ["--redis".to_owned(), address.clone()]));
+    arguments.extend(nats.iter().flat_map(|address| ["--nats".to_owned(), address.clone()]));
     arguments.extend(options.set.iter().flat_map(|setting| ["--set".to_owned(), setting.clone()]));
-    let member = Member { id: number.into(), pid: 0, kafka, admin: format!("http://{admin}"), peer, amqp, redis };
+    let member = Member { id: number.into(), pid: 0, kafka, admin: format!("http://{admin}"), peer, amqp, redis, nats };
     Node { member, arguments, log: home.join(format!("node-{number}.log")), state: State::Down, child: None }
 }
 

@@ -83,6 +83,7 @@ mod tests {
             peer: "127.0.0.1:9740".to_owned(),
             amqp: "127.0.0.1:5672".to_owned(),
             redis: None,
+            nats: None,
         };
         let json = |event: &Event| serde_json::to_string(event).expect("serializes");
         assert_eq!(

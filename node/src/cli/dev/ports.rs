@@ -18,7 +18,8 @@ pub fn check(options: &Options) -> Result<(), String> {
     ];
     let mut text = String::new();
     let mut taken = BTreeMap::new();
-    for (flag, first) in uses.into_iter().chain(options.redis_port.map(|first| ("--redis-port", first))) {
+    let optional = [("--redis-port", options.redis_port), ("--nats-port", options.nats_port)];
+    for (flag, first) in uses.into_iter().chain(optional.into_iter().filter_map(|(flag, first)| Some((flag, first?)))) {
         for index in 0..options.nodes() {
             let Some(port) = first.checked_add(index) else {
                 return Err(format!("{flag} {first} leaves no room for {} nodes", options.nodes()));

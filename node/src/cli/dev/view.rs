@@ -252,6 +252,9 @@ impl Screen {
                 if let Some((_, port)) = member.redis.as_ref().and_then(|address| address.rsplit_once(':')) {
                     text += &format!("      redis-cli -p {port} XADD jobs '*' task hi\n");
                 }
+                if let Some(address) = &member.nats {
+                    text += &format!("      nats -s {address} pub greetings hi\n");
+                }
             }
             _ if self.quitting => {}
             _ => {

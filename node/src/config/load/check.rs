@@ -102,6 +102,11 @@ impl Findings<'_> {
         all.extend(amqp.bind.map(|bind| ("listeners.amqp", "advertise.amqp", bind, &amqp.advertise)));
         let redis = &self.loaded.settings.redis;
         all.extend(redis.bind.map(|bind| ("listeners.redis", "advertise.redis", bind, &redis.advertise)));
+        let nats = &self.loaded.settings.nats;
+        all.extend(nats.bind.map(|bind| ("listeners.nats", "advertise.nats", bind, &nats.advertise)));
+        self.expect((1..=16 << 20).contains(&nats.payload_bytes_max), "nats.payload_bytes_max", || {
+            "must be from 1B to 16MiB".to_owned()
+        });
         for (i, &(key, advertise_key, address, advertise)) in all.iter().enumerate() {
             let known = match key {
                 "listeners.peer" => self.loaded.has_secret(),

@@ -110,6 +110,7 @@ fn membership(request: &Request, node: &NodeReport) -> Markup {
         ("Kafka", address(ListenerKind::Kafka)),
         ("AMQP", address(ListenerKind::Amqp)),
         ("Redis", address(ListenerKind::Redis)),
+        ("NATS", address(ListenerKind::Nats)),
         ("admin", address(ListenerKind::Admin)),
         ("peer", address(ListenerKind::Peer)),
         ("formats", known(formats)),

@@ -19,6 +19,10 @@ impl Lines {
         self.line(log, cursor).lock_owned().await
     }
 
+    pub(super) fn length(&self, log: GroupId, cursor: &str) -> usize {
+        self.0.lock().get(&(log, cursor.to_owned())).map_or(0, Weak::strong_count)
+    }
+
     fn line(&self, log: GroupId, cursor: &str) -> Arc<Line> {
         let mut lines = self.0.lock();
         let key = (log, cursor.to_owned());

@@ -12,7 +12,7 @@ use crate::cursors::{Claim, Claimable, Cursors, NamedCursor, Page, PendingQuery,
 use crate::peer::streams::{Call, CursorCall, Outcome};
 
 impl NamedCursor {
-    fn call(&self, call: CursorCall) -> Call {
+    pub(super) fn call(&self, call: CursorCall) -> Call {
         Call::Cursor(self.name.clone(), call)
     }
 }
@@ -46,9 +46,21 @@ impl Cursors {
         cursor: &Permit<AlterConfigs, NamedCursor>,
         changes: Vec<(String, String)>,
     ) -> Result<(), StreamError> {
-        let mut rules = Rules::default();
+        self.with_changes(caller, cursor, Rules::default(), &changes)?;
+        self.change(&cursor.stream, cursor.call(CursorCall::Configure(changes))).await.map(drop)
+    }
+
+    /// Checks changes of rules as [`Self::configure`] does, and makes them to `rules` alone.
+    pub fn with_changes(
+        &self,
+        caller: &Caller,
+        cursor: &Permit<AlterConfigs, NamedCursor>,
+        mut rules: Rules,
+        changes: &[(String, String)],
+    ) -> Result<Rules, StreamError> {
+        let before = rules.dead_letter_topic.clone();
         changes.iter().try_for_each(|(name, value)| rules.set(name, value))?;
-        if let Some(target) = rules.dead_letter_topic {
+        if let Some(target) = rules.dead_letter_topic.clone().filter(|target| before.as_ref() != Some(target)) {
             self.0.cluster.access().authorize(caller, Write, Resource::topic(&target))?;
             let image = self.image();
             let own = cursor.stream.queue().topic;
@@ -58,7 +70,7 @@ impl Cursors {
                 return Err(RulesError::Value { name: "dead.letter.topic".to_owned(), value: target, expected }.into());
             }
         }
-        self.change(&cursor.stream, cursor.call(CursorCall::Configure(changes))).await.map(drop)
+        Ok(rules)
     }
 
     /// Hands unread messages to a consumer, which is added if it is new. Never waits; the page is empty only if no

@@ -113,7 +113,10 @@ impl Handle {
         let ttl = ttl.map(|ttl| if planted::is(Bug::ExpiryEarly) { ttl / 2 } else { ttl });
         let not_before = delay.map(|delay| now_ms.saturating_add(delay));
         let expires_at = ttl.map(|ttl| not_before.unwrap_or(now_ms).saturating_add(ttl.max(0)));
-        let window = arguments.dedup_ms.or(id.map(|_| DEDUP_MS)).filter(|_| letter.is_none());
+        let window = options.key.filter(|_| letter.is_none()).and_then(|_| match id {
+            Some(WantedId::NextIf(_)) => self.local.raft().partition(|machine| machine.stream().keeping().window_ms),
+            _ => arguments.dedup_ms.or(id.map(|_| DEDUP_MS)),
+        });
         let once = window.zip(options.key).map(|(window, key)| Once { until: now_ms.saturating_add(window), key });
         MessageMeta { ordinal: 0, priority, not_before, expires_at, letter, once, surplus: false, id }
     }

@@ -12,6 +12,7 @@ use super::discovery::ConsumerDiscovery;
 use super::length::Counting;
 use super::pending::PendingCommit;
 use super::{AGAIN, Background, Handle, Leader, cursor_config, recent};
+use crate::cursors::Cursors;
 use crate::cursors::named::recall::Recall;
 
 impl Leader {
@@ -42,6 +43,7 @@ impl Leader {
                 None => {
                     self.discovery.prolong();
                     self.handle.open.store(true, Ordering::Release);
+                    self.handle.has_chores.notify_one();
                 }
                 Some(config) => self.pending.open(config),
             }
@@ -67,7 +69,7 @@ impl Leader {
         let cursors = self.cursors.clone();
         let handle = self.handle.clone();
         self.background.recent = Some(Box::pin(async move {
-            begin_stream(&handle).await;
+            begin_stream(&cursors, &handle).await;
             recent::read(cursors, handle.local.clone()).await
         }));
         // The first leader opens the cursor, so a queue without one has had no consumers.
@@ -113,8 +115,11 @@ impl Leader {
     }
 }
 
-/// The first leader of a stream with its own topic makes the log give ids by time.
-async fn begin_stream(handle: &Handle) {
+/// The first leader of a stream with its own topic makes the log give ids by time, and obey the stream's rules.
+async fn begin_stream(cursors: &Cursors, handle: &Handle) {
+    while cursors.give_rules(handle).await.is_err() {
+        sleep(AGAIN).await;
+    }
     let has_begun = || handle.local.raft().partition(|machine| machine.stream().has_head()) == Some(true);
     while handle.queue.is_own_stream() && !has_begun() && handle.turns.run(Command::Begin).await.is_err() {
         sleep(AGAIN).await;

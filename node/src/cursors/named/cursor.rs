@@ -1,5 +1,7 @@
 //! Answers the calls for one named cursor of a log that is led here. Invariant: a call that would change nothing
 //! writes nothing, so a polled log can sleep.
+use std::time::Duration;
+
 use bytes::Bytes;
 use futures::FutureExt;
 use model::named::Report;
@@ -28,6 +30,19 @@ impl Handle {
 
     pub(super) fn see(&self, which: CursorRef, consumer: String, now_ms: i64) {
         self.recall().seen_ms.insert((which.born, consumer), now_ms);
+    }
+
+    pub(super) async fn close(&self, which: CursorRef) -> Result<Outcome> {
+        let closed = self.change(Command::Change(which, Change::Close)).await;
+        self.recall().seen_ms.retain(|(born, _), _| *born != which.born);
+        closed
+    }
+
+    /// For a change that may make messages unread which the cursor's filter has not seen.
+    async fn start_anew(&self, which: CursorRef, change: Change) -> Result<Outcome> {
+        let changed = self.change(Command::Change(which, change)).await;
+        self.recall().sifted.remove(&which.born);
+        changed
     }
 
     fn consumers(&self, which: CursorRef, after: Option<String>) -> Result<Vec<ConsumerView>> {
@@ -61,23 +76,32 @@ impl Cursors {
         let change = |change| handle.change(Command::Change(which, change));
 
         let outcome = match call {
-            CursorCall::Take { take, token } => return handle.turns.take(which, take, token).await.map(packed),
+            CursorCall::Take { take, token } => return handle.turns.take(which, take, None, token).await.map(packed),
+            CursorCall::Pull { pull, token } => {
+                handle.note_use(name, Duration::ZERO);
+                return self.pull_here(handle, which, pull, token).await;
+            }
+            CursorCall::Settle(receipts) => {
+                handle.note_use(name, Duration::ZERO);
+                handle.settle(which, receipts).await.map(|_| Outcome::Changed(0))?
+            }
+            CursorCall::Skip(ranges) => change(Change::Skip(ranges)).await?,
             CursorCall::Claim { claim, token } => self.claim_here(handle, which, claim, token).await?,
             CursorCall::Accept(ids) if planted::is(Bug::AcceptedBeforeCommit) => {
                 change(Change::Accept(ids)).now_or_never().unwrap_or(Ok(Outcome::Changed(1)))?
             }
             CursorCall::Accept(ids) => change(Change::Accept(ids)).await?,
 
-            CursorCall::Describe => {
-                let view = handle.named(which, |cursor, machine| cursor.view(machine.stream(), machine.extent()))?;
-                Outcome::Cursors(Report(vec![view]))
-            }
+            CursorCall::Describe => Outcome::Cursors(Report(vec![self.view_here(handle, which).await?])),
             CursorCall::Consumers { after } => Outcome::Consumers(handle.consumers(which, after)?),
             CursorCall::Pending(query) => {
                 Outcome::Pending(handle.named(which, |cursor, _| pending(cursor, &query, self.clock().wall_ms()))?)
             }
 
-            CursorCall::Seek(to) => change(Change::Seek(self.start_at(handle, to).await?)).await?,
+            CursorCall::Seek(to) => handle.start_anew(which, Change::Seek(self.start_at(handle, to).await?)).await?,
+            CursorCall::SetRules { born, rules } => {
+                handle.start_anew(CursorRef { born, ..which }, Change::Configure(rules)).await?
+            }
             CursorCall::Revive(count) => change(Change::Revive(count)).await?,
             CursorCall::Configure(changes) => {
                 handle.turns.configure(which, changes).await?;
@@ -90,11 +114,7 @@ impl Cursors {
                 handle.recall().seen_ms.remove(&(which.born, consumer));
                 removed?
             }
-            CursorCall::Close { born } => {
-                let closed = handle.change(Command::Change(CursorRef { born, ..which }, Change::Close)).await;
-                handle.recall().seen_ms.retain(|(of, _), _| *of != born);
-                closed?
-            }
+            CursorCall::Close { born } => handle.close(CursorRef { born, ..which }).await?,
         };
         Ok((outcome, Vec::new()))
     }

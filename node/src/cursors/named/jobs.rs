@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
 use super::Result;
-use crate::cursors::{Page, Take};
+use crate::cursors::{Fit, Page, Take};
 use crate::peer::streams::Unserved;
 
 const WAITING_MAX: usize = 4_096;
@@ -18,6 +18,7 @@ type Responder<T> = oneshot::Sender<Result<T>>;
 
 pub(super) struct Waiting {
     pub(super) take: Take,
+    pub(super) fit: Option<Fit>,
     pub(super) token: u64,
     pub(super) responder: Responder<Page>,
 }
@@ -42,8 +43,8 @@ impl Turns {
         self.ask(|responder| Job::Run(command, responder)).await
     }
 
-    pub(super) async fn take(&self, which: CursorRef, take: Take, token: u64) -> Result<Page> {
-        self.ask(|responder| Job::Take(which, Waiting { take, token, responder })).await
+    pub(super) async fn take(&self, which: CursorRef, take: Take, fit: Option<Fit>, token: u64) -> Result<Page> {
+        self.ask(|responder| Job::Take(which, Waiting { take, fit, token, responder })).await
     }
 
     /// Sets rules by name. The command holds all rules, so only the loop can make it without undoing another one.

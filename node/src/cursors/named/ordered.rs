@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use model::cursor::ackset::keys::{Status, Wanted, Window};
 use model::partition::{Extent, PartitionMachine};
-use model::stream::{Change, Command, Cursor, CursorRef, Id};
+use model::stream::{Change, Command, Cursor, CursorRef, Id, Receipt, Take};
 use tokio::time::Instant;
 
 use super::Result;
@@ -48,7 +48,11 @@ impl Windows {
                     positions.iter().for_each(|removed| window.touch(removed.offset, removed.offset + 1));
                 }
             }
-            Command::Begin | Command::SetHead { .. } | Command::Trim { .. } | Command::Open { .. } => {}
+            Command::Begin
+            | Command::SetHead { .. }
+            | Command::Trim { .. }
+            | Command::Open { .. }
+            | Command::Keep(_) => {}
         }
     }
 
@@ -62,12 +66,21 @@ impl Windows {
                 });
             }
             Change::Claim(claim) if !claim.terms.force => claim.messages.iter().for_each(|one| touch(one.offset)),
+            Change::Settle(receipts) => {
+                let is_cumulative = handle.named(which, |cursor, _| cursor.leases().is_some_and(|it| it.is_cumulative));
+                for Receipt { offset, .. } in receipts {
+                    window.touch(if is_cumulative == Ok(false) { *offset } else { 0 }, offset.saturating_add(1));
+                }
+            }
+            Change::Take(Take { skipped, .. }) | Change::Skip(skipped) => {
+                skipped.within(i64::MAX).into_iter().flatten().for_each(|(from, to)| window.touch(from, to));
+            }
             Change::RemoveConsumer(_) => window.touch(0, i64::MAX),
             // These may bring back messages that the window has passed, or end the order.
             Change::Claim(_) | Change::Seek(_) | Change::Revive(_) | Change::Configure(_) | Change::Close => {
                 self.0.remove(&which);
             }
-            Change::Take(_) | Change::AddConsumer(_) | Change::Letters(_) => {}
+            Change::AddConsumer(_) | Change::Letters(_) => {}
         }
     }
 }

@@ -1,9 +1,12 @@
 //! Reads pages of a log that is led here, forwards and backwards. Removed records are left out.
 use std::ops::Range;
 
+use model::subject;
+
 use super::{Result, seen};
 use crate::cursors::page::{Fetched, PAGE_BYTES, PAGE_MAX};
-use crate::cursors::{Cursors, Handle, Page, Span};
+use crate::cursors::{Cursors, Handle, Mark, Page, Span, digest};
+use crate::peer::streams::Unserved;
 
 impl Cursors {
     pub(super) async fn read_here(&self, handle: &Handle, span: Span) -> Result<Page> {
@@ -32,6 +35,45 @@ impl Cursors {
         }
         let left = handle.machine(|machine| machine.stream().count(rest.start.max(machine.log_start()), rest.end))?;
         Ok(Page { entries, rest, left, seen })
+    }
+
+    /// The index knows the records of a subject. For a wildcard, and without an index, a page of all records is read.
+    pub(super) async fn search_here(&self, handle: &Handle, span: Span, pattern: &str) -> Result<Page> {
+        if span.confirmed {
+            handle.confirm().await?;
+        }
+        let seen = handle.machine(seen)?;
+        // The end is open, or a key whose record is just being replaced would seem to have none.
+        let end = if span.to == Mark::END { i64::MAX } else { self.locate(handle, span.to).await? };
+        let within = self.locate(handle, span.from).await?..end;
+        let key = Some(digest(&[pattern.as_bytes()])).filter(|_| !subject::has_wildcard(pattern));
+        let known: Option<Vec<i64>> = handle.machine(|machine| {
+            let offsets = machine.stream().offsets_of(key?, machine.extent())?.filter(|at| within.contains(at));
+            let count = span.count.clamp(1, PAGE_MAX);
+            Some(if span.backwards { offsets.rev().take(count).collect() } else { offsets.take(count).collect() })
+        })?;
+
+        let Some(mut offsets) = known else {
+            let mut page = self.read_here(handle, Span { confirmed: false, ..span }).await?;
+            page.entries.retain(|entry| subject::matches(pattern, &entry.subject(&handle.queue.name)));
+            return Ok(page);
+        };
+        // Fewer records are tried until they fit into one page.
+        while let Some(&last) = offsets.last() {
+            let mut ascending = offsets.clone();
+            ascending.sort_unstable();
+            let Fetched { entries, stopped_at } = self.entries(&handle.local, &ascending, PAGE_BYTES).await?;
+            if stopped_at.is_some() {
+                offsets.truncate(offsets.len().div_ceil(2));
+            } else if entries.len() < offsets.len() {
+                // A record was replaced during the read, and its successor must not be missed.
+                return Err(Unserved::Again);
+            } else {
+                let rest = if span.backwards { within.start..last } else { last + 1..within.end };
+                return Ok(Page { entries, rest, left: 1, seen });
+            }
+        }
+        Ok(Page { entries: Vec::new(), rest: within.end..within.end, left: 0, seen })
     }
 
     async fn first_of(&self, handle: &Handle, range: Range<i64>, count: usize) -> Result<Fetched> {

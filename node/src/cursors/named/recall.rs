@@ -2,6 +2,7 @@
 use std::collections::BTreeMap;
 
 use model::stream::{Id, Position};
+use tokio::time::Instant;
 
 /// The positions that a leader keeps of the pages that it has sent.
 const RECALLED_MAX: usize = 256;
@@ -12,6 +13,10 @@ pub(in crate::cursors) struct Recall {
     pub(super) ends: BTreeMap<Id, i64>,
     /// When consumers last asked and got nothing, which is not written; by their cursor's birth and their name.
     pub(super) seen_ms: BTreeMap<(u64, String), i64>,
+    /// Until when each cursor that can expire is in use, by its birth.
+    pub(super) used: BTreeMap<u64, Instant>,
+    /// The offset below which all unread messages pass a cursor's filter, by its birth.
+    pub(super) sifted: BTreeMap<u64, i64>,
 }
 
 impl Recall {

@@ -1,5 +1,7 @@
-//! Plans the takes that wait for one cursor: reads its next unread records, and shares them out in order.
+//! Plans the takes that wait for one cursor: reads its due and its next unread records, and shares them out in order.
 //! Invariant: a take is answered with the messages that apply has given it, whatever the plan was.
+use std::collections::VecDeque;
+
 use model::cursor::ackset::Ranges;
 use model::cursor::ackset::keys::Window;
 use model::partition::PartitionMachine;
@@ -9,7 +11,7 @@ use super::jobs::Waiting;
 use super::ordered::{self, Windows};
 use super::{Result, seen};
 use crate::cursors::page::{Fetched, PAGE_BYTES, PAGE_MAX};
-use crate::cursors::{Cursors, Entry, Handle, Page, Seen, Take};
+use crate::cursors::{Cursors, Entry, Fit, Handle, NotPulled, Page, Seen, Take};
 use crate::peer::streams::Unserved;
 
 pub(super) struct Planned {
@@ -47,6 +49,22 @@ impl Planned {
     }
 }
 
+impl Waiting {
+    /// How many of the first entries the take gets.
+    fn share_of(&self, entries: &VecDeque<Entry>) -> usize {
+        let count = self.take.count.max(1).min(entries.len());
+        let Some(Fit { bytes, overhead, is_strict }) = self.fit else { return count };
+
+        let mut taken = 0;
+        let fitting = entries.iter().take(count).take_while(|Entry { record, .. }| {
+            let body = record.key.iter().chain(&record.value).map(|part| part.len()).sum::<usize>();
+            taken += overhead + body + record.headers.bytes() + 2 * record.headers.len();
+            taken <= bytes
+        });
+        fitting.count().max(if is_strict { 0 } else { count.min(1) })
+    }
+}
+
 impl Unread {
     fn of(cursor: &Cursor, machine: &PartitionMachine, count: usize) -> Self {
         let mut unread = Unread::default();
@@ -76,7 +94,7 @@ impl Unread {
 }
 
 impl Cursors {
-    /// The next `count` unread offsets, and those of their records that can be handed out.
+    /// The next `count` due and unread offsets, and those of their records that can be handed out.
     async fn read_unread(
         &self,
         handle: &Handle,
@@ -84,15 +102,26 @@ impl Cursors {
         which: CursorRef,
         count: usize,
     ) -> Result<(Unread, Fetched)> {
-        let (unread, progress) = handle.named(which, |cursor, machine| {
-            let unread = match windows.of(which) {
-                Some(window) => Unread::free(window, cursor, machine, count),
-                None => Unread::of(cursor, machine, count),
+        let now_ms = self.clock().wall_ms();
+        let (unread, progress, filter) = handle.named(which, |cursor, machine| {
+            let is_repeatable =
+                |offset: &i64| cursor.leased(*offset).is_some_and(|(_, owner)| !cursor.is_spent(&owner));
+            let due = cursor.due(now_ms, machine.extent()).take(count + PAGE_MAX).filter(is_repeatable);
+            let due: Vec<i64> = due.take(count).collect();
+
+            let new = (count - due.len()).min(cursor.credit());
+            let mut unread = match windows.of(which) {
+                Some(window) => Unread::free(window, cursor, machine, new),
+                None => Unread::of(cursor, machine, new),
             };
-            (unread, cursor.progress())
+            unread.has_more = (unread.has_more && cursor.credit() > new) || due.len() == count;
+            unread.offsets.extend(due);
+            unread.offsets.sort_unstable();
+            unread.offsets.dedup();
+            (unread, cursor.progress(), cursor.filter().to_vec())
         })?;
         let mut fetched = self.entries(&handle.local, &unread.offsets, PAGE_BYTES).await?;
-        fetched.entries.retain(|entry| !progress.passes_over(entry.position));
+        fetched.entries.retain(|entry| !progress.passes_over(entry.position) && handle.passes(&filter, entry));
         Ok((unread, fetched))
     }
 
@@ -118,20 +147,33 @@ impl Cursors {
             read.filter(|offset| fetched.entries.binary_search_by_key(*offset, |entry| entry.position.offset).is_err());
         let mut skipped: Vec<(i64, i64)> = passed.map(|offset| (*offset, offset + 1)).chain(unread.removed).collect();
         skipped.sort_unstable();
+        // A seek can make a due message unread too.
+        skipped.dedup_by(|later, earlier| {
+            let overlaps = later.0 < earlier.1;
+            earlier.1 = if overlaps { earlier.1.max(later.1) } else { earlier.1 };
+            overlaps
+        });
 
         // A skipped message may free its key.
         let has_more = unread.has_more || fetched.stopped_at.is_some() || !skipped.is_empty();
-        let mut entries = fetched.entries.into_iter();
+        let mut left = VecDeque::from(fetched.entries);
         let mut planned = Vec::new();
         for waiting in takes {
-            let entries: Vec<Entry> = entries.by_ref().take(waiting.take.count.max(1)).collect();
+            let entries: Vec<Entry> = left.drain(..waiting.share_of(&left)).collect();
+            if entries.is_empty()
+                && !left.is_empty()
+                && !handle.named(which, |cursor, _| cursor.knows(waiting.token))?
+            {
+                let _gone = waiting.responder.send(Err(NotPulled::TooLarge.into()));
+                continue;
+            }
             let is_known =
                 |cursor: &Cursor| cursor.has_consumer(&waiting.take.consumer) && !cursor.knows(waiting.token);
             let is_idle =
                 entries.is_empty() && skipped.is_empty() && handle.named(which, |cursor, _| is_known(cursor))?;
 
             let skipped = Ranges::of(std::mem::take(&mut skipped));
-            let one = Planned { which, waiting, entries, skipped, seen, has_more };
+            let one = Planned { which, waiting, entries, skipped, seen, has_more: has_more || !left.is_empty() };
             if is_idle {
                 let page = one.page(Vec::new());
                 handle.see(which, one.waiting.take.consumer, self.clock().wall_ms());

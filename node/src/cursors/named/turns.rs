@@ -73,7 +73,15 @@ impl Cursors {
         }
 
         commands.iter().for_each(|command| windows.expect(handle, command));
+        let makes_chores = |command: &Command| {
+            matches!(command, Command::Open { .. } | Command::Change(_, Change::Close | Change::Configure(_)))
+        };
+        let has_chores = commands.iter().any(makes_chores);
         let Some(replies) = self.propose(handle, commands).await else { return windows.clear() };
+        if has_chores {
+            handle.has_chores.notify_one();
+        }
+
         let mut replies = replies.into_iter();
         let taken: Vec<_> = planned.into_iter().zip(&mut replies).collect();
         for (responder, reply) in responders.into_iter().zip(replies) {

@@ -48,6 +48,7 @@ fn lanes() {
             Bootstrap: Lane::Bootstrap;
             Queue: Lane::Queue;
             Snapshot: Lane::Snapshot;
+            Subjects: Lane::Subjects;
         });
     });
     check("14/hello-lanes", |golden| {

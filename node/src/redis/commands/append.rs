@@ -136,7 +136,13 @@ impl<'a> Add<'a> {
         let image = client.image();
         let value_field = image.topic_by_id(stream.queue().topic).and_then(|topic| topic.configs.get(REDIS_VALUE));
         let parts = to_parts(self.fields, value_field.map_or("", String::as_str));
-        let entry = NewEntry { value: parts.value, headers: &parts.headers, id: self.id, once: self.once.as_deref() };
+        let entry = NewEntry {
+            key: None,
+            value: parts.value,
+            headers: &parts.headers,
+            id: self.id,
+            once: self.once.as_deref(),
+        };
         let appended = client.cursors().append(stream, &entry)?;
 
         Ok(Box::pin(async move {

@@ -1,0 +1,133 @@
+//! Streams that listen to subjects. Their subjects are bindings of the exchange `amq.nats`, and their rules are in the
+//! section `subject_streams`. Invariants: one command changes both, and no other changes those bindings; no subject
+//! belongs to two streams of a virtual host; such a stream has a topic of its own.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::name::check_name;
+use super::{ExchangeSpec, NewStream, Origin, Queue, TopologyError, Vhost};
+use crate::controller::Image;
+use crate::controller::placement::Terms;
+use crate::exchange::{Args, Binding, Destination, ExchangeKind};
+use crate::ids::TopicId;
+use crate::stream::Keeping;
+use crate::{limits, subject};
+
+/// The topic exchange that gets what is published to subjects. It is made on first use, since a longer list of built-in
+/// exchanges would change the result of stored commands.
+pub const SUBJECTS_EXCHANGE: &str = "amq.nats";
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SubjectStream {
+    /// Patterns, none with the word `#`.
+    pub subjects: Vec<String>,
+    pub keeping: Keeping,
+    /// Whatever the door wants to remember.
+    pub note: String,
+}
+
+/// Creates a stream if its rules have version 1, and otherwise replaces the version before.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PutStream {
+    pub name: String,
+    /// The stream's topic; for a new stream a random id.
+    pub topic: TopicId,
+    pub stream: SubjectStream,
+}
+
+impl SubjectStream {
+    fn bindings(&self, name: &str) -> impl Iterator<Item = Binding> {
+        self.subjects.iter().map(|pattern| Binding {
+            source: SUBJECTS_EXCHANGE.to_owned(),
+            destination: Destination::Queue(name.to_owned()),
+            key: subject::binding_key(pattern),
+            arguments: Args::new(),
+        })
+    }
+}
+
+impl Vhost {
+    /// Returns whether the exchange is new.
+    pub(super) fn add_subjects_exchange(&mut self) -> bool {
+        let is_new = self.exchange(SUBJECTS_EXCHANGE).is_none();
+        if is_new {
+            let spec = ExchangeSpec { kind: ExchangeKind::Topic, durable: true, ..ExchangeSpec::default() };
+            self.put_exchange(SUBJECTS_EXCHANGE, spec);
+        }
+        is_new
+    }
+}
+
+impl Image {
+    pub fn subject_stream(&self, queue: &Queue) -> Option<&Arc<SubjectStream>> {
+        self.settings.sections.subject_streams.get(&queue.partition_group.0)
+    }
+
+    /// The streams of a virtual host that listen to subjects, by name.
+    pub fn subject_streams(&self, vhost: &str) -> impl Iterator<Item = (&Arc<Queue>, &Arc<SubjectStream>)> {
+        let queues = self.topology.vhost(vhost).into_iter().flat_map(|vhost| vhost.queues.values());
+        queues.filter_map(|queue| Some((queue, self.subject_stream(queue)?)))
+    }
+
+    /// Another stream that listens to one of the subjects of `put`.
+    pub fn overlapping(&self, vhost: &str, put: &PutStream) -> Option<&Arc<Queue>> {
+        let is_wanted = |known: &String| put.stream.subjects.iter().any(|wanted| subject::overlap(known, wanted));
+        let mut others = self.subject_streams(vhost).filter(|(queue, _)| queue.name != put.name);
+        others.find(|(_, other)| other.subjects.iter().any(is_wanted)).map(|(queue, _)| queue)
+    }
+
+    pub(super) fn put_stream(&mut self, vhost: &str, put: PutStream, terms: &Terms) -> Result<bool, TopologyError> {
+        let known = self.topology.vhost(vhost).and_then(|vhost| vhost.queue(&put.name)).cloned();
+        let before = known.as_ref().filter(|known| known.topic == put.topic).and_then(|it| self.subject_stream(it));
+        let before = before.cloned();
+        if before.as_deref() == Some(&put.stream) {
+            return Ok(false);
+        }
+        let version = if known.is_some() { before.as_ref().map(|before| before.keeping.version) } else { Some(0) };
+        if version.map(|version| version + 1) != Some(put.stream.keeping.version) {
+            return Err(TopologyError::Precondition(format!("stream '{}' exists, or was changed meanwhile", put.name)));
+        }
+        self.check_subjects(vhost, &put)?;
+
+        if known.is_none() {
+            self.declare_stream(vhost, NewStream::of_own_topic(&put.name, put.topic, Origin::Nats), terms)?;
+        }
+        let within = Arc::make_mut(&mut self.topology).vhost_mut(vhost)?;
+        // The stream of a repeated command may have been deleted since.
+        let Some(group) = within.queue(&put.name).map(|queue| queue.partition_group) else { return Ok(false) };
+        within.add_subjects_exchange();
+        before.iter().flat_map(|before| before.bindings(&put.name)).for_each(|binding| _ = within.unbind(&binding));
+        put.stream.bindings(&put.name).for_each(|binding| _ = within.bind(&binding));
+
+        self.record_change(group);
+        let sections = Arc::make_mut(&mut Arc::make_mut(&mut self.settings).sections);
+        Arc::make_mut(&mut sections.subject_streams).insert(group.0, Arc::new(put.stream));
+        Ok(true)
+    }
+
+    fn check_subjects(&self, vhost: &str, put: &PutStream) -> Result<(), TopologyError> {
+        put.stream.bindings(&put.name).try_for_each(|binding| check_name(&binding.key))?;
+        if let Some(other) = self.overlapping(vhost, put) {
+            return Err(TopologyError::Precondition(format!("subjects overlap with those of stream '{}'", other.name)));
+        }
+        let bindings = self.topology.vhost(vhost).map_or(0, |vhost| vhost.bindings.len());
+        if bindings + put.stream.subjects.len() > limits::BINDINGS_MAX {
+            return Err(TopologyError::Limit(format!("the vhost has {} bindings", limits::BINDINGS_MAX)));
+        }
+        Ok(())
+    }
+
+    /// Refuses a binding or an unbinding that would change the subjects of a stream.
+    pub(super) fn check_not_subject(&self, vhost: &str, binding: &Binding) -> Result<(), TopologyError> {
+        let Destination::Queue(name) = &binding.destination else { return Ok(()) };
+        let queue = self.topology.vhost(vhost).and_then(|vhost| vhost.queue(name));
+        if binding.source == SUBJECTS_EXCHANGE && queue.is_some_and(|queue| self.subject_stream(queue).is_some()) {
+            return Err(TopologyError::AccessRefused(format!(
+                "only NATS' clients change the subjects of stream '{name}'"
+            )));
+        }
+        Ok(())
+    }
+}

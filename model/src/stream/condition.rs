@@ -1,0 +1,100 @@
+//! What a writer asks of a stream besides storing its record, and the bytes of that in an entry's metadata.
+//! Layout, little endian: fields u8, replaces u8, then those that `fields` names among key u128, next i64, once u128,
+//! and of_key (next i64, checked i64).
+
+use bytes::{Buf, BufMut, BytesMut};
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Condition {
+    /// A digest of the record's key, since apply decodes no record. The index notes the record under it.
+    pub key: Option<u128>,
+    pub replaces: Replaces,
+    /// The offset that the record must get.
+    pub next: Option<i64>,
+    /// The deduplication key that the stream's last record must have.
+    pub once: Option<u128>,
+    pub of_key: Option<KeyEnd>,
+}
+
+/// The earlier records that go when the record is appended.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Replaces {
+    #[default]
+    Nothing,
+    Key,
+    All,
+}
+
+/// Where the records of the key must end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyEnd {
+    /// The offset after the key's last record; 0 if the key must have none.
+    pub next: i64,
+    /// The writer has read the log, and found this true of the records below this offset.
+    pub checked: i64,
+}
+
+/// Why a stream refuses a record for its rules, or for its writer's condition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum Unmet {
+    #[error("the record is a duplicate of that at offset {0}")]
+    Duplicate(i64),
+    /// With the offset after the last record of the stream, or of the key.
+    #[error("wrong last sequence: {0}")]
+    Unexpected(i64),
+    #[error("the last record has another message id")]
+    UnexpectedOnce,
+    /// The index does not reach back to what the writer has checked.
+    #[error("the last record of the key is not known")]
+    Unchecked,
+    #[error("maximum messages exceeded")]
+    MessagesMax,
+    #[error("maximum bytes exceeded")]
+    BytesMax,
+    #[error("maximum messages per subject exceeded")]
+    PerKeyMax,
+    #[error("the stream holds as many keys as it may: purge some")]
+    KeysMax,
+    #[error("a stream that keeps messages by subject takes them only from clients of NATS")]
+    NeedsKey,
+    #[error("the stream is sealed")]
+    Sealed,
+}
+
+impl Condition {
+    pub(crate) fn write(&self, out: &mut BytesMut) {
+        let fields = [self.key.is_some(), self.next.is_some(), self.once.is_some(), self.of_key.is_some()];
+        out.put_u8(fields.into_iter().enumerate().map(|(bit, is_there)| u8::from(is_there) << bit).sum());
+        out.put_u8(self.replaces as u8);
+        self.key.into_iter().for_each(|key| out.put_u128_le(key));
+        self.next.into_iter().for_each(|next| out.put_i64_le(next));
+        self.once.into_iter().for_each(|once| out.put_u128_le(once));
+        if let Some(KeyEnd { next, checked }) = self.of_key {
+            out.put_i64_le(next);
+            out.put_i64_le(checked);
+        }
+    }
+
+    pub(crate) fn read(bytes: &mut &[u8]) -> Option<Self> {
+        let fields = bytes.try_get_u8().ok().filter(|fields| *fields < 16)?;
+        let has = |bit: u8| fields >> bit & 1 == 1;
+        let replaces = *[Replaces::Nothing, Replaces::Key, Replaces::All].get(usize::from(bytes.try_get_u8().ok()?))?;
+
+        let mut condition = Condition { replaces, ..Condition::default() };
+        if has(0) {
+            condition.key = Some(bytes.try_get_u128_le().ok()?);
+        }
+        if has(1) {
+            condition.next = Some(bytes.try_get_i64_le().ok()?);
+        }
+        if has(2) {
+            condition.once = Some(bytes.try_get_u128_le().ok()?);
+        }
+        if has(3) {
+            condition.of_key =
+                Some(KeyEnd { next: bytes.try_get_i64_le().ok()?, checked: bytes.try_get_i64_le().ok()? });
+        }
+        Some(condition)
+    }
+}

@@ -1,0 +1,223 @@
+//! Which records a stream with rules of its own admits and keeps. Apply judges, so of two writers that expect the same,
+//! one wins. Invariant: a record goes only by a limit, by a later record that replaces it, or once it is settled.
+
+use serde::{Deserialize, Serialize};
+
+use super::index::Indexed;
+use super::{Block, Condition, Extent, Key, KeyEnd, Replaces, Stream, Unmet};
+use crate::cursor::ackset::OffsetSet;
+use crate::limits;
+use crate::planted::{self, Bug};
+
+/// The rules of a stream. A limit of `None` is none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Keeping {
+    /// Counts the changes from 1 on, so that a leader with an old image cannot bring back old limits. 0 without rules.
+    pub version: u64,
+    pub messages: Option<u64>,
+    pub bytes: Option<u64>,
+    /// The records of one key. Needs the index.
+    pub per_key: Option<u64>,
+    /// The leader trims by this.
+    pub age_ms: Option<i64>,
+    /// How long a deduplication key is known.
+    pub window_ms: i64,
+    pub discard: Discard,
+    pub until: Until,
+    /// Every record must come with the digest of its key.
+    pub is_indexed: bool,
+    pub is_sealed: bool,
+}
+
+/// Which record gives way at a limit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Discard {
+    #[default]
+    Old,
+    /// The new record is refused, except at the limit of its key.
+    New,
+    NewPerKey,
+}
+
+/// How long a record stays, unless a limit takes it sooner.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Until {
+    #[default]
+    Limits,
+    /// Until a cursor with leases acknowledges it: a work queue.
+    Accepted,
+    /// Until it is unread, pending or dead in no cursor.
+    Unwanted,
+}
+
+impl Keeping {
+    /// Whether a record that the log start passes unread may be lost to its cursor. Otherwise it was replaced, or was
+    /// meant for another cursor.
+    pub(super) fn can_lose(&self) -> bool {
+        let has_limit = self.discard == Discard::Old && self.messages.or(self.bytes).is_some();
+        has_limit || self.age_ms.is_some() || (self.until == Until::Limits && !self.is_indexed)
+    }
+}
+
+impl Stream {
+    pub fn keeping(&self) -> Keeping {
+        self.keeping
+    }
+
+    /// Takes newer rules, and removes what they do not keep but for the beginning of the log.
+    pub(crate) fn keep(&mut self, keeping: Keeping, extent: Extent) {
+        if keeping.version <= self.keeping.version {
+            return;
+        }
+        self.begin(extent);
+        let before = std::mem::replace(&mut self.keeping, keeping);
+        self.touched.insert(Key::Keeping);
+
+        if let Some(max) = keeping.per_key.filter(|_| keeping.per_key != before.per_key) {
+            let surplus = self.index.by_key.values().flat_map(|offsets| offsets.iter().rev().skip(max as usize));
+            for offset in surplus.copied().collect::<Vec<_>>() {
+                self.erase(offset, offset + 1);
+            }
+        }
+        if keeping.until == Until::Unwanted {
+            self.erase_unwanted(&[(extent.start, extent.next)], extent);
+        }
+    }
+
+    /// Checks a batch against the rules and against its writer's condition.
+    pub(crate) fn admit(&self, batch: Block, condition: &Condition, extent: Extent) -> Result<(), Unmet> {
+        let Keeping { messages, bytes, discard, is_indexed, is_sealed, .. } = self.keeping;
+        if is_sealed {
+            return Err(Unmet::Sealed);
+        }
+        if is_indexed && condition.key.is_none() {
+            return Err(Unmet::NeedsKey);
+        }
+        self.check_expected(condition, extent)?;
+
+        let replaced = self.replaced(condition);
+        if discard == Discard::NewPerKey && condition.replaces == Replaces::Nothing && !replaced.is_empty() {
+            return Err(Unmet::PerKeyMax);
+        }
+        let refuses = discard != Discard::Old && condition.replaces != Replaces::All;
+        let length = || self.count(extent.start, extent.next).saturating_sub(replaced.len() as u64);
+        if refuses && messages.is_some_and(|max| length() + batch.records > max) {
+            return Err(Unmet::MessagesMax);
+        }
+        let freed: u64 = replaced.iter().map(|offset| self.index.by_offset[offset].bytes).sum();
+        let staying = if refuses { self.sizes.total.saturating_sub(freed) } else { 0 };
+        if bytes.is_some_and(|max| staying + batch.bytes > max) {
+            return Err(Unmet::BytesMax);
+        }
+
+        let spare = if replaced.is_empty() { limits::STREAM_BYTES_SPARE } else { 0 };
+        if self.keeping.version > 0 && self.own_bytes() + spare >= limits::STREAM_BYTES_MAX {
+            return Err(Unmet::KeysMax);
+        }
+        Ok(())
+    }
+
+    fn check_expected(&self, condition: &Condition, extent: Extent) -> Result<(), Unmet> {
+        if condition.next.is_some_and(|next| next != extent.next) {
+            return Err(Unmet::Unexpected(extent.next));
+        }
+        if condition.once.is_some_and(|once| self.original(once).is_none_or(|it| it.offset + 1 != extent.next)) {
+            return Err(Unmet::UnexpectedOnce);
+        }
+        let Some((key, KeyEnd { next, checked })) = condition.key.zip(condition.of_key) else { return Ok(()) };
+
+        let indexed_from = self.indexed_from(extent);
+        let end = match self.index.of_key(key).next_back() {
+            Some(last) => last + 1,
+            None if self.present(checked.max(extent.start), indexed_from).next().is_some() => {
+                return Err(Unmet::Unchecked);
+            }
+            // The record that the writer has found may be gone.
+            None if (1..=indexed_from).contains(&next) && self.has(next - 1, extent) => next,
+            None => 0,
+        };
+        if end == next || planted::is(Bug::ExpectationIgnored) { Ok(()) } else { Err(Unmet::Unexpected(end)) }
+    }
+
+    /// The records of the key that a further one replaces.
+    fn replaced(&self, condition: &Condition) -> Vec<i64> {
+        let Some(key) = condition.key else { return Vec::new() };
+        let kept = if condition.replaces == Replaces::Nothing { self.keeping.per_key } else { Some(1) };
+        let surplus = kept.map_or(0, |kept| (self.index.count(key) + 1).saturating_sub(kept as usize));
+        self.index.of_key(key).take(surplus).collect()
+    }
+
+    /// Notes an admitted batch that is about to be appended to a log of this extent, and removes what it replaces.
+    pub(crate) fn note(&mut self, batch: Block, condition: &Condition, extent: Extent) {
+        if self.keeping.version == 0 {
+            return;
+        }
+        match condition.replaces {
+            Replaces::All => self.erase(extent.start, extent.next),
+            _ => self.replaced(condition).into_iter().for_each(|offset| self.erase(offset, offset + 1)),
+        }
+        self.touched.insert(Key::Block(self.sizes.add(extent.next, batch)));
+
+        let Some(key) = condition.key else { return self.index.remove(0, extent.next, &mut self.touched) };
+        if !self.keeping.is_indexed && self.index.by_offset.len() >= limits::KEYS_EXPECTED_MAX {
+            self.index.remove(0, self.indexed_from(extent) + 1, &mut self.touched);
+        }
+        self.index.push(extent.next, Indexed { key, bytes: batch.bytes });
+        self.touched.insert(Key::Indexed(extent.next));
+    }
+
+    /// Where the log must start for the rules to hold.
+    pub(crate) fn kept_from(&self, extent: Extent) -> i64 {
+        let Keeping { messages, bytes, discard, until, .. } = self.keeping;
+        if until == Until::Unwanted && self.cursor_count() == 0 {
+            return extent.next;
+        }
+        if discard != Discard::Old {
+            return extent.start;
+        }
+        let by_count = messages.map_or(extent.start, |max| self.back_from(extent.next, max, extent));
+        bytes.map_or(extent.start, |max| self.fitting_from(max, extent)).max(by_count)
+    }
+
+    fn indexed_from(&self, extent: Extent) -> i64 {
+        self.index.by_offset.first_key_value().map_or(extent.next, |(first, _)| *first)
+    }
+
+    /// The offsets of a key's records, ascending; `None` unless the index has every record.
+    pub fn offsets_of(&self, key: u128, extent: Extent) -> Option<impl DoubleEndedIterator<Item = i64> + '_> {
+        (self.indexed_from(extent) <= extent.start).then(|| self.index.of_key(key))
+    }
+
+    /// The number of keys, if the index has every record.
+    pub(super) fn keys(&self, extent: Extent) -> Option<u64> {
+        (self.indexed_from(extent) <= extent.start).then_some(self.index.by_key.len() as u64)
+    }
+
+    /// Removes the records of `from..to`, which lie in the log.
+    pub(super) fn erase(&mut self, from: i64, to: i64) {
+        if from < to {
+            self.forget(from, to);
+            self.gone.insert(from, to);
+        }
+    }
+
+    /// Removes those records of the ranges that no cursor needs.
+    pub(super) fn erase_unwanted(&mut self, ranges: &[(i64, i64)], extent: Extent) {
+        let mut unwanted = OffsetSet::default();
+        let mut span = Extent { start: extent.next, next: extent.start };
+        for (from, to) in ranges.iter().map(|(from, to)| (extent.start.max(*from), extent.next.min(*to))) {
+            unwanted.insert(from, to);
+            span = Extent { start: span.start.min(from), next: span.next.max(to) };
+        }
+
+        let mut needed = self.cursors.open.values().flat_map(|cursor| cursor.needed(span));
+        while !unwanted.is_empty()
+            && let Some((from, to)) = needed.next()
+        {
+            unwanted.remove(from, to);
+        }
+        drop(needed);
+        unwanted.runs().for_each(|(from, to)| self.erase(from, to));
+    }
+}

@@ -1,0 +1,102 @@
+//! The bytes of the records that a stream keeps, counted in blocks of offsets. A record of unknown size that leaves
+//! a block counts as the block's largest. Invariant: the count is never too high, so nothing goes too soon.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Extent, Key, Stream};
+use crate::record::BATCH_HEADER_BYTES;
+
+/// What a block counts in memory.
+const BLOCK_BYTES: usize = 64;
+/// A block ends once it has this part of the stream's bytes, so a short stream has a block for each record.
+const BLOCK_PART: u64 = 256;
+/// Makes a small record count 30 bytes besides its key, headers and value, as JetStream has it.
+const RECORD_BYTES: u64 = 23;
+
+/// The present records from an offset up to the next block, or of one batch. Never empty.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Block {
+    pub records: u64,
+    pub bytes: u64,
+    /// No record has more bytes.
+    pub largest: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Sizes {
+    pub(super) blocks: BTreeMap<i64, Block>,
+    pub(super) total: u64,
+}
+
+impl Block {
+    pub(crate) fn of_batch(batch: &[u8], records: i32) -> Self {
+        let records = u64::from(records.unsigned_abs());
+        let bytes = batch.len().saturating_sub(BATCH_HEADER_BYTES) as u64 + records * RECORD_BYTES;
+        Self { records, bytes, largest: bytes }
+    }
+}
+
+impl Sizes {
+    pub(super) fn bytes(&self) -> usize {
+        self.blocks.len() * BLOCK_BYTES
+    }
+
+    /// Counts the batch at `offset`, and returns the offset of its block.
+    pub(super) fn add(&mut self, offset: i64, batch: Block) -> i64 {
+        let block_bytes = self.total / BLOCK_PART;
+        self.total += batch.bytes;
+        let Some(mut last) = self.blocks.last_entry().filter(|last| last.get().bytes < block_bytes) else {
+            self.blocks.insert(offset, batch);
+            return offset;
+        };
+
+        let block = last.get_mut();
+        block.records += batch.records;
+        block.bytes += batch.bytes;
+        block.largest = block.largest.max(batch.largest);
+        *last.key()
+    }
+}
+
+impl Stream {
+    /// Takes the present records of `from..to` out of the count and the index, before they go.
+    pub(super) fn forget(&mut self, from: i64, to: i64) {
+        let first = self.sizes.blocks.range(..=from).next_back().map_or(from, |(first, _)| *first);
+        let blocks: Vec<(i64, Block)> = self.sizes.blocks.range(first..to).map(|(at, block)| (*at, *block)).collect();
+        for (place, (first, block)) in blocks.iter().copied().enumerate() {
+            let within = first.max(from)..blocks.get(place + 1).map_or(to, |(next, _)| *next);
+            let records = self.count(within.start, within.end).min(block.records);
+            let sizes = self.index.by_offset.range(within).map(|(_, indexed)| indexed.bytes);
+            let bytes = sizes.chain(std::iter::repeat(block.largest)).take(records as usize).sum::<u64>();
+
+            let left = Block { records: block.records - records, bytes: block.bytes.saturating_sub(bytes), ..block };
+            self.sizes.total -= block.bytes;
+            self.sizes.blocks.remove(&first);
+            if left.records > 0 {
+                self.sizes.total += left.bytes;
+                self.sizes.blocks.insert(first, left);
+            }
+            self.touched.insert(Key::Block(first));
+        }
+        self.index.remove(from, to, &mut self.touched);
+    }
+
+    /// The offset below which records must go for the stream to have `bytes_max` bytes.
+    pub(super) fn fitting_from(&self, bytes_max: u64, extent: Extent) -> i64 {
+        let mut surplus = self.sizes.total.saturating_sub(bytes_max);
+        if surplus == 0 {
+            return extent.start;
+        }
+        for (first, block) in &self.sizes.blocks {
+            if surplus < block.bytes {
+                let going = surplus.div_ceil(block.largest.max(1)) as usize;
+                let present = self.present(extent.start.max(*first), extent.next);
+                return present.flat_map(|(from, to)| from..to).nth(going).unwrap_or(extent.next);
+            }
+            surplus -= block.bytes;
+        }
+        extent.next
+    }
+}

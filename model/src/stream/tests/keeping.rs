@@ -1,0 +1,127 @@
+//! Streams with rules of their own: limits, conditions and keys.
+
+use super::*;
+
+impl Log {
+    pub(super) fn with(keeping: Keeping) -> Self {
+        let mut log = Log { now: 1_000, ..Log::default() };
+        log.run(Command::Keep(Named(Keeping { version: 1, ..keeping }))).unwrap();
+        log
+    }
+
+    fn add_if(&mut self, condition: Condition) -> Result<(), Unmet> {
+        match self.add(WantedId::NextIf(condition)) {
+            Ok(_) => Ok(()),
+            Err(IdRefusal::Unmet(unmet)) => Err(unmet),
+            Err(other) => panic!("{other}"),
+        }
+    }
+
+    fn put(&mut self, key: u128) -> Result<(), Unmet> {
+        self.add_if(Condition { key: Some(key), ..Condition::default() })
+    }
+
+    fn swap(&mut self, key: u128, next: i64, checked: i64) -> Result<(), Unmet> {
+        self.add_if(Condition { key: Some(key), of_key: Some(KeyEnd { next, checked }), ..Condition::default() })
+    }
+
+    pub(super) fn kept(&self) -> Vec<i64> {
+        let Extent { start, next } = self.machine.extent();
+        self.machine.stream().present(start, next).flat_map(|(from, to)| from..to).collect()
+    }
+
+    fn bytes(&self) -> u64 {
+        self.machine.stream().usage(self.machine.extent()).bytes
+    }
+}
+
+const BUCKET: Keeping = Keeping {
+    version: 1,
+    messages: None,
+    bytes: None,
+    per_key: Some(2),
+    age_ms: None,
+    window_ms: 0,
+    discard: Discard::New,
+    until: Until::Limits,
+    is_indexed: true,
+    is_sealed: false,
+};
+
+#[test]
+fn at_a_limit_the_oldest_record_goes_or_the_new_one_is_refused() {
+    let mut old = Log::with(Keeping { messages: Some(2), ..Keeping::default() });
+    (0..5).for_each(|key| old.put(key).unwrap());
+    assert_eq!(old.kept(), [3, 4]);
+    old.assert_restores();
+
+    let mut new = Log::with(Keeping { messages: Some(2), discard: Discard::New, ..Keeping::default() });
+    assert_eq!([1, 2, 3].map(|key| new.put(key)), [Ok(()), Ok(()), Err(Unmet::MessagesMax)]);
+    assert_eq!(new.kept(), [0, 1]);
+}
+
+#[test]
+fn the_limit_of_bytes_takes_no_record_too_many() {
+    let mut log = Log::with(Keeping::default());
+    log.append(1);
+    let each = log.bytes();
+    log.run(Command::Keep(Named(Keeping { version: 2, bytes: Some(each * 1_000), ..Keeping::default() }))).unwrap();
+    (0..3_000).for_each(|_| log.append(1));
+    assert_eq!((log.kept().len(), log.bytes()), (1_000, each * 1_000));
+    log.assert_restores();
+}
+
+#[test]
+fn older_rules_do_not_come_back() {
+    let mut log = Log::with(Keeping::default());
+    log.run(Command::Keep(Named(Keeping { version: 3, ..Keeping::default() }))).unwrap();
+    (0..3).for_each(|_| log.append(1));
+    log.run(Command::Keep(Named(Keeping { version: 2, messages: Some(1), ..Keeping::default() }))).unwrap();
+    assert_eq!(log.kept(), [0, 1, 2]);
+}
+
+#[test]
+fn a_key_keeps_its_newest_records() {
+    let mut log = Log::with(BUCKET);
+    [7, 8, 7, 7, 8, 7].into_iter().for_each(|key| log.put(key).unwrap());
+    assert_eq!(log.kept(), [1, 3, 4, 5]);
+    assert_eq!(log.add_if(Condition::default()), Err(Unmet::NeedsKey));
+    log.assert_restores();
+
+    log.run(Command::Keep(Named(Keeping { version: 2, per_key: Some(1), ..BUCKET }))).unwrap();
+    assert_eq!(log.kept(), [4, 5]);
+    log.add_if(Condition { key: Some(9), replaces: Replaces::All, ..Condition::default() }).unwrap();
+    assert_eq!(log.kept(), [6]);
+    log.assert_restores();
+}
+
+#[test]
+fn of_two_writers_that_expect_the_same_one_wins() {
+    let mut log = Log::with(BUCKET);
+    assert_eq!([(); 2].map(|()| log.swap(7, 0, 0)), [Ok(()), Err(Unmet::Unexpected(1))]);
+    log.put(8).unwrap();
+    assert_eq!([(); 2].map(|()| log.swap(7, 1, 0)), [Ok(()), Err(Unmet::Unexpected(3))]);
+
+    let at_the_end = Condition { key: Some(7), next: Some(3), ..Condition::default() };
+    assert_eq!([(); 2].map(|()| log.add_if(at_the_end)), [Ok(()), Err(Unmet::Unexpected(4))]);
+}
+
+#[test]
+fn without_an_index_the_writer_must_have_read_what_came_without_a_key() {
+    let mut log = Log::with(Keeping::default());
+    log.append(2);
+    assert_eq!(log.swap(7, 1, 1), Err(Unmet::Unchecked));
+    assert_eq!([(); 2].map(|()| log.swap(7, 1, 2)), [Ok(()), Err(Unmet::Unexpected(3))]);
+    log.append(1);
+    assert_eq!(log.swap(7, 3, 3), Err(Unmet::Unchecked));
+    log.assert_restores();
+}
+
+#[test]
+fn a_duplicate_is_told_the_offset_of_its_original_before_any_condition() {
+    let mut log = Log::with(Keeping::default());
+    let id = Some(WantedId::NextIf(Condition { next: Some(0), ..Condition::default() }));
+    let meta = MessageMeta { id, once: Some(Once { until: 2_000, key: 7 }), ..MessageMeta::default() };
+    assert!(matches!(log.append_with(1, meta.clone()), AppendReply::Identified { is_new: true, .. }));
+    assert_eq!(log.append_with(1, meta), AppendReply::Err(AppendError::Id(Unmet::Duplicate(0).into())));
+}

@@ -1,0 +1,92 @@
+//! Cursors with leases, and the streams whose records go when they are settled.
+
+use super::*;
+
+fn leased(delivery_limit: Option<u32>) -> Rules {
+    let leases = Leases { times_ms: vec![100, 500], pending_max: 1_000, ..Leases::default() };
+    Rules { delivery_limit, leases: Some(Box::new(leases)), ..Rules::default() }
+}
+
+impl Log {
+    fn due(&self, which: CursorRef) -> Vec<i64> {
+        self.machine.stream().cursor_at(which).unwrap().due(self.now, self.machine.extent()).collect()
+    }
+
+    fn take_again(&mut self, which: CursorRef, offset: i64) -> u64 {
+        self.tokens += 1;
+        let messages = vec![self.position(offset)];
+        let take = Take { consumer: "a".to_owned(), token: self.tokens, skipped: Ranges::default(), messages };
+        self.change(which, Change::Take(take)).unwrap()
+    }
+
+    fn settle(&mut self, which: CursorRef, offset: i64, deliveries: u64, verdict: Verdict) -> u64 {
+        self.change(which, Change::Settle(vec![Receipt { offset, deliveries, verdict }])).unwrap()
+    }
+}
+
+#[test]
+fn a_message_is_handed_out_again_only_when_its_lease_is_over_and_dies_after_its_last() {
+    let mut log = Log::with(Keeping::default());
+    let cursor = log.open("c", leased(Some(2))).unwrap();
+    log.append(1);
+    assert_eq!(log.take(cursor, "a", 1), Ok(1));
+
+    log.now += 99;
+    assert_eq!((log.due(cursor), log.take_again(cursor, 0)), (vec![], 0));
+    log.now += 1;
+    assert_eq!((log.due(cursor), log.take_again(cursor, 0)), (vec![0], 1));
+    log.assert_restores();
+
+    log.now += 499;
+    assert_eq!(log.settle(cursor, 0, 2, Verdict::Retire), 0);
+    log.now += 1;
+    assert_eq!((log.take_again(cursor, 0), log.settle(cursor, 0, 2, Verdict::Retire)), (0, 1));
+    assert_eq!((log.view(cursor).pending, log.view(cursor).dead), (0, 1));
+    log.assert_restores();
+}
+
+#[test]
+fn a_late_verdict_may_end_a_message_but_does_not_touch_a_later_lease() {
+    let mut log = Log::with(Keeping::default());
+    let cursor = log.open("c", leased(None)).unwrap();
+    log.append(1);
+    log.take(cursor, "a", 1).unwrap();
+    log.settle(cursor, 0, 1, Verdict::Release { delay_ms: 0 });
+    assert_eq!(log.take_again(cursor, 0), 1);
+
+    log.settle(cursor, 0, 1, Verdict::Release { delay_ms: 0 });
+    assert_eq!(log.due(cursor), [0; 0]);
+    log.settle(cursor, 0, 1, Verdict::Accept);
+    assert_eq!(log.view(cursor).pending, 0);
+}
+
+#[test]
+fn a_work_queue_keeps_what_its_cursor_passes_over() {
+    let mut log = Log::with(Keeping { until: Until::Accepted, ..Keeping::default() });
+    let cursor = log.open("c", leased(None)).unwrap();
+    log.append(3);
+    log.change(cursor, Change::Skip(Ranges::of([(0, 1)]))).unwrap();
+    assert_eq!(log.take(cursor, "a", 2), Ok(2));
+    log.settle(cursor, 2, 1, Verdict::Accept);
+    assert_eq!(log.kept(), [0, 1]);
+    log.assert_restores();
+}
+
+#[test]
+fn a_record_stays_while_a_cursor_wants_it() {
+    let mut log = Log::with(Keeping { until: Until::Unwanted, ..Keeping::default() });
+    let [first, second] = ["first", "second"].map(|name| log.open(name, leased(None)).unwrap());
+    log.append(2);
+    for cursor in [first, second] {
+        assert_eq!((log.take(cursor, "a", 1), log.kept()), (Ok(1), vec![0, 1]));
+        log.settle(cursor, 0, 1, Verdict::Accept);
+    }
+    assert_eq!(log.kept(), [1]);
+    log.assert_restores();
+
+    log.change(first, Change::Close).unwrap();
+    assert_eq!(log.kept(), [1]);
+    log.change(second, Change::Close).unwrap();
+    log.append(1);
+    assert_eq!(log.kept(), [0; 0]);
+}

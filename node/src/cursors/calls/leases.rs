@@ -1,0 +1,76 @@
+//! The gateway's side of cursors with leases. The leader keeps their times and their pending messages, so a door only
+//! pulls and settles.
+use model::cursor::ackset::Ranges;
+use model::named::Named;
+use model::stream::{Receipt, Rules};
+
+use super::{StreamError, unexpected};
+use crate::access::{Permit, Read};
+use crate::cursors::page::PAGE_MAX;
+use crate::cursors::{Cursors, Fit, Leased, NamedCursor, Page, Start, Take};
+use crate::peer::streams::{Call, CursorCall, Outcome, Pull};
+
+impl Cursors {
+    /// Creates the cursor with rules, unless one of its name exists.
+    pub async fn open_with(
+        &self,
+        cursor: &Permit<Read, NamedCursor>,
+        from: Start,
+        rules: Rules,
+    ) -> Result<(), StreamError> {
+        let open = Call::OpenWith { name: cursor.name.clone(), token: rand::random(), from, rules: Named(rules) };
+        self.change(&cursor.stream, open).await.map(drop)
+    }
+
+    /// Replaces the rules of the cursor that was born at this index. Those that people set by name must come from
+    /// [`Self::with_changes`], or from the cursor.
+    pub async fn replace_rules(
+        &self,
+        cursor: &Permit<Read, NamedCursor>,
+        born: u64,
+        rules: Rules,
+    ) -> Result<(), StreamError> {
+        self.change(&cursor.stream, cursor.call(CursorCall::SetRules { born, rules: Named(rules) })).await.map(drop)
+    }
+
+    /// Passes over the unread messages in these ascending ranges of offsets.
+    pub async fn skip(&self, cursor: &Permit<Read, NamedCursor>, ranges: &[(i64, i64)]) -> Result<(), StreamError> {
+        for some in ranges.chunks(PAGE_MAX) {
+            self.change(&cursor.stream, cursor.call(CursorCall::Skip(Ranges::of(some.iter().copied())))).await?;
+        }
+        Ok(())
+    }
+
+    /// As [`Self::take`], with the messages that are due before the unread ones. The page may be empty though more is
+    /// left. `note` is the [digest](super::digest) of the note by which the caller will deliver.
+    pub async fn pull(
+        &self,
+        cursor: &Permit<Read, NamedCursor>,
+        take: Take,
+        fit: Fit,
+        note: u128,
+    ) -> Result<(Page, Leased), StreamError> {
+        let pull = CursorCall::Pull { pull: Pull { take, fit, note }, token: rand::random() };
+        match self.call(&cursor.stream, cursor.call(pull)).await? {
+            (Outcome::Pulled(packed, leased), parts) => Ok((Page::unpack(packed, &parts), leased)),
+            (other, _) => Err(unexpected(&other)),
+        }
+    }
+
+    /// Returns once the verdicts are committed. Without any, it only keeps the cursor from expiring.
+    pub async fn settle_leases(
+        &self,
+        cursor: &Permit<Read, NamedCursor>,
+        receipts: &[Receipt],
+    ) -> Result<(), StreamError> {
+        for some in receipts.chunks(PAGE_MAX).chain(receipts.is_empty().then_some(receipts)) {
+            self.call(&cursor.stream, cursor.call(CursorCall::Settle(some.to_vec()))).await?;
+        }
+        Ok(())
+    }
+
+    /// How many consumers of this node wait for the cursor.
+    pub fn waiting_for(&self, cursor: &NamedCursor) -> usize {
+        self.0.lines.length(cursor.stream.group(), &cursor.name)
+    }
+}

@@ -1,0 +1,18 @@
+//! What nodes tell each other of subjects.
+use super::{check, pin, variants};
+use crate::peer::subjects::{Batch, Interest, Role, Source, Taken};
+
+#[test]
+fn batches() {
+    check("17/subjects", |golden| {
+        let interest = Interest { vhost: "/".to_owned(), subject: "orders.>".to_owned(), role: Role::Subscriber };
+        let batch = Batch { is_whole: true, counts: vec![(interest, 300)], messages: vec![[1, 2, 3, 4, 5, 6, 300]] };
+        pin(golden, "Batch", &batch);
+        pin(golden, "Taken", &Taken { knows_sender: true });
+        variants!(golden, Role {
+            Subscriber: Role::Subscriber;
+            Member: Role::Member("workers".to_owned());
+            Source: Role::Source(Source { stream: "ORDERS".to_owned(), cursor: "mail".to_owned(), born: 70_000 });
+        });
+    });
+}

@@ -1,0 +1,31 @@
+//! What passes through this node by subject.
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+
+#[derive(Default)]
+pub struct Subjects {
+    pub subscriptions: Gauge,
+    pub interests: Gauge,
+    pub published: Counter,
+    pub dropped: Counter,
+    pub slow_consumers: Counter,
+}
+
+impl Subjects {
+    pub(super) fn register(&self, registry: &mut Registry) {
+        registry.register(
+            "nats_subscriptions",
+            "Subscriptions of this node's NATS clients",
+            self.subscriptions.clone(),
+        );
+        registry.register(
+            "nats_interests",
+            "Entries that all nodes have in the table of subjects",
+            self.interests.clone(),
+        );
+        registry.register("nats_published", "Messages that NATS clients have published", self.published.clone());
+        registry.register("nats_dropped", "Messages that may not have reached another node", self.dropped.clone());
+        registry.register("nats_slow_consumers", "NATS clients closed for not reading", self.slow_consumers.clone());
+    }
+}

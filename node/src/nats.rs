@@ -1,0 +1,86 @@
+//! The NATS listener: translates the client protocol and JetStream's requests into calls on [`Rooms`]. Owns connections,
+//! one task each. Keeps no message, consumer or pending delivery itself, never names another door, never reaches below
+//! its rooms.
+use std::ops::Deref;
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+
+use tokio::sync::{Semaphore, watch};
+
+use crate::base::Base;
+use crate::cluster::Cluster;
+use crate::config;
+use crate::listening::{Budget, Listening};
+use crate::metrics::ListenerLabel;
+use crate::seams::{Listener, Stop};
+use crate::subjects::Subjects;
+
+mod acks;
+mod api;
+mod client;
+mod connection;
+mod consumer;
+mod failure;
+mod flow;
+mod info;
+mod input;
+mod json;
+mod login;
+mod outbox;
+mod publish;
+mod pull;
+mod push;
+mod stream;
+mod subscriber;
+
+/// The metric label of this listener.
+const LISTENER: ListenerLabel = ListenerLabel { listener: "nats" };
+/// The pulls that wait on one node.
+const PULLS_MAX: usize = 100_000;
+
+/// The rooms that NATS clients may use.
+#[derive(Clone)]
+pub struct Rooms {
+    pub subjects: Subjects,
+    pub cluster: Cluster,
+}
+
+/// Serves NATS clients on `listener` until `stop`; returns once every connection is closed.
+pub async fn serve(rooms: Rooms, config: config::Nats, budget: Budget, listener: Box<dyn Listener>, stop: Stop) {
+    let listening = Listening { listener, label: LISTENER, cluster: rooms.cluster.clone() };
+    let shared = Arc::new(Shared {
+        situation: watch::Sender::new(info::Situation::of(&rooms.cluster)),
+        rooms,
+        config,
+        budget,
+        behind: Arc::default(),
+        pulls: Semaphore::new(PULLS_MAX),
+    });
+
+    let connection = |stream| connection::serve(stream, shared.clone(), stop.clone(), true);
+    let refusal = |stream| Some(connection::serve(stream, shared.clone(), stop.clone(), false));
+    tokio::select! {
+        biased;
+        () = listening.serve_or_refuse(stop.clone(), connection, refusal) => {}
+        () = info::follow(&shared) => {}
+    }
+}
+
+/// What all connections of a node share.
+struct Shared {
+    rooms: Rooms,
+    config: config::Nats,
+    budget: Budget,
+    situation: watch::Sender<info::Situation>,
+    /// The number of clients that have left much unread.
+    behind: Arc<AtomicUsize>,
+    pulls: Semaphore,
+}
+
+impl Deref for Shared {
+    type Target = Base;
+
+    fn deref(&self) -> &Base {
+        &self.rooms.cluster
+    }
+}

@@ -1,0 +1,95 @@
+//! JSON as JetStream has it: requests within bounds, times as RFC 3339, and durations in nanoseconds.
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use super::failure::{Failure, Result};
+
+const BYTES_MAX: usize = 256 << 10;
+const DEPTH_MAX: usize = 16;
+pub const NANOS_PER_MS: i64 = 1_000_000;
+
+/// Reads a request. An empty one has no fields, and neither does a null.
+pub fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
+    let invalid = |why: &dyn std::fmt::Display| Failure::new(400, 10025, format!("invalid JSON: {why}"));
+    if bytes.len() > BYTES_MAX || depth(bytes) > DEPTH_MAX {
+        return Err(invalid(&format_args!("a request may have {BYTES_MAX} bytes and {DEPTH_MAX} levels")));
+    }
+
+    let text = if matches!(bytes.trim_ascii(), b"" | b"null") { b"{}" } else { bytes };
+    let mut value: Value = serde_json::from_slice(text).map_err(|error| invalid(&error))?;
+    drop_nulls(&mut value);
+    serde_json::from_value(value).map_err(|error| invalid(&error))
+}
+
+fn depth(json: &[u8]) -> usize {
+    let mut bytes = json.iter();
+    let mut is_in_text = false;
+    let mut depth = 0_usize;
+    let mut deepest = 0;
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'"' => is_in_text = !is_in_text,
+            b'\\' if is_in_text => _ = bytes.next(),
+            b'[' | b'{' if !is_in_text => depth += 1,
+            b']' | b'}' if !is_in_text => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+        deepest = deepest.max(depth);
+    }
+    deepest
+}
+
+fn drop_nulls(value: &mut Value) {
+    if let Value::Object(fields) = value {
+        fields.retain(|_, field| !field.is_null());
+        fields.values_mut().for_each(drop_nulls);
+    }
+}
+
+/// Whether a field asks for something. Clients send many with the value that asks for nothing.
+pub fn is_set(value: &Value) -> bool {
+    match value {
+        Value::Null => false,
+        Value::Bool(is_set) => *is_set,
+        Value::Number(number) => number.as_i64() != Some(0),
+        Value::String(text) => !matches!(text.as_str(), "" | "none" | "default" | "0001-01-01T00:00:00Z"),
+        Value::Array(elements) => !elements.is_empty(),
+        Value::Object(fields) => fields.values().any(is_set),
+    }
+}
+
+/// A time in ms since 1970, or Go's zero time.
+pub fn time(ms: Option<i64>) -> String {
+    let known = ms.and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
+    known.map_or_else(|| "0001-01-01T00:00:00Z".to_owned(), |time| format!("{time:.3}"))
+}
+
+pub fn time_ms(text: &str) -> Result<i64> {
+    let time: jiff::Timestamp = text.parse().map_err(|_| Failure::new(400, 10025, format!("invalid time {text}")))?;
+    Ok(time.as_millisecond())
+}
+
+/// A positive duration in whole ms, rounded up.
+pub fn ms(nanos: i64) -> Option<i64> {
+    (nanos > 0).then(|| (nanos - 1) / NANOS_PER_MS + 1)
+}
+
+/// A limit. Both 0 and -1 stand for none.
+pub fn limit(number: i64) -> Option<u64> {
+    u64::try_from(number).ok().filter(|number| *number > 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_is_bounded_in_depth_and_size_but_brackets_in_texts_do_not_count() {
+        let nested = |levels| format!("{}{}", "[".repeat(levels), "]".repeat(levels));
+        let is_read = |text: &str| parse::<Value>(text.as_bytes()).is_ok();
+        assert!(is_read(&nested(DEPTH_MAX)) && !is_read(&nested(DEPTH_MAX + 1)));
+        assert!(is_read(&format!(r#"["\"{}"]"#, nested(99))));
+        assert!(!is_read(&format!("\"{}\"", "x".repeat(BYTES_MAX))));
+        assert_eq!(parse::<Value>(br#"{"a": {"b": null}}"#), Ok(serde_json::json!({"a": {}})));
+    }
+}

@@ -1,0 +1,311 @@
+//! The configuration of a stream as JetStream's clients write it, and the rules that it stands for.
+//! Invariant: a field that is not honoured is refused by name, unless no message can be lost or misplaced by that.
+use std::collections::BTreeMap;
+
+use model::controller::topology::SubjectStream;
+use model::named::is_default;
+use model::stream::{Discard, Keeping, Until};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use super::failure::{Failure, Result};
+use super::json;
+
+const NOT_SUPPORTED: [&str; 14] = [
+    "allow_atomic",
+    "allow_batched",
+    "allow_msg_counter",
+    "allow_msg_schedules",
+    "allow_msg_ttl",
+    "consumer_limits",
+    "first_seq",
+    "mirror",
+    "pause_until",
+    "republish",
+    "sources",
+    "subject_delete_marker_ttl",
+    "subject_transform",
+    "template_owner",
+];
+/// The fields that are only echoed. Every stream is on disk, with the cluster's number of replicas.
+const ECHOED: [&str; 6] = ["compression", "description", "metadata", "num_replicas", "placement", "storage"];
+const WINDOW_NANOS: i64 = 120_000 * json::NANOS_PER_MS;
+const NOTE_BYTES_MAX: usize = 16 << 10;
+
+/// What a stream's note holds.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Stream {
+    pub config: Config,
+    pub created_ms: Option<i64>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Config {
+    pub name: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub subjects: Vec<String>,
+    pub retention: Retention,
+    pub max_consumers: i64,
+    pub max_msg_size: i64,
+    pub no_ack: bool,
+    pub allow_direct: bool,
+    pub allow_rollup_hdrs: bool,
+    pub deny_delete: bool,
+    pub deny_purge: bool,
+    pub sealed: bool,
+    #[serde(flatten)]
+    pub limits: Limits,
+    #[serde(flatten)]
+    others: Map<String, Value>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Limits {
+    max_msgs: i64,
+    max_bytes: i64,
+    max_age: i64,
+    pub max_msgs_per_subject: i64,
+    discard: Discarded,
+    #[serde(skip_serializing_if = "is_default")]
+    discard_new_per_subject: bool,
+    duplicate_window: i64,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Retention {
+    #[default]
+    Limits,
+    Interest,
+    WorkQueue,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Discarded {
+    #[default]
+    Old,
+    New,
+}
+
+/// Whether the text can be one word of a subject, and the name of a file.
+pub fn is_name(text: &str) -> bool {
+    let is_illegal = |letter: char| letter.is_whitespace() || letter.is_control() || ".*>/\\".contains(letter);
+    (1..=255).contains(&text.len()) && !text.contains(is_illegal)
+}
+
+/// Keeps the fields that are echoed, and returns the first that asks for what is not supported.
+pub fn sort_out(
+    others: &mut Map<String, Value>,
+    echoed: &[&str],
+    not_supported: &[&'static str],
+) -> Option<&'static str> {
+    let asked = not_supported.iter().find(|name| others.get(**name).is_some_and(json::is_set));
+    others.retain(|name, value| echoed.contains(&name.as_str()) && json::is_set(value));
+    asked.copied()
+}
+
+impl Stream {
+    pub fn of(rules: &SubjectStream) -> Self {
+        serde_json::from_str(&rules.note).unwrap_or_default()
+    }
+
+    /// How a topic, a queue or another protocol's stream looks to a client that reads it.
+    pub fn foreign(name: &str) -> Self {
+        let mut config = Config { name: name.to_owned(), deny_delete: true, deny_purge: true, ..Config::default() };
+        config.fill_in();
+        Self { config: Config { subjects: Vec::new(), ..config }, created_ms: None }
+    }
+
+    pub fn rules(&self) -> Result<SubjectStream> {
+        let Config { subjects, retention, allow_rollup_hdrs, sealed, limits, .. } = &self.config;
+        let per_key = json::limit(limits.max_msgs_per_subject);
+        let keeping = Keeping {
+            version: 0,
+            messages: json::limit(limits.max_msgs),
+            bytes: json::limit(limits.max_bytes),
+            per_key,
+            age_ms: json::ms(limits.max_age),
+            window_ms: json::ms(limits.duplicate_window).unwrap_or_default(),
+            discard: match limits.discard {
+                Discarded::Old => Discard::Old,
+                Discarded::New if limits.discard_new_per_subject => Discard::NewPerKey,
+                Discarded::New => Discard::New,
+            },
+            until: match retention {
+                Retention::Limits => Until::Limits,
+                Retention::Interest => Until::Unwanted,
+                Retention::WorkQueue => Until::Accepted,
+            },
+            is_indexed: per_key.is_some() || *allow_rollup_hdrs,
+            is_sealed: *sealed,
+        };
+
+        let note = serde_json::to_string(self).ok().filter(|note| note.len() <= NOTE_BYTES_MAX);
+        let note =
+            note.ok_or_else(|| Failure::stream_config(format!("a configuration may have {NOTE_BYTES_MAX} bytes")))?;
+        Ok(SubjectStream { subjects: subjects.clone(), keeping, note })
+    }
+}
+
+impl Config {
+    /// Reads the configuration of the stream `name`, checks it, and fills in its defaults.
+    pub fn read(name: &str, request: &[u8]) -> Result<Self> {
+        let mut config: Self = json::parse(request)?;
+        if !config.name.is_empty() && config.name != name {
+            return Err(Failure::new(400, 10056, "stream name in subject does not match request"));
+        }
+        if config.others.get("mirror_direct").is_some_and(json::is_set) && !config.others.contains_key("mirror") {
+            return Err(Failure::stream_config("stream has no mirror but does have mirror direct"));
+        }
+        if let Some(field) = sort_out(&mut config.others, &ECHOED, &NOT_SUPPORTED) {
+            return Err(Failure::stream_config(format!("the field {field} is not supported")));
+        }
+        // A value of another type would keep clients from reading the list of streams.
+        serde_json::from_value::<Echoed>(config.others.clone().into()).map_err(Failure::stream_config)?;
+
+        config.name = name.to_owned();
+        config.fill_in();
+        config.objection().map_or(Ok(config), |why| Err(Failure::stream_config(why)))
+    }
+
+    fn fill_in(&mut self) {
+        if self.subjects.is_empty() {
+            self.subjects.push(self.name.clone());
+        }
+        for (name, value) in
+            [("storage", Value::from("file")), ("num_replicas", 1.into()), ("compression", "none".into())]
+        {
+            self.others.entry(name).or_insert(value);
+        }
+        self.others.insert("mirror_direct".to_owned(), false.into());
+
+        let limits = &mut self.limits;
+        if self.sealed {
+            self.deny_delete = true;
+            self.deny_purge = true;
+            self.allow_rollup_hdrs = false;
+            limits.max_age = 0;
+            limits.discard = Discarded::New;
+        }
+        if limits.duplicate_window == 0 {
+            limits.duplicate_window = if limits.max_age > 0 { limits.max_age.min(WINDOW_NANOS) } else { WINDOW_NANOS };
+        }
+        let counts = [&mut limits.max_msgs, &mut limits.max_bytes, &mut limits.max_msgs_per_subject];
+        for limit in counts.into_iter().chain([&mut self.max_consumers, &mut self.max_msg_size]).filter(|it| **it <= 0)
+        {
+            *limit = -1;
+        }
+    }
+
+    fn objection(&self) -> Option<&'static str> {
+        let Limits { max_age, duplicate_window, discard, discard_new_per_subject, max_msgs_per_subject, .. } =
+            self.limits;
+        let objections = [
+            (!is_name(&self.name), "a stream name has up to 255 bytes, and no blank, '.', '*', '>', '/' or '\\'"),
+            (max_age < 0 || duplicate_window < 0, "max age and duplicates window can not be negative"),
+            (max_age > 0 && duplicate_window > max_age, "duplicates window can not be larger then max age"),
+            (
+                discard_new_per_subject && discard != Discarded::New,
+                "discard new per subject requires discard new policy to be set",
+            ),
+            (
+                discard_new_per_subject && max_msgs_per_subject < 0,
+                "discard new per subject requires max msgs per subject > 0",
+            ),
+            (self.deny_purge && self.allow_rollup_hdrs, "roll-ups require the purge permission"),
+            (self.max_msg_size > i32::MAX.into() || self.max_consumers > i32::MAX.into(), "a limit is too large"),
+        ];
+        objections.into_iter().find(|(holds, _)| *holds).map(|(_, why)| why)
+    }
+
+    /// Checks that the stream may go from the `known` configuration to this one.
+    pub fn check_update(&self, known: &Self) -> Result<()> {
+        let is_work_queue = |config: &Self| config.retention == Retention::WorkQueue;
+        let objections = [
+            (is_work_queue(self) != is_work_queue(known), "change retention policy to/from workqueue"),
+            (known.sealed && !self.sealed, "unseal a sealed stream"),
+            (known.deny_delete && !self.deny_delete, "cancel deny message deletes"),
+            (known.deny_purge && !self.deny_purge, "cancel deny purge"),
+        ];
+        let objection = objections.into_iter().find(|(holds, _)| *holds);
+        objection.map_or(Ok(()), |(_, what)| {
+            Err(Failure::stream_config(format!("stream configuration update can not {what}")))
+        })
+    }
+}
+
+/// The types of the fields that are only echoed, of streams and of consumers.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+#[allow(dead_code, reason = "only decoded, as a check")]
+pub struct Echoed {
+    description: String,
+    pub metadata: BTreeMap<String, String>,
+    num_replicas: u8,
+    storage: Storage,
+    compression: Compression,
+    placement: Placement,
+    mem_storage: bool,
+    sample_freq: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Storage {
+    #[default]
+    File,
+    Memory,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Compression {
+    #[default]
+    None,
+    S2,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+#[allow(dead_code, reason = "only decoded, as a check")]
+struct Placement {
+    cluster: String,
+    tags: Vec<String>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_echoed_configuration_reads_as_the_same_and_no_limit_is_minus_one() {
+        let config =
+            Config::read("S", br#"{"max_msgs": 0, "max_age": 5000000000, "mirror": null, "sources": [], "new": 1}"#)
+                .unwrap();
+        let echoed = serde_json::to_value(&config).unwrap();
+        assert_eq!(
+            [&echoed["max_msgs"], &echoed["duplicate_window"], &echoed["new"]],
+            [&(-1).into(), &5_000_000_000_i64.into(), &Value::Null]
+        );
+        assert_eq!(Config::read("S", echoed.to_string().as_bytes()), Ok(config));
+    }
+
+    #[test]
+    fn what_would_lose_or_misplace_messages_is_refused_by_name() {
+        for (request, words) in [
+            (r#"{"mirror": {"name": "other"}}"#, "mirror"),
+            (r#"{"republish": {"dest": "x"}}"#, "republish"),
+            (r#"{"allow_msg_ttl": true}"#, "allow_msg_ttl"),
+            (r#"{"first_seq": 7}"#, "first_seq"),
+            (r#"{"retention": "for ever"}"#, "for ever"),
+            (r#"{"storage": "tape"}"#, "tape"),
+            (r#"{"name": "T"}"#, "does not match"),
+        ] {
+            let failure = Config::read("S", request.as_bytes()).unwrap_err();
+            assert!(failure.description.contains(words), "{request}: {failure:?}");
+        }
+    }
+}

@@ -1,0 +1,65 @@
+//! What nodes tell each other of subjects: who is interested, and the messages. From peer format 17 on, on a lane of
+//! its own. The head of a request is a [`Batch`], and its one part holds the texts and bytes of the messages.
+use std::io;
+
+use serde::{Deserialize, Serialize};
+
+/// A head must have room for all interests of one node.
+const HEAD_BYTES_MAX: usize = 96 << 20;
+
+/// What a node has for a subject or a pattern.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Interest {
+    pub vhost: String,
+    pub subject: String,
+    pub role: Role,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Role {
+    /// Gets every message.
+    Subscriber,
+    /// One member of this group gets the message.
+    Member(String),
+    /// Has messages for the subject's subscribers to take.
+    Source(Source),
+}
+
+/// A named cursor that pushes.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Source {
+    pub stream: String,
+    pub cursor: String,
+    /// Tells the cursor from an earlier one of its name.
+    pub born: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Batch {
+    /// `counts` has all interests of the sender. Otherwise it has the changes since the batch before.
+    pub is_whole: bool,
+    /// How often the sender has each interest; 0 for one that has ended.
+    pub counts: Vec<(Interest, u32)>,
+    /// For each message the lengths of its virtual host, the subject that it is sent to, the groups in which it needs a
+    /// member of the receiver with blanks between them, its own subject, its reply subject, its headers and its payload.
+    pub messages: Vec<[u32; 7]>,
+}
+
+/// The response to a batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Taken {
+    /// Otherwise the receiver has started again or has given the sender up, and needs all its interests.
+    pub knows_sender: bool,
+}
+
+impl Batch {
+    pub fn decode(bytes: &[u8]) -> io::Result<Self> {
+        super::messages::decode(bytes, HEAD_BYTES_MAX)
+    }
+}
+
+impl Taken {
+    pub fn decode(bytes: &[u8]) -> io::Result<Self> {
+        super::messages::decode(bytes, HEAD_BYTES_MAX)
+    }
+}

@@ -1,0 +1,106 @@
+//! Publish and subscribe by subject, across nodes, and the streams that listen to subjects (ADR 024). Owns this node's
+//! table of interests and its links to the others. A message for a subscriber is in memory only, and arrives at most
+//! once, in its publisher's order. Never waits for a subscriber.
+mod links;
+mod route;
+mod search;
+mod session;
+mod store;
+mod streams;
+mod table;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Deref;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use model::NodeId;
+use parking_lot::RwLock;
+use tokio::sync::Semaphore;
+
+use crate::access::Access;
+use crate::peer::subjects::Interest;
+use crate::queues::Queues;
+
+pub use crate::peer::subjects::Source;
+pub use route::Heard;
+pub use search::{Found, Purge};
+pub use session::{Inbox, Published, Refused, Session, Subscription};
+pub use store::{Stored, Storing};
+pub use streams::{Listening, StreamFailure};
+pub use table::Receiver;
+
+/// Searches through whole streams at a time, since each may hold many subjects in memory.
+const SEARCHES_MAX: usize = 4;
+
+/// A handle on the subjects; cheap to clone.
+#[derive(Clone)]
+pub struct Subjects(Arc<Inner>);
+
+struct Inner {
+    queues: Queues,
+    access: Access,
+    state: RwLock<State>,
+    last_id: AtomicU64,
+    searches: Semaphore,
+}
+
+#[derive(Default)]
+struct State {
+    table: table::Table,
+    /// How often this node has each interest.
+    own: BTreeMap<Arc<Interest>, u32>,
+    /// The memory of this node's subscriptions.
+    own_bytes: usize,
+    /// Counts the changes of `own`.
+    version: u64,
+    links: BTreeMap<NodeId, Arc<links::Link>>,
+    /// The nodes whose interests the table has.
+    senders: BTreeSet<NodeId>,
+}
+
+impl Deref for Subjects {
+    type Target = Queues;
+
+    fn deref(&self) -> &Queues {
+        &self.0.queues
+    }
+}
+
+impl Subjects {
+    pub(crate) fn new(queues: Queues, access: Access) -> Self {
+        let searches = Semaphore::new(SEARCHES_MAX);
+        Self(Arc::new(Inner { queues, access, state: RwLock::default(), last_id: AtomicU64::new(0), searches }))
+    }
+
+    /// A number that no other client or subscription of this process has.
+    pub fn new_id(&self) -> u64 {
+        self.0.last_id.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
+    fn change<R>(&self, change: impl FnOnce(&mut State) -> R) -> R {
+        let mut state = self.0.state.write();
+        let changed = change(&mut state);
+        self.metrics.traffic.subjects.interests.set(i64::try_from(state.table.len()).unwrap_or(i64::MAX));
+        changed
+    }
+}
+
+impl State {
+    /// Counts one interest of this node more or less, and has the links tell the others.
+    fn count_own(&mut self, interest: &Arc<Interest>, more: i32) {
+        let count = self.own.entry(interest.clone()).or_default();
+        *count = count.saturating_add_signed(more);
+        if *count == 0 {
+            self.own.remove(interest);
+        }
+        self.version += 1;
+        self.links.values().for_each(|link| link.note_change(interest));
+    }
+
+    fn forget(&mut self, node: NodeId) {
+        if self.senders.remove(&node) {
+            self.table.forget(node);
+        }
+    }
+}

@@ -1,0 +1,248 @@
+//! Tells each node that serves subjects this node's interests, and sends it its messages. Bounded by `WAITING_BYTES_MAX`.
+//! Invariants: a link has one batch in flight, and a batch has interests before messages, so a reply finds the inbox
+//! of its request; after any doubt the other node gets all interests again, and no message twice.
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::StreamExt;
+use futures::future::join_all;
+use futures::stream::FuturesUnordered;
+use model::NodeId;
+use model::controller::Image;
+use model::level::Level;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
+use tokio::time::{sleep, timeout};
+use wire::nats::Message;
+
+use super::Subjects;
+use super::route::{Envelope, Way};
+use crate::cluster::ListenerKind;
+use crate::cursors::Offers;
+use crate::peer::link::Failure;
+use crate::peer::subjects::{Batch, Interest, Taken};
+
+/// The messages that wait for one node; further ones are dropped. From a quarter of it on, publishers pause.
+const WAITING_BYTES_MAX: usize = 64 << 20;
+/// Beyond so many changed interests, all are sent.
+const CHANGES_MAX: usize = 64 << 10;
+/// How often a link looks whether the other node lives, and still knows this node's interests.
+const CHECK: Duration = Duration::from_millis(250);
+const AGAIN: Duration = Duration::from_millis(10);
+/// How long a client waits for the other nodes to know its subscriptions.
+const SPREAD_WITHIN: Duration = Duration::from_millis(500);
+
+#[derive(Default)]
+pub(super) struct Link {
+    waiting: Mutex<Waiting>,
+    filled: Notify,
+    /// The version of this node's interests that the other node has.
+    known: watch::Sender<u64>,
+}
+
+#[derive(Default)]
+struct Waiting {
+    /// `None` while the other node needs all interests.
+    changed: Option<BTreeSet<Arc<Interest>>>,
+    messages: Vec<[u32; 7]>,
+    bytes: Vec<u8>,
+}
+
+impl Link {
+    pub(super) fn note_change(&self, interest: &Arc<Interest>) {
+        let mut waiting = self.waiting.lock();
+        waiting.changed.take_if(|changed| changed.len() >= CHANGES_MAX);
+        if let Some(changed) = &mut waiting.changed {
+            changed.insert(interest.clone());
+        }
+        self.filled.notify_one();
+    }
+}
+
+fn serves_subjects(image: &Image, node: NodeId) -> bool {
+    let listens = image.nodes.get(&node).is_some_and(|node| node.listeners.contains_key(ListenerKind::Nats.name()));
+    listens && image.settings.has(Level::V4)
+}
+
+impl Subjects {
+    /// Runs a link to each other node once any node serves subjects, and enters the cursors that push. Never returns.
+    pub async fn keep_links(self) {
+        let mut images = self.image_watch();
+        let mut offers = self.offers();
+        let mut offered = Offers::new();
+        let mut running = FuturesUnordered::new();
+        loop {
+            let image = images.borrow_and_update().clone();
+            let is_used = image.nodes.keys().any(|node| serves_subjects(&image, *node));
+            for node in image.nodes.keys().copied().filter(|node| is_used && *node != self.node_id()) {
+                if !self.0.state.read().links.contains_key(&node) {
+                    let link = self.change(|state| state.links.entry(node).or_default().clone());
+                    running.push(self.run_link(node, link));
+                }
+            }
+            drop(image);
+
+            tokio::select! {
+                biased;
+                Ok(()) = offers.changed() => {
+                    let now = offers.borrow_and_update().clone();
+                    self.enter_offers(&std::mem::replace(&mut offered, now), &offered);
+                }
+                Ok(()) = images.changed() => {}
+                Some(()) = running.next() => {}
+                else => std::future::pending().await,
+            }
+        }
+    }
+
+    fn enter_offers(&self, before: &Offers, now: &Offers) {
+        for (from, to, more) in [(before, now, -1), (now, before, 1)] {
+            for (log, offers) in from {
+                let others = to.get(log).cloned().unwrap_or_default();
+                for interest in
+                    offers.iter().take_while(|_| !Arc::ptr_eq(offers, &others)).filter(|it| !others.contains(it))
+                {
+                    self.change(|state| {
+                        state.table.set(self.node_id(), interest, u32::from(more > 0));
+                        state.count_own(&Arc::new(interest.clone()), more);
+                    });
+                }
+            }
+        }
+    }
+
+    /// Waits briefly until the living nodes know of the subscriptions so far.
+    pub async fn spread(&self) {
+        let (version, links) = {
+            let state = self.0.state.read();
+            (state.version, state.links.clone())
+        };
+        let known = links.into_iter().filter(|(node, _)| self.is_served(*node)).map(async |(_, link)| {
+            drop(link.known.subscribe().wait_for(|known| *known >= version).await);
+        });
+        drop(timeout(SPREAD_WITHIN, join_all(known)).await);
+    }
+
+    fn is_served(&self, node: NodeId) -> bool {
+        self.is_presumed_alive(node) && serves_subjects(&self.image.borrow(), node)
+    }
+
+    /// Queues a message. Returns whether the link is congested.
+    pub(super) fn forward(&self, link: &Link, envelope: &Envelope<'_>, groups: &str) -> bool {
+        let Message { subject, reply, headers, payload } = envelope.message;
+        let [vhost, to, groups, subject, reply] =
+            [envelope.vhost, envelope.to, groups, subject, reply].map(str::as_bytes);
+        let fields = [vhost, to, groups, subject, reply, headers, payload];
+
+        let mut waiting = link.waiting.lock();
+        let bytes = waiting.bytes.len() + size_of_val(&waiting.messages[..]);
+        if bytes >= WAITING_BYTES_MAX {
+            self.metrics.traffic.subjects.dropped.inc();
+            return true;
+        }
+        if waiting.messages.is_empty() {
+            link.filled.notify_one();
+        }
+        waiting.messages.push(fields.map(|field| field.len() as u32));
+        fields.into_iter().for_each(|field| waiting.bytes.extend_from_slice(field));
+        bytes >= WAITING_BYTES_MAX / 4
+    }
+
+    /// Ends when the node leaves the cluster.
+    async fn run_link(&self, node: NodeId, link: Arc<Link>) {
+        while self.image.borrow().nodes.contains_key(&node) {
+            if !self.is_presumed_alive(node) && self.0.state.read().senders.contains(&node) {
+                self.change(|state| state.forget(node));
+            }
+            if !self.is_served(node) {
+                let lost = std::mem::take(&mut *link.waiting.lock());
+                self.metrics.traffic.subjects.dropped.inc_by(lost.messages.len() as u64);
+            } else if let Some(next) = self.next_batch(&link) {
+                self.send_batch(node, &link, next).await;
+            }
+            drop(timeout(CHECK, link.filled.notified()).await);
+        }
+
+        self.change(|state| {
+            state.links.remove(&node);
+            state.forget(node);
+        });
+    }
+
+    /// `None` if the other node neither lacks anything nor has anything to forget.
+    fn next_batch(&self, link: &Link) -> Option<Outgoing> {
+        let state = self.0.state.read();
+        let fresh = Waiting { changed: Some(BTreeSet::new()), ..Waiting::default() };
+        let Waiting { changed, messages, bytes } = std::mem::replace(&mut *link.waiting.lock(), fresh);
+        if changed.as_ref().is_some_and(BTreeSet::is_empty) && messages.is_empty() && state.own.is_empty() {
+            return None;
+        }
+
+        let count =
+            |interest: &Arc<Interest>| (Interest::clone(interest), state.own.get(interest).copied().unwrap_or(0));
+        let counts = match &changed {
+            Some(changed) => changed.iter().map(count).collect(),
+            None => state.own.keys().map(count).collect(),
+        };
+        let batch = Batch { is_whole: changed.is_none(), counts, messages };
+        Some(Outgoing { batch, part: bytes.into(), version: state.version })
+    }
+
+    async fn send_batch(&self, node: NodeId, link: &Link, outgoing: Outgoing) {
+        let head = storage::codec::encode(&outgoing.batch);
+        let answer = loop {
+            match self.peers.subjects(node, head.clone(), outgoing.part.clone()).await {
+                Err(Failure::Unreachable(_)) if self.is_served(node) => sleep(AGAIN).await,
+                answer => break answer.ok().and_then(|head| Taken::decode(&head).ok()),
+            }
+        };
+
+        match answer {
+            Some(Taken { knows_sender: true }) => {
+                link.known.send_replace(outgoing.version);
+                return;
+            }
+            Some(_) => {}
+            None => _ = self.metrics.traffic.subjects.dropped.inc_by(outgoing.batch.messages.len() as u64),
+        }
+        link.waiting.lock().changed = None;
+        link.filled.notify_one();
+    }
+
+    /// Takes a batch from another node.
+    pub(crate) fn receive(&self, from: NodeId, batch: Batch, mut part: &[u8]) -> Taken {
+        if batch.is_whole || !batch.counts.is_empty() {
+            self.change(|state| {
+                if batch.is_whole {
+                    state.forget(from);
+                    state.senders.insert(from);
+                }
+                if state.senders.contains(&from) {
+                    batch.counts.iter().for_each(|(interest, count)| state.table.set(from, interest, *count));
+                }
+            });
+        }
+
+        for envelope in batch.messages.into_iter().map_while(|lengths| envelope(lengths, &mut part)) {
+            self.route(envelope);
+        }
+        Taken { knows_sender: self.0.state.read().senders.contains(&from) }
+    }
+}
+
+/// A batch with the bytes of its messages, and the version of the interests that it brings the other node to.
+struct Outgoing {
+    batch: Batch,
+    part: Bytes,
+    version: u64,
+}
+
+/// Takes the next message off the part of a batch.
+fn envelope<'a>(lengths: [u32; 7], part: &mut &'a [u8]) -> Option<Envelope<'a>> {
+    let [vhost, to, groups, subject, reply, headers, payload] = lengths.map(|length| part.split_off(..length as usize));
+    let text = |field: Option<&'a [u8]>| str::from_utf8(field?).ok();
+    let message = Message { subject: text(subject)?, reply: text(reply)?, headers: headers?, payload: payload? };
+    Some(Envelope { vhost: text(vhost)?, to: text(to)?, message, way: Way::Arrived(text(groups)?) })
+}

@@ -1,0 +1,115 @@
+//! Hands one message to every subscriber, and to one member of each group. It crosses to another node once.
+//! Invariant: a subscription gets only the subjects that its caller may read now, whatever its pattern.
+use std::collections::BTreeMap;
+use std::iter::repeat_n;
+
+use model::NodeId;
+use model::controller::security::{Authorization, Operation, Resource};
+use model::controller::topology::SUBJECTS_EXCHANGE;
+use wire::nats::Message;
+
+use super::Subjects;
+use super::table::{Local, Members};
+
+/// A message on its way.
+#[derive(Clone, Copy)]
+pub(super) struct Envelope<'a> {
+    pub(super) vhost: &'a str,
+    /// The subject whose subscribers get the message. A message of a stream keeps its own.
+    pub(super) to: &'a str,
+    pub(super) message: Message<'a>,
+    pub(super) way: Way<'a>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Way<'a> {
+    ToAll,
+    /// To all but the subscriptions of this session.
+    Past(u64),
+    /// To all, and within its group to this subscription.
+    Through(u64),
+    /// From another node: to the subscribers here, and to a member here of these groups, with blanks between them.
+    Arrived(&'a str),
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Heard {
+    pub by_anybody: bool,
+    /// The link to another node is behind, so the publisher should pause.
+    pub is_congested: bool,
+}
+
+#[derive(Clone, Copy)]
+enum Member<'a> {
+    Local(&'a Local),
+    At(NodeId),
+}
+
+impl Subjects {
+    pub(super) fn route(&self, envelope: Envelope<'_>) -> Heard {
+        let is_closed = self.0.access.switches().authorization == Authorization::Closed;
+        let give = |local: &Local| {
+            envelope.way != Way::Past(local.session)
+                && (!is_closed || self.may_read(local, &envelope))
+                && local.receiver.deliver(&envelope.message)
+        };
+        let has_arrived = matches!(envelope.way, Way::Arrived(_));
+
+        let state = self.0.state.read();
+        let mut heard = Heard::default();
+        let mut nodes: BTreeMap<NodeId, Vec<&str>> = BTreeMap::new();
+        let mut groups: BTreeMap<&str, Vec<&Members>> = BTreeMap::new();
+        state.table.each(envelope.vhost, envelope.to, |audience| {
+            audience.subscribers.locals.iter().for_each(|local| heard.by_anybody |= give(local));
+            audience
+                .subscribers
+                .nodes
+                .keys()
+                .filter(|_| !has_arrived)
+                .for_each(|node| _ = nodes.entry(*node).or_default());
+            audience.groups.iter().for_each(|(name, members)| groups.entry(name).or_default().push(members));
+        });
+
+        for (name, members) in groups {
+            if matches!(envelope.way, Way::Arrived(wanted) if !wanted.split(' ').any(|group| group == name)) {
+                continue;
+            }
+            match choose(&members, envelope.way, give) {
+                Some(Member::Local(_)) => heard.by_anybody = true,
+                Some(Member::At(node)) => nodes.entry(node).or_default().push(name),
+                None => {}
+            }
+        }
+
+        for (node, groups) in nodes {
+            let Some(link) = state.links.get(&node) else { continue };
+            heard.by_anybody = true;
+            heard.is_congested |= self.forward(link, &envelope, &groups.join(" "));
+        }
+        heard
+    }
+
+    fn may_read(&self, local: &Local, envelope: &Envelope<'_>) -> bool {
+        let exchange = Resource::exchange(envelope.vhost, SUBJECTS_EXCHANGE);
+        let may = |resource: &Resource<'_>| self.0.access.may(&local.caller, Operation::Read, resource);
+        may(&exchange) && may(&exchange.clone().with_key(envelope.to))
+    }
+}
+
+/// Draws a member of a group, and goes on from there until one has taken the message or is at another node.
+fn choose<'a>(all: &[&'a Members], way: Way<'_>, give: impl Fn(&Local) -> bool) -> Option<Member<'a>> {
+    let members = all.iter().flat_map(|members| {
+        let nodes = members.nodes.iter().filter(move |_| !matches!(way, Way::Arrived(_)));
+        let elsewhere = nodes.flat_map(|(node, count)| repeat_n(Member::At(*node), *count as usize));
+        members.locals.iter().map(Member::Local).chain(elsewhere)
+    });
+    let count = members.clone().count();
+    let preferred =
+        members.clone().position(|member| matches!(member, Member::Local(it) if way == Way::Through(it.id)));
+    let first = preferred.unwrap_or_else(|| rand::random_range(0..count.max(1)));
+
+    members.cycle().skip(first).take(count).find(|member| match member {
+        Member::Local(local) => give(local),
+        Member::At(_) => true,
+    })
+}

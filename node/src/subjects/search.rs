@@ -1,0 +1,120 @@
+//! What needs a look at all records of a stream: purging by subject, counting subjects, and finding the last of each.
+//! Bounded: `SEARCHES_MAX` at a time, each with a page of records and up to `FOUND_BYTES_MAX` of subjects.
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use model::stream::Position;
+use model::subject;
+
+use super::{Session, StreamFailure};
+use crate::access::{Delete, Permit, Read};
+use crate::cursors::{Cursors, Entry, Keep, Mark, Span, Stream, StreamError, Trim};
+
+const PAGE: usize = 4_096;
+/// About a million subjects.
+const FOUND_BYTES_MAX: usize = 64 << 20;
+const SUBJECT_BYTES: usize = 48;
+
+/// Which messages a purge removes.
+#[derive(Clone, Debug, Default)]
+pub struct Purge {
+    /// Only those whose subject matches.
+    pub pattern: Option<String>,
+    /// Only those below this offset.
+    pub before: Option<i64>,
+    /// So many of the newest stay.
+    pub keep: u64,
+}
+
+/// How many records a subject has, and where the last is.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Found {
+    pub count: u64,
+    pub last: i64,
+}
+
+impl Session {
+    /// Returns how many messages have gone.
+    pub async fn purge(&self, stream: &Permit<Delete, Stream>, purge: Purge) -> Result<u64, StreamFailure> {
+        self.listening(stream)?;
+        Ok(self.purge_log(stream, purge).await?)
+    }
+
+    pub(super) async fn purge_log(&self, stream: &Permit<Delete, Stream>, purge: Purge) -> Result<u64, StreamError> {
+        // The end is fixed first, so that a call which is repeated takes no newer message.
+        let end = self.describe(&Permit::node(Stream::clone(stream))).await?.next.min(purge.before.unwrap_or(i64::MAX));
+        let Some(pattern) = purge.pattern.filter(|pattern| pattern != subject::REST) else {
+            let trim = Trim { keep: Keep::Newest(purge.keep), as_of: Some(end), block: 1, limit: None };
+            return Cursors::trim(self, stream, trim).await;
+        };
+
+        let _one_of_few = self.0.searches.acquire().await;
+        let reading = Permit::node(Stream::clone(stream));
+        let mut left = 0..end;
+        let mut kept = 0;
+        let mut removed = 0;
+        while let Some(entries) = self.last_page(&reading, &mut left, &pattern).await? {
+            let keeps = (purge.keep - kept).min(entries.len() as u64);
+            kept += keeps;
+            let going: Vec<Position> = entries.iter().skip(keeps as usize).map(|entry| entry.position).collect();
+            if !going.is_empty() {
+                removed += self.erase(stream, going).await?;
+            }
+        }
+        Ok(removed)
+    }
+
+    /// Returns whether the message was there.
+    pub async fn delete_message(&self, stream: &Permit<Delete, Stream>, offset: i64) -> Result<bool, StreamFailure> {
+        self.listening(stream)?;
+        let span = Span { to: Mark::Offset(offset + 1), confirmed: true, ..Span::tail(Mark::Offset(offset), 1) };
+        let page = self.read(&Permit::node(Stream::clone(stream)), span).await?;
+        let Some(entry) = page.entries.first() else { return Ok(false) };
+        self.erase(stream, vec![entry.position]).await?;
+        Ok(true)
+    }
+
+    /// The subjects below the offset `end` that match one of the patterns.
+    pub async fn subjects_in(
+        &self,
+        stream: &Permit<Read, Stream>,
+        patterns: &[String],
+        end: i64,
+    ) -> Result<BTreeMap<String, Found>, StreamError> {
+        let _one_of_few = self.0.searches.acquire().await;
+        let mut all: BTreeMap<String, Found> = BTreeMap::new();
+        let mut bytes = 0;
+        let mut left = 0..end;
+        let searched = if let [only] = patterns { only } else { subject::REST };
+        while let Some(entries) = self.last_page(stream, &mut left, searched).await? {
+            for entry in &entries {
+                let name = entry.subject(stream.name());
+                if let Some(found) = all.get_mut(&*name) {
+                    found.count += 1;
+                } else if patterns.iter().any(|pattern| subject::matches(pattern, &name)) {
+                    bytes += SUBJECT_BYTES + name.len();
+                    all.insert(name.into_owned(), Found { count: 1, last: entry.position.offset });
+                }
+            }
+            if bytes > FOUND_BYTES_MAX {
+                return Err(StreamError::Limit(
+                    "the stream has too many such subjects: give a narrower filter".to_owned(),
+                ));
+            }
+        }
+        Ok(all)
+    }
+
+    /// The newest matching records of `left`, the last first, and takes them off. `None` once there are no more.
+    async fn last_page(
+        &self,
+        stream: &Permit<Read, Stream>,
+        left: &mut Range<i64>,
+        pattern: &str,
+    ) -> Result<Option<Vec<Entry>>, StreamError> {
+        let span = Span { backwards: true, ..Span::tail(Mark::START, PAGE) }.within(left);
+        let page = self.search(stream, span, pattern).await?;
+        *left = page.rest;
+        Ok(Some(page.entries).filter(|entries| !entries.is_empty()))
+    }
+}

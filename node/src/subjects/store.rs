@@ -1,0 +1,168 @@
+//! Stores a published message in the stream that listens to its subject: the subject is the record's key.
+//! Invariant: the log's apply judges what a publisher expects, so of two that expect the same, one wins.
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use model::stream::{Condition, IdRefusal, KeyEnd, Refusal, Replaces, Unmet, WantedId};
+use model::subject;
+use wire::nats::{self, Message};
+
+use super::session::without_requester;
+use super::{Listening, Purge, Session};
+use crate::access::{Delete, Permit, Write};
+use crate::cursors::{Mark, NewEntry, Span, Stream, StreamError, digest};
+
+/// How often a publish reads the log to check what it expects, while other publishes come between.
+const CHECKS_MAX: usize = 16;
+
+/// What a publisher asks for besides storing its message. A sequence is the offset after its record; 0 is none.
+#[derive(Clone, Debug, Default)]
+pub struct Storing {
+    /// A message with the same id, stored shortly before, makes this one a duplicate.
+    pub id: Option<Vec<u8>>,
+    pub replaces: Replaces,
+    pub last_sequence: Option<i64>,
+    pub last_id: Option<Vec<u8>>,
+    /// The sequence of the last message whose subject matches `of_subject`, which is by default the message's own.
+    pub last_of_subject: Option<i64>,
+    pub of_subject: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Stored {
+    pub offset: i64,
+    pub is_duplicate: bool,
+}
+
+type Outcome = Result<Stored, StreamError>;
+
+fn unmet<T>(why: Unmet) -> Result<T, StreamError> {
+    Err(Refusal::Id(IdRefusal::Unmet(why)).into())
+}
+
+impl Session {
+    /// Queues the message before it returns, unless it expects something of another subject than its own. The future
+    /// ends once a majority has the message; dropping it takes nothing back.
+    pub fn store<'a>(
+        &'a self,
+        listening: Listening,
+        message: Message<'_>,
+        storing: Storing,
+    ) -> Result<BoxFuture<'a, Outcome>, StreamError> {
+        let is_indexed = listening.rules.keeping.is_indexed;
+        if storing.replaces != Replaces::Nothing {
+            self.access().authorize(&self.caller, Delete, &listening.stream)?;
+        }
+        let stream = self.access().authorize(&self.caller, Write, listening.stream)?;
+
+        let is_own_subject = storing.of_subject.as_ref().is_none_or(|of| of == message.subject);
+        let of_key = storing.last_of_subject.filter(|_| is_own_subject).map(|next| KeyEnd { next, checked: 0 });
+        let condition = Condition {
+            key: (is_indexed || of_key.is_some()).then(|| digest(&[message.subject.as_bytes()])),
+            replaces: storing.replaces,
+            next: storing.last_sequence,
+            once: storing.last_id.as_ref().map(|id| digest(&[id])),
+            of_key,
+        };
+        let needs_reading = storing.last_of_subject.is_some() && !(is_own_subject && is_indexed);
+        let rolls_up_pattern = storing.replaces == Replaces::Key && subject::has_wildcard(message.subject);
+        if !needs_reading && !rolls_up_pattern {
+            return self.append_message(&stream, message, storing.id.as_deref(), condition);
+        }
+
+        let is_judged = storing.last_of_subject.is_none() || is_own_subject;
+        let first =
+            is_judged.then(|| self.append_message(&stream, message, storing.id.as_deref(), condition)).transpose()?;
+        let [subject, headers, payload] =
+            [message.subject.as_bytes(), message.headers, message.payload].map(<[u8]>::to_vec);
+        Ok(Box::pin(async move {
+            let subject = str::from_utf8(&subject).unwrap_or_default();
+            let message = Message { subject, reply: "", headers: &headers, payload: &payload };
+            let stored = match if let Some(first) = first { first.await } else { unmet(Unmet::Unchecked) } {
+                Err(StreamError::Refused(Refusal::Id(IdRefusal::Unmet(Unmet::Unchecked)))) => {
+                    self.store_checked(&stream, message, &storing, condition).await?
+                }
+                stored => stored?,
+            };
+            if rolls_up_pattern {
+                let purge = Purge { pattern: Some(subject.to_owned()), before: Some(stored.offset), keep: 0 };
+                self.purge_log(&Permit::node(stream.into_inner()), purge).await?;
+            }
+            Ok(stored)
+        }))
+    }
+
+    /// Looks for the last message of the expected subject, and appends on condition that no further one has come.
+    async fn store_checked(
+        &self,
+        stream: &Permit<Write, Stream>,
+        message: Message<'_>,
+        storing: &Storing,
+        condition: Condition,
+    ) -> Outcome {
+        let pattern = storing.of_subject.as_deref().unwrap_or(message.subject);
+        for _ in 0..CHECKS_MAX {
+            let checked = self.describe(&Permit::node(Stream::clone(stream))).await?.next;
+            let span = Span { to: Mark::Offset(checked), backwards: true, ..Span::tail(Mark::START, 1) };
+            let found = self.search(&Permit::node(Stream::clone(stream)), span, pattern).await?;
+            let next = found.entries.first().map_or(0, |last| last.position.offset + 1);
+            if storing.last_of_subject != Some(next) {
+                return unmet(Unmet::Unexpected(next));
+            }
+
+            let condition = match (condition.of_key, condition.next) {
+                (Some(_), _) => Condition { of_key: Some(KeyEnd { next, checked }), ..condition },
+                (None, Some(expected)) if expected != checked => return unmet(Unmet::Unexpected(checked)),
+                (None, _) => Condition { next: Some(checked), ..condition },
+            };
+            match self.append_message(stream, message, storing.id.as_deref(), condition)?.await {
+                Err(StreamError::Refused(Refusal::Id(IdRefusal::Unmet(Unmet::Unchecked | Unmet::Unexpected(_))))) => {}
+                outcome => return outcome,
+            }
+        }
+        unmet(Unmet::Unchecked)
+    }
+
+    fn append_message(
+        &self,
+        stream: &Permit<Write, Stream>,
+        message: Message<'_>,
+        id: Option<&[u8]>,
+        condition: Condition,
+    ) -> Result<BoxFuture<'static, Outcome>, StreamError> {
+        let block = without_requester(message.headers);
+        let headers: Vec<_> = nats::fields(&block).map(|(name, value)| (name, Some(value))).collect();
+        // A new leader cannot find a first copy that was replaced meanwhile, and would judge the resend anew.
+        let drawn = (id.is_none() && condition != Condition::default()).then(rand::random::<[u8; 16]>);
+        let once = id.or(drawn.as_ref().map(|drawn| &drawn[..])).map(|id| [id]);
+
+        let entry = NewEntry {
+            key: Some(message.subject.as_bytes()),
+            value: Some(message.payload),
+            headers: &headers,
+            id: WantedId::NextIf(condition),
+            once: once.as_ref().map(|words| &words[..]),
+        };
+        let has_id = id.is_some();
+        let appended = self.append(stream, &entry)?.map(move |appended| match appended {
+            Ok(position) => Ok(Stored { offset: position.offset, is_duplicate: false }),
+            Err(StreamError::Refused(Refusal::Id(IdRefusal::Unmet(Unmet::Duplicate(offset))))) => {
+                Ok(Stored { offset, is_duplicate: has_id })
+            }
+            Err(error) => Err(error),
+        });
+        Ok(appended.boxed())
+    }
+
+    /// Publishes a notice of the node, and waits until the stream and the queues that listen to it have it.
+    pub async fn announce(&self, subject: &str, payload: &[u8]) {
+        let node = self.of_node();
+        let message = Message { subject, payload, ..Message::default() };
+        let Ok(published) = node.publish(message, true) else { return };
+        if let Some(Ok(stored)) = published.stream.map(|stream| node.store(stream, message, Storing::default())) {
+            drop(stored.await);
+        }
+        if let Some(copies) = published.copies {
+            copies.await;
+        }
+    }
+}

@@ -1,0 +1,167 @@
+//! Finds, makes, changes and deletes the streams that listen to subjects. They need Kafka's rights on their topic.
+//! Invariant: any log can be read by its name, but only a stream that was made here is changed here.
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::controller::security::{Operation, Resource};
+use model::controller::topology::{DEFAULT_VHOST, PutStream, SubjectStream, TopologyChange, topic_name};
+use model::named::Named;
+use model::subject;
+use tokio::time::sleep;
+
+use super::Session;
+use crate::access::{Action, Delete, Describe, Forbidden, Permit, Read};
+use crate::cluster::random_topic_id;
+use crate::cursors::{NamedCursor, Stream, StreamError};
+use crate::queues::TopologyFailure;
+
+/// The subjects of one stream.
+const SUBJECTS_MAX: usize = 256;
+/// A stream on these would store the requests to the node, or the answers of other clients.
+const NOT_STORED: [&str; 4] = ["$JS.API.>", "$JS.ACK.>", "$JS.FC.>", "_INBOX.>"];
+/// How often, and how many times, a change looks whether the log obeys its new rules.
+const AGAIN: Duration = Duration::from_millis(5);
+const LOOKS_MAX: usize = 1_000;
+
+/// A stream that listens to subjects, with its rules as this node's image has them.
+#[derive(Clone, Debug)]
+pub struct Listening {
+    pub stream: Stream,
+    pub rules: Arc<SubjectStream>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum StreamFailure {
+    #[error("stream not found")]
+    Missing,
+    #[error("{0} is a topic, a queue or a stream of another protocol, which only its own clients change")]
+    Foreign(String),
+    #[error("subjects overlap with an existing stream")]
+    Overlap,
+    #[error("{0}")]
+    Invalid(String),
+    #[error(transparent)]
+    Stream(#[from] StreamError),
+    #[error(transparent)]
+    Topology(#[from] TopologyFailure),
+}
+
+impl From<Forbidden> for StreamFailure {
+    fn from(forbidden: Forbidden) -> Self {
+        Self::Stream(forbidden.into())
+    }
+}
+
+impl Session {
+    /// A stream or a queue of the virtual host, or else a topic of one partition. A caller that may not do `action` to
+    /// it never learns whether it exists.
+    pub async fn stream_for<A: Action>(&self, action: A, name: &str) -> Result<Permit<A, Stream>, StreamFailure> {
+        if self.find(name).is_none() {
+            self.access().authorize(&self.caller, action, Resource::topic(&topic_name(&self.vhost, name)))?;
+            // Another node may just have made it.
+            if !Box::pin(self.check_image()).await {
+                return Err(StreamError::Unavailable("this node reaches no controller".to_owned()).into());
+            }
+        }
+        Ok(self.access().authorize(&self.caller, action, self.find(name).ok_or(StreamFailure::Missing)?)?)
+    }
+
+    fn find(&self, name: &str) -> Option<Stream> {
+        match self.vhost.as_str() {
+            DEFAULT_VHOST => self.stream(name).ok().flatten(),
+            vhost => self.queue(vhost, name).map(Stream::of_queue),
+        }
+    }
+
+    /// The cursor need not exist.
+    pub async fn cursor_for<A: Action>(
+        &self,
+        action: A,
+        stream: &str,
+        name: &str,
+    ) -> Result<Permit<A, NamedCursor>, StreamFailure> {
+        let stream = match A::OPERATION {
+            Operation::Describe => self.stream_for(Describe, stream).await?.into_inner(),
+            _ => self.stream_for(Read, stream).await?.into_inner(),
+        };
+        Ok(self.access().authorize(&self.caller, action, stream.cursor(name))?)
+    }
+
+    pub fn listening(&self, stream: &Stream) -> Result<Listening, StreamFailure> {
+        let rules = self.image.borrow().subject_stream(stream.queue()).cloned();
+        Ok(Listening {
+            stream: stream.clone(),
+            rules: rules.ok_or_else(|| StreamFailure::Foreign(stream.name().to_owned()))?,
+        })
+    }
+
+    /// The streams that listen to subjects and that the caller may see, by name.
+    pub fn all_listening(&self) -> Vec<(Permit<Describe, Stream>, Arc<SubjectStream>)> {
+        let image = self.image();
+        let seen = image.subject_streams(&self.vhost).filter_map(|(queue, rules)| {
+            Some((self.access().offer(&self.caller, Describe, Stream::of_queue(queue.clone()))?, rules.clone()))
+        });
+        seen.collect()
+    }
+
+    /// Makes a stream, or gives the `known` one new rules. Returns once its log obeys them.
+    pub async fn put_stream(
+        &self,
+        name: &str,
+        known: Option<&Listening>,
+        mut rules: SubjectStream,
+    ) -> Result<(), StreamFailure> {
+        check_subjects(&rules.subjects).map_err(StreamFailure::Invalid)?;
+        let version = known.map_or(0, |known| known.rules.keeping.version) + 1;
+        rules.keeping.version = version;
+        if let Some(known) = known.filter(|known| rules.keeping.is_indexed && !known.rules.keeping.is_indexed)
+            && self.describe(&Permit::node(known.stream.clone())).await?.length > 0
+        {
+            let why = "only an empty stream can gain max_msgs_per_subject or allow_rollup_hdrs";
+            return Err(StreamFailure::Invalid(why.to_owned()));
+        }
+
+        let topic = known.map_or_else(random_topic_id, |known| known.stream.queue().topic);
+        let put = PutStream { name: name.to_owned(), topic, stream: rules };
+        match self.change_topology(&self.caller, &self.vhost, TopologyChange::PutStream(Named(put.clone()))).await {
+            Err(TopologyFailure::Refused(_)) if self.image().overlapping(&self.vhost, &put).is_some() => {
+                return Err(StreamFailure::Overlap);
+            }
+            changed => changed?,
+        }
+
+        let stream = Permit::node(self.find(name).ok_or(StreamFailure::Missing)?);
+        for _ in 0..LOOKS_MAX {
+            if self.usage(&stream).await?.version >= version {
+                return Ok(());
+            }
+            sleep(AGAIN).await;
+        }
+        Err(StreamError::Unavailable("its leader has yet to hear of the new limits".to_owned()).into())
+    }
+
+    /// Deletes a stream with its topic and its cursors, but not a later one of the same name.
+    pub async fn delete_listening(&self, stream: &Permit<Delete, Stream>) -> Result<(), StreamFailure> {
+        self.listening(stream)?;
+        Ok(self.delete_this_queue(&Permit::node(stream.queue().clone())).await?)
+    }
+}
+
+fn check_subjects(subjects: &[String]) -> Result<(), String> {
+    if subjects.len() > SUBJECTS_MAX {
+        return Err(format!("a stream listens to at most {SUBJECTS_MAX} subjects"));
+    }
+    for (place, pattern) in subjects.iter().enumerate() {
+        if !subject::is_valid(pattern) || pattern.split('.').any(|word| word == "#") {
+            return Err(format!("invalid subject \"{pattern}\""));
+        }
+        // A pattern such as `*.created` matches none of those subjects that clients really use.
+        let is_narrow = pattern.starts_with("*.") && !subject::has_wildcard(&pattern[2..]);
+        let reserved = NOT_STORED.into_iter().filter(|_| !is_narrow);
+        let mut others = subjects[..place].iter().map(String::as_str).chain(reserved);
+        if let Some(other) = others.find(|other| subject::overlap(pattern, other)) {
+            return Err(format!("subject \"{pattern}\" overlaps with \"{other}\""));
+        }
+    }
+    Ok(())
+}

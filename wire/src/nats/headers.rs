@@ -1,0 +1,60 @@
+//! Blocks of headers: a line with the version and perhaps a status, a line for each header, and an empty line.
+
+const VERSION: &[u8] = b"NATS/1.0";
+
+/// Clients fail on a block that does not begin and end like this.
+pub(super) fn is_block(block: &[u8]) -> bool {
+    block.starts_with(VERSION) && block.ends_with(b"\r\n\r\n")
+}
+
+/// The names and values of a block, without the blanks around them. Lines without a colon are left out.
+pub fn fields(block: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+    block.split(|byte| *byte == b'\n').skip(1).filter_map(|line| {
+        let (name, value) = line.split_at(line.iter().position(|byte| *byte == b':')?);
+        Some((name.trim_ascii(), value[1..].trim_ascii()))
+    })
+}
+
+/// Builds a block.
+#[derive(Clone, Debug, Default)]
+pub struct Headers(Vec<u8>);
+
+impl Headers {
+    /// A block with a status, such as `404 No Messages`.
+    #[must_use]
+    pub fn status(status: &str) -> Self {
+        let mut block = Self([VERSION, b" "].concat());
+        block.line(status.as_bytes());
+        block
+    }
+
+    /// Adds a header, unless no line can have its name. Line breaks in the value become blanks.
+    #[must_use]
+    pub fn with(mut self, name: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Self {
+        let name = name.as_ref();
+        if name.is_empty() || name.iter().any(|byte| !byte.is_ascii_graphic() || *byte == b':') {
+            return self;
+        }
+        if self.0.is_empty() {
+            self.line(VERSION);
+        }
+        self.0.extend_from_slice(name);
+        self.0.extend_from_slice(b": ");
+        self.line(value.as_ref());
+        self
+    }
+
+    fn line(&mut self, text: &[u8]) {
+        self.0.extend(text.iter().map(|byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { *byte }));
+        self.0.extend_from_slice(b"\r\n");
+    }
+
+    /// Empty without a status and without headers.
+    #[must_use]
+    pub fn build(mut self) -> Vec<u8> {
+        if !self.0.is_empty() {
+            self.line(b"");
+        }
+        self.0
+    }
+}
