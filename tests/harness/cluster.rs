@@ -21,11 +21,13 @@ pub struct Options {
     pub settings: &'static [&'static str],
     /// Opens the Redis port, which a script gets only by asking.
     pub redis: bool,
+    /// Opens the NATS port, likewise.
+    pub nats: bool,
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Self { nodes: 3, data: None, ready_within: Duration::from_secs(60), settings: &[], redis: false }
+        Self { nodes: 3, data: None, ready_within: Duration::from_secs(60), settings: &[], redis: false, nats: false }
     }
 }
 
@@ -39,6 +41,7 @@ pub struct Node {
     pub peer: String,
     pub amqp: String,
     pub redis: Option<String>,
+    pub nats: Option<String>,
 }
 
 /// A running cluster.
@@ -61,6 +64,9 @@ impl Cluster {
         }
         if options.redis {
             command.arg("--redis-port").arg(free_ports(options.nodes).to_string());
+        }
+        if options.nats {
+            command.arg("--nats-port").arg(free_ports(options.nodes).to_string());
         }
         command.args(options.settings.iter().flat_map(|setting| ["--set", setting]));
         match &options.data {
@@ -89,6 +95,11 @@ impl Cluster {
     /// `host:port,...` of every Redis listener.
     pub fn redis(&self) -> String {
         self.nodes.iter().filter_map(|node| node.redis.as_deref()).collect::<Vec<_>>().join(",")
+    }
+
+    /// `host:port,...` of every NATS listener.
+    pub fn nats(&self) -> String {
+        self.nodes.iter().filter_map(|node| node.nats.as_deref()).collect::<Vec<_>>().join(",")
     }
 
     pub fn kill(&mut self, id: u32) {

@@ -17,6 +17,7 @@ use crate::{binary, free_ports, http};
 /// Ports per node: Kafka, admin, peer, the proxy in front of the peer port, and AMQP.
 pub const PORTS: u16 = 5;
 const REDIS_LISTENER: &str = "FLOTILLA__LISTENERS__REDIS";
+const NATS_LISTENER: &str = "FLOTILLA__LISTENERS__NATS";
 
 /// One node, running or not.
 pub struct Server {
@@ -61,9 +62,19 @@ impl Servers {
 
     /// Gives every node a Redis port at its next start. Earlier releases refuse that setting.
     #[must_use]
-    pub fn with_redis(mut self) -> Self {
+    pub fn with_redis(self) -> Self {
+        self.with_listener(REDIS_LISTENER)
+    }
+
+    /// Gives every node a NATS port at its next start. Earlier releases refuse that setting.
+    #[must_use]
+    pub fn with_nats(self) -> Self {
+        self.with_listener(NATS_LISTENER)
+    }
+
+    fn with_listener(mut self, variable: &'static str) -> Self {
         for node in &mut self.nodes {
-            node.environment.insert(REDIS_LISTENER, format!("127.0.0.1:{}", free_ports(1)));
+            node.environment.insert(variable, format!("127.0.0.1:{}", free_ports(1)));
         }
         self
     }
@@ -177,6 +188,10 @@ impl Server {
 
     pub fn redis(&self) -> SocketAddr {
         self.environment.get(REDIS_LISTENER).expect("`with_redis` opens the port").parse().expect("an address")
+    }
+
+    pub fn nats(&self) -> SocketAddr {
+        self.environment.get(NATS_LISTENER).expect("`with_nats` opens the port").parse().expect("an address")
     }
 
     fn start(&mut self) -> u32 {
