@@ -151,13 +151,16 @@ def chart() -> None:
     assert (volume["name"], volume["secret"]["secretName"]) == (mount["name"], "own")
     assert [node["tls.certificate"], node["tls.key"]] == [f"{mount['mountPath']}/tls.{kind}" for kind in ("crt", "key")]
 
-    assert rendered("--set=redis=null") == PLAIN, "the values of an older release lack `redis`"
-    with_redis = rendered("--set=redis.enabled=true")
-    pod = Pod(0, with_redis["StatefulSet/flotilla"])
-    node, port = settings(pod.command, pod.env), pod.ports["redis"]
-    assert [node["listeners.redis"], node["advertise.redis"]] == [f"0.0.0.0:{port}", f"{pod.host}:{port}"]
-    assert {"name": "redis", "port": port} in with_redis["Service/flotilla"]["ports"]
-    assert {"port": port} in with_redis["NetworkPolicy/flotilla"]["ingress"][1]["ports"]
+    assert rendered("--set=redis=null,nats=null") == PLAIN, "the values of an older release lack both"
+    for listener, port, other in (("redis", 6379, "nats"), ("nats", 4222, "redis")):
+        opened = rendered(f"--set={listener}.enabled=true")
+        pod = Pod(0, opened["StatefulSet/flotilla"])
+        node = settings(pod.command, pod.env)
+        assert pod.ports[listener] == port and not node[f"listeners.{other}"]
+        assert node[f"listeners.{listener}"] == f"0.0.0.0:{port}"
+        assert node[f"advertise.{listener}"] == f"{pod.host}:{port}"
+        assert {"name": listener, "port": port} in opened["Service/flotilla"]["ports"]
+        assert {"port": port} in opened["NetworkPolicy/flotilla"]["ingress"][1]["ports"]
 
     assert rendered("--set=secure=null,metrics=null") == rendered("--set-string=secure=false") == PLAIN
     assert not succeeds(*RENDER, "--set=secure=yes")

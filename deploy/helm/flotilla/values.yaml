@@ -21,6 +21,10 @@ redis:
   # Serves clients of Redis Streams on port 6379: see docs/redis.md.
   enabled: false
 
+nats:
+  # Serves clients of NATS and JetStream on port 4222: see docs/nats.md.
+  enabled: false
+
 metrics:
   # Serves /metrics without TLS and login, whatever the cluster requires. A scraper that follows the pods' annotations needs that.
   public: false

@@ -65,7 +65,13 @@
 {{- end }}
 {{- end }}
 
-{{- /* Not empty if the Redis listener is open. An upgrade with --reuse-values may lack the value. */}}
-{{- define "flotilla.redis" -}}
-{{- if eq (toString (.Values.redis | default dict).enabled) "true" }}true{{ end }}
+{{- /* The ports of the optional listeners that are open, as JSON. An upgrade with --reuse-values may lack their values. */}}
+{{- define "flotilla.optionalPorts" -}}
+{{- $open := dict }}
+{{- range $listener, $port := dict "redis" 6379 "nats" 4222 }}
+{{- if eq (toString (get $.Values $listener | default dict).enabled) "true" }}
+{{- $_ := set $open $listener $port }}
+{{- end }}
+{{- end }}
+{{- toJson $open }}
 {{- end }}

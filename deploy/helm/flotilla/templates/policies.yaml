@@ -22,4 +22,4 @@ spec:
         - podSelector:
             matchLabels: {{ include "flotilla.labels" . }}
     - from: {{ toJson .Values.clients }}
-      ports: [{ port: 9092 }, { port: 5672 }, { port: 9640 }{{ if include "flotilla.redis" . }}, { port: 6379 }{{ end }}]
+      ports: [{ port: 9092 }, { port: 5672 }, { port: 9640 }{{ range include "flotilla.optionalPorts" . | fromJson }}, { port: {{ . }} }{{ end }}]

@@ -10,8 +10,8 @@ spec:
     - { name: kafka, port: 9092 }
     - { name: amqp, port: 5672 }
     - { name: admin, port: 9640 }
-    {{- if include "flotilla.redis" . }}
-    - { name: redis, port: 6379 }
+    {{- range $listener, $port := include "flotilla.optionalPorts" . | fromJson }}
+    - { name: {{ $listener }}, port: {{ $port }} }
     {{- end }}
 ---
 # A name for each pod. Nodes must find each other to become ready.

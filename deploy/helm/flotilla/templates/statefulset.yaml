@@ -80,9 +80,9 @@ spec:
             - --set=advertise.amqp=$(POD).$(DOMAIN):5672
             - --set=advertise.admin=$(POD).$(DOMAIN):9640
             - --set=advertise.peer=$(POD).$(DOMAIN):9740
-            {{- if include "flotilla.redis" . }}
-            - --redis=0.0.0.0:6379
-            - --set=advertise.redis=$(POD).$(DOMAIN):6379
+            {{- range $listener, $port := include "flotilla.optionalPorts" . | fromJson }}
+            - --{{ $listener }}=0.0.0.0:{{ $port }}
+            - --set=advertise.{{ $listener }}=$(POD).$(DOMAIN):{{ $port }}
             {{- end }}
             {{- range $key, $value := include "flotilla.settings" . | fromJson }}
             - {{ printf "--set=%s=%s" $key $value | quote }}
@@ -105,8 +105,8 @@ spec:
           ports:
             - { name: kafka, containerPort: 9092 }
             - { name: amqp, containerPort: 5672 }
-            {{- if include "flotilla.redis" . }}
-            - { name: redis, containerPort: 6379 }
+            {{- range $listener, $port := include "flotilla.optionalPorts" . | fromJson }}
+            - { name: {{ $listener }}, containerPort: {{ $port }} }
             {{- end }}
             - { name: admin, containerPort: 9640 }
             - { name: peer, containerPort: 9740 }
