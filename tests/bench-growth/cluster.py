@@ -91,8 +91,8 @@ class Cluster:
 
 
 @contextmanager
-def started(binary: str, first_port: int, nodes: int, redis: bool = False) -> Iterator[Cluster]:
-    listeners = ["kafka", "amqp", "admin", "peer", *(["redis"] if redis else [])]
+def started(binary: str, first_port: int, nodes: int, doors: tuple[str, ...] = ()) -> Iterator[Cluster]:
+    listeners = ["kafka", "amqp", "admin", "peer", *doors]
     ports = [f"--{name}-port={first_port + 5 * place}" for place, name in enumerate(listeners)]
     command = [binary, "dev", "--ephemeral", "--plain", f"--nodes={nodes}", "--set=limits.partitions_max=20000", *ports]
     with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE) as process:

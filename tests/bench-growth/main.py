@@ -11,6 +11,7 @@ from functools import partial
 import backups
 import queues
 import streams
+import subjects
 import topics
 from cluster import GROWTH_MAX, Cluster, Cost, started
 
@@ -24,8 +25,8 @@ class Case:
     run: Callable[[Cluster, int], None]
     larger_size: int
     nodes: int = 1
-    # Earlier releases have no Redis port, and can run the other cases.
-    redis: bool = False
+    # Earlier releases have no Redis or NATS port, and can run the other cases.
+    doors: tuple[str, ...] = ()
 
 
 CASES = {
@@ -37,8 +38,10 @@ CASES = {
     "definitions": Case(partial(queues.definitions, 1_000), 50_000),
     "declare": Case(queues.declare, 5_000),
     "unacknowledged": Case(queues.unacknowledged, 100_000),
-    "stream-groups": Case(streams.groups, 1_000, redis=True),
-    "stream-pending": Case(streams.pending, 100_000, redis=True),
+    "stream-groups": Case(streams.groups, 1_000, doors=("redis",)),
+    "stream-pending": Case(streams.pending, 100_000, doors=("redis",)),
+    "subscriptions": Case(subjects.subscriptions, 100_000, nodes=3, doors=("nats",)),
+    "bucket-keys": Case(subjects.bucket_keys, 100_000, doors=("nats",)),
     "one-group": Case(topics.one_group, 100_000),
     "members": Case(topics.members, 2_000),
     "delete-records": Case(topics.delete_records, 10_000),
@@ -48,7 +51,7 @@ CASES = {
 
 
 def measure(case: Case, size: int, options: argparse.Namespace) -> dict[str, Cost]:
-    with started(options.binary, options.port, case.nodes, case.redis) as cluster:
+    with started(options.binary, options.port, case.nodes, case.doors) as cluster:
         case.run(cluster, size)
         return cluster.costs
 

@@ -113,6 +113,10 @@ class System:
         """Confirmed publishes over AMQP."""
         return self.publish("amqp", self.urls, window, queues, seconds)
 
+    def core(self, window: int, size: int, nodes: int, seconds: int) -> dict[str, float]:
+        """NATS' publish and subscribe, at one node or from one to another."""
+        return self.publish("core", self.urls[:nodes], window, 1, seconds, f"--size={size}")
+
     def by_lapin(self, window, seconds):
         """The same to one queue, by lapin; nothing where there is no AMQP."""
         if not self.urls[0].startswith("amqp"):
@@ -159,6 +163,22 @@ class FlotillaStreams(Flotilla):
 
     def stream(self, load: str, batch: int, seconds: int) -> dict[str, float]:
         return self.publish(load, [self.nodes[0]["redis"]], 1, 1, seconds, f"--batch={batch}")
+
+
+class FlotillaNats(Flotilla):
+    """The same through the NATS ports."""
+
+    listeners = (*Flotilla.listeners, "nats")
+
+    def lacks(self) -> str:
+        return go_programs()
+
+    def start(self) -> None:
+        super().start()
+        self.urls = [node["nats"] for node in self.nodes]
+
+    def confirmed(self, window: int, queues: int, seconds: int) -> dict[str, float]:
+        return self.publish("nats", self.urls, window, queues, seconds)
 
 
 class Valkey(System):

@@ -63,12 +63,21 @@ def column(reports: list[Report]) -> list[str]:
     return [*map(cell, reports), number(reports[0], "cpu_s_per_gb", 0), span]
 
 
+def ratio(ours: Report, theirs: Report) -> str:
+    """Of the records a second."""
+    return f"{ours['records_per_s'] / theirs['records_per_s']:.2f}" if theirs["records_per_s"] else ""
+
+
 def markdown(results: Results, missing: dict[str, str], versions: dict[str, str], folder: str, options: argparse.Namespace) -> str:
-    """The page's table, with a row for each load and a column for each system."""
+    """The page's table, with a row for each load and a column for each system; of two systems, also their ratio."""
     systems = list(dict.fromkeys(system for reports in results.values() for system in reports))
     columns = [column([reports.get(system, {}) for reports in results.values()]) for system in systems]
     labels = [*results, "*CPU s/GB, first load*", "*memory of all nodes, MiB*"]
-    table = grid(["load", *systems], [list(row) for row in zip(labels, *columns)])
+    headings = ["load", *systems]
+    if all(len(reports) == 2 for reports in results.values()):
+        headings.append("ratio")
+        columns.append([*(ratio(*reports.values()) for reports in results.values()), "", ""])
+    table = grid(headings, [list(row) for row in zip(labels, *columns)])
     measured = ", ".join(f"{name} {version}" for name, version in versions.items()
                          if version and any(system.startswith(name) for system in systems))
     rounds = "" if options.rounds == 1 else f" (median of {options.rounds} rounds)"

@@ -1,5 +1,6 @@
 // Measures confirmed publishes to queues: `publish nats` and `publish amqp`. `publish xadd` and `publish xreadgroup` measure
-// a stream of Redis' protocol, where a batch of entries stands for one message.
+// a stream of Redis' protocol, where a batch of entries stands for one message. `publish core` measures NATS' publish
+// and subscribe.
 // A window of messages is on the way at once, spread over the queues, each with a connection of its own. Prints one JSON
 // object with the names of `flotilla bench`; CPU, memory and written bytes are those of --pids.
 
@@ -16,7 +17,7 @@ import (
 	"time"
 )
 
-// Confirmation ends when a message is stored by a majority.
+// Confirmation ends when a message is stored by a majority or, for `core`, has reached its subscriber.
 type Confirmation interface{ Wait() error }
 
 // Queue takes messages; Publish gives up to its window of confirmations before one of them has come.
@@ -37,9 +38,11 @@ type options struct {
 
 func main() {
 	if len(os.Args) < 2 {
-		fail("usage: publish nats|amqp|xadd|xreadgroup --urls URL,... [--batch N] [--waitaof] [--window N] [--queues N] [--size BYTES] [--seconds N] [--pids PID,...]")
+		fail("usage: publish nats|core|amqp|xadd|xreadgroup --urls URL,... [--batch N] [--waitaof] [--window N] [--queues N] [--size BYTES] [--seconds N] [--pids PID,...]")
 	}
-	open := map[string]func(options, int) (Queue, error){"nats": openNats, "amqp": openAmqp, "xadd": openWriter, "xreadgroup": openGroup}[os.Args[1]]
+	open := map[string]func(options, int) (Queue, error){
+		"nats": openNats, "core": openSubject, "amqp": openAmqp, "xadd": openWriter, "xreadgroup": openGroup,
+	}[os.Args[1]]
 	if open == nil {
 		fail("no peer " + os.Args[1])
 	}

@@ -1,4 +1,5 @@
-// NATS JetStream: one stream with a file store for each queue.
+// NATS and Flotilla. JetStream: one stream with a file store for each queue. Core: a publisher and a subscriber of one
+// subject, at two neighbours in --urls.
 
 package main
 
@@ -59,4 +60,54 @@ func (q *natsQueue) Publish(body []byte) (Confirmation, error) {
 func (q *natsQueue) Close() {
 	q.stream.DeleteStream(context.Background(), q.subject)
 	q.connection.Close()
+}
+
+// natsSubject is also the confirmation of each of its messages, since they arrive in order.
+type natsSubject struct {
+	publisher, subscriber *nats.Conn
+	subscription          *nats.Subscription
+}
+
+func openSubject(o options, number int) (Queue, error) {
+	publisher, err := nats.Connect(o.urls[number%len(o.urls)])
+	if err != nil {
+		return nil, err
+	}
+	subscriber, err := nats.Connect(o.urls[(number+1)%len(o.urls)])
+	if err != nil {
+		return nil, err
+	}
+	subscription, err := subscriber.SubscribeSync(fmt.Sprintf("bench-%d-%d", time.Now().UnixNano(), number))
+	if err != nil {
+		return nil, err
+	}
+
+	// Messages are lost until the publisher's node knows of the subscription, so empty ones go first.
+	for end := time.Now().Add(natsPatience); time.Now().Before(end); {
+		if err = publisher.Publish(subscription.Subject, nil); err != nil {
+			break
+		}
+		if _, err = subscription.NextMsg(100 * time.Millisecond); err != nats.ErrTimeout {
+			break
+		}
+	}
+	return &natsSubject{publisher, subscriber, subscription}, err
+}
+
+func (s *natsSubject) Publish(body []byte) (Confirmation, error) {
+	return s, s.publisher.Publish(s.subscription.Subject, body)
+}
+
+func (s *natsSubject) Wait() error {
+	for {
+		message, err := s.subscription.NextMsg(natsPatience)
+		if err != nil || len(message.Data) > 0 {
+			return err
+		}
+	}
+}
+
+func (s *natsSubject) Close() {
+	s.publisher.Close()
+	s.subscriber.Close()
 }
