@@ -45,7 +45,8 @@ check: bootstrap
 	@deploy/bootstrap check
 	shellcheck tests/clients/login.sh tests/clients/redis-cli.sh node/embedded/tests/outside/run $$(grep -rlE '^#!.*sh$$' deploy .ci tests/manual)
 	pyflakes3 tests/bench-rules tests/deploy tests/manual tests/security tests/baseline/client tests/clients/python/login.py tests/clients/python/rights.py \
-	  tests/bench-growth tests/bench-peers/run tests/bench-peers/*.py tests/clients/python/redis_*.py tests/clients/python/order_*.py tests/clients/python/pika_streams.py
+	  tests/bench-growth tests/bench-peers/run tests/bench-peers/*.py tests/clients/python/redis_*.py tests/clients/python/order_*.py tests/clients/python/pika_streams.py \
+	  tests/clients/python/nats_*.py
 	tests/manual/vet
 	cargo fmt --all --check
 	@cargo clippy --locked $(PRODUCT) --all-targets -- -D warnings
@@ -101,7 +102,7 @@ bench-rules: build
 	@deploy/bootstrap test
 	@tests/clients/run --python $(abspath tests/bench-rules/main.py) --binary $(abspath $(TARGET))/release/flotilla
 
-# Flotilla beside Apache Kafka, NATS, RabbitMQ and Valkey, in one run; rewrites the tables of docs/performance.md. About 14 minutes.
+# Flotilla beside Apache Kafka, NATS, RabbitMQ and Valkey, in one run; rewrites the tables of docs/performance.md. About 16 minutes.
 # ARGS='--table streams' makes one table.
 bench-peers: build
 	@deploy/bootstrap peers

@@ -1,7 +1,8 @@
-//! Runs the real Kafka, AMQP and Redis clients in `tests/clients/*` against three nodes.
+//! Runs the real Kafka, AMQP, Redis and NATS clients in `tests/clients/*` against three nodes.
 //! One cluster at a time: two cores serve one cluster and one client well.
 
 mod closed;
+mod nats;
 mod order;
 mod redis;
 mod streams;
@@ -28,7 +29,7 @@ fn runner(cluster: &Cluster, arguments: &[&str]) -> Command {
     let mut command = Command::new(repository().join("tests/clients/run"));
     command.args(arguments).env("FLOTILLA_BOOTSTRAP", cluster.bootstrap()).env("FLOTILLA_RF", "3");
     command.env("FLOTILLA_AMQP", cluster.amqp()).env("FLOTILLA_REDIS", cluster.redis());
-    command.env("FLOTILLA_ADMIN", &cluster.nodes[0].admin);
+    command.env("FLOTILLA_NATS", cluster.nats()).env("FLOTILLA_ADMIN", &cluster.nodes[0].admin);
     command
 }
 

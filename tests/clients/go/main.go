@@ -1,7 +1,7 @@
 // Checks a cluster with the Go clients: `clients kafka-go`, `clients franz-go`, `clients wire` (raw requests), `clients amqp091-go` and
 // `clients streadway` (queues), or `clients failover kafka-go|franz-go --seconds N` while somebody else stops nodes; `clients reassign TOPIC 1,2,3`
 // moves replicas; `clients queue-kill` works with a queue while somebody else kills the nodes that lead it.
-// `clients go-redis` works with streams.
+// `clients go-redis` works with streams, `clients nats-go` with subjects, streams and buckets.
 // `clients member ...` is a member of a group, for python/group.py; `clients login CLIENT` serves `run --login`.
 // Reads FLOTILLA_BOOTSTRAP, FLOTILLA_RF, FLOTILLA_RECORDS and FLOTILLA_LONG.
 
@@ -14,7 +14,7 @@ import (
 	"sort"
 )
 
-const usage = "usage: clients kafka-go | franz-go | wire | amqp091-go | streadway | go-redis | failover kafka-go|franz-go [--seconds N] [--rate N] [--partitions N] [--producers N] | member kafka-go|franz-go GROUP TOPIC PROTOCOL | login CLIENT | queue-kill | reassign TOPIC NODE,..."
+const usage = "usage: clients kafka-go | franz-go | wire | amqp091-go | streadway | go-redis | nats-go | failover kafka-go|franz-go [--seconds N] [--rate N] [--partitions N] [--producers N] | member kafka-go|franz-go GROUP TOPIC PROTOCOL | login CLIENT | queue-kill | reassign TOPIC NODE,..."
 
 func main() {
 	if len(os.Args) < 2 {
@@ -31,6 +31,8 @@ func main() {
 		os.Exit(streadwayCommand())
 	case "go-redis":
 		os.Exit(streamCommand())
+	case "nats-go":
+		os.Exit(natsCommand())
 	case "queue-kill":
 		os.Exit(queueKillCommand())
 	case "login":
