@@ -9,7 +9,7 @@ from contextlib import AbstractContextManager
 from common import REPOSITORY, WORK
 from session import Session, terminal
 
-FIRST_PORTS = {"kafka": 9092, "amqp": 5672, "redis": 6379, "admin": 9640, "peer": 9740}
+FIRST_PORTS = {"kafka": 9092, "amqp": 5672, "redis": 6379, "nats": 4222, "admin": 9640, "peer": 9740}
 
 
 def dev_terminal() -> AbstractContextManager[Session]:

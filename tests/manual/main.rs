@@ -29,7 +29,8 @@ fn passes(wrapper: &mut Command, script: &str, pages: &[&str]) {
 fn passes_on_a_new_cluster(script: &str, pages: &[&str]) {
     let data = tempfile::tempdir().expect("a temporary folder");
     let settings: &[&str] = if pages == [PERMISSIONS] { &["cluster.secret=the secret of the manual"] } else { &[] };
-    let options = Options { data: Some(data.path().to_owned()), settings, redis: true, ..Options::default() };
+    let folder = Some(data.path().to_owned());
+    let options = Options { data: folder, settings, redis: true, nats: true, ..Options::default() };
     let cluster = Cluster::start(options);
     let ready = cluster.ready.to_string();
     passes(Command::new("env").env("FLOTILLA_READY", ready).env("FLOTILLA_DEV_DATA", data.path()), script, pages);
