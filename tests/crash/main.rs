@@ -8,6 +8,7 @@ mod damage;
 mod faults;
 mod few_files;
 mod full_disk;
+mod nats;
 mod power;
 mod queues;
 mod small_disk;

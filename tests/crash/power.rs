@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use harness::{Server, Servers, count, healed_within, repository};
 use tempfile::TempDir;
 
+use crate::nats::Publishers;
 use crate::turn;
 use harness::load::Load;
 
@@ -164,18 +165,21 @@ fn the_forgetting_disk_forgets_names_whose_folder_was_not_synced() {
 /// The time between two power losses.
 const POWERED: Duration = Duration::from_secs(2);
 
+/// Kafka's producers and NATS' publishers write side by side.
 #[test]
 fn all_nodes_without_power_lose_no_acknowledged_record() {
     let _turn = turn();
-    let mut servers = Servers::new(3, &["storage.memtable_bytes=1MiB"]);
+    let mut servers = Servers::new(3, &["storage.memtable_bytes=1MiB"]).with_nats();
     let forgetting = Forgetting::build(servers.home.path());
     servers.nodes.iter_mut().for_each(|node| forgetting.prepare(node));
     servers.start_all();
     servers.ready_within(Duration::from_secs(60));
     let load = Load::start(&servers.bootstrap(), Duration::ZERO);
+    let publishers = Publishers::start(&servers);
     let (mut all, mut logs) = (0, 0);
     for _ in 0..count(3, 20) {
         sleep(POWERED);
+        publishers.await_further_ack();
         servers.nodes.iter_mut().for_each(Server::kill);
         let from: Vec<u64> = servers.nodes.iter().map(Server::log_bytes).collect();
         servers.nodes.iter_mut().for_each(|node| lost(node, true));
@@ -187,6 +191,7 @@ fn all_nodes_without_power_lose_no_acknowledged_record() {
         servers.ready_within(Duration::from_secs(count(30, 10) as u64));
     }
     sleep(POWERED);
+    publishers.finish();
     load.finish();
     println!("unsynced writes lost: {all}, of them in write-ahead logs: {logs}");
     assert!(all > 0, "nothing was lost: this proved nothing");

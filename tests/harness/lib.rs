@@ -9,8 +9,9 @@ mod cluster;
 mod dice;
 pub mod franz_go;
 pub mod http;
-mod ledger;
+pub mod ledger;
 pub mod load;
+pub mod nats;
 mod ports;
 pub mod program;
 mod proxy;
@@ -23,10 +24,14 @@ pub use ports::free_ports;
 pub use proxy::{Proxy, Way, Weather};
 pub use servers::{PORTS, Server, Servers};
 
-use std::io::Write;
+use std::io::{Read, Write};
 use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
+
+/// A connection, with or without TLS.
+pub trait Socket: Read + Write + Send {}
+impl<T: Read + Write + Send> Socket for T {}
 
 /// The `flotilla` binary that this test run built, or the one named by FLOTILLA_BIN.
 pub fn binary() -> PathBuf {
