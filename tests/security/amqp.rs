@@ -1,15 +1,14 @@
 //! Enough of AMQP 0-9-1 to log in, to call single methods, and to hear why a channel or a connection ends.
-//! TLS is openssl's.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::os::fd::OwnedFd;
-use std::os::unix::net::UnixStream;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+
+use harness::Socket;
 
 use crate::PATIENCE;
 use crate::site::password_of;
+use crate::tunnel::Tunnel;
 
 const METHOD: u8 = 1;
 const HEADER: u8 = 2;
@@ -21,36 +20,19 @@ const CLOSES: [&[u8]; 2] = [&[0, 10, 0, 50], &[0, 20, 0, 40]];
 /// Why a connection ended without a connection.close.
 pub const DROPPED: &str = "closed without a word";
 
-trait Socket: Read + Write + Send {}
-impl<T: Read + Write + Send> Socket for T {}
-
 pub struct Amqp {
     socket: Box<dyn Socket>,
-    openssl: Option<Child>,
 }
 
 impl Amqp {
     pub fn plain(address: SocketAddr) -> Self {
         let socket = TcpStream::connect(address).expect("the AMQP port");
         socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
-        Self { socket: Box::new(socket), openssl: None }
+        Self { socket: Box::new(socket) }
     }
 
-    /// `identity` is a file with a certificate and its key.
     pub fn encrypted(address: SocketAddr, ca: &Path, identity: Option<&Path>) -> Self {
-        let (socket, theirs) = UnixStream::pair().expect("a pair of sockets");
-        socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
-        let end = || OwnedFd::from(theirs.try_clone().expect("a socket"));
-
-        let mut openssl = Command::new("openssl");
-        openssl
-            .args(["s_client", "-quiet", "-verify_return_error", "-connect", &address.to_string(), "-CAfile"])
-            .arg(ca);
-        if let Some(identity) = identity {
-            openssl.arg("-cert").arg(identity);
-        }
-        let openssl = openssl.stdin(end()).stdout(end()).stderr(Stdio::null()).spawn().expect("openssl starts");
-        Self { socket: Box::new(socket), openssl: Some(openssl) }
+        Self { socket: Box::new(Tunnel::to(address, ca, identity)) }
     }
 
     /// The error is the code and the reason with which the node ends the connection.
@@ -172,16 +154,6 @@ impl Amqp {
             Ok(()) => Ok(bytes),
             Err(error) if error.kind() == ErrorKind::WouldBlock => panic!("no frame within {PATIENCE:?}"),
             Err(_ended) => Err(DROPPED.to_owned()),
-        }
-    }
-}
-
-impl Drop for Amqp {
-    fn drop(&mut self) {
-        if let Some(openssl) = &mut self.openssl {
-            // openssl may have exited already.
-            drop(openssl.kill());
-            drop(openssl.wait());
         }
     }
 }

@@ -3,18 +3,20 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
+use harness::nats::{Message, Nats};
 use harness::{Proxy, Servers, free_ports};
 use serde_json::json;
 
 use crate::amqp::Amqp;
 use crate::curl::{Call, Who};
 use crate::site::{SECRET, Site};
+use crate::{nats, until};
 
 /// What the messages through each door consist of.
-const WORDS: [&str; 3] = ["sent-by-kafka", "sent-by-amqp", "sent-by-http"];
+const WORDS: [&str; 4] = ["sent-by-kafka", "sent-by-amqp", "sent-by-http", "sent-by-nats"];
 const RECORDS: usize = 500;
 
-/// The proxy before the clients' ports: Kafka of both nodes, then AMQP and HTTP of node 1.
+/// The proxy before the clients' ports: Kafka of both nodes, then AMQP, HTTP and NATS of node 1.
 struct Doors {
     proxy: Proxy,
     first_port: u16,
@@ -22,8 +24,9 @@ struct Doors {
 
 impl Doors {
     fn before(site: &mut Site) -> Self {
-        let targets = [site.node().kafka(), site.servers.nodes[1].kafka(), site.node().amqp(), site.node().admin()];
-        let first_port = free_ports(4);
+        let node = site.node();
+        let targets = [node.kafka(), site.servers.nodes[1].kafka(), node.amqp(), node.admin(), node.nats()];
+        let first_port = free_ports(5);
         let pairs: Vec<(u16, u16)> = (first_port..).zip(targets.map(|target| target.port())).collect();
         let doors = Self { proxy: Proxy::start(&pairs), first_port };
         for (index, node) in (0..).zip(&mut site.servers.nodes) {
@@ -39,7 +42,7 @@ impl Doors {
 
 #[test]
 fn a_capture_holds_the_messages_of_a_plain_cluster_and_none_once_it_is_encrypted() {
-    let mut site = Site { servers: Servers::new(2, &[]) };
+    let mut site = Site { servers: Servers::new(2, &[]).with_nats() };
     let doors = Doors::before(&mut site);
     site.restart();
     site.ok("queue declare jobs");
@@ -60,7 +63,7 @@ fn a_capture_holds_the_messages_of_a_plain_cluster_and_none_once_it_is_encrypted
 fn capture_load(site: &Site, doors: &Doors, topic: &str, ca: Option<&Path>) -> [(&'static str, Vec<u8>); 2] {
     doors.proxy.record();
     site.servers.proxy.record();
-    let [by_kafka, by_amqp, by_http] = WORDS.map(|word| word.repeat(4));
+    let [by_kafka, by_amqp, by_http, by_nats] = WORDS.map(|word| word.repeat(4));
 
     let options = format!("{topic} -b {} {}", doors.address(0), if ca.is_some() { "--ca ca.pem" } else { "" });
     site.ok(&format!("topic create -p 2 -r 2 {options}"));
@@ -72,6 +75,17 @@ fn capture_load(site: &Site, doors: &Doors, topic: &str, ca: Option<&Path>) -> [
     let who = ca.map_or_else(Who::default, |ca| Who::default().trusting(ca));
     let record = json!({ "value": by_http }).to_string();
     who.call(doors.address(3), Call::new("POST", &format!("/v1/topics/{topic}/records"), &record)).expect(200);
+
+    // The subscriber is at the other node, past the proxy for clients.
+    let mut subscriber = Nats::anonymous(site.servers.nodes[1].nats()).unwrap();
+    subscriber.subscribe("news");
+    let door = doors.address(4);
+    let publisher = ca.map_or_else(|| Nats::plain(door).unwrap(), |ca| nats::encrypted(door, ca, None));
+    let mut publisher = publisher.connect(json!({})).unwrap();
+    until("a message has gone from node to node", || {
+        publisher.publish(&Message::new("news", &by_nats));
+        !subscriber.flush().unwrap().is_empty()
+    });
 
     let read = site.ok(&format!("topic consume -e {options}"));
     assert_eq!((read.matches(&by_kafka).count(), read.matches(&by_http).count()), (RECORDS, 1));

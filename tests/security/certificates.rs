@@ -3,10 +3,13 @@
 use std::path::PathBuf;
 use std::process::Command;
 
+use harness::Servers;
+use serde_json::json;
+
 use crate::amqp::{self, Amqp};
 use crate::curl::{NO_ANSWER, Who};
 use crate::site::{OWNER, Site, private_key, text_below};
-use crate::{assert_has, until};
+use crate::{assert_has, nats, until};
 
 const OF_CA: &str = "-subj /CN=ca -addext basicConstraints=critical,CA:TRUE";
 const OF_NODE: &str = "-subj /CN=node -addext subjectAltName=IP:127.0.0.1";
@@ -101,7 +104,7 @@ fn a_rotation_serves_the_clients_that_trust_both_cas_at_every_step() {
 
 #[test]
 fn a_certificate_of_the_client_ca_logs_in_its_user_and_no_other_certificate_does() {
-    let mut site = Site::new(&[]);
+    let mut site = Site { servers: Servers::new(1, &[]).with_nats() };
     let client_ca = issue(&site, "client-ca.pem", OF_CA);
     site.set("FLOTILLA__TLS__CLIENT_CA", client_ca.display());
     site.restart();
@@ -113,6 +116,7 @@ fn a_certificate_of_the_client_ca_logs_in_its_user_and_no_other_certificate_does
     site.as_owner("login require");
     let encrypted = Who::default().trusting(&ca);
     let external = |site: &Site, file| Amqp::encrypted(site.node().amqp(), &ca, file).log_in_by_certificate();
+    let nats_refusal = |file| nats::encrypted(site.node().nats(), &ca, file).connect(json!({})).err();
 
     let ann = issue(&site, "ann.pem", &format!("{OF_ANN} -CA client-ca.pem"));
     assert_eq!(site.get(&encrypted.showing(&ann), "/api/whoami").json()["name"], "ann");
@@ -121,11 +125,14 @@ fn a_certificate_of_the_client_ca_logs_in_its_user_and_no_other_certificate_does
     site.ok("topic ls --ca ca.pem --cert ann.pem");
     let _open = external(&site, Some(&ann)).unwrap();
     until("ann is connected", || site.get(&bob, "/api/connections").json()[0]["user"] == "ann");
+    assert_eq!(nats_refusal(Some(&ann)), None);
 
     let unknown = issue(&site, "eve.pem", "-subj /CN=eve -addext subjectAltName=DNS:ann -CA client-ca.pem");
     site.get(&encrypted.showing(&unknown), "/v1/topics").expect(401);
     assert_has(&amqp::refusal(external(&site, Some(&unknown))), "names no user");
     assert_has(&amqp::refusal(external(&site, None)), "No certificate was shown");
+    assert_eq!(nats_refusal(Some(&unknown)).unwrap(), nats::VIOLATION);
+    assert_eq!(nats_refusal(None).unwrap(), nats::VIOLATION);
 
     // A full backup holds the key of the cluster's CA, which must not make its holder every user.
     site.as_owner("backup full");
@@ -133,6 +140,7 @@ fn a_certificate_of_the_client_ca_logs_in_its_user_and_no_other_certificate_does
     let of_cluster = issue(&site, "forged.pem", &format!("{OF_ANN} -CA ca.pem -CAkey ca.key"));
     site.get(&encrypted.showing(&of_cluster), "/v1/topics").expect(NO_ANSWER);
     amqp::refusal(external(&site, Some(&of_cluster)));
+    assert!(nats_refusal(Some(&of_cluster)).is_some());
 
     for (part, name) in [("san", "ann.example.com"), ("subject", "CN=ann,O=Shop")] {
         site.set("FLOTILLA__TLS__USER_FROM", part);

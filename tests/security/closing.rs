@@ -2,7 +2,8 @@
 
 use std::process::Command;
 
-use harness::{binary, feed, http};
+use harness::nats::Nats;
+use harness::{Servers, binary, feed, http};
 
 use crate::amqp::Amqp;
 use crate::curl::Who;
@@ -69,7 +70,7 @@ fn run_in_a_shell(site: &Site, script: &str) {
 
 #[test]
 fn a_secure_cluster_is_closed_from_its_first_answer_and_after_a_restart() {
-    let mut site = Site::new(&["secure=true"]);
+    let mut site = Site { servers: Servers::new(1, &["secure=true"]).with_nats() };
     start_among_strangers(&mut site);
     site.write("ca.pem", &site.as_owner("tls ca"));
     let ca = site.path("ca.pem");
@@ -100,6 +101,7 @@ fn start_among_strangers(site: &mut Site) {
         assert_eq!(http::ask(node.admin(), "/v1/topics").0, 403);
         assert!(!kafka::serves_strangers(node.kafka()));
         assert!(Amqp::plain(node.amqp()).log_in("guest", "guest").is_err());
+        assert!(Nats::anonymous(node.nats()).is_err());
         is_ready
     });
 }

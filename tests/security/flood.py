@@ -1,6 +1,6 @@
 """Begins COUNT handshakes with a node on this machine, finishes none, and waits until the node has closed them all.
 
-Usage: flood.py COUNT KAFKA_PORT AMQP_PORT ADMIN_PORT
+Usage: flood.py COUNT KAFKA_PORT AMQP_PORT ADMIN_PORT NATS_PORT
 """
 
 import asyncio
@@ -44,7 +44,7 @@ def half_scram() -> bytes:
     return handshake + kafka_request(36, struct.pack(">i", len(first)) + first)
 
 
-async def flood(count: int, kafka: int, amqp: int, admin: int) -> None:
+async def flood(count: int, kafka: int, amqp: int, admin: int, nats: int) -> None:
     loop = asyncio.get_running_loop()
     connecting = asyncio.Semaphore(CONNECTING)
     now_open = most_open = 0
@@ -68,6 +68,7 @@ async def flood(count: int, kafka: int, amqp: int, admin: int) -> None:
     kinds = [(kafka, longer), (amqp, longer)] * 4 + [(kafka, shorter), (amqp, shorter)] * 2
     kinds += [(kafka, half_scram())] * 3 + [(amqp, b"AMQP\0\0\x09\x01")]
     kinds += [(kafka, whole), (amqp, whole), (kafka, b"\x16"), (admin, whole)]
+    kinds += [(nats, longer), (nats, shorter), (nats, whole), (nats, b"CONNECT {" + b" " * 4_000), (nats, b"")]
     await asyncio.gather(*(stall(*kinds[number % len(kinds)]) for number in range(count)))
     print(f"{most_open} of {count} connections were open at once.")
 

@@ -4,8 +4,7 @@ use std::process::Command;
 
 use harness::{count, http, repository};
 
-use crate::site::Site;
-use crate::{assert_has, until};
+use crate::{assert_has, nats, until};
 
 /// What the flood may add to the node's memory: a part for all handshakes, and a part for each connection.
 const GROWTH_KIB: usize = 16 << 10;
@@ -14,7 +13,7 @@ const CONNECTION_KIB: usize = 18;
 /// FLOTILLA_LONG=1: 10,000 connections.
 #[test]
 fn half_open_handshakes_take_bounded_memory_and_are_closed_while_probes_answer() {
-    let site = Site::started(&[]);
+    let site = nats::site(&[]);
     let node = site.node();
     site.init_tls();
     site.add_user("ann", "admin");
@@ -24,7 +23,7 @@ fn half_open_handshakes_take_bounded_memory_and_are_closed_while_probes_answer()
     let connections = count(2_000, 10_000);
     let mut flood = Command::new("python3");
     flood.arg(repository().join("tests/security/flood.py")).arg(connections.to_string());
-    flood.args([node.kafka(), node.amqp(), node.admin()].map(|address| address.port().to_string()));
+    flood.args([node.kafka(), node.amqp(), node.admin(), node.nats()].map(|address| address.port().to_string()));
     let flood = std::thread::spawn(move || harness::feed(&mut flood, ""));
     until("the node has closed every connection", || {
         for probe in ["/livez", "/readyz"] {

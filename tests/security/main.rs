@@ -8,6 +8,7 @@ mod closing;
 mod curl;
 mod flood;
 mod kafka;
+mod nats;
 mod redis;
 mod revoking;
 mod rights;
@@ -15,7 +16,9 @@ mod roles;
 mod secrets;
 mod site;
 mod starting;
+mod subjects;
 mod switches;
+mod tunnel;
 mod users;
 
 use std::time::{Duration, Instant};

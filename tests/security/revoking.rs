@@ -2,6 +2,7 @@
 
 use std::io::Read;
 
+use harness::nats::Message;
 use harness::{Server, Servers, Weather};
 
 use crate::amqp::Amqp;
@@ -9,11 +10,11 @@ use crate::curl::{Call, Who};
 use crate::kafka::Kafka;
 use crate::site::{SECRET, Site};
 use crate::users::tail_of_ann;
-use crate::{assert_has, until};
+use crate::{assert_has, nats, until};
 
 #[test]
 fn a_revocation_through_another_node_ends_what_is_under_way_and_names_a_node_that_lags() {
-    let mut site = Site { servers: Servers::new(3, &[]) };
+    let mut site = Site { servers: Servers::new(3, &[]).with_nats() };
     site.set("FLOTILLA__CLUSTER__SECRET", SECRET);
     site.restart();
     site.add_user("ann", "viewer");
@@ -24,7 +25,7 @@ fn a_revocation_through_another_node_ends_what_is_under_way_and_names_a_node_tha
         "topic create quiet -p 1 --replication 1",
         "queue declare jobs",
         "acl allow ann read --topic orders --topic quiet",
-        "user grant ann --read ^jobs$",
+        "user grant ann --read ^(jobs|amq.nats)$",
         "acl mode closed",
     ] {
         site.ok(&format!("{setup} --user bob"));
@@ -39,12 +40,14 @@ fn a_revocation_through_another_node_ends_what_is_under_way_and_names_a_node_tha
     let (leader, followers) = split(&site, &site.get(&Who::user("bob"), "/v1/quorum").json()["leader"]);
     let cut_off = followers[0];
     let idle = Amqp::enter(cut_off.amqp(), "ann", "/").unwrap();
+    let mut idle_at_nats = nats::enter(cut_off, "ann").unwrap();
     let ways = [leader.id, followers[1].id].map(|other| [(other, cut_off.id), (cut_off.id, other)]);
     site.servers.proxy.set(&ways.concat(), Weather { cut: true, ..Weather::default() });
     let said = site.ok(&format!("user revoke ann --admin {} --user bob", leader.admin()));
     assert_has(&said, &format!("until they have caught up: {}\n", cut_off.id));
     site.servers.proxy.heal();
     assert_has(&idle.end(), "320 CONNECTION_FORCED - access to vhost '/' refused for user 'ann'");
+    assert_eq!(idle_at_nats.receive().unwrap_err(), nats::REVOKED);
 }
 
 /// The node with this id, and the others.
@@ -63,6 +66,16 @@ fn ends_what_is_under_way(site: &Site, far: &Server, near: &Server) {
     let mut tail = tail_of_ann(site, far);
     let mut consumer = Amqp::enter(far.amqp(), "ann", "/").unwrap();
     consumer.run("basic.consume jobs").unwrap();
+    let mut subscriber = nats::enter(far, "ann").unwrap();
+    let mut publisher = nats::enter(far, "bob").unwrap();
+    subscriber.subscribe("news");
+    let mut hears_news = || {
+        subscriber.flush().unwrap();
+        publisher.publish(&Message::new("news", "x"));
+        publisher.flush().unwrap();
+        subscriber.flush().is_ok_and(|heard| !heard.is_empty())
+    };
+    assert!(hears_news());
 
     revoke("acl rm ann read --topic orders --topic quiet");
     assert_eq!(fetcher.receive().expect("a response").code_after("i[s[i"), 29);
@@ -73,6 +86,7 @@ fn ends_what_is_under_way(site: &Site, far: &Server, near: &Server) {
 
     revoke("user grant ann --read ^other$");
     assert_has(&consumer.end(), "403 ACCESS_REFUSED - read access to queue 'jobs' in vhost '/' refused for user 'ann'");
+    assert!(!hears_news());
 
     // A pause that has run out before it is resumed makes no backup.
     let as_eve = |method, path: &str| Who::user("eve").call(far.admin(), Call::new(method, path, "{}"));

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use harness::feed;
+use harness::nats::Message;
 use harness::redis::send;
+use harness::{Servers, feed};
 use serde_json::json;
 
 use crate::amqp::Amqp;
@@ -11,7 +12,7 @@ use crate::curl::{Call, Who};
 use crate::kafka::{Kafka, LOGIN_KEYS};
 use crate::roles::{Row, table};
 use crate::site::{Site, password_of, printed};
-use crate::{redis, until};
+use crate::{nats, redis, until};
 
 /// The body of the table's messages. No refusal may show it.
 const MESSAGE: &str = "classified";
@@ -70,7 +71,8 @@ fn every_door_of_a_closed_cluster_answers_as_the_table_says() {
     let users: BTreeSet<&str> =
         cases.iter().flat_map(|case| case.allowed.iter().chain(&case.refused)).copied().collect();
     let fixed_role = |user: &str| FIXED_ROLES.into_iter().find(|role| user.starts_with(role));
-    let site = redis::site(&["redis.flush=true"]);
+    let mut site = Site { servers: Servers::new(1, &["redis.flush=true"]).with_redis().with_nats() };
+    site.restart();
     site.as_owner("acl mode closed");
     post_each(&site, &users, |user| {
         let role = fixed_role(user).unwrap_or("none");
@@ -139,7 +141,7 @@ fn is_route_of(row: &Row, call: &Call) -> bool {
 impl Case {
     fn role(&self) -> &'static str {
         match self.door {
-            "kafka" | "amqp" | "redis" => "none",
+            "kafka" | "amqp" | "redis" | "nats" => "none",
             _ if self.request.starts_with("/api/") => "management",
             _ => "operator",
         }
@@ -177,6 +179,7 @@ impl Case {
             "kafka" => vec![self.by_kafka(site, user)],
             "amqp" => vec![self.by_amqp(site, user)],
             "redis" => vec![self.by_redis(site, user)],
+            "nats" => vec![self.by_nats(site, user)],
             "flotilla" => vec![self.by_command(site, user)],
             _ => self.calls().into_iter().map(|call| self.by_http(site, user, call)).collect(),
         }
@@ -226,6 +229,54 @@ impl Case {
         }
     }
 
+    fn by_nats(&self, site: &Site, user: &str) -> Outcome {
+        let heard = self.hear_from_nats(site, user);
+        let refusal = match self.request.split(' ').next() {
+            Some("CONNECT") => nats::VIOLATION,
+            Some("SUB") => "Permissions Violation for Subscription",
+            _ => "Permissions Violation for Publish",
+        };
+        let is_fine = |answer: &Message| answer.status().is_empty() && answer.json()["error"].is_null();
+        let is_refused = match &heard {
+            Ok(answers) => answers.iter().any(|answer| answer.json()["error"]["code"] == 403),
+            Err(error) => error.starts_with(refusal),
+        };
+        let is_served = heard.as_ref().is_ok_and(|answers| answers.iter().all(is_fine));
+        Outcome { is_served, is_refused, text: format!("{heard:?}") }
+    }
+
+    fn hear_from_nats(&self, site: &Site, user: &str) -> Result<Vec<Message>, String> {
+        let (verb, rest) = self.request.split_once(' ').expect("a verb and its words");
+        let vhost = if verb == "CONNECT" { rest } else { "/" };
+        let mut client = nats::enter(site.node(), &format!("{vhost}:{user}"))?;
+
+        let (subject, body) = rest.split_once(' ').unwrap_or((rest, ""));
+        let mut message = Message::new(subject, body).replying_to(self.note("reply").unwrap_or_default());
+        if let Some(header) = self.note("header") {
+            message = message.with_headers(header);
+        }
+        match verb {
+            "CONNECT" => {}
+            "SUB" => client.subscribe(rest),
+            "PUB" => client.publish(&message),
+            "ASK" if message.reply.is_empty() => return Ok(vec![client.request(message)?]),
+            "ASK" => {
+                client.subscribe(&message.reply);
+                client.publish(&message);
+                return Ok(vec![client.receive()?]);
+            }
+            other => panic!("{other} is no verb of the table"),
+        }
+
+        if let Some(subject) = self.note("sent") {
+            client.flush()?;
+            let mut admin = nats::enter(site.node(), "admin").expect("a login");
+            admin.publish(&Message::new(subject, MESSAGE));
+            admin.flush().expect("a publish");
+        }
+        client.flush()
+    }
+
     fn by_command(&self, site: &Site, user: &str) -> Outcome {
         let output = feed(&mut site.command(&format!("{} --user {user}", self.request)), &format!("{MESSAGE}\n"));
         let text = printed(&output);
@@ -248,7 +299,7 @@ impl Case {
     fn calls(&self) -> Vec<Call> {
         let (path, body) = self.request.split_once(' ').unwrap_or((self.request, ""));
         match self.door {
-            "kafka" | "amqp" | "redis" | "flotilla" => Vec::new(),
+            "kafka" | "amqp" | "redis" | "nats" | "flotilla" => Vec::new(),
             "console" => {
                 ["step=plan", "step=do"].map(|step| Call::new("POST", &format!("/console/{path}"), step)).into()
             }

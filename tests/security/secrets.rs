@@ -4,8 +4,10 @@ use std::fs::File;
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 
+use harness::nats::Nats;
 use harness::program::Program;
-use harness::{feed, free_ports};
+use harness::{Servers, feed, free_ports};
+use serde_json::json;
 
 use crate::amqp::{self, Amqp};
 use crate::certificates::start_with_own_certificate;
@@ -21,7 +23,7 @@ const MISTYPED: &str = "mistyped-password";
 
 #[test]
 fn no_log_page_error_or_anonymous_backup_holds_a_password_a_token_or_a_key() {
-    let mut site = Site::new(&[]);
+    let mut site = Site { servers: Servers::new(1, &[]).with_nats() };
     site.set("RUST_LOG", "trace,openraft=debug");
     site.set("FLOTILLA__CLUSTER__SECRET", SECRET);
     site.set("FLOTILLA__ADMIN__TOKEN", FIXED_TOKEN);
@@ -72,6 +74,14 @@ fn errors(site: &Site, admin: &Who) -> String {
     for (name, password) in [("ann", MISTYPED), (MISTYPED, "ann")] {
         errors += &amqp::refusal(Amqp::plain(node.amqp()).log_in(name, password));
         errors += &site.get(&Who::default().login(name, password), "/v1/users").expect(401).body;
+    }
+    for login in [
+        json!({"user": "ann", "pass": MISTYPED}),
+        json!({"user": MISTYPED, "pass": "ann"}),
+        json!({"auth_token": MISTYPED}),
+        json!({"user": "ann", "protocol": MISTYPED}),
+    ] {
+        errors += &Nats::plain(node.nats()).unwrap().connect(login).err().expect("the login is refused");
     }
     errors += &site.get(&Who::token(MISTYPED), "/v1/users").expect(401).body;
     site.write("mistyped", MISTYPED);

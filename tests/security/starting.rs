@@ -2,6 +2,7 @@
 
 use std::thread::scope;
 
+use harness::nats::Nats;
 use harness::{PORTS, Server, Servers, free_ports, http};
 
 use crate::amqp::{self, Amqp};
@@ -12,7 +13,7 @@ use crate::{assert_has, kafka, until};
 
 #[test]
 fn a_starting_node_serves_no_messages_and_no_changes_and_keeps_its_switches() {
-    let mut site = Site { servers: Servers::at(free_ports(3 * PORTS), 3, 2, &[]) };
+    let mut site = Site { servers: Servers::at(free_ports(3 * PORTS), 3, 2, &[]).with_nats() };
     site.set("FLOTILLA__CLUSTER__SECRET", SECRET);
     start_founders(&mut site);
     site.add_user("ann", "admin");
@@ -28,6 +29,7 @@ fn a_starting_node_serves_no_messages_and_no_changes_and_keeps_its_switches() {
             threads.spawn(|| holds_every_request_for_more_than_a_look(node));
             threads.spawn(|| assert!(!kafka::serves_strangers(node.kafka())));
             threads.spawn(|| amqp::refusal(Amqp::plain(node.amqp()).log_in("guest", "guest")));
+            threads.spawn(|| assert!(Nats::anonymous(node.nats()).is_err()));
         }
     });
     site.get(&Who::default(), "/v1/topics").expect(200);
