@@ -25,7 +25,7 @@ use crate::queues::Queues;
 pub use crate::peer::subjects::Source;
 pub use route::Heard;
 pub use search::{Found, Purge};
-pub use session::{Inbox, Published, Refused, Session, Subscription};
+pub use session::{Inbox, Published, Refused, Session, Subscription, is_requester};
 pub use store::{Stored, Storing};
 pub use streams::{Listening, StreamFailure};
 pub use table::Receiver;

@@ -134,9 +134,12 @@ impl Guarded for Queue {
     }
 }
 
-/// `None` once the queue is deleted.
+/// `None` once the queue is deleted. Writing to a stream of subjects needs an ACL that allows it: every client of NATS
+/// may publish to the exchange that leads there.
 pub fn on_topic_of<'a>(queue: &Queue, operation: Operation, image: &'a Image) -> Option<Right<'a>> {
-    image.topic_by_id(queue.topic).map(|topic| operation.on(Resource::new(Kind::TopicOfQueue, &topic.name)))
+    let kind =
+        if operation == Write && image.subject_stream(queue).is_some() { Kind::Topic } else { Kind::TopicOfQueue };
+    image.topic_by_id(queue.topic).map(|topic| operation.on(Resource::new(kind, &topic.name)))
 }
 
 /// Whether topic permissions count for the routing keys of this exchange.

@@ -24,6 +24,9 @@ const DESCRIPTIONS_MAX: usize = 256;
 /// `asked` is the request's subject without `$JS.API.`.
 pub async fn serve(client: &Client, asked: &str, request: &[u8], inbox: Option<Inbox>) {
     let _turn = client.turns.acquire().await;
+    let is_get = asked.contains(".GET.");
+    let _budget =
+        if is_get { Some(client.shared.budget.fetch(client.shared.config.payload_bytes_max).await) } else { None };
     if let Some(names) = asked.strip_prefix("DIRECT.GET.") {
         if let Some(inbox) = inbox {
             drop(timeout(WITHIN, Box::pin(messages::direct(client, names, request, &inbox))).await);
@@ -95,7 +98,7 @@ fn cluster_of(client: &Client, stream: &Stream) -> Option<Value> {
         .filter(|node| Some(*node) != leader);
     let replica = |node| {
         let is_alive = client.is_alive(node);
-        json!({"name": node_name(node), "current": is_alive, "offline": !is_alive, "active": 0})
+        json!({"name": node_name(node), "current": is_alive, "offline": !is_alive, "active": u8::from(is_alive)})
     };
     let replicas: Vec<Value> = others.map(replica).collect();
     Some(

@@ -19,7 +19,7 @@ use crate::subjects::{Inbox, Listening, Session};
 
 /// The requests and takes of one client that run at a time, since each may hold a page.
 const TURNS_MAX: usize = 32;
-const PULLS_MAX: usize = 10_000;
+const FLOWS_MAX: usize = 10_000;
 /// The streams, and the consumers, whose configuration a connection keeps.
 pub const REMEMBERED_MAX: usize = 128;
 
@@ -31,7 +31,8 @@ pub struct Client {
     pub options: Options,
     pub outbox: Arc<Outbox>,
     pub turns: Semaphore,
-    pub pulls: Semaphore,
+    /// The places for its pulls and pushes.
+    pub flows: Arc<Semaphore>,
     /// The consumers that the client has pulled from, by stream and name. The leader refuses an outdated one.
     pub consumers: Mutex<BTreeMap<(String, String), Arc<Consumer>>>,
     /// The streams that the client has published to, with the rules that each was read from.
@@ -56,7 +57,7 @@ impl Client {
             session,
             options,
             turns: Semaphore::new(TURNS_MAX),
-            pulls: Semaphore::new(PULLS_MAX),
+            flows: Arc::new(Semaphore::new(FLOWS_MAX)),
             consumers: Mutex::default(),
             streams: Mutex::default(),
             is_here: watch::Sender::new(true),

@@ -14,10 +14,10 @@ use super::client::Client;
 use super::consumer::{AckPolicy, Consumer};
 use super::subscriber::Subscriber;
 use super::{acks, info, json};
-use crate::access::{Permit, Read};
+use crate::access::{Permit, Read, Write};
 use crate::base::message::{REDIS_VALUE, RESERVED};
 use crate::cursors::{Delivery, Entry, Fit, NamedCursor, Seen, StreamError, Take};
-use crate::subjects::Inbox;
+use crate::subjects::{Inbox, is_requester};
 
 /// The most bytes of one take.
 const TAKE_BYTES: usize = 1 << 20;
@@ -51,10 +51,10 @@ pub struct Round {
     pub drained: Option<Seen>,
 }
 
-/// The headers of a record, without those that only other doors read.
+/// The headers of a record, without those that only other doors read, or that only a server may set.
 pub fn headers_of(entry: &Entry) -> Headers {
-    let shown =
-        entry.record.headers.clone().filter(|header| !header.key.starts_with(RESERVED) && header.key != REDIS_VALUE);
+    let is_hidden = |name: &[u8]| name.starts_with(RESERVED) || name == REDIS_VALUE || is_requester(name);
+    let shown = entry.record.headers.clone().filter(|header| !is_hidden(&header.key));
     shown.fold(Headers::default(), |block, header| block.with(&header.key, header.value.unwrap_or_default()))
 }
 
@@ -65,7 +65,12 @@ impl Sent {
 }
 
 impl Flow<'_> {
+    /// Asked before each take, since a message that is taken and cannot be sent loses one of its deliveries.
     pub fn permit(&self) -> Result<Permit<Read, NamedCursor>, StreamError> {
+        self.client.authorize_key(Write, Some(self.inbox.subject()))?;
+        if self.subscriber.is_some() {
+            self.client.authorize_key(Read, Some(self.inbox.subject()))?;
+        }
         Ok(self.client.access().authorize(&self.client.caller, Read, self.cursor.clone())?)
     }
 
@@ -171,6 +176,10 @@ impl Flow<'_> {
             client.settle_leases(&permit, &receipts).await?;
         }
         futures::future::join_all(leased.dead.into_iter().map(|offset| self.advise(consumer, offset))).await;
+        if receipts.iter().any(|receipt| receipt.verdict != Verdict::Accept) {
+            // A further take would only use up the deliveries of the same messages.
+            return Err(StreamError::Limit("no subscriber takes the messages".to_owned()));
+        }
         Ok(round)
     }
 

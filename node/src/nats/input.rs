@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
@@ -176,6 +177,7 @@ impl<'a> Input<'a> {
             takes_headers: self.client.options.headers,
             outbox: self.client.outbox.clone(),
             events: self.events.clone(),
+            flows: self.client.flows.clone(),
             counts: Default::default(),
             sources: Default::default(),
             caught_up: Notify::new(),
@@ -204,9 +206,10 @@ impl<'a> Input<'a> {
     fn follow(&mut self, event: Event) {
         match event {
             Event::Ended(sid) => self.end_if_over(&sid),
-            Event::Offered(sid, source) => {
+            Event::Offered(sid, source, place) => {
                 if let Some((subscriber, subscription)) = self.subscriptions.get(&sid) {
-                    self.begin(push::run(self.client, subscriber.clone(), subscription.id, source));
+                    let pushing = push::run(self.client, subscriber.clone(), subscription.id, source);
+                    self.begin(pushing.map(move |()| drop(place)));
                 }
             }
         }

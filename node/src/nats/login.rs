@@ -118,7 +118,10 @@ async fn first_line(stream: &mut Stream) -> std::io::Result<Result<Options, Stri
     stream.put_back(&bytes);
 
     Ok(match nats::next(&bytes, usize::MAX / 2) {
-        Ok(Next::Whole(Operation::Connect(options), _)) => json::parse(options.as_bytes()).map_err(|it| it.description),
+        // The parser's own words would quote a value, which may be a password.
+        Ok(Next::Whole(Operation::Connect(options), _)) => {
+            json::parse(options.as_bytes()).map_err(|_| "Invalid JSON in CONNECT".to_owned())
+        }
         Ok(_) => Ok(Options::default()),
         Err(error) => Err(error.to_string()),
     })

@@ -22,12 +22,17 @@ pub fn store<'a>(
 ) -> BoxFuture<'a, ()> {
     let stream = client.stream_of(&listening);
     let storing = storing(&stream, message).and_then(|storing| Ok(client.store(listening, message, storing)?));
+    let inbox = inbox.filter(|_| !stream.config.no_ack);
+    if inbox.is_none() && storing.as_ref().is_err_and(|failure| failure.code == 403) {
+        client.violate(message.subject);
+    }
+
     Box::pin(async move {
         let stored = match storing {
             Ok(storing) => storing.await.map_err(Failure::from),
             Err(failure) => Err(failure),
         };
-        let Some(inbox) = inbox.filter(|_| !stream.config.no_ack) else { return };
+        let Some(inbox) = inbox else { return };
 
         let name = &stream.config.name;
         let answer = match stored {

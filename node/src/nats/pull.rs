@@ -21,6 +21,8 @@ use crate::subjects::Inbox;
 
 /// Stands for a pull that never expires.
 const FOR_EVER: Duration = Duration::from_secs(10 * 365 * 24 * 60 * 60);
+/// Clients give up a moment after `expires`, and would take a later status for the end of their next pull.
+const EARLY: Duration = Duration::from_millis(2);
 const HEARTBEAT_NANOS_MIN: i64 = 10 * json::NANOS_PER_MS;
 
 pub struct Asked {
@@ -91,7 +93,7 @@ pub fn admit<'a>(client: &'a Client, asked: &Asked) -> Option<[SemaphorePermit<'
         client.no_responders(&asked.inbox, "$JS.API.CONSUMER.MSG.NEXT");
         return None;
     }
-    let places = client.pulls.try_acquire().ok().zip(client.shared.pulls.try_acquire().ok());
+    let places = client.flows.try_acquire().ok().zip(client.shared.pulls.try_acquire().ok());
     if places.is_none() {
         client.answer_status(&asked.inbox, Headers::status("409 Exceeded MaxWaiting"));
     }
@@ -158,6 +160,7 @@ async fn serve(flow: &Flow<'_>, mut consumer: Arc<Consumer>, request: Request, a
                 }
                 Err(failure) => failure,
             },
+            Err(StreamError::Forbidden(_)) => return flow.client.violate(flow.inbox.subject()),
             Err(error) => error.into(),
         };
 
@@ -187,7 +190,7 @@ async fn deliver(
         return Ok(Some(refusal));
     }
     let expires = json::ms(request.expires).map(|ms| Duration::from_millis(ms.unsigned_abs()));
-    let until = at + expires.unwrap_or(FOR_EVER);
+    let until = at + expires.unwrap_or(FOR_EVER).saturating_sub(EARLY);
     let ends = |status: &str| Ok(Some(status.to_owned()));
 
     while flow.is_wanted() {

@@ -11,12 +11,11 @@ use serde_json::{Map, Value};
 use super::failure::{Failure, Result};
 use super::json;
 
-const NOT_SUPPORTED: [&str; 14] = [
-    "allow_atomic",
-    "allow_batched",
+/// Clients set `allow_msg_ttl`, `allow_atomic` and `allow_batched` unasked. Those are dropped, and each message that
+/// needs one is refused.
+const NOT_SUPPORTED: [&str; 11] = [
     "allow_msg_counter",
     "allow_msg_schedules",
-    "allow_msg_ttl",
     "consumer_limits",
     "first_seq",
     "mirror",
@@ -298,7 +297,6 @@ mod tests {
         for (request, words) in [
             (r#"{"mirror": {"name": "other"}}"#, "mirror"),
             (r#"{"republish": {"dest": "x"}}"#, "republish"),
-            (r#"{"allow_msg_ttl": true}"#, "allow_msg_ttl"),
             (r#"{"first_seq": 7}"#, "first_seq"),
             (r#"{"retention": "for ever"}"#, "for ever"),
             (r#"{"storage": "tape"}"#, "tape"),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
 use wire::nats::Message;
 
 use super::outbox::Outbox;
@@ -14,7 +14,8 @@ use crate::subjects::{Receiver, Source};
 pub enum Event {
     /// The subscription has had its last message.
     Ended(String),
-    Offered(String, Source),
+    /// With the place of the push.
+    Offered(String, Source, OwnedSemaphorePermit),
 }
 
 pub struct Subscriber {
@@ -24,6 +25,7 @@ pub struct Subscriber {
     pub takes_headers: bool,
     pub outbox: Arc<Outbox>,
     pub events: mpsc::UnboundedSender<Event>,
+    pub flows: Arc<Semaphore>,
     pub counts: Counts,
     /// The cursors whose messages are being taken for this subscription.
     pub sources: Mutex<BTreeSet<Source>>,
@@ -65,8 +67,10 @@ impl Receiver for Subscriber {
     }
 
     fn offer(&self, source: &Source) {
-        if self.sources.lock().insert(source.clone()) {
-            let _closed = self.events.send(Event::Offered(self.sid.clone(), source.clone()));
+        if let Ok(place) = self.flows.clone().try_acquire_owned()
+            && self.sources.lock().insert(source.clone())
+        {
+            let _closed = self.events.send(Event::Offered(self.sid.clone(), source.clone(), place));
         }
     }
 }

@@ -50,7 +50,7 @@ impl Subjects {
         let is_closed = self.0.access.switches().authorization == Authorization::Closed;
         let give = |local: &Local| {
             envelope.way != Way::Past(local.session)
-                && (!is_closed || self.may_read(local, &envelope))
+                && (!is_closed || self.may_read(local, envelope.vhost, envelope.to))
                 && local.receiver.deliver(&envelope.message)
         };
         let has_arrived = matches!(envelope.way, Way::Arrived(_));
@@ -60,7 +60,7 @@ impl Subjects {
         let mut nodes: BTreeMap<NodeId, Vec<&str>> = BTreeMap::new();
         let mut groups: BTreeMap<&str, Vec<&Members>> = BTreeMap::new();
         state.table.each(envelope.vhost, envelope.to, |audience| {
-            audience.subscribers.locals.iter().for_each(|local| heard.by_anybody |= give(local));
+            audience.subscribers.locals.values().for_each(|local| heard.by_anybody |= give(local));
             audience
                 .subscribers
                 .nodes
@@ -89,10 +89,10 @@ impl Subjects {
         heard
     }
 
-    fn may_read(&self, local: &Local, envelope: &Envelope<'_>) -> bool {
-        let exchange = Resource::exchange(envelope.vhost, SUBJECTS_EXCHANGE);
+    pub(super) fn may_read(&self, local: &Local, vhost: &str, subject: &str) -> bool {
+        let exchange = Resource::exchange(vhost, SUBJECTS_EXCHANGE);
         let may = |resource: &Resource<'_>| self.0.access.may(&local.caller, Operation::Read, resource);
-        may(&exchange) && may(&exchange.clone().with_key(envelope.to))
+        may(&exchange) && may(&exchange.clone().with_key(subject))
     }
 }
 
@@ -101,14 +101,13 @@ fn choose<'a>(all: &[&'a Members], way: Way<'_>, give: impl Fn(&Local) -> bool) 
     let members = all.iter().flat_map(|members| {
         let nodes = members.nodes.iter().filter(move |_| !matches!(way, Way::Arrived(_)));
         let elsewhere = nodes.flat_map(|(node, count)| repeat_n(Member::At(*node), *count as usize));
-        members.locals.iter().map(Member::Local).chain(elsewhere)
+        members.locals.values().map(Member::Local).chain(elsewhere)
     });
     let count = members.clone().count();
-    let preferred =
-        members.clone().position(|member| matches!(member, Member::Local(it) if way == Way::Through(it.id)));
-    let first = preferred.unwrap_or_else(|| rand::random_range(0..count.max(1)));
+    let drawn = members.cycle().skip(rand::random_range(0..count.max(1))).take(count);
+    let preferred = if let Way::Through(id) = way { all.iter().find_map(|it| it.locals.get(&id)) } else { None };
 
-    members.cycle().skip(first).take(count).find(|member| match member {
+    preferred.map(Member::Local).into_iter().chain(drawn).find(|member| match member {
         Member::Local(local) => give(local),
         Member::At(_) => true,
     })

@@ -8,24 +8,27 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
-use model::controller::security::{Kind, Resource};
+use model::controller::Image;
+use model::controller::security::{Authorization, Operation, Resource, Right};
 use model::controller::topology::{Queue, SUBJECTS_EXCHANGE};
 use model::exchange::{ArgValue, Headers, Routed};
 use model::subject;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use wire::amqp::{Properties, ShortStr, TableBuilder, Value};
 use wire::nats::{self, Message};
 
 use super::route::{Envelope, Way};
 use super::table::Local;
 use super::{Heard, Listening, Receiver, Subjects};
-use crate::access::{Access, Action, Caller, Forbidden, Permit, Read, Write};
+use crate::access::{Access, Action, Caller, Forbidden, Guarded, Permit, Read, Write, on_topic_of};
 use crate::base::message::Content;
 use crate::cursors::{self, PublishOptions, Stream};
 use crate::peer::subjects::{Interest, Role};
 use crate::queues::Queues;
 
-/// The memory of a node's subscriptions, and what one counts for each word of its subject besides its texts.
+/// The memory of a node's subscriptions and of a session's, and what one counts for each word besides its texts.
 const SUBSCRIPTIONS_BYTES_MAX: usize = 256 << 20;
+const SESSION_BYTES_MAX: usize = 16 << 20;
 const WORD_BYTES: usize = 256;
 /// A text is also kept by its interest, by the table and by the other nodes; all of them must fit into one batch.
 const TEXT_WEIGHT: usize = 4;
@@ -40,6 +43,8 @@ pub struct Session {
     pub caller: Arc<Caller>,
     pub vhost: String,
     id: u64,
+    /// The bytes that are left for its subscriptions.
+    bytes: Arc<Semaphore>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -49,7 +54,7 @@ pub enum Refused {
     /// Whoever answers would make a request in its own name.
     #[error("no answer goes to a subject that begins with {SYSTEM}")]
     System,
-    #[error("the node has as many subscriptions as it may")]
+    #[error("the node or the connection has as many subscriptions as it may")]
     TooMany,
     #[error(transparent)]
     Forbidden(#[from] Forbidden),
@@ -64,7 +69,11 @@ pub struct Subscription {
     subjects: Subjects,
     interest: Arc<Interest>,
     pub id: u64,
+    _of_session: OwnedSemaphorePermit,
 }
+
+/// The queues that a message is put into.
+struct Receivers<'a>(&'a [Arc<Queue>]);
 
 /// Where a published message has gone, and where it has yet to go.
 #[derive(Default)]
@@ -81,6 +90,12 @@ impl Deref for Session {
 
     fn deref(&self) -> &Subjects {
         &self.subjects
+    }
+}
+
+impl Guarded for Receivers<'_> {
+    fn rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
+        self.0.iter().filter_map(|queue| on_topic_of(queue, operation, image)).collect()
     }
 }
 
@@ -111,7 +126,12 @@ impl Drop for Subscription {
 impl Subjects {
     pub fn session(&self, caller: Caller, vhost: &str) -> Result<Session, Forbidden> {
         self.0.access.authorize(&caller, Read, Resource::vhost(vhost))?;
-        Ok(Session { subjects: self.clone(), caller: Arc::new(caller), vhost: vhost.to_owned(), id: self.new_id() })
+        Ok(self.session_of(caller, vhost))
+    }
+
+    fn session_of(&self, caller: Caller, vhost: &str) -> Session {
+        let bytes = Arc::new(Semaphore::new(SESSION_BYTES_MAX));
+        Session { subjects: self.clone(), caller: Arc::new(caller), vhost: vhost.to_owned(), id: self.new_id(), bytes }
     }
 }
 
@@ -122,20 +142,20 @@ impl Session {
 
     /// The node's own session in the same virtual host.
     pub(super) fn of_node(&self) -> Self {
-        Self { subjects: self.subjects.clone(), caller: Arc::new(Caller::owner()), vhost: self.vhost.clone(), id: 0 }
+        self.session_of(Caller::owner(), &self.vhost)
     }
 
-    fn check<A: Action>(&self, action: A, subject: &str) -> Result<(), Refused> {
-        if !subject::is_valid(subject) {
-            return Err(Refused::Invalid);
-        }
+    fn check_publish(&self, subject: &str) -> Result<(), Refused> {
+        if subject::is_valid(subject) { Ok(self.authorize_key(Write, Some(subject))?) } else { Err(Refused::Invalid) }
+    }
+
+    /// Asks for a right on `amq.nats`, and on one of its keys.
+    pub fn authorize_key<A: Action>(&self, action: A, key: Option<&str>) -> Result<(), Forbidden> {
         let exchange = Resource::exchange(&self.vhost, SUBJECTS_EXCHANGE);
-        // A pattern is asked for with each message.
-        if A::OPERATION == Write::OPERATION || !subject::has_wildcard(subject) {
-            self.access().authorize(&self.caller, action, exchange.clone().with_key(subject))?;
+        if let Some(key) = key {
+            self.access().authorize(&self.caller, action, exchange.clone().with_key(key))?;
         }
-        self.access().authorize(&self.caller, action, exchange)?;
-        Ok(())
+        self.access().authorize(&self.caller, action, exchange).map(drop)
     }
 
     pub fn subscribe(
@@ -144,10 +164,17 @@ impl Session {
         group: Option<&str>,
         receiver: Arc<dyn Receiver>,
     ) -> Result<Subscription, Refused> {
-        self.check(Read, subject)?;
+        if !subject::is_valid(subject) {
+            return Err(Refused::Invalid);
+        }
+        // A pattern is asked for with each message. Other nodes cannot do that for the member that they choose, so
+        // in a group it needs what a binding does.
+        let key = (group.is_some() || !subject::has_wildcard(subject)).then(|| subject::binding_key(subject));
+        self.authorize_key(Read, key.as_deref())?;
         let role = group.map_or(Role::Subscriber, |group| Role::Member(group.to_owned()));
         let interest = Arc::new(Interest { vhost: self.vhost.clone(), subject: subject.to_owned(), role });
 
+        let bytes = self.bytes.clone().try_acquire_many_owned(interest.bytes() as u32).map_err(|_| Refused::TooMany)?;
         let id = self.new_id();
         self.change(|state| {
             if state.own_bytes + interest.bytes() > SUBSCRIPTIONS_BYTES_MAX {
@@ -159,13 +186,17 @@ impl Session {
             Ok(())
         })?;
         self.metrics.traffic.subjects.subscriptions.inc();
-        Ok(Subscription { subjects: self.subjects.clone(), interest, id })
+        Ok(Subscription { subjects: self.subjects.clone(), interest, id, _of_session: bytes })
     }
 
-    /// Whether a subscription of any node matches the subject.
+    /// Whether a subscription matches the subject: one of another node, or one of this node that may read it.
     pub fn is_heard(&self, subject: &str) -> bool {
+        let may_read = |local: &Local| self.may_read(local, &self.vhost, subject);
         let mut is_heard = false;
-        self.0.state.read().table.each(&self.vhost, subject, |audience| is_heard |= audience.has_members());
+        self.0.state.read().table.each(&self.vhost, subject, |audience| {
+            let mut all = audience.groups.values().chain([&audience.subscribers]);
+            is_heard |= all.any(|members| !members.nodes.is_empty() || members.locals.values().any(may_read));
+        });
         is_heard
     }
 
@@ -174,7 +205,7 @@ impl Session {
     }
 
     fn check_reply(&self, subject: &str) -> Result<(), Refused> {
-        if subject.starts_with(SYSTEM) { Err(Refused::System) } else { self.check(Write, subject) }
+        if subject.starts_with(SYSTEM) { Err(Refused::System) } else { self.check_publish(subject) }
     }
 
     /// Sends the node's answer to the subscribers of an inbox, and to no stream or queue. In a group it goes to the
@@ -192,7 +223,7 @@ impl Session {
                 .iter()
                 .all(|it| self.access().may(&self.caller, Write::OPERATION, it))
         };
-        if self.is_heard(request.subject) && is_allowed() {
+        if self.is_heard(request.subject) && subject::is_valid(request.subject) && is_allowed() {
             // Only the node answers.
             let message = Message { reply: "", headers: &[], ..request };
             self.route(Envelope { vhost: &self.vhost, to: request.subject, message, way: Way::ToAll });
@@ -201,18 +232,17 @@ impl Session {
 
     /// The entry for publishing: hands the message to its subscribers and its queues, and finds its stream.
     pub fn publish(&self, message: Message<'_>, echoes: bool) -> Result<Published, Refused> {
-        self.check(Write, message.subject)?;
+        self.check_publish(message.subject)?;
         if !message.reply.is_empty() {
             self.check_reply(message.reply)?;
+            self.check_stored_answer(message.reply)?;
         }
         let headers = without_requester(message.headers);
         let message = Message { headers: &headers, ..message };
 
         let (stream, queues) = self.receivers_of(message);
-        for queue in &queues {
-            let topic =
-                self.image.borrow().topic_by_id(queue.topic).map(|topic| topic.name.clone()).unwrap_or_default();
-            self.access().authorize(&self.caller, Write, Resource::new(Kind::TopicOfQueue, &topic))?;
+        if !queues.is_empty() {
+            self.access().authorize(&self.caller, Write, Receivers(&queues))?;
         }
 
         self.metrics.traffic.subjects.published.inc();
@@ -220,6 +250,16 @@ impl Session {
         let mut heard = self.route(Envelope { vhost: &self.vhost, to: message.subject, message, way });
         heard.by_anybody |= stream.is_some() || !queues.is_empty();
         Ok(Published { heard, stream, copies: self.copy_to(queues, message) })
+    }
+
+    /// Whoever answers a request must not store for the client where the client may not.
+    fn check_stored_answer(&self, reply: &str) -> Result<(), Forbidden> {
+        if self.access().switches().authorization != Authorization::Closed {
+            return Ok(());
+        }
+        let (stream, mut queues) = self.receivers_of(Message { subject: reply, ..Message::default() });
+        queues.extend(stream.map(|listening| listening.stream.queue().clone()));
+        self.access().authorize(&self.caller, Write, Receivers(&queues)).map(drop)
     }
 
     /// The stream that listens to the message's subject, and the other queues that its bindings lead to.
@@ -275,9 +315,13 @@ impl Headers for Fields<'_> {
     }
 }
 
+pub fn is_requester(name: &[u8]) -> bool {
+    name.eq_ignore_ascii_case(REQUESTER.as_bytes())
+}
+
 pub(super) fn without_requester(headers: &[u8]) -> Cow<'_, [u8]> {
-    let is_requester = |name: &[u8]| name.eq_ignore_ascii_case(REQUESTER.as_bytes());
-    if !nats::fields(headers).any(|(name, _)| is_requester(name)) {
+    // Clients differ in where they take a header to begin, so the name counts anywhere in the block.
+    if !headers.windows(REQUESTER.len()).any(is_requester) {
         return headers.into();
     }
     let kept = nats::fields(headers).filter(|(name, _)| !is_requester(name));

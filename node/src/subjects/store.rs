@@ -101,9 +101,11 @@ impl Session {
     ) -> Outcome {
         let pattern = storing.of_subject.as_deref().unwrap_or(message.subject);
         for _ in 0..CHECKS_MAX {
+            let one_of_few = self.0.searches.acquire().await;
             let checked = self.describe(&Permit::node(Stream::clone(stream))).await?.next;
             let span = Span { to: Mark::Offset(checked), backwards: true, ..Span::tail(Mark::START, 1) };
             let found = self.search(&Permit::node(Stream::clone(stream)), span, pattern).await?;
+            drop(one_of_few);
             let next = found.entries.first().map_or(0, |last| last.position.offset + 1);
             if storing.last_of_subject != Some(next) {
                 return unmet(Unmet::Unexpected(next));

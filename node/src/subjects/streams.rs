@@ -18,7 +18,7 @@ use crate::queues::TopologyFailure;
 /// The subjects of one stream.
 const SUBJECTS_MAX: usize = 256;
 /// A stream on these would store the requests to the node, or the answers of other clients.
-const NOT_STORED: [&str; 4] = ["$JS.API.>", "$JS.ACK.>", "$JS.FC.>", "_INBOX.>"];
+const NOT_STORED: [&str; 5] = ["$JS.API.>", "$JS.ACK.>", "$JS.FC.>", "$SYS.>", "_INBOX.>"];
 /// How often, and how many times, a change looks whether the log obeys its new rules.
 const AGAIN: Duration = Duration::from_millis(5);
 const LOOKS_MAX: usize = 1_000;

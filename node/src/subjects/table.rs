@@ -29,7 +29,8 @@ pub(super) struct Local {
 
 #[derive(Default)]
 pub(super) struct Members {
-    pub(super) locals: Vec<Local>,
+    /// By their ids.
+    pub(super) locals: BTreeMap<u64, Local>,
     /// How many each other node has.
     pub(super) nodes: BTreeMap<NodeId, u32>,
 }
@@ -140,12 +141,12 @@ impl Table {
     pub(super) fn add(&mut self, interest: &Interest, local: Local) {
         self.change(interest, |audience| {
             audience.sources.iter().for_each(|(source, _)| local.receiver.offer(source));
-            audience.members(&interest.role).locals.push(local);
+            audience.members(&interest.role).locals.insert(local.id, local);
         });
     }
 
     pub(super) fn remove(&mut self, interest: &Interest, id: u64) {
-        self.change(interest, |audience| audience.members(&interest.role).locals.retain(|local| local.id != id));
+        self.change(interest, |audience| drop(audience.members(&interest.role).locals.remove(&id)));
     }
 
     /// Sets how often a node has an interest. For this node that is only a source.
@@ -155,7 +156,7 @@ impl Table {
             Role::Source(source) => {
                 audience.sources.insert((source.clone(), node));
                 let members = audience.groups.values().chain([&audience.subscribers]);
-                members.flat_map(|members| &members.locals).for_each(|local| local.receiver.offer(source));
+                members.flat_map(|members| members.locals.values()).for_each(|local| local.receiver.offer(source));
             }
             role if count == 0 => _ = audience.members(role).nodes.remove(&node),
             role => _ = audience.members(role).nodes.insert(node, count),

@@ -2,6 +2,7 @@
 //! too, so a client never reads an old value.
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use model::stream::Unmet;
 use model::subject;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -114,7 +115,7 @@ pub async fn direct(client: &Client, names: &str, request: &[u8], inbox: &Inbox)
 
 pub async fn delete(client: &Client, name: &str, request: &[u8]) -> Result<Value> {
     let stream = client.stream_for(Delete, name).await?;
-    if config_of(client, &stream)?.deny_delete {
+    if config_unless_sealed(client, &stream)?.deny_delete {
         return Err(Failure::new(500, 10057, "message delete not permitted"));
     }
     let offset = json::parse::<Request>(request)?.offset().ok_or_else(|| Failure::bad_request("bad request"))?;
@@ -126,7 +127,7 @@ pub async fn delete(client: &Client, name: &str, request: &[u8]) -> Result<Value
 
 pub async fn purge(client: &Client, name: &str, request: &[u8]) -> Result<Value> {
     let stream = client.stream_for(Delete, name).await?;
-    if config_of(client, &stream)?.deny_purge {
+    if config_unless_sealed(client, &stream)?.deny_purge {
         return Err(Failure::new(500, 10110, "stream purge not permitted"));
     }
     let request: Request = json::parse(request)?;
@@ -143,6 +144,7 @@ pub async fn purge(client: &Client, name: &str, request: &[u8]) -> Result<Value>
     Ok(json!({"success": true, "purged": client.purge(&stream, purge).await?}))
 }
 
-fn config_of(client: &Client, stream: &cursors::Stream) -> Result<Config> {
-    Ok(Stream::of(&client.listening(stream)?.rules).config)
+fn config_unless_sealed(client: &Client, stream: &cursors::Stream) -> Result<Config> {
+    let config = Stream::of(&client.listening(stream)?.rules).config;
+    if config.sealed { Err(Unmet::Sealed.into()) } else { Ok(config) }
 }
