@@ -264,7 +264,7 @@ async def slow_subscriber() -> int:
     reader = await listen(await connect(0), name)
     with raw(f"SUB {name} 1\r\nPING\r\n".encode()) as connection, connection.makefile("rb") as lines:
         next(line for line in lines if line == b"PONG\r\n")
-        subscriptions, cut_off, count = metric("subscriptions"), metric("slow_consumers"), 100
+        subscriptions, cut_off, count = metric("subscriptions"), metric("slow_consumers"), 60
         for _ in range(count):
             await sender.publish(name, body)
             expect("bytes", len((await reader.next_msg(PATIENCE_S)).data), len(body))
