@@ -29,6 +29,10 @@ pub mod log_start_allowed;
 pub mod members_intersect;
 pub mod metadata_linearizable;
 pub mod minority_bounded;
+pub mod nats_flows;
+pub mod nats_order;
+pub mod nats_stored;
+pub mod nats_swaps;
 pub mod offsets_dense;
 pub mod operations_end;
 pub mod operations_finish;
@@ -104,11 +108,14 @@ pub const ALL: &[Checker] = &[
     ("S20 RevokedRefused", revoked_refused::check),
     ("S21 StoredOnce", stream_once::check),
     ("S21 IdsGrow", stream_order::check),
+    ("S21 SequenceStays", nats_stored::check),
     ("S22 CursorsApart", cursors_apart::check),
     ("S22 AcceptedStays", cursor_settled::check),
     ("S22 OwnersKnow", cursor_owners::check),
     ("S23 KeysInOrder", key_order::check),
     ("S23 HandlersEnd", library_cancels::check),
+    ("S24 OneWinner", nats_swaps::check),
+    ("S25 CoreInOrder", nats_order::check),
     ("L1 WorksAfterHealing", works_after_healing::fresh_writes),
     ("L2 OperationsEnd", operations_end::check),
     ("L5 GroupsSettle", groups_settle::check),
@@ -116,6 +123,7 @@ pub const ALL: &[Checker] = &[
     ("L7 JobsFinish", library_finishes::check),
     ("L9 AllowedAdmitted", allowed_admitted::check),
     ("L10 StreamsDrain", streams_drain::check),
+    ("L11 NatsFlows", nats_flows::check),
 ];
 
 /// Whether `with` holds for more than half of `voters`.

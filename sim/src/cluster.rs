@@ -11,11 +11,11 @@ use crate::clock::SimClock;
 use crate::disk::Disks;
 use crate::kernel::{self, Call, SimNet};
 use crate::net::Network;
-use crate::plan::{ADMIN_PORT, AMQP_PORT, KAFKA_PORT, NODES, PEER_PORT, Password, host};
+use crate::plan::{ADMIN_PORT, AMQP_PORT, KAFKA_PORT, NATS_PORT, NODES, PEER_PORT, Password, REDIS_PORT, host};
 use crate::process::{Order, Process};
 use node::config::units::{Raw, Setting};
 use node::config::users::Users;
-use node::config::{Amqp, AutoCreate, Config, Limits, Listener, Listeners, Raft, Secret, Storage};
+use node::config::{Amqp, AutoCreate, Config, Extras, Limits, Listener, Listeners, Nats, Raft, Redis, Secret, Storage};
 use node::rooms::Rooms;
 use node::seams::Seams;
 use node::seams::formats::Formats;
@@ -69,6 +69,8 @@ impl View {
 
 pub struct Machine {
     pub node: u32,
+    /// Whether its processes open the NATS door.
+    pub has_nats: bool,
     seams: Seams,
     /// The peer and storage formats of the next process.
     formats: Formats,
@@ -100,6 +102,7 @@ impl Machine {
         let seams = Seams { net, clock: Arc::new(clock.clone()), engine: disks.of(node), formats };
         Self {
             node,
+            has_nats: false,
             seams,
             formats,
             secrets: ["", ""],
@@ -147,7 +150,8 @@ impl Machine {
         if start {
             self.seams.formats = self.formats;
             self.member = true;
-            self.process = Some(Process::start(config(self.node, self.secrets), self.seams.clone()));
+            let config = config(self.node, self.secrets);
+            self.process = Some(Process::start(config, extras(self.has_nats), self.seams.clone()));
         }
         start
     }
@@ -217,6 +221,15 @@ const RETENTION_CHECK: Duration = Duration::from_secs(1);
 fn users() -> Users {
     let login = format!("{}:{}", Password::WORKLOAD.name(), Password::WORKLOAD.text());
     Users::read(&Raw::Text(login)).expect("a name and a password")
+}
+
+fn extras(has_nats: bool) -> Extras {
+    let address = |port| SocketAddr::from((Ipv4Addr::UNSPECIFIED, port));
+    Extras {
+        redis: Redis { bind: Some(address(REDIS_PORT)), ..Redis::default() },
+        nats: Nats { bind: has_nats.then(|| address(NATS_PORT)), ..Nats::default() },
+        ..Extras::default()
+    }
 }
 
 fn config(id: u32, secrets: [&str; 2]) -> Config {

@@ -5,6 +5,7 @@
 pub mod groups;
 pub mod library;
 pub mod logins;
+pub mod nats;
 pub mod operation;
 pub mod probes;
 pub mod queues;
@@ -26,6 +27,7 @@ use crate::fault::Fault;
 use crate::plan::TOPICS;
 use groups::{Groups, Outcome};
 use logins::{Attempt, Credential, Logins};
+use nats::Nats;
 use operation::{Action, Kind, Operation};
 use queues::{Queues, Settled, Verdict};
 use rights::Decision;
@@ -171,6 +173,7 @@ pub struct History {
     pub groups: Groups,
     pub queues: Queues,
     pub streams: Streams,
+    pub nats: Nats,
     pub logins: Logins,
     /// Broken promises noticed on the way.
     pub violations: Vec<String>,

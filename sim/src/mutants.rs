@@ -9,6 +9,7 @@ use futures::{StreamExt, stream};
 use model::planted::Bug;
 use tokio::time::Instant;
 
+use crate::plan::NATS_SEEDS_FROM;
 use crate::trial::{Outcome, Trial, cores};
 
 /// Which bugs, and how long to look for each.
@@ -63,7 +64,7 @@ pub async fn run(options: Options) -> ExitCode {
         return ExitCode::FAILURE;
     }
     let bugs = if options.only.is_empty() { Bug::ALL } else { &options.only };
-    println!("{:<24} {:>5}  {:<32} {:>7}", "bug", "seed", "found by", "seconds");
+    println!("{:<24} {:>7}  {:<32} {:>7}", "bug", "seed", "found by", "seconds");
     let mut found = 0;
     for bug in bugs {
         let started = Instant::now();
@@ -74,18 +75,19 @@ pub async fn run(options: Options) -> ExitCode {
             .as_ref()
             .map_or(("-".to_owned(), "nobody"), |(seed, promise)| (seed.to_string(), promise.as_str()));
         let void = if hunt.void == 0 { String::new() } else { format!("  {} void runs", hunt.void) };
-        println!("{:<24} {seed:>5}  {promise:<32} {seconds:>7.1}{void}", bug.name());
+        println!("{:<24} {seed:>7}  {promise:<32} {seconds:>7.1}{void}", bug.name());
         found += usize::from(hunt.found.is_some());
     }
     println!("{found} of {} found", bugs.len());
     if found == bugs.len() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Looks for `bug` in the seeds from 1 on, in their order.
+/// Looks for `bug` in the order of the seeds: from 1 on, or among those of NATS if only its clients can meet the bug.
 async fn hunt(bug: Bug, seeds_max: u64, jobs: usize) -> Hunt {
     let plain = move |seed| if bug == Bug::ForkUnnoticed { Trial::of(seed).forked() } else { Trial::of(seed) };
     let trial = |seed| async move { (seed, plain(seed).planted(Some(bug)).run().await) };
-    let mut ended = stream::iter((1..=seeds_max).map(trial)).buffered(jobs);
+    let first = if matches!(bug, Bug::ExpectationIgnored | Bug::SkipRemoves) { NATS_SEEDS_FROM } else { 1 };
+    let mut ended = stream::iter((first..first + seeds_max).map(trial)).buffered(jobs);
     let mut hunt = Hunt::default();
     while let Some((seed, outcome)) = ended.next().await {
         let Outcome::Ended(report) = outcome else {

@@ -28,6 +28,8 @@ pub const KAFKA_PORT: u16 = 9092;
 pub const AMQP_PORT: u16 = 5672;
 /// The Redis port of every node.
 pub const REDIS_PORT: u16 = 6379;
+/// The NATS port of every node, in a run that [`has_nats`].
+pub const NATS_PORT: u16 = 4222;
 /// The admin port of every node.
 pub const ADMIN_PORT: u16 = 9640;
 /// The peer port of every node.
@@ -47,6 +49,14 @@ pub fn has_secret(seed: u64) -> bool {
 /// Whether users and rules change, and logins become required.
 pub fn is_closed(seed: u64) -> bool {
     seed % 11 == 8
+}
+
+/// The seeds of NATS have a range of their own, so that its listener and its clients change no run of a lower seed.
+pub const NATS_SEEDS_FROM: u64 = 1_000_001;
+
+/// Whether the nodes open the NATS door, and clients use it.
+pub fn has_nats(seed: u64) -> bool {
+    seed >= NATS_SEEDS_FROM && !is_closed(seed)
 }
 
 /// One of the passwords that a user has in turn.

@@ -2,13 +2,12 @@
 //! Dropping it kills it without a clean shutdown.
 //! Never uses turmoil: the kernel owns its sockets.
 
-use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
 use model::GroupId;
-use node::config::{Config, Extras, Redis};
+use node::config::{Config, Extras};
 use node::rooms::Rooms;
 use node::seams::Seams;
 use parking_lot::Mutex;
@@ -16,8 +15,6 @@ use tokio::runtime::{Handle, Runtime};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
-
-use crate::plan::REDIS_PORT;
 
 /// An order from the world to a running node.
 pub enum Order {
@@ -43,12 +40,12 @@ pub struct Process {
 
 impl Process {
     /// Starts the node; it does something at the next tick.
-    pub fn start(config: Config, seams: Seams) -> Self {
+    pub fn start(config: Config, extras: Extras, seams: Seams) -> Self {
         let mut builder = tokio::runtime::Builder::new_current_thread();
         let runtime = builder.enable_time().start_paused(true).build().expect("a runtime without sockets");
         let rooms: Arc<Mutex<Option<Rooms>>> = Arc::default();
         let (orders, told) = mpsc::channel(ORDERS);
-        let main = runtime.spawn(run(config, seams, rooms.clone(), told));
+        let main = runtime.spawn(run(config, extras, seams, rooms.clone(), told));
         let started = runtime.block_on(async { Instant::now() });
         Self { runtime, main, rooms, orders, started, elapsed: Duration::ZERO }
     }
@@ -103,12 +100,11 @@ impl Drop for Process {
 
 async fn run(
     config: Config,
+    extras: Extras,
     seams: Seams,
     rooms: Arc<Mutex<Option<Rooms>>>,
     mut orders: mpsc::Receiver<Order>,
 ) -> Result<(), String> {
-    let redis = Redis { bind: Some((Ipv4Addr::UNSPECIFIED, REDIS_PORT).into()), ..Redis::default() };
-    let extras = Extras { redis, ..Extras::default() };
     let mut node = node::Node::start_with(config, extras, seams).await.map_err(|error| error.to_string())?;
     *rooms.lock() = Some(node.rooms().clone());
     let ended = loop {

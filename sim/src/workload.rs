@@ -1,4 +1,4 @@
-//! The simulated clients. They speak Kafka, AMQP and RESP to the real listeners, and record what they see.
+//! The simulated clients. They speak Kafka, AMQP, RESP and NATS to the real listeners, and record what they see.
 //! Idempotent producers fill `ledger`, which retention trims; producers that never retry fill `audit`, which
 //! DeleteRecords trims; `table` is compacted; groups read `jobs`. Readers follow and replay, monitors ask every node
 //! for end offsets, admins create, change and delete topics, and queue clients publish and consume.
@@ -10,6 +10,7 @@ pub mod library;
 pub mod logins;
 pub mod loose;
 pub mod monitor;
+pub mod nats;
 pub mod probes;
 pub mod process;
 pub mod produce;
@@ -28,7 +29,7 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
 use crate::history::History;
-use crate::plan::{JOBS, LEDGER, LEDGER_BYTES, TABLE, TOPICS, WORKLOAD_END, is_closed};
+use crate::plan::{JOBS, LEDGER, LEDGER_BYTES, TABLE, TOPICS, WORKLOAD_END, has_nats, is_closed};
 
 /// Pause between two requests of one client, and before a retry.
 pub const PAUSE: Duration = Duration::from_millis(40);
@@ -74,7 +75,10 @@ pub async fn run(seed: u64, nodes: u32, history: SharedHistory) -> turmoil::Resu
         logins::prepare(&history).await;
     }
     let mut tasks = tokio::task::JoinSet::new();
-    // First, so that the stream is among the partitions that faults pick.
+    // First, so that the streams are among the partitions that faults pick.
+    if has_nats(seed) {
+        tasks.spawn_local(nats::run(seed, history.clone()));
+    }
     if streams::is_enabled(seed) {
         tasks.spawn_local(streams::run(seed, history.clone()));
     }

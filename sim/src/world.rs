@@ -24,7 +24,7 @@ use crate::history::History;
 use crate::history::logins::Credential;
 use crate::lookout::Lookout;
 use crate::net::{CLIENTS, Network};
-use crate::plan::{HEAL, MACHINES, NODES, SECRETS, has_secret, is_closed};
+use crate::plan::{HEAL, MACHINES, NODES, SECRETS, has_nats, has_secret, is_closed};
 use crate::probe::Probe;
 use crate::process::Order;
 use crate::schedule::Schedule;
@@ -105,8 +105,9 @@ impl World {
             next_order: HEAL,
             older,
         };
-        if has_secret(seed) {
-            for machine in &mut world.machines {
+        for machine in &mut world.machines {
+            machine.has_nats = has_nats(seed);
+            if has_secret(seed) {
                 machine.rekey(SECRETS[0]);
             }
         }

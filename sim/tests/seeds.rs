@@ -7,6 +7,8 @@ use std::process::Command;
 
 const FIRST_SEEDS: u64 = 12;
 const LAST_SEED: u64 = 500;
+/// The seeds with clients of NATS begin after this one.
+const BEFORE_NATS: u64 = 1_000_000;
 
 /// Runs a command of the simulation; its output is shown if it fails.
 fn succeeds(arguments: &[&str]) -> bool {
@@ -33,6 +35,17 @@ fn the_first_seeds_keep_every_promise() {
 #[ignore = "test-long: slow"]
 fn further_seeds_keep_every_promise() {
     sweep(&format!("{}..{LAST_SEED}", FIRST_SEEDS + 1));
+}
+
+#[test]
+fn the_first_seeds_of_nats_keep_every_promise() {
+    sweep(&format!("{}..{}", BEFORE_NATS + 1, BEFORE_NATS + 2));
+}
+
+#[test]
+#[ignore = "test-long: slow"]
+fn further_seeds_of_nats_keep_every_promise() {
+    sweep(&format!("{}..{}", BEFORE_NATS + 3, BEFORE_NATS + 100));
 }
 
 #[test]

@@ -1,10 +1,14 @@
-//! S22: once a group's acknowledgement is confirmed, no later request gets the entry, whatever fails.
+//! S22: once the acknowledgement of a Redis group or a NATS consumer is confirmed, no later request gets the entry,
+//! whatever fails.
 
 use crate::history::History;
-use crate::history::streams::Delivery;
+use crate::history::streams::{Delivery, Log};
 
 pub fn check(history: &History) -> Vec<String> {
-    let log = &history.streams.stream;
+    history.nats.logs.values().chain([&history.streams.stream]).flat_map(check_log).collect()
+}
+
+fn check_log(log: &Log) -> Vec<String> {
     let mut violations = Vec::new();
     for done in log.acknowledgements.iter().filter(|done| log.entries[done.number].ids.len() == 1) {
         let Some(confirmed) = done.confirmed else { continue };

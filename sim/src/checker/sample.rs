@@ -5,6 +5,7 @@ use std::time::Duration;
 use model::stream::Id;
 
 use crate::history::groups::{Assignment, Fetch, Join, Outcome, Who};
+use crate::history::nats::{ARCHIVE, Arrival, CHORES, CONSUMERS, Notice, STREAMS, Swap};
 use crate::history::operation::Kind;
 use crate::history::queues::{self, Consumer, Delivery, Logged, Publication, Settled, Verdict};
 use crate::history::streams::{self, Acknowledgement, Entry};
@@ -58,6 +59,32 @@ pub fn delivery(group: &'static str, number: usize, seconds: u64) -> streams::De
 
 pub fn acknowledgement(group: &'static str, number: usize, seconds: u64) -> Acknowledgement {
     Acknowledgement { group, number, sent: at(seconds), confirmed: Some(at(seconds)) }
+}
+
+/// A finished run of the NATS clients: a message of each key in each stream, a swap, and two notices, of which the
+/// first arrives.
+pub fn nats() -> History {
+    let mut history = History::default();
+    let nats = &mut history.nats;
+    for stream in STREAMS {
+        for key in 0..2 {
+            let number = nats.log(stream).send(key, at(1));
+            nats.log(stream).entries[number].confirmed = Some(at(1));
+            nats.see(stream, number, number as u64 + 1);
+        }
+    }
+    for consumer in CONSUMERS {
+        let numbers = (0..2).filter(|key| consumer.key.is_none_or(|own| own == *key));
+        let done = numbers.map(|number| acknowledgement(consumer.name, number as usize, 2));
+        nats.log(consumer.stream).acknowledgements.extend(done);
+    }
+    nats.remaining = [(ARCHIVE, vec![0, 1]), (CHORES, Vec::new())].into();
+
+    nats.swaps.push(Swap { confirmed: Some(at(40)), revisions: [1].into(), ..Swap::default() });
+    nats.notices = vec![Notice { connection: 5, node: 1, sent: at(40) }; 2];
+    nats.arrivals.push(Arrival { number: 0, connection: 7, node: 2 });
+    nats.is_played = true;
+    history
 }
 
 /// A history of one group, with times in seconds.

@@ -1,0 +1,62 @@
+//! L11: after healing, the workers of each consumer acknowledge every confirmed message of its filter, the work queue
+//! becomes empty, a compare-and-set wins, and core messages cross from one node to another.
+
+use std::time::Duration;
+
+use crate::history::History;
+use crate::history::nats::{Arrival, CHORES, CONSUMERS, Consumer, STREAMS};
+use crate::plan::{GRACE, HEAL};
+
+pub fn check(history: &History) -> Vec<String> {
+    let nats = &history.nats;
+    if !nats.is_played {
+        return Vec::new();
+    }
+    if let Some(stream) = STREAMS.into_iter().find(|stream| !nats.remaining.contains_key(stream)) {
+        return vec![format!("{stream} cannot be made, written or read")];
+    }
+
+    let mut violations = Vec::new();
+    for Consumer { stream, name, key } in CONSUMERS {
+        let log = &nats.logs[stream];
+        let mut wanted = log.confirmed().filter(|number| key.is_none_or(|key| key == log.entries[*number].key));
+        if let Some(number) = wanted.find(|number| !log.is_done(name, *number, Duration::MAX)) {
+            violations.push(format!("{name} has not finished message {number} of {stream}: {:?}", log.entries[number]));
+        }
+    }
+    if !nats.remaining[CHORES].is_empty() {
+        violations.push(format!("the work queue keeps the messages {:?}", nats.remaining[CHORES]));
+    }
+
+    if !nats.swaps.iter().any(|swap| swap.confirmed >= Some(HEAL + GRACE)) {
+        violations.push("no compare-and-set wins".to_owned());
+    }
+    let has_crossed = |arrival: &Arrival| {
+        let notice = &nats.notices[arrival.number];
+        notice.sent >= HEAL + GRACE && notice.node != arrival.node
+    };
+    if !nats.arrivals.iter().any(has_crossed) {
+        violations.push("no core message reaches another node".to_owned());
+    }
+    violations
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::checker::sample::nats;
+
+    #[test]
+    fn whatever_stands_still_is_seen() {
+        let mut history = nats();
+        assert!(check(&history).is_empty());
+
+        history.nats.log(CHORES).acknowledgements.pop();
+        history.nats.remaining.insert(CHORES, vec![1]);
+        history.nats.swaps[0].confirmed = Some(HEAL);
+        history.nats.arrivals[0].node = 1;
+        assert_eq!(check(&history).len(), 4);
+        history.nats.remaining.clear();
+        assert_eq!(check(&history).len(), 1, "the publishers never end");
+    }
+}

@@ -1,0 +1,109 @@
+//! The workload of the NATS door: publishers and pull workers on a stream that keeps everything and on a work queue,
+//! writers that compare and set the keys of a bucket, and a core publisher and subscriber on different nodes.
+//! On a cluster that begins with an older release, the clients wait until the upgrade is finalized.
+
+mod bucket;
+mod client;
+mod notices;
+mod streams;
+
+use std::time::Duration;
+
+use futures::future::{FutureExt, join_all};
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
+use serde_json::{Value, json};
+use tokio::time::timeout;
+
+use super::{SharedHistory, admin, now};
+use crate::checker::nats_flows;
+use crate::history::nats::{ARCHIVE, CHORES, CONSUMERS, Consumer, STREAMS};
+use crate::plan::{GRACE, HEAL, NODES};
+use client::Client;
+
+/// When the publishers end, and when the clients stop waiting for the workers to finish.
+const UNTIL: Duration = HEAL.saturating_add(GRACE);
+const GIVE_UP: Duration = Duration::from_secs(46);
+const ACK_WAIT: Duration = Duration::from_millis(1_500);
+/// Longer than any jump of a clock, so that nothing excuses a duplicate.
+const DUPLICATE_WINDOW: Duration = Duration::from_hours(30 * 24);
+
+pub async fn run(seed: u64, history: SharedHistory) {
+    history.borrow_mut().nats.is_played = true;
+    let _judged_by_the_checkers = timeout(GIVE_UP.saturating_sub(now()), Box::pin(play(seed, history))).await;
+}
+
+async fn play(seed: u64, history: SharedHistory) {
+    let mut rng = SmallRng::seed_from_u64(seed ^ 0x4A75);
+    let revisions_kept = rng.random_range(1..=2);
+    let mut client = || Client::new(history.clone(), SmallRng::seed_from_u64(rng.random()));
+    if !prepare(client(), revisions_kept).await {
+        history.borrow_mut().nats.is_played = false;
+        return;
+    }
+    history.borrow_mut().tell(now(), "the streams, consumers and bucket of NATS exist");
+
+    let mut endless = vec![notices::run(client(), client()).boxed_local()];
+    endless.extend([client(), client(), client()].map(|writer| bucket::run(writer).boxed_local()));
+    for consumer in CONSUMERS {
+        endless.extend([client(), client()].map(|worker| streams::work(worker, consumer).boxed_local()));
+    }
+    let finishing = async {
+        join_all([ARCHIVE, ARCHIVE, CHORES, CHORES].map(|stream| streams::publish(client(), stream))).await;
+        drain(client()).await;
+    };
+    tokio::select! {
+        biased;
+        () = finishing => history.borrow_mut().tell(now(), "every consumer of NATS has finished"),
+        _ = join_all(endless) => {}
+    }
+}
+
+/// Returns false if the upgrade is never finalized, as when a node is lost before it.
+async fn prepare(mut client: Client, revisions_kept: u32) -> bool {
+    let stream = |name: &str, retention: &str| {
+        let window = DUPLICATE_WINDOW.as_nanos();
+        let config = json!({"subjects": [format!("{name}.*")], "retention": retention, "duplicate_window": window});
+        (format!("STREAM.CREATE.{name}"), config)
+    };
+    let mut requests = vec![stream(CHORES, "workqueue"), bucket::creation(revisions_kept), stream(ARCHIVE, "limits")];
+    requests.extend(CONSUMERS.map(creation));
+
+    for (request, body) in requests {
+        while let Err(error) = client.call(&format!("$JS.API.{request}"), "", &body.to_string()).await {
+            if now() >= UNTIL && error.contains("finalize") {
+                return false;
+            }
+            client.pause(100..300).await;
+        }
+    }
+
+    // Small segments let the logs be purged, so that replicas need checkpoints.
+    for topic in [CHORES, bucket::STREAM] {
+        admin::configure_topic(NODES, topic, &[("segment.bytes", "4096".to_owned())]).await;
+    }
+    true
+}
+
+fn creation(Consumer { stream, name, key }: Consumer) -> (String, Value) {
+    let filter = key.map(|key| format!("{stream}.{key}")).unwrap_or_default();
+    let config = json!({
+        "durable_name": name, "filter_subject": filter, "ack_policy": "explicit", "ack_wait": ACK_WAIT.as_nanos(),
+    });
+    (format!("CONSUMER.CREATE.{stream}.{name}"), json!({"config": config}))
+}
+
+/// Reads the streams until nothing is left to do.
+async fn drain(mut client: Client) {
+    loop {
+        client.pause(500..700).await;
+        for stream in STREAMS {
+            if let Ok(remaining) = streams::read(&mut client, stream).await {
+                client.history.borrow_mut().nats.remaining.insert(stream, remaining);
+            }
+        }
+        if nats_flows::check(&client.history.borrow()).is_empty() {
+            return;
+        }
+    }
+}
