@@ -171,7 +171,7 @@ fn the_answers_and_deliveries_of_the_node_are_neither_stored_nor_taken_for_reque
     assert_eq!(ann.receive().unwrap_err(), "Permissions Violation for Publish to \"vault.1\"");
     assert_eq!(stored(&mut bob, "VAULT"), 0);
 
-    for subject in [">", "*.*", "_INBOX.>", "$JS.API.STREAM.*.*", "$JS.ACK.>"] {
+    for subject in [">", "*.*", "_INBOX.>", "$SYS.>", "$JS.API.STREAM.*.*", "$JS.ACK.>"] {
         let config = json!({"name": "ALL", "subjects": [subject]}).to_string();
         let answer = bob.request(Message::new("$JS.API.STREAM.CREATE.ALL", &config)).unwrap();
         assert_has(&answer.body, "overlaps");
@@ -202,14 +202,25 @@ fn no_client_can_name_the_requester() {
 }
 
 #[test]
+fn the_subscriptions_of_one_connection_leave_room_for_those_of_others() {
+    let (site, mut bob) = closed(1);
+    let longest = ["w".repeat(60).as_str(); 64].join(".");
+    let mut ann = enter(site.node(), "ann").unwrap();
+    (0..1_000).for_each(|_| ann.subscribe(&longest));
+    assert_eq!(ann.flush().unwrap_err(), "Maximum Subscriptions Exceeded");
+
+    bob.subscribe(&longest);
+    bob.flush().unwrap();
+}
+
+#[test]
 fn a_member_at_another_node_who_may_not_read_a_subject_takes_none_of_its_messages_from_the_group() {
     const MESSAGES: usize = 40;
     let (site, mut bob) = closed(2);
     site.as_owner(r"user grant ann --exchange amq.nats --write .* --read ^(?!b\.)");
     let mut ann = enter(&site.servers.nodes[1], "ann").unwrap();
     ann.subscribe("*.1 crew");
-    // Whether the node refuses the pattern or sifts its messages is open.
-    drop(ann.flush());
+    assert_has(&ann.flush().unwrap_err(), "Permissions Violation for Subscription");
     ann.subscribe("a.probe");
     until("node 1 knows the subscriptions at node 2", || {
         bob.publish(&Message::new("a.probe", "x"));
