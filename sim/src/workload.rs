@@ -96,14 +96,7 @@ pub async fn run(seed: u64, nodes: u32, history: SharedHistory) -> turmoil::Resu
     if library::is_enabled(seed) {
         tasks.spawn_local(library::run(seed, history.clone()));
     }
-    for number in 0..PRODUCERS {
-        let history = history.clone();
-        tasks
-            .spawn_local(async move { produce::Producer::start(number, nodes, history).await.run(WORKLOAD_END).await });
-    }
-    for number in LOOSE {
-        tasks.spawn_local(loose::Producer::new(number, nodes, history.clone()).run(WORKLOAD_END));
-    }
+    spawn_producers(nodes, &history, &mut tasks);
     let shared = admin::Shared::default();
     for number in 0..ADMINS {
         let rng = SmallRng::seed_from_u64(rng.random());
@@ -143,6 +136,17 @@ pub async fn run(seed: u64, nodes: u32, history: SharedHistory) -> turmoil::Resu
     }
     read_everything(seed, nodes, history).await;
     Ok(())
+}
+
+fn spawn_producers(nodes: u32, history: &SharedHistory, tasks: &mut tokio::task::JoinSet<()>) {
+    for number in 0..PRODUCERS {
+        let history = history.clone();
+        tasks
+            .spawn_local(async move { produce::Producer::start(number, nodes, history).await.run(WORKLOAD_END).await });
+    }
+    for number in LOOSE {
+        tasks.spawn_local(loose::Producer::new(number, nodes, history.clone()).run(WORKLOAD_END));
+    }
 }
 
 async fn create_topics(nodes: u32, with_groups: bool) {
