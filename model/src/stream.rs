@@ -15,6 +15,7 @@ mod index;
 mod keeping;
 mod key;
 mod leases;
+mod leasing;
 mod owners;
 mod rows;
 mod rules;

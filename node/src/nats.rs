@@ -1,9 +1,9 @@
-//! The NATS listener: translates the client protocol and JetStream's requests into calls on [`Rooms`]. Owns connections,
-//! one task each. Keeps no message, consumer or pending delivery itself, never names another door, never reaches below
-//! its rooms.
+//! The NATS listener: translates the client protocol and JetStream's requests into calls on [`Rooms`]. Owns
+//! connections, one task each. Keeps no message, consumer or pending delivery itself, never names another door, never
+//! reaches below its rooms.
 use std::ops::Deref;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 
 use tokio::sync::{Semaphore, watch};
 
@@ -30,6 +30,7 @@ mod outbox;
 mod publish;
 mod pull;
 mod push;
+mod receipt;
 mod stream;
 mod subscriber;
 
@@ -55,6 +56,8 @@ pub async fn serve(rooms: Rooms, config: config::Nats, budget: Budget, listener:
         budget,
         behind: Arc::default(),
         pulls: Semaphore::new(PULLS_MAX),
+        answered: AtomicU64::new(0),
+        failed: AtomicU64::new(0),
     });
 
     let connection = |stream| connection::serve(stream, shared.clone(), stop.clone(), true);
@@ -75,6 +78,9 @@ struct Shared {
     /// The number of clients that have left much unread.
     behind: Arc<AtomicUsize>,
     pulls: Semaphore,
+    /// The requests of JetStream that this node has answered, and those of them with an error.
+    answered: AtomicU64,
+    failed: AtomicU64,
 }
 
 impl Deref for Shared {

@@ -25,9 +25,9 @@ use crate::queues::Queues;
 pub use crate::peer::subjects::Source;
 pub use route::Heard;
 pub use search::{Found, Purge};
-pub use session::{Inbox, Published, Refused, Session, Subscription, is_requester};
+pub use session::{Inbox, Listening, Published, Refused, Session, Subscription, is_requester};
 pub use store::{Stored, Storing};
-pub use streams::{Listening, StreamFailure};
+pub use streams::StreamFailure;
 pub use table::Receiver;
 
 /// Searches through whole streams at a time, since each may hold many subjects in memory.

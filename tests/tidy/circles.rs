@@ -59,6 +59,7 @@ const EXCEPTIONS: &[Exception] = &[
             "model/src/controller/topology/queues.rs",
             "model/src/controller/topology/stream_arguments.rs",
             "model/src/controller/topology/streams.rs",
+            "model/src/controller/topology/subjects.rs",
             "model/src/controller/topology/vhosts.rs",
         ],
         reason: "the image holds the types of each subject, and each subject's commands change the whole image",

@@ -33,24 +33,8 @@ pub struct Options {
     /// Data folder
     #[arg(long)]
     data: Option<String>,
-    /// Kafka listener
-    #[arg(long, value_name = "ADDR")]
-    kafka: Option<String>,
-    /// Listener for the other nodes
-    #[arg(long, value_name = "ADDR")]
-    peer: Option<String>,
-    /// HTTP listener
-    #[arg(long, value_name = "ADDR")]
-    admin: Option<String>,
-    /// AMQP listener; an empty value disables it
-    #[arg(long, value_name = "ADDR")]
-    amqp: Option<String>,
-    /// Redis listener; there is none unless it is set
-    #[arg(long, value_name = "ADDR")]
-    redis: Option<String>,
-    /// NATS listener; there is none unless it is set
-    #[arg(long, value_name = "ADDR")]
-    nats: Option<String>,
+    #[command(flatten)]
+    listeners: Listeners,
     /// Peer addresses for finding the cluster, comma-separated
     #[arg(long)]
     seeds: Option<String>,
@@ -74,6 +58,28 @@ pub struct Options {
     parent_pipe: bool,
 }
 
+#[derive(Debug, Default, Args)]
+struct Listeners {
+    /// Kafka listener
+    #[arg(long, value_name = "ADDR")]
+    kafka: Option<String>,
+    /// Listener for the other nodes
+    #[arg(long, value_name = "ADDR")]
+    peer: Option<String>,
+    /// HTTP listener
+    #[arg(long, value_name = "ADDR")]
+    admin: Option<String>,
+    /// AMQP listener; an empty value disables it
+    #[arg(long, value_name = "ADDR")]
+    amqp: Option<String>,
+    /// Redis listener; there is none unless it is set
+    #[arg(long, value_name = "ADDR")]
+    redis: Option<String>,
+    /// NATS listener; there is none unless it is set
+    #[arg(long, value_name = "ADDR")]
+    nats: Option<String>,
+}
+
 impl Options {
     fn sources(&self) -> anyhow::Result<Sources> {
         let file = self.config.as_deref().map(check::read).transpose()?;
@@ -81,12 +87,12 @@ impl Options {
         let flags = [
             ("--node-id", "node_id", &self.node_id),
             ("--data", "data", &self.data),
-            ("--kafka", "listeners.kafka", &self.kafka),
-            ("--peer", "listeners.peer", &self.peer),
-            ("--admin", "listeners.admin", &self.admin),
-            ("--amqp", "listeners.amqp", &self.amqp),
-            ("--redis", "listeners.redis", &self.redis),
-            ("--nats", "listeners.nats", &self.nats),
+            ("--kafka", "listeners.kafka", &self.listeners.kafka),
+            ("--peer", "listeners.peer", &self.listeners.peer),
+            ("--admin", "listeners.admin", &self.listeners.admin),
+            ("--amqp", "listeners.amqp", &self.listeners.amqp),
+            ("--redis", "listeners.redis", &self.listeners.redis),
+            ("--nats", "listeners.nats", &self.listeners.nats),
             ("--seeds", "seeds", &self.seeds),
             ("--bootstrap-expect", "bootstrap_expect", &self.bootstrap_expect),
             ("--log-format", "log.format", &self.log_format),

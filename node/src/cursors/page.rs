@@ -50,7 +50,7 @@ pub(super) struct Fetched {
 }
 
 impl Entry {
-    /// The record's key or else its routing key, if that can be a subject. Otherwise the name of its stream and `.kafka`.
+    /// The record's key or else its routing key, if that can be a subject. Otherwise its stream's name and `.kafka`.
     pub fn subject(&self, stream: &str) -> Cow<'_, str> {
         fn valid(bytes: &[u8]) -> Option<&str> {
             str::from_utf8(bytes).ok().filter(|text| text.len() <= SUBJECT_BYTES_MAX && subject::is_valid(text))

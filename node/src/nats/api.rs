@@ -3,6 +3,7 @@ mod consumers;
 mod messages;
 mod streams;
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use serde::Deserialize;
@@ -35,6 +36,8 @@ pub async fn serve(client: &Client, asked: &str, request: &[u8], inbox: Option<I
     }
 
     let Ok((kind, outcome)) = timeout(WITHIN, Box::pin(dispatch(client, asked, request))).await else { return };
+    client.shared.answered.fetch_add(1, Relaxed);
+    client.shared.failed.fetch_add(outcome.is_err().into(), Relaxed);
     let mut answer = outcome.unwrap_or_else(|failure| json!({"error": failure}));
     answer["type"] = format!("io.nats.jetstream.api.v1.{kind}_response").into();
     if let Some(inbox) = inbox {

@@ -60,7 +60,10 @@ async fn converse(logged_in: LoggedIn, shared: Arc<Shared>, stop: &Stop) -> Resu
             biased;
             why = client.access().revoked(|| may_stay(&client)) => Err(why),
             () = client.outbox.cut_off() => Ok(()),
-            () = stop.stopped() => Ok(()),
+            () = stop.stopped() => {
+                tell(&client, &greeting.line(&client.shared, true));
+                Ok(())
+            }
             () = inform(&client, greeting, told, answered) => Ok(()),
             ended = input.read_all(&mut reader) => {
                 has_left = true;
@@ -123,8 +126,8 @@ async fn inform(client: &Client, greeting: Greeting, mut told: String, answered:
     loop {
         let now = situation.borrow_and_update().clone();
         let line = greeting.line(&client.shared, true);
-        if client.options.protocol >= 1 && line != told {
-            client.outbox.put_line(&line);
+        if line != told {
+            tell(client, &line);
             told = line;
         }
 
@@ -133,6 +136,13 @@ async fn inform(client: &Client, greeting: Greeting, mut told: String, answered:
         }
         was_leaving = now.is_leaving;
         let _the_client_has_the_sender = situation.changed().await;
+    }
+}
+
+/// Sends a further line INFO, if the client takes one.
+fn tell(client: &Client, line: &str) {
+    if client.options.protocol >= 1 {
+        client.outbox.put_line(line);
     }
 }
 

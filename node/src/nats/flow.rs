@@ -13,7 +13,7 @@ use wire::nats::{Headers, Message};
 use super::client::Client;
 use super::consumer::{AckPolicy, Consumer};
 use super::subscriber::Subscriber;
-use super::{acks, info, json};
+use super::{info, json, receipt};
 use crate::access::{Permit, Read, Write};
 use crate::base::message::{REDIS_VALUE, RESERVED};
 use crate::cursors::{Delivery, Entry, Fit, NamedCursor, Seen, StreamError, Take};
@@ -96,6 +96,7 @@ impl Flow<'_> {
         tokio::select! {
             biased;
             () = self.unwanted() => Ok(()),
+            forbidden = self.client.access().revoked(|| self.permit().map(drop)) => Err(forbidden),
             news = self.client.wait_unread(&permit, seen) => news,
         }
     }
@@ -192,7 +193,7 @@ impl Flow<'_> {
         };
         let message = Message {
             subject: &entry.subject(self.cursor.stream.name()),
-            reply: &acks::subject(&self.cursor, entry, delivery, unread),
+            reply: &receipt::subject(&self.cursor, entry, delivery, unread),
             headers: &headers.build(),
             payload,
         };

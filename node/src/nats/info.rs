@@ -42,6 +42,10 @@ pub async fn follow(shared: &Shared) {
     }
 }
 
+pub fn has_logins(shared: &Shared) -> bool {
+    shared.rooms.cluster.access().switches().requires_login() || !shared.image().security().users.is_empty()
+}
+
 pub fn node_name(node: NodeId) -> String {
     format!("flotilla-{node}")
 }
@@ -76,10 +80,10 @@ impl Greeting {
         });
         // Some clients look only whether a field is there, and send their password only if it is.
         let flags = [
-            ("auth_required", switches.requires_login() || !shared.image().security().users.is_empty()),
+            ("auth_required", has_logins(shared)),
             ("tls_required", switches.tls_required),
             ("tls_available", !switches.tls_required && cluster.access().has_certificate()),
-            ("ldm", is_leaving),
+            ("ldm", is_leaving || cluster.is_stopping()),
         ];
         flags.into_iter().filter(|(_, is_set)| *is_set).for_each(|(name, _)| info[name] = true.into());
         if is_admitted && shared.image().nodes.len() > 1 {

@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 use wire::nats::{self, LINE_BYTES_MAX, Next, Operation};
 
-use super::info::Greeting;
+use super::info::{Greeting, has_logins};
 use super::{LISTENER, Shared, json};
 use crate::access::{Caller, Known, Refusal};
 use crate::seams::Stream;
@@ -140,7 +140,8 @@ async fn admit(shared: &Shared, caller: Caller, options: &Options) -> Result<Ses
 
     let named = options.user.rsplit_once(':').filter(|_| access.principal(&options.user).is_none());
     let (vhost, user) = named.unwrap_or((DEFAULT_VHOST, &options.user));
-    let principal = match user {
+    // A cluster without logins ignores a name and a password, as nats-server does.
+    let principal = match if has_logins(shared) { user } else { "" } {
         "" => Ok(access.certified(&caller).await.unwrap_or_else(|| caller.principal.clone())),
         user => access.log_in(&caller, user.as_bytes(), options.pass.as_bytes(), Known::Users).await,
     };

@@ -65,7 +65,7 @@ impl Request {
             return Err(Failure::bad_request("priority groups are not supported"));
         }
         let request: Self = serde_json::from_value(fields.into()).map_err(Failure::bad_request)?;
-        if request.expires > 0 && request.idle_heartbeat > request.expires / 2 {
+        if request.idle_heartbeat > request.expires.max(0) / 2 {
             return Err(Failure::bad_request("heartbeat value too large"));
         }
         Ok(request)

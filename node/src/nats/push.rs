@@ -15,7 +15,7 @@ use crate::access::Describe;
 use crate::cursors::{NotPulled, StreamError};
 use crate::subjects::Source;
 
-/// The most messages of one take. A member of a group takes few, so that the others get their share.
+/// The most messages of one take. A member of a group takes few, and at first one, so that the others get their share.
 const TAKEN_MAX: usize = 4_096;
 const TAKEN_BY_MEMBER_MAX: usize = 64;
 /// With flow control the client is asked after so many bytes, and must have answered after as many more.
@@ -78,7 +78,8 @@ async fn deliver(
     consumer: &Consumer,
     subscriber: &Subscriber,
 ) -> std::result::Result<(), StreamError> {
-    let count = if subscriber.group.is_some() { TAKEN_BY_MEMBER_MAX } else { TAKEN_MAX };
+    let (mut count, count_max) =
+        if subscriber.group.is_some() { (1, TAKEN_BY_MEMBER_MAX) } else { (TAKEN_MAX, TAKEN_MAX) };
     let request = format!("$JS.FC.{}.{}.{}", flow.cursor.stream.name(), flow.cursor.name, subscriber.sid);
     let mut unasked_bytes = 0;
     let mut has_asked = false;
@@ -88,6 +89,7 @@ async fn deliver(
             round => round?,
         };
 
+        count = (count + round.messages).min(count_max);
         unasked_bytes += round.bytes;
         if consumer.config.push.flow_control && unasked_bytes >= WINDOW_BYTES {
             if std::mem::replace(&mut has_asked, true) {

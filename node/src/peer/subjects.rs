@@ -41,7 +41,7 @@ pub struct Batch {
     /// How often the sender has each interest; 0 for one that has ended.
     pub counts: Vec<(Interest, u32)>,
     /// For each message the lengths of its virtual host, the subject that it is sent to, the groups in which it needs a
-    /// member of the receiver with blanks between them, its own subject, its reply subject, its headers and its payload.
+    /// member of the receiver with blanks between them, its own subject, its reply subject, its headers and payload.
     pub messages: Vec<[u32; 7]>,
 }
 

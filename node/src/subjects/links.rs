@@ -1,4 +1,4 @@
-//! Tells each node that serves subjects this node's interests, and sends it its messages. Bounded by `WAITING_BYTES_MAX`.
+//! Tells each node that serves subjects this node's interests, and its messages. Bounded by `WAITING_BYTES_MAX`.
 //! Invariants: a link has one batch in flight, and a batch has interests before messages, so a reply finds the inbox
 //! of its request; after any doubt the other node gets all interests again, and no message twice.
 use std::collections::BTreeSet;

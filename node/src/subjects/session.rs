@@ -10,7 +10,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use model::controller::Image;
 use model::controller::security::{Authorization, Operation, Resource, Right};
-use model::controller::topology::{Queue, SUBJECTS_EXCHANGE};
+use model::controller::topology::{Queue, SUBJECTS_EXCHANGE, SubjectStream};
 use model::exchange::{ArgValue, Headers, Routed};
 use model::subject;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -19,7 +19,7 @@ use wire::nats::{self, Message};
 
 use super::route::{Envelope, Way};
 use super::table::Local;
-use super::{Heard, Listening, Receiver, Subjects};
+use super::{Heard, Receiver, Subjects};
 use crate::access::{Access, Action, Caller, Forbidden, Guarded, Permit, Read, Write, on_topic_of};
 use crate::base::message::Content;
 use crate::cursors::{self, PublishOptions, Stream};
@@ -74,6 +74,13 @@ pub struct Subscription {
 
 /// The queues that a message is put into.
 struct Receivers<'a>(&'a [Arc<Queue>]);
+
+/// A stream that listens to subjects, with its rules as this node's image has them.
+#[derive(Clone, Debug)]
+pub struct Listening {
+    pub stream: Stream,
+    pub rules: Arc<SubjectStream>,
+}
 
 /// Where a published message has gone, and where it has yet to go.
 #[derive(Default)]

@@ -9,7 +9,7 @@ use model::named::Named;
 use model::subject;
 use tokio::time::sleep;
 
-use super::Session;
+use super::{Listening, Session};
 use crate::access::{Action, Delete, Describe, Forbidden, Permit, Read};
 use crate::cluster::random_topic_id;
 use crate::cursors::{NamedCursor, Stream, StreamError};
@@ -22,13 +22,6 @@ const NOT_STORED: [&str; 5] = ["$JS.API.>", "$JS.ACK.>", "$JS.FC.>", "$SYS.>", "
 /// How often, and how many times, a change looks whether the log obeys its new rules.
 const AGAIN: Duration = Duration::from_millis(5);
 const LOOKS_MAX: usize = 1_000;
-
-/// A stream that listens to subjects, with its rules as this node's image has them.
-#[derive(Clone, Debug)]
-pub struct Listening {
-    pub stream: Stream,
-    pub rules: Arc<SubjectStream>,
-}
 
 #[derive(Debug, thiserror::Error)]
 pub enum StreamFailure {
@@ -68,7 +61,7 @@ impl Session {
 
     fn find(&self, name: &str) -> Option<Stream> {
         match self.vhost.as_str() {
-            DEFAULT_VHOST => self.stream(name).ok().flatten(),
+            DEFAULT_VHOST => self.stream(name).ok().flatten().filter(|stream| stream.queue().vhost == DEFAULT_VHOST),
             vhost => self.queue(vhost, name).map(Stream::of_queue),
         }
     }

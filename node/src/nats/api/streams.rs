@@ -1,5 +1,6 @@
 //! The requests that make, change, describe, list and delete streams.
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use futures::{StreamExt, stream};
 use model::controller::topology::SubjectStream;
@@ -67,8 +68,8 @@ pub async fn update(client: &Client, name: &str, request: &[u8]) -> Result<Value
     if config != known.config {
         client.access().authorize(&client.caller, AlterConfigs, &listening.stream)?;
         config.check_update(&known.config)?;
-        client.audit(format_args!("update of stream {name}"));
         client.put_stream(name, Some(&listening), Stream { config, ..known }.rules()?).await?;
+        client.audit(format_args!("update of stream {name}"));
     }
     describe(client, &stream).await
 }
@@ -179,6 +180,6 @@ pub async fn account(client: &Client) -> Result<Value> {
         "memory": 0, "reserved_memory": 0, "reserved_storage": 0, "streams": count, "limits": limits,
         "storage": usages.iter().flatten().map(|usage| usage.bytes).sum::<u64>(),
         "consumers": usages.iter().flatten().map(|usage| usage.view.cursors).sum::<usize>(),
-        "api": {"level": 1, "total": 0, "errors": 0},
+        "api": {"level": 1, "total": client.shared.answered.load(Relaxed), "errors": client.shared.failed.load(Relaxed)},
     }))
 }
