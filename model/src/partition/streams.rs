@@ -39,6 +39,9 @@ impl PartitionMachine {
                 0
             }
             Command::SetHead { head, checked } => self.stream.replace_head(head, checked, extent).map(|()| 0)?,
+            Command::Trim { .. } | Command::Remove(_) if self.stream.keeping().is_sealed => {
+                return Err(Refusal::Id(stream::Unmet::Sealed.into()));
+            }
             Command::Trim { .. } if !self.stream.has_head() => return Err(Refusal::NotOwnTopic),
             Command::Trim { before } if before > extent.next => return Err(ackset::Refusal::OutOfRange.into()),
             Command::Trim { before } => {

@@ -4,7 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::owners::{CONSUMER_BYTES, OWNER_BYTES, Owners};
+use super::owners::{CONSUMER_BYTES, LEASE_BYTES, OWNER_BYTES, Owners};
 use super::{
     Change, Claimed, Delivered, Extent, Id, Owner, Part, Position, Refusal, Reply, Rules, Start, Stream, Take,
 };
@@ -194,15 +194,22 @@ impl Cursor {
     }
 
     fn take(&mut self, take: Take, around: Around<'_>) -> Result<Claimed, Refusal> {
-        let Take { consumer, token, skipped, messages: planned } = take;
+        let Take { consumer, token, skipped, messages: mut planned } = take;
         let mut messages = self.owners.with_token(token);
         if !messages.is_empty() {
             return Ok(Claimed { messages, dropped: Vec::new() });
         }
         self.admit(&consumer, limits::CURSOR_BYTES_SPARE, around)?;
         let new = planned.iter().filter(|message| self.lease(message.offset).is_none()).count();
-        if new > 0 {
-            self.has_room(new * OWNER_BYTES + limits::CURSOR_BYTES_SPARE, around)?;
+        let each = OWNER_BYTES + self.leases().map_or(0, |_| LEASE_BYTES);
+        if new > 0
+            && let Err(full) = self.has_room(new * each + limits::CURSOR_BYTES_SPARE, around)
+        {
+            // The due messages need no room.
+            planned.retain(|message| self.lease(message.offset).is_some());
+            if planned.is_empty() {
+                return Err(full);
+            }
         }
 
         let now = around.at.leader_ts;

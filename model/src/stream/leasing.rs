@@ -75,6 +75,13 @@ impl Cursor {
         1
     }
 
+    /// A message that has died while its consumer worked on it is done all the same, unless its dead letter waits.
+    fn accept_dead(&mut self, offset: i64) {
+        if self.set.exception(offset).dead.is_none() && self.died.remove(offset, offset + 1) > 0 {
+            self.accepted.push(offset);
+        }
+    }
+
     /// Returns the messages that have died for their deliveries.
     pub(super) fn take_receipts(&mut self, receipts: Vec<Receipt>, around: Around<'_>) -> Result<Claimed, Refusal> {
         let now_ms = around.at.leader_ts;
@@ -85,6 +92,9 @@ impl Cursor {
             if verdict == Verdict::Accept && self.leases().is_some_and(|leases| leases.is_cumulative) {
                 let earlier: Vec<Id> = self.owners.leases.range(..offset).map(|(_, (id, _))| *id).collect();
                 earlier.into_iter().for_each(|id| _ = self.accept(id));
+            }
+            if verdict == Verdict::Accept && around.stream.keeping.until != Until::Limits {
+                self.accept_dead(offset);
             }
             let Some(((id, owner), lease)) = self.leased(offset).zip(self.lease(offset)) else { continue };
             let message = Position { offset, id };

@@ -11,7 +11,7 @@ use crate::planted::{self, Bug};
 
 /// What an owner counts, its lease, and a consumer besides its name.
 pub(super) const OWNER_BYTES: usize = 80;
-const LEASE_BYTES: usize = 64;
+pub(super) const LEASE_BYTES: usize = 64;
 pub(super) const CONSUMER_BYTES: usize = 128;
 
 /// A message that is delivered and not acknowledged. It outlives its record.

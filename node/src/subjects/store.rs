@@ -2,7 +2,7 @@
 //! Invariant: the log's apply judges what a publisher expects, so of two that expect the same, one wins.
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use model::stream::{Condition, IdRefusal, KeyEnd, Refusal, Replaces, Unmet, WantedId};
+use model::stream::{Condition, IdRefusal, Keeping, KeyEnd, Refusal, Replaces, Unmet, WantedId};
 use model::subject;
 use wire::nats::{self, Message};
 
@@ -34,6 +34,11 @@ pub struct Stored {
 }
 
 type Outcome = Result<Stored, StreamError>;
+
+/// Whether the publishes in flight may be more than the stream keeps.
+fn is_short(keeping: &Keeping) -> bool {
+    keeping.messages.is_some_and(|max| max < 65_536) || keeping.bytes.is_some_and(|max| max < 64 << 20)
+}
 
 fn unmet<T>(why: Unmet) -> Result<T, StreamError> {
     Err(Refusal::Id(IdRefusal::Unmet(why)).into())
@@ -133,8 +138,9 @@ impl Session {
     ) -> Result<BoxFuture<'static, Outcome>, StreamError> {
         let block = without_requester(message.headers);
         let headers: Vec<_> = nats::fields(&block).map(|(name, value)| (name, Some(value))).collect();
-        // A new leader cannot find a first copy that was replaced meanwhile, and would judge the resend anew.
-        let drawn = (id.is_none() && condition != Condition::default()).then(rand::random::<[u8; 16]>);
+        // A new leader cannot find a first copy that was replaced or pushed out meanwhile, and would store the resend.
+        let is_short = self.image.borrow().subject_stream(stream.queue()).is_some_and(|it| is_short(&it.keeping));
+        let drawn = (id.is_none() && (is_short || condition != Condition::default())).then(rand::random::<[u8; 16]>);
         let once = id.or(drawn.as_ref().map(|drawn| &drawn[..])).map(|id| [id]);
 
         let entry = NewEntry {

@@ -274,6 +274,46 @@ async def slow_subscriber() -> int:
     return count
 
 
+async def wider_filter() -> int:
+    """The leader sifts ahead, yet a new filter gets all that follows the last delivery."""
+    js = await jetstream(0)
+    name = await new_stream(js, "wider")
+    await js.add_consumer(name, durable_name="c", filter_subject=f"{name}.a")
+    for last in "bbab":
+        await js.publish(f"{name}.{last}", last.encode())
+    expect("by the narrow filter", (await js.consumer_info(name, "c")).num_pending, 1)
+    await js.add_consumer(name, durable_name="c", filter_subject=f"{name}.*")
+    worker = await js.pull_subscribe_bind("c", name)
+    expect("by the wide one", [(await worker.fetch(1, PATIENCE_S))[0].data for _ in "bbab"], [b"b", b"b", b"a", b"b"])
+    return 4
+
+
+async def purged_while_pending() -> int:
+    """A pending message that is gone does not count against max_ack_pending."""
+    js = await jetstream(0)
+    name = await new_stream(js, "purged")
+    for last in "abc":
+        await js.publish(f"{name}.{last}", last.encode())
+    config = ConsumerConfig(max_ack_pending=1, ack_wait=3600)
+    worker = await js.pull_subscribe(f"{name}.>", "c", name, config)
+    await (await worker.fetch(1, PATIENCE_S))[0].ack_sync()
+    expect("left pending", (await worker.fetch(1, PATIENCE_S))[0].data, b"b")
+    await js.purge_stream(name, subject=f"{name}.b")
+    expect("the next", (await worker.fetch(1, PATIENCE_S))[0].data, b"c")
+    return 3
+
+
+async def age_spares_pins() -> int:
+    js = await jetstream(0)
+    name = unique("aged")
+    await js.add_stream(name=name, subjects=[name], max_age=0.2)
+    await js.add_consumer(name, durable_name="c", metadata={"flotilla.pins": "true"})
+    await js.publish(name, b"pinned")
+    await asyncio.sleep(1)
+    expect("after its age", (await (await js.pull_subscribe_bind("c", name)).fetch(1, PATIENCE_S))[0].data, b"pinned")
+    return 1
+
+
 async def drained_node() -> int:
     """The clients of a drained node are told, and go on at another."""
     name, is_told = unique("lame"), asyncio.Event()
@@ -295,4 +335,5 @@ async def drained_node() -> int:
 
 if __name__ == "__main__":
     bad_input = (refused_fields, odd_requests, borrowed_voices, broken_frames, slow_subscriber)
-    run("nats-doors", four_protocols, bound_queue, foreign_logs, cursor, heartbeats, *bad_input, drained_node)
+    consumers = (cursor, heartbeats, wider_filter, purged_while_pending, age_spares_pins)
+    run("nats-doors", four_protocols, bound_queue, foreign_logs, *consumers, *bad_input, drained_node)

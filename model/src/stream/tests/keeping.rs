@@ -125,3 +125,15 @@ fn a_duplicate_is_told_the_offset_of_its_original_before_any_condition() {
     assert!(matches!(log.append_with(1, meta.clone()), AppendReply::Identified { is_new: true, .. }));
     assert_eq!(log.append_with(1, meta), AppendReply::Err(AppendError::Id(Unmet::Duplicate(0).into())));
 }
+
+#[test]
+fn a_sealed_stream_neither_gains_nor_loses_a_record() {
+    let mut log = Log::with(Keeping::default());
+    log.append(2);
+    log.run(Command::Keep(Named(Keeping { version: 2, is_sealed: true, ..Keeping::default() }))).unwrap();
+    assert_eq!(log.put(7), Err(Unmet::Sealed));
+    for command in [Command::Trim { before: 1 }, Command::Remove(vec![log.position(1)])] {
+        assert_eq!(log.run(command), Err(Refusal::Id(Unmet::Sealed.into())));
+    }
+    assert_eq!(log.kept(), [0, 1]);
+}

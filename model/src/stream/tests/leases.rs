@@ -90,3 +90,17 @@ fn a_record_stays_while_a_cursor_wants_it() {
     log.append(1);
     assert_eq!(log.kept(), [0; 0]);
 }
+
+#[test]
+fn a_job_that_is_acknowledged_after_its_death_leaves_the_work_queue() {
+    let mut log = Log::with(Keeping { until: Until::Accepted, ..Keeping::default() });
+    let cursor = log.open("c", leased(Some(1))).unwrap();
+    log.append(2);
+    log.take(cursor, "a", 2).unwrap();
+    log.now += 100;
+    assert_eq!([0, 1].map(|offset| log.settle(cursor, offset, 1, Verdict::Retire)), [1, 1]);
+
+    log.settle(cursor, 1, 1, Verdict::Accept);
+    assert_eq!((log.kept(), log.view(cursor).revivable), (vec![0], 1));
+    log.assert_restores();
+}

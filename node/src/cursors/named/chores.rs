@@ -188,7 +188,11 @@ impl Cursors {
             return Ok(millis(oldest_ms - kept_ms + 1));
         }
 
-        let before = self.locate(handle, Mark::TimeMs(kept_ms)).await?;
+        let needed = handle.machine(|machine| machine.needed_from())?.unwrap_or(i64::MAX);
+        let before = self.locate(handle, Mark::TimeMs(kept_ms)).await?.min(needed);
+        if before <= start {
+            return Ok(PAUSE_MAX);
+        }
         handle.turns.run(Command::Trim { before }).await?;
         Ok(Duration::ZERO)
     }

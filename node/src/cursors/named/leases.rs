@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use model::cursor::ackset::Ranges;
 use model::partition::{Extent, PartitionMachine};
-use model::stream::{Change, Command, Cursor, CursorRef, CursorView, Receipt, Reply, Verdict};
+use model::stream::{Change, Command, Cursor, CursorRef, CursorView, Id, Receipt, Refusal, Reply, Verdict};
 use tokio::time::Instant;
 
 use super::Result;
@@ -59,8 +59,14 @@ impl Handle {
 /// How long it is until a message is due; `None` without pending ones.
 pub(super) fn until_due(cursor: &Cursor, machine: &PartitionMachine, now_ms: i64) -> Option<Duration> {
     let (first_ms, _) = cursor.due_between()?;
-    let is_due = cursor.due(now_ms, machine.extent()).next().is_some();
+    let is_due = cursor.due(now_ms, machine.extent()).chain(orphans(cursor, machine)).next().is_some();
     Some(if is_due { Duration::ZERO } else { Duration::from_millis(first_ms.abs_diff(now_ms)) })
+}
+
+/// The pending offsets whose record is gone, once they keep further messages from being handed out.
+fn orphans<'a>(cursor: &'a Cursor, machine: &'a PartitionMachine) -> impl Iterator<Item = i64> + 'a {
+    let pending = cursor.owners(None, Id::ZERO).take(if cursor.credit() == 0 { PAGE_MAX } else { 0 });
+    pending.map(|(_, owner)| owner.offset).filter(|offset| !machine.stream().has(*offset, machine.extent()))
 }
 
 /// The next unread offsets of `within` that have a record, and the unread ranges that hold them.
@@ -112,6 +118,9 @@ impl Cursors {
             let upto = fetched.stopped_at.or(page_end).unwrap_or(ranges_end);
             let passing = fetched.entries.iter().filter(|entry| handle.passes(&patterns, entry));
             let skipped = without(&ranges, passing.map(|entry| entry.position.offset), upto);
+            if handle.named(which, |cursor, _| cursor.filter() != patterns)? {
+                return Err(Unserved::Again);
+            }
             if skipped != Ranges::default() {
                 handle.turns.run(Command::Change(which, Change::Skip(skipped))).await?;
             }
@@ -162,7 +171,11 @@ impl Cursors {
             return Ok((Outcome::Pulled(Packed { left: 1, ..Packed::default() }, leased), Vec::new()));
         }
 
-        let end = self.sift(handle, which, take.count.min(PAGE_MAX) as u64, Instant::now() + SIFTING).await?;
+        let end = match self.sift(handle, which, take.count.min(PAGE_MAX) as u64, Instant::now() + SIFTING).await {
+            // Only delivering the due messages again can make room.
+            Err(Unserved::Refused(Refusal::LogFull | Refusal::CursorFull)) => i64::MAX,
+            end => end?,
+        };
         let mut page = handle.turns.take(which, take, Some(fit), token).await?;
         let leased = handle.named(which, |cursor, machine| {
             let delivery = |entry: &Entry| {
@@ -180,11 +193,12 @@ impl Cursors {
     }
 }
 
-/// The verdicts for those of the first `count` due messages that have had all their deliveries.
+/// The verdicts for those of the first `count` due messages that have had all their deliveries, and for orphans.
 fn retired(cursor: &Cursor, machine: &PartitionMachine, now_ms: i64, count: usize) -> Vec<Receipt> {
     let due = cursor.due(now_ms, machine.extent()).take(count).filter_map(|offset| cursor.leased(offset));
     let spent = due.filter(|(_, owner)| cursor.is_spent(owner));
     spent
+        .chain(orphans(cursor, machine).take(count).filter_map(|offset| cursor.leased(offset)))
         .map(|(_, owner)| Receipt { offset: owner.offset, deliveries: owner.deliveries, verdict: Verdict::Retire })
         .collect()
 }

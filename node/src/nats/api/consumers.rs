@@ -70,9 +70,20 @@ pub async fn create(client: &Client, stream: &str, named: &[&str], request: &[u8
         return Err(Failure::new(400, 10148, "consumer already exists"));
     }
     config.check_update(&known.config)?;
+    let again = (config.filter() != known.config.filter()).then(|| undelivered_from(&view));
     let rules = rules(client, &cursor, &Consumer { config, ..known }, view.rules)?;
     client.replace_rules(&cursor, view.born, rules).await?;
+    if let Some(offset) = again {
+        client.seek_cursor(&cursor, Start::Offset(offset)).await?;
+    }
     describe(client, &cursor, &client.describe_cursor(&seen).await?)
+}
+
+/// Where a new filter begins, since the leader has sifted ahead by the old one. Order and redrive leave unread messages
+/// among the delivered ones.
+fn undelivered_from(view: &CursorView) -> i64 {
+    let oldest = view.oldest.filter(|_| view.rules.ordered_by.is_some() || view.progress.revived > 0);
+    view.leases.delivered.next.min(oldest.unwrap_or(i64::MAX))
 }
 
 /// A stream may bound its consumers, and a work queue gives each message to one of them.

@@ -65,7 +65,8 @@ pub async fn update(client: &Client, name: &str, request: &[u8]) -> Result<Value
     let stream = client.stream_for(Describe, name).await?;
     let listening = client.listening(&stream)?;
     let known = Stream::of(&listening.rules);
-    if config != known.config {
+    // A restore may have lifted the limit of age.
+    if config != known.config || known.rules()?.keeping.age_ms != listening.rules.keeping.age_ms {
         client.access().authorize(&client.caller, AlterConfigs, &listening.stream)?;
         config.check_update(&known.config)?;
         client.put_stream(name, Some(&listening), Stream { config, ..known }.rules()?).await?;
