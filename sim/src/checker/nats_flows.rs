@@ -1,10 +1,11 @@
 //! L11: after healing, the workers of each consumer acknowledge every confirmed message of its filter, the work queue
-//! becomes empty, a compare-and-set wins, and core messages cross from one node to another.
+//! becomes empty, a compare-and-set wins, and core messages cross from one node to another. Two nodes whose
+//! clocks differ go by the earlier one, so a message that was pending by the later one waits for the difference.
 
 use std::time::Duration;
 
 use crate::history::History;
-use crate::history::nats::{Arrival, CHORES, CONSUMERS, Consumer, STREAMS};
+use crate::history::nats::{Arrival, CHORES, CONSUMERS, Consumer, Nats, STREAMS};
 use crate::plan::{GRACE, HEAL};
 
 pub fn check(history: &History) -> Vec<String> {
@@ -16,18 +17,7 @@ pub fn check(history: &History) -> Vec<String> {
         return vec![format!("{stream} cannot be made, written or read")];
     }
 
-    let mut violations = Vec::new();
-    for Consumer { stream, name, key } in CONSUMERS {
-        let log = &nats.logs[stream];
-        let mut wanted = log.confirmed().filter(|number| key.is_none_or(|key| key == log.entries[*number].key));
-        if let Some(number) = wanted.find(|number| !log.is_done(name, *number, Duration::MAX)) {
-            violations.push(format!("{name} has not finished message {number} of {stream}: {:?}", log.entries[number]));
-        }
-    }
-    if !nats.remaining[CHORES].is_empty() {
-        violations.push(format!("the work queue keeps the messages {:?}", nats.remaining[CHORES]));
-    }
-
+    let mut violations = if history.queues.troubles.has_undecided_clocks() { Vec::new() } else { unfinished(nats) };
     if !nats.swaps.iter().any(|swap| swap.confirmed >= Some(HEAL + GRACE)) {
         violations.push("no compare-and-set wins".to_owned());
     }
@@ -41,10 +31,26 @@ pub fn check(history: &History) -> Vec<String> {
     violations
 }
 
+fn unfinished(nats: &Nats) -> Vec<String> {
+    let mut violations = Vec::new();
+    for Consumer { stream, name, key } in CONSUMERS {
+        let log = &nats.logs[stream];
+        let mut wanted = log.confirmed().filter(|number| key.is_none_or(|key| key == log.entries[*number].key));
+        if let Some(number) = wanted.find(|number| !log.is_done(name, *number, Duration::MAX)) {
+            violations.push(format!("{name} has not finished message {number} of {stream}: {:?}", log.entries[number]));
+        }
+    }
+    if !nats.remaining[CHORES].is_empty() {
+        violations.push(format!("the work queue keeps the messages {:?}", nats.remaining[CHORES]));
+    }
+    violations
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::checker::sample::nats;
+    use crate::fault::Fault;
 
     #[test]
     fn whatever_stands_still_is_seen() {
@@ -56,6 +62,12 @@ mod tests {
         history.nats.swaps[0].confirmed = Some(HEAL);
         history.nats.arrivals[0].node = 1;
         assert_eq!(check(&history).len(), 4);
+
+        history.queues.troubles.note(HEAL, &Fault::ClockJump { node: 3, by_ms: -3_600_000 });
+        assert_eq!(check(&history).len(), 4, "two nodes outvote the third");
+        history.queues.troubles.note(HEAL, &Fault::Truncate { node: 1 });
+        assert_eq!(check(&history).len(), 2, "only the messages may wait for a clock");
+
         history.nats.remaining.clear();
         assert_eq!(check(&history).len(), 1, "the publishers never end");
     }
