@@ -146,10 +146,7 @@ impl Cursors {
             return Ok(None);
         }
 
-        let mut pause = handle.expire(self.clock().wall_ms()).await?;
-        if let Some(age_ms) = keeping.age_ms {
-            pause = pause.min(self.trim_by_age(handle, age_ms).await?);
-        }
+        let mut pause = handle.expire(self.clock().wall_ms()).await?.min(self.trim_by_age(handle).await?);
 
         // One passing message tells a cursor's lag. Only a stream that waits for all cursors needs more.
         let wanted = if keeping.until == Until::Unwanted { u64::MAX } else { 0 };
@@ -178,7 +175,9 @@ impl Cursors {
     }
 
     /// Returns when the oldest record that stays will be too old.
-    async fn trim_by_age(&self, handle: &Handle, age_ms: i64) -> Result<Duration> {
+    pub(super) async fn trim_by_age(&self, handle: &Handle) -> Result<Duration> {
+        let age_ms = self.image.borrow().subject_stream(&handle.queue).and_then(|stream| stream.keeping.age_ms);
+        let Some(age_ms) = age_ms else { return Ok(PAUSE_MAX) };
         let start = handle.machine(|machine| machine.log_start())?;
         let Some(oldest_ms) = self.0.log.timestamp_at(&handle.local, start).await.map_err(|_| Unserved::Again)? else {
             return Ok(PAUSE_MAX);

@@ -130,6 +130,8 @@ impl Cursors {
     }
 
     pub(super) async fn view_here(&self, handle: &Handle, which: CursorRef) -> Result<CursorView> {
+        // A client waits for as many messages as it is told of, so none that is too old may count.
+        let _or_later = Box::pin(self.trim_by_age(handle)).await;
         // A cursor that is too full to skip must still be seen, and closed.
         let sifted = self.sift(handle, which, PAGE_MAX as u64, Instant::now() + SIFTING).await;
         let end = sifted.or_else(|error| {
