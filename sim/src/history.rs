@@ -162,10 +162,7 @@ pub struct History {
     pub loose: BTreeMap<Serial, u64>,
     /// How far records were deleted.
     pub deleted: BTreeMap<Partition, Deleted>,
-    /// The first record that any reader saw at each offset during the run.
-    pub seen: BTreeMap<Place, Serial>,
-    /// The highest end reported for each leader epoch, with the reporting node and the time.
-    pub epoch_ends: BTreeMap<(Partition, i32), (i64, u32, Duration)>,
+    pub observed: Observed,
     /// What a full read finds at the end.
     pub read: FullRead,
     /// The compacted topic.
@@ -177,6 +174,15 @@ pub struct History {
     pub logins: Logins,
     /// Broken promises noticed on the way.
     pub violations: Vec<String>,
+}
+
+/// What readers were told during the run.
+#[derive(Debug, Default)]
+pub struct Observed {
+    /// The first record that any reader saw at each offset.
+    pub seen: BTreeMap<Place, Serial>,
+    /// The highest end reported for each leader epoch, with the reporting node and the time.
+    pub epoch_ends: BTreeMap<(Partition, i32), (i64, u32, Duration)>,
 }
 
 impl History {
@@ -331,7 +337,7 @@ impl History {
     /// A reader was served `serial` at `place`.
     pub fn see(&mut self, at: Duration, place: Place, serial: Serial) {
         self.note(at, "read", place, serial);
-        let first = *self.seen.entry(place).or_insert(serial);
+        let first = *self.observed.seen.entry(place).or_insert(serial);
         if first != serial {
             self.violate(at, format!("S2 ReadStays: {first} was read at {place}, where now is {serial}"));
         }
@@ -339,7 +345,7 @@ impl History {
 
     /// Records the report of `node` that `epoch` reaches at least `end`.
     pub fn record_epoch_end(&mut self, partition: Partition, epoch: i32, end: i64, node: u32, at: Duration) {
-        let told = self.epoch_ends.entry((partition, epoch)).or_insert((end, node, at));
+        let told = self.observed.epoch_ends.entry((partition, epoch)).or_insert((end, node, at));
         if end > told.0 {
             *told = (end, node, at);
         }

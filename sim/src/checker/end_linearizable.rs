@@ -19,7 +19,7 @@ pub struct Known {
 
 impl Known {
     pub fn of(history: &History, partition: Partition, asked: Duration) -> Self {
-        let told = history.epoch_ends.range((partition, i32::MIN)..=(partition, i32::MAX)).next_back();
+        let told = history.observed.epoch_ends.range((partition, i32::MIN)..=(partition, i32::MAX)).next_back();
         let epoch = told.map(|((_, epoch), (end, ..))| (*epoch, *end));
         Self { asked, partition, acknowledged: history.acknowledged_end(partition), epoch }
     }
@@ -46,7 +46,7 @@ impl Known {
     pub fn epoch_end(&self, history: &History, who: &str, found: i32, end: i64) -> Option<String> {
         let Self { asked, partition, .. } = *self;
         let (_, told) = self.epoch.filter(|(epoch, told)| *epoch == found && end < *told)?;
-        let (_, node, at) = history.epoch_ends.get(&(partition, found))?;
+        let (_, node, at) = history.observed.epoch_ends.get(&(partition, found))?;
         let first = format!("node {node} said at {at:?} that epoch {found} of {partition} goes up to {told} at least");
         Some(format!("{first}, but {who}, asked at {asked:?}, says that it ends at {end}"))
     }
@@ -73,8 +73,8 @@ mod tests {
         let partition = sample::place(0).partition;
         let known = Known::of(&history, partition, ASKED);
         assert_eq!(known.epoch_end(&history, "node 2", 7, 0), None);
-        history.epoch_ends.insert((partition, 6), (3, 1, ASKED));
-        history.epoch_ends.insert((partition, 7), (10, 1, ASKED));
+        history.observed.epoch_ends.insert((partition, 6), (3, 1, ASKED));
+        history.observed.epoch_ends.insert((partition, 7), (10, 1, ASKED));
         let known = Known::of(&history, partition, ASKED);
         assert_eq!(known.epoch_end(&history, "node 2", 7, 10), None);
         assert_eq!(known.epoch_end(&history, "node 2", 6, 2), None, "of a leader that was deposed");

@@ -24,7 +24,7 @@ pub fn check(history: &History) -> Vec<String> {
 
 /// Every record ever read, in order, including those that retention has deleted since.
 fn all(history: &History) -> impl Iterator<Item = (Place, Serial)> {
-    let mut all = history.seen.clone();
+    let mut all = history.observed.seen.clone();
     all.extend(history.read.found.iter().copied());
     all.into_iter()
 }

@@ -9,6 +9,7 @@ use crate::history::History;
 pub fn check(history: &History) -> Vec<String> {
     let found: BTreeMap<_, _> = history.read.found.iter().copied().collect();
     let kept = history
+        .observed
         .seen
         .iter()
         .filter(|(place, _)| history.read.starts.get(&place.partition).is_none_or(|start| place.offset >= *start));
@@ -25,7 +26,7 @@ mod tests {
     #[test]
     fn a_record_that_was_read_and_is_gone_is_seen() {
         let mut history = sample::ledger();
-        history.seen.insert(sample::place(1), history.read.found[1].1);
+        history.observed.seen.insert(sample::place(1), history.read.found[1].1);
         assert!(check(&history).is_empty());
         history.read.found.remove(1);
         assert_eq!(check(&history).len(), 1);
