@@ -122,7 +122,7 @@ fn a_duplicate_is_told_the_offset_of_its_original_before_any_condition() {
     let mut log = Log::with(Keeping::default());
     let id = Some(WantedId::NextIf(Condition { next: Some(0), ..Condition::default() }));
     let meta = MessageMeta { id, once: Some(Once { until: 2_000, key: 7 }), ..MessageMeta::default() };
-    assert!(matches!(log.append_with(1, meta.clone()), AppendReply::Identified { is_new: true, .. }));
+    assert!(matches!(log.append_with(1, meta), AppendReply::Identified { is_new: true, .. }));
     assert_eq!(log.append_with(1, meta), AppendReply::Err(AppendError::Id(Unmet::Duplicate(0).into())));
 }
 
