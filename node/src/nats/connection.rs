@@ -118,10 +118,9 @@ fn may_stay(client: &Client) -> Result<(), String> {
 }
 
 /// Tells the client of changes among the nodes, from its first PONG on. Ends when the client should go to another node,
-/// because this one was drained.
+/// because this one is drained. That holds for a new connection too, since clients pick among all nodes that they know.
 async fn inform(client: &Client, greeting: Greeting, mut told: String, answered: tokio::sync::oneshot::Receiver<()>) {
     let mut situation = client.shared.situation.subscribe();
-    let mut was_leaving = situation.borrow().is_leaving;
     let _or_never = answered.await;
     loop {
         let now = situation.borrow_and_update().clone();
@@ -131,10 +130,9 @@ async fn inform(client: &Client, greeting: Greeting, mut told: String, answered:
             told = line;
         }
 
-        if now.is_leaving && !std::mem::replace(&mut was_leaving, true) && !now.serving.is_empty() {
+        if now.is_leaving && !now.serving.is_empty() {
             return sleep(Duration::from_millis(rand::random_range(0..MOVE_WITHIN_MS))).await;
         }
-        was_leaving = now.is_leaving;
         let _the_client_has_the_sender = situation.changed().await;
     }
 }

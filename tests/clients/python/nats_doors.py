@@ -315,17 +315,18 @@ async def age_spares_pins() -> int:
 
 
 async def drained_node() -> int:
-    """The clients of a drained node are told, and go on at another."""
+    """The clients of a drained node are told, and go on at another, also if they try the drained one first."""
     name, is_told = unique("lame"), asyncio.Event()
 
     async def tell() -> None:
         is_told.set()
 
-    mover = await connect(2, allow_reconnect=True, reconnect_time_wait=0.1, lame_duck_mode_cb=tell, error_cb=ignore)
+    in_order = {"allow_reconnect": True, "reconnect_time_wait": 0.1, "dont_randomize": True}
+    mover = await connect(2, lame_duck_mode_cb=tell, error_cb=ignore, **in_order)
     subscription = await listen(mover, name)
     await asyncio.to_thread(flotilla, "node", "drain", "3")
-    await until("the client has moved", lambda: mover.stats["reconnects"] > 0 and mover.is_connected)
-    expect("told, and elsewhere", (is_told.is_set(), mover.connected_url.netloc in NODES[:2]), (True, True))
+    await until("the client has moved", lambda: mover.is_connected and mover.connected_url.netloc in NODES[:2])
+    expect("told", is_told.is_set(), True)
     await flush(mover)
     await (await connect(0)).publish(name, b"moved")
     expect("the message", (await subscription.next_msg(PATIENCE_S)).data, b"moved")
