@@ -1,41 +1,67 @@
-"""Reports as the tables of docs/performance.md, each between two marks of its own."""
+"""Reports as tables: those of docs/performance.md, each between two marks of its own, and those of the terminal."""
 
-import argparse
 import os
 import re
+import statistics
 import textwrap
+from dataclasses import dataclass, field
+from pathlib import Path
 
-from systems import ROOT
+from clients import Report
+from programs import ROOT
 
-PAGE = os.path.join(ROOT, "docs", "performance.md")
+PAGE = ROOT / "docs" / "performance.md"
 # The full figures: key of the report, heading, decimal places.
 FIGURES = [("mb_per_s", "MB/s", 1), ("records_per_s", "records/s", 0), ("p50_ms", "p50 ms", 2), ("p99_ms", "p99 ms", 1),
-           ("cpu_s_per_gb", "CPU s/GB", 1), ("rss_mib_sum", "RSS MiB", 0)]
-
-Report = dict[str, float]
-# By load, then by system.
-Results = dict[str, dict[str, Report]]
+           ("cpu_us", "CPU µs/record", 2), ("cpu_s_per_gb", "CPU s/GB", 1), ("rss_mib_sum", "RSS MiB", 0)]
 
 
-def short(report):
-    p99 = report.get("p99_ms")
-    return f"{report['records_per_s']:,.0f} records/s, {report['mb_per_s']:.1f} MB/s" + (f", p99 {p99:.1f} ms" if p99 else "")
+@dataclass
+class Results:
+    """What the rounds of one table have measured."""
+
+    loads: list[str]
+    rounds: int
+    # The product and version of each system that can run, by its name.
+    versions: dict[str, str] = field(default_factory=dict)
+    # A report for each round, by load and system.
+    reports: dict[tuple[str, str], list[Report]] = field(default_factory=dict)
+    # Why a system, or a load on a system, was not measured.
+    gaps: dict[str, str] = field(default_factory=dict)
+    has_failures: bool = False
+
+    def median(self, load: str, system: str) -> Report:
+        """The median of each figure. Empty unless every round gave a report, since the note promises them all."""
+        reports = self.reports.get((load, system), [])
+        if len(reports) < self.rounds:
+            return {}
+        keys = [key for key in reports[0] if all(key in report for report in reports)]
+        return {key: statistics.median(report[key] for report in reports) for key in keys}
+
+    def medians(self) -> dict[str, dict[str, Report]]:
+        return {load: {system: self.median(load, system) for system in self.versions} for load in self.loads}
 
 
-def number(report, key, digits):
-    value = report.get(key)
-    return "" if value is None else f"{value:,.{digits}f}"
+def number(report: Report, key: str, digits: int) -> str:
+    return f"{report[key]:,.{digits}f}" if key in report else ""
 
 
-def machine(folder):
-    """CPU, cores, memory, kernel and the file system of the data."""
-    with open("/proc/cpuinfo", encoding="utf-8") as file:
-        model = re.search(r"model name\s*: (.*)", file.read())
-    memory = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES") / 2**30
-    mounts = [line.split() for line in open("/proc/mounts", encoding="utf-8")]
-    mount = max((m for m in mounts if folder.startswith(m[1])), key=lambda m: len(m[1]))
-    name = model.group(1) if model else os.uname().machine
-    return f"{os.cpu_count()} cores ({name}), {memory:.0f} GiB, Linux {os.uname().release}, {mount[2]}"
+def rounded(value: float) -> str:
+    return f"{value:.2g}" if value < 10 else f"{value:,.0f}"
+
+
+def ratio(ours: Report, theirs: Report, key: str) -> str:
+    return f"{ours[key] / theirs[key]:.2f}" if key in ours and theirs.get(key) else ""
+
+
+def cell(report: Report) -> str:
+    """Records a second; then the latencies and the CPU time of a record, if the load has them."""
+    text = number(report, "records_per_s", 0)
+    if "p50_ms" in report:
+        text += f" ({rounded(report['p50_ms'])}/{rounded(report['p99_ms'])})"
+    if "cpu_us" in report:
+        text += f", {rounded(report['cpu_us'])} µs"
+    return text
 
 
 def grid(headings: list[str], rows: list[list[str]]) -> str:
@@ -45,15 +71,8 @@ def grid(headings: list[str], rows: list[list[str]]) -> str:
 def full(results: Results) -> str:
     """Every figure, with a row for each load and system."""
     rows = [[load, system, *(number(report, key, digits) for key, _, digits in FIGURES)]
-            for load, reports in results.items() for system, report in reports.items()]
+            for load, reports in results.medians().items() for system, report in reports.items() if report]
     return grid(["load", "system", *(heading for _, heading, _ in FIGURES)], rows)
-
-
-def cell(report: Report) -> str:
-    """Records a second, and the latencies if the load has any."""
-    rate = number(report, "records_per_s", 0)
-    latencies = [f"{ms:.2g}" if ms < 10 else f"{ms:,.0f}" for key in ("p50_ms", "p99_ms") if (ms := report.get(key))]
-    return f"{rate} ({'/'.join(latencies)})" if latencies else rate
 
 
 def column(reports: list[Report]) -> list[str]:
@@ -63,34 +82,62 @@ def column(reports: list[Report]) -> list[str]:
     return [*map(cell, reports), number(reports[0], "cpu_s_per_gb", 0), span]
 
 
-def ratio(ours: Report, theirs: Report) -> str:
-    """Of the records a second."""
-    return f"{ours['records_per_s'] / theirs['records_per_s']:.2f}" if theirs["records_per_s"] else ""
-
-
-def markdown(results: Results, missing: dict[str, str], versions: dict[str, str], folder: str, options: argparse.Namespace) -> str:
+def side_by_side(results: Results) -> str:
     """The page's table, with a row for each load and a column for each system; of two systems, also their ratio."""
-    systems = list(dict.fromkeys(system for reports in results.values() for system in reports))
-    columns = [column([reports.get(system, {}) for reports in results.values()]) for system in systems]
-    labels = [*results, "*CPU s/GB, first load*", "*memory of all nodes, MiB*"]
-    headings = ["load", *systems]
-    if all(len(reports) == 2 for reports in results.values()):
+    medians = results.medians().values()
+    headings = ["load", *results.versions]
+    labels = [*results.loads, "*CPU s/GB, first load*", "*memory of all nodes, MiB*"]
+    columns = [column([reports[system] for reports in medians]) for system in results.versions]
+    if len(results.versions) == 2:
         headings.append("ratio")
-        columns.append([*(ratio(*reports.values()) for reports in results.values()), "", ""])
-    table = grid(headings, [list(row) for row in zip(labels, *columns)])
-    measured = ", ".join(f"{name} {version}" for name, version in versions.items()
-                         if version and any(system.startswith(name) for system in systems))
-    rounds = "" if options.rounds == 1 else f" (median of {options.rounds} rounds)"
-    notes = [f"Each load ran for {options.seconds} s{rounds} on {machine(folder)}, with {measured}."]
-    notes += [f"Not measured: {system}: {why}." for system, why in missing.items()]
-    return table + "".join(f"\n{textwrap.fill(note, 120, break_on_hyphens=False)}\n" for note in notes)
+        columns.append([*(ratio(*reports.values(), "records_per_s") for reports in medians), "", ""])
+    return grid(headings, [list(row) for row in zip(labels, *columns)])
 
 
-def replace(table, text):
+def against(results: Results) -> str:
+    """Two Flotilla binaries. Each ratio is the first binary's figure divided by the other's."""
+    rows = []
+    for load, reports in results.medians().items():
+        ours, other = reports.values()
+        rows.append([load])
+        for key, digits in ("records_per_s", 0), ("cpu_us", 2):
+            rows[-1] += [number(ours, key, digits), number(other, key, digits), ratio(ours, other, key)]
+    return grid(["load", "records/s", "of the other", "ratio", "CPU µs/record", "of the other", "ratio"], rows)
+
+
+def machine(folder: Path) -> str:
+    """CPU, cores, memory, kernel and the file system of the data."""
+    model = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
+    memory = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES") / 2**30
+    mounts = [line.split() for line in Path("/proc/mounts").read_text().splitlines()]
+    mount = max((mount for mount in mounts if folder.is_relative_to(mount[1])), key=lambda mount: len(mount[1]))
+    name = model.group(1) if model else os.uname().machine
+    return f"{os.cpu_count()} cores ({name}), {memory:.0f} GiB, Linux {os.uname().release}, {mount[2]}"
+
+
+def conditions(results: Results, extent: str, folder: Path, commit: str) -> str:
+    rounds = "" if results.rounds == 1 else f" (median of {results.rounds} rounds)"
+    versions = ", ".join(dict.fromkeys(results.versions.values()))
+    return paragraph(f"Each load {extent}{rounds} on {machine(folder)}, with {versions}. Flotilla is commit {commit}.")
+
+
+def gaps(results: Results) -> str:
+    return "".join(paragraph(f"Not measured: {what}: {why.rstrip('.')}.") for what, why in results.gaps.items())
+
+
+def paragraph(text: str) -> str:
+    return f"\n{textwrap.fill(text, 120, break_on_hyphens=False)}\n"
+
+
+def mark(table: str) -> str:
+    return f"<!-- bench-peers: {table} -->\n"
+
+
+def has_mark(table: str) -> bool:
+    return mark(table) in PAGE.read_text(encoding="utf-8")
+
+
+def replace(table: str, text: str) -> None:
     """Puts a table between its marks."""
-    with open(PAGE, encoding="utf-8") as file:
-        page = file.read()
-    begin, end = f"<!-- bench-peers: {table} -->\n", "<!-- end -->"
-    head, rest = page.split(begin, 1)
-    with open(PAGE, "w", encoding="utf-8") as file:
-        file.write(head + begin + text + end + rest.split(end, 1)[1])
+    head, rest = PAGE.read_text(encoding="utf-8").split(mark(table), 1)
+    PAGE.write_text(head + mark(table) + text + rest[rest.index("<!-- end -->"):], encoding="utf-8")

@@ -179,6 +179,7 @@ func report(o options, latencies []time.Duration, before, after usage) map[strin
 		"p99_ms":           quantile(0.99),
 		"max_ms":           quantile(1),
 		"cpu_s_per_gb":     (after.cpuSeconds - before.cpuSeconds) / max(bytes, 1) * 1e9,
+		"cores":            (after.cpuSeconds - before.cpuSeconds) / o.seconds.Seconds(),
 		"rss_mib_sum":      after.rssMiB,
 		"written_per_byte": (after.written - before.written) / max(bytes, 1),
 	}

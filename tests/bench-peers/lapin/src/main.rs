@@ -1,6 +1,6 @@
 //! Confirmed publishes to one queue with lapin: `publish-lapin URL WINDOW BYTES WARM_UP SECONDS`. WINDOW tasks share
 //! one channel; each publishes and waits for its confirm, which lets lapin batch their writes.
-//! Prints one JSON object with the names of `flotilla bench`.
+//! Prints `begin` and `end` around the measured time, then one JSON object with the names of `flotilla bench`.
 
 #![forbid(unsafe_code)]
 
@@ -34,6 +34,11 @@ async fn main() -> Result<(), Failure> {
     for _ in 0..window.parse()? {
         publishers.spawn(publish(channel.clone(), queue.clone(), body.clone(), begin..begin + seconds));
     }
+    tokio::time::sleep_until(begin.into()).await;
+    println!("begin");
+    tokio::time::sleep_until((begin + seconds).into()).await;
+    println!("end");
+
     let mut latencies = Vec::new();
     while let Some(publisher) = publishers.join_next().await {
         latencies.extend(publisher??);

@@ -1,0 +1,155 @@
+"""What is measured: for each table its systems, its warm-up and its loads."""
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from functools import partial
+
+import clients
+from clients import Cluster, Report
+from systems import Flotilla, Kafka, Nats, Rabbit, System, Valkey
+
+# Runs against a cluster for some seconds.
+Load = Callable[[Cluster, int], Report]
+
+
+@dataclass(frozen=True)
+class Table:
+    # Flotilla is the first.
+    systems: list[System]
+    warm_up: list[Load]
+    loads: dict[str, Load]
+    # The loads that need one protocol, in a table whose systems speak several.
+    protocols: dict[str, str] = field(default_factory=dict)
+    # What each load did in a run of some seconds, for the note under the table.
+    extent: Callable[[int], str] = "ran for {} s".format
+
+
+def bench(arguments: str) -> Load:
+    return partial(clients.bench, arguments=arguments)
+
+
+class Paced:
+    """A load at full speed, and the same at half of the rate of its first run, which is Flotilla's."""
+
+    def __init__(self, arguments: str) -> None:
+        self.arguments = arguments
+        self.half_rate = 0
+
+    def full(self, cluster: Cluster, seconds: int) -> Report:
+        report = clients.bench(cluster, seconds, self.arguments)
+        self.half_rate = self.half_rate or int(report["records_per_s"] / 2)
+        return report
+
+    def half(self, cluster: Cluster, seconds: int) -> Report:
+        if not self.half_rate:
+            self.full(cluster, seconds)
+        return clients.bench(cluster, seconds, f"{self.arguments} --rate {self.half_rate} --warm-up 2")
+
+
+# Most loads have many clients with few requests each: a Kafka broker handles one request of a connection at a time.
+BATCHES = "produce --clients 32 --in-flight 3"
+UNBATCHED = "produce --batch 0B"
+# As a publisher to one queue or stream does it.
+ONE_STREAM = f"{UNBATCHED} --clients 1 --partitions 1"
+DRAIN = "consume --clients 32 --in-flight 3"
+END_TO_END = "e2e --clients 32 --rate 1000 --consumers 10"
+PACED = Paced(BATCHES)
+KAFKA_LOADS = {
+    "16 KiB batches, 6 partitions, 32 clients x 3": PACED.full,
+    "the same at half of Flotilla's rate": PACED.half,
+    "256 KiB batches, 6 partitions, 8 clients x 3": bench("produce --batch 256KiB --clients 8 --in-flight 3"),
+    "16 KiB batches, 1 partition, 32 clients x 3": bench(f"{BATCHES} --partitions 1"),
+    "16 KiB batches, 100 partitions, 32 clients x 3": bench(f"{BATCHES} --partitions 100"),
+    "64 KiB records, 16 clients x 3": bench("produce --record-size 64KiB --clients 16 --in-flight 3"),
+    "100 B, unbatched, 64 clients x 4": bench(f"{UNBATCHED} --record-size 100B --clients 64 --in-flight 4"),
+    "100 B, unbatched, 4 clients x 64": bench(f"{UNBATCHED} --record-size 100B --clients 4 --in-flight 64"),
+    "100 B, unbatched, 1 partition, 1 client x 256": bench(f"{ONE_STREAM} --record-size 100B --in-flight 256"),
+    "1 KiB, unbatched, 64 clients x 3": bench(f"{UNBATCHED} --clients 64 --in-flight 3"),
+    "1 KiB, unbatched, 1 partition, 1 client x 192": bench(f"{ONE_STREAM} --in-flight 192"),
+    "1 KiB, unbatched, 1 client x 1": bench(f"{UNBATCHED} --clients 1 --in-flight 1"),
+    "drain of a backlog, 1 consumer": bench(DRAIN),
+    "send to receive, 10 consumers, 1,000 records/s": bench(END_TO_END),
+}
+
+# A JVM compiles a path after thousands of calls, so Kafka gets many small requests, produces and fetches, before the
+# warm-up of its table. The second pass lets it compile again what the first pass made it discard.
+JVM_WARM_UP = 2 * [
+    bench(f"{UNBATCHED} --clients 64 --in-flight 3"),
+    bench(f"{ONE_STREAM} --in-flight 192"),
+    bench(END_TO_END),
+    bench(f"{DRAIN} --partitions 100 --consumers 4"),
+]
+
+QUEUE_LOADS = {
+    "one queue, window 1": partial(clients.confirmed, window=1, queues=1),
+    "one queue, window 192": partial(clients.confirmed, window=192, queues=1),
+    "6 queues, window 192": partial(clients.confirmed, window=192, queues=6),
+    "6 queues, window 3,000": partial(clients.confirmed, window=3000, queues=6),
+    "100 queues, window 200": partial(clients.confirmed, window=200, queues=100),
+}
+BY_LAPIN = "one queue, window 192, by lapin"
+
+# PerfTest leaves its queues behind, so the load with the most queues is the last.
+WORK_LOADS = {
+    "one queue, window 1": partial(clients.perf_test, window=1, queues=1),
+    "one queue, window 192": partial(clients.perf_test, window=192, queues=1),
+    "6 queues, window 192": partial(clients.perf_test, window=192, queues=6),
+    "100 queues, window 200": partial(clients.perf_test, window=200, queues=100),
+}
+
+TOOL_LOADS = {
+    "producer, 6 partitions": partial(clients.producer_test, partitions=6),
+    "consumer, 6 partitions": partial(clients.consumer_test, partitions=6),
+    "producer, 100 partitions": partial(clients.producer_test, partitions=100),
+    "consumer, 100 partitions": partial(clients.consumer_test, partitions=100),
+}
+
+STREAM_LOADS = {
+    "XADD, pipelines of 100": partial(clients.stream, command="xadd", batch=100),
+    "XADD, pipelines of 1,000": partial(clients.stream, command="xadd", batch=1000),
+    "XADD, one at a time": partial(clients.stream, command="xadd", batch=1),
+    "XREADGROUP and XACK, 100 at a time": partial(clients.stream, command="xreadgroup", batch=100),
+}
+
+NATS_LOADS = {f"JetStream, {name.replace('queue', 'stream')}": load for name, load in QUEUE_LOADS.items()} | {
+    "core, one node, window 1,000": partial(clients.core, window=1000, nodes=1),
+    "core, two nodes, window 1,000": partial(clients.core, window=1000, nodes=2),
+    "core, two nodes, 100 B, window 10,000": partial(clients.core, window=10_000, nodes=2, size=100),
+    "core, two nodes, window 1": partial(clients.core, window=1, nodes=2),
+}
+
+KAFKA = Kafka("Apache Kafka, defaults")
+KAFKA_FLUSHING = Kafka("Apache Kafka, flush each batch", ("log.flush.interval.messages=1",))
+
+TABLES = {
+    "kafka": Table(
+        systems=[Flotilla("kafka"), KAFKA, KAFKA_FLUSHING],
+        warm_up=[bench(DRAIN)],
+        loads=KAFKA_LOADS),
+    "kafka-tools": Table(
+        systems=[Flotilla("kafka"), KAFKA],
+        warm_up=[TOOL_LOADS["consumer, 6 partitions"]],
+        loads=TOOL_LOADS,
+        extent=lambda seconds: f"passed {clients.RECORDS_FOR_A_SECOND * seconds:,} records"),
+    "queues": Table(
+        systems=[Flotilla("amqp"), Nats(), Rabbit()],
+        warm_up=[QUEUE_LOADS["6 queues, window 192"]],
+        loads=QUEUE_LOADS | {BY_LAPIN: partial(clients.lapin, window=192)},
+        protocols={BY_LAPIN: "amqp"}),
+    "work": Table(
+        systems=[Flotilla("amqp"), Rabbit()],
+        warm_up=[WORK_LOADS["6 queues, window 192"]],
+        loads=WORK_LOADS),
+    "streams": Table(
+        systems=[Flotilla("redis"), Valkey()],
+        warm_up=[STREAM_LOADS["XADD, pipelines of 100"]],
+        loads=STREAM_LOADS),
+    "nats": Table(
+        systems=[Flotilla("nats"), Nats()],
+        warm_up=[QUEUE_LOADS["6 queues, window 192"]],
+        loads=NATS_LOADS),
+}
+
+
+def warm_up(table: Table, system: System) -> list[Load]:
+    return JVM_WARM_UP + table.warm_up if isinstance(system, Kafka) else table.warm_up

@@ -1,0 +1,92 @@
+"""The programs of a run: where each is, how it is built or fetched, and why it cannot be had.
+
+What is built or fetched lands in ${FLOTILLA_CACHE:-~/.cache/flotilla}, beside what `deploy/bootstrap peers` installs.
+"""
+
+import functools
+import hashlib
+import os
+import shutil
+import subprocess
+from pathlib import Path
+
+HERE = Path(__file__).resolve().parent
+ROOT = HERE.parent.parent
+USER_CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
+CACHE = Path(os.environ.get("FLOTILLA_CACHE") or USER_CACHE / "flotilla")
+BUILT = CACHE / "peers"
+TARGET = os.environ.get("CARGO_TARGET_DIR", ROOT / "target")
+FLOTILLA = os.environ.get("FLOTILLA_BINARY") or f"{TARGET}/release/flotilla"
+
+
+class Missing(Exception):
+    """A program cannot be had on this machine."""
+
+
+def output(*command: str | Path, folder: Path | None = None) -> str:
+    """What a command prints."""
+    name = os.path.basename(command[0])
+    try:
+        done = subprocess.run(command, cwd=folder, capture_output=True, text=True, check=False)
+    except OSError as error:
+        raise Missing(f"{name} does not run: {error.strerror}") from error
+    if done.returncode != 0:
+        raise Missing(f"{name} failed: {(done.stderr or done.stdout).strip()[-300:]}")
+    return done.stdout.strip()
+
+
+def installed(prefix: str, program: str) -> Path:
+    path = CACHE / prefix / "bin" / program
+    if not path.exists():
+        raise Missing(f"{program} is not installed; `deploy/bootstrap peers` installs it with micromamba")
+    return path
+
+
+@functools.cache
+def go(program: str, package: str = ".") -> Path:
+    output("go", "build", "-o", BUILT / program, package, folder=HERE / "publish")
+    return BUILT / program
+
+
+@functools.cache
+def lapin() -> Path:
+    output("cargo", "build", "-q", "--release", "--locked", "--target-dir", BUILT / "lapin", folder=HERE / "lapin")
+    return BUILT / "lapin" / "release" / "publish-lapin"
+
+
+@functools.cache
+def kafka_jars() -> Path:
+    return Path(output(ROOT / "tests" / "clients" / "peer" / "lib"))
+
+
+@functools.cache
+def perf_test_jars() -> Path:
+    pom = HERE / "perf-test" / "pom.xml"
+    jars = BUILT / f"perf-test-{hashlib.sha256(pom.read_bytes()).hexdigest()[:12]}"
+    if not (jars / "complete").exists():
+        output("mvn", "-q", "-B", "-f", pom, "dependency:copy-dependencies", "-DincludeScope=runtime",
+               f"-DoutputDirectory={jars}")
+        (jars / "complete").touch()
+    return jars
+
+
+def java(jars: Path, main_class: str) -> list[str]:
+    """The command of a Java client. The locale fixes how the client prints numbers."""
+    if not shutil.which("java"):
+        raise Missing("java is not installed")
+    return ["java", "-Xmx1g", "-Duser.language=en", "-Duser.country=US", "-Dfile.encoding=UTF-8",
+            "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp", f"{jars}/*", main_class]
+
+
+def version_in_name(folder: Path, name: str) -> str:
+    """The version of the file NAME-VERSION in a folder."""
+    for path in folder.glob(f"{name}-[0-9]*"):
+        return path.stem.removeprefix(f"{name}-")
+    raise Missing(f"{name} is not installed")
+
+
+def commit() -> str:
+    try:
+        return output("git", "rev-parse", "--short", "HEAD", folder=ROOT)
+    except Missing:
+        return "unknown"
