@@ -20,6 +20,16 @@ SLACK_SECONDS = 180
 PREFETCH = 200
 # Kafka's tools take a number of records, where the other clients take a time.
 RECORDS_FOR_A_SECOND = 120_000
+# Warnings, and the line with which a consumer has joined its group.
+KAFKA_LOGGING = [
+    "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
+    "-Dorg.slf4j.simpleLogger.log.org.apache.kafka.clients.consumer.internals.ConsumerRebalanceListenerInvoker=info",
+]
+
+
+class Stalled(Failed):
+    def __init__(self) -> None:
+        super().__init__("no message arrived in the measured time")
 
 
 @dataclass(frozen=True)
@@ -54,7 +64,7 @@ def joined(values: list[str] | list[int]) -> str:
 def with_cpu(report: Report) -> Report:
     """Adds the CPU time of a message to a report that has the cores in use."""
     if not report["records_per_s"]:
-        raise Failed("no message arrived in the measured time")
+        raise Stalled
     if "cores" not in report:
         return report
     return report | {"cpu_us": report["cores"] / report["records_per_s"] * 1e6}
@@ -69,7 +79,7 @@ def json_report(lines: list[Line]) -> Report:
 def throughput(rate: float, first: Line, last: Line, messages: float) -> Report:
     """The report of a client that gives only a rate, and passed `messages` between two lines of its output."""
     if not messages:
-        raise Failed("no message arrived in the measured time")
+        raise Stalled
     cpu_us = (last.cpu_seconds - first.cpu_seconds) / messages * 1e6
     return {"records_per_s": rate, "mb_per_s": rate * MESSAGE_BYTES / 1e6, "cpu_us": cpu_us,
             "cpu_s_per_gb": cpu_us / MESSAGE_BYTES * 1e3, "rss_mib_sum": last.rss_mib}
@@ -120,7 +130,7 @@ def perf_test(cluster: Cluster, seconds: int, window: int, queues: int) -> Repor
 
     PerfTest prints a line for each interval of `seconds`. The first interval warms its JVM, and the second counts.
     """
-    command = programs.java(programs.perf_test_jars(), "com.rabbitmq.perf.PerfTest") + (
+    command = programs.java(programs.perf_test_jars(), "com.rabbitmq.perf.PerfTest", []) + (
         f"--uris {joined([url + '%2f' for url in cluster.urls[:queues]])} --disable-connection-recovery "
         f"--quorum-queue --queue-pattern work-{time.time_ns()}-%d --queue-pattern-from 1 --queue-pattern-to {queues} "
         f"--producers {queues} --confirm {window // queues} --flag persistent --size {MESSAGE_BYTES} "
@@ -140,7 +150,7 @@ def topic(cluster: Cluster, *arguments: str) -> None:
 
 
 def kafka_tool(cluster: Cluster, seconds: int, tool: str, arguments: str) -> list[Line]:
-    command = programs.java(programs.kafka_jars(), f"org.apache.kafka.tools.{tool}")
+    command = programs.java(programs.kafka_jars(), f"org.apache.kafka.tools.{tool}", KAFKA_LOGGING)
     return cluster.run([*command, "--bootstrap-server", joined(cluster.urls), *arguments.split()], 30 * seconds)
 
 
@@ -155,24 +165,17 @@ def producer_test(cluster: Cluster, seconds: int, partitions: int) -> Report:
     cluster.backlogs[partitions] = Backlog(name, records)
 
     summary = matching(lines, r"steady state records sent.* 99th")[0]
-    figures = re.search(r"([\d.]+) records/sec.* (\d+) ms 50th.* (\d+) ms 99th", summary.text)
-    rate, p50_ms, p99_ms = map(float, figures.groups())
-    first, sent = progress_at(lines, warm_up)
-    return throughput(rate, first, summary, records - sent) | {"p50_ms": p50_ms, "p99_ms": p99_ms}
+    p50_ms, p99_ms = map(float, re.search(r"(\d+) ms 50th.* (\d+) ms 99th", summary.text).groups())
 
-
-def progress_at(lines: list[Line], records: int) -> tuple[Line, int]:
-    """The producer test's first line of progress with at least `records` sent so far, and how many those are."""
-    sent = 0
-    for line in matching(lines, r"^\d+ records sent.* max latency\.$"):
-        sent += int(line.text.split()[0])
-        if sent >= records:
-            return line, sent
-    raise Failed("the producer test printed no progress after its warm-up")
+    # The summary's rate counts the time to send the buffered records of the warm-up, but not those records.
+    steady = lines[lines.index(matching(lines, "^In steady state")[0]):]
+    first, *later = matching(steady, r"^\d+ records sent.* max latency\.$", 2)
+    sent = sum(int(line.text.split()[0]) for line in later)
+    return throughput(sent / (later[-1].at - first.at), first, later[-1], sent) | {"p50_ms": p50_ms, "p99_ms": p99_ms}
 
 
 def consumer_test(cluster: Cluster, seconds: int, partitions: int) -> Report:
-    """Kafka's ConsumerPerformance reads what the producer test wrote. The rate leaves out the time to join."""
+    """Kafka's ConsumerPerformance reads what the producer test wrote. Joining the group does not count."""
     if partitions not in cluster.backlogs:
         producer_test(cluster, seconds, partitions)
     backlog = cluster.backlogs.pop(partitions)
@@ -185,4 +188,5 @@ def consumer_test(cluster: Cluster, seconds: int, partitions: int) -> Report:
     figures = dict(zip(headings.text.split(", "), values.text.split(", ")))
     if int(figures["data.consumed.in.nMsg"]) < records:
         raise Failed(f"the consumer test read {figures['data.consumed.in.nMsg']} of {records} records")
-    return throughput(float(figures["fetch.nMsg.sec"]), headings, values, records)
+    assigned = matching(lines, "Adding newly assigned partitions")[0]
+    return throughput(float(figures["fetch.nMsg.sec"]), assigned, values, records)

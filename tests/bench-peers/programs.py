@@ -70,12 +70,12 @@ def perf_test_jars() -> Path:
     return jars
 
 
-def java(jars: Path, main_class: str) -> list[str]:
+def java(jars: Path, main_class: str, options: list[str]) -> list[str]:
     """The command of a Java client. The locale fixes how the client prints numbers."""
     if not shutil.which("java"):
         raise Missing("java is not installed")
-    return ["java", "-Xmx1g", "-Duser.language=en", "-Duser.country=US", "-Dfile.encoding=UTF-8",
-            "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp", f"{jars}/*", main_class]
+    return ["java", "-Xmx1g", "-Duser.language=en", "-Duser.country=US", "-Dfile.encoding=UTF-8", *options,
+            "-cp", f"{jars}/*", main_class]
 
 
 def version_in_name(folder: Path, name: str) -> str:
