@@ -245,11 +245,15 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(())
     }
 
-    /// The commit index is only a hint, so its write is deferred. It is queued after the entries that it covers, and is
-    /// therefore never ahead of the log.
+    /// The commit index is only a hint. It is queued after the entries that it covers, and is therefore never ahead of
+    /// the log. No entry may overtake the controller's, or a node could start with logs that its image does not know.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         if let Some(id) = &committed {
-            self.writer.put_deferred(vec![self.row(RowKind::Committed, codec::encode(&Position::from(id)))]);
+            let rows = vec![self.row(RowKind::Committed, codec::encode(&Position::from(id)))];
+            match self.group {
+                GroupId::CONTROLLER => self.writer.put(rows, unwatched()),
+                _ => self.writer.put_deferred(rows),
+            }
         }
         self.set_marks(|marks| marks.committed = committed);
         Ok(())

@@ -17,6 +17,9 @@ pub const FIRST: u8 = 1;
 /// rows may be larger.
 pub const LIMIT_MAX: usize = model::limits::ENTRY_BYTES_MAX;
 
+/// Most rows and heads of frames fit into this, and so need one allocation.
+const USUAL_BYTES: usize = 64;
+
 /// Encodes a value of a type in its first version.
 ///
 /// # Panics
@@ -30,7 +33,8 @@ pub fn encode<T: Serialize + ?Sized>(value: &T) -> Bytes {
 /// # Panics
 /// As [`encode`].
 pub fn encode_version<T: Serialize + ?Sized>(version: u8, value: &T) -> Bytes {
-    let mut out = vec![version];
+    let mut out = Vec::with_capacity(USUAL_BYTES);
+    out.push(version);
     match bincode::serde::encode_into_std_write(value, &mut out, config::standard()) {
         Ok(_) => Bytes::from(out),
         Err(error) => panic!("a type of ours cannot be encoded: {error}"),

@@ -13,19 +13,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use model::GroupId;
 use model::planted::{self, Bug};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 
+use crate::deferred::Deferred;
 use crate::engine::{Engine, Op, Table};
 use crate::tail::Tails;
 use crate::writer::LogEntry;
 use crate::{Closed, Error, Stats, keys};
-
-/// Changes queued with `defer` are written together with the next one that is submitted. Beyond these bounds they are
-/// written anyway: replaying a long log submits nothing else, and the task that would submit the next change may itself
-/// be waiting in `below`.
-const DEFERRED_MAX: usize = 1_024;
-const DEFERRED_BYTES_MAX: usize = 256 << 10;
 
 /// Called once when the submission is durable (or written, for rows that need no sync), in submission order, on the
 /// committer's thread: it must be short and must not block.
@@ -70,19 +65,11 @@ struct State {
     waiting: VecDeque<Submission>,
     /// Number of the newest submission; numbers are dense.
     newest: u64,
-    /// Number of the newest submission that is not deferred.
-    due: u64,
+    deferred: Deferred,
     waker: Option<Waker>,
     /// All writers are gone: end once `waiting` is empty.
     ending: bool,
     closed: Option<Closed>,
-}
-
-impl State {
-    /// Whether the committer has a batch to write.
-    fn is_due(&self) -> bool {
-        self.waiting.front().is_some_and(|first| first.number <= self.due || self.ending)
-    }
 }
 
 /// The part that writers and the committer share.
@@ -110,44 +97,49 @@ impl Queue {
     /// Puts a change at the end of the queue and returns its number, or gives `done` back when closed: the caller
     /// completes it outside of its own locks.
     pub(crate) fn submit(&self, change: Change, done: Done) -> Result<u64, (Done, Closed)> {
-        self.push(change, done, true)
-    }
-
-    /// Like `submit`, but the change waits for the next `submit`, for the bounds on deferred changes, or for shutdown.
-    pub(crate) fn defer(&self, change: Change, done: Done) -> Result<u64, (Done, Closed)> {
-        self.push(change, done, false)
-    }
-
-    fn push(&self, change: Change, done: Done, due: bool) -> Result<u64, (Done, Closed)> {
-        let bytes = change.bytes();
         let mut state = self.state.lock();
         if let Some(closed) = &state.closed {
             return Err((done, closed.clone()));
         }
-        state.newest += 1;
-        let number = state.newest;
-        let queued = self.queued_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
-        state.waiting.push_back(Submission { number, bytes, change, done });
-        if !due && state.waiting.len() < DEFERRED_MAX && queued < DEFERRED_BYTES_MAX {
-            return Ok(number);
+
+        let may_overtake = matches!(change, Change::Append { .. }) && state.deferred.lets_pass(change.bytes());
+        if !may_overtake {
+            self.release_deferred(&mut state);
         }
-        state.due = number;
-        let waker = state.waker.take();
-        drop(state);
-        if let Some(waker) = waker {
-            waker.wake();
-        }
+        let number = self.push(&mut state, change, done);
+        wake(state);
         Ok(number)
+    }
+
+    /// Holds rows back, as [`Deferred`] describes.
+    pub(crate) fn defer(&self, rows: impl IntoIterator<Item = (Bytes, Option<Bytes>)>) {
+        let mut state = self.state.lock();
+        if state.closed.is_none() && !state.deferred.hold(rows) {
+            self.release_deferred(&mut state);
+            wake(state);
+        }
     }
 
     pub(crate) fn end(&self) {
         let mut state = self.state.lock();
         state.ending = true;
-        let waker = state.waker.take();
-        drop(state);
-        if let Some(waker) = waker {
-            waker.wake();
+        self.release_deferred(&mut state);
+        wake(state);
+    }
+
+    fn release_deferred(&self, state: &mut State) {
+        let ops = state.deferred.take();
+        if !ops.is_empty() {
+            self.push(state, Change::Ops { ops, sync: false, reclaim: None }, Box::new(|_| {}));
         }
+    }
+
+    fn push(&self, state: &mut State, change: Change, done: Done) -> u64 {
+        let bytes = change.bytes();
+        self.queued_bytes.fetch_add(bytes, Ordering::Relaxed);
+        state.newest += 1;
+        state.waiting.push_back(Submission { number: state.newest, bytes, change, done });
+        state.newest
     }
 
     pub(crate) fn queued_bytes(&self) -> usize {
@@ -181,6 +173,7 @@ impl Queue {
         let mut state = self.state.lock();
         let closed = state.closed.get_or_insert(why).clone();
         let waiting = std::mem::take(&mut state.waiting);
+        state.deferred = Deferred::default();
         drop(state);
         self.closed.send_if_modified(|current| match current {
             Some(_) => false,
@@ -194,6 +187,15 @@ impl Queue {
             (submission.done)(Err(closed.clone()));
         }
         closed
+    }
+}
+
+/// Wakes the committer, outside the lock.
+fn wake(mut state: MutexGuard<'_, State>) {
+    let waker = state.waker.take();
+    drop(state);
+    if let Some(waker) = waker {
+        waker.wake();
     }
 }
 
@@ -227,7 +229,7 @@ impl Committer {
     /// As `next_batch`, for a driver without a runtime.
     pub fn poll_batch(&mut self, context: &mut Context<'_>) -> Poll<Option<Batch>> {
         let mut state = self.queue.state.lock();
-        if !state.is_due() {
+        if state.waiting.is_empty() {
             if state.ending || state.closed.is_some() {
                 return Poll::Ready(None);
             }

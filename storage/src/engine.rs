@@ -49,6 +49,14 @@ pub enum Op {
 }
 
 impl Op {
+    /// Sets a row of `Table::Meta`, or without a value deletes it.
+    pub(crate) fn row(key: Bytes, value: Option<Bytes>) -> Op {
+        match value {
+            Some(value) => Op::Put { table: Table::Meta, key, parts: vec![value] },
+            None => Op::Delete { table: Table::Meta, key },
+        }
+    }
+
     /// Bytes of the keys and the value.
     pub(crate) fn bytes(&self) -> usize {
         match self {

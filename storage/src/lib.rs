@@ -6,6 +6,7 @@
 
 pub mod codec;
 pub mod committer;
+mod deferred;
 pub mod engine;
 mod error;
 #[cfg(test)]

@@ -43,6 +43,12 @@ pub struct Row {
     pub value: Option<Bytes>,
 }
 
+impl Row {
+    fn key(&self) -> Bytes {
+        keys::meta(self.kind, self.group, &self.suffix)
+    }
+}
+
 /// Writes to the store. When the last clone is dropped, the committer writes what is queued and ends.
 #[derive(Clone)]
 pub struct Writer {
@@ -125,17 +131,13 @@ impl Writer {
         refuse(self.inner.queue.submit(Change::Ops { ops, sync, reclaim: None }, done).map(drop));
     }
 
-    /// Like `put`, without a `Done`. Rows that need no sync wait for the next change of any group, or for shutdown: a
-    /// write of their own would cost as much as an append.
+    /// Like `put`, without a `Done`, for rows that a replay of the log makes again. Unless one of them needs a sync, they
+    /// may wait behind later appends, until any other change or the shutdown.
     pub fn put_deferred(&self, rows: Vec<Row>) {
-        let queue = &self.inner.queue;
-        let sync = must_sync(&rows);
-        let ops = rows.into_iter().map(row_op).collect();
-        let change = Change::Ops { ops, sync, reclaim: None };
-        let unwatched = Box::new(|_| {});
-
-        let queued = if sync { queue.submit(change, unwatched) } else { queue.defer(change, unwatched) };
-        refuse(queued.map(drop));
+        if must_sync(&rows) {
+            return self.put(rows, Box::new(|_| {}));
+        }
+        self.inner.queue.defer(rows.into_iter().map(|row| (row.key(), row.value)));
     }
 
     /// Removes a group: its log and all its rows. Durable at `done`.
@@ -193,11 +195,7 @@ fn must_sync(rows: &[Row]) -> bool {
 }
 
 fn row_op(row: Row) -> Op {
-    let key = keys::meta(row.kind, row.group, &row.suffix);
-    match row.value {
-        Some(value) => Op::Put { table: Table::Meta, key, parts: vec![value] },
-        None => Op::Delete { table: Table::Meta, key },
-    }
+    Op::row(row.key(), row.value)
 }
 
 fn delete_range(table: Table, from: Bytes, to: Bytes) -> Op {

@@ -280,33 +280,60 @@ async fn rows_that_need_no_sync_survive_only_with_what_came_before() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn rows_that_nobody_waits_for_go_with_the_next_change_or_at_the_end() {
+async fn deferred_rows_let_entries_pass_and_nothing_else() {
     let disk = SimDisk::new(1);
     let (writer, reader) = start(&disk, 0);
     let applied = |value| vec![row(RowKind::Applied, "", Some(value))];
     let read = || reader.row(GROUP, RowKind::Applied).unwrap();
     let settle = || tokio::time::sleep(Duration::from_secs(1));
+
+    writer.put_deferred(applied("0"));
+    append(&writer, GROUP, entries(1..=1, 1, 50)).await.unwrap();
     writer.put_deferred(applied("1"));
     settle().await;
-    assert_eq!(read(), None);
-    append(&writer, GroupId(GROUP.0 + 1), entries(1..=1, 1, 50)).await.unwrap();
-    assert_eq!((read(), disk.unsynced()), (Some(Bytes::from("1")), 0));
+    assert_eq!((read(), disk.operations()), (None, 1));
+    put(&writer, Vec::new()).await;
+    assert_eq!((read(), disk.operations()), (Some(Bytes::from("1")), 2), "only the newest value is written");
+
+    writer.put_deferred(applied("old"));
     writer.put_deferred([applied("2"), vec![row(RowKind::Vote, "", Some("v"))]].concat());
     settle().await;
     assert_eq!((read(), disk.unsynced()), (Some(Bytes::from("2")), 0), "one of them needs a sync");
-    (0..1_024).for_each(|_| writer.put_deferred(applied("3")));
-    settle().await;
-    assert_eq!(read(), Some(Bytes::from("3")), "many rows are written without waiting");
-    let large = Row { value: Some(Bytes::from(vec![b'x'; 256 << 10])), ..applied("x").remove(0) };
-    writer.put_deferred(vec![large]);
-    writer.below(1).await;
-    assert_eq!(read().map(|value| value.len()), Some(256 << 10), "a wait for room writes the large row");
-    writer.put_deferred(applied("4"));
-    settle().await;
-    assert_ne!(read(), Some(Bytes::from("4")));
+
+    writer.put_deferred(applied("of a destroyed group"));
+    writer.destroy(GROUP, Box::new(|_| {}));
+    put(&writer, Vec::new()).await;
+    assert_eq!(read(), None);
+
+    writer.put_deferred(applied("3"));
     drop(writer);
     settle().await;
-    assert_eq!(read(), Some(Bytes::from("4")));
+    assert_eq!(read(), Some(Bytes::from("3")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn deferred_rows_are_bounded_in_number_bytes_and_age_and_by_the_entries_that_pass() {
+    let disk = SimDisk::new(1);
+    let (writer, reader) = start(&disk, 0);
+    let applied = |value| row(RowKind::Applied, "", Some(value));
+    let read = || reader.row(GROUP, RowKind::Applied).unwrap();
+
+    writer.put_deferred((0..1_024).map(|group| Row { group: GroupId(GROUP.0 + group), ..applied("1") }).collect());
+    writer.below(1).await;
+    assert_eq!(read(), Some(Bytes::from("1")));
+
+    writer.put_deferred(vec![Row { value: Some(Bytes::from(vec![b'x'; 2 << 20])), ..applied("") }]);
+    writer.below(1).await;
+    assert_eq!(read().map(|value| value.len()), Some(2 << 20));
+
+    writer.put_deferred(vec![applied("2")]);
+    append(&writer, GROUP, entries(1..=32, 1, 64 << 10)).await.unwrap();
+    assert_eq!(read(), Some(Bytes::from("2")));
+
+    writer.put_deferred(vec![applied("3")]);
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    append(&writer, GROUP, entries(33..=33, 1, 50)).await.unwrap();
+    assert_eq!(read(), Some(Bytes::from("3")));
 }
 
 #[tokio::test(start_paused = true)]

@@ -204,7 +204,7 @@ async fn a_destroyed_replica_writes_nothing_more() {
         let node = &cluster.nodes[&3];
         node.destroy(GROUP, ANY).await.unwrap();
         tokio::time::sleep(Duration::from_secs(1)).await;
-        // Deferred rows are written with the next change of any group.
+        // Deferred rows are written with the next vote of any group.
         node.open(GroupId(2000), Kind::Partition, replica(3), Some(vec![replica(3)])).await.unwrap();
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert_eq!(cluster.disks[&3].written_row(GROUP, RowKind::Applied), None, "{ms} ms after its start");

@@ -41,6 +41,8 @@ struct State {
     /// Bytes of `live`.
     used: u64,
     capacity: u64,
+    /// Counts the operations of all writes.
+    operations: u64,
     fsync: (Duration, Duration),
     read_max: Duration,
     random: u64,
@@ -78,6 +80,7 @@ impl SimDisk {
             journal: Vec::new(),
             used: 0,
             capacity: CAPACITY_BYTES,
+            operations: 0,
             fsync: (Duration::ZERO, Duration::ZERO),
             read_max: Duration::ZERO,
             random: seed,
@@ -116,6 +119,11 @@ impl SimDisk {
     /// How many batches a crash could lose now.
     pub fn unsynced(&self) -> usize {
         self.state.lock().journal.len()
+    }
+
+    /// How many entries and rows were ever written or deleted.
+    pub fn operations(&self) -> u64 {
+        self.state.lock().operations
     }
 
     /// Each fsync takes a time between the two, chosen by the seed.
@@ -469,6 +477,7 @@ impl Engine for SimEngine {
             let (added, removed) = state.live.apply(op);
             state.used = state.used + added - removed;
         }
+        state.operations += ops.len() as u64;
         state.journal.push(ops);
         drop(state);
         if sync { self.sync() } else { Ok(()) }

@@ -1,0 +1,55 @@
+//! Rows that a replay of the log can make again. They wait in memory, where a newer value replaces an older one, so a
+//! busy log writes its rows once for many entries.
+//! Invariants: all rows leave together, in one atomic change. Only log entries overtake them, so a crash leaves the
+//! rows of an earlier moment, with the entries that follow it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::Instant;
+
+use crate::engine::Op;
+
+/// Bounds the write of the rows, behind which a commit may wait.
+const ROWS_MAX: usize = 1_024;
+/// Bounds the memory of the rows, and the entries that a start after a crash applies again.
+const BYTES_MAX: usize = 2 << 20;
+/// Older rows leave with the next entry or row, so a store with few writes keeps its rows current.
+const AGE_MAX: Duration = Duration::from_millis(500);
+
+#[derive(Default)]
+pub(crate) struct Deferred {
+    /// By their keys in `Table::Meta`; `None` deletes.
+    rows: BTreeMap<Bytes, Option<Bytes>>,
+    /// Of all rows that were held, and of the entries that overtook them.
+    bytes: usize,
+    /// When the first of the rows came.
+    since: Option<Instant>,
+}
+
+impl Deferred {
+    /// Takes the rows. Returns whether they may wait.
+    pub(crate) fn hold(&mut self, rows: impl IntoIterator<Item = (Bytes, Option<Bytes>)>) -> bool {
+        self.since.get_or_insert_with(Instant::now);
+        for (key, value) in rows {
+            self.bytes += key.len() + value.as_ref().map_or(0, Bytes::len);
+            self.rows.insert(key, value);
+        }
+        self.may_wait()
+    }
+
+    /// Counts entries of this size. Returns whether they may overtake the rows.
+    pub(crate) fn lets_pass(&mut self, bytes: usize) -> bool {
+        self.bytes += bytes;
+        self.may_wait()
+    }
+
+    pub(crate) fn take(&mut self) -> Vec<Op> {
+        std::mem::take(self).rows.into_iter().map(|(key, value)| Op::row(key, value)).collect()
+    }
+
+    fn may_wait(&self) -> bool {
+        self.rows.len() < ROWS_MAX && self.bytes < BYTES_MAX && self.since.is_none_or(|since| since.elapsed() < AGE_MAX)
+    }
+}
