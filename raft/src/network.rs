@@ -32,9 +32,6 @@ use crate::{Lane, Transport, TransportError};
 /// Pause before a vote request is repeated to a node that has not opened the group yet. The founders of a group never
 /// open it at quite the same time.
 const NOT_OPEN_PAUSE: Duration = Duration::from_millis(25);
-/// How long a new commit index may wait for a request with entries. The controller's does not wait, because every node
-/// serves metadata from its own replica.
-const COMMIT_INDEX_WAIT: Duration = Duration::from_millis(10);
 /// Smaller requests bypass the catch-up window: their follower has nearly caught up.
 const WINDOWED_BYTES_MIN: usize = 16 << 10;
 
@@ -173,18 +170,17 @@ impl Peer {
     }
 }
 
-/// Holds a request without entries back for up to `wait`, and drops it if another request follows: that one carries the
-/// commit index too. openraft makes such a request after each commit, and sending it costs nearly as much as an entry.
-/// The wait delays only the followers' apply; Kafka's followers wait up to 500 ms for the high watermark.
-fn with_entries<S>(input: S, wait: Duration) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>>
+/// Drops a request without entries, unless it is the last. openraft makes one after each commit, and sending it costs
+/// nearly as much as an entry. The next entry or heartbeat carries the commit index too, and no client waits for a
+/// follower's apply.
+fn with_entries<S>(input: S) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>>
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
 {
-    futures::stream::unfold(input.fuse(), move |mut input| async move {
+    futures::stream::unfold(input.fuse(), |mut input| async move {
         let mut request = input.next().await?;
-        let until = tokio::time::Instant::now() + wait;
         while request.entries.is_empty()
-            && let Ok(Some(next)) = tokio::time::timeout_at(until, input.next()).await
+            && let Some(next) = input.next().await
         {
             request = next;
         }
@@ -227,9 +223,12 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
-        let wait = if self.group == GroupId::CONTROLLER { Duration::ZERO } else { COMMIT_INDEX_WAIT };
-        let input = with_entries(input, wait).enumerate();
-        let steps = input.flat_map(|(nth, request)| futures::stream::iter(self.steps(nth, request)));
+        // Every node serves metadata from its own replica, so the controller's followers learn of each commit at once.
+        let input = match self.group {
+            GroupId::CONTROLLER => input.left_stream(),
+            _ => with_entries(input).right_stream(),
+        };
+        let steps = input.enumerate().flat_map(|(nth, request)| futures::stream::iter(self.steps(nth, request)));
         let paced = steps.then(|request| async {
             if self.step_bytes().is_some() {
                 self.throttle.pass(wire::entry_bytes(&request)).await;
@@ -335,7 +334,7 @@ mod tests {
     use model::NodeId;
     use model::command::Payload;
     use tokio::sync::{mpsc, oneshot, watch};
-    use tokio::time::{Instant, advance};
+    use tokio::time::advance;
 
     use super::*;
     use crate::Frame;
@@ -417,31 +416,19 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_commit_index_goes_with_the_next_entries_or_a_moment_later() {
+    async fn a_commit_index_goes_with_the_next_entries_or_at_the_end() {
         let (sender, mut receiver) = mpsc::unbounded_channel();
-        let input = stream::poll_fn(move |context| receiver.poll_recv(context));
-        let mut sent = Box::pin(with_entries(input, COMMIT_INDEX_WAIT));
-        let start = Instant::now();
+        let mut sent = Box::pin(with_entries(stream::poll_fn(move |context| receiver.poll_recv(context))));
         let send = |request| sender.send(request).unwrap();
         send(request(4, true, 4));
-        assert_eq!((seen(sent.next().await), start.elapsed()), (Some((1, 4)), Duration::ZERO));
+        assert_eq!(seen(sent.next().await), Some((1, 4)));
         send(request(5, false, 5));
         assert!(sent.next().now_or_never().is_none(), "nothing to go with yet");
-        advance(COMMIT_INDEX_WAIT / 2).await;
         send(request(5, true, 5));
-        assert_eq!((seen(sent.next().await), start.elapsed()), (Some((1, 5)), COMMIT_INDEX_WAIT / 2));
+        assert_eq!(seen(sent.next().await), Some((1, 5)));
         send(request(6, false, 6));
-        assert!(sent.next().now_or_never().is_none());
-        advance(COMMIT_INDEX_WAIT / 2).await;
-        send(request(6, false, 7));
-        assert_eq!(
-            (seen(sent.next().await), start.elapsed()),
-            (Some((0, 7)), COMMIT_INDEX_WAIT * 3 / 2),
-            "not put off anew"
-        );
-        send(request(7, false, 8));
         drop(sender);
-        assert_eq!(seen(sent.next().await), Some((0, 8)), "the last is sent at once");
+        assert_eq!(seen(sent.next().await), Some((0, 6)), "a heartbeat or a probe is the last of its stream");
         assert!(sent.next().await.is_none());
     }
 
