@@ -15,6 +15,11 @@ pub(crate) const HEARTBEAT: Duration = Duration::from_millis(200);
 pub(crate) const ELECTION_MIN: Duration = Duration::from_millis(400);
 /// Longest wait before an election; openraft's leader lease is the same.
 pub(crate) const ELECTION_MAX: Duration = Duration::from_millis(600);
+/// A leader needs no ticks while every member has acknowledged a request that was sent within this time. The ticks
+/// are back before a heartbeat is due.
+pub(crate) const LEADER_REST: Duration = Duration::from_millis(100);
+/// A follower needs no ticks for this long after a request of its leader. They are back before an election is due.
+pub(crate) const FOLLOWER_REST: Duration = Duration::from_millis(300);
 /// Deadline of the requests that are sent outside openraft.
 pub(crate) const RPC_DEADLINE: Duration = Duration::from_secs(2);
 /// Deadline of an append, longer than a connection may stay silent. A follower on a live connection is only slow, and

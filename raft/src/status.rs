@@ -163,6 +163,14 @@ pub(crate) fn has_lease(raft: &Raft) -> bool {
     is_alone || acked_ago(&metrics).is_some_and(|ago| ago + PROPOSAL_WAY < ELECTION_MAX)
 }
 
+/// On a leader: whether every other member has acknowledged a request that was sent within `time`.
+pub(crate) fn is_acknowledged_within(raft: &Raft, time: Duration) -> bool {
+    let receiver = raft.metrics();
+    let metrics = receiver.borrow_watched();
+    let Some(acknowledged) = &metrics.heartbeat else { return false };
+    acknowledged.iter().all(|(member, sent)| *member == metrics.id || sent.is_some_and(|at| at.elapsed() < time))
+}
+
 fn acked_ago(metrics: &RaftMetrics) -> Option<Duration> {
     metrics.last_quorum_acked.map(|at| at.elapsed())
 }

@@ -5,11 +5,11 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use model::planted::{self, Bug};
 use model::{GroupId, NodeId};
-use openraft::raft::{AppendEntriesResponse, TransferLeaderRequest, VoteRequest};
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest};
 use tokio::task::unconstrained;
 
 use super::Groups;
-use crate::types::{Ballot, LogId, Snapshot, snapshot_meta};
+use crate::types::{Ballot, LogId, Snapshot, TypeConfig, snapshot_meta};
 use crate::wire::{Answer, Call, Candidacy, Refusal, Request};
 use crate::{Error, Frame, Group};
 
@@ -45,16 +45,7 @@ impl Groups {
         let raft = open.raft().clone();
         match request.call {
             Call::Append(head) => match head.into_raft(frame.joined()) {
-                Ok(append) => started(async move {
-                    answer(raft.append_entries(append).await.map(|response| match response {
-                        AppendEntriesResponse::Success => Answer::Appended,
-                        AppendEntriesResponse::Conflict => Answer::Conflict,
-                        AppendEntriesResponse::HigherVote(vote) => Answer::HigherVote(Ballot::from(&vote)),
-                        AppendEntriesResponse::PartialSuccess(_) => {
-                            Answer::Refused(Refusal::Malformed("partly appended".to_owned()))
-                        }
-                    }))
-                }),
+                Ok(request) => started(append(open, request)),
                 Err(error) => bad(error.to_string()),
             },
             Call::Vote(Candidacy { candidate: vote, last, .. }) if planted::is(Bug::VotesUnkept) => {
@@ -98,6 +89,18 @@ impl Groups {
         let Some(leader) = status.leader.filter(|leader| view.is_patient && *leader != candidate) else { return false };
         status.is_leader || (view.boot(leader, true).is_some() && view.leads(leader, group.id()) == Some(status.term))
     }
+}
+
+async fn append(group: Group, request: AppendEntriesRequest<TypeConfig>) -> Result<Frame, Error> {
+    answer(group.raft().append_entries(request).await.map(|response| match response {
+        AppendEntriesResponse::Success => {
+            group.sleep_state().note_followed();
+            Answer::Appended
+        }
+        AppendEntriesResponse::Conflict => Answer::Conflict,
+        AppendEntriesResponse::HigherVote(vote) => Answer::HigherVote(Ballot::from(&vote)),
+        AppendEntriesResponse::PartialSuccess(_) => Answer::Refused(Refusal::Malformed("partly appended".to_owned())),
+    }))
 }
 
 fn refuse(refusal: Refusal) -> BoxFuture<'static, Result<Frame, Error>> {

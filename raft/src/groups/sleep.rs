@@ -1,4 +1,4 @@
-//! Puts the idle partitions of a node to sleep and wakes them.
+//! Puts the idle partitions of a node to sleep and wakes them, and lets the ticks of busy ones rest.
 //! A sleeping replica wakes on an entry, a request of an awake leader, or a vote request after its leader is gone.
 //! Invariant: a sleeping replica that refuses a vote wakes its leader, whose heartbeats end the campaign.
 
@@ -13,11 +13,11 @@ use parking_lot::MutexGuard;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Groups;
-use crate::settings::RPC_DEADLINE;
+use crate::settings::{FOLLOWER_REST, LEADER_REST, RPC_DEADLINE};
 use crate::sleep::rules::{self, ClusterView, Member, SleepAgreement, Watched};
 use crate::sleep::state::SleepCheck;
 use crate::wire::{Answer, Append, Call, Refusal, Request};
-use crate::{Group, Kind, Lane};
+use crate::{Group, Kind, Lane, status};
 
 /// The leader's pause between stopping its ticks and offering sleep. A heartbeat still in flight would wake a follower
 /// again.
@@ -60,7 +60,10 @@ impl Groups {
                     woken.remove(&id);
                     continue;
                 }
-                SleepCheck::Awake => self.check_awake(&group, after, &view),
+                SleepCheck::Awake => {
+                    group.sleep_state().set_resting(group.raft(), is_in_touch(&group));
+                    self.check_awake(&group, after, &view);
+                }
                 SleepCheck::WakeNow if woken.len() < WOKEN_MAX => {
                     woken.insert(id, Instant::now());
                     group.start_ticks();
@@ -226,5 +229,14 @@ impl Groups {
             *view = Arc::new(now);
         }
         (view.clone(), changed)
+    }
+}
+
+/// Whether the replica has such fresh news from its group that its 25 ticks a second would find nothing to do.
+fn is_in_touch(group: &Group) -> bool {
+    if group.mark().is_leader {
+        status::is_acknowledged_within(group.raft(), LEADER_REST)
+    } else {
+        group.sleep_state().has_followed_within(FOLLOWER_REST)
     }
 }

@@ -1,5 +1,5 @@
 //! The sleep state of one replica; `rules` decides when it changes.
-//! Invariant: the Raft ticks are switched under the lock of the state, so an awake replica always ticks.
+//! Invariant: the Raft ticks are switched under the lock of the state, so an awake replica ticks unless it rests.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -73,6 +73,10 @@ struct Inner {
     woken: Option<Instant>,
     /// The last entry that has arrived from a leader.
     seen: Option<Position>,
+    /// When this replica last accepted a request of a leader.
+    followed_at: Option<Instant>,
+    /// The replica is awake, but its ticks are off.
+    rests: bool,
     alarmed: Option<Instant>,
     /// The term in which this leader began a transfer. It stays silent afterwards, so its followers must stay awake.
     transfer_term: Option<u64>,
@@ -187,11 +191,30 @@ impl SleepState {
         }
         inner.state = State::Awake;
         inner.woken = Some(Instant::now());
+        inner.rests = false;
         raft.runtime_config().tick(true);
         drop(inner);
         self.needs_check.insert(self.group);
         self.changed.notify_one();
         true
+    }
+
+    /// Stops or starts the ticks of an awake replica.
+    pub(crate) fn set_resting(&self, raft: &Raft, rests: bool) {
+        let mut inner = self.inner.lock();
+        if matches!(inner.state, State::Awake) && inner.rests != rests {
+            inner.rests = rests;
+            raft.runtime_config().tick(!rests);
+        }
+    }
+
+    /// Records that openraft has accepted an append or a heartbeat.
+    pub(crate) fn note_followed(&self) {
+        self.inner.lock().followed_at = Some(Instant::now());
+    }
+
+    pub(crate) fn has_followed_within(&self, time: Duration) -> bool {
+        self.inner.lock().followed_at.is_some_and(|at| at.elapsed() < time)
     }
 
     /// Records an election win. openraft refuses proposals until a quorum has also answered an append.

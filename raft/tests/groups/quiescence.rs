@@ -128,3 +128,33 @@ async fn leadership_moves_out_of_sleep() {
     cluster.check_idle(3 * SECOND).await;
     assert_eq!(cluster.asleep(), [1, 2, 3]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_busy_group_whose_ticks_rest_replaces_its_leader_in_the_usual_time() {
+    let cluster = Cluster::new(3, 3, Kind::Partition).await;
+    let leader = cluster.leader().await;
+    for _ in 0..20 {
+        write(&cluster.group(leader), "busy").await.unwrap();
+        cluster.check_idle(SECOND / 20).await;
+    }
+
+    cluster.isolate(leader);
+    cluster.check_idle(SECOND * 13 / 10).await;
+    let term = |node| cluster.group(node).status_now().term;
+    let others: Vec<u32> = (1..=3).filter(|node| *node != leader).collect();
+    assert!(others.iter().any(|node| term(*node) > term(leader)), "a follower has campaigned");
+}
+
+#[tokio::test(start_paused = true)]
+async fn followers_learn_of_the_last_commit_with_a_heartbeat() {
+    let cluster = Cluster::new(3, 3, Kind::Partition).await;
+    let leader = cluster.group(cluster.leader().await);
+    let mut last = 0;
+    for _ in 0..20 {
+        cluster.check_idle(SECOND / 20).await;
+        last = write(&leader, "busy").await.unwrap().index;
+    }
+
+    cluster.check_idle(SECOND * 3 / 10).await;
+    assert_eq!([1, 2, 3].map(|node| *cluster.group(node).applied().borrow()), [last; 3]);
+}
