@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use crate::base::Context;
 use crate::groups::coordinator::Coordinator;
 use crate::log::entries::{answer, pack};
-use crate::log::linger::Linger;
+use crate::log::linger::{Linger, Patience};
 use crate::log::retention;
 use crate::router::partition::Placement;
 use crate::router::shard::ShardHandle;
@@ -139,7 +139,7 @@ impl Actor for Partition {
         self.context.router.insert(local.clone());
         Ok(State {
             local,
-            linger: Linger::default(),
+            linger: Linger::new(Patience::LEADER),
             timed: false,
             waking: false,
             without_quorum: None,

@@ -1,4 +1,4 @@
-//! Decides when queued appends are proposed. Pure. Every entry has a fixed cost, so fewer and fuller ones are faster.
+//! Decides when queued appends are proposed, or sent to a queue's leader. Pure. Fewer and fuller entries are faster.
 //! While a proposal is in flight, small appends wait. After the commit, pipelining clients send their next requests at
 //! once, so the bytes that were in flight or queued (the burst) soon queue up again and can share one entry.
 //! If the burst does not arrive, waiting backs off exponentially.
@@ -9,23 +9,32 @@ use tokio::time::Instant;
 
 /// This many bytes are proposed even while another proposal is in flight. 256 KiB and 1 MiB are no faster.
 const FULL_ENTRY_BYTES: usize = 64 << 10;
-/// The burst sizes worth waiting for: a smaller burst saves less than the wait costs, a larger one fills entries
-/// anyway.
-/// Waiting for bursts of any size costs six partitions 8% of their throughput, because clients come back to other
-/// partitions, and adds half a millisecond for clients with one request in flight.
-const BURST_BYTES: RangeInclusive<usize> = 16 << 10..=256 << 10;
 /// The last 1/`STRAGGLERS` of a burst is not awaited.
 const STRAGGLERS: usize = 16;
-/// The wait is as long as the last proposal took, up to this limit.
-const LINGER_MAX: Duration = Duration::from_millis(4);
 /// A missed burst raises `backoff` by this much; a burst that arrives lowers it by one.
 const BACKOFF_STEP: u32 = 2;
 /// The limit of `backoff`.
 const BACKOFF_MAX: u32 = 10;
 
+/// Which bursts are worth a wait, and how long a one.
+pub struct Patience {
+    burst_bytes: RangeInclusive<usize>,
+    /// The wait is as long as the last proposal took, up to this limit.
+    wait_max: Duration,
+}
+
+impl Patience {
+    /// Of a partition's leader. A larger burst fills entries anyway. Waiting for smaller ones costs six partitions 8% of
+    /// their throughput, because Kafka's producers come back to other partitions.
+    pub const LEADER: Self = Self { burst_bytes: 16 << 10..=256 << 10, wait_max: Duration::from_millis(4) };
+    /// Of a gateway, whose publishers come back to the same queue. The halves of a larger burst are better sent in
+    /// turns, so that the publisher and the cluster work at the same time.
+    pub const GATEWAY: Self = Self { burst_bytes: 0..=64 << 10, wait_max: Duration::from_millis(25) };
+}
+
 /// The proposals in flight for one log, and the burst that is expected.
-#[derive(Default)]
 pub struct Linger {
+    patience: Patience,
     proposals: usize,
     /// Bytes proposed and not decided.
     in_flight: usize,
@@ -40,9 +49,13 @@ pub struct Linger {
 }
 
 impl Linger {
+    pub fn new(patience: Patience) -> Self {
+        Self { patience, proposals: 0, in_flight: 0, burst: 0, until: None, backoff: 0, skips: 0 }
+    }
+
     /// How many bytes must be queued at `now` for a proposal; at least one.
     pub fn wanted(&self, now: Instant) -> usize {
-        let worth = if self.waits() { self.most() } else { 1 };
+        let worth = if self.waits() { self.most().max(1) } else { 1 };
         match self.proposals {
             0 if self.until.is_some_and(|until| now < until) => worth,
             0 => 1,
@@ -76,12 +89,12 @@ impl Linger {
         self.in_flight = self.in_flight.saturating_sub(bytes);
         self.proposals = self.proposals.saturating_sub(1);
         if self.proposals == 0 && self.waits() {
-            self.until = Some(now + took.min(LINGER_MAX));
+            self.until = Some(now + took.min(self.patience.wait_max));
         }
     }
 
     fn waits(&self) -> bool {
-        self.skips == 0 && BURST_BYTES.contains(&self.burst)
+        self.skips == 0 && self.patience.burst_bytes.contains(&self.burst)
     }
 
     fn most(&self) -> usize {
@@ -95,10 +108,12 @@ mod tests {
 
     const TOOK: Duration = Duration::from_millis(2);
     const BURST: usize = 64 << 10;
+    const BURST_BYTES: RangeInclusive<usize> = Patience::LEADER.burst_bytes;
+    const LINGER_MAX: Duration = Patience::LEADER.wait_max;
 
     /// Half of the burst is decided at `now` while the other half is queued.
     fn half_decided(now: Instant) -> Linger {
-        let mut linger = Linger::default();
+        let mut linger = Linger::new(Patience::LEADER);
         linger.proposed(BURST / 2);
         linger.decided(BURST / 2, TOOK, BURST / 2, now);
         linger
@@ -107,7 +122,7 @@ mod tests {
     #[test]
     fn a_burst_is_waited_for_and_goes_together() {
         let now = Instant::now();
-        assert_eq!(Linger::default().wanted(now), 1, "no burst is expected: at once");
+        assert_eq!(Linger::new(Patience::LEADER).wanted(now), 1, "no burst is expected: at once");
         let mut linger = half_decided(now);
         assert_eq!((linger.wanted(now), linger.until()), (BURST - BURST / STRAGGLERS, Some(now + TOOK)));
         linger.proposed(BURST);
@@ -123,7 +138,7 @@ mod tests {
     #[test]
     fn a_burst_that_does_not_come_is_waited_for_less_and_less() {
         let now = Instant::now();
-        let mut linger = Linger::default();
+        let mut linger = Linger::new(Patience::LEADER);
         let mut waits = 0;
         for _ in 0..4000 {
             linger.proposed(BURST / 2);
@@ -142,7 +157,7 @@ mod tests {
     fn very_small_and_very_large_bursts_do_not_linger() {
         let now = Instant::now();
         for bytes in [BURST_BYTES.start() - 1, BURST_BYTES.end() + 1] {
-            let mut linger = Linger::default();
+            let mut linger = Linger::new(Patience::LEADER);
             linger.proposed(bytes);
             assert_eq!(linger.wanted(now), FULL_ENTRY_BYTES, "while one is on its way, company is");
             linger.decided(bytes, TOOK, 0, now);
@@ -151,9 +166,23 @@ mod tests {
     }
 
     #[test]
+    fn at_a_gateway_two_messages_that_took_turns_come_together_and_one_alone_does_not_wait() {
+        let now = Instant::now();
+        let mut linger = Linger::new(Patience::GATEWAY);
+        assert_eq!(linger.wanted(now), 1, "the first message");
+        linger.proposed(800);
+        linger.decided(800, TOOK, 0, now);
+        assert!(linger.wanted(now) <= 800);
+
+        linger.proposed(800);
+        linger.decided(800, TOOK, 800, now);
+        assert_eq!((linger.wanted(now), linger.until()), (1_500, Some(now + TOOK)));
+    }
+
+    #[test]
     fn with_several_on_their_way_the_rest_of_the_burst_is_waited_for_when_the_last_is_decided() {
         let now = Instant::now();
-        let mut linger = Linger::default();
+        let mut linger = Linger::new(Patience::LEADER);
         (0..2).for_each(|_| linger.proposed(FULL_ENTRY_BYTES));
         linger.decided(FULL_ENTRY_BYTES, TOOK, 0, now);
         assert_eq!((linger.wanted(now), linger.until()), (2 * FULL_ENTRY_BYTES * 15 / 16, None));

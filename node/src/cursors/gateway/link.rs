@@ -23,9 +23,10 @@ use tokio::time::{Instant, sleep_until, timeout};
 pub use self::subscription::Subscription;
 use self::subscription::pump;
 use super::PATIENCE;
-use super::state::{Doubt, GotOne, Pending, Published, Report, State, Waiting};
+use super::state::{Doubt, GotOne, Pending, Published, Report, State, Waiting, bytes_of};
 use crate::cursors::types::{ConsumeError, ConsumerSpec, Events, Message, MessagesLost, PublishError};
 use crate::cursors::{Cursors, standing};
+use crate::log::linger::{Linger, Patience};
 use crate::peer::link::Failure;
 use crate::peer::queues::{Attachment, Item, Request, Response, Unpublished};
 
@@ -61,7 +62,9 @@ enum Completed {
 
 struct InFlight {
     all: FuturesUnordered<BoxFuture<'static, Completed>>,
-    publishing: bool,
+    /// When the publish request in flight was sent.
+    publishing: Option<Instant>,
+    linger: Linger,
     settles: usize,
     /// No request is sent before this time.
     again_at: Instant,
@@ -70,6 +73,18 @@ struct InFlight {
 }
 
 impl InFlight {
+    fn new(now: Instant) -> Self {
+        Self {
+            all: FuturesUnordered::new(),
+            publishing: None,
+            linger: Linger::new(Patience::GATEWAY),
+            settles: 0,
+            again_at: now,
+            pauses: PAUSES,
+            reminded: now,
+        }
+    }
+
     /// Backs off after a failed attempt.
     fn wait(&mut self) {
         self.again_at = Instant::now() + self.pauses.take();
@@ -211,9 +226,7 @@ impl Link {
     /// Works until the queue is gone.
     pub(super) async fn run(self: Arc<Self>) {
         let now = Instant::now();
-        let all = FuturesUnordered::new();
-        let mut in_flight =
-            InFlight { all, publishing: false, settles: 0, again_at: now, pauses: PAUSES, reminded: now };
+        let mut in_flight = InFlight::new(now);
         while !self.state.lock().is_over() {
             let next = self.step(&mut in_flight);
             tokio::select! {
@@ -257,7 +270,12 @@ impl Link {
         if !state.settle_doubts(leadership.term, now) {
             return Some(now + PAUSES.longest());
         }
-        self.publish_all(&mut state, leader, leadership.term, in_flight);
+        if in_flight.publishing.is_none() && state.publish_bytes() > 0 {
+            if state.publish_bytes() < in_flight.linger.wanted(now) {
+                return in_flight.linger.until();
+            }
+            self.publish_all(&mut state, leader, leadership.term, in_flight);
+        }
         state.is_needed().then_some(now + LEADER_CHECK)
     }
 
@@ -336,14 +354,10 @@ impl Link {
     }
 
     fn publish_all(&self, state: &mut State, leader: NodeId, term: u64, in_flight: &mut InFlight) {
-        if in_flight.publishing {
-            return;
-        }
         let waiting = state.take_publishes();
-        if waiting.is_empty() {
-            return;
-        }
-        in_flight.publishing = true;
+        in_flight.publishing = Some(Instant::now());
+        in_flight.linger.proposed(bytes_of(&waiting));
+
         // Released builds know only the request without ids.
         let request = match waiting.iter().any(|waiting| waiting.id.is_some()) {
             true => Request::Append(waiting.iter().map(|waiting| (waiting.message.options, waiting.id)).collect()),
@@ -362,9 +376,12 @@ impl Link {
         let mut state = self.state.lock();
         match completed {
             Completed::Published(waiting, term, answer) => {
-                in_flight.publishing = false;
+                let now = Instant::now();
+                let took = in_flight.publishing.take().map_or(Duration::ZERO, |sent| now - sent);
+                in_flight.linger.decided(bytes_of(&waiting), took, state.publish_bytes(), now);
+
                 // A dead leader is detected by this time, so a leader that still leads then is alive.
-                let until = Instant::now() + self.cursors.config().raft.node_dead_after * 2;
+                let until = now + self.cursors.config().raft.node_dead_after * 2;
                 let again = published(waiting, answer, |why| Doubt { term, until, why });
                 if again.is_empty() {
                     in_flight.pauses.reset();

@@ -316,7 +316,7 @@ impl State {
         }
 
         let (late, patient): (Vec<_>, Vec<_>) = self.publishes.drain(..old).partition(is_late);
-        self.publish_bytes -= late.iter().chain(&patient).map(|waiting| waiting.message.batch.len()).sum::<usize>();
+        self.publish_bytes -= bytes_of(&late) + bytes_of(&patient);
         self.publish_again(patient);
         late
     }
@@ -344,6 +344,10 @@ impl State {
         true
     }
 
+    pub(super) fn publish_bytes(&self) -> usize {
+        self.publish_bytes
+    }
+
     pub(super) fn take_publishes(&mut self) -> Vec<Waiting> {
         let mut taken = Vec::new();
         let mut bytes = 0;
@@ -354,7 +358,7 @@ impl State {
             }
             taken.extend(self.publishes.pop_front());
         }
-        self.publish_bytes -= taken.iter().map(|waiting| waiting.message.batch.len()).sum::<usize>();
+        self.publish_bytes -= bytes_of(&taken);
         taken
     }
 
@@ -528,6 +532,7 @@ impl State {
         for waiting in self.publishes.drain(..) {
             let _gone = waiting.responder.send(Err(PublishError::NotFound));
         }
+        self.publish_bytes = 0;
         for (_, responder) in self.gets.drain(..) {
             let _gone = responder.send(Err(ConsumeError::NotFound));
         }
@@ -535,6 +540,10 @@ impl State {
         self.departed.clear();
         self.departing.clear();
     }
+}
+
+pub(super) fn bytes_of(publishes: &[Waiting]) -> usize {
+    publishes.iter().map(|waiting| waiting.message.batch.len()).sum()
 }
 
 #[cfg(test)]
