@@ -5,7 +5,7 @@ TARGET = $(or $(CARGO_TARGET_DIR),target)
 # `sim` is built by itself: cargo unifies features across a workspace build, and the simulation must not link RocksDB.
 PRODUCT = --workspace --exclude sim
 
-.PHONY: dev build package image manifests release check unit test test-rest test-all test-long verify fix bench bench-embedded bench-growth bench-order bench-rules bench-peers sim sim-seed sim-shrink bootstrap sim-mutants
+.PHONY: dev build package image manifests release check unit test test-rest test-all test-long verify fix bench bench-embedded bench-entry bench-growth bench-order bench-rules bench-peers sim sim-seed sim-shrink bootstrap sim-mutants
 
 # Cargo would compile RocksDB too, but without showing progress.
 bootstrap:
@@ -96,6 +96,10 @@ bench-growth: build
 bench-order: build
 	@deploy/bootstrap test
 	@tests/clients/run --python $(abspath tests/bench-growth/order.py) --binary $(abspath $(TARGET))/release/flotilla
+
+# The wake-ups, requests, rows and allocations of one Raft entry. `make test` fails when they change.
+bench-entry: bootstrap
+	@cargo test --locked --quiet $(PRODUCT) --test groups -- cost:: --nocapture
 
 # The instructions of a produce and a fetch, without rules and with the most that a cluster takes. Needs valgrind.
 bench-rules: build

@@ -352,6 +352,11 @@ impl Group {
         status::metrics(&self.inner.raft, self.status_now())
     }
 
+    /// How often this replica's tasks have run: a measure of its work that does not depend on the machine.
+    pub fn wake_ups(&self) -> u64 {
+        self.inner.published.tasks.wake_ups()
+    }
+
     /// A cheap summary of this replica's state.
     pub fn mark(&self) -> Mark {
         let asleep = self.sleep_state().asleep().map(|agreement| (agreement.leader, agreement.term));

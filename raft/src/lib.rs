@@ -5,6 +5,7 @@
 
 pub mod backup;
 mod change;
+mod channels;
 mod digests;
 mod error;
 mod gate;

@@ -2,14 +2,18 @@
 //! the group would look well, but apply, replicate or snapshot nothing.
 //! Invariant: a panic in any task of a group is reported in `Status::stopped`, so that the node reopens the group.
 
-use std::panic::{AssertUnwindSafe, resume_unwind};
+use std::future::poll_fn;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use futures::FutureExt;
 use openraft::AsyncRuntime;
 use tokio::sync::SetOnce;
 use tokio::task::JoinHandle;
+
+use crate::channels;
 
 tokio::task_local! {
     /// The group of the running task. openraft passes no context when it spawns.
@@ -20,18 +24,26 @@ tokio::task_local! {
 #[derive(Clone, Default)]
 pub(crate) struct Tasks {
     panicked: Arc<SetOnce<()>>,
+    wake_ups: Arc<AtomicU64>,
 }
 
 impl Tasks {
     pub(crate) fn spawn<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
-        let panicked = self.panicked.clone();
-        let watched = AssertUnwindSafe(work).catch_unwind().map(move |ended| {
-            ended.unwrap_or_else(|panic| {
-                let _not_the_first = panicked.set(());
+        let tasks = self.clone();
+        let mut work = Box::pin(work);
+        let watched = poll_fn(move |context| {
+            tasks.wake_ups.fetch_add(1, Relaxed);
+            catch_unwind(AssertUnwindSafe(|| work.as_mut().poll(context))).unwrap_or_else(|panic| {
+                let _not_the_first = tasks.panicked.set(());
                 resume_unwind(panic)
             })
         });
         tokio::spawn(self.adopt(watched))
+    }
+
+    /// How often the tasks have been polled.
+    pub(crate) fn wake_ups(&self) -> u64 {
+        self.wake_ups.load(Relaxed)
     }
 
     /// The tasks that openraft spawns during `work`, and their descendants, belong to this group.
@@ -49,7 +61,7 @@ impl Tasks {
 #[allow(deprecated)]
 type Tokio = openraft::impls::TokioRuntime;
 
-/// Tokio, except that a spawned task joins the [`Tasks`] of its parent.
+/// Tokio, except that a spawned task joins the [`Tasks`] of its parent, and that the [`channels`] are ours.
 #[derive(Debug)]
 pub(crate) struct Runtime(Tokio);
 
@@ -61,8 +73,8 @@ impl AsyncRuntime for Runtime {
     type TimeoutError = tokio::time::error::Elapsed;
     type Timeout<R, T: Future<Output = R> + Send> = tokio::time::Timeout<T>;
     type ThreadLocalRng = <Tokio as AsyncRuntime>::ThreadLocalRng;
-    type Mpsc = <Tokio as AsyncRuntime>::Mpsc;
-    type Watch = <Tokio as AsyncRuntime>::Watch;
+    type Mpsc = channels::Mpsc;
+    type Watch = channels::Watch;
     type Oneshot = <Tokio as AsyncRuntime>::Oneshot;
     type Mutex<T: Send + 'static> = <Tokio as AsyncRuntime>::Mutex<T>;
 
@@ -113,6 +125,7 @@ impl AsyncRuntime for Runtime {
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt;
     use futures::future::BoxFuture;
     use model::{GroupId, NodeId, ReplicaId};
     use storage::engine::sim::SimDisk;

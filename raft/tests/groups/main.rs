@@ -3,6 +3,7 @@
 mod change;
 mod controller;
 mod coordinator;
+mod cost;
 mod cursors;
 mod faults;
 mod harness;

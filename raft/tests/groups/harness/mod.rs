@@ -53,6 +53,7 @@ pub struct Wires {
     cut: BTreeSet<(NodeId, NodeId)>,
     lanes: BTreeMap<(NodeId, NodeId, bool), mpsc::UnboundedSender<Parcel>>,
     pub bytes: u64,
+    pub requests: u64,
     incarnations: u64,
 }
 
@@ -94,6 +95,7 @@ impl Transport for Link {
         let alive = {
             let mut wires = self.net.lock().unwrap();
             wires.bytes += frame.len() as u64;
+            wires.requests += 1;
             wires.homes.get(&self.node).is_some_and(|(incarnation, _)| *incarnation == self.incarnation)
         };
         if !alive || open(&self.net, self.node, to).is_none() {
