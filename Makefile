@@ -106,8 +106,8 @@ bench-rules: build
 	@deploy/bootstrap test
 	@tests/clients/run --python $(abspath tests/bench-rules/main.py) --binary $(abspath $(TARGET))/release/flotilla
 
-# Flotilla beside Apache Kafka, NATS, RabbitMQ and Valkey, in one run; rewrites the tables of docs/performance.md. About 16 minutes.
-# ARGS='--table streams' makes one table.
+# Flotilla beside Apache Kafka, NATS, RabbitMQ and Valkey, three rounds in turns; rewrites the tables of docs/performance.md.
+# Takes over an hour. ARGS='--table work' makes one table; ARGS='--against BINARY' compares with another Flotilla.
 bench-peers: build
 	@deploy/bootstrap peers
 	@FLOTILLA_BINARY=$(abspath $(TARGET))/release/flotilla tests/bench-peers/run $(ARGS)

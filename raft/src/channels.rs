@@ -1,4 +1,4 @@
-//! The channels between the tasks of one Raft group. An entry crosses some thirty of them, and tokio's are built for
+//! The channels between the tasks of one Raft group. Every entry crosses dozens of them, and tokio's are built for
 //! many threads that contend: a watch locks eight lists for each change, and a queue spreads over blocks of 32 slots.
 //! These take one lock and a few cache lines.
 

@@ -128,7 +128,7 @@ impl Queue {
     }
 
     fn release_deferred(&self, state: &mut State) {
-        let ops = state.deferred.take();
+        let ops: Vec<Op> = state.deferred.take().into_iter().map(|(key, value)| Op::row(key, value)).collect();
         if !ops.is_empty() {
             self.push(state, Change::Ops { ops, sync: false, reclaim: None }, Box::new(|_| {}));
         }

@@ -9,8 +9,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use crate::engine::Op;
-
 /// Bounds the write of the rows, behind which a commit may wait.
 const ROWS_MAX: usize = 1_024;
 /// Bounds the memory of the rows, and the entries that a start after a crash applies again.
@@ -45,8 +43,8 @@ impl Deferred {
         self.may_wait()
     }
 
-    pub(crate) fn take(&mut self) -> Vec<Op> {
-        std::mem::take(self).rows.into_iter().map(|(key, value)| Op::row(key, value)).collect()
+    pub(crate) fn take(&mut self) -> BTreeMap<Bytes, Option<Bytes>> {
+        std::mem::take(self).rows
     }
 
     fn may_wait(&self) -> bool {

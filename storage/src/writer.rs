@@ -131,8 +131,8 @@ impl Writer {
         refuse(self.inner.queue.submit(Change::Ops { ops, sync, reclaim: None }, done).map(drop));
     }
 
-    /// Like `put`, without a `Done`, for rows that a replay of the log makes again. Unless one of them needs a sync, they
-    /// may wait behind later appends, until any other change or the shutdown.
+    /// Like `put`, without a `Done`, for rows that a replay of the log makes again. Unless one of them needs a sync,
+    /// they may wait behind later appends, until any other change or the shutdown.
     pub fn put_deferred(&self, rows: Vec<Row>) {
         if must_sync(&rows) {
             return self.put(rows, Box::new(|_| {}));

@@ -24,8 +24,8 @@ pub struct Patience {
 }
 
 impl Patience {
-    /// Of a partition's leader. A larger burst fills entries anyway. Waiting for smaller ones costs six partitions 8% of
-    /// their throughput, because Kafka's producers come back to other partitions.
+    /// Of a partition's leader. A larger burst fills entries anyway. Waiting for smaller ones costs six partitions 8%
+    /// of their throughput, because Kafka's producers come back to other partitions.
     pub const LEADER: Self = Self { burst_bytes: 16 << 10..=256 << 10, wait_max: Duration::from_millis(4) };
     /// Of a gateway, whose publishers come back to the same queue. The halves of a larger burst are better sent in
     /// turns, so that the publisher and the cluster work at the same time.

@@ -1,6 +1,6 @@
 //! A bounded queue with one receiver, under one lock.
-//! Invariants: a send that finds room completes in its first poll. When the receiver is dropped, so are the queued
-//! messages, which tells their callers that no response comes.
+//! Invariants: a send that finds room completes in its first poll; sends that wait for room keep no order. When the
+//! receiver is dropped, so are the queued messages, which tells their callers that no response comes.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;

@@ -10,6 +10,7 @@ use std::task::{Context, Poll, Waker};
 
 use openraft::async_runtime::watch::{self, RecvError, SendError, WatchReceiver, WatchSender};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+use tokio::task::coop::cooperative;
 
 pub(crate) struct Watch;
 
@@ -118,8 +119,9 @@ impl<T> Receiver<T> {
 }
 
 impl<T: Send + Sync> WatchReceiver<Watch, T> for Receiver<T> {
+    /// Spends the task's budget, so that a loop over a closed channel lets other tasks run.
     fn changed(&mut self) -> impl Future<Output = Result<(), RecvError>> + Send {
-        poll_fn(|context| self.poll_changed(context))
+        cooperative(poll_fn(|context| self.poll_changed(context)))
     }
 
     fn borrow_watched(&self) -> RwLockReadGuard<'_, T> {
