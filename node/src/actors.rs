@@ -39,6 +39,8 @@ pub struct Tree {
     groups: raft::Groups,
     failover: AbortHandle,
     helpers: JoinSet<()>,
+    /// Ends with the tree, after the Raft groups: nothing else starts the ticks of a resting one again.
+    _quiesce: JoinSet<()>,
 }
 
 impl Tree {
@@ -59,10 +61,18 @@ impl Tree {
         let mut helpers = JoinSet::new();
         helpers.spawn(tasks.endless("replica placement", forward_images(context.image.subscribe(), root.clone())));
         helpers.spawn(tasks.endless("retention", retention::run(context.clone(), retention_check)));
-        helpers.spawn(tasks.endless("idle partitions", quiesce::run(context.clone())));
         helpers.spawn(tasks.endless("root actor", running.map(drop)));
+        let mut quiesce = JoinSet::new();
+        quiesce.spawn(tasks.endless("idle partitions", quiesce::run(context.clone())));
 
-        Ok(Self { root, router: router.clone(), groups: groups.clone(), failover: failover.abort_handle(), helpers })
+        Ok(Self {
+            root,
+            router: router.clone(),
+            groups: groups.clone(),
+            failover: failover.abort_handle(),
+            helpers,
+            _quiesce: quiesce,
+        })
     }
 
     /// Makes the actor of `group` panic: fault drills only.
