@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
 use super::client::Client;
-use super::info::Greeting;
+use super::info::{Greeting, Situation};
 use super::input::Input;
 use super::login::{LoggedIn, error_line, log_in};
 use super::outbox::Unwritten;
@@ -131,7 +131,12 @@ async fn inform(client: &Client, greeting: Greeting, mut told: String, answered:
         }
 
         if now.is_leaving && !now.serving.is_empty() {
-            return sleep(Duration::from_millis(rand::random_range(0..MOVE_WITHIN_MS))).await;
+            sleep(Duration::from_millis(rand::random_range(0..MOVE_WITHIN_MS))).await;
+            // The drain may be over by now.
+            if Situation::of(&client.shared.rooms.cluster).is_leaving {
+                return;
+            }
+            continue;
         }
         let _the_client_has_the_sender = situation.changed().await;
     }

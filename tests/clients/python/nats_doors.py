@@ -100,7 +100,7 @@ async def foreign_logs() -> int:
             refused(await ask(client, f"STREAM.{verb}.{name}", name=name, max_age=10**8), 10058, name)
         for verb, request in (("PURGE", {}), ("MSG.DELETE", {"seq": 1}), ("DELETE", {})):
             refused(await ask(client, f"STREAM.{verb}.{name}", **request), 10058, name)
-        [message] = await (await client.jetstream().pull_subscribe("", "audit", name)).fetch(1, PATIENCE_S)
+        [message] = await (await client.jetstream(timeout=PATIENCE_S).pull_subscribe("", "audit", name)).fetch(1, PATIENCE_S)
         await message.ack_sync(PATIENCE_S)
         expect("by NATS", message.data, body)
 
@@ -138,7 +138,7 @@ async def cursor() -> int:
 
 async def refused_fields() -> int:
     client, absent = await connect(0), unique("absent")
-    name = await new_stream(client.jetstream(), "fields")
+    name = await new_stream(client.jetstream(timeout=PATIENCE_S), "fields")
     of_streams = {
         "mirror": {"name": name}, "sources": [{"name": name}], "republish": {"src": ">", "dest": "copy.>"},
         "subject_transform": {"dest": "other"}, "first_seq": 7, "consumer_limits": {"max_ack_pending": 1},
@@ -166,7 +166,7 @@ async def refused_fields() -> int:
 
 async def odd_requests() -> int:
     client, other = await connect(0), unique("other")
-    name = await new_stream(client.jetstream(), "odd")
+    name = await new_stream(client.jetstream(timeout=PATIENCE_S), "odd")
     reserved = (">", "$JS.>", "$JS.API.INFO", "_INBOX.>", "a.#")
     for subject in reserved:
         refused(await ask(client, f"STREAM.CREATE.{other}", name=other, subjects=[subject]), 10052, subject)
@@ -213,8 +213,8 @@ async def borrowed_voices() -> int:
 async def heartbeats() -> int:
     """A pull that waits hears from its node, and then that its time is over."""
     client = await connect(1)
-    name = await new_stream(client.jetstream(), "idle")
-    await client.jetstream().add_consumer(name, durable_name="c")
+    name = await new_stream(client.jetstream(timeout=PATIENCE_S), "idle")
+    await client.jetstream(timeout=PATIENCE_S).add_consumer(name, durable_name="c")
     inbox = await listen(client, client.new_inbox())
     pull = {"batch": 3, "expires": 10**9, "idle_heartbeat": 10**8}
     await client.publish(f"$JS.API.CONSUMER.MSG.NEXT.{name}.c", json.dumps(pull).encode(), inbox.subject)
@@ -296,7 +296,7 @@ async def purged_while_pending() -> int:
         await js.publish(f"{name}.{last}", last.encode())
     config = ConsumerConfig(max_ack_pending=1, ack_wait=3600)
     worker = await js.pull_subscribe(f"{name}.>", "c", name, config)
-    await (await worker.fetch(1, PATIENCE_S))[0].ack_sync()
+    await (await worker.fetch(1, PATIENCE_S))[0].ack_sync(PATIENCE_S)
     expect("left pending", (await worker.fetch(1, PATIENCE_S))[0].data, b"b")
     await js.purge_stream(name, subject=f"{name}.b")
     expect("the next", (await worker.fetch(1, PATIENCE_S))[0].data, b"c")

@@ -37,7 +37,8 @@ connections: list[Client] = []
 
 async def connect(node: int, **options: Any) -> Client:
     """Unless asked to, the client does not connect again, so a lost connection fails its check."""
-    connections.append(await nats.connect(NODES[node % len(NODES)], **{"allow_reconnect": False} | options))
+    defaults = {"allow_reconnect": False, "connect_timeout": PATIENCE_S}
+    connections.append(await nats.connect(NODES[node % len(NODES)], **defaults | options))
     return connections[-1]
 
 
@@ -163,7 +164,7 @@ async def work_queue() -> int:
 
     await first.add_consumer(name, durable_name="workers", ack_wait=1)
     doomed = await connect(2)
-    lost = await (await doomed.jetstream().pull_subscribe_bind("workers", name)).fetch(10, PATIENCE_S)
+    lost = await (await doomed.jetstream(timeout=PATIENCE_S).pull_subscribe_bind("workers", name)).fetch(10, PATIENCE_S)
     await doomed.close()
     deliveries: dict[int, int] = {}
 
@@ -279,9 +280,9 @@ async def killed_leader() -> int:
     stayer = await connect(leader)
     await listen(mover, name, cb=answer)
     ordered = {"stream": name, "ordered_consumer": True, "idle_heartbeat": 1}
-    readers = [await client.jetstream().subscribe(f"{name}.a", **ordered) for client in (mover, stayer)]
+    readers = [await client.jetstream(timeout=PATIENCE_S).subscribe(f"{name}.a", **ordered) for client in (mover, stayer)]
 
-    count, end, writer = 1, sys.maxsize, mover.jetstream()
+    count, end, writer = 1, sys.maxsize, mover.jetstream(timeout=PATIENCE_S)
     while count < end:
         count += 1
         expect("the sequence", await publish_once(writer, f"{name}.a", count), count)
