@@ -26,6 +26,8 @@ from plan import Mismatch, Report, eventually, expect
 
 PR_SET_PDEATHSIG = 1
 START_S = 60
+# A process whose task ends during the stop waits 30 s for its parent to read the result (billiard's pool).
+STOP_S = 60
 
 
 class Worker:
@@ -49,7 +51,7 @@ class Worker:
 
     def stop(self):
         self.process.terminate()
-        self.process.wait(20)
+        self.process.wait(STOP_S)
 
     def kill(self):
         os.killpg(self.process.pid, signal.SIGKILL)
