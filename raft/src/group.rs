@@ -25,6 +25,7 @@ use tokio::task::{AbortHandle, unconstrained};
 use crate::digests::StateDigest;
 use crate::gate::Gate;
 use crate::published::Published;
+use crate::reads::{Reads, Round};
 use crate::settings::{CAUGHT_UP_BYTES, ELECTION_MAX, QUORUM_CONTACT};
 use crate::sleep::rules::{LogStatus, Member};
 use crate::sleep::state::SleepState;
@@ -69,6 +70,7 @@ struct Inner {
     raft: Raft,
     host: Host,
     published: Arc<Published>,
+    reads: Arc<Reads>,
     sleep_state: Arc<SleepState>,
     status: watch::Receiver<Status>,
     watcher: AbortHandle,
@@ -116,6 +118,7 @@ impl Group {
         raft: Raft,
         host: Host,
         published: Arc<Published>,
+        reads: Arc<Reads>,
         sleep_state: Arc<SleepState>,
     ) -> Self {
         let (sender, status) = watch::channel(Status::default());
@@ -130,6 +133,7 @@ impl Group {
             raft,
             host,
             published,
+            reads,
             sleep_state,
             status,
             watcher,
@@ -419,6 +423,24 @@ impl Group {
         if tokio::time::timeout(QUORUM_CONTACT, self.sleep_state().doubt_ended()).await.is_err() {
             return Err(ProposeError::NotLeader { leader: None });
         }
+
+        let read = self.inner.reads.begin();
+        loop {
+            let index = self.read_index().await?;
+            if self.is_confirmed(read) {
+                return Ok(index);
+            }
+        }
+    }
+
+    /// While the voters change, a read needs a majority of the old ones and of the new ones.
+    fn is_confirmed(&self, read: Round) -> bool {
+        let voter_sets = status::voter_sets(self.raft());
+        voter_sets.iter().all(|voters| self.inner.reads.is_confirmed(read, self.replica(), voters))
+    }
+
+    /// openraft's ReadIndex, which sends a round of heartbeats. Its success alone proves nothing (`reads`).
+    async fn read_index(&self) -> Result<u64, ProposeError> {
         // openraft's default timeout is one lease, which would make a busy machine or a slow disk look like a leader
         // change.
         let patient = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(QUORUM_CONTACT);

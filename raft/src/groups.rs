@@ -199,6 +199,7 @@ impl Groups {
         let config = settings::config(kind, resumed.is_some()).map_err(|error| stopped(&error))?;
         let sleep_state = Arc::new(SleepState::new(group, self.inner.needs_check.clone(), resumed));
         let network = self.network(group, replica, &published, &sleep_state);
+        let reads = network.reads.clone();
         let raft = published.tasks.adopt(Raft::new(replica, config, network, log, machine)).await;
         let raft = raft.map_err(|error| stopped(&error))?;
         if waits {
@@ -208,7 +209,7 @@ impl Groups {
             tracing::info!(%group, %error, "the group is founded already");
         }
         let host = Host { writer: writer.clone(), reader: reader.clone(), gate: self.inner.gate.clone() };
-        let opened = Group::new(group, replica, raft, host, published, sleep_state);
+        let opened = Group::new(group, replica, raft, host, published, reads, sleep_state);
         if let Some(resumed) = resumed {
             opened.spawn(self.clone().resume(opened.clone(), resumed));
         }
@@ -228,6 +229,7 @@ impl Groups {
             group,
             replica,
             published: published.clone(),
+            reads: Arc::default(),
             sleep_state: sleep_state.clone(),
             throttle: self.inner.throttle.clone(),
             windows: self.inner.windows.clone(),

@@ -18,6 +18,7 @@ mod owner;
 mod published;
 mod purge;
 mod quarantine;
+mod reads;
 mod settings;
 mod sleep;
 mod snapshot;

@@ -21,6 +21,7 @@ use openraft::raft::{
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::published::Published;
+use crate::reads::Reads;
 use crate::settings::{APPEND_DEADLINE, FRAMES_IN_FLIGHT, SNAPSHOT_BYTES_PER_SECOND_MIN, SNAPSHOT_DEADLINE};
 use crate::sleep::state::SleepState;
 use crate::throttle::Throttle;
@@ -44,6 +45,7 @@ pub(crate) struct Network {
     pub(crate) group: GroupId,
     pub(crate) replica: ReplicaId,
     pub(crate) published: Arc<Published>,
+    pub(crate) reads: Arc<Reads>,
     pub(crate) sleep_state: Arc<SleepState>,
     pub(crate) throttle: Arc<Throttle>,
     pub(crate) windows: Arc<Windows>,
@@ -58,6 +60,7 @@ pub(crate) struct Peer {
     to: ReplicaId,
     appends: Lane,
     published: Arc<Published>,
+    reads: Arc<Reads>,
     sleep_state: Arc<SleepState>,
     throttle: Arc<Throttle>,
     window: Window,
@@ -72,6 +75,7 @@ impl Network {
             to,
             appends,
             published: self.published.clone(),
+            reads: self.reads.clone(),
             sleep_state: self.sleep_state.clone(),
             throttle: self.throttle.clone(),
             window: self.windows.of(to.node()),
@@ -122,9 +126,16 @@ impl Peer {
         let previous = request.prev_log_id;
         let last = request.entries.last().map(|entry| entry.log_id).or(previous);
         let (head, body) = wire::append(request, self.published.digest(), !self.sleep_state.is_awake());
+        let follower = self.to;
+        let reads = self.reads.clone();
+        let round = reads.round();
         let sent = self.send(self.appends, RPCTypes::AppendEntries, APPEND_DEADLINE, Call::Append(head), body);
         async move {
-            match sent.await {
+            let answer = sent.await;
+            if matches!(answer, Ok(Answer::Appended | Answer::Conflict)) {
+                reads.note_accepted(follower, round);
+            }
+            match answer {
                 Err(_) if planted::is(Bug::CommitWithoutQuorum) => Ok(Ok(last)),
                 answer => append_result(answer?, previous, last),
             }
@@ -381,7 +392,9 @@ mod tests {
         let windows = windows.clone();
         let throttle = Arc::new(Throttle::new(0));
         let replica = |node| ReplicaId::new(NodeId(node), 1);
-        let network = Network { transport, group, replica: replica(1), published, sleep_state, throttle, windows };
+        let reads = Arc::default();
+        let network =
+            Network { transport, group, replica: replica(1), published, reads, sleep_state, throttle, windows };
         network.peer(replica(2), Lane::Append)
     }
 

@@ -70,6 +70,30 @@ async fn a_quorum_that_answers_late_is_waited_for() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn answers_from_before_a_read_do_not_confirm_a_deposed_leader() {
+    let cluster = Cluster::new(3, 3, Kind::Partition).await;
+    let deposed = cluster.leader().await;
+    let followers = [deposed % 3 + 1, (deposed + 1) % 3 + 1];
+    let links = followers.map(|follower| (NodeId(follower), NodeId(deposed)));
+    write(&cluster.group(deposed), "first").await.unwrap();
+    cluster.converge().await;
+
+    cluster.net.lock().unwrap().held.extend(links);
+    let _accepted_by_both = cluster.group(deposed).propose(vec![payload("x")]);
+    tokio::time::sleep(20 * DELAY).await;
+    cluster.isolate(deposed);
+    cluster.leader_among(&followers).await;
+
+    let group = cluster.group(deposed);
+    let read = tokio::spawn(async move { group.linearize().await });
+    for link in links {
+        tokio::time::sleep(5 * DELAY).await;
+        cluster.net.lock().unwrap().held.remove(&link);
+    }
+    assert_eq!(read.await.unwrap(), Err(ProposeError::NotLeader { leader: None }));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_leader_whose_process_has_ended_holds_no_lease() {
     let mut cluster = Cluster::new(3, 3, Kind::Partition).await;
     let dead = cluster.leader().await;

@@ -51,6 +51,8 @@ pub fn payload(text: &str) -> Payload {
 pub struct Wires {
     homes: BTreeMap<NodeId, (u64, Groups)>,
     cut: BTreeSet<(NodeId, NodeId)>,
+    /// The answers from the first node to the second wait, as in the socket of a paused process.
+    pub held: BTreeSet<(NodeId, NodeId)>,
     lanes: BTreeMap<(NodeId, NodeId, bool), mpsc::UnboundedSender<Parcel>>,
     pub bytes: u64,
     pub requests: u64,
@@ -124,9 +126,13 @@ async fn carry(net: Net, from: NodeId, to: NodeId, mut parcels: mpsc::UnboundedR
         tokio::spawn(async move {
             let answer = answering.await.expect("our own frames are good");
             tokio::time::sleep(DELAY).await;
-            if open(&net, to, from).is_some() {
-                parcel.answer.send(answer).ok();
+            if open(&net, to, from).is_none() {
+                return;
             }
+            while net.lock().unwrap().held.contains(&(to, from)) {
+                tokio::time::sleep(DELAY).await;
+            }
+            parcel.answer.send(answer).ok();
         });
     }
 }
