@@ -31,6 +31,9 @@ def await_rewrite(topic: str) -> None:
     """Waits until node 1 has dropped more than half of the log."""
 
     def is_small() -> bool:
+        # `segment.bytes` holds from the next retention check on, and only a later entry ends the segment.
+        REDIS.xgroup_create(topic, "passing", "$")
+        REDIS.xgroup_destroy(topic, "passing")
         with HTTP.open(f"{os.environ['FLOTILLA_ADMIN']}/v1/partitions", timeout=PATIENCE_S) as response:
             [replica] = [row for row in json.load(response) if row["topic"] == topic]
         return replica["high_watermark"] >= COUNT and replica["bytes"] < COUNT * BODY_BYTES / 2
