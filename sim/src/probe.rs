@@ -71,7 +71,9 @@ pub struct Probe {
     damaged: BTreeSet<u32>,
     next_round: Duration,
     surveys: VecDeque<Survey>,
-    /// Runs from [`GRACE`] after healing on.
+    /// The last time before the end of [`GRACE`] at which a node did not run yet: a stop may outlast the faults.
+    last_start: Duration,
+    /// Runs from [`GRACE`] after healing and the last start on.
     healed: WorksAfterHealing,
     faults: Vec<(Duration, Fault)>,
 }
@@ -90,6 +92,7 @@ impl Probe {
     pub fn note(&mut self, at: Duration, fault: &Fault) {
         self.faults.push((at, fault.clone()));
         self.damaged.extend(fault.damages());
+        self.orphans.note(fault);
     }
 
     /// Looks at the world after a step.
@@ -111,10 +114,13 @@ impl Probe {
         if round {
             self.look_sleepers(at, views, history);
         }
+        if at < HEAL + GRACE && views.iter().any(|view| view.rooms.is_none() && !self.damaged.contains(&view.node)) {
+            self.last_start = at;
+        }
         if at >= self.next_replicas {
             self.next_replicas = at + REPLICAS;
             self.look_replicas(at, views, disks, history);
-            if at >= HEAL + GRACE {
+            if at >= self.last_start.max(HEAL) + GRACE {
                 self.look_healed(at, views, history, false);
             }
         }
@@ -150,6 +156,10 @@ impl Probe {
 
     /// Runs all checks once more at the end of the run.
     pub fn finish(&mut self, at: Duration, views: &[View], disks: &Disks, history: &mut History) {
+        // What was seen ends where the looking ended, so the disks would seem to lack what was purged since.
+        if history.violations.len() >= VIOLATIONS_MAX {
+            return;
+        }
         self.next_round = at;
         self.look(at, views, disks, history);
         self.look_healed(at, views, history, true);

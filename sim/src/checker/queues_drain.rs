@@ -1,6 +1,6 @@
 //! L7: after healing, every publish is confirmed, and consumers that only acknowledge empty every queue within seconds.
-//! The bound allows for the workload's retry delays of up to 0.8 s. Two nodes whose clocks differ go by the earlier
-//! one, so a retry that was delayed by the later one waits for the difference.
+//! The bound allows for the workload's retry delays of up to 0.8 s. If half of the clocks differ from the others, all
+//! nodes go by the earlier time, so a retry that was delayed by the later one waits for the difference.
 
 use std::time::Duration;
 

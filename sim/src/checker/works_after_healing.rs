@@ -1,6 +1,6 @@
-//! L1: five seconds after healing, each group has one leader that all its replicas follow. Every replica in the
-//! metadata runs and has applied what was committed a few seconds earlier, and no deleted replica runs. Nodes with
-//! lasting damage are excused.
+//! L1: five seconds after healing and the last start of a node, each group has one leader that all its replicas follow.
+//! Every replica in the metadata runs and has applied what was committed a few seconds earlier, and no deleted replica
+//! runs. Nodes with lasting damage are excused.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -29,7 +29,7 @@ const HANDED_OVER: Duration = Duration::from_millis(500);
 #[derive(Default)]
 pub struct WorksAfterHealing {
     has_looked: bool,
-    /// The last time at which every group had a leader.
+    /// The last time at which every group had a leader, or that of the first look.
     led_at: Duration,
     /// The strays of the first look, which may belong to a deletion under way, and when they must be gone.
     suspects: Option<(Duration, Vec<String>)>,
@@ -58,9 +58,9 @@ impl WorksAfterHealing {
         }
 
         let leaderless = of_all(led);
-        if leaderless.is_empty() {
+        if first || leaderless.is_empty() {
             self.led_at = at;
-        } else if at > self.led_at.max(HEAL + GRACE) + HANDED_OVER {
+        } else if at > self.led_at + HANDED_OVER {
             // Report it again only after another such period.
             self.led_at = at;
             violations.extend(leaderless);

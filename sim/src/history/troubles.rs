@@ -1,6 +1,7 @@
 //! The times at which faults may delay or lose the traffic of each node's clients. Faults of disks and of single
 //! partitions count against no node: it must serve its clients in spite of them.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::fault::Fault;
@@ -24,6 +25,10 @@ pub struct Troubles {
     all: Vec<Trouble>,
     /// A node is damaged for good.
     has_lost_node: bool,
+    /// The nodes whose wall clock has jumped.
+    jumped: BTreeSet<u32>,
+    /// Those of them that started since, and so took their clock as it was.
+    misled: BTreeSet<u32>,
 }
 
 impl Troubles {
@@ -33,6 +38,11 @@ impl Troubles {
             self.all.iter_mut().filter(|trouble| trouble.until.is_none() && trouble.ending.as_ref() == Some(fault));
         over.for_each(|trouble| trouble.until = Some(at));
         self.has_lost_node |= fault.damages().is_some();
+        match *fault {
+            Fault::ClockJump { node, .. } => drop(self.jumped.insert(node)),
+            Fault::Start { node } if self.jumped.contains(&node) => drop(self.misled.insert(node)),
+            _ => {}
+        }
         let ending = fault.ending();
         let until = ending.is_none().then_some(at);
         let is_jump = matches!(fault, Fault::ClockJump { .. });
@@ -55,9 +65,9 @@ impl Troubles {
         self.all.iter().any(|trouble| trouble.nodes.is_some_and(|nodes| nodes.contains(&node)) && meets(trouble))
     }
 
-    /// Whether a clock has jumped, and no third node is left to outvote it.
+    /// Whether the right clocks may lack a majority: one has jumped and a node is lost, or two nodes go by wrong ones.
     pub fn has_undecided_clocks(&self) -> bool {
-        self.has_lost_node && self.all.iter().any(|trouble| trouble.is_jump)
+        (self.has_lost_node && !self.jumped.is_empty()) || self.misled.len() >= 2
     }
 
     /// Whether a time may have been set by one leader and judged by the next, whose clock differs: a clock has jumped,
