@@ -23,13 +23,19 @@ fn open(folder: &Path) -> std::sync::Arc<RocksEngine> {
     RocksEngine::open(folder, RocksOptions::default()).expect("open")
 }
 
+/// A copy of `folder`, unless a flush or a compaction changed its files meanwhile.
+fn crash_image(folder: &Path) -> Option<TempDir> {
+    let files = || Command::new("ls").arg("-l").arg(folder).output().expect("ls runs").stdout;
+    let (before, copy) = (files(), TempDir::new().expect("a folder"));
+    let copied = Command::new("cp").arg("-a").arg(folder.join(".")).arg(copy.path()).status().expect("cp runs");
+    (copied.success() && files() == before).then_some(copy)
+}
+
 /// The time to open a crash image of `folder`: the fastest of three tries, since the machine may be busy.
 #[allow(clippy::disallowed_methods, reason = "measures a real store")]
 fn start_after_death(folder: &Path) -> Duration {
     let start = |_| {
-        let copy = TempDir::new().expect("a folder");
-        let copied = Command::new("cp").arg("-a").arg(folder.join(".")).arg(copy.path()).status().expect("cp runs");
-        assert!(copied.success());
+        let copy = (0..1_000).find_map(|_| crash_image(folder)).expect("the store comes to rest");
         let began = Instant::now();
         let engine = open(copy.path());
         let took = began.elapsed();
