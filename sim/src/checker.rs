@@ -69,10 +69,14 @@ pub mod users_known;
 pub mod works_after_healing;
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use model::ReplicaId;
 
 use crate::history::History;
+
+/// The most that a node adds to its wait for a silent one, after heartbeats have come late.
+const SLACK: Duration = Duration::from_secs(5);
 
 /// A promise: its name (the invariant's, see docs) and the violations that `history` shows.
 pub type Checker = (&'static str, fn(&History) -> Vec<String>);

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use model::GroupId;
 
+use super::SLACK;
 /// The time within which a sleeping replica must wake; see [`super::sleepers_agree::LATE`].
 pub use super::sleepers_agree::LATE;
 use crate::fault::Fault;
 
-/// The most that a node adds to its wait for a silent one, once either has stood still [`PAUSES_MIN`] times.
-const SLACK: Duration = Duration::from_secs(5);
+/// How often a replica's node or its leader's has stood still before [`SLACK`] counts.
 const PAUSES_MIN: usize = 3;
 
 /// For each sleeping replica whose leader is down: the leader's node, and since when.

@@ -6,14 +6,13 @@ use std::time::Duration;
 
 use model::GroupId;
 
-use super::majority;
+use super::{SLACK, majority};
 use crate::cluster::{State, View};
 use crate::fault::Fault;
 use crate::history::History;
 use crate::net::Network;
 
 const NOTICED_WITHIN: Duration = Duration::from_secs(2);
-const SLACK: Duration = Duration::from_secs(5);
 const LOOK: Duration = Duration::from_millis(100);
 
 #[derive(Default)]

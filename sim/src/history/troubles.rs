@@ -1,7 +1,7 @@
 //! The times at which faults may delay or lose the traffic of each node's clients. Faults of disks and of single
 //! partitions count against no node: it must serve its clients in spite of them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::fault::Fault;
@@ -25,9 +25,9 @@ pub struct Troubles {
     all: Vec<Trouble>,
     /// A node is damaged for good.
     has_lost_node: bool,
-    /// The nodes whose wall clock has jumped.
-    jumped: BTreeSet<u32>,
-    /// Those of them that started since, and so took their clock as it was.
+    /// The nodes whose wall clock has jumped, and by how many milliseconds in all.
+    jumped: BTreeMap<u32, i64>,
+    /// Those of them that started while it was wrong, and so took it as it was.
     misled: BTreeSet<u32>,
 }
 
@@ -39,8 +39,8 @@ impl Troubles {
         over.for_each(|trouble| trouble.until = Some(at));
         self.has_lost_node |= fault.damages().is_some();
         match *fault {
-            Fault::ClockJump { node, .. } => drop(self.jumped.insert(node)),
-            Fault::Start { node } if self.jumped.contains(&node) => drop(self.misled.insert(node)),
+            Fault::ClockJump { node, by_ms } => *self.jumped.entry(node).or_default() += by_ms,
+            Fault::Start { node } if self.jumped.get(&node).is_some_and(|ms| *ms != 0) => _ = self.misled.insert(node),
             _ => {}
         }
         let ending = fault.ending();
@@ -118,5 +118,19 @@ mod tests {
         assert!(troubles.of(2, at(10), at(10)) && !troubles.of(2, at(12), at(20)));
         troubles.note(at(20), &Fault::Reset { one: 1, other: 3 });
         assert!(troubles.of(1, at(22), at(24)) && troubles.of(3, at(0), at(20)) && !troubles.of(3, at(24), at(30)));
+    }
+
+    #[test]
+    fn clocks_are_undecided_once_two_nodes_start_with_wrong_ones() {
+        let at = Duration::ZERO;
+        let mut troubles = Troubles::default();
+        for (node, by_ms) in [(1, 9_000), (2, 9_000), (3, 9_000), (3, -9_000)] {
+            troubles.note(at, &Fault::ClockJump { node, by_ms });
+        }
+        troubles.started(at, 1);
+        troubles.started(at, 3);
+        assert!(!troubles.has_undecided_clocks(), "node 2 ran through its jump, and node 3 was set right");
+        troubles.started(at, 2);
+        assert!(troubles.has_undecided_clocks());
     }
 }
