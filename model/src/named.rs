@@ -29,19 +29,24 @@ impl<T: Serialize> Serialize for Report<T> {
 impl<'de, T: DeserializeOwned> Deserialize<'de> for Named<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let json = String::deserialize(deserializer)?;
-        let mut reader = serde_json::Deserializer::from_str(&json);
+        parse_strictly(&json).map(Named).map_err(de::Error::custom)
+    }
+}
 
-        let mut unknown = None;
-        let value = serde_ignored::deserialize(&mut reader, |field| {
-            unknown.get_or_insert_with(|| field.to_string());
-        });
-        let value = value.map_err(de::Error::custom)?;
-        reader.end().map_err(de::Error::custom)?;
+/// A function of its own, so that the JSON reader of `T` is compiled once, whatever the outer decoder is.
+fn parse_strictly<T: DeserializeOwned>(json: &str) -> serde_json::Result<T> {
+    let mut reader = serde_json::Deserializer::from_str(json);
+    let mut unknown = None;
+    // `dyn`, so that two named types share the readers of their common parts.
+    let note_unknown: &mut dyn FnMut(serde_ignored::Path<'_>) = &mut |field| {
+        unknown.get_or_insert_with(|| field.to_string());
+    };
+    let value = serde_ignored::deserialize(&mut reader, note_unknown)?;
+    reader.end()?;
 
-        match unknown {
-            Some(field) => Err(de::Error::custom(format_args!("this build does not know the field {field}"))),
-            None => Ok(Named(value)),
-        }
+    match unknown {
+        Some(field) => Err(de::Error::custom(format_args!("this build does not know the field {field}"))),
+        None => Ok(value),
     }
 }
 

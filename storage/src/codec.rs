@@ -3,7 +3,10 @@
 //! Every decode has a size limit and bounded allocation. Golden files (`tests/golden.rs`) pin the bytes of released
 //! types. Never encodes payload bytes, which travel separately.
 
-use bincode::config::{self, Config};
+use bincode::config;
+use bincode::de::{BorrowDecode, BorrowDecoder};
+use bincode::error::DecodeError;
+use bincode::serde::BorrowCompat;
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -16,6 +19,9 @@ pub const FIRST: u8 = 1;
 /// The largest size of a value from another node. It fits the checkpoint of a log with the fullest cursor. A node's own
 /// rows may be larger.
 pub const LIMIT_MAX: usize = model::limits::ENTRY_BYTES_MAX;
+
+/// The most memory that decoding one value may claim.
+const MEMORY_MAX: usize = 16 * LIMIT_MAX;
 
 /// Most rows and heads of frames fit into this, and so need one allocation.
 const USUAL_BYTES: usize = 64;
@@ -69,22 +75,32 @@ pub fn decode_version<T: DeserializeOwned>(known: u8, bytes: &[u8], limit: usize
     }
 }
 
-/// bincode's limit is a compile-time constant. Three size classes keep a length field in a short value from causing a
-/// large allocation.
+/// Three size classes keep a length field in a short value from causing a large allocation.
 fn decode_bounded<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
-    match bytes.len() {
-        0..=1_024 => decode_as(bytes, config::standard().with_limit::<{ 64 << 10 }>()),
-        1_025..=65_536 => decode_as(bytes, config::standard().with_limit::<{ 4 << 20 }>()),
-        _ => decode_as(bytes, config::standard().with_limit::<{ 16 * LIMIT_MAX }>()),
-    }
-}
+    let memory = match bytes.len() {
+        0..=1_024 => 64 << 10,
+        1_025..=65_536 => 4 << 20,
+        _ => MEMORY_MAX,
+    };
+    let config = config::standard().with_limit::<MEMORY_MAX>();
+    let (Bounded(value), used) = bincode::borrow_decode_from_slice_with_context(bytes, config, memory)
+        .map_err(|error| Error::Decode(error.to_string()))?;
 
-fn decode_as<T: DeserializeOwned, C: Config>(bytes: &[u8], config: C) -> Result<T, Error> {
-    let (value, used) =
-        bincode::serde::decode_from_slice(bytes, config).map_err(|error| Error::Decode(error.to_string()))?;
     match bytes.len() - used {
         0 => Ok(value),
         left => Err(Error::Decode(format!("{left} bytes left over"))),
+    }
+}
+
+/// A value that may claim as much memory as the decoder's context says. bincode's own limit is part of the decoder's
+/// type, so each further limit would compile every decoder once more.
+struct Bounded<T>(T);
+
+impl<'de, T: DeserializeOwned> BorrowDecode<'de, usize> for Bounded<T> {
+    fn borrow_decode<D: BorrowDecoder<'de, Context = usize>>(decoder: &mut D) -> Result<Self, DecodeError> {
+        let withheld = MEMORY_MAX - *decoder.context();
+        decoder.claim_bytes_read(withheld)?;
+        BorrowCompat::borrow_decode(decoder).map(|BorrowCompat(value)| Self(value))
     }
 }
 
