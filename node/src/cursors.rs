@@ -133,7 +133,7 @@ impl Cursors {
     /// Hands a task to the keeper, which aborts it when the node stops. A panic ends the node: a link that started
     /// again would repeat the numbers of its publishes, and the leader would take new messages for repeats.
     pub(crate) fn work(&self, name: &'static str, work: impl Future<Output = ()> + Send + 'static) {
-        let _stopping = self.0.work.send(Work::Run(Box::pin(self.tasks.finite(name, work))));
+        let _stopping = self.0.work.send(Work::Run(self.tasks.finite(name, work)));
     }
 
     /// Waits for publishes whose publisher has gone, so that they keep their share of the budget until they are done.

@@ -7,8 +7,12 @@ pub(crate) mod drill;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
-use futures::FutureExt;
+use futures::future::BoxFuture;
+use futures::{FutureExt, TryFutureExt};
 use tokio::sync::SetOnce;
+
+/// Boxed, so that tokio's machinery for tasks is compiled once for all of them.
+pub type Task<T = ()> = BoxFuture<'static, T>;
 
 /// Cheap to clone.
 #[derive(Clone, Default)]
@@ -27,35 +31,28 @@ pub struct Panicked {
 
 impl Tasks {
     /// A task that runs as long as the node does. Its panic or its end fails the node.
-    pub fn endless<F: Future<Output = ()>>(&self, name: &'static str, work: F) -> impl Future<Output = ()> + use<F> {
+    pub fn endless(&self, name: &'static str, work: impl Future<Output = ()> + Send + 'static) -> Task {
         let tasks = self.clone();
-        self.catch(name, work).map(move |ended| match ended {
+        Box::pin(self.catch(name, work.boxed()).map(move |ended| match ended {
             Ok(()) => tasks.fail(format!("the background task '{name}' ended, although the node needs it")),
             Err(panicked) => tasks.fail(panicked.to_string()),
-        })
+        }))
     }
 
     /// A task that ends when its work is done. Its panic fails the node.
-    pub fn finite<F: Future<Output = ()>>(&self, name: &'static str, work: F) -> impl Future<Output = ()> + use<F> {
+    pub fn finite(&self, name: &'static str, work: impl Future<Output = ()> + Send + 'static) -> Task {
         let tasks = self.clone();
-        self.catch(name, work).map(move |ended| {
-            if let Err(panicked) = ended {
-                tasks.fail(panicked.to_string());
-            }
-        })
+        Box::pin(self.catch(name, work.boxed()).unwrap_or_else(move |panicked| tasks.fail(panicked.to_string())))
     }
 
     /// A task of one partition or queue, whose panic the node survives. The owner must start the task again.
-    pub fn restartable<F: Future<Output = ()>>(
+    pub fn restartable(
         &self,
         name: &'static str,
-        work: F,
-    ) -> impl Future<Output = Result<(), Panicked>> + use<F> {
-        self.catch(name, work).inspect(|ended| {
-            if let Err(error) = ended {
-                tracing::error!(%error, "a task failed and starts again");
-            }
-        })
+        work: impl Future<Output = ()> + Send + 'static,
+    ) -> Task<Result<(), Panicked>> {
+        let log = |error: &Panicked| tracing::error!(%error, "a task failed and starts again");
+        Box::pin(self.catch(name, work.boxed()).inspect_err(log))
     }
 
     /// Ends the node. Only the first reason is kept.
@@ -73,11 +70,7 @@ impl Tasks {
         self.failure.wait().await
     }
 
-    fn catch<F: Future<Output = ()>>(
-        &self,
-        name: &'static str,
-        work: F,
-    ) -> impl Future<Output = Result<(), Panicked>> + use<F> {
+    fn catch(&self, name: &'static str, work: Task) -> impl Future<Output = Result<(), Panicked>> + use<> {
         #[cfg(test)]
         let work = self.drill.enlist(name, work);
 

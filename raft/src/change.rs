@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures::future::BoxFuture;
 use model::planted::{self, Bug};
 use model::{NodeId, ReplicaId};
 
@@ -171,14 +172,16 @@ impl Group {
     ///
     /// # Errors
     /// `NotLeader`, `Membership`, `Stopped`; `Timeout` when no replica took over.
-    pub async fn take(&self, step: Step) -> Result<(), Error> {
-        match step {
-            Step::Done | Step::Wait(_) => Ok(()),
-            Step::AddLearner(replica) => self.add_learner(replica).await,
-            Step::RemoveLearner(replica) => self.remove_learner(replica).await,
-            Step::Vote(voters) => self.change_voters(voters).await,
-            Step::HandOver(node) => self.transfer_leader(node).await,
-        }
+    pub fn take(&self, step: Step) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            match step {
+                Step::Done | Step::Wait(_) => Ok(()),
+                Step::AddLearner(replica) => self.add_learner(replica).await,
+                Step::RemoveLearner(replica) => self.remove_learner(replica).await,
+                Step::Vote(voters) => self.change_voters(voters).await,
+                Step::HandOver(node) => self.transfer_leader(node).await,
+            }
+        })
     }
 }
 

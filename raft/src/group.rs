@@ -529,27 +529,29 @@ impl Group {
     ///
     /// # Errors
     /// `NotLeader`; `Membership` when `node` has no voter; `Timeout` when no replica took over.
-    pub async fn transfer_leader(&self, node: NodeId) -> Result<(), Error> {
-        let mut status = self.status();
-        let now = status.borrow_and_update().clone();
-        if !now.is_leader {
-            return Err(Error::NotLeader { leader: now.leader });
-        }
-        let Some(target) = now.voters.iter().copied().find(|voter| voter.node() == node) else {
-            return Err(Error::Membership(format!("no voter on node {node}")));
-        };
-        if target == self.inner.replica {
-            return Ok(());
-        }
-        self.wake_for_change().await?;
-        self.sleep_state().note_transfer(now.term);
-        self.inner.raft.trigger().transfer_leader(target).await.map_err(|fatal| self.stopped(fatal))?;
-        let taken = status.wait_for(|new| new.term > now.term && new.leader.is_some() && !new.is_leader);
-        match tokio::time::timeout(TRANSFER_DEADLINE, taken).await {
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(_)) => Err(self.stopped("closed")),
-            Err(_) => Err(Error::Timeout { what: "the leadership transfer", replica: target }),
-        }
+    pub fn transfer_leader(&self, node: NodeId) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let mut status = self.status();
+            let now = status.borrow_and_update().clone();
+            if !now.is_leader {
+                return Err(Error::NotLeader { leader: now.leader });
+            }
+            let Some(target) = now.voters.iter().copied().find(|voter| voter.node() == node) else {
+                return Err(Error::Membership(format!("no voter on node {node}")));
+            };
+            if target == self.inner.replica {
+                return Ok(());
+            }
+            self.wake_for_change().await?;
+            self.sleep_state().note_transfer(now.term);
+            self.inner.raft.trigger().transfer_leader(target).await.map_err(|fatal| self.stopped(fatal))?;
+            let taken = status.wait_for(|new| new.term > now.term && new.leader.is_some() && !new.is_leader);
+            match tokio::time::timeout(TRANSFER_DEADLINE, taken).await {
+                Ok(Ok(_)) => Ok(()),
+                Ok(Err(_)) => Err(self.stopped("closed")),
+                Err(_) => Err(Error::Timeout { what: "the leadership transfer", replica: target }),
+            }
+        })
     }
 
     /// Starts a leadership transfer to `replica` without waiting for it. This leader appends nothing more in its term.

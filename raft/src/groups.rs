@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use model::{GroupId, ReplicaId};
 use parking_lot::{Mutex, RwLock};
 use storage::{Reader, Writer};
@@ -153,68 +154,71 @@ impl Groups {
     /// # Errors
     /// `AlreadyOpen`; `Superseded` when this node had a later replica; `Quarantined` when the stored data is
     /// inconsistent; `Stopped` when storage has failed.
-    pub async fn open(
+    pub fn open(
         &self,
         group: GroupId,
         kind: Kind,
         replica: ReplicaId,
         founders: Option<Vec<ReplicaId>>,
-    ) -> Result<Group, Error> {
-        let mut reservation = self.reserve(group)?;
-        self.settled(group).await?;
-        let Inner { options, writer, reader, .. } = &*self.inner;
-        owner::claim(writer, reader, group, replica).await?;
-        let quarantined = |error: io::Error| match error.kind() {
-            io::ErrorKind::InvalidData => Error::Quarantined { group, reason: error.to_string() },
-            _ => Error::Stopped { group, reason: error.to_string() },
-        };
-        let verdict = quarantine::read(reader, group).map_err(|error| quarantined(failed(&error)))?;
-        if let Some(reason) = verdict {
-            return Err(Error::Quarantined { group, reason });
-        }
-        let log = LogStore::open(group, writer.clone(), reader.clone()).map_err(quarantined)?;
-        let machine = StateMachine::open(group, kind, writer.clone(), reader.clone(), options.effects.clone())
-            .map_err(quarantined)?;
-        let published = machine.published();
-        let last = log.last().map_err(quarantined)?;
-        if published.last() > last {
-            let reason = format!("applied {:?} is beyond the last entry {last:?}", published.last());
-            return Err(Error::Quarantined { group, reason });
-        }
-        let uncovered = published.with_checkpoints(|_, checkpoints| log.purged() > checkpoints.base()).unwrap_or(false);
-        if uncovered {
-            let reason = format!("its log is purged to {:?} without a checkpoint", log.purged());
-            return Err(Error::Quarantined { group, reason });
-        }
-        let stopped = |error: &dyn std::fmt::Display| Error::Stopped { group, reason: error.to_string() };
-        let founders = founders.filter(|founders| may_found(replica, founders)).unwrap_or_default();
-        let campaigns = founders.first() == Some(&replica) && log.is_new().map_err(quarantined)?;
-        if !campaigns && !founders.is_empty() {
-            log.found(&founders).await.map_err(quarantined)?;
-        }
-        let (term, waits) = self.inner.resumes(group, kind, replica, &log);
-        // Every leader begins its term with an entry, so a log that ends in another term cannot be resumed.
-        let last = last.as_ref().map(Position::from).filter(|last| Some(last.term) == term);
-        let resumed = last.map(|last| Resumed { last });
-        let config = settings::config(kind, resumed.is_some()).map_err(|error| stopped(&error))?;
-        let sleep_state = Arc::new(SleepState::new(group, self.inner.needs_check.clone(), resumed));
-        let network = self.network(group, replica, &published, &sleep_state);
-        let reads = network.reads.clone();
-        let raft = published.tasks.adopt(Raft::new(replica, config, network, log, machine)).await;
-        let raft = raft.map_err(|error| stopped(&error))?;
-        if waits {
-            resume::expect_leader(&raft, &published.tasks);
-        }
-        if campaigns && let Err(error) = raft.initialize(founders.into_iter().collect::<BTreeSet<_>>()).await {
-            tracing::info!(%group, %error, "the group is founded already");
-        }
-        let host = Host { writer: writer.clone(), reader: reader.clone(), gate: self.inner.gate.clone() };
-        let opened = Group::new(group, replica, raft, host, published, reads, sleep_state);
-        if let Some(resumed) = resumed {
-            opened.spawn(self.clone().resume(opened.clone(), resumed));
-        }
-        reservation.becomes = Some(opened.clone());
-        Ok(opened)
+    ) -> BoxFuture<'_, Result<Group, Error>> {
+        Box::pin(async move {
+            let mut reservation = self.reserve(group)?;
+            self.settled(group).await?;
+            let Inner { options, writer, reader, .. } = &*self.inner;
+            owner::claim(writer, reader, group, replica).await?;
+            let quarantined = |error: io::Error| match error.kind() {
+                io::ErrorKind::InvalidData => Error::Quarantined { group, reason: error.to_string() },
+                _ => Error::Stopped { group, reason: error.to_string() },
+            };
+            let verdict = quarantine::read(reader, group).map_err(|error| quarantined(failed(&error)))?;
+            if let Some(reason) = verdict {
+                return Err(Error::Quarantined { group, reason });
+            }
+            let log = LogStore::open(group, writer.clone(), reader.clone()).map_err(quarantined)?;
+            let machine = StateMachine::open(group, kind, writer.clone(), reader.clone(), options.effects.clone())
+                .map_err(quarantined)?;
+            let published = machine.published();
+            let last = log.last().map_err(quarantined)?;
+            if published.last() > last {
+                let reason = format!("applied {:?} is beyond the last entry {last:?}", published.last());
+                return Err(Error::Quarantined { group, reason });
+            }
+            let uncovered =
+                published.with_checkpoints(|_, checkpoints| log.purged() > checkpoints.base()).unwrap_or(false);
+            if uncovered {
+                let reason = format!("its log is purged to {:?} without a checkpoint", log.purged());
+                return Err(Error::Quarantined { group, reason });
+            }
+            let stopped = |error: &dyn std::fmt::Display| Error::Stopped { group, reason: error.to_string() };
+            let founders = founders.filter(|founders| may_found(replica, founders)).unwrap_or_default();
+            let campaigns = founders.first() == Some(&replica) && log.is_new().map_err(quarantined)?;
+            if !campaigns && !founders.is_empty() {
+                log.found(&founders).await.map_err(quarantined)?;
+            }
+            let (term, waits) = self.inner.resumes(group, kind, replica, &log);
+            // Every leader begins its term with an entry, so a log that ends in another term cannot be resumed.
+            let last = last.as_ref().map(Position::from).filter(|last| Some(last.term) == term);
+            let resumed = last.map(|last| Resumed { last });
+            let config = settings::config(kind, resumed.is_some()).map_err(|error| stopped(&error))?;
+            let sleep_state = Arc::new(SleepState::new(group, self.inner.needs_check.clone(), resumed));
+            let network = self.network(group, replica, &published, &sleep_state);
+            let reads = network.reads.clone();
+            let raft = published.tasks.adopt(Raft::new(replica, config, network, log, machine)).await;
+            let raft = raft.map_err(|error| stopped(&error))?;
+            if waits {
+                resume::expect_leader(&raft, &published.tasks);
+            }
+            if campaigns && let Err(error) = raft.initialize(founders.into_iter().collect::<BTreeSet<_>>()).await {
+                tracing::info!(%group, %error, "the group is founded already");
+            }
+            let host = Host { writer: writer.clone(), reader: reader.clone(), gate: self.inner.gate.clone() };
+            let opened = Group::new(group, replica, raft, host, published, reads, sleep_state);
+            if let Some(resumed) = resumed {
+                opened.spawn(self.clone().resume(opened.clone(), resumed));
+            }
+            reservation.becomes = Some(opened.clone());
+            Ok(opened)
+        })
     }
 
     fn network(
@@ -277,13 +281,15 @@ impl Groups {
     ///
     /// # Errors
     /// `NotOpen`; `Stopped` when storage has failed (the replica is closed all the same).
-    pub async fn close(&self, group: GroupId) -> Result<(), Error> {
-        let mark = self.get(group).filter(|open| open.kind() == Kind::Partition).map(|open| open.mark());
-        let _reservation = self.shut_down(group).await?;
-        self.settled(group).await?;
-        let led = mark.filter(|mark| mark.is_leader && !mark.stopped);
-        self.inner.resumable.lock().closed.extend(led.map(|mark| (group, mark.term)));
-        Ok(())
+    pub fn close(&self, group: GroupId) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let mark = self.get(group).filter(|open| open.kind() == Kind::Partition).map(|open| open.mark());
+            let _reservation = self.shut_down(group).await?;
+            self.settled(group).await?;
+            let led = mark.filter(|mark| mark.is_leader && !mark.stopped);
+            self.inner.resumable.lock().closed.extend(led.map(|mark| (group, mark.term)));
+            Ok(())
+        })
     }
 
     /// Waits until all submitted writes are done. openraft treats the entries that it finds on opening as durable, so
@@ -297,17 +303,19 @@ impl Groups {
     ///
     /// # Errors
     /// `AlreadyOpen` while the group opens or closes; `Stopped` when storage has failed.
-    pub async fn destroy(&self, group: GroupId, replica: ReplicaId) -> Result<(), Error> {
-        if self.get(group).is_some_and(|open| open.replica().revision() > replica.revision()) {
-            return Ok(());
-        }
-        let _reservation = match self.shut_down(group).await {
-            Err(Error::NotOpen(_)) => self.reserve(group)?,
-            other => other?,
-        };
-        self.settled(group).await?;
-        self.inner.resumable.lock().forget(group);
-        owner::destroy(&self.inner.writer, &self.inner.reader, group, replica).await
+    pub fn destroy(&self, group: GroupId, replica: ReplicaId) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            if self.get(group).is_some_and(|open| open.replica().revision() > replica.revision()) {
+                return Ok(());
+            }
+            let _reservation = match self.shut_down(group).await {
+                Err(Error::NotOpen(_)) => self.reserve(group)?,
+                other => other?,
+            };
+            self.settled(group).await?;
+            self.inner.resumable.lock().forget(group);
+            owner::destroy(&self.inner.writer, &self.inner.reader, group, replica).await
+        })
     }
 
     async fn shut_down(&self, group: GroupId) -> Result<Reservation<'_>, Error> {

@@ -3,6 +3,7 @@
 //! node whose image is current, since clients take that for final.
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use model::controller::security::{Algorithm, ScramKeys};
 use model::level::Level;
 use subtle::ConstantTimeEq;
@@ -41,26 +42,28 @@ impl Scram {
 impl Access {
     /// # Errors
     /// `WrongLogin` or `Unsure`.
-    pub async fn log_in(
-        &self,
-        caller: &Caller,
-        name: &[u8],
-        password: &[u8],
+    pub fn log_in<'a>(
+        &'a self,
+        caller: &'a Caller,
+        name: &'a [u8],
+        password: &'a [u8],
         known: Known,
-    ) -> Result<Principal, Refusal> {
-        let began = Instant::now();
-        let changes = self.image().security().changes;
-        if let Some(principal) = self.check(caller, name, password, known).await {
-            return Ok(principal);
-        }
+    ) -> BoxFuture<'a, Result<Principal, Refusal>> {
+        Box::pin(async move {
+            let began = Instant::now();
+            let changes = self.image().security().changes;
+            if let Some(principal) = self.check(caller, name, password, known).await {
+                return Ok(principal);
+            }
 
-        self.catch_up_before_refusal(began).await?;
-        if self.image().security().changes != changes
-            && let Some(principal) = self.check(caller, name, password, known).await
-        {
-            return Ok(principal);
-        }
-        Err(self.wrong_login(caller, name))
+            self.catch_up_before_refusal(began).await?;
+            if self.image().security().changes != changes
+                && let Some(principal) = self.check(caller, name, password, known).await
+            {
+                return Ok(principal);
+            }
+            Err(self.wrong_login(caller, name))
+        })
     }
 
     async fn check(&self, caller: &Caller, name: &[u8], password: &[u8], known: Known) -> Option<Principal> {

@@ -206,7 +206,7 @@ impl Actor for Partition {
 
 impl Partition {
     /// A task whose panic fails this actor, so that both start again.
-    fn task<F: Future<Output = ()>>(
+    fn task<F: Future<Output = ()> + Send + 'static>(
         &self,
         myself: &ActorRef<Message>,
         name: &'static str,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use model::command::{Payload, Tag};
 use model::controller::topology::TopologyChange;
 use model::controller::{self, AllocateProducerIds, Command, Image, Outcome, Placing, Terms};
@@ -58,38 +59,40 @@ impl Cluster {
     ///
     /// # Errors
     /// No leader within the deadline, or the outcome is unknown. A refusal is in the reply.
-    pub async fn control(&self, command: Permit<Run, Command>) -> Result<controller::Reply, Error> {
-        let deadline = Instant::now() + DEADLINE;
-        let mut command = command.into_inner().in_its_form();
-        if let Command::CreateTopics(create) = &mut command {
-            self.make_three_of_two(create);
-        }
-        // The leader may be of an older build, whose gate cannot decode the command. The level never falls.
-        if let Err(refusal) = self.require(command.level()).await {
-            let outcome = command.refused(&refusal.to_string());
-            return Ok(controller::Reply { version: self.image().version, outcome });
-        }
-        let encoded = storage::codec::encode(&command);
-        loop {
-            let attempt = timeout_at(deadline, self.attempt(&command, encoded.clone())).await;
-            match attempt.map_err(|_| Error::Timeout)? {
-                Ok(reply) => {
-                    self.catch_up(reply.version, deadline).await?;
-                    return Ok(reply);
-                }
-                Err(Attempt::Again) => {}
-                Err(Attempt::Unknown(why)) => {
-                    tracing::info!(why, "the outcome of a controller command is unknown");
-                    if !may_repeat(&command) {
-                        return Err(Error::Timeout);
+    pub fn control(&self, command: Permit<Run, Command>) -> BoxFuture<'_, Result<controller::Reply, Error>> {
+        Box::pin(async move {
+            let deadline = Instant::now() + DEADLINE;
+            let mut command = command.into_inner().in_its_form();
+            if let Command::CreateTopics(create) = &mut command {
+                self.make_three_of_two(create);
+            }
+            // The leader may be of an older build, whose gate cannot decode the command. The level never falls.
+            if let Err(refusal) = self.require(command.level()).await {
+                let outcome = command.refused(&refusal.to_string());
+                return Ok(controller::Reply { version: self.image().version, outcome });
+            }
+            let encoded = storage::codec::encode(&command);
+            loop {
+                let attempt = timeout_at(deadline, self.attempt(&command, encoded.clone())).await;
+                match attempt.map_err(|_| Error::Timeout)? {
+                    Ok(reply) => {
+                        self.catch_up(reply.version, deadline).await?;
+                        return Ok(reply);
+                    }
+                    Err(Attempt::Again) => {}
+                    Err(Attempt::Unknown(why)) => {
+                        tracing::info!(why, "the outcome of a controller command is unknown");
+                        if !may_repeat(&command) {
+                            return Err(Error::Timeout);
+                        }
                     }
                 }
+                if Instant::now() + RETRY >= deadline {
+                    return Err(Error::Timeout);
+                }
+                sleep(RETRY).await;
             }
-            if Instant::now() + RETRY >= deadline {
-                return Err(Error::Timeout);
-            }
-            sleep(RETRY).await;
-        }
+        })
     }
 
     async fn attempt(&self, command: &Command, encoded: Bytes) -> Result<controller::Reply, Attempt> {

@@ -1,5 +1,6 @@
 //! Takes work from a node: a drain takes its leaderships, a decommission its replicas, a removal its place.
 //! Invariant: only `force` accepts a cost, and the answer then names it.
+use futures::future::BoxFuture;
 use model::balance::{self, Loss, Move, Piece, Risk};
 use model::controller::internal::is_internal;
 use model::controller::operations::Drain;
@@ -29,55 +30,62 @@ impl Operating {
     ///
     /// # Errors
     /// As [`Self::plan_drain`], or the controller fails.
-    pub async fn drain(&self, node: NodeId, force: bool) -> Result<Taken, NotBegun> {
-        let planned = self.plan_drain(node, force).await?;
-        let token = rand::random();
-        let total = self.leaderships_to_pass(node);
-        let start = match self.image().stranded_on(node).next() {
-            Some(_) => Operate::Drain(Named(Drain { token, node, total })),
-            None => Operate::Start { token, kind: OperationKind::Drain(node), moves: Vec::new(), total },
-        };
-        Ok(Taken { operation: Some(self.operate(start).await?), ..planned })
+    pub fn drain(&self, node: NodeId, force: bool) -> BoxFuture<'_, Result<Taken, NotBegun>> {
+        Box::pin(async move {
+            let planned = self.plan_drain(node, force).await?;
+            let token = rand::random();
+            let total = self.leaderships_to_pass(node);
+            let start = match self.image().stranded_on(node).next() {
+                Some(_) => Operate::Drain(Named(Drain { token, node, total })),
+                None => Operate::Start { token, kind: OperationKind::Drain(node), moves: Vec::new(), total },
+            };
+            Ok(Taken { operation: Some(self.operate(start).await?), ..planned })
+        })
     }
 
     /// Starts moving all replicas off a node.
     ///
     /// # Errors
     /// See [`NotBegun`].
-    pub async fn decommission(&self, node: NodeId, force: bool) -> Result<Taken, NotBegun> {
-        let Taken { mut moves, costs, .. } = self.plan_leaving(node, force).await?;
-        moves.truncate(limits::OPERATION_MOVES_MAX);
-        let operation = self.begin(OperationKind::Decommission(node), moves, 0).await?;
-        Ok(Taken { operation: Some(operation), moves: Vec::new(), costs })
+    pub fn decommission(&self, node: NodeId, force: bool) -> BoxFuture<'_, Result<Taken, NotBegun>> {
+        Box::pin(async move {
+            let Taken { mut moves, costs, .. } = self.plan_leaving(node, force).await?;
+            moves.truncate(limits::OPERATION_MOVES_MAX);
+            let operation = self.begin(OperationKind::Decommission(node), moves, 0).await?;
+            Ok(Taken { operation: Some(operation), moves: Vec::new(), costs })
+        })
     }
 
     /// Unregisters a decommissioned node that is dead and is no voter. With `dry_run` only checks.
     ///
     /// # Errors
     /// The node is still in use, or the controller cannot be reached.
-    pub async fn remove_node(&self, node: NodeId, dry_run: bool) -> Result<(), NotBegun> {
-        let quorum = self.quorum(GroupId::CONTROLLER).await.map_err(|error| Error::Unavailable(error.to_string()))?;
-        let mut against = self.image().stands_against_removal(node, self.router.is_given_up(node));
-        // A decommissioned node never becomes a voter, so this check still holds when the controller decides.
-        if quorum.members.iter().any(|member| member.node == node && member.votes) {
-            against.push("it votes in the controller's group".to_owned());
-        }
-        if !against.is_empty() {
-            return Err(NotBegun::InUse(node, against));
-        }
-        if dry_run {
-            return Ok(());
-        }
-        let remove = Command::Place { terms: Terms::default(), what: Placing::RemoveNode(node) };
-        outcome::node(self.control(Permit::node(remove)).await?.outcome)??;
+    pub fn remove_node(&self, node: NodeId, dry_run: bool) -> BoxFuture<'_, Result<(), NotBegun>> {
+        Box::pin(async move {
+            let quorum =
+                self.quorum(GroupId::CONTROLLER).await.map_err(|error| Error::Unavailable(error.to_string()))?;
+            let mut against = self.image().stands_against_removal(node, self.router.is_given_up(node));
+            // A decommissioned node never becomes a voter, so this check still holds when the controller decides.
+            if quorum.members.iter().any(|member| member.node == node && member.votes) {
+                against.push("it votes in the controller's group".to_owned());
+            }
+            if !against.is_empty() {
+                return Err(NotBegun::InUse(node, against));
+            }
+            if dry_run {
+                return Ok(());
+            }
+            let remove = Command::Place { terms: Terms::default(), what: Placing::RemoveNode(node) };
+            outcome::node(self.control(Permit::node(remove)).await?.outcome)??;
 
-        let image = self.image();
-        if image.founders as usize > image.nodes.len()
-            && let Err(error) = self.operate(Operate::ForgetFounders).await
-        {
-            tracing::warn!(%error, "new topics and queues count on the removed node: set default.replication.factor");
-        }
-        Ok(())
+            let image = self.image();
+            if image.founders as usize > image.nodes.len()
+                && let Err(error) = self.operate(Operate::ForgetFounders).await
+            {
+                tracing::warn!(%error, "new topics and queues count on the removed node: set default.replication.factor");
+            }
+            Ok(())
+        })
     }
 }
 
@@ -86,21 +94,24 @@ impl Cluster {
     ///
     /// # Errors
     /// Without `force`: stopping the node would cost a partition its majority, or no other node may lead one.
-    pub async fn plan_drain(&self, node: NodeId, force: bool) -> Result<Taken, NotBegun> {
-        let risks = self.stop_risks(node).await;
-        if !force {
-            if !risks.is_empty() {
-                return Err(NotBegun::Quorum(risks));
+    pub fn plan_drain(&self, node: NodeId, force: bool) -> BoxFuture<'_, Result<Taken, NotBegun>> {
+        Box::pin(async move {
+            let risks = self.stop_risks(node).await;
+            if !force {
+                if !risks.is_empty() {
+                    return Err(NotBegun::Quorum(risks));
+                }
+                let image = self.image();
+                if let Some((topic, index)) =
+                    image.stranded_on(node).find(|(topic, _)| !is_exclusive(&image, &topic.name))
+                {
+                    return Err(NotBegun::Stranded(format!("{}-{index}", topic.name)));
+                }
             }
-            let image = self.image();
-            if let Some((topic, index)) = image.stranded_on(node).find(|(topic, _)| !is_exclusive(&image, &topic.name))
-            {
-                return Err(NotBegun::Stranded(format!("{}-{index}", topic.name)));
-            }
-        }
 
-        let cost = |risk: &Risk| format!("{}-{} stops while node {node} is away", risk.topic, risk.index);
-        Ok(Taken { costs: risks.iter().map(cost).collect(), ..Taken::default() })
+            let cost = |risk: &Risk| format!("{}-{} stops while node {node} is away", risk.topic, risk.index);
+            Ok(Taken { costs: risks.iter().map(cost).collect(), ..Taken::default() })
+        })
     }
 
     /// A node that is drained hands its leaderships over itself; here they are only counted.
@@ -134,29 +145,31 @@ impl Cluster {
     ///
     /// # Errors
     /// Some replicas have no other node to go to.
-    pub async fn plan_leaving(&self, node: NodeId, force: bool) -> Result<Taken, NotBegun> {
-        let fleet = self.fleet().await;
-        let image = self.image();
-        let is_wanted = |piece: &Piece, loss| {
-            loss == Loss::Replica && is_internal(&piece.topic) && piece.replicas.len() > image.shard_replication()
-        };
-        let accepts = |piece: &Piece, loss| force || is_wanted(piece, loss) || is_exclusive(&image, &piece.topic);
-        let departure = balance::plan_departure(fleet, node, accepts);
+    pub fn plan_leaving(&self, node: NodeId, force: bool) -> BoxFuture<'_, Result<Taken, NotBegun>> {
+        Box::pin(async move {
+            let fleet = self.fleet().await;
+            let image = self.image();
+            let is_wanted = |piece: &Piece, loss| {
+                loss == Loss::Replica && is_internal(&piece.topic) && piece.replicas.len() > image.shard_replication()
+            };
+            let accepts = |piece: &Piece, loss| force || is_wanted(piece, loss) || is_exclusive(&image, &piece.topic);
+            let departure = balance::plan_departure(fleet, node, accepts);
 
-        // The exclusive queues of a node that is down are about to be deleted.
-        let mut stays = departure.stays;
-        stays.retain(|stay| !is_exclusive(&image, &stay.topic));
-        if !stays.is_empty() {
-            return Err(NotBegun::NoPlace(stays));
-        }
-
-        let cost = |(one, loss): &(Move, Loss)| match loss {
-            Loss::Rack => format!("{}-{} spans one rack less", one.topic, one.index),
-            Loss::Replica => {
-                format!("{}-{} keeps {} of {} replicas", one.topic, one.index, one.to.len(), one.from.len())
+            // The exclusive queues of a node that is down are about to be deleted.
+            let mut stays = departure.stays;
+            stays.retain(|stay| !is_exclusive(&image, &stay.topic));
+            if !stays.is_empty() {
+                return Err(NotBegun::NoPlace(stays));
             }
-        };
-        Ok(Taken { operation: None, costs: departure.losses.iter().map(cost).collect(), moves: departure.moves })
+
+            let cost = |(one, loss): &(Move, Loss)| match loss {
+                Loss::Rack => format!("{}-{} spans one rack less", one.topic, one.index),
+                Loss::Replica => {
+                    format!("{}-{} keeps {} of {} replicas", one.topic, one.index, one.to.len(), one.from.len())
+                }
+            };
+            Ok(Taken { operation: None, costs: departure.losses.iter().map(cost).collect(), moves: departure.moves })
+        })
     }
 
     /// Whether `node` votes in the controller's group, and another node stays. Of two voters, neither may stop.

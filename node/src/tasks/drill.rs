@@ -16,15 +16,10 @@ pub(crate) struct Drill {
 }
 
 impl Drill {
-    pub(super) fn enlist<F: Future<Output = ()>>(
-        &self,
-        name: &'static str,
-        work: F,
-    ) -> impl Future<Output = ()> + use<F> {
+    pub(super) fn enlist(&self, name: &'static str, work: super::Task) -> impl Future<Output = ()> + use<> {
         let token = Arc::new(());
         self.started.lock().entry(name).or_default().push(Arc::downgrade(&token));
         let target = self.target.clone();
-        let work = Box::pin(work);
 
         async move {
             let _running = token;
